@@ -52,6 +52,9 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     /// There is none, or this node does not know all yet.
     fn namespace(&self, asked: &str) -> Result<Namespace, QueueError>;
 
+    /// The namespace that messages with these ids belong to, unless it was deleted.
+    fn namespace_of(&self, id: MessageId) -> Option<Namespace>;
+
     /// The number of a topic that results can be appended to, and how many partitions it has.
     fn target(&self, topic: &str) -> Option<(u32, u32)>;
 
@@ -310,9 +313,6 @@ pub enum QueueError {
     /// A topic has the name.
     #[error("there is a topic of this name, and a namespace needs one of its own")]
     NameTaken,
-    /// A value is not possible.
-    #[error("{0}")]
-    Invalid(String),
     /// The shard holds as many messages as it may.
     #[error(
         "the namespace's shard holds {HELD_MAX} messages, which is the most: let workers catch up"

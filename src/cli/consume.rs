@@ -193,7 +193,7 @@ async fn consume(
     let printer = start_printer(&args, printing, Some(Arc::clone(&printed)))?;
     let ended = Sharing::new(&reading, group, to_print, printed).run(args.follow).await;
     if let Ok(Some(signal)) = ended {
-        // Whoever reads the output may have stopped reading it: the printer is not waited for.
+        // Do not wait for the printer: the program that reads the output may have stopped reading.
         std::process::exit(signal.exit_code().into());
     }
     let printed = printer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));

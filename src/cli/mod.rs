@@ -12,6 +12,7 @@ mod config;
 mod consume;
 mod crash;
 mod describe;
+mod duration;
 mod edge;
 mod examples;
 mod exit;

@@ -67,7 +67,8 @@ impl<T: TopicsApi> Backend<T> {
         drain: &Drain,
     ) -> QueueRoute {
         let tls = self.tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node));
-        let links = forward.then(|| QueueLinks::new(tls, self.authenticator.proof().clone()));
+        let links =
+            forward.then(|| QueueLinks::new(tls, self.authenticator.proof().clone(), 2 * wait_max));
         let (quotas, drain) = (self.quotas.clone(), drain.clone());
         let (tracer, clock) = (Arc::clone(&self.instruments.tracer), Arc::clone(&self.clock));
         QueueRoute { queue, links, quotas, wait_max, drain, tracer, clock }

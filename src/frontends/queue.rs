@@ -153,8 +153,7 @@ impl QueueRoute {
         let bytes = checked(&request.messages)?;
         self.quotas.admit(client.pass.client(), || bytes)?;
         if let Some((links, leader)) = self.leader_elsewhere(&namespace, client)? {
-            let asked = (request, 2 * self.wait_max);
-            return links.ask(&leader, &name, asked, async |to, ask| to.enqueue(ask).await).await;
+            return links.ask(&leader, &name, request, async |to, ask| to.enqueue(ask).await).await;
         }
         let trace = client.trace.map(|trace| trace.to_string()).unwrap_or_default();
         let messages = request.messages.into_iter().map(|message| new_message(message, &trace));
@@ -176,8 +175,7 @@ impl QueueRoute {
         let (namespace, name) = self.find(&request.namespace, Action::Consume, client)?;
         self.quotas.admit(client.pass.client(), || 0)?;
         if let Some((links, leader)) = self.leader_elsewhere(&namespace, client)? {
-            let asked = (request, 2 * self.wait_max);
-            return links.ask(&leader, &name, asked, async |to, ask| to.dequeue(ask).await).await;
+            return links.ask(&leader, &name, request, async |to, ask| to.dequeue(ask).await).await;
         }
         let lease = match request.lease_ms {
             0 => LEASE_DEFAULT,
@@ -242,17 +240,16 @@ impl QueueRoute {
             places.push(place);
             messages.push(settle);
         }
-        let all = self.queue.namespaces();
         for (number, (places, messages)) in by_namespace {
             // Messages of a deleted namespace are gone.
-            let Some(namespace) = all.iter().find(|known| known.id == number) else { continue };
+            let namespace = messages.first().and_then(|first| self.queue.namespace_of(first.id));
+            let Some(namespace) = &namespace else { continue };
             let name = client.check(Action::Consume, namespace)?;
             let done = match self.leader_elsewhere(namespace, client)? {
                 None => self.queue.settle(number, messages).await?,
                 Some((links, leader)) => {
                     let messages = places.iter().map(|place| request.messages[*place].clone());
                     let asked = pb::SettleRequest { messages: messages.collect() };
-                    let asked = (asked, self.wait_max);
                     let answer =
                         links.ask(&leader, &name, asked, async |to, ask| to.settle(ask).await);
                     answer.await?.settled
@@ -300,9 +297,8 @@ impl QueueRoute {
     ) -> Result<pb::DescribeQueuesResponse, Refusal> {
         let (namespace, name) = self.find(&request.namespace, Action::Consume, client)?;
         if let Some((links, leader)) = self.leader_elsewhere(&namespace, client)? {
-            let asked = (request, 2 * self.wait_max);
             return links
-                .ask(&leader, &name, asked, async |to, ask| to.describe_queues(ask).await)
+                .ask(&leader, &name, request, async |to, ask| to.describe_queues(ask).await)
                 .await;
         }
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
@@ -327,9 +323,8 @@ impl QueueRoute {
     ) -> Result<pb::DequeueResponse, Refusal> {
         let (namespace, name) = self.find(&request.namespace, Action::Consume, client)?;
         if let Some((links, leader)) = self.leader_elsewhere(&namespace, client)? {
-            let asked = (request, 2 * self.wait_max);
             return links
-                .ask(&leader, &name, asked, async |to, ask| to.peek_queue(ask).await)
+                .ask(&leader, &name, request, async |to, ask| to.peek_queue(ask).await)
                 .await;
         }
         let limit = (request.limit.max(1) as usize).min(MESSAGES_MAX);
@@ -346,8 +341,7 @@ impl QueueRoute {
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         let (namespace, name) = self.find(&request.namespace, Action::Consume, client)?;
         if let Some((links, leader)) = self.leader_elsewhere(&namespace, client)? {
-            let asked = (request, 2 * self.wait_max);
-            let answer = links.ask(&leader, &name, asked, async |to, ask| match sweep {
+            let answer = links.ask(&leader, &name, request, async |to, ask| match sweep {
                 Sweep::Purge => to.purge_queue(ask).await,
                 Sweep::Redrive => to.redrive_queue(ask).await,
             });

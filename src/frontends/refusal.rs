@@ -424,7 +424,6 @@ impl From<QueueError> for Refusal {
         let (code, reason) = match &error {
             QueueError::UnknownNamespace => (Code::NotFound, "UNKNOWN_NAMESPACE"),
             QueueError::NameTaken => (Code::AlreadyExists, "EXISTS"),
-            QueueError::Invalid(_) => (Code::InvalidArgument, "INVALID"),
             QueueError::Full => (Code::ResourceExhausted, "TOO_MANY"),
             QueueError::NotNow(_) => (Code::FailedPrecondition, "NOT_NOW"),
             QueueError::Busy => return Self::unavailable(error.to_string()),

@@ -10,7 +10,7 @@ use crate::api::groups::{
     Answering, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
 };
 use crate::api::topics::TopicsApi;
-use crate::cluster::{Catalogue, Command, INTERNAL, INTERNAL_SINCE, Topic, TopicSettings};
+use crate::cluster::{Catalogue, INTERNAL_SINCE, Topic};
 use crate::model::{Clock, NodeId, TopicId, TopicName, with_causes};
 use crate::services::groups::{Answer, Groups, Options, Request};
 use crate::services::host::NotServed;
@@ -112,27 +112,12 @@ impl NodeGroups {
         if self.topic(catalogue).is_some() || !self.0.topics.control().is_current() {
             return;
         }
-        if catalogue.protocol < INTERNAL_SINCE {
-            warn!(
-                self.0.logger,
-                "consumer groups cannot be used yet: upgrade all nodes, then type \
-                `duramen cluster finish-upgrade`"
-            );
-            tokio::time::sleep(REJECTED_PAUSE).await;
-            return;
-        }
         let names = NAMES.iter().filter_map(|name| TopicName::new(name).ok());
         let Some(name) = { names }.find(|name| !catalogue.topics.contains_key(name)) else {
             return;
         };
-        let settings = TopicSettings([(INTERNAL.to_owned(), SERVICE.to_owned())].into());
-        let command = Command::CreateTopic {
-            name,
-            partitions: PARTITIONS,
-            replication_factor: REPLICATION_FACTOR,
-            settings,
-        };
-        if let Err(error) = self.0.topics.control().change(command).await {
+        let created = self.0.hosts.create_topic(name, PARTITIONS, REPLICATION_FACTOR, None).await;
+        if let Err(error) = created {
             warn!(self.0.logger, "consumer groups cannot be used: their topic was not created";
                 "error" => with_causes(&error));
             tokio::time::sleep(REJECTED_PAUSE).await;
@@ -159,9 +144,9 @@ impl NodeGroups {
 
     /// Why this node will not find a coordinator however often it is asked, if that is so.
     fn never(&self) -> Option<GroupError> {
-        let (control, read_only) = (self.0.topics.control(), &self.0.topics.read_only);
-        let catalogue = control.catalogue();
-        let is_known = control.is_current() && catalogue.is_founded();
+        let (catalogue, read_only) =
+            (self.0.topics.control().catalogue(), &self.0.topics.read_only);
+        let is_known = self.0.hosts.knows_all();
         let why = match () {
             () if read_only.is_some() => "a mirror has no consumer groups: use those of its source",
             () if is_known && catalogue.protocol < INTERNAL_SINCE => {

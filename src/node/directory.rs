@@ -1,12 +1,10 @@
 //! The services of users on this node. The registrations are in an internal topic, which most nodes have a copy of.
 
-use super::hosts::Hosts;
+use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated};
 use super::task;
 use super::topics::NodeTopics;
-use crate::api::control::ControlError;
 use crate::api::directory::{DIRECTORY_TOPIC, DirectoryApi, DirectoryError, Registering};
 use crate::api::topics::TopicsApi;
-use crate::cluster::{Command, INTERNAL, INTERNAL_SINCE, RejectionKind, TopicSettings};
 use crate::model::{Clock, TopicId, TopicName};
 use crate::services::directory::{Directory, Register, Registrations};
 use crate::supervision::Supervisor;
@@ -22,7 +20,6 @@ const PARTITION: u32 = 0;
 const REPLICATION_FACTOR: u32 = 7;
 /// How long the first registration may take until its topic can be used.
 const CREATION_MAX: Duration = Duration::from_secs(10);
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// See the module. Cheap to clone.
 #[derive(Clone)]
@@ -62,35 +59,18 @@ impl NodeDirectory {
     }
 
     async fn create(&self) -> Result<(), DirectoryError> {
-        let control = self.topics.control();
-        while !(control.is_current() && control.catalogue().is_founded()) {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-        }
-        if control.catalogue().protocol < INTERNAL_SINCE {
-            let message = "services cannot be registered yet: upgrade all nodes, then type `duramen \
-                           cluster finish-upgrade`";
-            return Err(DirectoryError::NotNow(message.into()));
-        }
         let name = TopicName::new(DIRECTORY_TOPIC)
             .map_err(|error| DirectoryError::NotNow(error.to_string()))?;
-        let command = Command::CreateTopic {
-            name,
-            partitions: 1,
-            replication_factor: REPLICATION_FACTOR,
-            settings: TopicSettings([(INTERNAL.to_owned(), SERVICE.to_owned())].into()),
-        };
-        match control.change(command).await {
-            Err(ControlError::Rejected(rejection)) if rejection.kind == RejectionKind::Exists => {
-                if self.topic().is_none() {
-                    let message = format!(
-                        "the topic {DIRECTORY_TOPIC} is not internal: delete it, as registrations need its name"
-                    );
-                    return Err(DirectoryError::NotNow(message));
-                }
-                Ok(())
-            }
-            changed => changed.map(drop).map_err(|error| DirectoryError::NotNow(error.to_string())),
-        }
+        let created = self.hosts.create_topic(name, 1, REPLICATION_FACTOR, None).await;
+        created.map(drop).map_err(|error| {
+            DirectoryError::NotNow(match error {
+                NotCreated::TooEarly => format!("services cannot be registered yet: {error}"),
+                NotCreated::NameTaken => format!(
+                    "the topic {DIRECTORY_TOPIC} is not internal: delete it, as registrations need its name"
+                ),
+                NotCreated::Refused(error) => error.to_string(),
+            })
+        })
     }
 
     /// Asks this node's replica, as soon as it is known which node leads.

@@ -1,7 +1,10 @@
 //! Runs a service on this node: one host for each replica of the internal topics that hold the service's state.
 
 use super::topics::NodeTopics;
-use crate::cluster::{Catalogue, Topic};
+use crate::api::control::ControlError;
+use crate::cluster::{
+    Catalogue, Command, INTERNAL, INTERNAL_SINCE, OnBehalf, RejectionKind, Topic, TopicSettings,
+};
 use crate::model::{Clock, TopicId, TopicName};
 use crate::services::fold::Service;
 use crate::services::host::{self, ServiceHandle};
@@ -14,6 +17,23 @@ use tokio::task::JoinSet;
 
 /// Pause before a replica that was not there is looked for again.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
+
+/// Pause before a new topic is looked for again.
+pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Why there is no topic for a service.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NotCreated {
+    /// Some nodes do not know internal topics yet.
+    #[error("upgrade all nodes, then type `duramen cluster finish-upgrade`")]
+    TooEarly,
+    /// Users or another service have a topic of this name.
+    #[error("there is another topic of this name")]
+    NameTaken,
+    /// The catalogue was not changed.
+    #[error(transparent)]
+    Refused(#[from] ControlError),
+}
 
 /// A partition of an internal topic.
 type Place = (TopicId, u32);
@@ -58,6 +78,46 @@ impl<S: Service> Hosts<S> {
     ) -> impl Iterator<Item = (&'c TopicName, &'c Topic)> + use<'c, S> {
         let service = self.service;
         catalogue.topics.iter().filter(move |(_, topic)| topic.internal() == Some(service))
+    }
+
+    /// Whether this node knows all topics.
+    pub fn knows_all(&self) -> bool {
+        let control = self.topics.control();
+        control.is_current() && control.catalogue().is_founded()
+    }
+
+    /// Creates a topic of the service on behalf of a client, or finds the one of this name. Returns its number. Waits
+    /// until this node knows all topics, the new one included; the caller limits the time.
+    pub async fn create_topic(
+        &self,
+        name: TopicName,
+        partitions: u32,
+        replication_factor: u32,
+        by: Option<OnBehalf>,
+    ) -> Result<TopicId, NotCreated> {
+        while !self.knows_all() {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+        let control = self.topics.control();
+        if control.catalogue().protocol < INTERNAL_SINCE {
+            return Err(NotCreated::TooEarly);
+        }
+        let settings = TopicSettings([(INTERNAL.to_owned(), self.service.to_owned())].into());
+        let command =
+            Command::CreateTopic { name: name.clone(), partitions, replication_factor, settings };
+        match control.change_for(by, command).await {
+            Err(ControlError::Rejected(known)) if known.kind == RejectionKind::Exists => {}
+            created => {
+                created?;
+            }
+        }
+        loop {
+            if let Some(topic) = control.catalogue().topics.get(&name) {
+                let is_ours = topic.internal() == Some(self.service);
+                return is_ours.then_some(topic.id).ok_or(NotCreated::NameTaken);
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
     }
 
     /// Follows the catalogue until the node stops.

@@ -1,18 +1,17 @@
 //! The work queue on this node: each namespace is an internal topic, whose leader serves it.
 
-use super::hosts::Hosts;
+use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated};
 use super::queue_readings::QueueReadings;
 use super::queue_results::QueueResults;
 use super::task;
 use super::topics::NodeTopics;
-use crate::api::control::ControlError;
 use crate::api::partition::{LeaderHint, PartitionApi};
 use crate::api::queue::{
     Answering, Delivery, Dequeue, Enqueued, MessageId, Namespace, NewMessage, QueueApi, QueueError,
     QueueStatus, Settle, Sweep, Xid,
 };
 use crate::api::topics::TopicsApi;
-use crate::cluster::{Command, INTERNAL, INTERNAL_SINCE, OnBehalf, RejectionKind, TopicSettings};
+use crate::cluster::{Catalogue, Command, OnBehalf, Topic};
 use crate::frontends::route::Route;
 use crate::model::{Clock, TopicId, TopicName};
 use crate::services::queue::{Answer, Leased, Recent, Request, Shard};
@@ -32,7 +31,6 @@ const PARTITION: u32 = 0;
 const REPLICATION_FACTOR: u32 = 3;
 /// How long a new namespace may take until it can be used.
 const CREATION_MAX: Duration = Duration::from_secs(10);
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// An answer has no further message beyond so many bytes.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// Messages read from the log at a time, and about how many bytes of them.
@@ -98,12 +96,6 @@ impl NodeQueues {
         });
     }
 
-    /// Whether this node knows all namespaces.
-    fn knows_all(&self) -> bool {
-        let control = self.topics.control();
-        control.is_current() && control.catalogue().is_founded()
-    }
-
     async fn ask(&self, namespace: u32, request: Request) -> Result<Answer, QueueError> {
         let host = self.hosts.get(TopicId(namespace), PARTITION).ok_or(QueueError::Busy)?;
         let answer = host.ask(request).await;
@@ -146,7 +138,7 @@ impl NodeQueues {
         if found.is_some() {
             return found;
         }
-        let name = self.namespace(&namespace.to_string()).ok()?.name;
+        let name = by_number(&self.topics.control().catalogue(), namespace)?.name;
         let partition = self.topics.partitions.get(name.as_str(), PARTITION)?;
         let host = self.hosts.get(TopicId(namespace), PARTITION)?;
         for _ in 0..READS_MAX {
@@ -171,42 +163,32 @@ impl NodeQueues {
     }
 
     async fn create(&self, name: TopicName, by: Option<OnBehalf>) -> Result<Namespace, QueueError> {
-        while !self.knows_all() {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-        }
-        let control = self.topics.control();
-        if control.catalogue().protocol < INTERNAL_SINCE {
-            let message = "the work queue cannot be used yet: upgrade all nodes, then type `duramen \
-                           cluster finish-upgrade`";
-            return Err(QueueError::NotNow(message.into()));
-        }
-        let command = Command::CreateTopic {
-            name: name.clone(),
-            partitions: 1,
-            replication_factor: REPLICATION_FACTOR,
-            settings: TopicSettings([(INTERNAL.to_owned(), SERVICE.to_owned())].into()),
-        };
-        match control.change_for(by, command).await {
-            Ok(_) => {}
-            Err(ControlError::Rejected(rejection)) if rejection.kind == RejectionKind::Exists => {}
-            Err(error) => return Err(QueueError::NotNow(error.to_string())),
-        }
-        loop {
-            if let Some(topic) = control.catalogue().topics.get(&name) {
-                if topic.internal() != Some(SERVICE) {
-                    return Err(QueueError::NameTaken);
-                }
-                let namespace = Namespace { id: topic.id.0, name };
-                while self.leader_elsewhere(&namespace).is_none()
-                    && self.ask(namespace.id, Request::Queues).await.is_err()
-                {
-                    tokio::time::sleep(LOOK_INTERVAL).await;
-                }
-                return Ok(namespace);
+        let created = self.hosts.create_topic(name.clone(), 1, REPLICATION_FACTOR, by).await;
+        let id = created.map_err(|error| match error {
+            NotCreated::NameTaken => QueueError::NameTaken,
+            NotCreated::TooEarly => {
+                QueueError::NotNow(format!("the work queue cannot be used yet: {error}"))
             }
+            NotCreated::Refused(error) => QueueError::NotNow(error.to_string()),
+        })?;
+        let namespace = Namespace { id: id.0, name };
+        while self.leader_elsewhere(&namespace).is_none()
+            && self.ask(namespace.id, Request::Queues).await.is_err()
+        {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
+        Ok(namespace)
     }
+}
+
+/// A topic as a namespace, if it is one.
+fn namespace((name, topic): (&TopicName, &Topic)) -> Option<Namespace> {
+    let is_one = topic.internal() == Some(SERVICE);
+    is_one.then(|| Namespace { id: topic.id.0, name: name.clone() })
+}
+
+fn by_number(catalogue: &Catalogue, number: u32) -> Option<Namespace> {
+    catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number).and_then(namespace)
 }
 
 impl QueueApi for NodeQueues {
@@ -229,20 +211,21 @@ impl QueueApi for NodeQueues {
     }
 
     fn namespaces(&self) -> Vec<Namespace> {
-        let catalogue = self.topics.control().catalogue();
-        let topics = self.hosts.topics_in(&catalogue);
-        topics.map(|(name, topic)| Namespace { id: topic.id.0, name: name.clone() }).collect()
+        self.topics.control().catalogue().topics.iter().filter_map(namespace).collect()
     }
 
     fn namespace(&self, asked: &str) -> Result<Namespace, QueueError> {
-        let all = self.namespaces();
-        let by_name = all.iter().find(|namespace| namespace.name.as_str() == asked);
-        let by_number = || all.iter().find(|namespace| asked.parse() == Ok(namespace.id));
-        match by_name.or_else(by_number) {
-            Some(namespace) => Ok(namespace.clone()),
-            None if self.knows_all() => Err(QueueError::UnknownNamespace),
+        let catalogue = self.topics.control().catalogue();
+        let named = catalogue.topics.get_key_value(asked).and_then(namespace);
+        match named.or_else(|| by_number(&catalogue, asked.parse().ok()?)) {
+            Some(namespace) => Ok(namespace),
+            None if self.hosts.knows_all() => Err(QueueError::UnknownNamespace),
             None => Err(QueueError::Busy),
         }
+    }
+
+    fn namespace_of(&self, id: MessageId) -> Option<Namespace> {
+        by_number(&self.topics.control().catalogue(), id.namespace())
     }
 
     fn target(&self, topic: &str) -> Option<(u32, u32)> {

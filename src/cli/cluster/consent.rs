@@ -28,6 +28,11 @@ impl Consent {
         }
     }
 
+    /// The consent to remove something: asks the person at the terminal, if there is one who is not sure.
+    pub fn to(what: &str, name: &str, is_sure: bool) -> Result<Self, Failure> {
+        Self::without_asking(is_sure).map_or_else(|| Self::ask(what, name), Ok)
+    }
+
     /// Asks the person at the terminal to type the name of what will be removed.
     pub fn ask(what: &str, name: &str) -> Result<Self, Failure> {
         eprint!("{}\ntype \"{}\" to continue: ", crate::model::escape::lines(what), one_line(name));

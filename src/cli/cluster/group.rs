@@ -154,10 +154,7 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
         Act::Reset(reset) => self::reset(reset),
         Act::Delete(Delete { name, yes, about }) => {
             let what = format!("this deletes the group {name} with all its positions");
-            let consent = match Consent::without_asking(yes) {
-                Some(consent) => consent,
-                None => Consent::ask(&what, &name)?,
-            };
+            let consent = Consent::to(&what, &name, yes)?;
             let deleted = about.asked_of_cluster(async |cluster| {
                 cluster.ask_group(PATIENCE, async |groups| groups.delete(&name).await).await
             });

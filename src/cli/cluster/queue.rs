@@ -1,7 +1,7 @@
 //! `duramen queue`: the work queue from a shell.
 
 use super::{About, Class, Consent, Failure, align, block_on, dash};
-use crate::ops::settings::parse_duration;
+use crate::cli::duration::duration;
 use crate::wire::client::{ClientError, Queue};
 use crate::wire::pb::duramen::v1 as pb;
 use clap::{Args, Subcommand};
@@ -96,11 +96,6 @@ fn place(text: &str) -> Result<Place, String> {
     }
 }
 
-fn time(text: &str) -> Result<Duration, String> {
-    parse_duration(text)
-        .ok_or_else(|| "expected a time with its unit, for example 30s or 5m".into())
-}
-
 #[derive(Debug, Args)]
 struct Enqueue {
     /// The queue, as NAMESPACE/QUEUE.
@@ -112,10 +107,10 @@ struct Enqueue {
     #[arg(short, long, default_value_t = 0, allow_hyphen_values = true)]
     priority: i32,
     /// Deliver it only after this time.
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
     delay: Option<Duration>,
     /// Do not deliver it after this time.
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
     ttl: Option<Duration>,
     /// How often to deliver it at most, before it goes to the dead-letter queue [default: 25].
     #[arg(long, value_name = "NUMBER", default_value_t = 0, hide_default_value = true)]
@@ -139,10 +134,10 @@ struct Dequeue {
     #[arg(short = 'n', long, default_value_t = 1)]
     limit: u32,
     /// How long to wait for a message.
-    #[arg(long, value_name = "TIME", value_parser = time, default_value = "0s")]
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "0s")]
     wait: Duration,
     /// How long other workers do not get the messages.
-    #[arg(long, value_name = "TIME", value_parser = time, default_value = "30s")]
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
     lease: Duration,
     /// Finish the messages at once, after they are printed.
     #[arg(long)]
@@ -166,7 +161,7 @@ struct Nack {
     #[arg(required = true)]
     ids: Vec<String>,
     /// Deliver them again only after this time.
-    #[arg(long, value_name = "TIME", value_parser = time, default_value = "0s")]
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "0s")]
     delay: Duration,
     #[command(flatten)]
     about: About,
@@ -254,10 +249,7 @@ pub fn run(args: QueueArgs) -> Result<(), Failure> {
         }
         Act::Purge(Purge { queue: Place { namespace, queue }, yes, about }) => {
             let what = format!("this removes all waiting messages of {namespace}/{queue}");
-            let consent = match Consent::without_asking(yes) {
-                Some(consent) => consent,
-                None => Consent::ask(&what, &queue)?,
-            };
+            let consent = Consent::to(&what, &queue, yes)?;
             let request = pb::SweepQueueRequest { namespace, queue };
             let done = ask(&about, async |queue| queue.purge_queue(request.clone()).await)?;
             consent.tell(&format!("{} messages were removed", done.messages));
@@ -312,10 +304,7 @@ fn namespace(action: NamespaceAct) -> Result<(), Failure> {
         }
         NamespaceAct::Delete { name, yes, about } => {
             let what = format!("this deletes the namespace {name} with all its messages");
-            let consent = match Consent::without_asking(yes) {
-                Some(consent) => consent,
-                None => Consent::ask(&what, &name)?,
-            };
+            let consent = Consent::to(&what, &name, yes)?;
             let request = pb::DeleteNamespaceRequest { name: name.clone() };
             ask(&about, async |queue| queue.delete_namespace(request.clone()).await)?;
             consent.tell(&format!("namespace {name} was deleted with all its messages"));

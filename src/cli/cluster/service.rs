@@ -1,8 +1,8 @@
 //! `duramen service`: registers services of users, which DNS clients find by name.
 
 use super::{About, Failure, block_on};
+use crate::cli::duration::duration;
 use crate::model::escape::one_line;
-use crate::ops::settings::parse_duration;
 use crate::wire::client::Client;
 use crate::wire::pb::duramen::v1::RegisterServiceRequest;
 use clap::{Args, Subcommand};
@@ -32,10 +32,6 @@ enum Verb {
         #[command(flatten)]
         about: About,
     },
-}
-
-fn duration(text: &str) -> Result<Duration, String> {
-    parse_duration(text).ok_or_else(|| "expected a time with its unit, such as 30s or 5m".into())
 }
 
 /// Registers the address, and prints its name in DNS.

@@ -159,10 +159,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
         }
         Act::Delete(Delete { name, yes, about }) => {
             let what = format!("this deletes the topic {name} with all its records, on every node");
-            let consent = match Consent::without_asking(yes) {
-                Some(consent) => consent,
-                None => Consent::ask(&what, &name)?,
-            };
+            let consent = Consent::to(&what, &name, yes)?;
             let request = DeleteTopicRequest { name: name.clone() };
             about.ask(async |admin| admin.delete_topic(request).await)?;
             consent.tell(&format!("topic {name} was deleted with all its records, on every node"));

@@ -167,7 +167,7 @@ impl<'r> Sharing<'r> {
     }
 
     fn answered(&mut self, outcome: Result<(), String>) {
-        // What was not stored is sent again.
+        // Positions that could not be stored are sent again.
         if let (Some(sent), Ok(())) = (self.sent.take(), outcome) {
             self.stored.extend(sent);
         }

@@ -2,7 +2,7 @@
 
 use super::table::align;
 use super::{Class, Common, Failure, asked, block_on, connect};
-use crate::ops::settings::parse_duration;
+use crate::cli::duration::duration;
 use crate::wire::pb::duramen::v1::{DnsFault, DnsFaults};
 use clap::{Args, Subcommand};
 use std::time::Duration;
@@ -76,10 +76,6 @@ impl Kind {
             _ => "fail",
         }
     }
-}
-
-fn duration(text: &str) -> Result<Duration, String> {
-    parse_duration(text).ok_or_else(|| "expected a time with its unit, such as 200ms or 2s".into())
 }
 
 /// Changes or lists the rules, and prints them.

@@ -8,12 +8,12 @@ use super::{
     stdout,
 };
 use crate::cli::address::addresses;
+use crate::cli::duration::duration;
 use crate::cli::path::path;
 use crate::cli::secure::ClientArgs;
 use crate::model::Timestamp;
 use crate::model::escape::one_line;
 use crate::ops::logger::rfc3339;
-use crate::ops::settings::parse_duration;
 use crate::wire::client::Tapped;
 use crate::wire::pb::duramen::v1::{Envelope, TapRequest};
 use clap::Args;
@@ -74,10 +74,6 @@ pub struct TapArgs {
         conflicts_with_all = ["slower_than", "sample"]
     )]
     pub(super) from_log: Vec<PathBuf>,
-}
-
-fn duration(text: &str) -> Result<Duration, String> {
-    parse_duration(text).ok_or_else(|| "expected a time with its unit, such as 500us or 5ms".into())
 }
 
 /// Taps until enough was printed, or the reader has gone.

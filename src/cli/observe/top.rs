@@ -3,8 +3,8 @@
 use super::ps::{handling, headline, remarks, slowest};
 use super::table::align;
 use super::{Failure, NodeAddress, Shape, asked, block_on, connect, json_line, stdout};
+use crate::cli::duration::duration;
 use crate::model::escape;
-use crate::ops::settings::parse_duration;
 use crate::wire::pb::duramen::v1::{Place, TreeResponse};
 use clap::Args;
 use std::collections::HashMap;
@@ -34,7 +34,7 @@ pub struct TopArgs {
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 fn interval(text: &str) -> Result<Duration, String> {
-    let read = parse_duration(text).ok_or("expected a time with its unit, such as 500ms or 2s")?;
+    let read = duration(text)?;
     if read < INTERVAL_MIN {
         return Err(format!("at least {}ms", INTERVAL_MIN.as_millis()));
     }

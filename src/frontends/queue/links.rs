@@ -28,6 +28,8 @@ struct Inner {
     channels: Mutex<BTreeMap<String, Channel>>,
     tls: Option<ClientTls>,
     proof: PeerProof,
+    /// How long a leader may take to answer.
+    answer_max: Duration,
 }
 
 /// The client on whose behalf another node asks; empty for requests of clients.
@@ -39,8 +41,8 @@ pub fn on_behalf_of(headers: &tonic::metadata::MetadataMap) -> String {
 impl QueueLinks {
     /// Connects over TLS if `tls` is given. The other nodes trust the names in requests because of this node's
     /// certificate or `proof`.
-    pub fn new(tls: Option<ClientTls>, proof: PeerProof) -> Self {
-        Self(Arc::new(Inner { channels: Mutex::default(), tls, proof }))
+    pub fn new(tls: Option<ClientTls>, proof: PeerProof, answer_max: Duration) -> Self {
+        Self(Arc::new(Inner { channels: Mutex::default(), tls, proof, answer_max }))
     }
 
     /// Asks the leader for a client.
@@ -48,7 +50,7 @@ impl QueueLinks {
         &self,
         leader: &LeaderHint,
         on_behalf_of: &str,
-        (request, time): (Q, Duration),
+        request: Q,
         call: impl AsyncFnOnce(&mut QueueClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Refusal> {
         let channel = self.channel(&leader.rpc_addr).await?;
@@ -56,7 +58,7 @@ impl QueueLinks {
             .max_decoding_message_size(ANSWER_BYTES_MAX)
             .max_encoding_message_size(ANSWER_BYTES_MAX);
         let mut request = Request::new(request);
-        request.set_timeout(time);
+        request.set_timeout(self.0.answer_max);
         let metadata = request.metadata_mut();
         metadata.insert(FORWARDED, MetadataValue::from_static("1"));
         metadata.insert_bin(ON_BEHALF_OF, MetadataValue::from_bytes(on_behalf_of.as_bytes()));

@@ -353,6 +353,7 @@ impl Shard {
 
     fn queues(&self, now: i64) -> Vec<QueueStatus> {
         let micros = |time: i64| Duration::from_micros(u64::try_from(time).unwrap_or_default());
+        let next_in = self.messages.next_in();
         let mut queues: Vec<QueueStatus> = self
             .messages
             .queues()
@@ -363,7 +364,7 @@ impl Shard {
                 leased,
                 waiting_workers: self.polls.count(name),
                 ready_for: self.messages.ready_since(name).map(|at| micros(now - at)),
-                next_in: self.messages.next_in(name).map(|at| micros(at - now)),
+                next_in: next_in.get(name).map(|at| micros(at - now)),
             })
             .collect();
         queues.sort_by(|a, b| a.queue.cmp(&b.queue));

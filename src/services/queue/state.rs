@@ -289,14 +289,17 @@ impl Messages {
         queue.turn.iter().filter_map(next).min()
     }
 
-    /// When the next message of a queue becomes ready by itself, if that is among the next things to happen.
-    pub fn next_in(&self, queue: &str) -> Option<i64> {
-        let queue = *self.by_name.get(queue)?;
-        let is_of_it = |(_, at): &&(i64, u32)| {
+    /// When the next message of each queue becomes ready by itself, where that is among the next things to happen.
+    pub fn next_in(&self) -> HashMap<&Arc<str>, i64> {
+        let mut next = HashMap::new();
+        for (due, at) in self.timers.iter().take(TIMERS_LOOKED_AT_MAX) {
             let message = &self.messages[*at as usize];
-            message.state != State::Ready && self.lanes[message.lane as usize].queue == queue
-        };
-        self.timers.iter().take(TIMERS_LOOKED_AT_MAX).find(is_of_it).map(|(due, _)| *due)
+            if message.state != State::Ready {
+                let queue = self.lanes[message.lane as usize].queue;
+                next.entry(&self.queues[queue as usize].name).or_insert(*due);
+            }
+        }
+        next
     }
 
     /// The messages of a queue, in no order.

@@ -68,35 +68,49 @@ impl ClusterClient {
         patience: Duration,
         question: impl AsyncFn(&Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let mut way = WayToGroup::new(self.clone(), patience);
-        loop {
-            let asked = async { question(&way.client().await?).await };
-            match asked.await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => way.stumble(error).await?,
-            }
-        }
+        let question = &question;
+        let asked = |client| async move { question(&client).await };
+        WayToNode::new(self.clone(), patience).ask(asked).await
     }
 }
 
-/// The way to the node that coordinates a group.
+/// The way to the node that answers, such as the coordinator of a group.
 #[derive(Debug, Clone)]
-pub(super) struct WayToGroup {
+pub(super) struct WayToNode {
     cluster: ClusterClient,
     patience: Duration,
-    /// The coordinator, if a node has named it.
+    /// The right node, if another one has named it.
     address: Option<String>,
     /// Failures since the last success, and when the first of them was.
     failures: u32,
     since: Duration,
 }
 
-impl WayToGroup {
+impl WayToNode {
     pub fn new(cluster: ClusterClient, patience: Duration) -> Self {
         Self { cluster, patience, address: None, failures: 0, since: Duration::ZERO }
     }
 
-    /// The connection to the coordinator; to any node while that is not known.
+    /// Asks until a node answers.
+    ///
+    /// # Errors
+    /// As [`WayToNode::stumble`].
+    pub async fn ask<T, F: Future<Output = Result<T, ClientError>>>(
+        &mut self,
+        question: impl Fn(Client) -> F,
+    ) -> Result<T, ClientError> {
+        loop {
+            match async { question(self.client().await?).await }.await {
+                Ok(answer) => {
+                    self.found();
+                    return Ok(answer);
+                }
+                Err(error) => self.stumble(error).await?,
+            }
+        }
+    }
+
+    /// The connection to the right node; to any node while that is not known.
     pub async fn client(&self) -> Result<Client, ClientError> {
         match &self.address {
             Some(address) => self.cluster.node(address).await,
@@ -104,7 +118,7 @@ impl WayToGroup {
         }
     }
 
-    /// The coordinator has answered.
+    /// The right node has answered.
     pub fn found(&mut self) {
         self.failures = 0;
     }

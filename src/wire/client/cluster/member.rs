@@ -1,7 +1,7 @@
 //! A member of a consumer group. It keeps its place when the group's coordinator changes.
 
 use super::fetch::{OPEN_MAX, silent};
-use super::groups::WayToGroup;
+use super::groups::WayToNode;
 use super::{ClientError, ClusterClient, Target};
 use crate::model::Offset;
 use crate::wire::pb::duramen::v1 as pb;
@@ -33,7 +33,7 @@ pub enum GroupEvent {
 /// See the module. The member leaves its group when this is dropped.
 #[derive(Debug)]
 pub struct GroupMember {
-    way: WayToGroup,
+    way: WayToNode,
     asked: JoinAs,
     /// The attempt to join, if one is under way. It goes on while nobody waits for it.
     opening: JoinSet<Result<Stream, ClientError>>,
@@ -59,7 +59,7 @@ impl ClusterClient {
     ) -> GroupMember {
         let (group, client) = (group.into(), client.into());
         let asked = JoinAs { group, topics, client, ..JoinAs::default() };
-        let way = WayToGroup::new(self.clone(), patience);
+        let way = WayToNode::new(self.clone(), patience);
         GroupMember { way, asked, opening: JoinSet::new(), stream: None }
     }
 }
@@ -148,7 +148,7 @@ impl GroupMember {
     }
 }
 
-async fn open(way: WayToGroup, asked: JoinAs) -> Result<Stream, ClientError> {
+async fn open(way: WayToNode, asked: JoinAs) -> Result<Stream, ClientError> {
     let client = way.client().await?;
     let (requests, to_node) = mpsc::channel(REQUESTS_WAITING_MAX);
     // Cannot fail: the channel is empty, and its receiver exists.

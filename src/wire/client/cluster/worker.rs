@@ -1,7 +1,7 @@
 //! A worker of the work queue: leases messages, hands them to a handler, and settles them by its result.
 
-use super::groups::WayToGroup;
-use super::{ClientError, ClusterClient};
+use super::groups::WayToNode;
+use super::{Client, ClientError, ClusterClient};
 use crate::model::Timestamp;
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
@@ -105,7 +105,7 @@ impl Worker {
     {
         let Self { source, mut stop } = self;
         let mut working = JoinSet::new();
-        let mut way = WayToGroup::new(source.cluster.clone(), PATIENCE);
+        let mut way = WayToNode::new(source.cluster.clone(), PATIENCE);
         loop {
             let (busy, concurrency) = (working.len(), source.concurrency as usize);
             let messages = tokio::select! {
@@ -144,25 +144,21 @@ impl Source {
     /// Leases as many messages as there is room for beside those that it works on.
     async fn lease_next(
         &self,
-        way: &mut WayToGroup,
+        way: &mut WayToNode,
         working: usize,
     ) -> Result<Vec<pb::DeliveredMessage>, ClientError> {
-        loop {
-            let request = pb::DequeueRequest {
-                namespace: self.namespace.clone(),
-                queue: self.queue.clone(),
-                limit: self.concurrency - working as u32,
-                wait_ms: WAIT.as_millis() as u64,
-                lease_ms: self.lease.as_millis() as u64,
-            };
-            match async { way.client().await?.queue().dequeue(request).await }.await {
-                Ok(answer) => {
-                    way.found();
-                    return Ok(answer.messages);
-                }
-                Err(error) => way.stumble(error).await?,
-            }
-        }
+        let request = pb::DequeueRequest {
+            namespace: self.namespace.clone(),
+            queue: self.queue.clone(),
+            limit: self.concurrency - working as u32,
+            wait_ms: WAIT.as_millis() as u64,
+            lease_ms: self.lease.as_millis() as u64,
+        };
+        let dequeue = |client: Client| {
+            let request = request.clone();
+            async move { client.queue().dequeue(request).await }
+        };
+        Ok(way.ask(dequeue).await?.messages)
     }
 }
 
@@ -215,16 +211,10 @@ impl Held {
         let request = pb::SettleRequest {
             messages: vec![pb::SettledMessage { id, attempt, verdict, produce }],
         };
-        let mut way = WayToGroup::new(self.cluster.clone(), self.lease);
-        loop {
-            match async {
-                way.client().await?.traced(&self.trace).queue().settle(request.clone()).await
-            }
-            .await
-            {
-                Ok(_) => return Ok(()),
-                Err(error) => way.stumble(error).await?,
-            }
-        }
+        let settle = |client: Client| {
+            let request = request.clone();
+            async move { client.traced(&self.trace).queue().settle(request).await }
+        };
+        WayToNode::new(self.cluster.clone(), self.lease).ask(settle).await.map(drop)
     }
 }
