@@ -63,6 +63,9 @@ pub struct Node {
     pub state: NodeState,
 }
 
+/// The label that a node gives itself while its disk is slow. Other nodes then lead its partitions, if they can.
+pub const SLOW_DISK_LABEL: &str = "duramen.slow-disk";
+
 /// Whether a node accepts replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeState {

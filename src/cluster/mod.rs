@@ -13,7 +13,7 @@ mod replay;
 pub use access::{Access, AccessChange, NOT_HELD, OnBehalf};
 pub use catalogue::{
     Catalogue, GroupMembers, Hosted, INTERNAL, INTERNAL_SINCE, Node, NodeState, Placement, Replica,
-    ReplicaState, Topic, TopicSettings,
+    ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,
 };
 pub use check::topic_setting_names;
 pub use command::{Command, GroupNews, NodeSelf, Outcome, Rejection, RejectionKind};

@@ -1,7 +1,9 @@
 //! Plans where replicas should be, one step at a time. Each step is safe by itself, and so is the state
 //! after it. This module changes nothing: the controller's leader proposes the steps as commands.
 
-use super::catalogue::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic};
+use super::catalogue::{
+    Catalogue, Node, NodeState, Placement, Replica, ReplicaState, SLOW_DISK_LABEL, Topic,
+};
 use super::command::Command;
 use crate::model::{GroupId, NodeId, ReplicaId};
 use std::cmp::Reverse;
@@ -239,6 +241,11 @@ impl Plan<'_> {
         {
             return Some(Command::PreferLeader { group: raw, replica });
         }
+        if self.is_slow(first.id)
+            && let Some(replica) = self.successor(placement, None).filter(|id| !self.is_slow(*id))
+        {
+            return Some(Command::PreferLeader { group: raw, replica });
+        }
         // One at a time: a leaving replica must be gone before the next one leaves.
         if placement.replicas.iter().any(|replica| replica.state == ReplicaState::Leaving) {
             return None;
@@ -274,10 +281,16 @@ impl Plan<'_> {
         self.may_lead(replica) && self.is_alive(replica.id.node())
     }
 
-    /// The best next leader: the member whose node leads least.
+    fn is_slow(&self, replica: ReplicaId) -> bool {
+        let node = self.catalogue.nodes.get(&replica.node());
+        node.is_some_and(|node| node.labels.contains_key(SLOW_DISK_LABEL))
+    }
+
+    /// The best next leader: the member whose node leads least, and whose disk is not slow.
     fn successor(&self, placement: &Placement, besides: Option<ReplicaId>) -> Option<ReplicaId> {
         let able = placement.staying().filter(|r| self.can_lead(r) && Some(r.id) != besides);
-        able.map(|replica| replica.id).min_by_key(|id| (self.loads.leaders(id.node()), *id))
+        able.map(|replica| replica.id)
+            .min_by_key(|id| (self.is_slow(*id), self.loads.leaders(id.node()), *id))
     }
 
     /// A replica on a leaving node that is no longer needed there.
@@ -310,7 +323,9 @@ impl Plan<'_> {
             let Some(first) = placement.staying().next().filter(|r| self.can_lead(r)) else {
                 continue;
             };
-            for other in placement.staying().skip(1).filter(|r| self.can_lead(r)) {
+            for other in
+                placement.staying().skip(1).filter(|r| self.can_lead(r) && !self.is_slow(r.id))
+            {
                 let step = Command::PreferLeader { group: group.raw(), replica: other.id };
                 ways.entry(first.id.node()).or_default().entry(other.id.node()).or_insert(step);
             }

@@ -5,7 +5,7 @@ use super::change::Control;
 use crate::actors::handle::PartitionHandle;
 use crate::api::control::{Answered, ControlApi, ControlError, JoinAsked, Joined, Joining};
 use crate::api::presence::Seen;
-use crate::cluster::{Catalogue, Command, NodeSelf, NodeState};
+use crate::cluster::{Catalogue, Command, NodeSelf, NodeState, SLOW_DISK_LABEL};
 use crate::model::{Clock, Disposition, NodeId, ReplicaId, Seldom};
 use slog::{Logger, info, warn};
 use std::fmt;
@@ -329,6 +329,6 @@ fn entry_is(catalogue: &Catalogue, me: &NodeSelf) -> Entry {
         && node.gossip_addr == me.gossip_addr
         && node.version == me.version
         && node.protocol_max == me.protocol_max
-        && node.labels == me.labels;
+        && node.labels.iter().filter(|(key, _)| *key != SLOW_DISK_LABEL).eq(&me.labels);
     if is_current { Entry::Matches } else { Entry::Differs }
 }

@@ -35,6 +35,26 @@ fn replicas_and_leaders_are_balanced_and_stay_so_as_nodes_join() {
 }
 
 #[test]
+fn a_node_with_a_slow_disk_leads_nothing_unless_all_disks_are_slow() {
+    let mut world = World::of(3);
+    world.catalogue.apply(&create("orders", 11, 3)).unwrap();
+    let mut led_by_1 = |slow: &[u32]| {
+        for number in 1..=3 {
+            let mut node = node_self(number, None);
+            if slow.contains(&number) {
+                node.labels.insert(SLOW_DISK_LABEL.into(), "true".into());
+            }
+            world.catalogue.apply(&Command::Register(node)).unwrap();
+        }
+        world.converge();
+        world.assert_whole();
+        let placements = world.catalogue.partitions().map(|(.., placement)| placement);
+        placements.filter(|placement| placement.replicas[0].id.node().0 == 1).count()
+    };
+    assert_eq!([&[][..], &[1], &[], &[1, 2, 3], &[2, 3]].map(&mut led_by_1), [4, 0, 4, 4, 12]);
+}
+
+#[test]
 fn replicas_are_on_different_racks_where_there_are_enough() {
     let mut world = World::of(0);
     world.catalogue = Catalogue::default();
