@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 7] = [
+const FILES: [&str; 8] = [
     "proto/log/v1/log.proto",
     "proto/duramen/v1/log.proto",
     "proto/duramen/v1/observe.proto",
@@ -11,10 +11,11 @@ const FILES: [&str; 7] = [
     "proto/duramen/v1/groups.proto",
     "proto/duramen/v1/queue.proto",
     "proto/duramen/v1/peer.proto",
+    "proto/duramen/plugin/v1/plugin.proto",
 ];
 
 /// Messages that are also shown as JSON, by their field names.
-const SHOWN_AS_JSON: [&str; 35] = [
+const SHOWN_AS_JSON: &[&str] = &[
     "TreeResponse",
     "Place",
     "SlowestMessage",
@@ -24,6 +25,10 @@ const SHOWN_AS_JSON: [&str; 35] = [
     "CommandResponse",
     "AffectedPlace",
     "LogLevels",
+    "AlertsResponse",
+    "Alert",
+    "ListPluginsResponse",
+    "PluginStatus",
     "DnsFaults",
     "RegisterServiceResponse",
     "DnsFault",

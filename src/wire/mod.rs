@@ -25,6 +25,13 @@ pub mod pb {
     }
     /// duramen's own interface.
     pub mod duramen {
+        /// What plugins serve.
+        pub mod plugin {
+            /// `duramen.plugin.v1`
+            pub mod v1 {
+                tonic::include_proto!("duramen.plugin.v1");
+            }
+        }
         /// `duramen.v1`
         pub mod v1 {
             tonic::include_proto!("duramen.v1");
