@@ -63,7 +63,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-env-changed=DURAMEN_COMMIT");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     let descriptors = protox::compile(FILES, ["proto"])?;
-    std::fs::write(out.join("descriptors.bin"), prost::Message::encode_to_vec(&descriptors))?;
+    let mut served = descriptors.clone();
+    served.file.retain(|file| !file.name().ends_with("/plugin.proto"));
+    std::fs::write(out.join("descriptors.bin"), prost::Message::encode_to_vec(&served))?;
     // Nodes check messages from other nodes before they decode them, so these have their own codec.
     let is_peer = |name: &str| name.ends_with("/peer.proto");
     let mut rest = descriptors;

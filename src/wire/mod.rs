@@ -38,6 +38,6 @@ pub mod pb {
             include!(concat!(env!("OUT_DIR"), "/peer/duramen.v1.rs"));
         }
     }
-    /// All of `proto/` as an encoded `FileDescriptorSet`, for reflection.
+    /// What a node serves of `proto/`, as an encoded `FileDescriptorSet`, for reflection.
     pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 }
