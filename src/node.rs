@@ -3,9 +3,10 @@
 //!
 //! ```text
 //! node                         one-for-one; gives up → the process ends with its own exit code
+//! ├─ plugins                   one-for-one, then quarantine: a process each (control thread)
 //! ├─ partitions                one-for-one
 //! │  └─ log/0 …                one-for-all, then quarantine: log ─ raft      (shard thread)
-//! ├─ controller, replicators, audit: see ARCHITECTURE.md
+//! ├─ controller, replicators, audit, alerts: see ARCHITECTURE.md
 //! ├─ access                    applies the catalogue's policy               (control thread)
 //! ├─ queues                    the work queue                               (shard thread)
 //! ├─ planter                   matches the partitions to the catalogue      (control thread)
@@ -16,6 +17,7 @@
 
 mod access;
 mod advertise;
+mod alerts;
 mod audit;
 mod certificates;
 mod cluster;
@@ -41,6 +43,7 @@ mod open_files;
 mod partition;
 mod partitions;
 pub mod peers;
+mod plugins;
 mod queue_readings;
 mod queue_results;
 mod queues;

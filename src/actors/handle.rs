@@ -1,27 +1,35 @@
 //! A partition as front ends use it. It checks and admits requests, and reads through the
 //! state that the partition's actors publish. It stays valid while the actors restart.
 
+mod check;
+mod decode;
+
+pub(super) use check::invalid;
+
 use super::explain::{GroupFacts, OverloadFacts, PartitionFacts};
+use super::plugins::PluginQueue;
 use super::published::{Phase, Published};
 use super::raft::{Body, Propose, RaftActor, ReadIndex};
 use crate::api::partition::{
-    Chunk, LeaderHint, PartitionApi, PartitionState, PartitionStatus, PendingAck, ProduceError,
-    ReadError,
+    AckSender, Chunk, LeaderHint, PartitionApi, PartitionState, PartitionStatus, PendingAck,
+    ProduceError, ReadError,
 };
 use crate::api::readers::Reader;
-use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, Compression, HEADERS_MAX};
+use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression};
 use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
 use crate::model::{
-    Clock, Durability, Header, Offset, Record, ReplicaId, Seldom, Term, Timestamp, with_causes,
+    Clock, Durability, Offset, Record, ReplicaId, Seldom, Term, Timestamp, with_causes,
 };
 use crate::observe::Instruments;
 use crate::observe::metrics::RefusedFor;
-use crate::supervision::{ActorRef, Load, Refused, State};
+use crate::supervision::{ActorRef, Load, Permit, Refused, State};
 use bytes::Bytes;
+use check::{check_records, check_request};
+use decode::decode;
 use slog::{Logger, warn};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
 
@@ -48,6 +56,7 @@ struct Inner {
     overload: Mutex<Overload>,
     logger: Logger,
     instruments: Instruments,
+    plugins: OnceLock<Arc<PluginQueue>>,
 }
 
 /// The latest refusals for load, and how many of them were not logged yet.
@@ -84,6 +93,7 @@ impl PartitionHandle {
                 overload,
                 logger,
                 instruments,
+                plugins: OnceLock::new(),
             }),
             None,
         )
@@ -102,7 +112,7 @@ impl PartitionHandle {
     /// As there.
     pub fn copy_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
         let bytes = raw.len();
-        self.check_request(bytes)?;
+        check_request(&self.0.limits, bytes)?;
         let whole = batch::receive(raw, &self.0.limits).map_err(invalid)?;
         self.propose(Body::Copied(whole), bytes)
     }
@@ -120,6 +130,21 @@ impl PartitionHandle {
         self.propose(Body::Batches(batch), bytes)
     }
 
+    /// From now on appends wait in this queue first. A partition gets at most one.
+    pub fn pass_through(&self, plugins: Arc<PluginQueue>) {
+        self.0.plugins.get_or_init(|| plugins);
+    }
+
+    /// Requests that were refused since the replica was started.
+    pub fn refused(&self) -> u64 {
+        self.0.refused.load(Ordering::Relaxed)
+    }
+
+    /// Its restarts since then.
+    pub fn restarts(&self) -> u64 {
+        self.0.raft.restarts()
+    }
+
     /// What the partition publishes.
     pub fn published(&self) -> &Arc<Published> {
         &self.0.published
@@ -133,13 +158,47 @@ impl PartitionHandle {
         if inner.published.is_follower() {
             return Err(self.not_leader());
         }
-        let permit = inner.raft.admit(bytes).map_err(|refused| self.refuse(refused))?;
+        if let Some(plugins) = inner.plugins.get() {
+            return plugins.push(body, bytes).unwrap_or_else(|| {
+                // The actors of a partition stop together, and the raft actor's refusal says why.
+                drop(self.admit(bytes)?);
+                let message = "the partition is starting; nothing was stored".into();
+                Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER })
+            });
+        }
+        let permit = self.admit(bytes)?;
         let (answer, pending) = PendingAck::channel();
-        inner
-            .raft
-            .tell(Propose { body, bytes, answer, permit })
-            .map_err(|refused| self.refuse(refused))?;
+        self.tell(Propose { body, bytes, answer, permit })?;
         Ok(pending)
+    }
+
+    /// Proposes what plugins have made of a request, if that is within the limits. Else the producer gets the error too.
+    pub(super) fn propose_transformed(
+        &self,
+        body: Body,
+        answer: AckSender,
+    ) -> Result<(), ProduceError> {
+        let bytes = match &body {
+            Body::Records(records) => check_records(&self.0.limits, records),
+            Body::Batches(all) | Body::Copied(all) => {
+                check_request(&self.0.limits, all.len_bytes()).map(|()| all.len_bytes())
+            }
+        };
+        match bytes.and_then(|bytes| Ok((bytes, self.admit(bytes)?))) {
+            Ok((bytes, permit)) => self.tell(Propose { body, bytes, answer, permit }),
+            Err(error) => {
+                answer.send(Err(error.clone()));
+                Err(error)
+            }
+        }
+    }
+
+    fn admit(&self, bytes: usize) -> Result<Permit, ProduceError> {
+        self.0.raft.admit(bytes).map_err(|refused| self.refuse(refused))
+    }
+
+    fn tell(&self, proposal: Propose) -> Result<(), ProduceError> {
+        self.0.raft.tell(proposal).map_err(|refused| self.refuse(refused))
     }
 
     /// The front end that forwards the request adds the leader's address.
@@ -152,15 +211,6 @@ impl PartitionHandle {
         };
         let hint = |node| LeaderHint { node, rpc_addr: String::new(), term };
         ProduceError::NotLeader { message, leader: node.map(hint) }
-    }
-
-    /// A request becomes one entry, so the limit for one batch holds for all its batches together.
-    fn check_request(&self, batch_bytes: usize) -> Result<(), ProduceError> {
-        let batch_bytes_max = self.0.limits.batch_bytes_max;
-        if batch_bytes > batch_bytes_max {
-            return Err(invalid(BatchError::BatchTooLarge { batch_bytes, batch_bytes_max }));
-        }
-        Ok(())
     }
 
     fn refuse(&self, refused: Refused) -> ProduceError {
@@ -236,6 +286,7 @@ impl PartitionHandle {
             in_flight: raft.in_flight(),
             in_flight_max: raft.admission().messages_max,
             overload: overload.lock().unwrap_or_else(PoisonError::into_inner).streak,
+            plugins: self.0.plugins.get().and_then(|plugins| plugins.chain.trouble()),
             in_flight_bytes: raft.in_flight_bytes(),
             in_flight_bytes_max: raft.admission().bytes_max,
         }
@@ -308,100 +359,19 @@ fn refused_for(refused: &Refused) -> RefusedFor {
     }
 }
 
-fn invalid(error: BatchError) -> ProduceError {
-    let message = match &error {
-        BatchError::RecordTooLarge { .. } => {
-            format!("{error} (log.record_bytes_max); send smaller ones")
-        }
-        BatchError::BatchTooLarge { .. } | BatchError::DecompressedTooLarge { .. } => {
-            format!("{error} (log.batch_bytes_max)")
-        }
-        _ => error.to_string(),
-    };
-    match error {
-        BatchError::BatchTooLarge { .. }
-        | BatchError::RecordTooLarge { .. }
-        | BatchError::DecompressedTooLarge { .. }
-        | BatchError::SnappyBlockTooLarge { .. } => ProduceError::TooLarge { message },
-        _ => ProduceError::Invalid { message },
-    }
-}
-
-/// The most that a record can take in a batch: its bytes and the widest framing of each part.
-fn encoded_bytes_max(record: &Record) -> usize {
-    const FRAMING: usize = 48;
-    const PART: usize = 10;
-    let part = |payload: &Option<crate::model::Payload>| payload.as_deref().map_or(0, <[u8]>::len);
-    let headers: usize =
-        record.headers.iter().map(|h| 2 * PART + h.key.len() + part(&h.value)).sum();
-    FRAMING + part(&record.key) + part(&record.value) + headers
-}
-
-/// Decodes records from `from` on: at most `max_records` and `max_bytes`, but at least one.
-/// Counts decoded bytes, because compressed batches within the limit can hold many times as much.
-fn decode(
-    batches: Bytes,
-    limits: BatchLimits,
-    from: Offset,
-    max_records: usize,
-    max_bytes: usize,
-) -> Result<Vec<(Offset, Record)>, ReadError> {
-    let mut records = Vec::new();
-    let mut bytes = 0;
-    for item in batch::records(batches, limits) {
-        let (offset, record) =
-            item.map_err(|error| ReadError::Corrupt { message: error.to_string() })?;
-        if offset < from {
-            continue;
-        }
-        bytes += payload_bytes(&record);
-        if !records.is_empty() && (records.len() >= max_records || bytes > max_bytes) {
-            break;
-        }
-        records.push((offset, record));
-    }
-    Ok(records)
-}
-
-fn payload_bytes(record: &Record) -> usize {
-    let part = |payload: &Option<crate::model::Payload>| payload.as_deref().map_or(0, <[u8]>::len);
-    // A header without content takes memory all the same.
-    let header = |h: &Header| size_of::<Header>() + h.key.len() + part(&h.value);
-    let headers: usize = record.headers.iter().map(header).sum();
-    part(&record.key) + part(&record.value) + headers
-}
-
 impl PartitionApi for PartitionHandle {
     fn propose_records(&self, mut records: Vec<Record>) -> Result<PendingAck, ProduceError> {
         let mut now = None;
-        let mut bytes = 0;
-        for record in &mut records {
-            if record.timestamp == Timestamp(0) {
-                record.timestamp = *now.get_or_insert_with(|| self.0.clock.wall());
-            }
-            if record.headers.len() > HEADERS_MAX {
-                let problem = "it has too many headers; at most 65536 are accepted";
-                return Err(invalid(BatchError::MalformedRecord { record: 0, problem }));
-            }
-            let record_bytes = encoded_bytes_max(record);
-            if record_bytes > self.0.limits.record_bytes_max {
-                let record_bytes_max = self.0.limits.record_bytes_max;
-                return Err(invalid(BatchError::RecordTooLarge { record_bytes, record_bytes_max }));
-            }
-            bytes += record_bytes;
+        for record in records.iter_mut().filter(|record| record.timestamp == Timestamp(0)) {
+            record.timestamp = *now.get_or_insert_with(|| self.0.clock.wall());
         }
-        if records.is_empty() {
-            return Err(ProduceError::Invalid {
-                message: "a request needs at least one record".into(),
-            });
-        }
-        self.check_request(bytes)?;
+        let bytes = check_records(&self.0.limits, &records)?;
         self.propose(Body::Records(records), bytes)
     }
 
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
         let bytes = raw.len();
-        self.check_request(bytes)?;
+        check_request(&self.0.limits, bytes)?;
         let whole = batch::validate(raw, &self.0.limits).map_err(invalid)?;
         if whole.batch_count() > 1 && whole.producers().next().is_some() {
             return Err(ProduceError::Invalid {
@@ -520,7 +490,7 @@ impl PartitionApi for PartitionHandle {
             term: published.term(),
             durability: self.0.durability,
             flushes: published.flushes(),
-            refused: self.0.refused.load(Ordering::Relaxed),
+            refused: self.refused(),
             restarts: u32::try_from(raft.restarts()).unwrap_or(u32::MAX),
             role: replica.role,
             leader: replica.leader,
@@ -528,49 +498,5 @@ impl PartitionApi for PartitionHandle {
             // The source has at least the records that are here, even if its last report is older.
             source_end: published.source_end().map(|end| end.max(published.high_watermark())),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_compressed_batch_is_decoded_no_further_than_asked_for() {
-        let mut builder = BatchBuilder::new().with_compression(Compression::Zstd);
-        for _ in 0..100 {
-            builder.push(&Record::of_value(vec![7; 1000], Timestamp(1))).unwrap();
-        }
-        let batches = builder.finish().unwrap().stamped(Offset(0), 1).into_bytes();
-        assert!(batches.len() < 2000, "it was compressed to {}", batches.len());
-        let limits = BatchLimits {
-            batch_bytes_max: 1 << 20,
-            record_bytes_max: 1 << 20,
-            decompressed_bytes_max: 1 << 20,
-        };
-        let offsets = |from, max_records, max_bytes| {
-            let found = decode(batches.clone(), limits, Offset(from), max_records, max_bytes);
-            found.unwrap().iter().map(|(offset, _)| offset.0).collect::<Vec<_>>()
-        };
-        assert_eq!(offsets(0, 1000, 3500), [0, 1, 2]);
-        assert_eq!(offsets(98, 1000, 3500), [98, 99]);
-        assert_eq!(offsets(5, 1000, 1), [5], "at least one");
-        assert_eq!(offsets(5, 2, 1 << 20), [5, 6]);
-    }
-
-    #[test]
-    fn headers_without_content_count_in_what_an_answer_may_hold() {
-        const HEADERS: usize = 1_000;
-        let mut builder = BatchBuilder::new();
-        for _ in 0..10 {
-            let headers = (0..HEADERS).map(|_| ("", None));
-            builder.push_parts(None, None, headers, Timestamp(0)).unwrap();
-        }
-        let batches = builder.finish().unwrap().into_bytes();
-        let read = |records: usize| {
-            let bytes_max = records * HEADERS * size_of::<Header>();
-            decode(batches.clone(), BatchLimits::default(), Offset(0), 100, bytes_max).unwrap()
-        };
-        assert_eq!((read(0).len(), read(3).len(), read(10).len()), (1, 3, 10));
     }
 }

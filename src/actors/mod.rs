@@ -16,6 +16,7 @@ pub mod log;
 pub mod membership;
 pub mod observer;
 pub mod peers;
+pub mod plugins;
 pub mod published;
 pub mod raft;
 pub mod replicator;

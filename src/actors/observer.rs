@@ -9,11 +9,15 @@ pub use crate::api::observe::{
     OpenTap, PlaceKind, PlaceReport, TreeReport,
 };
 
+use super::plugins::Plugins;
 use crate::api::observe::{Explanation, Subject};
+use crate::api::plugins::PluginsApi;
 use crate::api::{report, state_name};
 use crate::model::Clock;
+use crate::observe::alerts::{Alert, Alerts};
 use crate::observe::{Hub, Pattern, TapFilter};
 use crate::supervision::{ActorPath, State, TreeError, TreeHandle, TreeStatus};
+use arc_swap::ArcSwap;
 use slog::{Logger, info};
 use std::fmt;
 use std::sync::Arc;
@@ -40,6 +44,10 @@ pub struct Observer {
     pub log_levels: Option<Arc<dyn LogLevelControl>>,
     /// Explains why something waits.
     pub explainer: Arc<dyn Explainer>,
+    /// The alerts after the latest round.
+    pub alerts: Arc<ArcSwap<Alerts>>,
+    /// The plugins.
+    pub plugins: Arc<Plugins>,
     /// The front end that operators use. It cannot be quarantined, because nobody could release it.
     pub entrance: ActorPath,
     /// Logs what operators do.
@@ -153,6 +161,14 @@ impl ObserveApi for Observer {
             Subject::Node => unknown("node".into()),
             Subject::Partition(path) | Subject::Actor(path) => unknown(path),
         })
+    }
+
+    fn alerts(&self) -> Vec<Alert> {
+        self.alerts.load().list()
+    }
+
+    fn plugins(&self) -> &dyn PluginsApi {
+        &*self.plugins
     }
 
     fn act(&self, action: Action, place: String, reason: String) -> Acting {

@@ -11,6 +11,7 @@ pub mod leadership;
 pub mod observe;
 pub mod partition;
 mod place;
+pub mod plugins;
 pub mod presence;
 pub mod queue;
 pub mod readers;

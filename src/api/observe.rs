@@ -3,7 +3,9 @@
 pub use super::place::{InHand, PlaceKind, PlaceReport, TreeReport};
 pub use super::reason::Reason;
 
+use super::plugins::PluginsApi;
 use crate::model::Disposition;
+use crate::observe::alerts::Alert;
 use crate::observe::{Pattern, Tap, TapFilter, TooManyTaps};
 use std::fmt;
 use std::future::Future;
@@ -29,6 +31,12 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// When the subject does not exist.
     fn explain(&self, subject: Subject) -> Result<Explanation, ObserveError>;
+
+    /// The active alerts, then those that have ended, the newest first.
+    fn alerts(&self) -> Vec<Alert>;
+
+    /// The node's plugins.
+    fn plugins(&self) -> &dyn PluginsApi;
 
     /// Acts on a part of the node, given by its path or an unambiguous end
     /// of it. `reason` is logged, and shown while the part is quarantined.

@@ -27,6 +27,8 @@ pub enum Reason {
     SlowFlush,
     /// The other replicas are slow to store what was written.
     SlowReplica,
+    /// A plugin of its topic does not answer.
+    PluginUnavailable,
     /// It rejects requests until some of those in progress are answered.
     Overloaded,
     /// A thread from before its restart still uses the disk.
@@ -71,7 +73,7 @@ pub enum Reason {
 
 impl Reason {
     /// All reasons, the worst first.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::Quarantined,
         Self::Hung,
         Self::NoMajority,
@@ -84,6 +86,7 @@ impl Reason {
         Self::Electing,
         Self::SlowFlush,
         Self::SlowReplica,
+        Self::PluginUnavailable,
         Self::Overloaded,
         Self::Fenced,
         Self::Recovering,
@@ -121,6 +124,7 @@ impl Reason {
             Self::Electing => "electing",
             Self::SlowFlush => "slow_flush",
             Self::SlowReplica => "slow_replica",
+            Self::PluginUnavailable => "plugin_unavailable",
             Self::Overloaded => "overloaded",
             Self::Fenced => "fenced",
             Self::Recovering => "recovering",

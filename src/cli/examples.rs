@@ -37,6 +37,20 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen edge ls                                       what the edge on this machine holds",
     ),
     (
+        "plugin",
+        "\
+  duramen plugin list
+  duramen plugin doc greeter
+  duramen plugin call greeter Ada
+  duramen topic alter orders --set plugins=schema       the plugin checks each record of orders",
+    ),
+    (
+        "alerts",
+        "\
+  duramen alerts
+  duramen alerts --all --addr n2:8400                   of another node, also those that have ended",
+    ),
+    (
         "produce",
         "\
   duramen produce log 'hello, log'                      one record

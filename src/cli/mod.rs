@@ -117,6 +117,8 @@ enum Command {
     Service(cluster::service::ServiceArgs),
     /// Spoil DNS answers of a running node, to test clients.
     Dns(observe::dns::DnsArgs),
+    /// List and call the plugins of a running node.
+    Plugin(observe::plugin::PluginArgs),
     /// Show the state of a cluster, or finish an upgrade.
     Cluster(cluster::status::ClusterArgs),
     /// Show, change and test the permissions of clients.
@@ -139,6 +141,8 @@ enum Command {
     Tap(observe::tap::TapArgs),
     /// Explain why a node, a partition or an actor waits, and what to do about it.
     Explain(observe::explain::ExplainArgs),
+    /// Show what is unusual at a running node: a slow disk, a lagging follower, a flood.
+    Alerts(observe::alerts::AlertsArgs),
     /// Restart a part of a running node, take it out of service or bring it back.
     Actor(observe::actor::ActorArgs),
     /// Show or change the log levels of a running node.
@@ -207,6 +211,8 @@ pub fn run() -> ExitCode {
         Some(Command::Top(args)) => observe::top::run(&args),
         Some(Command::Tap(args)) => observe::tap::run(&args),
         Some(Command::Explain(args)) => observe::explain::run(args),
+        Some(Command::Alerts(args)) => observe::alerts::run(args),
+        Some(Command::Plugin(args)) => observe::plugin::run(args),
         Some(Command::Actor(args)) => observe::actor::run(args),
         Some(Command::Log(args)) => observe::levels::run(args),
         Some(Command::Crash(args)) => crash::run(&args),

@@ -3,11 +3,13 @@
 //! On a terminal they print tables, elsewhere JSON with the field names of `proto/duramen/v1/observe.proto`.
 
 pub mod actor;
+pub mod alerts;
 pub mod dns;
 pub mod explain;
 pub mod levels;
 mod many;
 mod merge;
+pub mod plugin;
 pub mod ps;
 mod sequence;
 pub mod table;

@@ -24,19 +24,24 @@ enum Kind {
     Age,
     Durability,
     Service,
+    Plugins,
+    RejectOrSkip,
 }
 
 /// The settings that a topic may have, each with the first protocol that accepts it.
 ///
 /// Rejected commands stay in the controller's log and are checked again at every start. If a newer version
 /// accepted one of them, later topics would get other numbers. A new setting therefore needs the next protocol.
-const SETTINGS: [(&str, Kind, u32); 6] = [
+const SETTINGS: [(&str, Kind, u32); 9] = [
     ("retention_bytes", Kind::Size, PROTOCOL_MIN),
     ("retention_age", Kind::Age, PROTOCOL_MIN),
     ("segment_bytes_max", Kind::Size, PROTOCOL_MIN),
     ("durability", Kind::Durability, PROTOCOL_MIN),
     ("segment_age_max", Kind::Age, 4),
     (INTERNAL, Kind::Service, INTERNAL_SINCE),
+    ("plugins", Kind::Plugins, 6),
+    ("plugin_deadline", Kind::Age, 6),
+    ("plugin_unavailable", Kind::RejectOrSkip, 6),
 ];
 
 const SIZE_UNITS: [(&str, u64); 9] = [
@@ -175,6 +180,11 @@ pub fn settings(
                 (levels.iter().any(|level| level.name() == value), "fsync, interval or os")
             }
             Kind::Service => (is_name(value), "the name of a service"),
+            Kind::Plugins => {
+                let are_names = value.split(',').all(|name| is_name(name.trim()));
+                (is_text(value) && are_names, "names of plugins, as schema,redact")
+            }
+            Kind::RejectOrSkip => (matches!(&**value, "reject" | "skip"), "reject or skip"),
         };
         if !is_sound {
             return Err(Rejection::invalid(format!(

@@ -1,13 +1,40 @@
 //! Converts what is observed inside a node to protobuf messages. gRPC sends them, HTTP shows them as JSON.
 
 use crate::api::observe::{Acted, Explanation, LogLevels, PlaceReport, Subject, TreeReport};
+use crate::api::plugins::PluginStatus;
 use crate::api::readiness::NodeInfo;
 use crate::frontends::dns::{DELAY_MAX, DnsFaults, Fault, FaultKind};
 use crate::model::Clock;
 use crate::observe::Seen;
+use crate::observe::alerts::Alert;
 use crate::wire::pb::duramen::v1 as pb;
 use hickory_proto::rr::Name;
 use std::time::Duration;
+
+/// The alerts of a node.
+pub fn alerts(alerts: Vec<Alert>) -> pb::AlertsResponse {
+    let alert = |alert: Alert| pb::Alert {
+        kind: alert.worst.cause.kind().into(),
+        subject: alert.subject(),
+        sentence: alert.sentence(),
+        advice: alert.advice(),
+        since_ms: alert.since.0,
+        ended_ms: alert.ended.map(|at| at.0),
+        reaction: alert.reaction,
+    };
+    pb::AlertsResponse { alerts: alerts.into_iter().map(alert).collect() }
+}
+
+/// A plugin.
+pub fn plugin(status: PluginStatus) -> pb::PluginStatus {
+    let PluginStatus { name, address, pid, accepted, rejected, unavailable } = status;
+    let state = match (&address, pid) {
+        (None, _) => "down",
+        (Some(_), Some(_)) => "running",
+        (Some(_), None) => "external",
+    };
+    pb::PluginStatus { name, state: state.into(), address, pid, accepted, rejected, unavailable }
+}
 
 /// The supervisor tree of a node.
 pub fn tree(report: TreeReport, node: &NodeInfo) -> pb::TreeResponse {

@@ -84,6 +84,15 @@ impl<T: TopicsApi> Route<T> {
         client: Option<&AuthContext>,
     ) -> Result<PendingAck, NotTaken> {
         self.quotas.admit(client, || what.len_bytes())?;
+        if let (Some(flood), Some(client)) = (self.quotas.floods().find(topic, partition), client) {
+            flood.admit(client, what.len_bytes()).map_err(|retry_after| {
+                let message = format!(
+                    "this client floods {topic}/{partition} and is slowed down (alerts.throttle_floods); nothing was \
+                     stored: try again in {retry_after:.0?}"
+                );
+                ProduceError::Overloaded { message, retry_after }
+            })?;
+        }
         let leader = match self.topics.partition(topic, partition)? {
             Found::Here(here) if !here.is_follower() => {
                 return Ok(match what {

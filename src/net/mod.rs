@@ -8,6 +8,7 @@ pub mod connections;
 pub mod counted;
 pub mod denials;
 pub mod drain;
+pub mod floods;
 pub mod handshake;
 pub mod listener;
 pub mod quota;

@@ -2,6 +2,7 @@
 //! is the subject that it authenticated as, else its IP address. All ports of a node count together.
 
 use super::authenticator::AuthContext;
+use super::floods::Floods;
 use super::sources::source;
 use crate::guards::{SlidingWindow, TokenBucket, TokenBucketOptions};
 use crate::model::Clock;
@@ -79,6 +80,15 @@ impl QuotaClient {
     /// An anonymous client: an address of IPv4, or a network of IPv6.
     pub fn at(address: IpAddr) -> Self {
         Self::Address(source(address))
+    }
+}
+
+impl fmt::Display for QuotaClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Subject(name) => name.fmt(f),
+            Self::Address(address) => address.fmt(f),
+        }
     }
 }
 
@@ -195,6 +205,7 @@ struct Shared {
     /// `None`: there are no limits.
     usage: Option<SharedUsage>,
     rejected: Tally,
+    floods: Floods,
 }
 
 #[derive(Debug)]
@@ -215,7 +226,12 @@ impl Quotas {
         let is_on = limits != QuotaLimits::default();
         let usage = Mutex::new(QuotaUsage::new(limits));
         let usage = is_on.then_some(SharedUsage { usage, clock });
-        Self(Arc::new(Shared { usage, rejected: Tally::default() }))
+        Self(Arc::new(Shared { usage, ..Shared::default() }))
+    }
+
+    /// The limits for single partitions, which come and go with alerts.
+    pub fn floods(&self) -> &Floods {
+        &self.0.floods
     }
 
     /// As [`QuotaUsage::admit`]. Other nodes and this process have no quota, nor has `None`.

@@ -2,12 +2,13 @@
 //! is a partition's or the controller's, which differ only in name and settings.
 
 use super::files::{self, Mark};
-use super::supervisor;
+use super::{plugins, supervisor};
 use crate::actors::gather::GatherOptions;
 use crate::actors::groups::{Groups, Here, Wanted};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::log::{self as log_actor, Crew, Lives, LogActor, LogPlan};
 use crate::actors::peers::PeerPost;
+use crate::actors::plugins::Plugins;
 use crate::actors::published::Published;
 use crate::actors::raft::{self as raft_actor, RaftActor, RaftOptions, RaftPlan};
 use crate::api::leadership::Leadership;
@@ -52,6 +53,7 @@ pub(super) struct PartitionContext {
     pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
     pub post: Arc<dyn PeerPost>,
+    pub plugins: Arc<Plugins>,
     /// What connections to other nodes are secured with.
     pub tls: Option<ClientTls>,
     pub seed: u64,
@@ -87,6 +89,15 @@ impl PartitionPlan {
                 topic.join(partition.to_string())
             }
             None => settings.data_dir.join("controller"),
+        }
+    }
+
+    fn log_settings(&self, own: &Settings, logger: &Logger) -> LogSettings {
+        let settings = overridden(own, &self.settings, logger);
+        match self.place {
+            None => of_controller(settings),
+            Some(_) if self.settings.0.contains_key(INTERNAL) => of_service(settings),
+            Some(_) => settings,
         }
     }
 
@@ -136,12 +147,7 @@ impl Partition {
         let supervisor = parent.try_supervisor(spec.named(wanted.name()))?;
         let path = supervisor.path().clone();
         let partition_logger = logger.new(o!("actor" => path.clone()));
-        let mut log_settings = overridden(settings, &wanted.settings, &partition_logger);
-        if wanted.settings.0.contains_key(INTERNAL) {
-            log_settings = of_service(log_settings);
-        } else if wanted.place.is_none() {
-            log_settings = of_controller(log_settings);
-        }
+        let log_settings = wanted.log_settings(settings, &partition_logger);
         let options = log_options(&log_settings);
         let limits = options.batch;
         let published = Arc::new(Published::default());
@@ -193,6 +199,7 @@ impl Partition {
             partition_logger,
             instruments.clone(),
         );
+        plugins::guard(&handle, &supervisor, context, wanted, &log_settings, limits)?;
         Ok(Self { path, handle, log, plan, metrics })
     }
 }
@@ -209,11 +216,15 @@ fn log_below(
     })
 }
 
-fn raft_spec(settings: &Settings) -> ChildSpec {
-    let admission = Admission {
+pub(super) fn admission(settings: &Settings) -> Admission {
+    Admission {
         messages_max: settings.admission.messages_max as usize,
         bytes_max: settings.admission.bytes_max.len(),
-    };
+    }
+}
+
+fn raft_spec(settings: &Settings) -> ChildSpec {
+    let admission = admission(settings);
     let hang_after = settings.supervision.hang_after;
     let mailbox_len_max = admission.messages_max;
     ChildSpec { hang_after, admission, mailbox_len_max, ..raft_actor::spec() }
@@ -238,6 +249,7 @@ fn of_controller(own: LogSettings) -> LogSettings {
         durability: Durability::Fsync,
         retention_bytes: None,
         retention_age: None,
+        plugins: Vec::new(),
         record_bytes_max: own.record_bytes_max.max(least.record_bytes_max),
         batch_bytes_max: own.batch_bytes_max.max(least.batch_bytes_max),
         segment_bytes_max: own.segment_bytes_max.max(least.segment_bytes_max),
@@ -325,7 +337,7 @@ mod tests {
                 let topic = TopicSettings([(name.to_owned(), (*value).to_owned())].into());
                 overridden(&own, &topic, &logger) != own.log
             };
-            assert!(["3MiB", "3h", "os"].iter().any(changes), "{name}");
+            assert!(["3MiB", "3h", "os", "skip"].iter().any(changes), "{name}");
         }
     }
 }

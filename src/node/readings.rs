@@ -5,10 +5,12 @@ use super::certificates::Certificates;
 use super::group_lag::GroupReadings;
 use super::mirror::Copies;
 use super::open_files;
+use super::partition::PartitionContext;
 use super::partitions::{Local, Registry};
 use super::queue_readings::QueueReadings;
 use super::topics::status_of;
 use crate::actors::log::Crew;
+use crate::actors::plugins::Plugins;
 use crate::actors::replicator::Peers;
 use crate::api::partition::{PartitionState, PartitionStatus};
 use crate::frontends::dns::DnsFaults;
@@ -20,6 +22,7 @@ use crate::net::call_limit::CallLimit;
 use crate::net::listener::ConnectionCounters;
 use crate::net::quota::Quotas;
 use crate::net::request_body::RequestBudget;
+use crate::observe::alerts::Alerts;
 use crate::observe::metrics::catalogue as of;
 use crate::observe::metrics::{LogMetrics, Measure, Snapshot};
 use crate::observe::{Hub, Instruments};
@@ -27,6 +30,7 @@ use crate::ops::crash::{CrashCounts, CrashStore};
 use crate::ops::logger::LogControl;
 use crate::ops::telemetry::process;
 use crate::supervision::{ExitReason, Kind, State, TreeHandle, TreeStatus};
+use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -76,18 +80,21 @@ pub(super) struct Readings {
     pub groups: Arc<GroupReadings>,
     /// The work queue's namespaces that this node leads.
     pub queue: Arc<QueueReadings>,
+    /// The alerts after the latest round.
+    pub alerts: Arc<ArcSwap<Alerts>>,
+    plugins: Arc<Plugins>,
 }
 
 impl Readings {
     pub fn new(
         partitions: Registry,
-        instruments: Instruments,
         hub: Arc<Hub>,
         log_control: Option<LogControl>,
-        (crashes, crew): (Arc<CrashStore>, Arc<Crew>),
+        (crashes, context): (Arc<CrashStore>, &PartitionContext),
         (peers, copies): (Arc<Peers>, Option<Arc<Copies>>),
         started_at: Timestamp,
     ) -> Arc<Self> {
+        let PartitionContext { instruments, crew, plugins, .. } = context.clone();
         // All series are there from the start, also before the front ends are.
         for protocol in [&grpc::PROTOCOL, &http::PROTOCOL, &kafka::PROTOCOL, &dns::PROTOCOL] {
             instruments.metrics.protocol(protocol);
@@ -115,6 +122,8 @@ impl Readings {
             authenticator: OnceLock::new(),
             groups: Arc::default(),
             queue: Arc::default(),
+            alerts: Arc::default(),
+            plugins,
         })
     }
 
@@ -258,6 +267,8 @@ impl Measure for Readings {
         self.peers.read(&mut snapshot);
         self.groups.read(&mut snapshot);
         self.queue.read(&mut snapshot);
+        self.plugins.read(&mut snapshot);
+        self.alerts.load().read(&mut snapshot);
         if let Some(copies) = &self.copies {
             copies.read(&mut snapshot);
         }

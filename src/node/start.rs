@@ -2,6 +2,7 @@
 //! the cluster, the APIs of the front ends, and the listeners.
 
 use super::access::Access;
+use super::alerts::Alerter;
 use super::audit::{AuditCopy, tell_cut_off};
 use super::certificates::Certificates;
 use super::cluster::Cluster;
@@ -22,7 +23,7 @@ use super::sockets::{Sockets, local_addr};
 use super::topics::NodeTopics;
 use super::{
     ClusterView, MirrorPlan, Node, NodeError, Surroundings, advertise, housekeeping, instruments,
-    mirror, open_files, reconcile_partitions, supervisor,
+    mirror, open_files, plugins, reconcile_partitions, supervisor,
 };
 use crate::actors::groups::Groups;
 use crate::actors::log::Crew;
@@ -103,14 +104,14 @@ impl Node {
         let read_only = mirrored.as_ref().map(MirrorPlan::read_only);
         let (cluster, copies) = base.cluster(mirrored, partitions.registry());
         access.clone().below(&base.root, Arc::clone(&cluster.control));
-        base.tend(&partitions, &cluster);
+        let readings = base.readings(partitions.registry(), copies);
+        base.tend(&partitions, &cluster, &readings);
 
         let view = base.view(&cluster, &access);
         let groups = base.groups(&view, &cluster);
         let registry = partitions.registry().clone();
         let topics = NodeTopics { partitions: registry, groups: groups.clone(), read_only };
         base.copy_audit(&audit, &topics, &access);
-        let readings = base.readings(partitions.registry(), copies);
         let complaints = Complaints::new(Arc::clone(&base.clock), base.named("node/frontends"));
         let observer = base.observer(partitions.registry(), groups, &complaints, &readings);
         let ends = base.ends(&topics, &access);
@@ -191,11 +192,7 @@ impl Base {
         let settings = Arc::new(advertise::settled(settings, rpc_addr, kafka_addr, &actor_logger));
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
         let filter = log_control.clone().map(|control| Arc::new(control) as Arc<dyn MessageFilter>);
-        let limits = HubLimits {
-            entries_max: settings.recorder.messages_max as usize,
-            lines_per_second_max: u64::from(settings.logger.messages_per_second_max),
-        };
-        let hub = Hub::new(logger.clone(), filter, limits);
+        let hub = Hub::new(logger.clone(), filter, hub_limits(&settings));
         let crashes = CrashStore::new(&settings, logger.clone());
         let seed = seed.unwrap_or_else(|| clock.wall().0.unsigned_abs());
         let root = Supervisor::new(
@@ -223,6 +220,7 @@ impl Base {
             groups: Arc::<Groups>::default(),
             leadership: Arc::new(Leadership::new(Arc::clone(&clock))),
             post: Arc::clone(&peers) as Arc<dyn PeerPost>,
+            plugins: plugins::below(&root, &settings, &logger),
             tls: tls.map(|tls| tls.expecting(ExpectedServer::Node)),
             seed,
         };
@@ -266,11 +264,12 @@ impl Base {
         Ok(partitions)
     }
 
-    /// Starts what looks after the partitions: housekeeping, and the task that starts and stops them.
-    fn tend(&self, partitions: &Partitions, cluster: &Cluster) {
+    /// Starts what looks after the partitions: housekeeping, alerts, and the task that starts and stops them.
+    fn tend(&self, partitions: &Partitions, cluster: &Cluster, readings: &Arc<Readings>) {
         housekeeping::below(&self.root, partitions.registry().clone(), cluster.home.clone());
         let (control, actor_logger) = (Arc::clone(&cluster.control), self.named("node/planter"));
         reconcile_partitions::below(&self.root, partitions.clone(), control, actor_logger);
+        self.alerter(cluster, readings).below(&self.root);
     }
 
     /// The node's view of its cluster: agreed on with the other nodes, or, for a mirror, read from its source.
@@ -427,6 +426,16 @@ impl Base {
         }
     }
 
+    fn alerter(&self, cluster: &Cluster, readings: &Arc<Readings>) -> Alerter {
+        Alerter {
+            settings: self.settings.alerts.clone(),
+            readings: Arc::clone(readings),
+            control: Arc::clone(&cluster.control),
+            clock: Arc::clone(&self.clock),
+            logger: self.named("node/alerts"),
+        }
+    }
+
     fn hand_over(&self) -> HandOver {
         HandOver {
             groups: Arc::clone(&self.partition_context.groups),
@@ -446,10 +455,9 @@ impl Base {
     fn readings(&self, registry: &Registry, copies: Option<Arc<Copies>>) -> Arc<Readings> {
         let readings = Readings::new(
             registry.clone(),
-            self.instruments.clone(),
             Arc::clone(&self.hub),
             self.log_control.clone(),
-            (Arc::clone(&self.crashes), Arc::clone(&self.partition_context.crew)),
+            (Arc::clone(&self.crashes), &self.partition_context),
             (Arc::clone(&self.peers), copies),
             self.clock.wall(),
         );
@@ -491,6 +499,8 @@ impl Base {
             clock: Arc::clone(&self.clock),
             log_levels: own_logger.map(|logger| Arc::new(logger) as Arc<dyn LogLevelControl>),
             explainer: Arc::new(explainer),
+            alerts: Arc::clone(&readings.alerts),
+            plugins: Arc::clone(&self.partition_context.plugins),
             entrance: self.root.path().child("frontends").child("grpc"),
             logger: self.named("node"),
         })
@@ -530,6 +540,13 @@ impl Base {
             dns.watch_below(&self.root, self.named("node/dns-records"));
             context.dns_below(&frontends, shard, dns, self.named("node/frontends/dns"));
         }
+    }
+}
+
+fn hub_limits(settings: &Settings) -> HubLimits {
+    HubLimits {
+        entries_max: settings.recorder.messages_max as usize,
+        lines_per_second_max: u64::from(settings.logger.messages_per_second_max),
     }
 }
 

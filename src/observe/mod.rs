@@ -5,6 +5,7 @@
 //! readings and two uncontended locks (`benches/observe.rs`). Without the feature
 //! `observe` recorders keep nothing. That build exists to measure the cost.
 
+pub mod alerts;
 mod book;
 mod call;
 mod complaints;

@@ -15,6 +15,7 @@ pub mod home;
 mod kafka;
 mod layers;
 mod list;
+mod plugins;
 mod proglog;
 mod rules;
 mod sample;
@@ -28,6 +29,7 @@ pub use error::{Fault, SettingsError};
 pub use kafka::KafkaAddr;
 pub use layers::{CLIENTS_VARIABLE, Flag, Loaded, Origin, SERVERS_VARIABLE, Sources};
 pub use list::*;
+pub use plugins::{CommandLine, Named, WhenUnavailable};
 pub use sample::sample_file;
 pub use value::{ByteSize, LogFormat, Url, Value, parse_duration, show_duration};
 

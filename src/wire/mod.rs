@@ -9,6 +9,7 @@ pub mod dial;
 mod leave;
 pub mod origin;
 pub mod peer;
+pub mod plugin;
 pub mod read_ahead;
 pub mod topic_uuid;
 mod turned_away;

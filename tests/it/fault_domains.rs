@@ -19,13 +19,14 @@ const QUEUES: &str = "node/queues";
 const HOUSEKEEPING: &str = "node/housekeeping";
 const PLANTER: &str = "node/planter";
 const ACCESS: &str = "node/access";
+const ALERTS: &str = "node/alerts";
 const AUDIT: &str = "node/audit";
 const GROUP_LOG: &str = "node/controller/group/log";
 const GROUP_RAFT: &str = "node/controller/group/raft";
 const CATALOGUE: &str = "node/controller/catalogue";
 const FORMATION: &str = "node/controller/formation";
 const GOSSIP: &str = "node/membership/gossip";
-const ACTORS: [&str; 17] = [
+const ACTORS: [&str; 18] = [
     LOG,
     RAFT,
     GRPC,
@@ -37,6 +38,7 @@ const ACTORS: [&str; 17] = [
     HOUSEKEEPING,
     PLANTER,
     ACCESS,
+    ALERTS,
     AUDIT,
     GROUP_LOG,
     GROUP_RAFT,

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod access;
+mod alerts;
 mod asking;
 mod bad_days;
 mod bench;
@@ -26,6 +27,7 @@ mod observe;
 mod open_files;
 mod panic_storm;
 mod partitions;
+mod plugins;
 mod producers;
 mod queue;
 mod queue_faults;

@@ -113,6 +113,8 @@ pub struct PartitionFacts {
     pub in_flight_bytes_max: usize,
     /// The latest series of refusals for load.
     pub overload: Option<OverloadFacts>,
+    /// What happens to records, and why, if a plugin of the topic has failed lately.
+    pub plugins: Option<String>,
 }
 
 /// A series of requests that were refused for load, shortly one after another.

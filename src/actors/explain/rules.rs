@@ -122,6 +122,7 @@ fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
         handlers(known, facts),
         disk(known, facts),
         slow_replica(known, facts),
+        plugins(known),
         overload(known, facts),
     ];
     let mut found: Vec<Explanation> =
@@ -306,6 +307,15 @@ fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
         }
         _ => None,
     }
+}
+
+fn plugins(known: &PartitionFacts) -> Option<Explanation> {
+    Some(Explanation {
+        sentence: known.plugins.clone()?,
+        next: "the plugin is called again for the next request".into(),
+        advice: "duramen plugin list; the node's log has the plugin's output".into(),
+        ..said(known.path(), Reason::PluginUnavailable)
+    })
 }
 
 fn overload(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {

@@ -78,6 +78,7 @@ fn calm() -> Facts {
             in_flight_bytes: 0,
             in_flight_bytes_max: 1 << 20,
             overload: None,
+            plugins: None,
         }],
         joining: None,
         cluster: ClusterFacts::default(),

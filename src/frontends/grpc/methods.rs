@@ -58,7 +58,7 @@ pub static PROTOCOL: Protocol = Protocol {
 };
 
 /// What each method needs of its caller.
-const TABLE: [(&str, Needed); 58] = [
+const TABLE: &[(&str, Needed)] = &[
     ("/log.v1.Log/Produce", Topic(Produce)),
     ("/log.v1.Log/Consume", Topic(Consume)),
     ("/log.v1.Log/ConsumeStream", Topic(Consume)),
@@ -113,6 +113,10 @@ const TABLE: [(&str, Needed); 58] = [
     ("/duramen.v1.Observe/ListDnsFaults", Whole(Observe)),
     ("/duramen.v1.Observe/AddDnsFault", Whole(Admin)),
     ("/duramen.v1.Observe/ClearDnsFaults", Whole(Admin)),
+    ("/duramen.v1.Observe/Alerts", Whole(Observe)),
+    ("/duramen.v1.Observe/ListPlugins", Whole(Observe)),
+    ("/duramen.v1.Observe/CallPlugin", Whole(Admin)),
+    ("/duramen.v1.Observe/PluginDocs", Whole(Observe)),
     ("/duramen.v1.Peer/Exchange", Node),
     ("/duramen.v1.Peer/Join", Node),
     ("/duramen.v1.Peer/Change", Node),

@@ -7,6 +7,7 @@ use super::dispatch::Client;
 use super::{Answer, Answers, deadline};
 use crate::access::{ANYONE, Action as Deed};
 use crate::api::observe::{Action, ObserveApi};
+use crate::api::plugins::{PluginError, PluginRequest};
 use crate::api::readiness::NodeInfo;
 use crate::frontends::dns::DnsFaults;
 use crate::frontends::observe as words;
@@ -47,6 +48,15 @@ pub struct ObserveService {
 }
 
 impl ObserveService {
+    async fn ask_plugin(&self, name: String, request: PluginRequest) -> Answer<pb::PluginText> {
+        let answer = self.observer.plugins().ask(name, request).await;
+        let text = answer.map_err(|error| match error {
+            PluginError::Unknown(_) => Refusal::not_found(error.to_string()),
+            PluginError::Failed { .. } => Refusal::not_now(error.to_string()),
+        })?;
+        Ok(Response::new(pb::PluginText { text }))
+    }
+
     fn dns_faults(&self) -> Result<&DnsFaults, Refusal> {
         let none =
             "this node does not answer DNS queries: start it with --dns-addr, or ask another one";
@@ -176,6 +186,31 @@ impl pb::observe_server::Observe for ObserveService {
         auth.acted(format!("log levels {spec}"), "asked for".into());
         let levels = self.observer.set_log_levels(&spec).map_err(Refusal::from)?;
         Ok(Response::new(words::log_levels(levels)))
+    }
+
+    async fn alerts(&self, _: Request<pb::AlertsRequest>) -> Answer<pb::AlertsResponse> {
+        Ok(Response::new(words::alerts(self.observer.alerts())))
+    }
+
+    async fn list_plugins(
+        &self,
+        _: Request<pb::ListPluginsRequest>,
+    ) -> Answer<pb::ListPluginsResponse> {
+        let plugins = self.observer.plugins().list().into_iter().map(words::plugin).collect();
+        Ok(Response::new(pb::ListPluginsResponse { plugins }))
+    }
+
+    async fn call_plugin(&self, request: Request<pb::CallPluginRequest>) -> Answer<pb::PluginText> {
+        from_this_machine(request.extensions())?;
+        let auth = AuthContext::of(request.extensions());
+        let pb::CallPluginRequest { name, arguments } = request.into_inner();
+        let name = checked(name, "name")?;
+        auth.acted(format!("call of plugin {name}"), "asked for".into());
+        self.ask_plugin(name, PluginRequest::Do(arguments)).await
+    }
+
+    async fn plugin_docs(&self, request: Request<pb::PluginDocsRequest>) -> Answer<pb::PluginText> {
+        self.ask_plugin(checked(request.into_inner().name, "name")?, PluginRequest::Docs).await
     }
 
     async fn list_dns_faults(&self, _: Request<pb::ListDnsFaultsRequest>) -> Answer<pb::DnsFaults> {

@@ -64,9 +64,17 @@ pub fn propose<T: TopicsApi>(
     };
     let until = Instant::now() + time.min(session.app.limits.request_deadline);
     let batches = topics.iter().flat_map(|(_, partitions)| partitions);
-    let throttle_ms = session.throttle(|| batches.map(|(_, batches)| batches.len()).sum());
+    let mut throttle_ms = session.throttle(|| batches.map(|(_, batches)| batches.len()).sum());
     let topics = topics.into_iter().map(|(topic, partitions)| {
-        let propose = |(index, batches)| session.propose(&topic, index, batches);
+        let propose = |(index, batches): (i32, Bytes)| {
+            let bytes = batches.len();
+            let part = session.propose(&topic, index, batches);
+            if let (Ok(name), Ok(_)) = (topic.name(), &part.proposed) {
+                throttle_ms =
+                    throttle_ms.max(session.throttle_flood(name, index.cast_unsigned(), bytes));
+            }
+            part
+        };
         let parts = partitions.into_iter().map(propose).collect();
         (topic, parts)
     });

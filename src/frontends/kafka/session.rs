@@ -137,11 +137,20 @@ impl<T> Session<T> {
     /// Counts a request for the client's quota. If it is over that, the connection is paused: returns for how many
     /// milliseconds. The answer contains that time, and the client then sends nothing for as long.
     pub fn throttle(&mut self, bytes: impl FnOnce() -> usize) -> i32 {
-        let pause = self.app.quotas.throttle(Some(&self.auth), 1, bytes);
+        self.pause(self.app.quotas.throttle(Some(&self.auth), 1, bytes))
+    }
+
+    /// As [`Session::throttle`], for a partition that the client may be flooding.
+    pub fn throttle_flood(&mut self, topic: &str, partition: u32, bytes: usize) -> i32 {
+        let flood = self.app.quotas.floods().find(topic, partition);
+        flood.map_or(0, |flood| self.pause(flood.count(&self.auth, bytes)))
+    }
+
+    fn pause(&mut self, pause: Duration) -> i32 {
         // Clients give up on requests that wait longer. What is left counts for the next pause.
         let pause = pause.min(self.app.limits.request_deadline);
         if !pause.is_zero() {
-            self.paused_until = Some(Instant::now() + pause);
+            self.paused_until = self.paused_until.max(Some(Instant::now() + pause));
         }
         i32::try_from(pause.as_millis()).unwrap_or(i32::MAX)
     }

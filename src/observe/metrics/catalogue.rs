@@ -241,6 +241,10 @@ catalogue! {
     QUEUE_READY_FOR = "duramen_queue_ready_seconds" Gauge "s" ["namespace"]
         "How long the next message of the work queue has been ready.";
 
+    PLUGIN_REQUESTS = "duramen_plugin_requests_total" Counter "{request}" ["plugin", "outcome"]
+        "Produce requests that a plugin accepted or rejected, or for which it was unavailable.";
+    ALERTS = "duramen_alerts" Gauge "{alert}" ["kind"]
+        "Active alerts.";
     TAPS = "duramen_taps_open" Gauge "{tap}" []
         "Open taps.";
     TAPS_DROPPED = "duramen_tap_dropped_messages_total" Counter "{message}" []

@@ -12,6 +12,7 @@ pub use snapshot::{Sample, Snapshot, TEXT_CONTENT_TYPE, Value};
 
 use catalogue as of;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 /// Why a partition refused an append request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -142,6 +143,12 @@ impl LogMetrics {
     /// The histograms of flushes, created at the first use.
     pub fn flushes(&self) -> &FlushHistograms {
         self.flushes.get_or_init(Box::default)
+    }
+
+    /// How many flushes there were, and how long they took together.
+    pub fn flush_totals(&self) -> (u64, Duration) {
+        let (count, ns) = self.flushes.get().map(|all| all.duration.totals()).unwrap_or_default();
+        (count, Duration::from_nanos(ns))
     }
 
     /// Adds the metrics of a log, or the sums of several logs, to a snapshot.

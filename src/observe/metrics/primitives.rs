@@ -110,6 +110,12 @@ impl Histogram {
         self.observe(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
     }
 
+    /// How many values were noted, and their sum in the unit in which they were noted.
+    pub fn totals(&self) -> (u64, u64) {
+        let count = self.counts.iter().map(|count| count.load(Ordering::Relaxed)).sum();
+        (count, self.sum.load(Ordering::Relaxed))
+    }
+
     /// What it holds. Values that are noted meanwhile may be in the counts and not yet in the sum.
     pub fn read(&self) -> Distribution {
         let bound = |power| (self.first << power) as f64 * self.scale;

@@ -1,7 +1,10 @@
 //! The settings of a node, each declared once; `declare.rs` explains the form. A setting of section `log` is also one
 //! of topics if `cluster/check.rs` accepts its name there.
 
-use super::{ByteSize, GossipKey, HostPort, KafkaAddr, Labels, LogFormat, Url, Value};
+use super::{
+    ByteSize, CommandLine, GossipKey, HostPort, KafkaAddr, Labels, LogFormat, Named, Url, Value,
+    WhenUnavailable,
+};
 use crate::model::Durability;
 use crate::ops::logger::LevelSpec;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -185,6 +188,37 @@ settings! {
         gather_fraction: f64 = 0.9, in 0.0..=1.0;
         /// Longest wait for log.gather_fraction.
         gather_wait_max: Duration = ms(1), in ms(0)..=ms(100);
+        /// The plugins that check and change records before they are stored, in this order. Usually set for one topic.
+        plugins: Vec<String> = Vec::new();
+        /// How long each plugin may take for the records of one request. After that it counts as unavailable.
+        plugin_deadline: Duration = secs(5), in ms(1)..=hours(1);
+        /// What happens to records while a plugin is unavailable. reject: the producer gets an error that it can retry.
+        /// skip: they are stored without that plugin.
+        plugin_unavailable: WhenUnavailable = WhenUnavailable::Reject;
+    }
+
+    /// Plugins.
+    #[derive(Eq)]
+    plugins: PluginSettings {
+        /// Plugins that the node starts, restarts and stops, each as `NAME=PROGRAM ARGUMENTS`.
+        programs: Named<CommandLine> = Named::default();
+        /// Plugins that something else runs, each as `NAME=HOST:PORT`. The connection is not encrypted.
+        servers: Named<HostPort> = Named::default();
+        /// How long a program may take to print its address.
+        start_timeout: Duration = secs(10), in ms(100)..=hours(1);
+        /// How often a program is restarted within supervision.window. If it ends once more, it is taken out of service.
+        restarts_max: u32 = 10, in 0..=1000;
+    }
+
+    /// Alerts.
+    #[derive(Eq)]
+    alerts: AlertSettings {
+        /// Time between two measurements of each partition. Seven unusual ones out of eight raise an alert.
+        interval: Duration = secs(2), in ms(50)..=hours(1);
+        /// While the disk of this node is unusually slow, other nodes lead its partitions.
+        hand_over_leadership: bool = false;
+        /// While one client floods a partition, that client is slowed down.
+        throttle_floods: bool = false;
     }
 
     /// Gossip between nodes.

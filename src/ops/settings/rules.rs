@@ -34,6 +34,7 @@ pub fn broken(settings: &Settings) -> Vec<(&'static str, String)> {
         broken.push(("gossip.addr", gossip_from_outside(settings.gossip.addr)));
     }
     dns_fits(settings, &mut broken);
+    plugins_fit(settings, &mut broken);
     cluster_fits(settings, &mut broken);
     certificates_fit(settings, &mut broken);
     access_fits(settings, &mut broken);
@@ -46,6 +47,20 @@ pub fn broken(settings: &Settings) -> Vec<(&'static str, String)> {
         }
     }
     broken
+}
+
+fn plugins_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+    let (programs, servers) = (&settings.plugins.programs.0, &settings.plugins.servers.0);
+    if let Some(name) = servers.keys().find(|name| programs.contains_key(*name)) {
+        broken.push(("plugins.servers", format!("plugins.programs has {name} too; rename one")));
+    }
+    let is_unknown = |name: &&String| !programs.contains_key(*name) && !servers.contains_key(*name);
+    if let Some(name) = settings.log.plugins.iter().find(is_unknown) {
+        broken.push((
+            "log.plugins",
+            format!("declare {name} in plugins.programs or plugins.servers"),
+        ));
+    }
 }
 
 fn sizes_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {

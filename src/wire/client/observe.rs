@@ -131,6 +131,46 @@ impl Observer {
         self.read(answered)
     }
 
+    /// The node's alerts.
+    ///
+    /// # Errors
+    /// The node cannot be reached.
+    pub async fn alerts(&mut self) -> Result<pb::AlertsResponse, ClientError> {
+        let answered = self.grpc.alerts(pb::AlertsRequest {}).await;
+        self.read(answered)
+    }
+
+    /// The node's plugins.
+    ///
+    /// # Errors
+    /// The node cannot be reached.
+    pub async fn plugins(&mut self) -> Result<pb::ListPluginsResponse, ClientError> {
+        let answered = self.grpc.list_plugins(pb::ListPluginsRequest {}).await;
+        self.read(answered)
+    }
+
+    /// Calls a plugin.
+    ///
+    /// # Errors
+    /// The node has no such plugin, the plugin fails, or the node cannot be reached.
+    pub async fn call_plugin(
+        &mut self,
+        name: String,
+        arguments: Vec<String>,
+    ) -> Result<pb::PluginText, ClientError> {
+        let answered = self.grpc.call_plugin(pb::CallPluginRequest { name, arguments }).await;
+        self.read(answered)
+    }
+
+    /// The documentation of a plugin.
+    ///
+    /// # Errors
+    /// As [`Observer::call_plugin`].
+    pub async fn plugin_docs(&mut self, name: String) -> Result<pb::PluginText, ClientError> {
+        let answered = self.grpc.plugin_docs(pb::PluginDocsRequest { name }).await;
+        self.read(answered)
+    }
+
     fn read<T>(&self, answered: Result<Response<T>, Status>) -> Result<T, ClientError> {
         answered.map(Response::into_inner).map_err(|status| ClientError::of(status, &self.address))
     }

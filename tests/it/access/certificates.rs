@@ -66,7 +66,7 @@ fn lacking(path: &str) -> String {
             Some(action) => of(&action.to_lowercase(), "other"),
             None => of("admin", "*"),
         },
-        ("duramen.v1.Observe", "Command" | "SetLogLevels") => of("admin", "*"),
+        ("duramen.v1.Observe", "Command" | "SetLogLevels" | "CallPlugin") => of("admin", "*"),
         ("duramen.v1.Observe", "AddDnsFault" | "ClearDnsFaults") => of("admin", "*"),
         ("duramen.v1.Observe", _) => of("observe", "*"),
         _ => "only nodes may call this, and the certificate is that of canary, no node's: it has to say \

@@ -60,10 +60,11 @@ fn what_a_live_node_shows_is_the_catalogue_and_counts_what_clients_did() {
     assert_eq!(status, 400);
 
     let (text, after) = scrape(&node.http);
-    // This node has no peers, groups, queues or certificate, and is no mirror.
+    // This node has no peers, groups, queues, plugins or certificate, and is no mirror.
     let of_peers = |family: &Family| {
         family.labels.contains(&"node")
             || family.labels.contains(&"group")
+            || family.labels.contains(&"plugin")
             || family.labels.contains(&"namespace")
             || family.name.starts_with("duramen_mirror_")
             || family.name.starts_with("duramen_tls_certificate_")
@@ -130,6 +131,7 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
             "housekeeping",
             "planter",
             "access",
+            "alerts",
             "audit",
             "catalogue",
             "formation",

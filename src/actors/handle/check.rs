@@ -1,0 +1,71 @@
+//! Checks a produce request against the limits of its partition.
+
+use crate::api::partition::ProduceError;
+use crate::log::batch::{BatchError, BatchLimits, HEADERS_MAX};
+use crate::model::Record;
+
+/// Returns the most bytes that the records can take in a batch.
+pub(super) fn check_records(
+    limits: &BatchLimits,
+    records: &[Record],
+) -> Result<usize, ProduceError> {
+    let mut bytes = 0;
+    for record in records {
+        if record.headers.len() > HEADERS_MAX {
+            let problem = "it has too many headers; at most 65536 are accepted";
+            return Err(invalid(BatchError::MalformedRecord { record: 0, problem }));
+        }
+        let record_bytes = encoded_bytes_max(record);
+        if record_bytes > limits.record_bytes_max {
+            let record_bytes_max = limits.record_bytes_max;
+            return Err(invalid(BatchError::RecordTooLarge { record_bytes, record_bytes_max }));
+        }
+        bytes += record_bytes;
+    }
+    if records.is_empty() {
+        return Err(ProduceError::Invalid {
+            message: "a request needs at least one record".into(),
+        });
+    }
+    check_request(limits, bytes)?;
+    Ok(bytes)
+}
+
+/// A request becomes one entry, so the limit for one batch holds for all its batches together.
+pub(super) fn check_request(limits: &BatchLimits, batch_bytes: usize) -> Result<(), ProduceError> {
+    let batch_bytes_max = limits.batch_bytes_max;
+    if batch_bytes > batch_bytes_max {
+        return Err(invalid(BatchError::BatchTooLarge { batch_bytes, batch_bytes_max }));
+    }
+    Ok(())
+}
+
+/// The error for the producer of a batch.
+pub(in crate::actors) fn invalid(error: BatchError) -> ProduceError {
+    let message = match &error {
+        BatchError::RecordTooLarge { .. } => {
+            format!("{error} (log.record_bytes_max); send smaller ones")
+        }
+        BatchError::BatchTooLarge { .. } | BatchError::DecompressedTooLarge { .. } => {
+            format!("{error} (log.batch_bytes_max)")
+        }
+        _ => error.to_string(),
+    };
+    match error {
+        BatchError::BatchTooLarge { .. }
+        | BatchError::RecordTooLarge { .. }
+        | BatchError::DecompressedTooLarge { .. }
+        | BatchError::SnappyBlockTooLarge { .. } => ProduceError::TooLarge { message },
+        _ => ProduceError::Invalid { message },
+    }
+}
+
+/// The most that a record can take in a batch: its bytes and the widest framing of each part.
+fn encoded_bytes_max(record: &Record) -> usize {
+    const FRAMING: usize = 48;
+    const PART: usize = 10;
+    let part = |payload: &Option<crate::model::Payload>| payload.as_deref().map_or(0, <[u8]>::len);
+    let headers: usize =
+        record.headers.iter().map(|h| 2 * PART + h.key.len() + part(&h.value)).sum();
+    FRAMING + part(&record.key) + part(&record.value) + headers
+}

@@ -1,0 +1,86 @@
+//! Decodes stored batches for readers that want single records.
+
+use crate::api::partition::ReadError;
+use crate::log::batch::{self, BatchLimits};
+use crate::model::{Header, Offset, Record};
+use bytes::Bytes;
+
+/// Decodes records from `from` on: at most `max_records` and `max_bytes`, but at least one.
+/// Counts decoded bytes, because compressed batches within the limit can hold many times as much.
+pub(super) fn decode(
+    batches: Bytes,
+    limits: BatchLimits,
+    from: Offset,
+    max_records: usize,
+    max_bytes: usize,
+) -> Result<Vec<(Offset, Record)>, ReadError> {
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    for item in batch::records(batches, limits) {
+        let (offset, record) =
+            item.map_err(|error| ReadError::Corrupt { message: error.to_string() })?;
+        if offset < from {
+            continue;
+        }
+        bytes += payload_bytes(&record);
+        if !records.is_empty() && (records.len() >= max_records || bytes > max_bytes) {
+            break;
+        }
+        records.push((offset, record));
+    }
+    Ok(records)
+}
+
+fn payload_bytes(record: &Record) -> usize {
+    let part = |payload: &Option<crate::model::Payload>| payload.as_deref().map_or(0, <[u8]>::len);
+    // A header without content takes memory all the same.
+    let header = |h: &Header| size_of::<Header>() + h.key.len() + part(&h.value);
+    let headers: usize = record.headers.iter().map(header).sum();
+    part(&record.key) + part(&record.value) + headers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::batch::{BatchBuilder, Compression};
+    use crate::model::Timestamp;
+
+    #[test]
+    fn a_compressed_batch_is_decoded_no_further_than_asked_for() {
+        let mut builder = BatchBuilder::new().with_compression(Compression::Zstd);
+        for _ in 0..100 {
+            builder.push(&Record::of_value(vec![7; 1000], Timestamp(1))).unwrap();
+        }
+        let batches = builder.finish().unwrap().stamped(Offset(0), 1).into_bytes();
+        assert!(batches.len() < 2000, "it was compressed to {}", batches.len());
+        let limits = BatchLimits {
+            batch_bytes_max: 1 << 20,
+            record_bytes_max: 1 << 20,
+            decompressed_bytes_max: 1 << 20,
+        };
+        let offsets = |from, max_records, max_bytes| {
+            let found = decode(batches.clone(), limits, Offset(from), max_records, max_bytes);
+            found.unwrap().iter().map(|(offset, _)| offset.0).collect::<Vec<_>>()
+        };
+        assert_eq!(offsets(0, 1000, 3500), [0, 1, 2]);
+        assert_eq!(offsets(98, 1000, 3500), [98, 99]);
+        assert_eq!(offsets(5, 1000, 1), [5], "at least one");
+        assert_eq!(offsets(5, 2, 1 << 20), [5, 6]);
+    }
+
+    #[test]
+    fn headers_without_content_count_in_what_an_answer_may_hold() {
+        const HEADERS: usize = 1_000;
+        let mut builder = BatchBuilder::new();
+        for _ in 0..10 {
+            let headers = (0..HEADERS).map(|_| ("", None));
+            builder.push_parts(None, None, headers, Timestamp(0)).unwrap();
+        }
+        let batches = builder.finish().unwrap().into_bytes();
+        let read = |records: usize| {
+            let bytes_max = records * HEADERS * size_of::<Header>();
+            decode(batches.clone(), BatchLimits::default(), Offset(0), 100, bytes_max).unwrap()
+        };
+        assert_eq!((read(0).len(), read(3).len(), read(10).len()), (1, 3, 10));
+    }
+}

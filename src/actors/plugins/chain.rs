@@ -1,0 +1,160 @@
+//! Takes the records of one request through the plugins of its topic, in their order.
+
+use super::{Plugin, Plugins};
+use crate::actors::handle::invalid;
+use crate::actors::raft::Body;
+use crate::api::partition::ProduceError;
+use crate::api::plugins::PluginError;
+use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
+use crate::model::{Record, TopicName};
+use crate::wire::plugin::{PluginConnection, Verdict};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// After a failure, requests that wait or arrive within this time do not call the plugin. So they do not each wait for
+/// a plugin that hangs, and do not overtake the request that its producer will send again.
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
+/// For how long `explain` reports a failure, unless a call succeeds.
+const FAILURE_RECENT: Duration = Duration::from_secs(60);
+/// The most records of a request. A record can take a few bytes in a batch, and hundreds once it is decoded.
+const RECORDS_MAX: u32 = 200_000;
+
+/// The plugins of one partition.
+#[derive(Debug)]
+pub struct Chain {
+    /// All plugins of the node.
+    pub plugins: Arc<Plugins>,
+    /// Those that the topic names.
+    pub names: Vec<String>,
+    /// Topic and partition.
+    pub place: (TopicName, u32),
+    /// How long each plugin may take.
+    pub deadline: Duration,
+    /// Whether records are stored without a plugin that is unavailable.
+    pub skips: bool,
+    /// The limits of the partition's batches.
+    pub limits: BatchLimits,
+    /// The plugins whose last call failed, with its time and error.
+    pub failures: Mutex<BTreeMap<String, (Instant, PluginError)>>,
+}
+
+impl Chain {
+    /// What to store for a request. Batches that no plugin changes keep their bytes.
+    pub(super) async fn apply(&self, body: Body, arrived: Instant) -> Result<Body, ProduceError> {
+        let batches = match body {
+            Body::Records(mut records) => {
+                self.transform(&mut records, arrived).await?;
+                return Ok(Body::Records(records));
+            }
+            Body::Batches(batches) => batches,
+            copied @ Body::Copied(_) => return Ok(copied),
+        };
+        if batches.record_count() > RECORDS_MAX {
+            let message = format!(
+                "a topic with plugins takes at most {RECORDS_MAX} records in a request; send smaller batches"
+            );
+            return Err(ProduceError::TooLarge { message });
+        }
+        let decoded = batch::records(batches.bytes().clone(), self.limits);
+        let records: Result<_, _> = decoded.map(|item| item.map(|(_, record)| record)).collect();
+        let mut records = records.map_err(invalid)?;
+        if !self.transform(&mut records, arrived).await? {
+            return Ok(Body::Batches(batches));
+        }
+        rebuild(&batches, &records, self.limits).map(Body::Batches).map_err(invalid)
+    }
+
+    /// Returns whether a plugin has changed the records.
+    async fn transform(
+        &self,
+        records: &mut Vec<Record>,
+        arrived: Instant,
+    ) -> Result<bool, ProduceError> {
+        let mut is_changed = false;
+        for name in &self.names {
+            let verdict = self.verdict(name, records, arrived).await;
+            if let Ok(plugin) = self.plugins.get(name) {
+                count(plugin, &verdict);
+            }
+            match verdict {
+                Ok(Verdict::Accepted) => {}
+                Ok(Verdict::Changed(changed)) => (*records, is_changed) = (changed, true),
+                Ok(Verdict::Rejected(reason)) => {
+                    let message = format!("the plugin {name} rejects the records: {reason}");
+                    return Err(ProduceError::Invalid { message });
+                }
+                Err(_) if self.skips => {}
+                Err(error) => {
+                    let message = format!("nothing was stored, because {error}");
+                    return Err(ProduceError::Restarting { message, retry_after: PAUSE });
+                }
+            }
+        }
+        Ok(is_changed)
+    }
+
+    async fn verdict(
+        &self,
+        name: &str,
+        records: &[Record],
+        arrived: Instant,
+    ) -> Result<Verdict, PluginError> {
+        if let Some((_, error)) = self.failures().get(name).filter(|(at, _)| arrived < *at + PAUSE)
+        {
+            return Err(error.clone());
+        }
+        let (topic, partition) = &self.place;
+        let call = |to: PluginConnection| to.transform(topic.as_str(), *partition, records);
+        let start_wait = if self.skips { Duration::ZERO } else { self.deadline };
+        let verdict =
+            async { self.plugins.get(name)?.ask(start_wait, self.deadline, call).await }.await;
+        match &verdict {
+            Ok(_) => self.failures().remove(name),
+            Err(error) => self.failures().insert(name.into(), (Instant::now(), error.clone())),
+        };
+        verdict
+    }
+
+    /// What happens to records, and why, if a plugin has failed lately.
+    pub fn trouble(&self) -> Option<String> {
+        let failures = self.failures();
+        let (_, error) = failures.values().find(|(at, _)| at.elapsed() < FAILURE_RECENT)?;
+        let outcome = if self.skips { "stored unchecked" } else { "rejected" };
+        Some(format!("records are {outcome}, because {error}"))
+    }
+
+    fn failures(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, PluginError)>> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn count(plugin: &Plugin, verdict: &Result<Verdict, PluginError>) {
+    match verdict {
+        Ok(Verdict::Accepted | Verdict::Changed(_)) => plugin.accepted.one(),
+        Ok(Verdict::Rejected(_)) => plugin.rejected.one(),
+        Err(_) => plugin.unavailable.one(),
+    }
+}
+
+/// The same batches with other records. Each keeps its codec, producer and sequence, so a retry is still recognised.
+fn rebuild(
+    batches: &ValidBatches,
+    records: &[Record],
+    limits: BatchLimits,
+) -> Result<ValidBatches, BatchError> {
+    let (mut records, mut rebuilt) = (records.iter(), Vec::new());
+    for (header, bytes) in batches.batches() {
+        let mut builder =
+            BatchBuilder::new().with_limits(limits).with_compression(header.compression()?);
+        if let Some(of) = batch::producers_of(&bytes).next() {
+            builder = builder.with_producer(of.producer_id, of.epoch, of.first_sequence);
+        }
+        for record in records.by_ref().take(header.record_count as usize) {
+            builder.push(record)?;
+        }
+        rebuilt.extend(builder.finish());
+    }
+    Ok(ValidBatches::join(rebuilt).expect("there are as many records as in the valid batches"))
+}

@@ -1,0 +1,141 @@
+//! The process of a plugin, for one life of its actor: started, logged, stopped.
+//!
+//! The process prints the address on which it listens. It has a process group of its own, so that Ctrl-C reaches only
+//! the node, which still needs the plugin while it drains. Its standard input is a pipe that closes when the node dies.
+
+use super::Plugin;
+use crate::actors::frontend::{self, Draining};
+use crate::supervision::ChildSpec;
+use futures_util::{Stream, StreamExt, stream};
+use rustix::process::{Pid, Signal, kill_process_group};
+use slog::{Logger, info};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+use tokio::process::{Child, Command};
+use tokio::time::{sleep, timeout};
+
+/// Time between SIGTERM and SIGKILL.
+const STOP_GRACE: Duration = Duration::from_secs(2);
+/// Longer lines of output are logged in parts.
+const LINE_BYTES_MAX: u64 = 4096;
+
+/// How to run a plugin.
+#[derive(Debug, Clone)]
+pub struct Program {
+    /// The plugin that the process serves.
+    pub plugin: Arc<Plugin>,
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// How long the process may take to print its address.
+    pub start_timeout: Duration,
+    /// Gets the output of the process.
+    pub logger: Logger,
+}
+
+/// A process and its children, which are killed when this is dropped.
+struct ProcessGroup(Option<Pid>);
+
+impl ProcessGroup {
+    fn of(child: &Child) -> Self {
+        Self(child.id().and_then(|id| Pid::from_raw(id.cast_signed())))
+    }
+
+    fn signal(&self, signal: Signal) {
+        if let Some(group) = self.0 {
+            // Fails if all of them have ended.
+            let _ = kill_process_group(group, signal);
+        }
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+    }
+}
+
+impl Program {
+    /// Restart policy of a plugin: always, as for a front end.
+    pub fn spec(name: &str) -> ChildSpec {
+        frontend::spec("", 2 * STOP_GRACE).named(name.to_owned())
+    }
+
+    /// Runs the process until the actor is stopped.
+    ///
+    /// # Errors
+    /// The process does not start, or has ended by itself.
+    pub async fn run(self, mut draining: Draining) -> Result<(), String> {
+        let mut child = self.spawn()?;
+        let (group, pid, input) = (ProcessGroup::of(&child), child.id(), child.stdin.take());
+        let mut output =
+            pin!(stream::select(lines(child.stdout.take()), lines(child.stderr.take())));
+        let mut late = pin!(sleep(self.start_timeout));
+        let (mut attachment, mut last_line) = (None, None);
+        let mut log = |line: String| {
+            info!(self.logger, "output"; "line" => &line);
+            last_line = Some(line);
+        };
+        let ended = loop {
+            tokio::select! {
+                Some(line) = output.next() => {
+                    if attachment.is_none() && line.parse::<SocketAddr>().is_ok() {
+                        info!(self.logger, "the plugin listens"; "address" => &line, "pid" => pid);
+                        attachment = Some(self.plugin.attach(line, pid)?);
+                    } else if !line.is_empty() {
+                        log(line);
+                    }
+                }
+                status = child.wait() => break Err(match status {
+                    Ok(status) => format!("the program ended ({status})"),
+                    Err(error) => format!("the program cannot be watched: {error}"),
+                }),
+                () = &mut late, if attachment.is_none() => break Err(format!(
+                    "the program printed no address within {:?} (plugins.start_timeout): it must print and \
+                     flush a line such as 127.0.0.1:50051",
+                    self.start_timeout
+                )),
+                _ = draining.wait_for(|wanted| *wanted) => break Ok(()),
+            }
+        };
+        let has_started = attachment.is_some();
+        drop((attachment, input));
+        group.signal(if ended.is_ok() { Signal::TERM } else { Signal::KILL });
+        let rest = async {
+            while let Some(line) = output.next().await {
+                log(line);
+            }
+            child.wait().await
+        };
+        let _ = timeout(STOP_GRACE, rest).await;
+        // Reasons are kept in crash reports. Once a plugin has seen records, its output may contain them.
+        ended.map_err(|reason| match last_line.filter(|_| !has_started) {
+            Some(line) => format!("{reason}; its last line: {line}"),
+            None => reason,
+        })
+    }
+
+    fn spawn(&self) -> Result<Child, String> {
+        let (program, arguments) = self.command.split_first().ok_or("the command is empty")?;
+        // The node's own variables can hold its secrets.
+        let variables = std::env::vars_os()
+            .filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"DURAMEN_"));
+        let mut command = Command::new(program);
+        command.args(arguments).env_clear().envs(variables).process_group(0);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .spawn()
+            .map_err(|error| format!("cannot start {program} (plugins.programs): {error}"))
+    }
+}
+
+fn lines(pipe: Option<impl AsyncRead + Unpin>) -> impl Stream<Item = String> {
+    stream::unfold(pipe.map(BufReader::new), |reader| async {
+        let (mut reader, mut line) = (reader?, Vec::new());
+        let read = (&mut reader).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await.ok()?;
+        (read > 0).then(|| (String::from_utf8_lossy(&line).trim_end().to_owned(), Some(reader)))
+    })
+}

@@ -1,0 +1,96 @@
+//! What a node does about its alerts.
+
+use crate::api::control::ControlApi;
+use crate::cluster::{Command, NodeSelf, NodeState, PROTOCOL_MIN, SLOW_DISK_LABEL};
+use crate::model::Clock;
+use crate::net::quota::Quotas;
+use crate::observe::alerts::{Alert, Cause};
+use futures_util::FutureExt;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// Something that a node does for as long as an alert lasts.
+pub(super) trait Reaction {
+    /// Called in every round with the active alerts, also if there are none. Makes the node match them, and describes
+    /// that in [`Alert::reaction`]. So a step that fails is tried again, and nothing outlasts its alert. Never waits.
+    fn react(&mut self, active: &mut BTreeMap<Cause, Alert>);
+}
+
+/// Labels the node in the catalogue while its disk is slow. The controller then prefers other leaders.
+pub(super) struct HandOverLeadership {
+    /// If not, this only removes a label from before the node's start.
+    is_on: bool,
+    control: Arc<dyn ControlApi>,
+    changing: JoinSet<()>,
+}
+
+impl HandOverLeadership {
+    pub fn new(is_on: bool, control: Arc<dyn ControlApi>) -> Self {
+        Self { is_on, control, changing: JoinSet::new() }
+    }
+}
+
+impl Reaction for HandOverLeadership {
+    fn react(&mut self, active: &mut BTreeMap<Cause, Alert>) {
+        let catalogue = self.control.catalogue();
+        let me = self.control.node().and_then(|me| catalogue.nodes.get(&me));
+        let Some(me) = me.filter(|me| me.state != NodeState::Removed) else { return };
+        let alert =
+            active.get_mut(&Cause::SlowDisk).filter(|_| self.is_on && catalogue.nodes.len() > 1);
+        let mut labels = me.labels.clone();
+        labels.remove(SLOW_DISK_LABEL);
+        if let Some(alert) = alert {
+            alert.reaction = "this node hands the leadership of its partitions to others".into();
+            labels.insert(SLOW_DISK_LABEL.into(), "true".into());
+        }
+        let _ = self.changing.try_join_next();
+        if labels != me.labels && self.changing.is_empty() && self.control.is_current() {
+            let me = me.clone();
+            let command = Command::Register(NodeSelf {
+                uuid: me.uuid,
+                name: me.name,
+                rpc_addr: me.rpc_addr,
+                gossip_addr: me.gossip_addr,
+                version: me.version,
+                protocol_min: PROTOCOL_MIN,
+                protocol_max: me.protocol_max,
+                labels,
+            });
+            self.changing.spawn(self.control.change(command).map(drop));
+        }
+    }
+}
+
+/// Finds the busiest client of each flooded partition, and slows it down to the alert's threshold.
+pub(super) struct ThrottleFloods {
+    /// If not, this only names the client.
+    pub is_on: bool,
+    pub quotas: Quotas,
+    pub clock: Arc<dyn Clock>,
+}
+
+impl Reaction for ThrottleFloods {
+    fn react(&mut self, active: &mut BTreeMap<Cause, Alert>) {
+        let (floods, mut lasting) = (self.quotas.floods(), Vec::new());
+        for (cause, alert) in active {
+            let Cause::Flood(partition) = cause else { continue };
+            let flood = floods.of(partition, &self.clock);
+            if alert.client.is_none()
+                && let Some((client, bytes_per_second)) = flood.busiest()
+            {
+                alert.client = Some(client.to_string());
+                if self.is_on {
+                    let departure = alert.worst.departure;
+                    let limit =
+                        (bytes_per_second * departure.threshold / departure.value).ceil() as u32;
+                    alert.reaction =
+                        format!("{client} may append {limit} bytes/s to this partition");
+                    flood.throttle(client, limit);
+                }
+            }
+            lasting.push(flood);
+        }
+        floods.set(lasting);
+    }
+}

@@ -1,0 +1,73 @@
+//! An alert in words: what it is about, what was measured, and what to type next.
+
+use super::{Alert, Cause, Departure, Quantity};
+
+impl Alert {
+    /// What the alert is about.
+    pub fn subject(&self) -> String {
+        match &self.worst.cause {
+            Cause::SlowDisk => "disk".into(),
+            Cause::LaggingFollower(node) => format!("node {node}"),
+            Cause::Flood(_) | Cause::Restarts(_) | Cause::Errors(_) => self.partition(),
+        }
+    }
+
+    /// What was measured, and what is usual.
+    pub fn sentence(&self) -> String {
+        const MIB: f32 = 1_048_576.0;
+        let (Departure { quantity, value, usual, .. }, name) =
+            (self.worst.departure, self.partition());
+        let mut sentence = match quantity {
+            Quantity::FlushTime => {
+                format!(
+                    "a flush of {name} takes {:.0} ms, usually {:.1} ms",
+                    value * 1e3,
+                    usual * 1e3
+                )
+            }
+            Quantity::Lag => {
+                format!(
+                    "{} is {value:.0} s behind the leader of {name}, usually {usual:.0} s",
+                    self.subject()
+                )
+            }
+            Quantity::Records => {
+                format!("{name} receives {value:.0} records/s, usually {usual:.0}")
+            }
+            Quantity::Bytes => {
+                format!("{name} receives {:.1} MiB/s, usually {:.1}", value / MIB, usual / MIB)
+            }
+            Quantity::Errors => {
+                format!("{name} rejects or fails {value:.1} requests/s, usually {usual:.1}")
+            }
+            Quantity::Restarts => format!("{name} has restarted"),
+        };
+        if self.partitions > 1 {
+            sentence += &format!("; {} partitions are affected", self.partitions);
+        }
+        if let Some(client) = &self.client {
+            sentence += &format!("; the busiest client is {client}");
+        }
+        sentence
+    }
+
+    /// What to do.
+    pub fn advice(&self) -> String {
+        match &self.worst.cause {
+            Cause::SlowDisk => "look at the disk of this node: iostat -x 1".into(),
+            Cause::LaggingFollower(node) => {
+                format!("duramen node list; at node {node}: duramen explain node")
+            }
+            Cause::Flood(_) => {
+                "look at the client, or limit clients with quota.bytes_per_second".into()
+            }
+            Cause::Restarts(_) => "duramen crash list".into(),
+            Cause::Errors(_) => format!("duramen explain partition {}", self.partition()),
+        }
+    }
+
+    fn partition(&self) -> String {
+        let (topic, partition) = &self.worst.partition;
+        format!("{topic}/{partition}")
+    }
+}

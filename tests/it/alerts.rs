@@ -1,0 +1,105 @@
+// Faults raise alerts, and reactions last as long as their alert. `.ci/alerts` does so with the default interval.
+
+use crate::harness::binary::http;
+use duramen::log::disk::SimDisk;
+use duramen::ops::settings::Settings;
+use duramen::testing::{Cluster, LoadPlan, TestNode, block_on};
+use duramen::wire::pb::duramen::v1 as pb;
+use pb::observe_client::ObserveClient;
+use std::sync::Arc;
+use std::time::Duration;
+
+const ROUND: Duration = Duration::from_millis(100);
+const LIGHT: LoadPlan = LoadPlan { producers: 1, consumers: 0, records: 1, value_bytes: 100 };
+
+fn quick(settings: &mut Settings) {
+    settings.alerts.interval = ROUND;
+}
+
+fn active(node: &TestNode, kind: &str, subject: &str) -> Option<pb::Alert> {
+    std::thread::sleep(ROUND / 4);
+    let mut client =
+        block_on(ObserveClient::connect(format!("http://{}", node.rpc_addr()))).unwrap();
+    let all = block_on(client.alerts(pb::AlertsRequest {})).unwrap().into_inner().alerts;
+    all.into_iter().find(|one| one.kind == kind && one.subject == subject && one.ended_ms.is_none())
+}
+
+/// Appends a record in each of so many rounds that the node learns what is usual.
+fn teach(node: &TestNode) {
+    for _ in 0..30 {
+        node.until("a record is stored", |node| append(node, 1).0 < 300);
+        std::thread::sleep(ROUND);
+    }
+}
+
+fn append(node: &TestNode, records: usize) -> (u16, String) {
+    let body = format!(r#"{{"records":[{}]}}"#, vec![r#"{"value":"x"}"#; records].join(","));
+    http(&node.http_addr().to_string(), "POST", "/v1/topics/log/records", &body)
+}
+
+#[test]
+fn a_node_leads_nothing_while_its_disk_is_slow() {
+    let (mut cluster, disk) = (Cluster::start(2), SimDisk::new());
+    let reacts =
+        cluster.builder().settings(quick).settings(|all| all.alerts.hand_over_leadership = true);
+    cluster.admit(reacts.sim_disk(&disk).start());
+    cluster.create_topic("more", 2, 3);
+    let leads = |cluster: &Cluster| {
+        let groups =
+            [("log", 0), ("more", 0), ("more", 1)].map(|(topic, n)| cluster.group(topic, n));
+        groups.map(|group| cluster.leader_now(group)).contains(&Some(3))
+    };
+    cluster.until_healthy();
+    cluster.until("node 3 leads its share", leads);
+    teach(cluster.node(3));
+    let load = cluster.load("log", LIGHT);
+    disk.set_sync_hook(Some(Arc::new(|_| std::thread::sleep(ROUND))));
+    let alert =
+        cluster.until_some("an alert", |cluster| active(cluster.node(3), "slow_disk", "disk"));
+    assert!(alert.reaction.contains("leadership"), "{alert:?}");
+    cluster.until("others lead", |cluster| !leads(cluster));
+    disk.set_sync_hook(None);
+    load.finish();
+    cluster.until("node 3 leads again", leads);
+}
+
+#[test]
+fn the_leader_reports_a_follower_until_it_has_caught_up() {
+    let mut cluster = Cluster::start_with(3, quick);
+    cluster.crash(3);
+    cluster.until("a record is stored", |cluster| append(cluster.node(1), 1).0 < 300);
+    let is_reported = |cluster: &Cluster| {
+        cluster.nodes().any(|(_, node)| active(node, "lagging_follower", "node 3").is_some())
+    };
+    cluster.until("an alert", is_reported);
+    cluster.restart(3);
+    cluster.until("its end", |cluster| !is_reported(cluster));
+}
+
+#[test]
+fn a_flood_names_its_client_and_slows_it_down_only_if_that_is_turned_on() {
+    for throttles in [false, true] {
+        let builder = TestNode::builder().sim_disk(&SimDisk::new()).settings(|settings| {
+            (settings.alerts.interval, settings.alerts.throttle_floods) = (2 * ROUND, throttles);
+        });
+        let node = builder.start();
+        teach(&node);
+        let load = node.load(LoadPlan { producers: 2, records: 300, value_bytes: 30, ..LIGHT });
+        let alert = node.until_some("the client is named", |node| {
+            active(node, "flood", "log/0")
+                .filter(|alert| alert.sentence.ends_with("client is 127.0.0.1"))
+        });
+        assert_eq!(alert.reaction.is_empty(), !throttles);
+        let (_, metrics) = http(&node.http_addr().to_string(), "GET", "/metrics", "");
+        assert!(metrics.contains("duramen_alerts{kind=\"flood\"} 1\n"));
+        if throttles {
+            node.until("it is slowed down", |node| append(node, 1).1.contains("throttle_floods"));
+        } else {
+            load.await_acknowledged(10_000);
+            assert_eq!(load.errors(), 0);
+        }
+        load.finish();
+        node.until("the alert ends", |node| active(node, "flood", "log/0").is_none());
+        assert!((0..3).all(|_| append(&node, 1000).0 < 300));
+    }
+}
