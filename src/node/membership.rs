@@ -30,6 +30,7 @@ pub(super) fn membership_below(
         join: gossip.join.iter().map(HostPort::to_string).collect(),
         key: gossip.key.as_ref().map(|key| key.bytes()),
         multicast: gossip.multicast,
+        multicast_rounds: gossip.multicast_rounds,
         pace: Pace::of(gossip.addr),
         connections_max: gossip.connections_max as usize,
         message_bytes_max: usize::try_from(gossip.message_bytes_max.bytes()).unwrap_or(usize::MAX),

@@ -32,7 +32,7 @@ pub type Id = NodeId<64>;
 /// The most nodes that gossip knows. Beyond that, only members in the catalogue are admitted.
 const NODES_MAX: usize = 1024;
 /// memberlist fills packets up to 1400 bytes; label, checksum and encryption come on top.
-const PACKET_BYTES_MAX: usize = 2048;
+pub const PACKET_BYTES_MAX: usize = 2048;
 /// The highest incarnation in an accusation. Refutations go one higher, so a larger one is meant to overflow.
 const ACCUSED_MAX: u32 = 1 << 30;
 /// The highest incarnation of a node that is alive, so that it can refute even the highest accusation.
@@ -52,6 +52,8 @@ const ASKERS_MAX: usize = 1024;
 pub enum Way {
     /// By UDP.
     Packet,
+    /// By multicast: only news about nodes, which nobody answers.
+    Round,
     /// By TCP.
     Stream,
 }
@@ -145,13 +147,13 @@ impl Gate {
     }
 
     /// Whether a packet is passed on. Refused packets are counted.
-    pub async fn takes_packet(&self, from: SocketAddr, payload: &Bytes) -> bool {
+    pub async fn takes_packet(&self, from: SocketAddr, payload: &Bytes, way: Way) -> bool {
         let checked = if payload.len() > PACKET_BYTES_MAX {
             Err(GossipRefused::Size)
         } else if !self.has_turn(from) {
             Err(GossipRefused::Rate)
         } else {
-            self.look_through(payload, Way::Packet).await
+            self.look_through(payload, way).await
         };
         match checked {
             Ok(()) => self.has_asked(from, payload.len()),
@@ -260,12 +262,12 @@ type Seen<'a> = MessageRef<
 /// Whether a node of this program would send such a message in this way.
 fn look_at(message: &Seen<'_>, way: Way) -> Result<(), GossipRefused> {
     let is_sound = match (message, way) {
-        (MessageRef::Ping(_) | MessageRef::Ack(_), _)
+        (MessageRef::Ping(_) | MessageRef::Ack(_), Way::Packet | Way::Stream)
         | (MessageRef::IndirectPing(_) | MessageRef::Nack(_), Way::Packet)
         | (MessageRef::ErrorResponse(_), Way::Stream) => true,
-        (MessageRef::Suspect(said), Way::Packet) => said.incarnation() <= ACCUSED_MAX,
-        (MessageRef::Dead(said), Way::Packet) => said.incarnation() <= ACCUSED_MAX,
-        (MessageRef::Alive(said), Way::Packet) => said.incarnation() <= ALIVE_MAX,
+        (MessageRef::Suspect(said), Way::Packet | Way::Round) => said.incarnation() <= ACCUSED_MAX,
+        (MessageRef::Dead(said), Way::Packet | Way::Round) => said.incarnation() <= ACCUSED_MAX,
+        (MessageRef::Alive(said), Way::Packet | Way::Round) => said.incarnation() <= ALIVE_MAX,
         (MessageRef::PushPull(said), Way::Stream) => {
             said.states().len() <= 2 * NODES_MAX
                 && said

@@ -167,7 +167,7 @@ impl Gossip {
             .with_event_delegate(ears.clone())
             .with_merge_delegate(ears.clone())
             .with_node_delegate(ears);
-        let transport = GatedOptions::new(id, options.addr, options.advertise, gate);
+        let transport = GatedOptions::new(id, options, gate);
         let list = List::with_delegate(delegates, transport, settings(options)).await;
         list.map(|list| Self { list, shared }).map_err(|error| error.to_string())
     }
@@ -251,7 +251,7 @@ impl Drop for Gossip {
 
 fn settings(options: &MembershipOptions) -> memberlist::Options {
     let Pace { probe, probe_timeout, gossip, .. } = options.pace;
-    let settings = memberlist::Options::lan()
+    let mut settings = memberlist::Options::lan()
         .with_probe_interval(probe)
         .with_probe_timeout(probe_timeout)
         .with_gossip_interval(gossip)
@@ -261,6 +261,11 @@ fn settings(options: &MembershipOptions) -> memberlist::Options {
         .with_dead_node_reclaim_time(RECLAIM_AFTER)
         .with_timeout(options.message_timeout)
         .with_label(label());
+    if options.multicast_rounds.is_some() {
+        // One datagram reaches all nodes, so each repeats news twice instead of four times. Once is too
+        // little: that copy may travel with a probe, to a single node.
+        settings = settings.with_gossip_nodes(1).with_retransmit_mult(2);
+    }
     match options.key {
         None => settings,
         Some(key) => settings

@@ -10,7 +10,9 @@ mod frame;
 mod gate;
 mod gossip;
 mod meta;
+mod options;
 mod panics;
+mod rounds;
 mod transport;
 
 #[cfg(test)]
@@ -19,7 +21,6 @@ mod tests;
 use crate::api::presence::{Presence, PresenceBoard, Present, Seen, Told, view};
 use crate::cluster::{Catalogue, NodeState};
 use crate::model::{Disposition, NodeId};
-use crate::observe::metrics::Metrics;
 use crate::supervision::{Backoff, ChildSpec, Restart, Seat, mail, receives};
 use actix::prelude::*;
 use discovery::Found;
@@ -27,9 +28,10 @@ use gate::Gate;
 pub use gossip::Pace;
 use gossip::{Gossip, Sighting};
 use meta::Meta;
+pub use options::{Me, MembershipOptions};
 pub use panics::count as panics_counted;
 use slog::{debug, info, warn};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,59 +61,6 @@ pub fn spec() -> ChildSpec {
         },
         ..ChildSpec::new("gossip")
     }
-}
-
-/// How a node gossips.
-#[derive(Clone)]
-pub struct MembershipOptions {
-    /// Where it listens, by TCP and UDP; port 0 takes a free one.
-    pub addr: SocketAddr,
-    /// The address that it gives to others; `None` for the one where it listens.
-    pub advertise: Option<SocketAddr>,
-    /// `host:port` of nodes that may know others.
-    pub join: Vec<String>,
-    /// Encrypts gossip, and keeps out nodes without the key.
-    pub key: Option<[u8; 32]>,
-    /// The multicast group where it looks for others while it sees none.
-    pub multicast: Option<SocketAddr>,
-    /// How fast it gossips.
-    pub pace: Pace,
-    /// How many connections are read at a time, and how many are answered.
-    pub connections_max: usize,
-    /// Largest message on a connection (unit: bytes).
-    pub message_bytes_max: usize,
-    /// How long a message on a connection may take.
-    pub message_timeout: Duration,
-    /// Where refusals are counted.
-    pub metrics: Arc<Metrics>,
-    /// Counts panics in the library's own tasks. A new one restarts this actor.
-    pub panics: fn() -> u64,
-}
-
-/// Without the key.
-impl std::fmt::Debug for MembershipOptions {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { addr, join, key, .. } = self;
-        write!(f, "MembershipOptions({addr}, join {join:?}, encrypted: {})", key.is_some())
-    }
-}
-
-/// The part of a node's report about itself that does not change
-/// while it runs. Its number and its cluster are in the catalogue.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Me {
-    /// The identity of its data directory.
-    pub uuid: String,
-    /// Its name.
-    pub name: String,
-    /// Where clients and nodes reach it.
-    pub rpc_addr: String,
-    /// The newest protocol that it speaks.
-    pub protocol_max: u32,
-    /// Its labels, for example `rack`.
-    pub labels: BTreeMap<String, String>,
-    /// Its cluster and number from its data directory. Used until the node has the catalogue.
-    pub known: Option<(String, NodeId)>,
 }
 
 /// Gossip or the catalogue has changed. At most one such message is in the mailbox.
@@ -227,8 +176,9 @@ impl MembershipActor {
             .iter()
             .find(|(_, node)| node.uuid == self.me.uuid && node.state != NodeState::Removed);
         let mine = mine.map(|(number, _)| (catalogue.cluster_id.clone(), *number));
-        // The other nodes must see this one as a member before it can get the catalogue from them.
-        let known = self.me.known.clone().filter(|_| !catalogue.is_founded());
+        // The other nodes must see this one as a member before it can get the catalogue from them. The beginning
+        // of the catalogue, which it may have by itself, can end before its own entry.
+        let known = self.me.known.clone().filter(|(_, node)| !catalogue.nodes.contains_key(node));
         let mut new = self.own_meta.clone();
         (new.cluster_id, new.node) =
             mine.or(known).map_or_else(Default::default, |(cluster, number)| (cluster, number.0));
@@ -397,8 +347,15 @@ impl MembershipActor {
         let found = self.found.iter().filter(|found| !is_here(&found.uuid));
         let mut wanted: BTreeSet<String> = members.map(|node| node.gossip_addr.clone()).collect();
         wanted.extend(found.map(|found| found.gossip_addr.to_string()));
-        if self.is_alone.load(Ordering::Acquire) {
-            wanted.extend(self.options.join.iter().cloned());
+        let is_alone = self.is_alone.load(Ordering::Acquire);
+        // New nodes that have found only each other are no closer to their cluster.
+        let sees_member = presence.values().any(|p| p.seen == Seen::Alive && p.node.is_some());
+        if is_alone || !sees_member {
+            let is_seen =
+                |addr| presence.values().any(|p| p.gossip_addr == addr && is_here(&p.uuid));
+            wanted.extend(self.options.join.iter().filter(|addr| !is_seen(addr.as_str())).cloned());
+        }
+        if is_alone {
             let lost = presence.values().filter(|p| p.uuid != self.me.uuid && p.seen == Seen::Dead);
             wanted.extend(lost.map(|present| present.gossip_addr.clone()));
         }

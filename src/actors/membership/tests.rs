@@ -9,6 +9,7 @@ use crate::supervision::{
     Environment, Exhausted, Intensity, Place, Strategy, Supervisor, SupervisorSpec,
 };
 use slog::{Drain, Logger, OwnedKVList, Record, o};
+use std::collections::BTreeMap;
 use std::net::{TcpListener, UdpSocket};
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
@@ -69,6 +70,7 @@ fn plan(uuid: &'static str, join: &[String]) -> Plan {
         join: join.to_vec(),
         key: None,
         multicast: None,
+        multicast_rounds: None,
         pace: Pace { probe: ms(100), probe_timeout: ms(50), gossip: ms(20), look: ms(50) },
         connections_max: 32,
         message_bytes_max: 1 << 20,
@@ -77,6 +79,19 @@ fn plan(uuid: &'static str, join: &[String]) -> Plan {
         panics: || 0,
     };
     Plan { known: None, uuid, options, clock: || Arc::new(SystemClock::new()) }
+}
+
+fn node(uuid: &str, gossip_addr: String) -> Node {
+    Node {
+        uuid: uuid.into(),
+        name: uuid.into(),
+        rpc_addr: "127.0.0.1:8400".into(),
+        gossip_addr,
+        version: String::new(),
+        protocol_max: 1,
+        labels: BTreeMap::new(),
+        state: NodeState::Active,
+    }
 }
 
 struct Running {
@@ -202,10 +217,14 @@ async fn a_member_without_its_catalogue_is_found_by_what_its_directory_says_of_i
     let other = start(plan("a", &[]));
     let known = Some(("c0ffee".to_owned(), NodeId(7)));
     let member = start(Plan { known, ..plan("b", &[other.addr().await]) });
+    let beginning = Catalogue { cluster_id: "c0ffee".into(), ..Catalogue::default() };
+    member.catalogue.send_replace(Arc::new(beginning));
     let listed = || other.board.now().get("b").map(|b| (b.cluster_id.clone(), b.node));
     until("it is found", || listed() == Some(("c0ffee".into(), Some(NodeId(7))))).await;
-    // The catalogue takes precedence over the directory, and does not have this node.
-    let founded = Catalogue { cluster_id: "c0ffee".into(), ..Catalogue::default() };
+    // The catalogue takes precedence over the directory.
+    let removed = Node { state: NodeState::Removed, ..node("b", String::new()) };
+    let nodes = [(NodeId(7), removed)].into_iter().collect();
+    let founded = Catalogue { cluster_id: "c0ffee".into(), nodes, ..Catalogue::default() };
     member.catalogue.send_replace(Arc::new(founded));
     until("it is no member", || listed() == Some((String::new(), None))).await;
     member.kill();
@@ -246,16 +265,6 @@ async fn without_the_key_nobody_is_let_in() {
 #[tokio::test]
 async fn a_member_of_the_catalogue_is_looked_for_and_its_number_is_told() {
     let (one, two) = (start(plan("a", &[])), start(plan("b", &[])));
-    let node = |uuid: &str, gossip_addr: String| Node {
-        uuid: uuid.into(),
-        name: uuid.into(),
-        rpc_addr: "127.0.0.1:8400".into(),
-        gossip_addr,
-        version: String::new(),
-        protocol_max: 1,
-        labels: BTreeMap::new(),
-        state: NodeState::Active,
-    };
     let nodes =
         [(NodeId(1), node("a", one.addr().await)), (NodeId(2), node("b", two.addr().await))];
     let catalogue = Catalogue {
@@ -360,6 +369,47 @@ async fn two_nodes_without_an_address_find_each_other_by_multicast() {
     other.addr().await;
     assert_eq!(other.seen(Seen::Alive), ["x"], "it does not look for nodes");
     [one, two, other].into_iter().for_each(Running::kill);
+}
+
+#[tokio::test]
+async fn news_travels_by_multicast_alone_and_only_to_nodes_with_the_key() {
+    let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let group: SocketAddr = format!("239.255.84.0:{port}").parse().unwrap();
+    if let Err(reason) = multicast_works(group).await {
+        eprintln!("skipped: multicast cannot be used here: {reason}");
+        return;
+    }
+    let in_group = |uuid, join: &[String], key| {
+        let mut plan = plan(uuid, join);
+        (plan.options.multicast_rounds, plan.options.key) = (Some(group), Some([key; 32]));
+        start(plan)
+    };
+    // No node has the address of these two, and they have none.
+    let (listener, stranger) = (in_group("l", &[], 7), in_group("x", &[], 8));
+    listener.addr().await;
+    stranger.addr().await;
+    let one = in_group("a", &[], 7);
+    let two = in_group("b", &[one.addr().await], 7);
+    listener.sees_alive(&["a", "b", "l"]).await;
+    stranger.lines.logged("gossip was refused").await;
+    assert_eq!(stranger.seen(Seen::Alive), ["x"]);
+    two.kill();
+    one.sees_alive(&["a", "l"]).await;
+    [one, listener, stranger].into_iter().for_each(Running::kill);
+}
+
+#[tokio::test]
+async fn new_nodes_that_see_only_each_other_keep_looking_for_their_cluster() {
+    let mut late = plan("a", &[]);
+    let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
+    late.options.addr = taken.local_addr().unwrap();
+    let one = start(plan("b", &[]));
+    let two = start(plan("c", &[late.options.addr.to_string(), one.addr().await]));
+    two.lines.logged("has reached a node").await;
+    drop(taken);
+    let late = start(late);
+    late.sees_alive(&["a", "b", "c"]).await;
+    [one, two, late].into_iter().for_each(Running::kill);
 }
 
 /// Whether one socket hears another on the loopback interface.

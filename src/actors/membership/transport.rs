@@ -4,8 +4,11 @@
 //! Reading is limited in bytes, time and connections. At the limit the oldest connection is closed. That
 //! harms no real node: it sends its message within milliseconds, however many other connections are idle.
 
+use super::MembershipOptions;
 use super::gate::{Gate, Id, Way};
+use super::rounds::Rounds;
 use crate::observe::metrics::GossipRefused;
+use futures_util::future::OptionFuture;
 use memberlist::agnostic::tokio::TokioRuntime;
 use memberlist::bytes::{Buf, Bytes, BytesMut};
 use memberlist::net::error::NetTransportError;
@@ -39,24 +42,26 @@ type Failure = NetTransportError<Resolver>;
 /// What to open, and the gate.
 pub struct GatedOptions {
     net: NetTransportOptions<Id, Resolver, Layer>,
+    rounds: Option<SocketAddr>,
     gate: Arc<Gate>,
 }
 
 impl GatedOptions {
-    /// For the node `id`, which listens at `addr`.
-    pub fn new(id: Id, addr: SocketAddr, advertise: Option<SocketAddr>, gate: Arc<Gate>) -> Self {
+    /// For the node `id`.
+    pub fn new(id: Id, options: &MembershipOptions, gate: Arc<Gate>) -> Self {
         let mut net = NetTransportOptions::new(id).with_packet_buffer_size(PACKETS_WAITING_MAX);
-        net.add_bind_address(addr);
-        if let Some(advertise) = advertise {
+        net.add_bind_address(options.addr);
+        if let Some(advertise) = options.advertise {
             net = net.with_advertise_address(advertise);
         }
-        Self { net, gate }
+        Self { net, rounds: options.multicast_rounds, gate }
     }
 }
 
 /// See the module.
 pub struct Gated {
     inner: Inner,
+    rounds: Option<Arc<Rounds>>,
     gate: Arc<Gate>,
     packets: PacketSubscriber<SocketAddr, Instant>,
     streams: StreamSubscriber<SocketAddr, GatedStream>,
@@ -65,11 +70,20 @@ pub struct Gated {
 async fn pass_packets(
     gate: Arc<Gate>,
     come: PacketSubscriber<SocketAddr, Instant>,
+    rounds: Option<Arc<Rounds>>,
     go: PacketProducer<SocketAddr, Instant>,
 ) {
-    while let Ok(packet) = come.recv().await {
+    loop {
+        let round = OptionFuture::from(rounds.as_deref().map(Rounds::receive));
+        let (packet, way) = tokio::select! {
+            Some(packet) = round => (packet, Way::Round),
+            come = come.recv() => match come {
+                Ok(packet) => (packet, Way::Packet),
+                Err(_) => return,
+            },
+        };
         let from = *packet.from();
-        if gate.takes_packet(from, packet.payload()).await && go.try_send(packet).is_err() {
+        if gate.takes_packet(from, packet.payload(), way).await && go.try_send(packet).is_err() {
             gate.refuse(GossipRefused::Rate, from);
         }
     }
@@ -135,14 +149,16 @@ impl Transport for Gated {
     type Runtime = TokioRuntime;
     type Options = GatedOptions;
 
-    async fn new(GatedOptions { net, gate }: GatedOptions) -> Result<Self, Failure> {
+    async fn new(GatedOptions { net, rounds, gate }: GatedOptions) -> Result<Self, Failure> {
         let inner = Inner::new(net).await?;
+        let rounds = rounds.map(|group| Rounds::open(group, *inner.advertise_address()));
+        let rounds = rounds.transpose()?.map(Arc::new);
         let (packets_in, packets) = packet_stream::<Self>(PACKETS_WAITING_MAX);
         let (streams_in, streams) = promised_stream::<Self>();
         // Both end with the inner transport.
-        tokio::spawn(pass_packets(Arc::clone(&gate), inner.packet(), packets_in));
+        tokio::spawn(pass_packets(Arc::clone(&gate), inner.packet(), rounds.clone(), packets_in));
         tokio::spawn(pass_streams(Arc::clone(&gate), inner.stream(), streams_in));
-        Ok(Self { inner, gate, packets, streams })
+        Ok(Self { inner, rounds, gate, packets, streams })
     }
 
     async fn resolve(&self, addr: &SocketAddr) -> Result<SocketAddr, Failure> {
@@ -190,6 +206,11 @@ impl Transport for Gated {
         addr: &SocketAddr,
         packet: Payload,
     ) -> Result<(usize, Instant), Failure> {
+        if let Some(rounds) = &self.rounds
+            && self.gate.look_through(packet.as_slice(), Way::Round).await.is_ok()
+        {
+            return Ok((rounds.send(packet.as_slice()).await?, Instant::now()));
+        }
         if !self.gate.may_answer(*addr, packet.as_slice().len()) {
             // It counts as lost, as packets may be.
             return Ok((0, Instant::now()));

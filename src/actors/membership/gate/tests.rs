@@ -34,6 +34,7 @@ fn gate(key: Option<[u8; 32]>, clock: Arc<dyn Clock>, catalogue: Catalogue) -> G
         join: Vec::new(),
         key,
         multicast: None,
+        multicast_rounds: None,
         pace: super::super::Pace::of(at(1)),
         connections_max: 4,
         message_bytes_max: 1 << 20,
@@ -148,15 +149,15 @@ async fn strangers_cannot_use_up_what_a_node_that_is_known_may_send() {
     gate.admit(&id("b"), at(2)).unwrap();
     let good = encoded(vec![ping()], Some(KEY), LABEL);
     for _ in 0..PACKETS.capacity {
-        gate.takes_packet(at(9), &Bytes::from_static(b"x")).await;
+        gate.takes_packet(at(9), &Bytes::from_static(b"x"), Way::Packet).await;
     }
-    assert!(!gate.takes_packet(at(9), &good).await, "too many in a moment");
-    assert!(gate.takes_packet(at(2), &good).await);
+    assert!(!gate.takes_packet(at(9), &good, Way::Packet).await, "too many in a moment");
+    assert!(gate.takes_packet(at(2), &good, Way::Packet).await);
     assert_eq!(gate.metrics.gossip_refused(GossipRefused::Rate).get(), 1);
     clock.0.store(1000, Ordering::Relaxed);
-    assert!(gate.takes_packet(at(9), &good).await, "a second later it has its turn");
+    assert!(gate.takes_packet(at(9), &good, Way::Packet).await, "a second later it has its turn");
     let long = Bytes::from(vec![0; PACKET_BYTES_MAX + 1]);
-    assert!(!gate.takes_packet(at(2), &long).await);
+    assert!(!gate.takes_packet(at(2), &long, Way::Packet).await);
     assert_eq!(gate.metrics.gossip_refused(GossipRefused::Size).get(), 1);
 }
 
@@ -166,7 +167,7 @@ async fn without_a_key_an_answer_to_a_stranger_is_three_times_its_question_at_mo
     let question = encoded(vec![ping()], None, LABEL);
     let most = 3 * question.len();
     assert!(!gate.may_answer(at(9), 1), "it has not asked");
-    assert!(gate.takes_packet(at(9), &question).await);
+    assert!(gate.takes_packet(at(9), &question, Way::Packet).await);
     assert!(!gate.may_answer(at(8), 1), "somebody else has asked");
     assert!(!gate.may_answer(at(9), most + 1));
     assert!(gate.may_answer(at(9), most));

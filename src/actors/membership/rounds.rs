@@ -1,0 +1,49 @@
+//! Gossip rounds as one multicast datagram. A round carries only news about nodes, which is the same for every
+//! receiver. Probes and full exchanges still go to single nodes, so that a network that drops multicast makes news
+//! slower, and no node look dead.
+
+use super::discovery;
+use super::gate::PACKET_BYTES_MAX;
+use memberlist::bytes::Bytes;
+use memberlist::transport::Packet;
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::net::UdpSocket;
+use tokio::time::Instant;
+
+/// How long receiving pauses after an error of the socket.
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
+
+/// This node's socket in the multicast group.
+pub struct Rounds {
+    socket: UdpSocket,
+    group: SocketAddr,
+}
+
+impl Rounds {
+    /// Joins the group on the interface of `gossip_addr`.
+    pub fn open(group: SocketAddr, gossip_addr: SocketAddr) -> io::Result<Self> {
+        let socket = discovery::open(group, gossip_addr).map_err(|error| {
+            io::Error::new(error.kind(), format!("gossip.multicast_rounds {group}: {error}"))
+        })?;
+        Ok(Self { socket, group })
+    }
+
+    /// Sends a round to all nodes.
+    pub async fn send(&self, packet: &[u8]) -> io::Result<usize> {
+        self.socket.send_to(packet, self.group).await
+    }
+
+    /// The next packet, unchecked. Cancel safe.
+    pub async fn receive(&self) -> Packet<SocketAddr, Instant> {
+        // One byte more, so that the gate notices a packet that is too long.
+        let mut buffer = [0; PACKET_BYTES_MAX + 1];
+        loop {
+            if let Ok((len, from)) = self.socket.recv_from(&mut buffer).await {
+                return Packet::new(from, Instant::now(), Bytes::copy_from_slice(&buffer[..len]));
+            }
+            tokio::time::sleep(ERROR_PAUSE).await;
+        }
+    }
+}
