@@ -6,6 +6,9 @@ use clap::Args;
 /// Arguments of `duramen health`.
 #[derive(Debug, Args)]
 pub struct HealthArgs {
+    /// Succeed if the node answers at all, even if it is not ready: for liveness probes.
+    #[arg(long)]
+    live: bool,
     #[command(flatten)]
     node: ClusterAddress,
 }
@@ -15,6 +18,9 @@ pub fn run(args: &HealthArgs) -> Result<(), Failure> {
     let is_ready = block_on(async { Ok(args.node.first().await?.is_ready().await?) })?;
     if is_ready {
         return stdout::write_text("ready\n");
+    }
+    if args.live {
+        return stdout::write_text("alive, but not ready\n");
     }
     let failure = Failure::new(Class::Temporary, "the node is not ready");
     Err(failure.advice("`duramen explain node` says what it waits for"))

@@ -102,13 +102,7 @@ impl Cluster {
             remove_dead_after: settings.cluster.remove_dead_after,
             ..DutyOptions::default()
         };
-        let cluster_id = uuid::Uuid::new_v4().to_string();
-        let formation = FormationOptions::new(
-            node_self(settings, &me),
-            settings.gossip.joins(),
-            Vec::new(),
-            cluster_id,
-        );
+        let formation = formation(settings, &me);
         let shared_home: Arc<dyn Home> = Arc::clone(&home) as _;
         super::controller::controller_below(&own, &control, shared_home, formation, duties);
         let metrics = Arc::clone(&context.instruments.metrics);
@@ -137,6 +131,12 @@ impl Cluster {
 /// The proof for other nodes that this is a node, where certificates do not show it.
 pub(super) fn peer_proof(settings: &Settings) -> PeerProof {
     settings.gossip.key.as_ref().map_or_else(PeerProof::default, |key| PeerProof::of(&key.bytes()))
+}
+
+fn formation(settings: &Settings, me: &Me) -> FormationOptions {
+    let (joins, cluster_id) = (settings.gossip.joins(), uuid::Uuid::new_v4().to_string());
+    let usual = FormationOptions::new(node_self(settings, me), joins, Vec::new(), cluster_id);
+    FormationOptions { founders: settings.cluster.founders.clone(), ..usual }
 }
 
 /// The node's entry in the catalogue: what it gossips about itself, its gossip address and its version.

@@ -4,6 +4,7 @@ use super::groups::GroupSight;
 use super::partitions::{Local, Registry};
 use crate::api::partition::PartitionState;
 use crate::api::readiness::{Condition, Readiness, SubsystemStatus};
+use crate::cluster::NodeState;
 use crate::model::GroupId;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -53,6 +54,17 @@ impl NodeReadiness {
         }
         let since = self.groups.clock.monotonic().saturating_sub(self.started);
         if since < CATALOGUE_PATIENCE { Condition::NotReady } else { Condition::Degraded }
+    }
+
+    /// Why the node is no member of its cluster. A load balancer must send it no clients then.
+    fn outside(&self) -> Option<&'static str> {
+        let control = &self.groups.view.control;
+        if control.joining().is_some() {
+            return Some("joining: the node is not a member of a cluster yet");
+        }
+        let is_removed =
+            control.catalogue().nodes.get(&control.node()?)?.state == NodeState::Removed;
+        is_removed.then_some("removed: the node can join again only with an empty data directory")
     }
 
     /// A partition that has no leader accepts no records. That does not make its node unready: no other node
@@ -108,6 +120,11 @@ impl Readiness for NodeReadiness {
             part.condition = part.condition.min(worst);
         }
         parts.extend(self.of_controller());
+        parts.extend(self.outside().map(|reason| SubsystemStatus {
+            subsystem: "membership".into(),
+            condition: Condition::NotReady,
+            reason: reason.into(),
+        }));
         parts
     }
 
@@ -120,6 +137,7 @@ impl Readiness for NodeReadiness {
         // Called even if all are well, because it records that.
         self.worst_allowed(conditions) != Condition::NotReady
             && self.catalogue() != Condition::NotReady
+            && self.outside().is_none()
     }
 }
 

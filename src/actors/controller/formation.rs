@@ -52,8 +52,10 @@ pub enum Formation {
 pub struct FormationOptions {
     /// What this node reports about itself.
     pub me: NodeSelf,
-    /// Whether it must join a cluster. If so, it never founds one.
+    /// Whether it must join a cluster. If so, it founds one only as the first of `founders`.
     pub joins: bool,
+    /// The names of the nodes that start a new cluster together.
+    pub founders: Vec<String>,
     /// Addresses of possible members, besides those that gossip finds.
     pub rpc_addrs: Vec<String>,
     /// A random identity for the cluster, if this node founds it.
@@ -74,6 +76,7 @@ impl FormationOptions {
         Self {
             me,
             joins,
+            founders: Vec::new(),
             rpc_addrs,
             cluster_id,
             pause_min: Duration::from_millis(50),
@@ -179,7 +182,9 @@ impl Form {
     /// Starts the replica of group 0 before the membership is saved. So if a
     /// directory names a cluster and has no such replica, its files were deleted.
     async fn join(&mut self) -> Result<(), FormationError> {
-        let Joined { cluster_id, node, members } = self.be_joined().await;
+        let Some(Joined { cluster_id, node, members }) = self.be_joined().await else {
+            return self.found().await;
+        };
         self.home.meet(&members);
         let handle = self.home.plant(ReplicaId::new(node, 1), Formation::Join);
         self.write_down(&cluster_id, node)?;
@@ -194,7 +199,8 @@ impl Form {
         written.map_err(|reason| FormationError::Directory { reason })
     }
 
-    async fn be_joined(&mut self) -> Joined {
+    /// Asks until a cluster accepts this node. `None`: there is no cluster, and this node is to found it.
+    async fn be_joined(&mut self) -> Option<Joined> {
         let mut pause = self.options.pause_min;
         let mut presence = self.control.parts().presence.watch();
         let since = self.clock.monotonic();
@@ -206,11 +212,18 @@ impl Form {
                 |answer: &str| Joining { asks: asks.clone(), since, answer: answer.into() };
             self.control.joins(Some(joining(&answer)));
             let mut waits_for = "a member of a cluster: gossip shows none yet".to_owned();
+            if let Some(missing) = self.founders_missing() {
+                if missing.is_empty() {
+                    self.control.joins(None);
+                    return None;
+                }
+                waits_for = format!("the other cluster.founders: {}", missing.join(", "));
+            }
             for addr in &asks {
                 match self.ask(addr.clone()).await {
                     Ok(joined) => {
                         self.control.joins(None);
-                        return joined;
+                        return Some(joined);
                     }
                     Err(error) => {
                         answer = format!("{addr}: {error}");
@@ -228,6 +241,19 @@ impl Form {
             tokio::time::sleep(self.options.pause_min).await;
             pause = (pause * 2).min(self.options.pause_max);
         }
+    }
+
+    /// The founders that this node still waits for; `None` if it must not found a cluster. It needs all of them,
+    /// because after the loss of its disk any one may be the last that knows of the existing cluster.
+    fn founders_missing(&self) -> Option<Vec<String>> {
+        let (first, others) = self.options.founders.split_first()?;
+        let presence = self.control.parts().presence.now();
+        let is_new = presence.values().all(|present| present.cluster_id.is_empty());
+        let is_missing = |name: &&String| {
+            !presence.values().any(|present| present.name == **name && present.seen == Seen::Alive)
+        };
+        (is_new && *first == self.options.me.name)
+            .then(|| others.iter().filter(is_missing).cloned().collect())
     }
 
     /// Whether it is time to log the reason for waiting again.

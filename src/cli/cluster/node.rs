@@ -2,12 +2,18 @@
 
 use super::status::nodes_table;
 use super::{About, Class, Consent, Failure};
+use crate::model::escape::one_line;
 use crate::model::{NodeId, NodeNames, NodeNotFound, find_node};
 use crate::wire::pb::duramen::v1::{
-    ClusterStatus, ClusterStatusRequest, LeaveNodeRequest, NodeActionResponse, NodeStatus,
-    RemoveNodeRequest, ReplaceNodeRequest,
+    ClusterStatus, ClusterStatusRequest, LeaveNodeRequest, ListTopicsRequest, NodeActionResponse,
+    NodeStatus, RemoveNodeRequest, ReplaceNodeRequest,
 };
 use clap::{Args, Subcommand};
+use std::time::Duration;
+
+/// How often the cluster is asked whether nodes have left.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+const LEAVES: &str = "hands over its leaders and replicas and is removed from the cluster";
 
 /// Arguments of `duramen node`.
 #[derive(Debug, Args)]
@@ -22,6 +28,10 @@ enum Act {
     List(List),
     /// Move leaders and replicas to other nodes, then remove the node.
     Leave(Leave),
+    /// Let all nodes leave except those that are named, and wait until they are removed.
+    ///
+    /// For tools that shrink a cluster: it can be repeated, and does nothing if there is no other node.
+    Keep(Keep),
     /// Give the replicas of a dead node to another node.
     Replace(Replace),
     /// Remove a dead node at once, before its replicas are copied elsewhere.
@@ -38,6 +48,18 @@ struct List {
 struct Leave {
     /// The node's number, name or UUID [default: the node at --addr].
     node: Option<String>,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Keep {
+    /// The names of all nodes that stay.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
@@ -82,13 +104,13 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
             let status = about.ask(async |admin| admin.cluster_status(request).await)?;
             return about.shape.print(&status.nodes, |nodes| nodes_table(nodes));
         }
+        Act::Keep(keep) => return keep.run(),
         Act::Leave(Leave { node, yes, mut about }) => {
             if node.is_none() {
                 // Ask only the first address, or another node could answer and leave instead.
                 about.cluster.keep_first();
             }
-            let what = "hands over its leaders and replicas and is removed from the cluster";
-            let agreed = agree(&about, node.unwrap_or_default(), yes, what)?;
+            let agreed = agree(&about, node.unwrap_or_default(), yes, LEAVES)?;
             let request = LeaveNodeRequest { node: agreed.node };
             let done = about.ask(async |admin| admin.leave_node(request).await)?;
             (about, agreed.consent, done)
@@ -115,9 +137,54 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
     };
     consent.tell(&done.message);
     for warning in &done.warnings {
-        eprintln!("warning: {}", crate::model::escape::one_line(warning));
+        eprintln!("warning: {}", one_line(warning));
     }
     about.shape.print(&done, as_text)
+}
+
+impl Keep {
+    fn run(&self) -> Result<(), Failure> {
+        let Self { names, yes, about } = self;
+        // The status alone would also come from a node that knows only a part of its cluster yet.
+        let mut status = about.ask(async |admin| {
+            admin.list_topics(ListTopicsRequest::default()).await?;
+            admin.cluster_status(ClusterStatusRequest {}).await
+        })?;
+        let surplus = surplus(&status, names)?;
+        for node in surplus.iter().filter(|node| node.state == "active") {
+            let consent = Consent::to(&question(node, LEAVES), &node.name, *yes)?;
+            let request = LeaveNodeRequest { node: node.uuid.clone() };
+            let done = about.ask(async |admin| admin.leave_node(request).await)?;
+            consent.tell(&done.message);
+        }
+        for NodeStatus { id, name, .. } in &surplus {
+            eprintln!("waiting until node {id} ({}) has left", one_line(name));
+            while !status.nodes.iter().any(|node| node.id == *id && node.state == "removed") {
+                std::thread::sleep(WATCH_INTERVAL);
+                status =
+                    about.ask(async |admin| admin.cluster_status(ClusterStatusRequest {}).await)?;
+            }
+        }
+        about.shape.print(&status.nodes, |nodes| nodes_table(nodes))
+    }
+}
+
+/// The members that are not to be kept. If there are any, every name must be that of a node that can take
+/// their replicas: a mistyped name must not remove the node that was meant.
+fn surplus(status: &ClusterStatus, names: &[String]) -> Result<Vec<NodeStatus>, Failure> {
+    let members = status.nodes.iter().filter(|node| node.state != "removed").cloned();
+    let (kept, surplus): (Vec<_>, Vec<_>) = members.partition(|node| names.contains(&node.name));
+    let is_fit = |node: &NodeStatus| node.state == "active" && node.presence == "alive";
+    let unfit =
+        names.iter().find(|name| !kept.iter().any(|node| node.name == **name && is_fit(node)));
+    match unfit.filter(|_| !surplus.is_empty()) {
+        None => Ok(surplus),
+        Some(name) => {
+            let error = format!("no node leaves: {name:?} is not an active node that is alive");
+            Err(Failure::new(Class::BadInput, error)
+                .advice("`duramen node list` shows the name and state of each node"))
+        }
+    }
 }
 
 fn as_text(done: &NodeActionResponse) -> String {

@@ -4,6 +4,7 @@ mod failover;
 mod formation;
 mod groups;
 mod identity;
+mod orchestrated;
 mod order;
 mod routing;
 mod shortened;

@@ -1,0 +1,86 @@
+// What an orchestrator needs: the same settings for all nodes, probes that tell members apart, and shrinking.
+
+use super::{small, status};
+use crate::harness::PATIENCE;
+use crate::harness::binary::{Binary, http, run};
+use duramen::testing::Cluster;
+use std::fs;
+use std::time::{Duration, Instant};
+
+fn until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < deadline, "not in time: {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn founders_form_one_cluster_and_the_first_founds_no_other_after_it_lost_its_disk() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    fs::write(path("node.toml"), "[cluster]\nfounders = ['a', 'b', 'c']\n").unwrap();
+    let start = |name, disk: &str, join: &str| {
+        let config = path("node.toml");
+        let flags = ["--config", config.to_str().unwrap(), "--node-name", name, "--join", join];
+        let log = fs::File::create(path(disk).with_extension("log")).unwrap();
+        Binary::start_logging_to(&path(disk), &flags, log)
+    };
+    let logged = |disk, text| {
+        let log = fs::read_to_string(path(disk).with_extension("log")).unwrap();
+        log.lines().find(|line| line.contains(text)).map(str::to_owned)
+    };
+    let health = |node: &Binary, flags: &[&str]| {
+        run(&[&["health", "--addr", &node.rpc], flags].concat(), b"").status.success()
+    };
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let b = start("b", "b", &silent.local_addr().unwrap().to_string());
+    until("b gossips", || logged("b", "\"gossips\"").is_some());
+    let line: serde_json::Value =
+        serde_json::from_str(&logged("b", "\"gossips\"").unwrap()).unwrap();
+    let join = line["addr"].as_str().unwrap();
+    let a = start("a", "a", join);
+    until("a waits for c alone", || logged("a", "cluster.founders: c").is_some());
+    assert!(!health(&a, &[]) && health(&a, &["--live"]));
+    let c = start("c", "c", join);
+    until("all are ready", || [&a, &b, &c].iter().all(|node| health(node, &[])));
+
+    until("b and c vote", || {
+        let listed = run(&["node", "list", "--table", "--addr", &b.rpc], b"").stdout;
+        String::from_utf8(listed).unwrap().matches("voter").count() == 3
+    });
+    a.kill();
+    let a = start("a", "empty", join);
+    until("a is refused", || logged("empty", "the name a belongs to node").is_some());
+    assert!(!health(&a, &[]));
+    until("its old self is removed", || {
+        run(&["node", "remove", "1", "--addr", &b.rpc], b"").status.success()
+    });
+    until("a has joined", || logged("empty", "\"joined\"").is_some());
+}
+
+#[test]
+fn all_nodes_leave_but_those_to_keep_and_are_not_ready_then() {
+    let cluster = Cluster::start(4);
+    cluster.create_topic("orders", 4, 3);
+    let load = cluster.load("orders", small());
+    let address = cluster.node(1).rpc_addr().to_string();
+    let keep = |names: &[&str]| {
+        run(&[&["node", "keep", "--addr", &address], names].concat(), b"").status.success()
+    };
+    let states = || {
+        status(&mut cluster.admin(1)).nodes.into_iter().map(|node| node.state).collect::<Vec<_>>()
+    };
+    assert!(!keep(&["n1", "n2", "m3"]), "a mistyped name");
+    assert!(keep(&["n1", "n2", "n3", "n4", "n5"]), "before a cluster grows");
+    assert_eq!(states(), ["active"; 4]);
+    until("n4 has left", || keep(&["n1", "n2", "n3"]));
+    until("n1 knows it", || states() == ["active", "active", "active", "removed"]);
+    let removed = cluster.node(4).http_addr().to_string();
+    until("n4 is not ready", || {
+        let (status, text) = http(&removed, "GET", "/readyz?verbose", "");
+        status == 503 && text.contains("removed: ")
+    });
+    load.await_acknowledged(20);
+    load.finish().assert_kept();
+}
