@@ -1,14 +1,15 @@
 //! A node answers DNS queries: about the cluster, from a file, and with the answers of another server.
 
 use crate::harness::PATIENCE;
-use crate::harness::binary::{Binary, run, serve};
+use crate::harness::binary::{Binary, http, run, serve};
 use hickory_proto::op::{Edns, Message, MessageType, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, SOA};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -323,7 +324,50 @@ fn a_registered_service_is_found_until_its_time_ends() {
     assert_eq!(service.answers[0].data.to_string(), "0 0 8080 10-0-0-7.host.duramen.");
     assert_eq!(service.additionals[0].data.to_string(), "10.0.0.7");
 
+    register("10.0.0.7:8082", "1h");
+    assert_eq!(client.data(name, RecordType::A), ["10.0.0.7"], "once for both ports");
+
     let refused = run(&["service", "register", "web", "db:80", "--addr", &node.rpc], b"");
     let error = String::from_utf8(refused.stderr).unwrap();
     assert!(error.contains("give an IP address and a port"), "{error}");
+}
+
+#[test]
+fn every_node_takes_registrations_by_http() {
+    let cluster = duramen::testing::Cluster::start(3);
+    for (number, node) in cluster.nodes() {
+        let post = |body: &str| http(&node.http_addr().to_string(), "POST", "/v1/services", body);
+        let body = format!(r#"{{"name":"web","address":"10.0.0.{number}:80","ttl_ms":60000}}"#);
+        let registered = (200, r#"{"dns_name":"web.service.duramen."}"#.to_owned());
+        until("it is registered", || post(&body) == registered);
+        for wrong in ["{}", &body.replace("web", "a.b"), &body.replace("60000", "0")] {
+            assert_eq!(post(wrong).0, 400, "{wrong}");
+        }
+    }
+}
+
+#[test]
+fn a_checked_service_is_found_while_it_accepts_connections() {
+    struct Checker(Child);
+    impl Drop for Checker {
+        fn drop(&mut self) {
+            self.0.kill().and_then(|()| self.0.wait()).unwrap();
+        }
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let node = Binary::start_with(directory.path(), &["--dns-addr", "127.0.0.1:0"]);
+    let client = Client::of(directory.path());
+    // An address of its own, at which no other test takes the port while it is closed.
+    let service = TcpListener::bind("127.0.53.1:0").unwrap();
+    let address = service.local_addr().unwrap().to_string();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_duramen"));
+    command.args(["service", "register", "web", &address, "--ttl", "2s", "--check", "tcp"]);
+    command.args(["--addr", &node.rpc]).stdout(Stdio::null()).stderr(Stdio::null());
+    let _checker = Checker(command.spawn().unwrap());
+    let is_found = || client.data("web.service.duramen.", RecordType::A) == ["127.0.53.1"];
+    until("it is registered", is_found);
+    drop(service);
+    until("its registration has ended", || !is_found());
+    let _service = TcpListener::bind(&address).unwrap();
+    until("it is back", is_found);
 }

@@ -1,15 +1,21 @@
 //! `duramen service`: registers services of users, which DNS clients find by name.
 
-use super::{About, Failure, block_on};
+use super::{About, Class, Failure, block_on};
 use crate::cli::duration::duration;
 use crate::model::escape::one_line;
 use crate::wire::client::Client;
-use crate::wire::pb::duramen::v1::RegisterServiceRequest;
-use clap::{Args, Subcommand};
+use crate::wire::pb::duramen::v1::{RegisterServiceRequest, RegisterServiceResponse};
+use clap::{Args, Subcommand, ValueEnum};
+use std::net::SocketAddr;
 use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// How long to search for the node that takes registrations.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// A registration outlasts one failed check.
+const CHECKS_PER_TTL: u32 = 3;
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 /// Arguments of `duramen service`.
 #[derive(Debug, Args)]
@@ -29,19 +35,73 @@ enum Verb {
         /// For how long: register it again before this time has passed.
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
         ttl: Duration,
+        /// Keep running, and extend the registration whenever this check passes, three times in each
+        /// --ttl; Ctrl-C ends it.
+        #[arg(long)]
+        check: Option<Check>,
         #[command(flatten)]
         about: About,
     },
 }
 
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Check {
+    /// The address accepts TCP connections.
+    Tcp,
+}
+
 /// Registers the address, and prints its name in DNS.
 pub fn run(args: ServiceArgs) -> Result<(), Failure> {
-    let Verb::Register { name, address, ttl, about } = args.verb;
+    let Verb::Register { name, address, ttl, check, about } = args.verb;
     let request = RegisterServiceRequest { name, address, ttl_ms: ttl.as_millis() as u64 };
-    let registered = block_on(about.asked_of_cluster(async |cluster| {
-        let register =
-            async |client: &Client| client.admin().register_service(request.clone()).await;
-        cluster.ask_any(PATIENCE, register).await
-    }))?;
-    about.shape.print(&registered, |registered| format!("{}\n", one_line(&registered.dns_name)))
+    block_on(async {
+        match (check, request.address.parse()) {
+            (Some(Check::Tcp), Ok(address)) => keep_registered(&about, &request, address).await,
+            // If the address is none, the node says what is wrong with it.
+            _ => print(&about, &register(&about, &request).await?),
+        }
+    })
+}
+
+async fn register(
+    about: &About,
+    request: &RegisterServiceRequest,
+) -> Result<RegisterServiceResponse, Failure> {
+    let register = async |client: &Client| client.admin().register_service(request.clone()).await;
+    about.asked_of_cluster(async |cluster| cluster.ask_any(PATIENCE, register).await).await
+}
+
+fn print(about: &About, registered: &RegisterServiceResponse) -> Result<(), Failure> {
+    about.shape.print(registered, |registered| format!("{}\n", one_line(&registered.dns_name)))
+}
+
+/// Extends the registration after each check that passes, and outlasts a cluster that is away. The check runs
+/// here and not on a node, so that no client can make nodes connect to addresses of its choice.
+async fn keep_registered(
+    about: &About,
+    request: &RegisterServiceRequest,
+    address: SocketAddr,
+) -> Result<(), Failure> {
+    let interval = (Duration::from_millis(request.ttl_ms) / CHECKS_PER_TTL).max(CHECK_INTERVAL_MIN);
+    let mut last_shown = None;
+    loop {
+        let next = Instant::now() + interval;
+        let connected = timeout_at(next, TcpStream::connect(address)).await;
+        let outcome = match connected.unwrap_or_else(|late| Err(late.into())).map(drop) {
+            Err(error) => Err(format!("{address} accepts no connection: {error}")),
+            Ok(()) => match register(about, request).await {
+                Err(Failure { class: Class::Temporary | Class::Unavailable, error, .. }) => {
+                    Err(error)
+                }
+                registered => Ok(registered?),
+            },
+        };
+        match &outcome {
+            _ if last_shown.as_ref() == Some(&outcome) => {}
+            Ok(registered) => print(about, registered)?,
+            Err(why) => eprintln!("warning: {}; trying again", one_line(why)),
+        }
+        last_shown = Some(outcome);
+        sleep_until(next).await;
+    }
 }

@@ -81,7 +81,10 @@ impl<T: TopicsApi> Members<T> {
             Asked::Host(ip) => vec![(*ip).into()],
             Asked::Service(name) => {
                 let found = self.directory.as_ref()?.find(name)?;
-                found.into_iter().flat_map(of_service).collect()
+                // Several ports of one host have the same address record.
+                let distinct: BTreeSet<_> = found.iter().map(SocketAddr::ip).collect();
+                let hosts = distinct.into_iter().map(RData::from);
+                found.into_iter().filter_map(of_service).chain(hosts).collect()
             }
             Asked::Brokers => {
                 let nodes = self.nodes();
@@ -142,16 +145,14 @@ fn host(address: &str) -> Option<RData> {
     }
 }
 
-/// The records of a registered address.
-fn of_service(address: SocketAddr) -> Vec<RData> {
-    let ip = address.ip();
-    let label = match ip {
+/// The port of a registered address.
+fn of_service(address: SocketAddr) -> Option<RData> {
+    let label = match address.ip() {
         IpAddr::V4(ip) => ip.octets().map(|part| part.to_string()).join("-"),
         IpAddr::V6(ip) => ip.segments().map(|part| format!("{part:x}")).join("-"),
     };
     let target = Name::from_labels([label.as_bytes(), b"host", ZONE.as_bytes()]).ok();
-    let service = target.map(|target| RData::SRV(SRV::new(0, 0, address.port(), target)));
-    service.into_iter().chain([ip.into()]).collect()
+    target.map(|target| RData::SRV(SRV::new(0, 0, address.port(), target)))
 }
 
 /// The address that a name such as `10-0-0-7` stands for.
@@ -194,10 +195,9 @@ mod tests {
     fn the_port_of_a_service_is_at_a_name_for_its_address() {
         for address in ["10.0.0.7:80", "[2001:db8::7]:80"] {
             let address: SocketAddr = address.parse().unwrap();
-            let records = of_service(address);
-            let RData::SRV(service) = &records[0] else { panic!("{records:?}") };
+            let Some(RData::SRV(service)) = of_service(address) else { panic!("{address}") };
             assert_eq!(Asked::of(&service.target), Some(Asked::Host(address.ip())));
-            assert_eq!((service.port, records[1].ip_addr()), (80, Some(address.ip())));
+            assert_eq!(service.port, 80);
         }
     }
 }

@@ -2,62 +2,25 @@
 
 use super::deadline;
 use crate::access::Action;
-use crate::api::directory::{DIRECTORY_TOPIC, DirectoryApi, DirectoryError};
+use crate::api::directory::{DIRECTORY_TOPIC, DirectoryApi};
+use crate::frontends::directory;
+use crate::frontends::forward::FORWARDED;
+use crate::frontends::queue::on_behalf_of;
 use crate::frontends::refusal::Refusal;
 use crate::net::authenticator::AuthContext;
 use crate::wire::pb::duramen::v1 as pb;
-use futures_util::FutureExt;
-use std::net::SocketAddr;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 use tonic::metadata::MetadataMap;
 
-/// How long an address can be registered for.
-const TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
-/// The longest name of a service, which is a limit of DNS.
-const NAME_BYTES_MAX: usize = 63;
-
-/// Registers an address for a client, if it may.
+/// Registers an address for a client, if it may. Other nodes call this for their HTTP clients.
 pub async fn register(
     directory: Option<&dyn DirectoryApi>,
     (auth, metadata): (&AuthContext, &MetadataMap),
     wait_max: Duration,
     asked: pb::RegisterServiceRequest,
 ) -> Result<pb::RegisterServiceResponse, Refusal> {
-    auth.check(Action::Produce, DIRECTORY_TOPIC)?;
-    let pb::RegisterServiceRequest { name, address, ttl_ms } = asked;
-    let (name, ttl) = (name.to_ascii_lowercase(), Duration::from_millis(ttl_ms));
-    if !is_name(&name) {
-        let needed = "1 to 63 letters, digits and hyphens, with no hyphen at the ends";
-        return Err(Refusal::invalid(format!("{name:?} is no name of a service: use {needed}")));
-    }
-    let address: SocketAddr = address.parse().map_err(|_| {
-        let needed = "an IP address and a port, as in 10.0.0.7:8080";
-        Refusal::invalid(format!("{address:?} is no address of a service: give {needed}"))
-    })?;
-    if !TTL.contains(&ttl) {
-        let (least, most) = (TTL.start(), TTL.end());
-        let message = format!("{ttl:?} is no time to live: give {least:?} to {most:?}");
-        return Err(Refusal::invalid(message));
-    }
-    let none = || Refusal::not_now("this node is a mirror, which registers no services");
-    let registering = directory.ok_or_else(none)?.register(name.clone(), address, ttl);
-    let registering = registering.map(|registered| registered.map_err(refusal));
-    deadline::within(deadline::at_most(wait_max, metadata), registering, Refusal::action_deadline)
-        .await?;
-    Ok(pb::RegisterServiceResponse { dns_name: format!("{name}.service.duramen.") })
-}
-
-fn refusal(error: DirectoryError) -> Refusal {
-    match error {
-        DirectoryError::Elsewhere(leader) => Refusal::elsewhere(leader),
-        DirectoryError::Busy => Refusal::unavailable(error.to_string()),
-        DirectoryError::NotNow(_) | DirectoryError::Full => Refusal::not_now(error.to_string()),
-    }
-}
-
-fn is_name(text: &str) -> bool {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-    let is_short = (1..=NAME_BYTES_MAX).contains(&text.len());
-    is_short && text.bytes().all(allowed) && !text.starts_with('-') && !text.ends_with('-')
+    let mut pass = auth.pass(metadata.contains_key(FORWARDED));
+    pass.check_for(&on_behalf_of(metadata), Action::Produce, DIRECTORY_TOPIC)?;
+    let time = deadline::at_most(wait_max, metadata);
+    deadline::within(time, directory::register(directory, asked), Refusal::action_deadline).await
 }
