@@ -6,6 +6,7 @@
 pub mod backend;
 mod calls;
 pub mod cluster;
+mod directory;
 pub mod dns;
 pub mod forward;
 pub mod grpc;

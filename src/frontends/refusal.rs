@@ -46,7 +46,7 @@ pub struct Refusal {
     pub(super) retry_after: Option<Duration>,
     definite: bool,
     /// The leader that accepts the request.
-    leader: Option<LeaderHint>,
+    pub leader: Option<LeaderHint>,
     /// See `pb::Error`.
     producer_unknown: bool,
 }

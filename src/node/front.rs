@@ -150,7 +150,8 @@ impl FrontendContext {
         let backend = self.backend(&self.readings.http, logger);
         let measure = Arc::clone(&self.readings) as Arc<dyn Measure>;
         let queue = self.queue.clone();
-        let frontend = HttpFrontend { backend, limits, measure, queue };
+        let directory = self.admin.directory.clone();
+        let frontend = HttpFrontend { backend, limits, measure, queue, directory };
         let place = Place::Control;
         self.below(front, "http", place, socket, |socket, drain| frontend.serve(socket, drain));
     }

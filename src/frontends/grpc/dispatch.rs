@@ -40,7 +40,7 @@ pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The service that other nodes call.
 const PEER_SERVICE: &str = "duramen.v1.Peer";
 /// The method by which nodes forward appends of their clients.
-const PASSED_ON: &str = "/duramen.v1.Log/Produce";
+const PASSED_ON: [&str; 2] = ["/duramen.v1.Log/Produce", "/duramen.v1.Admin/RegisterService"];
 /// The methods of the work queue: nodes forward all of them.
 const QUEUE: &str = "/duramen.v1.Queue/";
 
@@ -312,7 +312,7 @@ impl<B: book::Log, D: duramen::Log> Dispatch<B, D> {
 /// Whether a node may make this call as a node: calls between nodes, and appends that it forwards.
 fn is_for_nodes<B>(needed: Needed, call: &http::Request<B>) -> bool {
     let path = call.uri().path();
-    let is_passed_on = path == PASSED_ON || path.starts_with(QUEUE);
+    let is_passed_on = PASSED_ON.contains(&path) || path.starts_with(QUEUE);
     needed == Needed::Node || (is_passed_on && is_forwarded(call.headers()))
 }
 

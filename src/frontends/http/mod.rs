@@ -4,6 +4,7 @@
 mod admit;
 mod body;
 mod book;
+mod directory;
 mod error;
 mod health;
 pub(crate) mod hostile;

@@ -3,7 +3,8 @@
 use super::admit::{self, Client};
 use super::error::Mistake;
 use super::measured::PROTOCOL;
-use super::{book, error, health, measured, observe, queue, records};
+use super::{book, directory, error, health, measured, observe, queue, records};
+use crate::api::directory::DirectoryApi;
 use crate::api::queue::QueueApi;
 use crate::api::topics::TopicsApi;
 use crate::frontends::backend::Backend;
@@ -102,6 +103,8 @@ pub struct HttpFrontend<T> {
     pub measure: Arc<dyn Measure>,
     /// The work queue; `None`: the node has none.
     pub queue: Option<Arc<dyn QueueApi>>,
+    /// The services of users; `None`: the node has none.
+    pub directory: Option<Arc<dyn DirectoryApi>>,
 }
 
 /// What the handlers share.
@@ -113,6 +116,7 @@ pub struct App<T> {
     pub calls: Arc<Calls>,
     pub measure: Arc<dyn Measure>,
     pub queue: Option<QueueRoute>,
+    pub directory: Option<Arc<dyn DirectoryApi>>,
 }
 
 impl<T: TopicsApi> HttpFrontend<T> {
@@ -122,7 +126,7 @@ impl<T: TopicsApi> HttpFrontend<T> {
     /// # Errors
     /// When the socket cannot be used with the runtime.
     pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
-        let Self { backend, limits, measure, queue } = self;
+        let Self { backend, limits, measure, queue, directory } = self;
         let listener = Listener {
             socket,
             connections_max: limits.connections_max,
@@ -141,7 +145,8 @@ impl<T: TopicsApi> HttpFrontend<T> {
         let route = backend.route(limits.forward, 2 * limits.body_bytes_max);
         let wait_max = limits.request_deadline;
         let queue = queue.map(|queue| backend.queue(queue, limits.forward, wait_max, &drain));
-        let router = router(App { backend, route, limits, drain, calls, measure, queue });
+        let router =
+            router(App { backend, route, limits, drain, calls, measure, queue, directory });
         listener
             .run(|Admitted { stream, peer, caller, drain, slot, .. }| {
                 let stream = Accepted { stream, metrics: Arc::clone(&metrics), slot: slot.clone() };
@@ -179,6 +184,7 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
         .route("/metrics", get(measured::metrics::<T>))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz::<T>))
+        .route("/v1/services", post(directory::register::<T>))
         .route("/ns", get(queue::namespaces::<T>).post(queue::create_namespace::<T>))
         .route("/message/enqueue", post(queue::enqueue::<T>))
         .route("/message/dequeue", post(queue::dequeue::<T>))

@@ -53,18 +53,28 @@ impl QueueLinks {
         request: Q,
         call: impl AsyncFnOnce(&mut QueueClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Refusal> {
-        let channel = self.channel(&leader.rpc_addr).await?;
+        let (channel, request) = self.prepare(leader, on_behalf_of, request).await?;
         let mut client = QueueClient::new(channel)
             .max_decoding_message_size(ANSWER_BYTES_MAX)
             .max_encoding_message_size(ANSWER_BYTES_MAX);
+        let answered = call(&mut client, request).await;
+        Ok(answered.map_err(Refusal::of_leader)?.into_inner())
+    }
+
+    /// The connection to the leader, and the request marked as forwarded for a client.
+    pub async fn prepare<Q>(
+        &self,
+        leader: &LeaderHint,
+        on_behalf_of: &str,
+        request: Q,
+    ) -> Result<(Channel, Request<Q>), Refusal> {
         let mut request = Request::new(request);
         request.set_timeout(self.0.answer_max);
         let metadata = request.metadata_mut();
         metadata.insert(FORWARDED, MetadataValue::from_static("1"));
         metadata.insert_bin(ON_BEHALF_OF, MetadataValue::from_bytes(on_behalf_of.as_bytes()));
         self.0.proof.show(&mut request);
-        let answered = call(&mut client, request).await;
-        Ok(answered.map_err(Refusal::of_leader)?.into_inner())
+        Ok((self.channel(&leader.rpc_addr).await?, request))
     }
 
     async fn channel(&self, address: &str) -> Result<Channel, Refusal> {

@@ -245,6 +245,9 @@ settings! {
         /// The multicast group in which a node that knows no others looks for them, such as `239.255.84.0:8402`;
         /// none: it does not look.
         multicast: Option<SocketAddr> = None;
+        /// The multicast group to which each round of gossip goes as one datagram, such as `239.255.84.0:8403`, the
+        /// same on all nodes; none: a round goes to three nodes.
+        multicast_rounds: Option<SocketAddr> = None;
     }
 
     /// Membership, elections and replication.
@@ -252,6 +255,9 @@ settings! {
     cluster: ClusterSettings {
         /// The address at which clients and other nodes reach this one; none: the one on which it serves gRPC.
         advertise_rpc: Option<HostPort> = None;
+        /// Names of the nodes that start a new cluster, so that all nodes can have the same gossip.join. The first of
+        /// them founds the cluster when it sees all the others, and no member of an existing cluster.
+        founders: Vec<String> = Vec::new();
         /// The unit of time of elections and heartbeats.
         tick: Duration = ms(50), in ms(5)..=secs(10);
         /// Ticks without a leader before a replica starts an election. Each replica adds up to as many again, at

@@ -128,6 +128,18 @@ fn cluster_fits(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
         let group = "must be a multicast group with a port, such as 239.255.84.0:8402";
         broken.push(("gossip.multicast", group.into()));
     }
+    let is_group =
+        |addr: SocketAddr| addr.is_ipv4() && addr.ip().is_multicast() && addr.port() != 0;
+    if gossip.multicast_rounds.is_some_and(|addr| !is_group(addr) || gossip.multicast == Some(addr))
+    {
+        let group = "must be an IPv4 multicast group with a port, such as 239.255.84.0:8403, and \
+                     differ from gossip.multicast";
+        broken.push(("gossip.multicast_rounds", group.into()));
+    }
+    if !cluster.founders.is_empty() && !gossip.joins() {
+        let needed = "needs gossip.join or gossip.multicast, by which the founders find each other";
+        broken.push(("cluster.founders", needed.into()));
+    }
     if gossip.advertise.is_some_and(|addr| addr.ip().is_unspecified() || addr.port() == 0) {
         broken.push(("gossip.advertise", "must be an address that other nodes can reach".into()));
     }

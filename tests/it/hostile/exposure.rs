@@ -136,9 +136,12 @@ fn a_node_listens_where_the_documentation_says_and_nowhere_else() {
         .map(|(setting, protocol, _)| ((*setting).into(), (*protocol).into()))
         .collect();
     // These ports are open only with that setting.
-    for (setting, protocol) in
-        [("gossip.multicast", "UDP"), ("dns.addr", "TCP"), ("dns.addr", "UDP")]
-    {
+    for (setting, protocol) in [
+        ("gossip.multicast", "UDP"),
+        ("gossip.multicast_rounds", "UDP"),
+        ("dns.addr", "TCP"),
+        ("dns.addr", "UDP"),
+    ] {
         rows.insert((setting.into(), protocol.into()));
     }
     assert_eq!(documented(), rows);
