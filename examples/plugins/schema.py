@@ -44,8 +44,10 @@ def violation(validator: Validator, value: bytes) -> str | None:
         return "nested too deeply, or a number is too large"
     if error is None:
         return None
+    # The library's messages quote the value, which must not reach the node's log.
+    rule = error.message if error.validator == "required" else f"violates {error.validator} {error.validator_value}"
     # A name in JSON can hold half of a surrogate pair, which protobuf cannot send.
-    return f"{error.json_path}: {error.message}".encode(errors="replace").decode()
+    return f"{error.json_path}: {rule}".encode(errors="replace").decode()
 
 
 class Schema(PluginServicer):

@@ -310,6 +310,9 @@ fn way_on(refusal: &Refusal, class: Class) -> Option<&'static str> {
         }
         Code::NotFound => "`duramen topic describe NAME` shows all partitions",
         Code::OutOfRange => "`duramen describe` shows the first and last offsets",
+        Code::InvalidArgument if refusal.message.starts_with("the plugin ") => {
+            "correct the records; `duramen plugin doc NAME` says what the plugin expects"
+        }
         _ if class == Class::Temporary => "retry a little later",
         _ => "`duramen describe` shows the state of the topic",
     })

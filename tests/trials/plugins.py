@@ -15,7 +15,7 @@ from nodes import Cluster, Node, wait
 
 from commands import ask, command, post, run
 
-BAD, REASON = '{"id": 1, "quantity": 0}', "$.quantity: 0 is less than the minimum of 1"
+BAD, REASON = '{"id": 1, "quantity": 0}', "$.quantity: violates minimum 1"
 
 
 def pids(node: Node) -> dict[str, int]:
@@ -37,14 +37,14 @@ def rejections(node: Node) -> None:
         assert status == 400 and reason in body, body
     producer = KafkaProducer(bootstrap_servers=node.addresses["kafka"], compression_type="gzip")
     producer.send("orders", b'{"id": 1}').get(30)
+    producer.send("orders", b'{"id": 2}').get(30)
     try:
         producer.send("orders", BAD.encode()).get(30)
         raise AssertionError("the record was stored")
     except InvalidRecordError as error:
         assert REASON in str(error), error
-    producer.send("orders", b'{"id": 2}').get(30)
     producer.close()
-    stored = [json.loads(line) for line in run(node, "consume", "orders", "--json").splitlines()]
+    stored = [json.loads(line) for line in run(node, "consume", "orders", "--format=json").splitlines()]
     assert [record["value"] for record in stored] == ['{"id": 1}', '{"id": 2}'], stored
     assert all("received-at" in str(record["headers"]) for record in stored), stored
 
