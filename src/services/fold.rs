@@ -4,14 +4,14 @@
 use crate::model::{Offset, Record, Timestamp};
 use bytes::Bytes;
 use hashbrown::{DefaultHashBuilder, HashTable};
-use slab::Slab;
+use std::collections::VecDeque;
 use std::hash::{BuildHasher, Hash};
-use std::num::NonZeroU32;
 use std::time::Duration;
 
-/// The log is kept at most this many times as long as the number of live keys …
-const LOG_PER_LIVE: u64 = 2;
-/// … and this many records. Beyond that, the oldest live records are appended again.
+/// The log is kept at most this many times as long as the number of live keys. A queue that is worked off in order
+/// has a removal in its log for each live message, so with 2 nearly every message would be moved.
+const LOG_PER_LIVE: u64 = 4;
+/// The log may be longer by this many records. Beyond that, the oldest live records are appended again.
 const LOG_SLACK: u64 = 1_000;
 
 /// The new state of one key; `None` removes the key. It becomes one record.
@@ -94,44 +94,37 @@ pub struct Moment {
 /// Where the newest record of each key is in the log, and so how much of the log is needed.
 #[derive(Debug)]
 pub struct LiveRecords<K> {
-    /// Linked in the order of their offsets.
-    places: Slab<Place<K>>,
+    /// In the order of their offsets. The first one is live; outdated ones stay until there are too many.
+    places: VecDeque<Place<K>>,
+    /// The number of the first place. Numbers wrap around.
+    first: u32,
+    /// The numbers of the live places.
     by_key: HashTable<u32>,
     hasher: DefaultHashBuilder,
-    oldest: Link,
-    newest: Link,
     next: Offset,
 }
 
 #[derive(Debug)]
 struct Place<K> {
     key: K,
-    offset: Offset,
-    older: Link,
-    newer: Link,
+    /// As bytes, which need no padding.
+    offset: [u8; 8],
 }
 
-/// One more than the index of a place. Never 0, which saves the slab eight bytes for each place.
-type Link = NonZeroU32;
+/// In place of an offset: the key has a newer record.
+const OUTDATED: [u8; 8] = [0xff; 8];
 
-/// In place of a neighbour: there is none.
-const NONE: Link = Link::MAX;
-
-fn index(link: Link) -> usize {
-    link.get() as usize - 1
+impl<K> Place<K> {
+    fn offset(&self) -> Offset {
+        Offset(u64::from_ne_bytes(self.offset))
+    }
 }
 
 impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
     /// Of an empty log that begins at this offset.
     pub fn from(start: Offset) -> Self {
-        Self {
-            places: Slab::new(),
-            by_key: HashTable::new(),
-            hasher: DefaultHashBuilder::default(),
-            oldest: NONE,
-            newest: NONE,
-            next: start,
-        }
+        let (places, first, by_key, hasher) = Default::default();
+        Self { places, first, by_key, hasher, next: start }
     }
 
     /// The offset of the next record.
@@ -141,14 +134,14 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
 
     /// The log is needed from here on.
     pub fn needed_from(&self) -> Offset {
-        self.places.get(index(self.oldest)).map_or(self.next, |place| place.offset)
+        self.places.front().map_or(self.next, Place::offset)
     }
 
     /// Where the newest record of a key is.
     pub fn offset_of(&self, key: &K) -> Option<Offset> {
-        let is_it = |at: &u32| self.places[*at as usize].key == *key;
-        let at = self.by_key.find(self.hasher.hash_one(key), is_it)?;
-        Some(self.places[*at as usize].offset)
+        let place = |number: &u32| &self.places[number.wrapping_sub(self.first) as usize];
+        let number = self.by_key.find(self.hasher.hash_one(key), |at| place(at).key == *key)?;
+        Some(place(number).offset())
     }
 
     /// Notes the record at this offset, which is the newest one so far.
@@ -157,60 +150,42 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
         if key.is_empty() {
             return;
         }
+        let Self { places, first, by_key, hasher, .. } = self;
         let key = K::from(key);
-        let hash = self.hasher.hash_one(&key);
-        let is_it = |at: &u32| self.places[*at as usize].key == key;
-        let known = self.by_key.find(hash, is_it).copied();
-        if let Some(at) = known {
-            self.unlink(at);
+        let hash = hasher.hash_one(&key);
+        let index = |number: &u32| number.wrapping_sub(*first) as usize;
+        if let Ok(known) = by_key.find_entry(hash, |at| places[index(at)].key == key) {
+            places[index(&known.remove().0)].offset = OUTDATED;
         }
-        match known {
-            Some(at) if is_removed => {
-                if let Ok(entry) = self.by_key.find_entry(hash, |known| *known == at) {
-                    entry.remove();
-                }
-                self.places.remove(at as usize);
-            }
-            Some(at) => self.link(at, offset),
-            None if is_removed => {}
-            None => {
-                let at = self.places.insert(Place { key, offset, older: NONE, newer: NONE }) as u32;
-                let (places, hasher) = (&self.places, &self.hasher);
-                let hash_of = |at: &u32| hasher.hash_one(&places[*at as usize].key);
-                self.by_key.insert_unique(hash, at, hash_of);
-                self.link(at, offset);
-            }
+        if !is_removed {
+            let number = first.wrapping_add(places.len() as u32);
+            places.push_back(Place { key, offset: offset.0.to_ne_bytes() });
+            by_key.insert_unique(hash, number, |at| hasher.hash_one(&places[index(at)].key));
         }
+        self.drop_outdated();
     }
 
-    /// Makes this place the newest.
-    fn link(&mut self, at: u32, offset: Offset) {
-        let link = Link::MIN.saturating_add(at);
-        let before = std::mem::replace(&mut self.newest, link);
-        let place = &mut self.places[at as usize];
-        (place.offset, place.older, place.newer) = (offset, before, NONE);
-        match self.places.get_mut(index(before)) {
-            Some(before) => before.newer = link,
-            None => self.oldest = link,
+    fn drop_outdated(&mut self) {
+        let Self { places, first, by_key, hasher, .. } = self;
+        while places.front().is_some_and(|place| place.offset == OUTDATED) {
+            places.pop_front();
+            *first = first.wrapping_add(1);
         }
-    }
-
-    fn unlink(&mut self, at: u32) {
-        let Place { older, newer, .. } = self.places[at as usize];
-        match self.places.get_mut(index(older)) {
-            Some(older) => older.newer = newer,
-            None => self.oldest = newer,
-        }
-        match self.places.get_mut(index(newer)) {
-            Some(newer) => newer.older = older,
-            None => self.newest = older,
+        // Rare: as a rule the leader has moved the oldest records before there are so many.
+        if places.len() as u64 > by_key.len() as u64 * LOG_PER_LIVE + 2 * LOG_SLACK {
+            places.retain(|place| place.offset != OUTDATED);
+            (*first, *by_key) = (0, HashTable::with_capacity(places.len()));
+            let hash_of = |number: &u32| hasher.hash_one(&places[*number as usize].key);
+            for number in 0..places.len() as u32 {
+                by_key.insert_unique(hash_of(&number), number, hash_of);
+            }
         }
     }
 
     /// Whether the log is so long that its oldest live records are to be appended again, so that the log before
     /// the others can be removed.
     pub fn is_long(&self) -> bool {
-        let live = self.places.len() as u64;
+        let live = self.by_key.len() as u64;
         self.next.0 - self.needed_from().0 > live * LOG_PER_LIVE + LOG_SLACK
     }
 }
@@ -256,7 +231,7 @@ mod tests {
             note(&mut live, &["busy"]);
             assert!(!live.is_long());
         }
-        note(&mut live, &["busy"; 5]);
+        note(&mut live, &["busy"; 2 * LOG_PER_LIVE as usize + 1]);
         assert!(live.is_long());
         note(&mut live, &["old"]);
         assert!(!live.is_long());
@@ -266,9 +241,11 @@ mod tests {
     fn it_agrees_with_a_plain_list_of_records() {
         let mut chance = crate::model::Chance::new(3);
         let mut live = LiveRecords::<Box<[u8]>>::from(Offset(0));
+        live.first = u32::MAX - 100;
         let mut plain = std::collections::BTreeMap::new();
         for offset in (0..20_000).map(Offset) {
-            let key = [chance.below(40) as u8];
+            // Half of the keys rest for a long time, so that outdated places pile up behind them.
+            let key = [chance.below(if offset.0 % 10_000 < 2_000 { 40 } else { 20 }) as u8];
             let is_removed = chance.below(3) == 0;
             live.note(offset, &key, is_removed);
             plain.remove(&key);
