@@ -1,11 +1,11 @@
 //! The interface to the work queue. Producers enqueue messages, and workers lease them: a leased message is hidden
 //! from other workers until it is acknowledged or returned, or its lease ends.
 //!
-//! A *namespace* is an internal topic of the log, whose partition is the namespace's *shard*. Within a namespace, each
+//! A *namespace* is an internal topic of the log, whose partitions are the namespace's *shards*. Within a namespace, each
 //! message belongs to a queue. Queues are only names, and cost nothing while they are empty.
 
 use super::partition::LeaderHint;
-use crate::cluster::OnBehalf;
+use crate::cluster::{OnBehalf, Shards};
 use crate::model::{Payload, Timestamp, TopicName};
 use std::fmt;
 use std::pin::Pin;
@@ -18,6 +18,8 @@ pub const NAME_BYTES_MAX: usize = 255;
 pub const MESSAGES_MAX: usize = 10_000;
 /// Payload and metadata in one request (unit: bytes).
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
+/// An answer has no further message beyond so many bytes.
+pub const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// Messages that a namespace's shard may hold.
 pub const HELD_MAX: usize = 50_000_000;
 /// Longest lease, delay and time to live.
@@ -38,7 +40,20 @@ pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, QueueError>> + Sen
 /// Everything that a front end may do with the work queue. Callable from any thread.
 pub trait QueueApi: Send + Sync + fmt::Debug {
     /// Creates a namespace on behalf of a client, or finds the one of this name. It can be used at once.
-    fn create_namespace(&self, name: TopicName, by: Option<OnBehalf>) -> Answering<Namespace>;
+    fn create_namespace(
+        &self,
+        name: TopicName,
+        shards: u32,
+        by: Option<OnBehalf>,
+    ) -> Answering<Namespace>;
+
+    /// Adds shards to a namespace or drains its last ones, on behalf of a client.
+    fn resize_namespace(
+        &self,
+        name: TopicName,
+        shards: u32,
+        by: Option<OnBehalf>,
+    ) -> Answering<Namespace>;
 
     /// Deletes a namespace with all its messages, on behalf of a client.
     fn delete_namespace(&self, name: TopicName, by: Option<OnBehalf>) -> Answering<()>;
@@ -58,27 +73,58 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     /// The number of a topic that results can be appended to, and how many partitions it has.
     fn target(&self, topic: &str) -> Option<(u32, u32)>;
 
-    /// The node that leads a namespace, if that is another one.
-    fn leader_elsewhere(&self, namespace: &Namespace) -> Option<LeaderHint>;
+    /// The node that leads a shard, if that is another one.
+    fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint>;
 
-    /// Stores messages. Answers with one entry for each, in order.
-    fn enqueue(&self, namespace: u32, messages: Vec<NewMessage>) -> Answering<Vec<Enqueued>>;
+    /// What a shard would deliver next; waits while there is nothing.
+    fn offer(&self, namespace: &Namespace, shard: u32, look: Look) -> Answering<Offer>;
 
-    /// Leases messages; waits while there is none.
-    fn dequeue(&self, namespace: u32, dequeue: Dequeue) -> Answering<Vec<Delivery>>;
+    /// Stores messages. Answers with one entry for each, in order. After [`QueueError::NotNow`] and
+    /// [`QueueError::Full`] nothing is stored, so another shard may be tried.
+    fn enqueue(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        messages: Vec<NewMessage>,
+    ) -> Answering<Vec<Enqueued>>;
+
+    /// Leases messages; waits while there is none, or until the namespace is resized.
+    fn dequeue(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        dequeue: Dequeue,
+    ) -> Answering<Vec<Delivery>>;
 
     /// Finishes, returns or keeps leased messages. Answers for each whether it had any effect.
-    fn settle(&self, namespace: u32, messages: Vec<Settle>) -> Answering<Vec<bool>>;
+    fn settle(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        messages: Vec<Settle>,
+    ) -> Answering<Vec<bool>>;
 
-    /// The queues of a namespace that are not empty.
-    fn queues(&self, namespace: u32) -> Answering<Vec<QueueStatus>>;
+    /// The queues of a shard that are not empty.
+    fn queues(&self, namespace: &Namespace, shard: u32) -> Answering<Vec<QueueStatus>>;
 
     /// The next messages of a queue, without a lease.
-    fn peek(&self, namespace: u32, queue: String, limit: usize) -> Answering<Vec<Delivery>>;
+    fn peek(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        queue: String,
+        limit: usize,
+    ) -> Answering<Vec<Delivery>>;
 
     /// Removes waiting messages of a queue, or sends those of a dead-letter queue back to where they came from.
     /// Answers with how many there were; with [`SWEPT_MAX`], more may be left.
-    fn sweep(&self, namespace: u32, queue: String, sweep: Sweep) -> Answering<usize>;
+    fn sweep(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        queue: String,
+        sweep: Sweep,
+    ) -> Answering<usize>;
 }
 
 /// A namespace.
@@ -88,6 +134,8 @@ pub struct Namespace {
     pub id: u32,
     /// Its name.
     pub name: TopicName,
+    /// Its shards.
+    pub shards: Shards,
 }
 
 /// A message to store.
@@ -135,6 +183,28 @@ pub struct Dequeue {
     pub wait: Duration,
     /// How long they are hidden from other workers.
     pub lease: Duration,
+}
+
+/// A request for an [`Offer`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Look {
+    /// At this queue.
+    pub queue: String,
+    /// At most at so many messages.
+    pub limit: usize,
+    /// How long to wait while there is none.
+    pub wait: Duration,
+    /// How many workers wait behind this request.
+    pub workers: usize,
+}
+
+/// The messages that a shard would deliver next from a queue. They are not leased.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Offer {
+    /// One for each message; lower numbers are delivered first.
+    pub ranks: Vec<i64>,
+    /// The key of all ready messages. `None`: several keys take turns, and the ranks mean nothing.
+    pub fairness_key: Option<String>,
 }
 
 /// A leased message.
@@ -188,6 +258,8 @@ pub enum Verdict {
     Return(Duration),
     /// The worker needs more time, from now on.
     Extend(Duration),
+    /// Work on it has not begun: it is ready again, and this delivery does not count.
+    Release,
 }
 
 /// See [`QueueApi::sweep`].
@@ -318,10 +390,8 @@ pub enum QueueError {
         "the namespace's shard holds {HELD_MAX} messages, which is the most: let workers catch up"
     )]
     Full,
-    /// The namespace's leader is starting, has changed, or has too much to do.
-    #[error(
-        "the namespace's leader is busy, or another node is about to lead: ask again in a moment"
-    )]
+    /// The shard's leader is starting, has changed, or has too much to do.
+    #[error("the shard's leader is busy, or another node is about to lead: ask again in a moment")]
     Busy,
     /// The cluster does not allow it now.
     #[error("{0}")]

@@ -69,6 +69,12 @@ impl Catalogue {
             }
             Command::DeleteTopic { name } => self.delete_topic(name),
             Command::DeleteRecords { name, before } => self.delete_records(name, before),
+            Command::ResizeNamespace { name, shards } => {
+                self.resize_namespace(name, *shards, absent)
+            }
+            Command::RetireShard { topic, shard, generation } => {
+                Ok(self.retire_shard(*topic, *shard, *generation))
+            }
             Command::AddReplica { group, node } => self.add_replica(*group, *node),
             Command::DropReplica { group, replica } => self.drop_replica(*group, *replica),
             Command::PreferLeader { group, replica } => self.prefer_leader(*group, *replica),
@@ -127,6 +133,7 @@ impl Catalogue {
             replication_factor: FIRST_REPLICATION,
             settings: TopicSettings::default(),
             partitions: vec![Placement { replicas: vec![replica], ..Placement::default() }],
+            resized: None,
         };
         let name = TopicName::new(FIRST_TOPIC).expect("the first topic's name is valid");
         self.topics.insert(name, topic);
@@ -193,15 +200,20 @@ impl Catalogue {
         check::settings(settings, false, self.protocol)?;
         self.check_room(partitions)?;
         let id = TopicId(self.last_topic.checked_add(1).ok_or_else(spent)?);
-        let topic =
-            Topic { id, replication_factor, settings: settings.clone(), partitions: Vec::new() };
+        let topic = Topic {
+            id,
+            replication_factor,
+            settings: settings.clone(),
+            partitions: Vec::new(),
+            resized: None,
+        };
         let placed = self.place(&topic, partitions, absent)?;
         self.last_topic = id.0;
         self.topics.insert(name.clone(), Topic { partitions: placed, ..topic });
         Ok(Outcome::Done)
     }
 
-    fn alter_topic(
+    pub(super) fn alter_topic(
         &mut self,
         name: &TopicName,
         (partitions, replication_factor): (Option<u32>, Option<u32>),
@@ -497,6 +509,9 @@ impl Catalogue {
         for topic in self.topics.values() {
             if topic.id.0 == 0 || topic.id.0 > self.last_topic || !topics.insert(topic.id) {
                 return Some(format!("the number {} of a topic is not possible", topic.id.0));
+            }
+            if topic.resized.is_some_and(|shards| !shards.fits(topic.partitions.len())) {
+                return Some(format!("the shards of topic {} are not possible", topic.id.0));
             }
             for placement in &topic.partitions {
                 let mut nodes = BTreeSet::new();

@@ -3,8 +3,9 @@
 use super::access::AccessChange;
 use super::catalogue::TopicSettings;
 use super::record::PROTOCOL_MIN;
+use super::shards::SHARDS_SINCE;
 use crate::access::{ANYONE, Action};
-use crate::model::{Disposition, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
+use crate::model::{Disposition, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -56,6 +57,22 @@ pub enum Command {
         name: TopicName,
         /// By partition: the first offset that stays.
         before: BTreeMap<u32, Offset>,
+    },
+    /// Adds shards to a namespace of the work queue, or drains its last ones.
+    ResizeNamespace {
+        /// The name of its topic.
+        name: TopicName,
+        /// How many shards accept messages from now on.
+        shards: u32,
+    },
+    /// A leader's report that a draining shard is empty and sealed.
+    RetireShard {
+        /// The namespace's topic.
+        topic: TopicId,
+        /// The shard.
+        shard: u32,
+        /// The generation of the namespace's shards in which it was sealed.
+        generation: u64,
     },
     /// Adds a replica of a partition on a node.
     AddReplica {
@@ -188,7 +205,9 @@ impl Command {
     pub fn needs(&self) -> Option<(Action, &str)> {
         match self {
             Self::CreateTopic { name, .. } => Some((Action::Create, name.as_str())),
-            Self::AlterTopic { name, .. } => Some((Action::Alter, name.as_str())),
+            Self::AlterTopic { name, .. } | Self::ResizeNamespace { name, .. } => {
+                Some((Action::Alter, name.as_str()))
+            }
             Self::DeleteTopic { name } | Self::DeleteRecords { name, .. } => {
                 Some((Action::Delete, name.as_str()))
             }
@@ -202,6 +221,7 @@ impl Command {
             | Self::Register(_)
             | Self::GroupIs { .. }
             | Self::GroupsAre { .. }
+            | Self::RetireShard { .. }
             | Self::RaiseProtocol { .. } => None,
         }
     }
@@ -210,6 +230,7 @@ impl Command {
     pub fn since(&self) -> u32 {
         match self {
             Self::DeleteRecords { .. } => DELETE_RECORDS_SINCE,
+            Self::ResizeNamespace { .. } | Self::RetireShard { .. } => SHARDS_SINCE,
             _ => PROTOCOL_MIN,
         }
     }

@@ -1,27 +1,33 @@
-//! The work queue for all protocols: checks requests and permissions, and answers from the namespace's leader, on this
-//! node or another one. Requests and answers are those of `duramen.v1.Queue`.
+//! The work queue for all protocols: checks requests and permissions, and answers from the leaders of the namespace's
+//! shards, on this node or on others. Requests and answers are those of `duramen.v1.Queue`.
 
+mod convert;
 mod links;
+mod merge;
+mod order;
+mod shard;
+mod spread;
+mod stream;
 
-pub use links::{QueueLinks, on_behalf_of};
+pub use links::{QueueLinks, on_behalf_of, shard_asked};
+pub use merge::Merging;
 
 use super::refusal::Refusal;
 use crate::access::Action;
-use crate::api::partition::LeaderHint;
 use crate::api::queue::{
-    Delivery, Dequeue, LEASE_DEFAULT, MESSAGES_MAX, MessageId, NAME_BYTES_MAX, Namespace,
-    NewMessage, QueueApi, REQUEST_BYTES_MAX, SWEPT_MAX, Settle, Sweep, TIME_MAX, ToProduce,
-    Verdict,
+    MESSAGES_MAX, Namespace, QueueApi, REQUEST_BYTES_MAX, Settle, Sweep, ToProduce,
 };
 use crate::model::{Clock, Payload, TopicName};
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::net::quota::Quotas;
-use crate::observe::{Attribute, TraceContext, Tracer};
+use crate::observe::{TraceContext, Tracer};
 use crate::wire::client::partition_of_key;
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
-use pb::settled_message::Verdict as PbVerdict;
+use convert::{checked, shard_count, size, time, too_many, verdict, wire_namespace};
+use futures_util::future::join_all;
+use shard::Scope;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,17 +37,18 @@ use std::time::Duration;
 pub struct QueueClient {
     /// What the client may do.
     pub pass: StreamPass,
-    /// Whether another node asks, and for whom.
-    pub is_forwarded: bool,
-    /// See `is_forwarded`.
+    /// If another node forwards the request: the shard that it is for.
+    pub forwarded_to: Option<u32>,
+    /// The client for which another node asks.
     pub on_behalf_of: String,
     /// The request's span, if it is traced.
     pub trace: Option<TraceContext>,
 }
 
 impl QueueClient {
-    fn check(&mut self, action: Action, namespace: &Namespace) -> Result<Arc<str>, Refusal> {
-        Ok(self.pass.check_for(&self.on_behalf_of, action, namespace.name.as_str())?)
+    fn scope(&mut self, action: Action, namespace: Namespace) -> Result<Scope, Refusal> {
+        let client = self.pass.check_for(&self.on_behalf_of, action, namespace.name.as_str())?;
+        Ok(Scope { namespace, client, forwarded_to: self.forwarded_to })
     }
 
     fn auth(&self) -> &AuthContext {
@@ -66,6 +73,8 @@ pub struct QueueRoute {
     pub tracer: Arc<Tracer>,
     /// The time of the messages.
     pub clock: Arc<dyn Clock>,
+    /// What the requests to namespaces with several shards share.
+    pub merging: Arc<Merging>,
 }
 
 impl QueueRoute {
@@ -75,24 +84,12 @@ impl QueueRoute {
         asked: &str,
         action: Action,
         client: &mut QueueClient,
-    ) -> Result<(Namespace, Arc<str>), Refusal> {
+    ) -> Result<Scope, Refusal> {
         let found = self.queue.namespace(asked);
-        let object = found.as_ref().map_or(asked, |namespace| namespace.name.as_str());
-        let name = client.pass.check_for(&client.on_behalf_of, action, object)?;
-        Ok((found?, name))
-    }
-
-    /// Where a client's request goes on to; `None`: this node answers.
-    fn leader_elsewhere(
-        &self,
-        namespace: &Namespace,
-        client: &QueueClient,
-    ) -> Result<Option<(&QueueLinks, LeaderHint)>, Refusal> {
-        let Some(leader) = self.queue.leader_elsewhere(namespace) else { return Ok(None) };
-        match self.links.as_ref().filter(|_| !client.is_forwarded) {
-            Some(links) => Ok(Some((links, leader))),
-            None => Err(Refusal::elsewhere(leader)),
+        if found.is_err() {
+            client.pass.check_for(&client.on_behalf_of, action, asked)?;
         }
+        client.scope(action, found?)
     }
 
     /// As `CreateNamespace`.
@@ -109,11 +106,30 @@ impl QueueRoute {
         if name.as_str().parse::<u32>().is_ok() {
             return Err(Refusal::invalid("a namespace's name is not a number: these are its ids"));
         }
+        let shards = shard_count(request.shards.max(1))?;
         let what = format!("create the namespace {name}");
-        let created = self.queue.create_namespace(name, auth.on_behalf()).await;
+        let created = self.queue.create_namespace(name, shards, auth.on_behalf()).await;
         let outcome = created.as_ref().map_or_else(ToString::to_string, |_| "done".into());
         auth.acted(what, outcome);
         Ok(wire_namespace(created?))
+    }
+
+    /// As `ResizeNamespace`.
+    pub async fn resize_namespace(
+        &self,
+        request: pb::ResizeNamespaceRequest,
+        client: &mut QueueClient,
+    ) -> Result<pb::Namespace, Refusal> {
+        let Namespace { name, shards, .. } =
+            self.find(&request.name, Action::Alter, client)?.namespace;
+        shards
+            .check_resize(&name, shard_count(request.shards)?)
+            .map_err(|rejection| Refusal::invalid(rejection.message))?;
+        let (shards, auth) = (request.shards, client.auth());
+        let what = format!("resize the namespace {name} to {shards} shards");
+        let resized = self.queue.resize_namespace(name, shards, auth.on_behalf()).await;
+        auth.acted(what, resized.as_ref().map_or_else(ToString::to_string, |_| "done".into()));
+        Ok(wire_namespace(resized?))
     }
 
     /// As `DeleteNamespace`.
@@ -149,21 +165,19 @@ impl QueueRoute {
         request: pb::EnqueueRequest,
         client: &mut QueueClient,
     ) -> Result<pb::EnqueueResponse, Refusal> {
-        let (namespace, name) = self.find(&request.namespace, Action::Produce, client)?;
-        let bytes = checked(&request.messages)?;
+        let scope = self.find(&request.namespace, Action::Produce, client)?;
+        let mut messages = request.messages;
+        let bytes = checked(&messages)?;
         self.quotas.admit(client.pass.client(), || bytes)?;
-        if let Some((links, leader)) = self.leader_elsewhere(&namespace, client)? {
-            return links.ask(&leader, &name, request, async |to, ask| to.enqueue(ask).await).await;
+        if let Some(trace) = client.trace.map(|trace| trace.to_string()) {
+            let untraced = messages.iter_mut().filter(|message| message.traceparent.is_empty());
+            untraced.for_each(|message| message.traceparent.clone_from(&trace));
         }
-        let trace = client.trace.map(|trace| trace.to_string()).unwrap_or_default();
-        let messages = request.messages.into_iter().map(|message| new_message(message, &trace));
-        let messages = messages.collect();
-        let enqueued = self.queue.enqueue(namespace.id, messages).await?;
-        let enqueued = enqueued.into_iter().map(|message| pb::EnqueuedMessage {
-            id: message.id.to_string(),
-            existed: !message.is_new,
-        });
-        Ok(pb::EnqueueResponse { messages: enqueued.collect() })
+        let messages = match scope.only_shard() {
+            Some(shard) => self.enqueue_at(&scope, shard, messages).await?,
+            None => Box::pin(self.enqueue_spread(&scope, messages)).await?,
+        };
+        Ok(pb::EnqueueResponse { messages })
     }
 
     /// As `Dequeue`.
@@ -172,46 +186,34 @@ impl QueueRoute {
         request: pb::DequeueRequest,
         client: &mut QueueClient,
     ) -> Result<pb::DequeueResponse, Refusal> {
-        let (namespace, name) = self.find(&request.namespace, Action::Consume, client)?;
+        let mut scope = self.find(&request.namespace, Action::Consume, client)?;
         self.quotas.admit(client.pass.client(), || 0)?;
-        if let Some((links, leader)) = self.leader_elsewhere(&namespace, client)? {
-            return links.ask(&leader, &name, request, async |to, ask| to.dequeue(ask).await).await;
+        time("lease", request.lease_ms)?;
+        let until = self.clock.monotonic() + self.wait(request.wait_ms);
+        let mut messages = Vec::new();
+        if let Some(shard) = scope.only_shard() {
+            messages = self.dequeue_at(&scope, shard, request.clone()).await?;
         }
-        let lease = match request.lease_ms {
-            0 => LEASE_DEFAULT,
-            millis => time("lease", millis)?,
-        };
-        let dequeue = Dequeue {
-            queue: request.queue,
-            limit: (request.limit.max(1) as usize).min(MESSAGES_MAX),
-            wait: Duration::from_millis(request.wait_ms).min(self.wait_max),
-            lease,
-        };
-        let deliveries = tokio::select! {
-            deliveries = self.queue.dequeue(namespace.id, dequeue) => deliveries?,
-            () = self.drain.clone().begun() => Vec::new(),
-        };
-        let bytes = || deliveries.iter().map(|delivery| delivery.message.payload.0.len()).sum();
-        self.quotas.throttle(client.pass.client(), 0, bytes);
-        let messages = deliveries.into_iter().map(|delivery| delivered(self.traced(delivery)));
-        Ok(pb::DequeueResponse { messages: messages.collect() })
+        if messages.is_empty() {
+            // The wait at a single shard ends early when the namespace gets more.
+            self.refresh(&mut scope)?;
+            if scope.only_shard().is_none() {
+                messages = Box::pin(self.dequeue_merged(scope, &request, until)).await?;
+            }
+        }
+        self.quotas.throttle(client.pass.client(), 0, || messages.iter().map(size).sum());
+        Ok(pb::DequeueResponse { messages })
     }
 
-    /// Records the wait of a message in the trace of its producer. The worker's spans belong below it.
-    fn traced(&self, mut delivery: Delivery) -> Delivery {
-        let above = delivery.message.trace.parse::<TraceContext>();
-        if let Some(above) = above.ok().filter(|above| above.sampled && self.tracer.is_on()) {
-            let (now, place) = (self.tracer.now(), self.tracer.below(above));
-            let waited = self.clock.wall().0.saturating_sub(delivery.enqueued.0);
-            let waited = Duration::from_millis(u64::try_from(waited).unwrap_or_default());
-            let id = Attribute::Text(delivery.id.to_string().into());
-            let facts =
-                vec![("messaging.message.id", id), ("attempt", u64::from(delivery.attempt).into())];
-            let span = (now.saturating_sub(waited), now);
-            self.tracer.internal("work queue", place, above.span_id, span, facts, None);
-            delivery.message.trace = place.to_string();
-        }
-        delivery
+    /// As `GetOffer`.
+    pub async fn offer(
+        &self,
+        request: pb::GetOfferRequest,
+        client: &mut QueueClient,
+    ) -> Result<pb::ShardOffer, Refusal> {
+        let scope = self.find(&request.namespace, Action::Consume, client)?;
+        self.quotas.admit(client.pass.client(), || 0)?;
+        self.offer_at(&scope, scope.forwarded_to.unwrap_or_default(), request).await
     }
 
     /// As `Settle`.
@@ -232,29 +234,28 @@ impl QueueRoute {
             )));
         }
         let mut settled = vec![false; request.messages.len()];
-        let mut by_namespace: BTreeMap<u32, (Vec<usize>, Vec<Settle>)> = BTreeMap::new();
+        let mut by_shard: BTreeMap<u32, (Vec<usize>, Vec<Settle>)> = BTreeMap::new();
         for (place, message) in request.messages.iter().enumerate() {
             let produce = message.produce.as_ref().map(|produce| self.result(produce, client));
             let settle = Settle { produce: produce.transpose()?, ..verdict(message)? };
-            let (places, messages) = by_namespace.entry(settle.id.namespace()).or_default();
+            let (places, messages) = by_shard.entry(settle.id.shard).or_default();
             places.push(place);
             messages.push(settle);
         }
-        for (number, (places, messages)) in by_namespace {
+        let mut settling = Vec::new();
+        for (places, messages) in by_shard.into_values() {
+            let id = messages[0].id;
             // Messages of a deleted namespace are gone.
-            let namespace = messages.first().and_then(|first| self.queue.namespace_of(first.id));
-            let Some(namespace) = &namespace else { continue };
-            let name = client.check(Action::Consume, namespace)?;
-            let done = match self.leader_elsewhere(namespace, client)? {
-                None => self.queue.settle(number, messages).await?,
-                Some((links, leader)) => {
-                    let messages = places.iter().map(|place| request.messages[*place].clone());
-                    let asked = pb::SettleRequest { messages: messages.collect() };
-                    let answer =
-                        links.ask(&leader, &name, asked, async |to, ask| to.settle(ask).await);
-                    answer.await?.settled
-                }
-            };
+            let Some(namespace) = self.queue.namespace_of(id) else { continue };
+            let (scope, all) = (client.scope(Action::Consume, namespace)?, &request.messages);
+            settling.push(async move {
+                let as_asked = || places.iter().map(|place| all[*place].clone()).collect();
+                let done = self.settle_at(&scope, id.partition(), messages, &as_asked).await;
+                done.map(|done| (places, done))
+            });
+        }
+        for answer in join_all(settling).await {
+            let (places, done) = answer?;
             places.into_iter().zip(done).for_each(|(place, done)| settled[place] = done);
         }
         Ok(pb::SettleResponse { settled })
@@ -295,24 +296,10 @@ impl QueueRoute {
         request: pb::DescribeQueuesRequest,
         client: &mut QueueClient,
     ) -> Result<pb::DescribeQueuesResponse, Refusal> {
-        let (namespace, name) = self.find(&request.namespace, Action::Consume, client)?;
-        if let Some((links, leader)) = self.leader_elsewhere(&namespace, client)? {
-            return links
-                .ask(&leader, &name, request, async |to, ask| to.describe_queues(ask).await)
-                .await;
-        }
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let queues = self.queue.queues(namespace.id).await?;
-        let queues = queues.into_iter().map(|status| pb::QueueStatus {
-            queue: status.queue,
-            ready: status.ready as u64,
-            delayed: status.delayed as u64,
-            leased: status.leased as u64,
-            waiting_workers: status.waiting_workers as u64,
-            ready_for_ms: status.ready_for.map(millis),
-            next_in_ms: status.next_in.map(millis),
-        });
-        Ok(pb::DescribeQueuesResponse { queues: queues.collect() })
+        let scope = self.find(&request.namespace, Action::Consume, client)?;
+        let Some(shard) = scope.only_shard() else { return self.describe_all(&scope).await };
+        let queues = self.describe_at(&scope, shard).await?;
+        Ok(pb::DescribeQueuesResponse { queues, shards: Vec::new() })
     }
 
     /// As `PeekQueue`.
@@ -321,15 +308,12 @@ impl QueueRoute {
         request: pb::PeekQueueRequest,
         client: &mut QueueClient,
     ) -> Result<pb::DequeueResponse, Refusal> {
-        let (namespace, name) = self.find(&request.namespace, Action::Consume, client)?;
-        if let Some((links, leader)) = self.leader_elsewhere(&namespace, client)? {
-            return links
-                .ask(&leader, &name, request, async |to, ask| to.peek_queue(ask).await)
-                .await;
-        }
-        let limit = (request.limit.max(1) as usize).min(MESSAGES_MAX);
-        let peeked = self.queue.peek(namespace.id, request.queue, limit).await?;
-        Ok(pb::DequeueResponse { messages: peeked.into_iter().map(delivered).collect() })
+        let scope = self.find(&request.namespace, Action::Consume, client)?;
+        let messages = match scope.only_shard() {
+            Some(shard) => self.peek_at(&scope, shard, request).await?,
+            None => self.peek_merged(&scope, &request).await?,
+        };
+        Ok(pb::DequeueResponse { messages })
     }
 
     /// As `PurgeQueue` and `RedriveQueue`.
@@ -339,121 +323,11 @@ impl QueueRoute {
         sweep: Sweep,
         client: &mut QueueClient,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
-        let (namespace, name) = self.find(&request.namespace, Action::Consume, client)?;
-        if let Some((links, leader)) = self.leader_elsewhere(&namespace, client)? {
-            let answer = links.ask(&leader, &name, request, async |to, ask| match sweep {
-                Sweep::Purge => to.purge_queue(ask).await,
-                Sweep::Redrive => to.redrive_queue(ask).await,
-            });
-            return answer.await;
-        }
+        let scope = self.find(&request.namespace, Action::Consume, client)?;
         let mut messages = 0;
-        loop {
-            let swept = self.queue.sweep(namespace.id, request.queue.clone(), sweep).await?;
-            messages += swept as u64;
-            if swept < SWEPT_MAX {
-                return Ok(pb::SweepQueueResponse { messages });
-            }
+        for shard in scope.shards() {
+            messages += self.sweep_at(&scope, shard, request.clone(), sweep).await?;
         }
+        Ok(pb::SweepQueueResponse { messages })
     }
-}
-
-fn wire_namespace(Namespace { id, name }: Namespace) -> pb::Namespace {
-    pb::Namespace { id, name: name.to_string() }
-}
-
-fn too_many() -> Refusal {
-    Refusal::invalid(format!("a request has at most {MESSAGES_MAX} messages"))
-}
-
-/// Checks new messages. Returns how many bytes they hold.
-fn checked(messages: &[pb::QueueMessage]) -> Result<usize, Refusal> {
-    if messages.len() > MESSAGES_MAX {
-        return Err(too_many());
-    }
-    for message in messages {
-        if message.queue.is_empty() {
-            return Err(Refusal::invalid("a message has no queue"));
-        }
-        let texts =
-            [&message.queue, &message.unique_key, &message.fairness_key, &message.traceparent];
-        if texts.iter().any(|text| text.len() > NAME_BYTES_MAX) {
-            return Err(Refusal::invalid(format!(
-                "the name of a queue, a key and a trace context have at most {NAME_BYTES_MAX} bytes"
-            )));
-        }
-        time("delay", message.delay_ms)?;
-        time("lifetime", message.lifetime_ms)?;
-    }
-    let bytes = messages.iter().map(|message| message.payload.len() + message.metadata.len()).sum();
-    if bytes > REQUEST_BYTES_MAX {
-        return Err(Refusal::invalid(format!(
-            "the messages of a request have at most {REQUEST_BYTES_MAX} bytes: enqueue fewer at \
-             once, or keep large data elsewhere"
-        )));
-    }
-    Ok(bytes)
-}
-
-fn time(what: &str, millis: u64) -> Result<Duration, Refusal> {
-    let time = Duration::from_millis(millis);
-    if time <= TIME_MAX {
-        return Ok(time);
-    }
-    let days = TIME_MAX.as_secs() / (24 * 3600);
-    Err(Refusal::invalid(format!("a {what} is at most {days} days")))
-}
-
-/// `trace` is for a message without a trace context of its own.
-fn new_message(message: pb::QueueMessage, trace: &str) -> NewMessage {
-    let own = message.traceparent;
-    NewMessage {
-        queue: message.queue,
-        priority: message.priority,
-        payload: Payload(message.payload),
-        metadata: Payload(message.metadata),
-        delay: Duration::from_millis(message.delay_ms),
-        lifetime: (message.lifetime_ms > 0).then(|| Duration::from_millis(message.lifetime_ms)),
-        attempts_max: u16::try_from(message.attempts_max).unwrap_or(u16::MAX),
-        unique_key: message.unique_key,
-        fairness_key: message.fairness_key,
-        trace: if own.is_empty() { trace.to_owned() } else { own },
-    }
-}
-
-fn delivered(delivery: Delivery) -> pb::DeliveredMessage {
-    let Delivery { id, attempt, enqueued, message } = delivery;
-    let message = pb::QueueMessage {
-        queue: message.queue,
-        priority: message.priority,
-        payload: message.payload.0,
-        metadata: message.metadata.0,
-        unique_key: message.unique_key,
-        fairness_key: message.fairness_key,
-        traceparent: message.trace,
-        ..pb::QueueMessage::default()
-    };
-    let id = id.to_string();
-    pb::DeliveredMessage {
-        id,
-        attempt: attempt.into(),
-        enqueued_ms: enqueued.0,
-        message: Some(message),
-    }
-}
-
-fn verdict(message: &pb::SettledMessage) -> Result<Settle, Refusal> {
-    let id: MessageId = message.id.parse().map_err(|_| {
-        Refusal::invalid("this is not the id of a message, as Enqueue and Dequeue have it")
-    })?;
-    let verdict = match message.verdict {
-        Some(PbVerdict::Done(true)) => Verdict::Done,
-        Some(PbVerdict::ReturnAfterMs(delay)) => Verdict::Return(time("delay", delay)?),
-        Some(PbVerdict::ExtendMs(lease)) => Verdict::Extend(time("lease", lease)?),
-        Some(PbVerdict::Done(false)) | None => {
-            return Err(Refusal::invalid("each message needs done, return_after_ms or extend_ms"));
-        }
-    };
-    let attempt = u16::try_from(message.attempt).unwrap_or(u16::MAX);
-    Ok(Settle { id, attempt: (attempt > 0).then_some(attempt), verdict, produce: None })
 }

@@ -1,10 +1,11 @@
-//! Metrics of the namespaces that this node leads. They are gathered now and then, and metrics show the latest.
+//! Metrics of the shards that this node leads, by namespace. They are gathered now and then, and metrics show the latest.
 
 use crate::api::queue::{DEAD_SUFFIX, QueueApi, QueueStatus};
 use crate::model::TopicName;
 use crate::observe::metrics::Snapshot;
 use crate::observe::metrics::catalogue as of;
 use arc_swap::ArcSwap;
+use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,9 +35,13 @@ impl QueueReadings {
             tokio::time::sleep(GATHER_INTERVAL).await;
             let mut readings = Vec::new();
             for namespace in queue.namespaces().into_iter().take(NAMESPACES_MAX) {
-                // Another node leads it, or it is about to start.
-                let Ok(queues) = queue.queues(namespace.id).await else { continue };
-                readings.push(Reading::of(namespace.name, &queues));
+                let shards =
+                    (0..namespace.shards.used).map(|shard| queue.queues(&namespace, shard));
+                // An error means that another node leads the shard, or that it is about to start.
+                let led: Vec<_> = join_all(shards).await.into_iter().flatten().collect();
+                if !led.is_empty() {
+                    readings.push(Reading::of(namespace.name, &led.concat()));
+                }
             }
             self.0.store(Arc::new(readings));
         }

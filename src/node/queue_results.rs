@@ -1,5 +1,5 @@
-//! Appends the results of finished messages to their topics. The leader of a namespace does so as an idempotent producer,
-//! and numbers the results in the namespace's log: one that is sent again after a crash is stored once.
+//! Appends the results of finished messages to their topics. The leader of a shard does so as an idempotent producer,
+//! and numbers the results in the shard's log: one that is sent again after a crash is stored once.
 
 use super::hosts::Hosts;
 use super::topics::NodeTopics;
@@ -50,13 +50,13 @@ impl QueueResults {
         }
     }
 
-    /// Appends the next results of a namespace. Returns whether there may be more to do at once.
+    /// Appends the next results of a shard. Returns whether there may be more to do at once.
     async fn append_next(&self, host: &ServiceHandle<Shard>) -> bool {
         // Only then is a topic that is not there a deleted one.
         if !self.route.topics.control().is_current() {
             return false;
         }
-        // An error means that another node leads the namespace.
+        // An error means that another node leads the shard.
         let Ok(Answer::Outgoing(next)) = host.ask(Request::Outgoing).await else { return false };
         let pending: Vec<_> = next.iter().map(|outgoing| self.append(outgoing)).collect();
         let (mut appended, mut forgotten) = (Vec::new(), BTreeSet::new());
@@ -125,7 +125,7 @@ impl QueueResults {
             timestamp: *at,
             headers: Vec::new(),
         };
-        // A result was small enough for the namespace's log.
+        // A result was small enough for the shard's log.
         let batch = batch.push(&record).ok().and_then(|()| batch.finish());
         let Some(batch) = batch else { return Ok(None) };
         let what = ToAppend::Batches(batch.into_bytes());

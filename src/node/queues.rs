@@ -1,17 +1,18 @@
-//! The work queue on this node: each namespace is an internal topic, whose leader serves it.
+//! The work queue on this node: each namespace is an internal topic, and the leader of each partition serves a shard.
 
 use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated};
 use super::queue_readings::QueueReadings;
 use super::queue_results::QueueResults;
 use super::task;
 use super::topics::NodeTopics;
+use crate::api::control::ControlError;
 use crate::api::partition::{LeaderHint, PartitionApi};
 use crate::api::queue::{
-    Answering, Delivery, Dequeue, Enqueued, MessageId, Namespace, NewMessage, QueueApi, QueueError,
-    QueueStatus, Settle, Sweep, Xid,
+    ANSWER_BYTES_MAX, Answering, Delivery, Dequeue, Enqueued, Look, MessageId, Namespace,
+    NewMessage, Offer, QueueApi, QueueError, QueueStatus, Settle, Sweep, Xid,
 };
 use crate::api::topics::TopicsApi;
-use crate::cluster::{Catalogue, Command, OnBehalf, Topic};
+use crate::cluster::{Catalogue, Command, OnBehalf, SHARDS_SINCE, Topic};
 use crate::frontends::route::Route;
 use crate::model::{Clock, TopicId, TopicName};
 use crate::services::queue::{Answer, Leased, Recent, Request, Shard};
@@ -25,18 +26,19 @@ use tokio::sync::Notify;
 
 /// Marks the internal topics of namespaces.
 const SERVICE: &str = "queue";
-/// The shard of a namespace.
-const PARTITION: u32 = 0;
+/// How often the leader of a draining shard checks whether it is empty.
+const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
 /// Replicas of a namespace, as far as there are nodes.
 const REPLICATION_FACTOR: u32 = 3;
 /// How long a new namespace may take until it can be used.
 const CREATION_MAX: Duration = Duration::from_secs(10);
-/// An answer has no further message beyond so many bytes.
-const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// Messages read from the log at a time, and about how many bytes of them.
 const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);
 /// A message can be moved within the log while it is read; then it is looked for again, so often.
 const READS_MAX: usize = 3;
+
+/// A namespace's topic, and the number of a shard.
+type ShardAt = (TopicId, u32);
 
 /// See the module. Cheap to clone.
 #[derive(Clone)]
@@ -51,7 +53,7 @@ pub(super) struct NodeQueues {
 
 impl fmt::Debug for NodeQueues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "NodeQueues({} namespaces)", self.hosts.all().len())
+        write!(f, "NodeQueues({} shards)", self.hosts.all().len())
     }
 }
 
@@ -91,13 +93,14 @@ impl NodeQueues {
                     () = results.run() => {}
                     () = Arc::clone(&queues.hosts).run() => {}
                     () = readings.run(&queues) => {}
+                    () = queues.retire_drained() => {}
                 }
             }
         });
     }
 
-    async fn ask(&self, namespace: u32, request: Request) -> Result<Answer, QueueError> {
-        let host = self.hosts.get(TopicId(namespace), PARTITION).ok_or(QueueError::Busy)?;
+    async fn ask(&self, at: ShardAt, request: Request) -> Result<Answer, QueueError> {
+        let host = self.hosts.get(at.0, at.1).ok_or(QueueError::Busy)?;
         let answer = host.ask(request).await;
         answer.map_err(|_| QueueError::Busy)
     }
@@ -105,7 +108,7 @@ impl NodeQueues {
     /// The deliveries of messages, up to a size. The others are ready again at once, if they were leased.
     async fn deliveries(
         &self,
-        namespace: u32,
+        at: ShardAt,
         messages: Vec<Leased>,
         are_leased: bool,
     ) -> Result<Vec<Delivery>, QueueError> {
@@ -113,7 +116,7 @@ impl NodeQueues {
         for mut message in messages {
             let stored = match message.stored.take() {
                 _ if bytes > ANSWER_BYTES_MAX => None,
-                None => self.stored(namespace, message.id.xid).await,
+                None => self.stored(at, message.id.xid).await,
                 stored => stored,
             };
             match stored {
@@ -126,31 +129,31 @@ impl NodeQueues {
             }
         }
         if are_leased && !undelivered.is_empty() {
-            self.ask(namespace, Request::Undelivered(undelivered)).await?;
+            self.ask(at, Request::Undelivered(undelivered)).await?;
         }
         Ok(deliveries)
     }
 
     /// Reads a message from the log, with those behind it: as a rule, these are delivered next.
-    async fn stored(&self, namespace: u32, id: Xid) -> Option<Bytes> {
+    async fn stored(&self, at: ShardAt, id: Xid) -> Option<Bytes> {
         let ahead = || self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
         let found = ahead().take(id);
         if found.is_some() {
             return found;
         }
-        let name = by_number(&self.topics.control().catalogue(), namespace)?.name;
-        let partition = self.topics.partitions.get(name.as_str(), PARTITION)?;
-        let host = self.hosts.get(TopicId(namespace), PARTITION)?;
+        let name = by_number(&self.topics.control().catalogue(), at.0.0)?.name;
+        let partition = self.topics.partitions.get(name.as_str(), at.1)?;
+        let host = self.hosts.get(at.0, at.1)?;
         for _ in 0..READS_MAX {
             let offset = host.locate(vec![id]).await.ok()?.pop()??;
             let (records, bytes) = READ_AT_ONCE;
             // An error means that the message has been moved since.
             let read = partition.read_records(offset, records, bytes).await;
             let mut found = None;
-            for (at, record) in read.unwrap_or_default() {
+            for (place, record) in read.unwrap_or_default() {
                 if let (Some(key), Some(value)) = (record.key, record.value) {
                     match Xid::from(&key.0[..]) {
-                        known if known == id && at == offset => found = Some(value.0),
+                        known if known == id && place == offset => found = Some(value.0),
                         other => ahead().add(other, value.0),
                     }
                 }
@@ -162,20 +165,71 @@ impl NodeQueues {
         None
     }
 
-    async fn create(&self, name: TopicName, by: Option<OnBehalf>) -> Result<Namespace, QueueError> {
-        let created = self.hosts.create_topic(name.clone(), 1, REPLICATION_FACTOR, by).await;
-        let id = created.map_err(|error| match error {
+    /// Retires the draining shards that this node leads, once they are empty.
+    async fn retire_drained(&self) {
+        let control = self.topics.control();
+        let mut catalogues = control.watch();
+        loop {
+            let mut is_draining = false;
+            for Namespace { id, shards, .. } in self.namespaces() {
+                let Some(shard) = shards.next_to_retire() else { continue };
+                is_draining = true;
+                let (topic, generation) = (TopicId(id), shards.generation);
+                let sealed = self.ask((topic, shard), Request::Seal(generation)).await;
+                if matches!(sealed, Ok(Answer::Sealed(true))) {
+                    // If this fails, the next round tries again.
+                    let _ = control.change(Command::RetireShard { topic, shard, generation }).await;
+                }
+            }
+            if is_draining {
+                tokio::time::sleep(RETIRE_INTERVAL).await;
+            } else if catalogues.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Resolves when a namespace has been resized since it was found.
+    async fn resized(&self, name: &TopicName, generation: u64) {
+        let is_newer = |topic: &Topic| topic.shards().generation > generation;
+        let mut catalogues = self.topics.control().watch();
+        // An error means that the node stops.
+        let _ = catalogues.wait_for(|now| now.topics.get(name).is_some_and(is_newer)).await;
+    }
+
+    async fn create(
+        &self,
+        name: TopicName,
+        shards: u32,
+        by: Option<OnBehalf>,
+    ) -> Result<Namespace, QueueError> {
+        while !self.hosts.knows_all() {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+        if shards > 1 && self.topics.control().catalogue().protocol < SHARDS_SINCE {
+            let advice = NotCreated::TooEarly;
+            return Err(QueueError::NotNow(format!("several shards cannot be used yet: {advice}")));
+        }
+        let created = self.hosts.create_topic(name.clone(), shards, REPLICATION_FACTOR, by).await;
+        created.map_err(|error| match error {
             NotCreated::NameTaken => QueueError::NameTaken,
             NotCreated::TooEarly => {
                 QueueError::NotNow(format!("the work queue cannot be used yet: {error}"))
             }
             NotCreated::Refused(error) => QueueError::NotNow(error.to_string()),
         })?;
-        let namespace = Namespace { id: id.0, name };
-        while self.leader_elsewhere(&namespace).is_none()
-            && self.ask(namespace.id, Request::Queues).await.is_err()
-        {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+        self.started(&name).await
+    }
+
+    /// A namespace, once each of its shards has a leader.
+    async fn started(&self, name: &TopicName) -> Result<Namespace, QueueError> {
+        let namespace = self.namespace(name.as_str())?;
+        for shard in 0..namespace.shards.active {
+            while self.leader_elsewhere(&namespace, shard).is_none()
+                && self.queues(&namespace, shard).await.is_err()
+            {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+            }
         }
         Ok(namespace)
     }
@@ -184,7 +238,7 @@ impl NodeQueues {
 /// A topic as a namespace, if it is one.
 fn namespace((name, topic): (&TopicName, &Topic)) -> Option<Namespace> {
     let is_one = topic.internal() == Some(SERVICE);
-    is_one.then(|| Namespace { id: topic.id.0, name: name.clone() })
+    is_one.then(|| Namespace { id: topic.id.0, name: name.clone(), shards: topic.shards() })
 }
 
 fn by_number(catalogue: &Catalogue, number: u32) -> Option<Namespace> {
@@ -192,11 +246,38 @@ fn by_number(catalogue: &Catalogue, number: u32) -> Option<Namespace> {
 }
 
 impl QueueApi for NodeQueues {
-    fn create_namespace(&self, name: TopicName, by: Option<OnBehalf>) -> Answering<Namespace> {
+    fn create_namespace(
+        &self,
+        name: TopicName,
+        shards: u32,
+        by: Option<OnBehalf>,
+    ) -> Answering<Namespace> {
         let queues = self.clone();
         Box::pin(async move {
-            let created = tokio::time::timeout(CREATION_MAX, queues.create(name, by));
+            let created = tokio::time::timeout(CREATION_MAX, queues.create(name, shards, by));
             created.await.unwrap_or(Err(QueueError::Busy))
+        })
+    }
+
+    fn resize_namespace(
+        &self,
+        name: TopicName,
+        shards: u32,
+        by: Option<OnBehalf>,
+    ) -> Answering<Namespace> {
+        let queues = self.clone();
+        Box::pin(async move {
+            let command = Command::ResizeNamespace { name: name.clone(), shards };
+            match queues.topics.control().change_for(by, command).await {
+                Ok(_) => {}
+                // Asking again does no harm.
+                Err(ControlError::Unavailable { .. } | ControlError::Unknown { .. }) => {
+                    return Err(QueueError::Busy);
+                }
+                Err(error) => return Err(QueueError::NotNow(error.to_string())),
+            }
+            let started = tokio::time::timeout(CREATION_MAX, queues.started(&name)).await;
+            started.unwrap_or_else(|_| queues.namespace(name.as_str()))
         })
     }
 
@@ -225,7 +306,10 @@ impl QueueApi for NodeQueues {
     }
 
     fn namespace_of(&self, id: MessageId) -> Option<Namespace> {
-        by_number(&self.topics.control().catalogue(), id.namespace())
+        let catalogue = self.topics.control().catalogue();
+        let namespace = by_number(&catalogue, id.namespace())?;
+        catalogue.topics.get(&namespace.name)?.partitions.get(id.partition() as usize)?;
+        Some(namespace)
     }
 
     fn target(&self, topic: &str) -> Option<(u32, u32)> {
@@ -234,47 +318,95 @@ impl QueueApi for NodeQueues {
         Some((topic.id.0, topic.partitions.len() as u32))
     }
 
-    fn leader_elsewhere(&self, namespace: &Namespace) -> Option<LeaderHint> {
-        let leader = self.topics.leader(namespace.name.as_str(), PARTITION)?;
+    fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint> {
+        let leader = self.topics.leader(namespace.name.as_str(), shard)?;
         let is_elsewhere = Some(leader.node) != self.topics.control().node();
         Some(leader).filter(|leader| is_elsewhere && !leader.rpc_addr.is_empty())
     }
 
-    fn enqueue(&self, namespace: u32, messages: Vec<NewMessage>) -> Answering<Vec<Enqueued>> {
-        let queues = self.clone();
+    fn enqueue(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        messages: Vec<NewMessage>,
+    ) -> Answering<Vec<Enqueued>> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        let shards = namespace.shards;
+        let is_served = || {
+            let replica = self.topics.partitions.get(namespace.name.as_str(), shard);
+            replica.is_some_and(|replica| replica.leads().is_some())
+                && self.hosts.get(at.0, shard).is_some()
+        };
+        let accepts = shard < shards.active && (shards.active == 1 || is_served());
         Box::pin(async move {
-            match queues.ask(namespace, Request::Enqueue(messages)).await? {
+            if !accepts {
+                return Err(QueueError::NotNow(format!("shard {shard} accepts no messages now")));
+            }
+            match queues.ask(at, Request::Enqueue(messages, shards.generation)).await? {
                 Answer::Enqueued(enqueued) => enqueued,
                 _ => Err(QueueError::Busy),
             }
         })
     }
 
-    fn dequeue(&self, namespace: u32, dequeue: Dequeue) -> Answering<Vec<Delivery>> {
-        let queues = self.clone();
+    fn dequeue(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        dequeue: Dequeue,
+    ) -> Answering<Vec<Delivery>> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        let (name, generation) = (namespace.name.clone(), namespace.shards.generation);
         Box::pin(async move {
-            match queues.ask(namespace, Request::Dequeue(dequeue)).await? {
-                Answer::Leased(leased) => queues.deliveries(namespace, leased, true).await,
+            let waits = !dequeue.wait.is_zero();
+            let answer = tokio::select! {
+                biased;
+                answer = queues.ask(at, Request::Dequeue(dequeue)) => answer?,
+                () = queues.resized(&name, generation), if waits => return Ok(Vec::new()),
+            };
+            match answer {
+                Answer::Leased(leased) => queues.deliveries(at, leased, true).await,
                 _ => Err(QueueError::Busy),
             }
         })
     }
 
-    fn peek(&self, namespace: u32, queue: String, limit: usize) -> Answering<Vec<Delivery>> {
-        let queues = self.clone();
+    fn offer(&self, namespace: &Namespace, shard: u32, look: Look) -> Answering<Offer> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.ask(namespace, Request::Peek(queue, limit)).await? {
-                Answer::Peeked(peeked) => queues.deliveries(namespace, peeked, false).await,
+            match queues.ask(at, Request::Look(look)).await? {
+                Answer::Offered(offer) => Ok(offer),
                 _ => Err(QueueError::Busy),
             }
         })
     }
 
-    fn settle(&self, namespace: u32, messages: Vec<Settle>) -> Answering<Vec<bool>> {
-        let queues = self.clone();
+    fn peek(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        queue: String,
+        limit: usize,
+    ) -> Answering<Vec<Delivery>> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        Box::pin(async move {
+            match queues.ask(at, Request::Peek(queue, limit)).await? {
+                Answer::Peeked(peeked) => queues.deliveries(at, peeked, false).await,
+                _ => Err(QueueError::Busy),
+            }
+        })
+    }
+
+    fn settle(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        messages: Vec<Settle>,
+    ) -> Answering<Vec<bool>> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
             let has_results = messages.iter().any(|message| message.produce.is_some());
-            match queues.ask(namespace, Request::Settle(messages)).await? {
+            match queues.ask(at, Request::Settle(messages)).await? {
                 Answer::Settled(settled) => {
                     if has_results {
                         queues.results_wanted.notify_one();
@@ -286,20 +418,26 @@ impl QueueApi for NodeQueues {
         })
     }
 
-    fn queues(&self, namespace: u32) -> Answering<Vec<QueueStatus>> {
-        let queues = self.clone();
+    fn queues(&self, namespace: &Namespace, shard: u32) -> Answering<Vec<QueueStatus>> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.ask(namespace, Request::Queues).await? {
+            match queues.ask(at, Request::Queues).await? {
                 Answer::Queues(queues) => Ok(queues),
                 _ => Err(QueueError::Busy),
             }
         })
     }
 
-    fn sweep(&self, namespace: u32, queue: String, sweep: Sweep) -> Answering<usize> {
-        let queues = self.clone();
+    fn sweep(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        queue: String,
+        sweep: Sweep,
+    ) -> Answering<usize> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.ask(namespace, Request::Sweep(queue, sweep)).await? {
+            match queues.ask(at, Request::Sweep(queue, sweep)).await? {
                 Answer::Swept(count) => Ok(count),
                 _ => Err(QueueError::Busy),
             }

@@ -81,7 +81,7 @@ fn a_shell_enqueues_lines_and_works_on_them() {
     assert_eq!(read(ok(&["nack", id], "")), json!({"messages": 1}));
     assert_eq!(read(ok(&["stats", "mail"], ""))["queues"][0]["ready"], 1);
     assert_eq!(read(ok(&["purge", "mail/a", "--yes"], "")), json!({"messages": 1}));
-    assert_eq!(read(ok(&["stats", "mail"], "")), json!({"queues": []}));
+    assert_eq!(read(ok(&["stats", "mail"], "")), json!({"queues": [], "shards": []}));
     assert_eq!(read(ok(&["namespace", "delete", "mail", "--yes"], "")), json!({"deleted": "mail"}));
     assert_eq!(read(ok(&["namespace", "list"], "")), json!({"namespaces": []}));
 }
@@ -111,7 +111,7 @@ fn every_node_serves_the_queue_and_the_loss_of_its_leader_loses_nothing() {
     let mut queues: Vec<Queue> = (1..=3).map(|n| cluster.client(n).queue()).collect();
     let mut turn = 0;
     runtime.block_on(async {
-        let request = pb::CreateNamespaceRequest { name: "work".into() };
+        let request = pb::CreateNamespaceRequest { name: "work".into(), shards: 1 };
         patiently(&mut queues, &mut turn, async |queue| {
             queue.create_namespace(request.clone()).await
         })

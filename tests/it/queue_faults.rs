@@ -1,5 +1,6 @@
 // The work queue on three nodes while workers and nodes are killed, and then while the nodes are restarted in turn.
-// `DURAMEN_QUEUE_SECONDS` says for how long; .ci/nightly gives it two minutes.
+// `DURAMEN_QUEUE_SECONDS` says for how long; .ci/nightly gives it two minutes. The namespace begins with
+// `DURAMEN_QUEUE_SHARDS` shards (3), and two more are added and drained all the time.
 
 use crate::harness::binary::Binary;
 use crate::producers::member_at;
@@ -19,8 +20,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 #[derive(Default)]
 struct Score {
     enqueued: AtomicUsize,
-    /// How often each message was processed.
-    processed: Mutex<BTreeMap<usize, usize>>,
+    /// How often each message was processed, by its number and id. A number is enqueued again if the answer was lost.
+    processed: Mutex<BTreeMap<usize, BTreeMap<String, usize>>>,
+    /// Workers that are no longer killed.
+    steady: AtomicUsize,
     /// Workers are killed.
     is_rough: AtomicBool,
     is_over: AtomicBool,
@@ -31,19 +34,25 @@ impl Score {
         self.is_over.load(Ordering::Acquire)
     }
 
-    fn twice(&self) -> usize {
-        self.processed.lock().unwrap().values().filter(|times| **times > 1).count()
+    fn twice(&self, from: usize) -> usize {
+        let processed = self.processed.lock().unwrap();
+        processed
+            .range(from..)
+            .flat_map(|(_, ids)| ids.values())
+            .filter(|times| **times > 1)
+            .count()
     }
 }
 
-/// Enqueues numbers. The unique key keeps a message single if the answer to it was lost.
+/// Enqueues numbers. Added shards only get messages without a unique key, so every other one has none.
 async fn produce(cluster: &ClusterClient, score: &Score) {
     while !score.is_over() {
         let number = score.enqueued.load(Ordering::Acquire);
+        let has_key = number.is_multiple_of(2);
         let message = pb::QueueMessage {
             queue: "q".into(),
             payload: number.to_string().into(),
-            unique_key: number.to_string(),
+            unique_key: if has_key { number.to_string() } else { String::new() },
             ..Default::default()
         };
         let request = pb::EnqueueRequest { namespace: "work".into(), messages: vec![message] };
@@ -55,25 +64,47 @@ async fn produce(cluster: &ClusterClient, score: &Score) {
     }
 }
 
+async fn resize(cluster: &ClusterClient, first: u32, score: &Score) {
+    for shards in [first + 2, first].into_iter().cycle().take_while(|_| !score.is_over()) {
+        let request = pb::ResizeNamespaceRequest { name: "work".into(), shards };
+        let asked = cluster.ask_any(PATIENCE, async |client| {
+            client.queue().resize_namespace(request.clone()).await
+        });
+        asked.await.expect("the namespace is resized in time");
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+}
+
 /// A worker that is killed now and then, with the message that it has.
 async fn work(cluster: ClusterClient, score: Arc<Score>, seed: usize) {
     let mut chance = Chance::new(seed as u64);
     while !score.is_over() {
         let counting = Arc::clone(&score);
-        let worker = cluster.worker("work", "q").lease(Duration::from_secs(2));
+        let is_steady = !score.is_rough.load(Ordering::Acquire);
+        score.steady.fetch_add(is_steady.into(), Ordering::AcqRel);
+        // A short lease brings the messages of killed workers back soon, but a restart on a busy machine outlasts it.
+        let lease = Duration::from_secs(if is_steady { 15 } else { 2 });
+        let worker = cluster.worker("work", "q").lease(lease);
         let working = worker.run(move |job| {
             let number = std::str::from_utf8(&job.payload).unwrap().parse().unwrap();
             let score = Arc::clone(&counting);
             async move {
                 tokio::time::sleep(Duration::from_millis(5)).await;
-                *score.processed.lock().unwrap().entry(number).or_default() += 1;
+                *score
+                    .processed
+                    .lock()
+                    .unwrap()
+                    .entry(number)
+                    .or_default()
+                    .entry(job.id)
+                    .or_default() += 1;
                 Ok::<Option<JobResult>, &str>(None)
             }
         });
         let life = async {
             let life = Duration::from_millis(500 + chance.below(4_000));
             tokio::time::sleep(life).await;
-            while !score.is_rough.load(Ordering::Acquire) && !score.is_over() {
+            while is_steady && !score.is_over() {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
@@ -84,12 +115,12 @@ async fn work(cluster: ClusterClient, score: Arc<Score>, seed: usize) {
     }
 }
 
-fn play(seeds: Vec<String>, score: Arc<Score>) {
+fn play(seeds: Vec<String>, shards: u32, score: Arc<Score>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let options = ClusterOptions::default();
         let cluster = ClusterClient::connect(&seeds, options, None).await.unwrap();
-        let request = pb::CreateNamespaceRequest { name: "work".into() };
+        let request = pb::CreateNamespaceRequest { name: "work".into(), shards };
         let created = cluster.ask_any(PATIENCE, async |client| {
             client.queue().create_namespace(request.clone()).await
         });
@@ -97,7 +128,7 @@ fn play(seeds: Vec<String>, score: Arc<Score>) {
         let workers: Vec<_> = (0..WORKERS)
             .map(|seed| tokio::spawn(work(cluster.clone(), Arc::clone(&score), seed)))
             .collect();
-        produce(&cluster, &score).await;
+        tokio::join!(produce(&cluster, &score), resize(&cluster, shards, &score));
         for worker in workers {
             worker.await.unwrap();
         }
@@ -120,6 +151,7 @@ fn catch_up(score: &Score) {
 #[test]
 fn killed_workers_and_nodes_lose_no_message_and_a_rolling_restart_repeats_none() {
     let seconds = std::env::var("DURAMEN_QUEUE_SECONDS").map_or(6, |text| text.parse().unwrap());
+    let shards = std::env::var("DURAMEN_QUEUE_SHARDS").map_or(3, |text| text.parse().unwrap());
     let directory = tempfile::tempdir().unwrap();
     let network = (std::process::id() % 250) as u8 + 2;
     let start = |number, rpc: &str| member_at(directory.path(), network, number, rpc);
@@ -129,7 +161,7 @@ fn killed_workers_and_nodes_lose_no_message_and_a_rolling_restart_repeats_none()
     score.is_rough.store(true, Ordering::Release);
     let playing = std::thread::spawn({
         let (seeds, score) = (seeds.clone(), Arc::clone(&score));
-        || play(seeds, score)
+        move || play(seeds, shards, score)
     });
     let end = Instant::now() + Duration::from_secs(seconds);
     for number in (1..=3).cycle() {
@@ -142,15 +174,19 @@ fn killed_workers_and_nodes_lose_no_message_and_a_rolling_restart_repeats_none()
     }
     score.is_rough.store(false, Ordering::Release);
     catch_up(&score);
-    // Leases of workers that were killed have ended.
-    std::thread::sleep(Duration::from_secs(3));
-    let twice = score.twice();
+    let deadline = Instant::now() + PATIENCE;
+    while score.steady.load(Ordering::Acquire) < WORKERS {
+        assert!(Instant::now() < deadline, "a worker has given up");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    // One message may be under way.
+    let first_steady = score.enqueued.load(Ordering::Acquire) + 1;
     for number in 1..=3 {
         nodes.remove(number - 1).stop("TERM");
         nodes.insert(number - 1, start(number, &seeds[number - 1]));
         catch_up(&score);
     }
-    let twice_since = score.twice() - twice;
+    let (twice, twice_since) = (score.twice(0), score.twice(first_steady));
     score.is_over.store(true, Ordering::Release);
     playing.join().unwrap();
     let enqueued = score.enqueued.load(Ordering::Acquire);

@@ -9,7 +9,6 @@ use crate::wire::client::{Client, ClientError, ClientOptions, Queue};
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use hdrhistogram::Histogram;
 use pb::settled_message::Verdict;
 use serde_json::json;
 use std::path::PathBuf;
@@ -21,6 +20,8 @@ const NAMESPACE: &str = "bench";
 /// How long a consumer waits for a message at a time.
 const WAIT_MS: u64 = 1_000;
 
+/// How long to wait for the node to remove the segments that it no longer needs.
+const RELEASE_SECONDS_MAX: u32 = 15;
 /// A producer waits while its consumer is so many batches behind.
 const BATCHES_AHEAD: u32 = 10;
 
@@ -33,6 +34,9 @@ pub struct QueueArgs {
     /// Queues, with a producer and a consumer each
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=1000))]
     queues: u64,
+    /// Shards of the namespace
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
+    shards: u32,
     /// Messages in a batch
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     batch: u32,
@@ -65,16 +69,24 @@ async fn connect(target: &Target) -> Result<Queue, BenchError> {
     Ok(client.map_err(refused)?.queue())
 }
 
+/// A new node with an empty namespace.
+async fn start(args: &QueueArgs) -> Result<Target, BenchError> {
+    let target = Target::start(&args.dir, "fsync").await?;
+    let request = pb::CreateNamespaceRequest { name: NAMESPACE.into(), shards: args.shards };
+    connect(&target).await?.create_namespace(request).await.map_err(refused)?;
+    Ok(target)
+}
+
 /// Measures and prints.
 pub async fn run(args: QueueArgs) -> Result<(), BenchError> {
-    let target = Target::start(&args.dir, "fsync").await?;
-    let request = pb::CreateNamespaceRequest { name: NAMESPACE.into() };
-    connect(&target).await?.create_namespace(request).await.map_err(refused)?;
+    let target = start(&args).await?;
     let batched = batched(&target, &args).await?;
     let single = one_by_one(&target, &args).await?;
+    drop(target);
     let waiting = match args.waiting {
         0 => None,
-        _ => Some(waiting(target, &args).await?),
+        // On a new node: this one has freed memory that the messages would use unnoticed.
+        _ => Some(waiting(start(&args).await?, &args).await?),
     };
     if args.json {
         let mut figures = json!({ "messages_per_second": batched, "cycles_per_second": single });
@@ -84,6 +96,8 @@ pub async fn run(args: QueueArgs) -> Result<(), BenchError> {
                 "dequeue_p50_us": waiting.dequeue_us,
                 "dequeue_p50_us_when_empty": waiting.dequeue_empty_us,
                 "restart_to_delivery_ms": waiting.restart_ms,
+                "disk_bytes": waiting.disk_bytes,
+                "disk_bytes_when_done": waiting.disk_bytes_done,
             });
         }
         println!("{figures:#}");
@@ -98,7 +112,15 @@ pub async fn run(args: QueueArgs) -> Result<(), BenchError> {
             "{:9} us to dequeue one (median); {} us with an almost empty queue",
             waiting.dequeue_us, waiting.dequeue_empty_us
         );
-        println!("{:9.0} ms from a restart to the first delivery", waiting.restart_ms);
+        println!(
+            "{:9.0} ms from a restart after kill -9 to the first delivery",
+            waiting.restart_ms
+        );
+        println!(
+            "{:9} MiB on disk; {} MiB when they are done, and an older message waits for tomorrow",
+            waiting.disk_bytes >> 20,
+            waiting.disk_bytes_done >> 20
+        );
     }
     Ok(())
 }
@@ -201,25 +223,31 @@ struct Waiting {
     dequeue_us: u64,
     dequeue_empty_us: u64,
     restart_ms: f64,
+    disk_bytes: u64,
+    disk_bytes_done: u64,
 }
 
 /// Memory, dequeues and a restart with many waiting messages.
 async fn waiting(target: Target, args: &QueueArgs) -> Result<Waiting, BenchError> {
     let clock = SystemClock::new();
     let mut queue = connect(&target).await?;
+    let mut tomorrow = messages("many", 1, args.size);
+    tomorrow.messages[0].delay_ms = 24 * 3600 * 1_000;
+    queue.enqueue(tomorrow).await.map_err(refused)?;
     queue.enqueue(messages("few", 1_000, args.size)).await.map_err(refused)?;
     let dequeue_empty_us = median_dequeue(&mut queue, "few", &clock).await?;
     let before = target.resident_bytes();
     let mut left = args.waiting;
     while left > 0 {
-        let count = left.min(10_000);
+        let count = left.min(args.batch.into());
         queue.enqueue(messages("many", count, args.size)).await.map_err(refused)?;
         left -= count;
     }
     let grown = target.resident_bytes().zip(before).map(|(now, before)| now as f64 - before as f64);
     let dequeue_us = median_dequeue(&mut queue, "many", &clock).await?;
     drop(queue);
-    let home = target.stop()?;
+    let disk_bytes = target.disk_bytes();
+    let home = target.kill();
     let began = clock.monotonic();
     let target = Target::start_on(home, "fsync").await?;
     loop {
@@ -232,7 +260,35 @@ async fn waiting(target: Target, args: &QueueArgs) -> Result<Waiting, BenchError
     }
     let restart_ms = (clock.monotonic() - began).as_secs_f64() * 1e3;
     let bytes_each = grown.map(|grown| grown / args.waiting as f64);
-    Ok(Waiting { bytes_each, dequeue_us, dequeue_empty_us, restart_ms })
+    let disk_bytes_done = finish_all(&target, disk_bytes).await?;
+    Ok(Waiting {
+        bytes_each,
+        dequeue_us,
+        dequeue_empty_us,
+        restart_ms,
+        disk_bytes,
+        disk_bytes_done,
+    })
+}
+
+/// Finishes the waiting messages. Returns the disk space that is in use once the node has given some back.
+async fn finish_all(target: &Target, disk_bytes: u64) -> Result<u64, BenchError> {
+    let mut queue = connect(target).await?;
+    loop {
+        let messages = queue.dequeue(next("many", 1_000, WAIT_MS)).await.map_err(refused)?.messages;
+        if messages.is_empty() {
+            break;
+        }
+        done(&mut queue, messages).await?;
+    }
+    for _ in 0..RELEASE_SECONDS_MAX {
+        let is_released = target.disk_bytes() < disk_bytes / 4;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if is_released {
+            break;
+        }
+    }
+    Ok(target.disk_bytes())
 }
 
 /// The median time of dequeues, one after another (unit: µs).
@@ -241,14 +297,15 @@ async fn median_dequeue(
     name: &str,
     clock: &SystemClock,
 ) -> Result<u64, BenchError> {
-    let mut times = Histogram::<u64>::new(3).expect("three digits are possible");
+    let mut times = Vec::new();
     for _ in 0..500 {
         let began = clock.monotonic();
         let messages = queue.dequeue(next(name, 1, 0)).await.map_err(refused)?.messages;
-        times.saturating_record((clock.monotonic() - began).as_micros() as u64);
+        times.push((clock.monotonic() - began).as_micros() as u64);
         if messages.is_empty() {
             return Err(BenchError::Broken { what: "a waiting message was not delivered".into() });
         }
     }
-    Ok(times.value_at_quantile(0.5))
+    times.sort_unstable();
+    Ok(times[times.len() / 2])
 }

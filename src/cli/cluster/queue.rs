@@ -1,6 +1,11 @@
 //! `duramen queue`: the work queue from a shell.
 
-use super::{About, Class, Consent, Failure, align, block_on, dash};
+mod namespace;
+mod status;
+
+pub use status::explained;
+
+use super::{About, Class, Consent, Failure, block_on};
 use crate::cli::duration::duration;
 use crate::wire::client::{ClientError, Queue};
 use crate::wire::pb::duramen::v1 as pb;
@@ -28,8 +33,8 @@ pub struct QueueArgs {
 
 #[derive(Debug, Subcommand)]
 enum Act {
-    /// Create, list and delete namespaces.
-    Namespace(NamespaceArgs),
+    /// Create, list, resize and delete namespaces.
+    Namespace(namespace::NamespaceArgs),
     /// Add a message, or each line of standard input as one.
     Enqueue(Enqueue),
     /// Lease messages and print them.
@@ -46,38 +51,6 @@ enum Act {
     Purge(Purge),
     /// Send the messages of a dead-letter queue back to where they came from.
     Redrive(Redrive),
-}
-
-#[derive(Debug, Args)]
-struct NamespaceArgs {
-    #[command(subcommand)]
-    action: NamespaceAct,
-}
-
-#[derive(Debug, Subcommand)]
-enum NamespaceAct {
-    /// Create a namespace; does nothing if there is one of this name.
-    Create {
-        /// Its name.
-        name: String,
-        #[command(flatten)]
-        about: About,
-    },
-    /// List all namespaces.
-    List {
-        #[command(flatten)]
-        about: About,
-    },
-    /// Delete a namespace with all its messages.
-    Delete {
-        /// Its name.
-        name: String,
-        /// Do not ask for confirmation.
-        #[arg(short, long)]
-        yes: bool,
-        #[command(flatten)]
-        about: About,
-    },
 }
 
 /// A queue within its namespace.
@@ -218,11 +191,6 @@ struct Printed {
 }
 
 #[derive(Debug, Serialize)]
-struct Deleted<'n> {
-    deleted: &'n str,
-}
-
-#[derive(Debug, Serialize)]
 struct Counted {
     messages: u64,
 }
@@ -230,7 +198,7 @@ struct Counted {
 /// Runs the subcommand.
 pub fn run(args: QueueArgs) -> Result<(), Failure> {
     match args.action {
-        Act::Namespace(NamespaceArgs { action }) => namespace(action),
+        Act::Namespace(args) => namespace::run(args),
         Act::Enqueue(enqueue) => self::enqueue(enqueue),
         Act::Dequeue(dequeue) => self::dequeue(dequeue),
         Act::Ack(Ack { ids, about }) => settle(&about, ids, Verdict::Done(true)),
@@ -245,7 +213,7 @@ pub fn run(args: QueueArgs) -> Result<(), Failure> {
         Act::Stats(Stats { namespace, about }) => {
             let request = pb::DescribeQueuesRequest { namespace };
             let stats = ask(&about, async |queue| queue.describe_queues(request.clone()).await)?;
-            about.shape.print(&stats, as_table)
+            about.shape.print(&stats, status::as_tables)
         }
         Act::Purge(Purge { queue: Place { namespace, queue }, yes, about }) => {
             let what = format!("this removes all waiting messages of {namespace}/{queue}");
@@ -291,40 +259,6 @@ fn ask<T>(
 
 fn counted(about: &About, messages: u64, done: &str) -> Result<(), Failure> {
     about.shape.print(&Counted { messages }, |_| format!("{messages} messages {done}\n"))
-}
-
-fn namespace(action: NamespaceAct) -> Result<(), Failure> {
-    match action {
-        NamespaceAct::Create { name, about } => {
-            let request = pb::CreateNamespaceRequest { name };
-            let made = ask(&about, async |queue| queue.create_namespace(request.clone()).await)?;
-            about
-                .shape
-                .print(&made, |made| format!("namespace {} has number {}\n", made.name, made.id))
-        }
-        NamespaceAct::Delete { name, yes, about } => {
-            let what = format!("this deletes the namespace {name} with all its messages");
-            let consent = Consent::to(&what, &name, yes)?;
-            let request = pb::DeleteNamespaceRequest { name: name.clone() };
-            ask(&about, async |queue| queue.delete_namespace(request.clone()).await)?;
-            consent.tell(&format!("namespace {name} was deleted with all its messages"));
-            about
-                .shape
-                .print(&Deleted { deleted: &name }, |_| format!("namespace {name} is deleted\n"))
-        }
-        NamespaceAct::List { about } => {
-            let list = ask(&about, async |queue| {
-                queue.list_namespaces(pb::ListNamespacesRequest {}).await
-            })?;
-            about.shape.print(&list, |list| {
-                let mut rows = vec![vec!["NUMBER".to_owned(), "NAMESPACE".to_owned()]];
-                rows.extend(
-                    list.namespaces.iter().map(|one| vec![one.id.to_string(), one.name.clone()]),
-                );
-                align(&rows)
-            })
-        }
-    }
 }
 
 fn enqueue(args: Enqueue) -> Result<(), Failure> {
@@ -427,70 +361,4 @@ fn settle(about: &About, ids: Vec<String>, verdict: Verdict) -> Result<(), Failu
     }
     let count = settled.iter().filter(|settled| **settled).count() as u64;
     counted(about, count, "settled")
-}
-
-fn as_table(stats: &pb::DescribeQueuesResponse) -> String {
-    if stats.queues.is_empty() {
-        return "all queues are empty\n".into();
-    }
-    let names = ["QUEUE", "READY", "DELAYED", "LEASED", "WAITING WORKERS", "READY FOR", "NEXT IN"];
-    let mut rows = vec![names.map(String::from).to_vec()];
-    let time = |millis: Option<u64>| {
-        millis.map_or_else(dash, |millis| {
-            format!("{:.1}s", Duration::from_millis(millis).as_secs_f64())
-        })
-    };
-    rows.extend(stats.queues.iter().map(|queue| {
-        let counts = [queue.ready, queue.delayed, queue.leased, queue.waiting_workers];
-        let mut row = vec![queue.queue.clone()];
-        row.extend(counts.map(|count| count.to_string()));
-        row.extend([time(queue.ready_for_ms), time(queue.next_in_ms)]);
-        row
-    }));
-    align(&rows)
-}
-
-/// Why workers get nothing from a queue, from its numbers.
-pub fn explained(place: &str, about: &About) -> Result<pb::Explanation, Failure> {
-    let Place { namespace, queue } =
-        self::place(place).map_err(|error| Failure::new(Class::BadInput, error))?;
-    let request = pb::DescribeQueuesRequest { namespace };
-    let stats = ask(about, async |queue| queue.describe_queues(request.clone()).await)?;
-    let status = stats.queues.into_iter().find(|status| status.queue == queue);
-    Ok(explanation(place, status.unwrap_or_default()))
-}
-
-fn explanation(place: &str, status: pb::QueueStatus) -> pb::Explanation {
-    let pb::QueueStatus { ready, delayed, leased, next_in_ms, .. } = status;
-    let next = next_in_ms.map_or_else(String::new, |millis| {
-        format!("; the next one is ready in {:.1} s", millis as f64 / 1e3)
-    });
-    let (reason, sentence, advice) = match (ready, delayed, leased) {
-        (0, 0, 0) => (
-            "empty",
-            "the queue is empty".to_owned(),
-            "check the name: each enqueued message names its queue",
-        ),
-        (0, delayed, 0) => {
-            ("delayed", format!("no message is ready: {delayed} wait for their time{next}"), "")
-        }
-        (0, _, leased) => (
-            "leased",
-            format!(
-                "no message is ready: workers have leased {leased} of {}{next}",
-                leased + delayed
-            ),
-            "workers that take long should extend their leases; those that crash lose them by themselves",
-        ),
-        (ready, ..) => {
-            ("", format!("ready: {ready}. The next worker that asks gets a message"), "")
-        }
-    };
-    pb::Explanation {
-        subject: format!("queue/{place}"),
-        reason: reason.into(),
-        sentence,
-        advice: advice.into(),
-        ..pb::Explanation::default()
-    }
 }

@@ -3,12 +3,14 @@
 use super::{Answer, deadline};
 use crate::api::queue::Sweep;
 use crate::frontends::forward::is_forwarded;
-use crate::frontends::queue::{QueueClient, QueueRoute, on_behalf_of};
+use crate::frontends::queue::{QueueClient, QueueRoute, on_behalf_of, shard_asked};
 use crate::frontends::refusal::Refusal;
 use crate::net::authenticator::AuthContext;
 use crate::observe::Call;
 use crate::wire::pb::duramen::v1 as pb;
-use tonic::{Request, Response};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -21,18 +23,22 @@ impl QueueService {
         request: Request<Q>,
         answer: impl AsyncFnOnce(Q, &mut QueueClient) -> Result<A, Refusal>,
     ) -> Answer<A> {
-        let metadata = request.metadata();
-        let time = deadline::at_most(2 * self.0.wait_max, metadata);
-        let is_forwarded = is_forwarded(metadata.as_ref());
-        let mut client = QueueClient {
-            pass: AuthContext::of(request.extensions()).pass(is_forwarded),
-            is_forwarded,
-            on_behalf_of: on_behalf_of(metadata),
-            trace: request.extensions().get::<Call>().and_then(|call| call.trace),
-        };
+        let time = deadline::at_most(2 * self.0.wait_max, request.metadata());
+        let mut client = client(&request);
         let answering = answer(request.into_inner(), &mut client);
         let answer = deadline::within(time, answering, Refusal::action_deadline).await?;
         Ok(Response::new(answer))
+    }
+}
+
+fn client<Q>(request: &Request<Q>) -> QueueClient {
+    let metadata = request.metadata();
+    let is_forwarded = is_forwarded(metadata.as_ref());
+    QueueClient {
+        pass: AuthContext::of(request.extensions()).pass(is_forwarded),
+        forwarded_to: is_forwarded.then(|| shard_asked(metadata)),
+        on_behalf_of: on_behalf_of(metadata),
+        trace: request.extensions().get::<Call>().and_then(|call| call.trace),
     }
 }
 
@@ -43,6 +49,14 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<pb::CreateNamespaceRequest>,
     ) -> Answer<pb::Namespace> {
         self.answer(request, async |asked, client| self.0.create_namespace(asked, client).await)
+            .await
+    }
+
+    async fn resize_namespace(
+        &self,
+        request: Request<pb::ResizeNamespaceRequest>,
+    ) -> Answer<pb::Namespace> {
+        self.answer(request, async |asked, client| self.0.resize_namespace(asked, client).await)
             .await
     }
 
@@ -70,6 +84,21 @@ impl pb::queue_server::Queue for QueueService {
 
     async fn dequeue(&self, request: Request<pb::DequeueRequest>) -> Answer<pb::DequeueResponse> {
         self.answer(request, async |asked, client| self.0.dequeue(asked, client).await).await
+    }
+
+    type DequeueStreamStream = ReceiverStream<Result<pb::DequeueResponse, Status>>;
+
+    async fn dequeue_stream(
+        &self,
+        request: Request<Streaming<pb::DequeueStreamRequest>>,
+    ) -> Answer<Self::DequeueStreamStream> {
+        let (client, (answers, to_client)) = (client(&request), mpsc::channel(1));
+        tokio::spawn(self.0.clone().dequeue_stream(request.into_inner(), client, answers));
+        Ok(Response::new(ReceiverStream::new(to_client)))
+    }
+
+    async fn get_offer(&self, request: Request<pb::GetOfferRequest>) -> Answer<pb::ShardOffer> {
+        self.answer(request, async |asked, client| self.0.offer(asked, client).await).await
     }
 
     async fn settle(&self, request: Request<pb::SettleRequest>) -> Answer<pb::SettleResponse> {

@@ -58,8 +58,8 @@ type Auth = Option<Extension<AuthContext>>;
 
 fn client(auth: Auth, Extension(call): Extension<Call>) -> QueueClient {
     let auth = auth.map_or_else(|| AuthContext::of(&http::Extensions::new()), |known| known.0);
-    let (is_forwarded, on_behalf_of) = (false, String::new());
-    QueueClient { pass: auth.pass(false), is_forwarded, on_behalf_of, trace: call.trace }
+    let (forwarded_to, on_behalf_of) = (None, String::new());
+    QueueClient { pass: auth.pass(false), forwarded_to, on_behalf_of, trace: call.trace }
 }
 
 async fn read<T: TopicsApi, Q: DeserializeOwned>(app: &App<T>, body: Body) -> Result<Q, HttpError> {
@@ -97,8 +97,8 @@ pub async fn create_namespace<T: TopicsApi>(
     body: Body,
 ) -> Answer {
     let NewNamespace { name } = read(&app, body).await?;
-    let request = pb::CreateNamespaceRequest { name };
-    let pb::Namespace { id, name } =
+    let request = pb::CreateNamespaceRequest { name, shards: 1 };
+    let pb::Namespace { id, name, .. } =
         app.queue()?.create_namespace(request, &client(auth, call)).await?;
     Ok(Json(json!({ "id": id, "name": name })).into_response())
 }

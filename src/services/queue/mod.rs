@@ -10,9 +10,11 @@
 //! A lease is stored before the message is delivered, so a new leader knows it. That a lease or a delay ends is not
 //! stored: it follows from the time.
 
+mod changes;
 mod outbox;
 mod polls;
 mod recent;
+mod request;
 mod state;
 mod stored;
 #[cfg(test)]
@@ -20,109 +22,38 @@ mod tests;
 
 pub use outbox::Outgoing;
 pub use recent::Recent;
+pub use request::{Answer, Leased, Request};
 
 use super::fold::{Change, Moment, Service, Step, Ticket};
 use crate::api::queue::{
-    ATTEMPTS_DEFAULT, Delivery, Dequeue, Enqueued, HELD_MAX, MessageId, NewMessage, QueueError,
-    QueueStatus, SWEPT_MAX, Settle, Sweep, Verdict, Xid,
+    Dequeue, Enqueued, HELD_MAX, Look, MessageId, NewMessage, Offer, QueueError, QueueStatus,
+    SWEPT_MAX, Settle, Sweep, Verdict, Xid,
 };
-use crate::model::{Chance, Payload, Timestamp};
+use crate::model::{Chance, Timestamp};
 use bytes::{BufMut, Bytes, BytesMut};
+use changes::{SEAL, note, removal, room, seal, stored};
 use outbox::Outbox;
 use polls::{Poll, Polls};
 use prost::Message as _;
 use state::{Message, Messages};
+use std::collections::HashSet;
 use std::time::Duration;
-use stored::{Event, Head, Note, StoredHead, StoredMessage, StoredState as State};
+use stored::{Event, Note, StoredHead, StoredMessage, StoredState as State};
 
-/// Room for the id and the numbers of a message (unit: bytes).
-const HEAD_BYTES: usize = 96;
-
-/// A request to a shard.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Request {
-    /// Answered with [`Answer::Enqueued`].
-    Enqueue(Vec<NewMessage>),
-    /// Answered with [`Answer::Leased`], at the latest when the time to wait is over.
-    Dequeue(Dequeue),
-    /// Answered with [`Answer::Settled`].
-    Settle(Vec<Settle>),
-    /// These messages were leased, and could not be delivered. Answered with [`Answer::Noted`].
-    Undelivered(Vec<Xid>),
-    /// Answered with [`Answer::Queues`].
-    Queues,
-    /// For results that are to be appended to topics. Answered with [`Answer::Outgoing`].
-    Outgoing,
-    /// The results of these messages are appended. Answered with [`Answer::Noted`].
-    Appended(Vec<Xid>),
-    /// A partition, by the numbers of its topic and itself, has forgotten the producer of results. Answered with
-    /// [`Answer::Noted`].
-    Forgotten(u32, u32),
-    /// For the next messages of a queue. Answered with [`Answer::Peeked`].
-    Peek(String, usize),
-    /// Answered with [`Answer::Swept`].
-    Sweep(String, Sweep),
-}
-
-/// The answer to a [`Request`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
-    /// One entry for each message.
-    Enqueued(Result<Vec<Enqueued>, QueueError>),
-    /// The messages; none if there was none in time.
-    Leased(Vec<Leased>),
-    /// Whether each verdict had any effect.
-    Settled(Vec<bool>),
-    /// The queues that are not empty.
-    Queues(Vec<QueueStatus>),
-    /// The next results to append.
-    Outgoing(Vec<Outgoing>),
-    /// It is stored.
-    Noted,
-    /// The messages, which are not leased.
-    Peeked(Vec<Leased>),
-    /// How many messages were removed or moved.
-    Swept(usize),
-}
-
-/// A leased message.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leased {
-    /// Its id.
-    pub id: MessageId,
-    /// How often it has been delivered.
-    pub attempt: u16,
-    /// The message as it is stored; `None`: it must be read from the log.
-    pub stored: Option<Bytes>,
-}
-
-impl Leased {
-    /// The delivery, from the message as it is stored. `None`: a newer program has stored it.
-    pub fn delivery(&self, stored: Bytes) -> Option<Delivery> {
-        let StoredMessage { head, payload, metadata, trace, result: _ } =
-            StoredMessage::decode(stored).ok()?;
-        let Head { queue, priority, enqueued, unique_key, fairness_key, .. } = head?;
-        let message = NewMessage {
-            queue,
-            priority,
-            payload: Payload(payload),
-            metadata: Payload(metadata),
-            unique_key,
-            fairness_key,
-            trace,
-            ..NewMessage::default()
-        };
-        let enqueued = Timestamp(enqueued / 1_000);
-        Some(Delivery { id: self.id, attempt: self.attempt, enqueued, message })
-    }
-}
+/// A message behind so many others is not delivered soon, so its payload is not kept in memory.
+const BACKLOG_KEPT_MAX: usize = 10_000;
 
 /// See the module.
 #[derive(Debug)]
 pub struct Shard {
     number: u32,
     messages: Messages,
-    polls: Polls,
+    /// Each with its limit and its lease.
+    polls: Polls<(usize, Duration)>,
+    /// Each with its limit and the number of its workers.
+    looks: Polls<(usize, usize)>,
+    /// See [`Request::Seal`].
+    sealed: u64,
     recent: Recent,
     outbox: Outbox,
     /// The random part of ids, and the number of the last one.
@@ -152,6 +83,8 @@ impl Shard {
             number,
             messages: Messages::default(),
             polls: Polls::default(),
+            looks: Polls::default(),
+            sealed: 0,
             recent: Recent::default(),
             outbox: Outbox::default(),
             own,
@@ -191,6 +124,8 @@ impl Shard {
         if self.messages.len() + messages.len() > HELD_MAX {
             return Err(QueueError::Full);
         }
+        let runs = messages.chunk_by(|a, b| a.queue == b.queue);
+        let queues: Vec<String> = runs.map(|run| run[0].queue.clone()).collect();
         let first = self.ready_now(now, messages.len());
         // The keys and values of all messages share one allocation.
         let mut buffer = BytesMut::with_capacity(messages.iter().map(room).sum());
@@ -201,19 +136,21 @@ impl Shard {
             }
             let id = self.next_id(now);
             let stored = stored(message, now, ready);
-            if let Some(head) = &stored.head {
-                self.messages.add(id, head);
-            }
+            let at = stored.head.as_ref().map(|head| self.messages.add(id, head));
             buffer.put_slice(&id.0);
             let key = buffer.split().freeze();
             buffer.reserve(stored.encoded_len());
             stored.encode_raw(&mut buffer);
             let stored = buffer.split().freeze();
-            self.recent.add(id, stored.clone());
+            if at.is_some_and(|at| self.messages.backlog(at) <= BACKLOG_KEPT_MAX) {
+                self.recent.add(id, stored.clone());
+            }
             step.changes.push(Change { key, value: Some(stored) });
             Enqueued { id: self.id(id), is_new: true }
         });
-        Ok(enqueued.collect())
+        let enqueued = enqueued.collect();
+        queues.iter().for_each(|queue| self.serve(queue, now, step));
+        Ok(enqueued)
     }
 
     /// Leases messages of a queue, and notes it.
@@ -241,17 +178,35 @@ impl Shard {
     /// Delivers messages to the requests that wait for one.
     fn serve(&mut self, queue: &str, now: i64, step: &mut Step<Answer>) {
         while let Some(poll) = self.polls.first(queue) {
-            let leased = self.lease(queue, (poll.limit, poll.lease), now, step);
+            let leased = self.lease(queue, poll.asked, now, step);
             if leased.is_empty() {
                 return;
             }
             self.polls.remove(queue);
             step.answers.push((poll.ticket, Answer::Leased(leased)));
         }
+        while let Some(Poll { ticket, asked: (limit, _), .. }) = self.looks.first(queue) {
+            let offer = self.messages.offer(queue, limit, now);
+            if offer.ranks.is_empty() {
+                return;
+            }
+            self.looks.remove(queue);
+            step.answers.push((ticket, Answer::Offered(offer)));
+        }
+    }
+
+    fn seal(&mut self, generation: u64, step: &mut Step<Answer>) -> bool {
+        let is_empty = self.messages.len() == 0;
+        if is_empty {
+            // Stored each time: only a commit proves that this replica still leads, and knows all messages.
+            self.sealed = self.sealed.max(generation);
+            step.changes.push(seal(self.sealed));
+        }
+        is_empty
     }
 
     fn settle(&mut self, settled: &[Settle], now: i64, step: &mut Step<Answer>) -> Vec<bool> {
-        let mut returned = Vec::new();
+        let (mut returned, mut released) = (Vec::new(), Vec::new());
         let done = settled.iter().map(|Settle { id, attempt, verdict, produce }| {
             let Some(at) = self.messages.find(id.xid) else { return false };
             let message = self.messages.get(at);
@@ -268,7 +223,8 @@ impl Shard {
                         }
                     }
                 }
-                Verdict::Return(_) | Verdict::Extend(_) if !is_held => return false,
+                _ if !is_held => return false,
+                Verdict::Release => released.push(id.xid),
                 Verdict::Return(delay) if delay.is_zero() => returned.push(id.xid),
                 Verdict::Return(delay) => {
                     let at_time = after(now, *delay);
@@ -284,6 +240,12 @@ impl Shard {
             true
         });
         let done = done.collect();
+        if !released.is_empty() {
+            // A message that is named twice must not be handed to two waiting workers.
+            let mut seen: HashSet<Xid> = returned.iter().copied().collect();
+            released.retain(|id| seen.insert(*id));
+            self.give_back(released, Event::Undelivered, now, step);
+        }
         self.give_back(returned, Event::Returned, now, step);
         done
     }
@@ -311,7 +273,7 @@ impl Shard {
         for _ in 0..SWEPT_MAX {
             let Some(at) = self.messages.next_due(now) else { break };
             let message = self.messages.get(at);
-            if message.expires <= now && message.state != State::Leased {
+            if message.expires() <= now && message.state != State::Leased {
                 step.changes.push(removal(message.id));
                 self.messages.remove(at);
                 continue;
@@ -362,7 +324,8 @@ impl Shard {
                 ready,
                 delayed,
                 leased,
-                waiting_workers: self.polls.count(name),
+                waiting_workers: self.polls.asked(name).count()
+                    + self.looks.asked(name).map(|(_, workers)| workers).sum::<usize>(),
                 ready_for: self.messages.ready_since(name).map(|at| micros(now - at)),
                 next_in: next_in.get(name).map(|at| micros(at - now)),
             })
@@ -398,60 +361,6 @@ impl Shard {
     }
 }
 
-/// A new message as it is stored. `ready`: when it can be delivered, unless it has a delay.
-fn stored(message: NewMessage, now: i64, ready: i64) -> StoredMessage {
-    let (at, state) = match message.delay {
-        Duration::ZERO => (ready, State::Ready),
-        delay => (after(now, delay), State::Delayed),
-    };
-    let attempts_max = match message.attempts_max {
-        0 => ATTEMPTS_DEFAULT,
-        max => max,
-    };
-    let head = Head {
-        queue: message.queue,
-        priority: message.priority,
-        enqueued: now,
-        at,
-        state: state.into(),
-        expires: message.lifetime.map_or(0, |lifetime| after(now, lifetime)),
-        attempts: 0,
-        attempts_max: attempts_max.into(),
-        unique_key: message.unique_key,
-        fairness_key: message.fairness_key,
-    };
-    let (payload, metadata) = (message.payload.0, message.metadata.0);
-    StoredMessage { head: Some(head), payload, metadata, trace: message.trace, result: None }
-}
-
-/// About how many bytes a message takes in a record.
-fn room(message: &NewMessage) -> usize {
-    let NewMessage { queue, payload, metadata, unique_key, fairness_key, trace, .. } = message;
-    let texts = [queue, unique_key, fairness_key, trace];
-    let texts: usize = texts.iter().map(|text| text.len()).sum();
-    texts + payload.0.len() + metadata.0.len() + HEAD_BYTES
-}
-
-fn removal(id: Xid) -> Change {
-    Change { key: Bytes::copy_from_slice(&id.0), value: None }
-}
-
-/// Notes what happened to some messages, if there are any.
-fn note(
-    event: Event,
-    at: i64,
-    ids: impl IntoIterator<Item = Xid>,
-    queue: &str,
-    step: &mut Step<Answer>,
-) {
-    let ids: Vec<u8> = ids.into_iter().flat_map(|id| id.0).collect();
-    if !ids.is_empty() {
-        let note = Note { event: event.into(), at, ids: ids.into(), queue: queue.to_owned() };
-        let value = Some(note.encode_to_vec().into());
-        step.changes.push(Change { key: Bytes::new(), value });
-    }
-}
-
 impl Service for Shard {
     type Request = Request;
     type Answer = Answer;
@@ -466,6 +375,10 @@ impl Service for Shard {
             }
             return;
         };
+        if key == SEAL {
+            self.sealed = u64::decode(value).unwrap_or(self.sealed);
+            return;
+        }
         if self.outbox.apply(key, value) {
             return;
         }
@@ -509,22 +422,27 @@ impl Service for Shard {
         let (now, mut step) = (micros(moment.wall), Step::default());
         self.pass(now, &mut step);
         let answer = match request {
-            Request::Enqueue(messages) => {
-                let mut queues: Vec<String> = Vec::new();
-                for message in &messages {
-                    if queues.last() != Some(&message.queue) {
-                        queues.push(message.queue.clone());
-                    }
+            Request::Enqueue(_, generation) if generation < self.sealed => {
+                Answer::Enqueued(Err(QueueError::NotNow("the shard is retired".into())))
+            }
+            Request::Enqueue(messages, _) => {
+                Answer::Enqueued(self.enqueue(messages, now, &mut step))
+            }
+            Request::Seal(generation) => Answer::Sealed(self.seal(generation, &mut step)),
+            Request::Look(Look { queue, limit, wait, workers }) => {
+                let offer = self.messages.offer(&queue, limit, now);
+                if offer.ranks.is_empty() && !wait.is_zero() {
+                    let until = moment.monotonic + wait;
+                    self.looks.add(&queue, Poll { ticket, asked: (limit, workers), until });
+                    return step;
                 }
-                let enqueued = self.enqueue(messages, now, &mut step);
-                queues.iter().for_each(|queue| self.serve(queue, now, &mut step));
-                Answer::Enqueued(enqueued)
+                Answer::Offered(offer)
             }
             Request::Dequeue(Dequeue { queue, limit, wait, lease }) => {
                 let leased = self.lease(&queue, (limit, lease), now, &mut step);
                 if leased.is_empty() && !wait.is_zero() {
                     let until = moment.monotonic + wait;
-                    self.polls.add(&queue, Poll { ticket, limit, lease, until });
+                    self.polls.add(&queue, Poll { ticket, asked: (limit, lease), until });
                     return step;
                 }
                 Answer::Leased(leased)
@@ -567,7 +485,7 @@ impl Service for Shard {
             let left = (due - micros(self.seen.wall)).max(0) / 1_000 + 1;
             self.seen.monotonic + Duration::from_millis(left.unsigned_abs())
         });
-        message.into_iter().chain(self.polls.next_end()).min()
+        message.into_iter().chain(self.polls.next_end()).chain(self.looks.next_end()).min()
     }
 
     fn tick(&mut self, moment: Moment) -> Step<Answer> {
@@ -576,6 +494,8 @@ impl Service for Shard {
         self.pass(micros(moment.wall), &mut step);
         let ended = self.polls.ended(moment.monotonic).into_iter();
         step.answers.extend(ended.map(|ticket| (ticket, Answer::Leased(Vec::new()))));
+        let ended = self.looks.ended(moment.monotonic).into_iter();
+        step.answers.extend(ended.map(|ticket| (ticket, Answer::Offered(Offer::default()))));
         step
     }
 

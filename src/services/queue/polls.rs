@@ -6,29 +6,28 @@ use std::time::Duration;
 
 /// A request that waits.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Poll {
+pub(super) struct Poll<A> {
     pub ticket: Ticket,
-    pub limit: usize,
-    pub lease: Duration,
+    pub asked: A,
     /// It is answered by then (monotonic time).
     pub until: Duration,
 }
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(super) struct Polls {
-    by_queue: HashMap<Box<str>, BTreeMap<Ticket, Poll>>,
+pub(super) struct Polls<A> {
+    by_queue: HashMap<Box<str>, BTreeMap<Ticket, Poll<A>>>,
     ends: BTreeMap<(Duration, Ticket), Box<str>>,
 }
 
-impl Polls {
-    pub fn add(&mut self, queue: &str, poll: Poll) {
+impl<A: Copy> Polls<A> {
+    pub fn add(&mut self, queue: &str, poll: Poll<A>) {
         self.by_queue.entry(queue.into()).or_default().insert(poll.ticket, poll);
         self.ends.insert((poll.until, poll.ticket), queue.into());
     }
 
     /// The request that has waited longest.
-    pub fn first(&self, queue: &str) -> Option<Poll> {
+    pub fn first(&self, queue: &str) -> Option<Poll<A>> {
         self.by_queue.get(queue)?.first_key_value().map(|(_, poll)| *poll)
     }
 
@@ -43,8 +42,9 @@ impl Polls {
         }
     }
 
-    pub fn count(&self, queue: &str) -> usize {
-        self.by_queue.get(queue).map_or(0, BTreeMap::len)
+    /// What the requests that wait at a queue have asked for.
+    pub fn asked(&self, queue: &str) -> impl Iterator<Item = A> {
+        self.by_queue.get(queue).into_iter().flat_map(BTreeMap::values).map(|poll| poll.asked)
     }
 
     /// When the next request has waited long enough.

@@ -4,12 +4,13 @@
 //! when they became ready, and each step of priority counts as much as [`AGEING`]. So no message waits for ever.
 
 use super::stored::{Head, StoredState as State};
-use crate::api::queue::{DEAD_SUFFIX, Xid};
+use crate::api::queue::{DEAD_SUFFIX, Offer, Xid};
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use slab::Slab;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 use std::hash::BuildHasher;
+use std::iter::from_fn;
 use std::sync::Arc;
 
 /// A message is delivered before those of the next better priority that are this much younger (unit: µs).
@@ -27,8 +28,8 @@ pub(super) struct Message {
     lane: u32,
     /// As in [`Head::at`].
     pub at: i64,
-    /// The latest time, if it never expires.
-    pub expires: i64,
+    /// In milliseconds, little-endian; 0: never. Six bytes, so that a message takes 40.
+    expires_ms: [u8; 6],
     priority: i32,
     pub attempts: u16,
     /// 0: no limit.
@@ -38,6 +39,16 @@ pub(super) struct Message {
 }
 
 impl Message {
+    /// The latest time, if it never expires.
+    pub fn expires(&self) -> i64 {
+        let mut bytes = [0; 8];
+        bytes[..6].copy_from_slice(&self.expires_ms);
+        match i64::from_le_bytes(bytes) {
+            0 => i64::MAX,
+            millis => millis * 1_000,
+        }
+    }
+
     /// Lower numbers are delivered first.
     fn rank(&self) -> i64 {
         self.at + i64::from(self.priority) * AGEING
@@ -51,8 +62,8 @@ impl Message {
     /// When something happens to the message by itself.
     fn due(&self) -> Option<i64> {
         match self.state {
-            State::Ready => (self.expires < i64::MAX).then_some(self.expires),
-            State::Delayed => Some(self.at.min(self.expires)),
+            State::Ready => (self.expires() < i64::MAX).then_some(self.expires()),
+            State::Delayed => Some(self.at.min(self.expires())),
             State::Leased => Some(self.at),
         }
     }
@@ -65,8 +76,28 @@ struct Lane {
     key: Box<str>,
     messages: usize,
     /// By rank. An entry whose message has another rank or state by now does not count.
-    ready: BinaryHeap<Reverse<(i64, u32)>>,
+    ready: BinaryHeap<Reverse<Ranked>>,
     is_in_turn: bool,
+}
+
+/// An entry of a lane's heap, in 12 bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(C, packed(4))]
+struct Ranked {
+    rank: i64,
+    at: u32,
+}
+
+impl Lane {
+    /// Takes the next entry that counts out of the heap. `number` is the lane's own.
+    fn pop(&mut self, number: u32, messages: &Slab<Message>, now: i64) -> Option<Ranked> {
+        from_fn(|| self.ready.pop()).map(|Reverse(next)| next).find(|next| {
+            let message = messages.get(next.at as usize);
+            message.is_some_and(|message| {
+                message.is_ready(number, next.rank) && message.expires() > now
+            })
+        })
+    }
 }
 
 /// A queue.
@@ -123,11 +154,12 @@ impl Messages {
         let lane = self.lane(&head.queue, &head.fairness_key);
         let state = State::try_from(head.state).unwrap_or_default();
         let number = |value: u32| u16::try_from(value).unwrap_or(u16::MAX);
+        let [expires_ms @ .., _, _] = (head.expires / 1_000).to_le_bytes();
         let at = self.messages.insert(Message {
             id,
             lane,
             at: head.at,
-            expires: if head.expires == 0 { i64::MAX } else { head.expires },
+            expires_ms,
             priority: head.priority,
             attempts: number(head.attempts),
             attempts_max: number(head.attempts_max),
@@ -221,19 +253,44 @@ impl Messages {
         found
     }
 
+    /// What a queue would deliver next. No lane loses its turn.
+    pub fn offer(&mut self, queue: &str, limit: usize, now: i64) -> Offer {
+        let mut offer = Offer::default();
+        let Some(queue) = self.by_name.get(queue) else { return offer };
+        let (queue, mut position) = (&mut self.queues[*queue as usize], 0);
+        while let Some(number) = queue.turn.get(position).copied() {
+            let lane = &mut self.lanes[number as usize];
+            let next: Vec<_> =
+                from_fn(|| lane.pop(number, &self.messages, now)).take(limit.max(1)).collect();
+            lane.ready.extend(next.iter().copied().map(Reverse));
+            if next.is_empty() {
+                lane.is_in_turn = false;
+                queue.turn.remove(position);
+            } else if position == 0 {
+                offer.ranks = next.iter().map(|next| next.rank).collect();
+                offer.fairness_key = Some(lane.key.to_string());
+                position += 1;
+            } else {
+                let ready = queue.counts[State::Ready as usize];
+                return Offer { ranks: vec![0; ready.min(limit)], fairness_key: None };
+            }
+        }
+        offer
+    }
+
+    /// About how many messages are ready in the lane of this one.
+    pub fn backlog(&self, at: u32) -> usize {
+        self.lanes[self.get(at).lane as usize].ready.len()
+    }
+
     /// The next message that a queue delivers. It is no longer listed as ready.
     fn next(&mut self, queue: u32, now: i64) -> Option<u32> {
         let turn = &mut self.queues[queue as usize].turn;
         while let Some(number) = turn.pop_front() {
             let lane = &mut self.lanes[number as usize];
-            while let Some(Reverse((rank, at))) = lane.ready.pop() {
-                let message = self.messages.get(at as usize);
-                let is_next =
-                    |message: &Message| message.is_ready(number, rank) && message.expires > now;
-                if message.is_some_and(is_next) {
-                    turn.push_back(number);
-                    return Some(at);
-                }
+            if let Some(next) = lane.pop(number, &self.messages, now) {
+                turn.push_back(number);
+                return Some(next.at);
             }
             lane.is_in_turn = false;
         }
@@ -266,7 +323,7 @@ impl Messages {
             enqueued,
             at: message.at,
             state: message.state.into(),
-            expires: if message.expires == i64::MAX { 0 } else { message.expires },
+            expires: if message.expires() == i64::MAX { 0 } else { message.expires() },
             attempts: message.attempts.into(),
             attempts_max: message.attempts_max.into(),
             unique_key: unique_key.unwrap_or_default(),
@@ -283,8 +340,8 @@ impl Messages {
     pub fn ready_since(&self, queue: &str) -> Option<i64> {
         let queue = &self.queues[*self.by_name.get(queue)? as usize];
         let next = |lane: &u32| {
-            let Reverse((_, at)) = self.lanes[*lane as usize].ready.peek()?;
-            self.messages.get(*at as usize).map(|message| message.at)
+            let Reverse(next) = self.lanes[*lane as usize].ready.peek()?;
+            self.messages.get(next.at as usize).map(|message| message.at)
         };
         queue.turn.iter().filter_map(next).min()
     }
@@ -342,12 +399,12 @@ impl Messages {
         let queue = &mut self.queues[lane.queue as usize];
         queue.counts[message.state as usize] += 1;
         if message.state == State::Ready {
-            lane.ready.push(Reverse((message.rank(), at)));
+            lane.ready.push(Reverse(Ranked { rank: message.rank(), at }));
             // Only deliveries take entries out, and a follower makes none.
             if lane.ready.len() > 2 * lane.messages + STALE_MAX {
                 let (messages, number) = (&self.messages, message.lane);
-                lane.ready.retain(|Reverse((rank, at))| {
-                    messages.get(*at as usize).is_some_and(|known| known.is_ready(number, *rank))
+                lane.ready.retain(|&Reverse(Ranked { rank, at })| {
+                    messages.get(at as usize).is_some_and(|known| known.is_ready(number, rank))
                 });
             }
             if !lane.is_in_turn {

@@ -2,4 +2,5 @@
 
 mod messages;
 mod random;
+mod shards;
 mod world;

@@ -4,7 +4,13 @@ use super::bearer::Bearing;
 use super::{Client, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use pb::queue_client::QueueClient;
-use tonic::{Response, Status};
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Response, Status, Streaming};
+
+/// Grants of credit that may wait to be sent.
+const GRANTS_MAX: usize = 64;
 
 /// The work queue at one node. It shares the connection of the client that it was made from.
 #[derive(Debug, Clone)]
@@ -45,6 +51,8 @@ macro_rules! methods {
 methods! {
     /// Creates a namespace, or finds the one of this name.
     create_namespace(CreateNamespaceRequest) -> Namespace;
+    /// Adds shards to a namespace, or drains its last ones.
+    resize_namespace(ResizeNamespaceRequest) -> Namespace;
     /// Deletes a namespace with all its messages.
     delete_namespace(DeleteNamespaceRequest) -> DeleteNamespaceResponse;
     /// Lists the namespaces.
@@ -66,9 +74,49 @@ methods! {
 }
 
 impl Queue {
+    /// Opens a stream of leased messages, with the credit that the request gives.
+    ///
+    /// # Errors
+    /// The call was refused, or the node cannot be reached.
+    pub async fn dequeue_stream(
+        &mut self,
+        request: pb::DequeueStreamRequest,
+    ) -> Result<DequeueStream, ClientError> {
+        let (grants, later) = mpsc::channel(GRANTS_MAX);
+        let requests = tokio_stream::once(request).chain(ReceiverStream::new(later));
+        let answered = self.grpc.dequeue_stream(self.client.request(requests)).await;
+        Ok(DequeueStream { grants, answers: self.read(answered)?, client: self.client.clone() })
+    }
+
     fn read<T>(&self, answered: Result<Response<T>, Status>) -> Result<T, ClientError> {
         answered
             .map(Response::into_inner)
             .map_err(|status| ClientError::of(status, &self.client.address))
+    }
+}
+
+/// Leased messages as they become ready; see [`Queue::dequeue_stream`]. Dropping it ends the stream, but no lease.
+#[derive(Debug)]
+pub struct DequeueStream {
+    grants: mpsc::Sender<pb::DequeueStreamRequest>,
+    answers: Streaming<pb::DequeueResponse>,
+    client: Client,
+}
+
+impl DequeueStream {
+    /// Lets the node deliver so many more messages.
+    pub async fn grant(&mut self, credit: u32) {
+        // If the stream has ended, `next` says why.
+        let _ = self.grants.send(pb::DequeueStreamRequest { credit, ..Default::default() }).await;
+    }
+
+    /// The next messages. Waits while there is none, or no credit.
+    ///
+    /// # Errors
+    /// The stream has ended.
+    pub async fn next(&mut self) -> Result<Vec<pb::DeliveredMessage>, ClientError> {
+        let answer = self.answers.next().await;
+        let answer = answer.unwrap_or_else(|| Err(Status::unavailable("the stream has ended")));
+        Ok(answer.map_err(|status| ClientError::of(status, &self.client.address))?.messages)
     }
 }

@@ -187,5 +187,5 @@ fn random_work_loses_repeats_and_doubles_nothing() {
 #[test]
 fn a_shard_needs_little_memory_for_a_message_beside_its_key() {
     // The message, its place in the tables, and its turn; see also `duramen bench queue`.
-    assert!(size_of::<Message>() <= 48);
+    assert!(size_of::<Message>() <= 40);
 }

@@ -84,7 +84,7 @@ impl World {
     }
 
     pub fn enqueue(&mut self, messages: Vec<NewMessage>) -> Vec<Enqueued> {
-        match self.ask(Request::Enqueue(messages)) {
+        match self.ask(Request::Enqueue(messages, 0)) {
             Answer::Enqueued(enqueued) => enqueued.unwrap(),
             other => panic!("{other:?}"),
         }

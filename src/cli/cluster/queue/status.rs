@@ -1,0 +1,96 @@
+//! What `duramen queue stats` and `duramen explain queue` print.
+
+use super::{Place, ask};
+use crate::cli::cluster::{About, Class, Failure, align, dash};
+use crate::wire::pb::duramen::v1 as pb;
+use std::time::Duration;
+
+pub(super) fn as_tables(stats: &pb::DescribeQueuesResponse) -> String {
+    if stats.shards.is_empty() {
+        return as_table(stats);
+    }
+    let mut rows = vec![["SHARD", "MESSAGES", "STATE"].map(String::from).to_vec()];
+    rows.extend(stats.shards.iter().map(|pb::ShardStatus { shard, draining, messages, error }| {
+        let state = if *draining { "draining" } else { "active" };
+        match error.as_str() {
+            "" => vec![shard.to_string(), messages.to_string(), state.into()],
+            _ => vec![shard.to_string(), dash(), format!("away, and not counted above: {error}")],
+        }
+    }));
+    format!("{}\n{}", as_table(stats), align(&rows))
+}
+
+fn as_table(stats: &pb::DescribeQueuesResponse) -> String {
+    if stats.queues.is_empty() {
+        return "all queues are empty\n".into();
+    }
+    let names = ["QUEUE", "READY", "DELAYED", "LEASED", "WAITING WORKERS", "READY FOR", "NEXT IN"];
+    let mut rows = vec![names.map(String::from).to_vec()];
+    let time = |millis: Option<u64>| {
+        millis.map_or_else(dash, |millis| {
+            format!("{:.1}s", Duration::from_millis(millis).as_secs_f64())
+        })
+    };
+    rows.extend(stats.queues.iter().map(|queue| {
+        let counts = [queue.ready, queue.delayed, queue.leased, queue.waiting_workers];
+        let mut row = vec![queue.queue.clone()];
+        row.extend(counts.map(|count| count.to_string()));
+        row.extend([time(queue.ready_for_ms), time(queue.next_in_ms)]);
+        row
+    }));
+    align(&rows)
+}
+
+/// Why workers get nothing from a queue, from its numbers.
+pub fn explained(place: &str, about: &About) -> Result<pb::Explanation, Failure> {
+    let Place { namespace, queue } =
+        super::place(place).map_err(|error| Failure::new(Class::BadInput, error))?;
+    let request = pb::DescribeQueuesRequest { namespace };
+    let stats = ask(about, async |queue| queue.describe_queues(request.clone()).await)?;
+    let status = stats.queues.into_iter().find(|status| status.queue == queue);
+    let known = explanation(place, status.unwrap_or_default());
+    let away = stats.shards.iter().find(|shard| !shard.error.is_empty());
+    let Some(pb::ShardStatus { shard, error, .. }) = away else { return Ok(known) };
+    let rest = &known.sentence;
+    Ok(pb::Explanation {
+        reason: "shard_away".into(),
+        sentence: format!("shard {shard} delivers nothing ({error}). In those that answer, {rest}"),
+        advice: "`duramen cluster status` shows which nodes and partitions are missing".into(),
+        ..known
+    })
+}
+
+fn explanation(place: &str, status: pb::QueueStatus) -> pb::Explanation {
+    let pb::QueueStatus { ready, delayed, leased, next_in_ms, .. } = status;
+    let next = next_in_ms.map_or_else(String::new, |millis| {
+        format!("; the next one is ready in {:.1} s", millis as f64 / 1e3)
+    });
+    let (reason, sentence, advice) = match (ready, delayed, leased) {
+        (0, 0, 0) => (
+            "empty",
+            "the queue is empty".to_owned(),
+            "check the name: each enqueued message names its queue",
+        ),
+        (0, delayed, 0) => {
+            ("delayed", format!("no message is ready: {delayed} wait for their time{next}"), "")
+        }
+        (0, _, leased) => (
+            "leased",
+            format!(
+                "no message is ready: workers have leased {leased} of {}{next}",
+                leased + delayed
+            ),
+            "workers that take long should extend their leases; those that crash lose them by themselves",
+        ),
+        (ready, ..) => {
+            ("", format!("ready: {ready}. The next worker that asks gets a message"), "")
+        }
+    };
+    pb::Explanation {
+        subject: format!("queue/{place}"),
+        reason: reason.into(),
+        sentence,
+        advice: advice.into(),
+        ..pb::Explanation::default()
+    }
+}

@@ -1,0 +1,223 @@
+// Namespaces of the work queue with several shards, and the stream of messages.
+
+use crate::harness::binary::{Binary, run};
+use duramen::testing::Cluster;
+use duramen::wire::client::{Client, ClientOptions, Queue};
+use duramen::wire::pb::duramen::v1 as pb;
+use pb::settled_message::Verdict;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A client of the queue `work/q`.
+#[derive(Clone)]
+struct Work(Queue);
+
+fn message(priority: i32, key: &str) -> pb::QueueMessage {
+    pb::QueueMessage { queue: "q".into(), priority, unique_key: key.into(), ..Default::default() }
+}
+
+fn shard_of(id: &str) -> u32 {
+    id.split_once('-').unwrap().0.parse::<u32>().unwrap() % 256
+}
+
+async fn until<T>(what: &str, mut find: impl AsyncFnMut() -> Option<T>) -> T {
+    for _ in 0..3_000 {
+        if let Some(found) = find().await {
+            return found;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    panic!("in vain: {what}");
+}
+
+fn command(node: &Binary, line: &str) -> String {
+    let arguments: Vec<&str> = line.split(' ').chain(["--addr", &node.rpc]).collect();
+    let output = run(&arguments, b"");
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+impl Work {
+    async fn start(shards: u32) -> (tempfile::TempDir, Binary, Self) {
+        let directory = tempfile::tempdir().unwrap();
+        let node = Binary::start(directory.path());
+        command(&node, &format!("queue namespace create work --shards {shards}"));
+        let client = Client::connect(&node.rpc, ClientOptions::default()).await.unwrap();
+        (directory, node, Self(client.queue()))
+    }
+
+    async fn add(&mut self, messages: Vec<pb::QueueMessage>) -> Vec<String> {
+        let request = pb::EnqueueRequest { namespace: "work".into(), messages };
+        let added = until("enqueue", async || self.0.enqueue(request.clone()).await.ok()).await;
+        added.messages.into_iter().map(|message| message.id).collect()
+    }
+
+    /// Messages with the priorities and unique keys from 0 on.
+    async fn add_keyed(&mut self, count: i32) -> Vec<String> {
+        self.add((0..count).map(|number| message(number, &number.to_string())).collect()).await
+    }
+
+    async fn take(&mut self, limit: u32) -> Vec<String> {
+        let (namespace, queue) = ("work".into(), "q".into());
+        let request = pb::DequeueRequest { namespace, queue, limit, wait_ms: 30_000, lease_ms: 0 };
+        let taken = until("dequeue", async || self.0.dequeue(request.clone()).await.ok()).await;
+        taken.messages.into_iter().map(|message| message.id).collect()
+    }
+
+    async fn finish(&mut self, ids: &[String], produce: Option<pb::ProducedResult>) {
+        let done = pb::SettledMessage {
+            verdict: Some(Verdict::Done(true)),
+            produce,
+            ..Default::default()
+        };
+        let messages = ids.iter().map(|id| pb::SettledMessage { id: id.clone(), ..done.clone() });
+        let request = pb::SettleRequest { messages: messages.collect() };
+        until("settle", async || self.0.settle(request.clone()).await.ok()).await;
+    }
+
+    async fn stats_when(
+        &mut self,
+        holds: impl Fn(&pb::DescribeQueuesResponse) -> bool,
+    ) -> pb::DescribeQueuesResponse {
+        let request = pb::DescribeQueuesRequest { namespace: "work".into() };
+        until("stats", async || self.0.describe_queues(request.clone()).await.ok().filter(&holds))
+            .await
+    }
+}
+
+#[tokio::test]
+async fn shards_are_added_and_drained_while_priorities_keys_and_results_hold() {
+    let (_directory, node, mut work) = Work::start(2).await;
+    let mut ids = work.add_keyed(10).await;
+    command(&node, "queue namespace resize work --shards 4");
+    assert_eq!(work.add_keyed(10).await, ids, "the keys are still taken");
+    for priority in 1..=40 {
+        ids.insert(0, work.add(vec![message(-10 * priority, "")]).await.remove(0));
+    }
+    assert_eq!(ids.iter().map(|id| shard_of(id)).collect::<BTreeSet<_>>().len(), 4);
+    assert!(command(&node, "queue namespace resize work --shards 1").contains("give 2 or more"));
+    command(&node, "queue namespace resize work --shards 2");
+    for priority in 10..20 {
+        ids.extend(work.add(vec![message(priority, "")]).await);
+    }
+    assert!(ids[50..].iter().all(|id| shard_of(id) < 2), "draining shards accept nothing");
+    assert_eq!(command(&node, "queue stats work --table").matches("draining").count(), 2);
+    assert!(command(&node, "queue peek work/q -n 1").contains(&ids[0]));
+    command(&node, "topic create results");
+    for expected in ids.chunks(7) {
+        assert_eq!(work.take(7).await, expected);
+    }
+    let result = pb::ProducedResult {
+        topic: "results".into(),
+        value: Some("x".into()),
+        ..Default::default()
+    };
+    work.finish(&ids, Some(result)).await;
+    assert_eq!(work.stats_when(|stats| stats.shards.len() == 2).await.queues, []);
+    until("results", async || {
+        (command(&node, "consume results") == "x\n".repeat(60)).then_some(())
+    })
+    .await;
+    command(&node, "queue namespace resize work --shards 3");
+    until("a retired shard is used again", async || {
+        (shard_of(&work.add(vec![message(0, "")]).await[0]) == 2).then_some(())
+    })
+    .await;
+    command(&node, "queue purge work/q --yes");
+    work.stats_when(|stats| stats.queues.is_empty()).await;
+}
+
+#[tokio::test]
+async fn workers_that_wait_get_the_messages_of_new_shards() {
+    let (_directory, node, mut work) = Work::start(1).await;
+    // Only queues with a message have statistics.
+    work.add(vec![pb::QueueMessage { delay_ms: 3_600_000, ..message(0, "") }]).await;
+    let mut workers = vec![work.clone(); 8];
+    let waiting = futures_util::future::join_all(workers.iter_mut().map(|worker| worker.take(1)));
+    let adding = async {
+        work.stats_when(|stats| stats.queues[0].waiting_workers == 8).await;
+        command(&node, "queue namespace resize work --shards 4");
+        let mut ids = BTreeSet::new();
+        for _ in 0..8 {
+            ids.extend(work.add(vec![message(0, "")]).await);
+        }
+        ids
+    };
+    let (taken, added) = tokio::join!(waiting, adding);
+    assert_eq!(BTreeSet::from_iter(taken.concat()), added);
+}
+
+#[tokio::test]
+async fn large_messages_of_many_shards_come_in_several_answers_and_lose_no_attempt() {
+    let (_directory, _node, mut work) = Work::start(4).await;
+    let large =
+        pb::QueueMessage { payload: vec![0; 900_000].into(), attempts_max: 1, ..message(0, "") };
+    for _ in 0..14 {
+        work.add(vec![large.clone()]).await;
+    }
+    assert_eq!((work.take(100).await.len(), work.take(100).await.len()), (10, 4));
+}
+
+#[test]
+fn every_node_serves_all_shards_and_the_loss_of_one_node_loses_nothing() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let mut cluster = Cluster::start(3);
+    let mut at: Vec<Work> = (1..=3).map(|n| Work(cluster.client(n).queue())).collect();
+    let mut left = runtime.block_on(async {
+        let request = pb::CreateNamespaceRequest { name: "work".into(), shards: 3 };
+        until("create", async || at[0].0.create_namespace(request.clone()).await.ok()).await;
+        let ids = at[1].add_keyed(60).await;
+        assert_eq!(at[2].add_keyed(60).await, ids);
+        BTreeSet::from_iter(ids)
+    });
+    let leader = cluster.leader_of("work", 1);
+    cluster.crash(leader);
+    at.remove(leader - 1);
+    runtime.block_on(until("all are delivered", async || {
+        let ids = at[0].take(10).await;
+        assert!(ids.iter().all(|id| left.remove(id)), "none comes twice");
+        at[1].finish(&ids, None).await;
+        left.is_empty().then_some(())
+    }));
+}
+
+#[tokio::test]
+async fn a_stream_delivers_as_much_as_the_worker_gave_credit_for() {
+    for shards in [1, 3] {
+        let (_directory, node, mut work) = Work::start(shards).await;
+        let (namespace, queue) = ("work".into(), "q".into());
+        let request = pb::DequeueStreamRequest { namespace, queue, lease_ms: 600_000, credit: 0 };
+        let mut stream = work.0.dequeue_stream(request).await.unwrap();
+        let (ids, mut taken) = (work.add_keyed(10).await, Vec::new());
+        for (credit, total) in [(3, 3), (1, 4), (20, 10)] {
+            stream.grant(credit).await;
+            while taken.len() < total {
+                taken.extend(stream.next().await.unwrap().into_iter().map(|message| message.id));
+            }
+            assert_eq!(taken, ids[..total]);
+            assert_eq!(work.stats_when(|_| true).await.queues[0].leased, total as u64);
+        }
+        let late = work.add(vec![message(0, "")]).await;
+        assert_eq!(stream.next().await.unwrap()[0].id, late[0]);
+        command(&node, "queue namespace delete work --yes");
+        assert!(stream.next().await.unwrap_err().to_string().contains("no such namespace"));
+    }
+}
+
+#[tokio::test]
+async fn a_shard_that_is_away_holds_up_no_other_and_is_named() {
+    let (_directory, node, mut work) = Work::start(2).await;
+    let ids = work.add_keyed(20).await;
+    let (here, away): (Vec<_>, Vec<_>) = ids.into_iter().partition(|id| shard_of(id) == 0);
+    command(&node, "actor quarantine work/1");
+    work.stats_when(|stats| !stats.shards[1].error.is_empty()).await;
+    assert_eq!(work.take(20).await, here);
+    work.finish(&here, None).await;
+    assert!(command(&node, "explain queue work/q").contains("shard 1 delivers nothing"));
+    for _ in 0..10 {
+        assert!(
+            node.http("POST", "/message/enqueue", r#"{"namespace": "work", "topic": "x"}"#).0 < 300
+        );
+    }
+    command(&node, "actor release work/1");
+    assert_eq!(work.take(20).await, away);
+}
