@@ -55,6 +55,7 @@ const SHOWN_AS_JSON: &[&str] = &[
     "EnqueuedMessage",
     "DescribeQueuesResponse",
     "QueueStatus",
+    "ShardStatus",
 ];
 
 #[allow(clippy::disallowed_methods, reason = "a build script writes where Cargo tells it")]

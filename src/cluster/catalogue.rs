@@ -1,6 +1,7 @@
 //! The catalogue: the state that the controller's group agrees on. Every node has a full copy.
 
 use super::access::Access;
+use super::shards::Shards;
 use crate::model::{
     GroupId, NodeId, NodeNames, NodeNotFound, Offset, ReplicaId, Term, TopicId, TopicName,
     find_node,
@@ -88,6 +89,9 @@ pub struct Topic {
     pub settings: TopicSettings,
     /// Its partitions, from 0.
     pub partitions: Vec<Placement>,
+    /// Set once a namespace of the work queue was resized; see [`Topic::shards`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resized: Option<Shards>,
 }
 
 /// The setting that marks a topic as internal. Its value names the service that keeps its state there. Users may own

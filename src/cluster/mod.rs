@@ -9,6 +9,7 @@ mod command;
 mod placement;
 mod record;
 mod replay;
+mod shards;
 
 pub use access::{Access, AccessChange, NOT_HELD, OnBehalf};
 pub use catalogue::{
@@ -20,6 +21,7 @@ pub use command::{Command, GroupNews, NodeSelf, Outcome, Rejection, RejectionKin
 pub use placement::{Sight, controller_group, lost_without, next_step, plan};
 pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
 pub use replay::{Folded, Replay, ReplayError};
+pub use shards::{SHARDS_SINCE, Shards};
 
 #[cfg(test)]
 mod tests;

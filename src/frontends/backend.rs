@@ -71,7 +71,7 @@ impl<T: TopicsApi> Backend<T> {
             forward.then(|| QueueLinks::new(tls, self.authenticator.proof().clone(), 2 * wait_max));
         let (quotas, drain) = (self.quotas.clone(), drain.clone());
         let (tracer, clock) = (Arc::clone(&self.instruments.tracer), Arc::clone(&self.clock));
-        QueueRoute { queue, links, quotas, wait_max, drain, tracer, clock }
+        QueueRoute { queue, links, quotas, wait_max, drain, tracer, clock, merging: Arc::default() }
     }
 
     /// How connections are secured; `None` without TLS. `alpn` names the protocol in the handshake.

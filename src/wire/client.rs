@@ -28,7 +28,7 @@ pub use fetch::{Chunk, Chunks, Consistency, FetchOptions, Position};
 pub use groups::Groups;
 pub use observe::{Observer, Tapped};
 pub use produce::{Ack, Acks, Answer, ProducerSink};
-pub use queue::Queue;
+pub use queue::{DequeueStream, Queue};
 
 use super::dial;
 use super::pb::duramen::v1::log_client::LogClient;

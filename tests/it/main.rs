@@ -31,6 +31,7 @@ mod plugins;
 mod producers;
 mod queue;
 mod queue_faults;
+mod queue_shards;
 mod readers;
 mod real_input;
 mod services;

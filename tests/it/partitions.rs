@@ -36,6 +36,7 @@ fn add(catalogue: &mut Catalogue, name: &str, partitions: u32) {
         id: TopicId(catalogue.last_topic),
         replication_factor: 1,
         settings: TopicSettings::default(),
+        resized: None,
     };
     catalogue.topics.insert(TopicName::new(name).unwrap(), topic);
 }

@@ -48,6 +48,9 @@ pub static PROTOCOL: Protocol = Protocol {
         ("peek_queue", "duramen.v1.Queue/PeekQueue"),
         ("purge_queue", "duramen.v1.Queue/PurgeQueue"),
         ("redrive_queue", "duramen.v1.Queue/RedriveQueue"),
+        ("resize_namespace", "duramen.v1.Queue/ResizeNamespace"),
+        ("dequeue_stream", "duramen.v1.Queue/DequeueStream"),
+        ("get_offer", "duramen.v1.Queue/GetOffer"),
         ("book_produce", "log.v1.Log/Produce"),
         ("book_produce_stream", "log.v1.Log/ProduceStream"),
         ("book_consume", "log.v1.Log/Consume"),
@@ -104,6 +107,9 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Queue/PeekQueue", Topic(Consume)),
     ("/duramen.v1.Queue/PurgeQueue", Topic(Consume)),
     ("/duramen.v1.Queue/RedriveQueue", Topic(Consume)),
+    ("/duramen.v1.Queue/ResizeNamespace", Topic(Alter)),
+    ("/duramen.v1.Queue/DequeueStream", Topic(Consume)),
+    ("/duramen.v1.Queue/GetOffer", Topic(Consume)),
     ("/duramen.v1.Observe/Tree", Whole(Observe)),
     ("/duramen.v1.Observe/Tap", Whole(Observe)),
     ("/duramen.v1.Observe/Explain", Whole(Observe)),
@@ -128,10 +134,11 @@ const TABLE: &[(&str, Needed)] = &[
 ];
 
 /// Calls whose clients send any number of messages.
-const STREAMS: [&str; 6] = [
+const STREAMS: [&str; 7] = [
     "/log.v1.Log/ProduceStream",
     "/duramen.v1.Log/Produce",
     "/duramen.v1.Groups/Join",
+    "/duramen.v1.Queue/DequeueStream",
     "/duramen.v1.Peer/Exchange",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",

@@ -56,6 +56,7 @@ impl MirrorControl {
             replication_factor: 1,
             settings: TopicSettings::default(),
             partitions: (0..partitions).map(placement).collect(),
+            resized: None,
         };
         Catalogue {
             cluster_id: source.cluster_id.clone(),

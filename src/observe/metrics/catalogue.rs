@@ -237,7 +237,7 @@ catalogue! {
         "Records that a group has yet to read, from the node that coordinates it. A node shows at most 1000 series.";
 
     QUEUE_MESSAGES = "duramen_queue_messages" Gauge "{message}" ["namespace", "state"]
-        "Messages of the work queue that are ready, delayed, leased or dead, from the node that leads their namespace.";
+        "Messages of the work queue that are ready, delayed, leased or dead, in the shards that this node leads.";
     QUEUE_READY_FOR = "duramen_queue_ready_seconds" Gauge "s" ["namespace"]
         "How long the next message of the work queue has been ready.";
 
