@@ -357,7 +357,7 @@ impl Plan<'_> {
         None
     }
 
-    /// Starts to move one replica from the most loaded node to the least loaded one; [`Plan::mend`]
+    /// Starts to move one replica from a node to one that has at least two less; [`Plan::mend`]
     /// then removes the surplus one. One at a time, because this copies data without making it safer.
     fn balance_replicas(&self) -> Option<Command> {
         let is_quiet = |placement: &Placement| {
@@ -366,12 +366,18 @@ impl Plan<'_> {
         if !self.catalogue.partitions().all(|(.., placement)| is_quiet(placement)) {
             return None;
         }
-        let takers = self.takers();
-        let load = |node: &&NodeId| (self.loads.replicas(**node), **node);
-        let (most, least) = (*takers.iter().max_by_key(load)?, *takers.iter().min_by_key(load)?);
-        if self.loads.replicas(most) < self.loads.replicas(least) + 2 {
-            return None;
-        }
+        let load = |node: NodeId| self.loads.replicas(node);
+        let mut by_load: Vec<NodeId> = self.takers().into_iter().collect();
+        by_load.sort_by_key(|node| load(*node));
+        // A node that is alone in its rack may be the most loaded one, and unable to give anything away.
+        by_load.iter().rev().find_map(|most| {
+            let mut lighter = by_load.iter().take_while(|least| load(**least) + 2 <= load(*most));
+            lighter.find_map(|least| self.move_replica(*most, *least))
+        })
+    }
+
+    /// The first step of a move that puts no more replicas of a partition into one rack.
+    fn move_replica(&self, most: NodeId, least: NodeId) -> Option<Command> {
         let group = self.catalogue.partitions().find_map(|(group, _, topic, placement)| {
             let is_movable = placement.on(most).is_some()
                 && placement.on(least).is_none()

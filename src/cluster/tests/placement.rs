@@ -80,6 +80,21 @@ fn replicas_are_on_different_racks_where_there_are_enough() {
 }
 
 #[test]
+fn new_nodes_share_the_load_of_their_racks_while_another_rack_has_one_node() {
+    let mut world = World::of(1);
+    world.join(2, Some("b"));
+    world.join(3, Some("c"));
+    world.catalogue.apply(&Command::Register(node_self(1, Some("a")))).unwrap();
+    world.catalogue.apply(&create("orders", 11, 3)).unwrap();
+    world.converge();
+    world.join(4, Some("a"));
+    world.join(5, Some("b"));
+    world.converge();
+    world.assert_whole();
+    assert_eq!([1, 2, 3, 4, 5].map(|node| world.loads()[&NodeId(node)].0), [6, 6, 12, 6, 6]);
+}
+
+#[test]
 fn a_leaving_node_hands_over_everything_and_is_taken_out() {
     let mut world = World::of(4);
     world.catalogue.apply(&create("orders", 8, 3)).unwrap();
