@@ -14,6 +14,9 @@ const FILES: [&str; 8] = [
     "proto/duramen/plugin/v1/plugin.proto",
 ];
 
+/// The web console.
+const CONSOLE: &str = "src/frontends/http/console";
+
 /// Messages that are also shown as JSON, by their field names.
 const SHOWN_AS_JSON: &[&str] = &[
     "TreeResponse",
@@ -87,11 +90,29 @@ fn main() -> Result<(), Box<dyn Error>> {
         builder = builder.message_attribute(path, "#[derive(serde::Serialize)]");
     }
     builder.compile_fds(rest)?;
+    println!("cargo:rerun-if-changed={CONSOLE}");
+    std::fs::write(out.join("console.rs"), console_files()?)?;
     // Cargo also sets these variables for programs that it runs. Named DURAMEN_…, a node would read them as settings.
     println!("cargo:rustc-env=BUILT_FROM_COMMIT={}", commit());
     println!("cargo:rustc-env=BUILT_FOR_TARGET={}", std::env::var("TARGET")?);
     println!("cargo:rustc-env=BUILT_BY_RUSTC={}", rustc_version());
     Ok(())
+}
+
+/// A Rust expression: the name and the content of each file of the console that browsers need.
+fn console_files() -> std::io::Result<String> {
+    let mut files = Vec::new();
+    for folder in ["", "pages/"] {
+        for entry in std::fs::read_dir(format!("{CONSOLE}/{folder}"))? {
+            let name = format!("{folder}{}", entry?.file_name().display());
+            if [".html", ".css", ".js", ".svg"].iter().any(|ending| name.ends_with(ending)) {
+                let path = format!(r#"concat!(env!("CARGO_MANIFEST_DIR"), "/{CONSOLE}/{name}")"#);
+                files.push(format!("({name:?}, include_bytes!({path}))"));
+            }
+        }
+    }
+    files.sort();
+    Ok(format!("&[{}]", files.join(",\n")))
 }
 
 /// The commit being built: from the environment, else from git, else `unknown` (a source archive).

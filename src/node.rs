@@ -52,6 +52,7 @@ mod readiness;
 mod readings;
 mod reconcile_partitions;
 mod registry;
+mod reports;
 mod running;
 mod sockets;
 mod start;
@@ -72,7 +73,7 @@ use crate::ops::audit::AuditLog;
 use crate::ops::crash::CrashStore;
 use crate::ops::data_dir::{DataDir, DataDirError};
 use crate::ops::logger::LogControl;
-use crate::ops::settings::Settings;
+use crate::ops::settings::{Loaded, Settings};
 use crate::ops::telemetry::{Telemetry, TelemetryError};
 use crate::supervision::{
     Exhausted, Intensity, ShardThreads, Strategy, SupervisorSpec, TreeHandle,
@@ -170,6 +171,7 @@ pub struct Node {
     kafka_addr: Option<SocketAddr>,
     dns_addr: Option<SocketAddr>,
     kafka_advertised: Arc<ArcSwapOption<String>>,
+    loaded: Arc<ArcSwapOption<Loaded>>,
     logger: Logger,
     telemetry: Option<Telemetry>,
     view: ClusterView,

@@ -21,6 +21,9 @@ pub trait DirectoryApi: fmt::Debug + Send + Sync {
 
     /// The addresses of a service; `None`: this node has no copy of the registrations.
     fn find(&self, service: &str) -> Option<Vec<SocketAddr>>;
+
+    /// All registrations that this node knows: the service, its address, and the time that is left.
+    fn list(&self) -> Vec<(String, String, Duration)>;
 }
 
 /// Why an address was not registered.

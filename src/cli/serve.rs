@@ -300,6 +300,7 @@ async fn serve(
     let log_control = Some(handle.control());
     let surroundings = Surroundings { log_control, mirror, ..Surroundings::of(logger.clone()) };
     let node = Node::start_with(&settings, surroundings)?;
+    node.show_settings(reloader.loaded());
     let mut life = Life { node: &node, settings, reloader, notifier, logger, handle };
     let ended = life.until_its_end(&mut signals).await;
     life.notifier.stopping();
@@ -376,6 +377,7 @@ impl Life<'_> {
         self.notifier.reloading();
         self.node.reload_certificates();
         self.reloader.reload(self.handle, self.logger);
+        self.node.show_settings(self.reloader.loaded());
         self.node.advertise_kafka(self.reloader.settings().kafka.advertised_addr.as_ref());
         // This notice also says "ready": send it only when that is true.
         if is_announced {

@@ -1,12 +1,15 @@
 //! Authenticates requests by certificate, by token, or by the proof that nodes send each other, and checks
 //! their permissions. One table for each protocol says what its methods need. Rejections go to the audit log.
 
+mod stream_pass;
+
+pub use stream_pass::StreamPass;
+
 use super::denials::Denials;
 use super::quota::QuotaClient;
 use super::sources::Sources;
 use crate::access::{
-    AUDIT_TOPIC, Action, AuditCounts, AuditNote, AuditSink, Denied, Gate, KeyMark, Pass, Proven,
-    TokenKeys, nameable,
+    Action, AuditCounts, AuditNote, AuditSink, Denied, Gate, KeyMark, Proven, TokenKeys, nameable,
 };
 use crate::cluster::OnBehalf;
 use crate::model::{Caller, Clock, Proof, Timestamp};
@@ -19,7 +22,6 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// How many verified tokens are cached, so that their signatures are not checked for each call.
 const TOKENS_MAX: usize = 4096;
@@ -90,6 +92,11 @@ impl Authenticator {
     /// Accepts every request.
     pub fn open(clock: Arc<dyn Clock>) -> Arc<Self> {
         Self::new(Gate::default(), TokenShelf::default(), PeerProof::default(), clock, None)
+    }
+
+    /// Whether access control is off.
+    pub fn is_open(&self) -> bool {
+        self.gate.is_open()
     }
 
     /// The proof that this node sends to others.
@@ -277,6 +284,18 @@ impl AuthContext {
         authenticator.ask(credentials, &self.caller, *peer, (protocol, call))
     }
 
+    /// The context of the client `named`, if the caller is another node that asks on its behalf. From other callers
+    /// the name is ignored.
+    #[must_use]
+    pub fn relayed_for(self, named: &str) -> Self {
+        if !self.is_node {
+            return self;
+        }
+        let subject = (!named.is_empty()).then(|| named.into());
+        let caller = Caller { subject, ..Caller::nobody() };
+        Self { caller, token: None, is_node: false, is_client: true, ..self }
+    }
+
     /// How long the token is still valid; `None` without a token.
     pub fn token_lifetime(&self) -> Option<Duration> {
         let (authenticator, (until, _)) = self.authenticator.as_ref().zip(self.token.as_ref())?;
@@ -426,14 +445,6 @@ impl AuthContext {
         self.caller.subject.as_deref().unwrap_or_default()
     }
 
-    /// Checks the requests of a stream. `is_forwarded`: each names the client on whose behalf it is made.
-    pub fn pass(&self, is_forwarded: bool) -> StreamPass {
-        let given = self.authenticator.as_ref().map(|authenticator| {
-            (Pass::new(authenticator.gate.clone()), authenticator.gate.watch())
-        });
-        StreamPass { auth: self.clone(), given, is_forwarded }
-    }
-
     fn refused(&self, denied: Denied, what: &str) -> Denied {
         if let Some(authenticator) = &self.authenticator {
             authenticator.denials.denied(self.from.1, &denied);
@@ -480,118 +491,5 @@ impl AuthContext {
             what,
             outcome,
         });
-    }
-}
-
-/// An [`AuthContext`] that remembers which permissions were granted lately.
-#[derive(Debug)]
-pub struct StreamPass {
-    auth: AuthContext,
-    given: Option<(Pass, watch::Receiver<u64>)>,
-    /// As the call claims, which any client can do.
-    is_forwarded: bool,
-}
-
-impl Clone for StreamPass {
-    fn clone(&self) -> Self {
-        self.auth.pass(self.is_forwarded)
-    }
-}
-
-impl StreamPass {
-    /// As [`AuthContext::check`]; costs next to nothing while the policy does not change.
-    ///
-    /// # Errors
-    /// [`Denied`].
-    pub fn check(&mut self, action: Action, object: &str) -> Result<(), Denied> {
-        let Some((pass, _)) = &mut self.given else { return Ok(()) };
-        let auth = &self.auth;
-        let judged = auth.is_proven().and_then(|()| pass.check(&auth.caller, action, object));
-        judged.map_err(|denied| auth.refused(denied, &format!("{action} {}", nameable(object))))
-    }
-
-    /// The context that the permissions are checked in.
-    pub fn auth(&self) -> &AuthContext {
-        &self.auth
-    }
-
-    /// The client whose quota the requests count for. `None`: another node forwards them, and has counted
-    /// them. Without TLS and `gossip.key` any caller can claim that.
-    pub fn client(&self) -> Option<&AuthContext> {
-        let has_secret = |known: &Arc<Authenticator>| known.proof.is_set();
-        let is_client = !self.is_forwarded
-            || self.auth.is_secured
-            || self.auth.authenticator.as_ref().is_some_and(has_secret);
-        is_client.then_some(&self.auth)
-    }
-
-    /// As [`AuthContext::has`].
-    ///
-    /// # Errors
-    /// [`Denied`].
-    pub fn has(&self, needed: Needed) -> Result<(), Denied> {
-        self.auth.has(needed)
-    }
-
-    /// Checks a request that another node forwards for the client `named`. From
-    /// other callers this name is ignored. Returns the name that was checked.
-    ///
-    /// # Errors
-    /// [`Denied`].
-    pub fn check_for(
-        &mut self,
-        named: &str,
-        action: Action,
-        object: &str,
-    ) -> Result<Arc<str>, Denied> {
-        // Nodes write their own audit records on nobody's behalf. Without
-        // access control a caller need not prove that it is a node.
-        let is_note = self.is_forwarded
-            && named.is_empty()
-            && action == Action::Produce
-            && object == AUDIT_TOPIC;
-        if is_note && (self.auth.is_node || !self.auth.is_judged()) {
-            return Ok(named.into());
-        }
-        if !(self.is_forwarded && self.auth.is_node) {
-            self.check(action, object)?;
-            return Ok(self.auth.caller.subject.clone().unwrap_or_default());
-        }
-        let subject: Option<Arc<str>> = (!named.is_empty()).then(|| named.into());
-        let caller = Caller { subject: subject.clone(), ..Caller::nobody() };
-        let Some((pass, _)) = &mut self.given else { return Ok(subject.unwrap_or_default()) };
-        let judged = pass.check(&caller, action, object);
-        let on_behalf = || AuthContext { caller: caller.clone(), ..self.auth.clone() };
-        judged.map_err(|denied| {
-            on_behalf().refused(denied, &format!("{action} {}", nameable(object)))
-        })?;
-        Ok(subject.unwrap_or_default())
-    }
-
-    /// Resolves when permissions must be checked again: the policy or the token keys have
-    /// changed, or the token has expired. Never resolves for requests of this process.
-    /// While access control is on, an expired token resolves it at once, each time.
-    pub async fn news(&mut self) {
-        let Some((_, changes)) = &mut self.given else { return std::future::pending().await };
-        let auth = &self.auth;
-        let left = auth.token.as_ref().zip(auth.authenticator.as_ref()).map(
-            |((until, _), authenticator)| {
-                let left = until.0.saturating_sub(authenticator.clock.wall().0);
-                Duration::from_millis(u64::try_from(left).unwrap_or(0))
-            },
-        );
-        let over = async {
-            match left {
-                Some(left) if !left.is_zero() => tokio::time::sleep(left).await,
-                Some(_) if auth.is_proven().is_err() => {}
-                // It has expired, but access control is off: only a change of the policy matters.
-                _ => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            // This cannot fail: the sender lives in the gate, which is held here.
-            _ = changes.changed() => {}
-            () = over => {}
-        }
     }
 }

@@ -111,4 +111,8 @@ impl DirectoryApi for NodeDirectory {
         self.hosts.get(topic, PARTITION)?;
         Some(self.known.find(service, self.clock.wall()))
     }
+
+    fn list(&self) -> Vec<(String, String, Duration)> {
+        self.known.list(self.clock.wall())
+    }
 }

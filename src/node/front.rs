@@ -4,6 +4,7 @@ use super::FAREWELL;
 use super::dns::DnsPort;
 use super::readiness::NodeReadiness;
 use super::readings::Readings;
+use super::reports::NodeReports;
 use super::topics::NodeTopics;
 use crate::actors::frontend::{self, FrontendActor, Serve};
 use crate::api::observe::ObserveApi;
@@ -25,7 +26,7 @@ use crate::net::quota::{QuotaLimits, Quotas};
 use crate::net::request_body::RequestBudget;
 use crate::observe::metrics::Measure;
 use crate::observe::{Complaints, Instruments};
-use crate::ops::settings::{ByteSize, Settings};
+use crate::ops::settings::{ByteSize, Loaded, Settings};
 use crate::supervision::{Place, Supervisor};
 use arc_swap::ArcSwapOption;
 use slog::Logger;
@@ -51,6 +52,8 @@ pub(super) struct FrontendContext {
     pub tls: Option<Arc<Tls>>,
     /// The address that Kafka's clients get for the node; `None`: the one that they used.
     pub kafka_advertised: Arc<ArcSwapOption<String>>,
+    /// The settings with their origin, once they are known.
+    pub loaded: Arc<ArcSwapOption<Loaded>>,
 }
 
 impl FrontendContext {
@@ -111,6 +114,11 @@ impl FrontendContext {
         logger: Logger,
     ) {
         self.readings.authenticator.get_or_init(|| Arc::clone(&self.authenticator));
+        let frontend = self.grpc(self.backend(&self.readings.rpc, logger));
+        self.below(front, "grpc", place, socket, |socket, drain| frontend.serve(socket, drain));
+    }
+
+    fn grpc(&self, backend: Backend<NodeTopics>) -> GrpcFrontend<NodeTopics> {
         let rpc = &self.settings.rpc;
         let limits = RpcLimits {
             connections_max: rpc.connections_max as usize,
@@ -127,12 +135,10 @@ impl FrontendContext {
             grace: self.settings.shutdown.grace,
             ..RpcLimits::default()
         };
-        let backend = self.backend(&self.readings.rpc, logger);
         let (peer, admin) = (Some(self.peer.clone()), Some(self.admin.clone()));
         let groups = Some(self.groups.clone());
         let (queue, dns_faults) = (self.queue.clone(), self.dns_faults());
-        let frontend = GrpcFrontend { backend, limits, peer, admin, groups, queue, dns_faults };
-        self.below(front, "grpc", place, socket, |socket, drain| frontend.serve(socket, drain));
+        GrpcFrontend { backend, limits, peer, admin, groups, queue, dns_faults }
     }
 
     pub fn http_below(&self, front: &Supervisor, socket: TcpListener, logger: Logger) {
@@ -151,7 +157,13 @@ impl FrontendContext {
         let measure = Arc::clone(&self.readings) as Arc<dyn Measure>;
         let queue = self.queue.clone();
         let directory = self.admin.directory.clone();
-        let frontend = HttpFrontend { backend, limits, measure, queue, directory };
+        let grpc = Some(self.grpc(backend.clone()));
+        let reports = Some(Arc::new(NodeReports {
+            settings: Arc::clone(&self.settings),
+            loaded: Arc::clone(&self.loaded),
+            directory: directory.clone(),
+        }) as _);
+        let frontend = HttpFrontend { backend, limits, measure, queue, directory, grpc, reports };
         let place = Place::Control;
         self.below(front, "http", place, socket, |socket, drain| frontend.serve(socket, drain));
     }

@@ -106,7 +106,6 @@ impl Node {
         access.clone().below(&base.root, Arc::clone(&cluster.control));
         let readings = base.readings(partitions.registry(), copies);
         base.tend(&partitions, &cluster, &readings);
-
         let view = base.view(&cluster, &access);
         let groups = base.groups(&view, &cluster);
         let registry = partitions.registry().clone();
@@ -131,10 +130,10 @@ impl Node {
             readings: Arc::clone(&readings),
             tls: base.tls().cloned(),
             kafka_advertised: Arc::clone(&base.kafka_advertised),
+            loaded: Arc::default(),
         };
         base.listen(&context, sockets);
-        let tree = base.root.start();
-        readings.tree.get_or_init(|| tree.clone());
+        let tree = readings.tree.get_or_init(|| base.root.start()).clone();
         base.serves(&tree, http_addr, kafka_addr, dns_addr);
         Ok(Self {
             is_new: base.is_new,
@@ -149,6 +148,7 @@ impl Node {
             home: cluster.home,
             hand_over: base.hand_over(),
             kafka_advertised: base.kafka_advertised,
+            loaded: context.loaded,
             audit,
             shard_threads: base.shard_threads,
             hub: base.hub,

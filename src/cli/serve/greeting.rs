@@ -59,6 +59,7 @@ fn text(
     let data_dir = settings.data_dir.display();
     format!(
         "\n  duramen {} serves\n\n  gRPC        {rpc}\n  HTTP        {scheme}://{http}\n  \
+         console     {scheme}://{http}/ in a browser\n  \
          Kafka       {kafka}\n{dns}  \
          durability  {durability}\n  data        {data_dir}\n\n  In another terminal:\n\n    \
          echo 'hello, log' | {program} produce log{at}\n    {program} consume log{at}\n    \

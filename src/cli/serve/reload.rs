@@ -25,6 +25,11 @@ impl Reloader {
         &self.running.settings
     }
 
+    /// The settings in use, with their origin.
+    pub fn loaded(&self) -> &Loaded {
+        &self.running
+    }
+
     /// Reads and applies it; an invalid configuration changes nothing. Blocks shortly.
     pub fn reload(&mut self, handle: &LoggerHandle, logger: &Logger) {
         let newer = match self.read() {
@@ -42,8 +47,9 @@ impl Reloader {
             |key: &&str| fields::find(key).is_some_and(|field| field.applies == Applies::OnSighup);
         let changed = self.running.changed_keys(&newer.settings);
         let (taken, waiting): (Vec<_>, Vec<_>) = changed.into_iter().partition(applies);
-        self.running.settings.logger.spec = newer.settings.logger.spec.clone();
-        self.running.settings.kafka.advertised_addr = newer.settings.kafka.advertised_addr;
+        for field in fields::FIELDS.iter().filter(|field| applies(&field.key)) {
+            self.running.take_over(field, &newer);
+        }
         handle.set_spec(newer.settings.logger.spec);
         info!(logger, "the configuration was read again"; "taken_over" => taken.join(" "));
         if !waiting.is_empty() {
@@ -79,6 +85,7 @@ mod tests {
         std::fs::write(&file, "[logger]\nspec = \"debug\"\n[rpc]\nstreams_max = 3\n").unwrap();
         reloader.reload(&handle, &logger);
         assert_eq!(handle.spec().to_string(), "debug");
+        assert!(reloader.loaded().origin("logger.spec").to_string().ends_with("node.toml:2"));
         assert_ne!(reloader.settings().rpc.streams_max, 3, "that one needs a restart");
 
         std::fs::write(&file, "[logger]\nspec = \"trace\"\nnonsense = 1\n").unwrap();

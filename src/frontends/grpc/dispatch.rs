@@ -2,6 +2,7 @@
 //! or a routing table; the others are not on a hot path.
 
 use super::methods::{self, PROTOCOL};
+use super::relay::{self, Relay};
 use super::reply::{self, ReplyBody, rewritten};
 use super::whole::Whole;
 use crate::access::Denied;
@@ -87,6 +88,8 @@ pub struct Dispatch<B: book::Log, D: duramen::Log> {
     client: Option<Client>,
     /// Set on a connection that is reserved for other nodes.
     kept: Option<KeptForPeers>,
+    /// Set for gRPC-Web, whose calls may name another node.
+    relay: Option<Arc<Relay>>,
 }
 
 /// Marks a connection beyond the limit for clients. It serves other nodes only, so that clients
@@ -125,6 +128,7 @@ impl<B: book::Log, D: duramen::Log> Clone for Dispatch<B, D> {
             room: self.room.clone(),
             places: self.places.clone(),
             kept: self.kept.clone(),
+            relay: self.relay.clone(),
         }
     }
 }
@@ -139,7 +143,14 @@ impl<B: book::Log, D: duramen::Log> Dispatch<B, D> {
         room: Room,
     ) -> Self {
         let (others, places) = (Arc::default(), room.places());
-        Self { book, duramen, others, calls, authenticator, room, places, client: None, kept: None }
+        let (client, kept, relay) = (None, None, None);
+        Self { book, duramen, others, calls, authenticator, room, places, client, kept, relay }
+    }
+
+    /// The same services, for calls that may name another node.
+    #[must_use]
+    pub fn relaying(self, relay: Option<Relay>) -> Self {
+        Self { relay: relay.map(Arc::new), ..self }
     }
 
     /// The same services for one client, on a connection that may be reserved for other nodes.
@@ -215,6 +226,12 @@ impl<B: book::Log, D: duramen::Log> hyper::service::Service<http::Request<Incomi
         // A health check does not protect its connection at the connection limit.
         replying.used =
             if needed == Needed::Nothing { used } else { used.map(ConnectionCall::authorized) };
+        if let Some(relay) = &self.relay
+            && let Some(target) = relay.target(&call)
+        {
+            replying.reply = target.map_or_else(refused, |at| relayed(Arc::clone(relay), at, call));
+            return replying;
+        }
         match name {
             Some(<duramen::LogServer<D> as NamedService>::NAME) => {
                 replying.reply = self.duramen.clone().call(call);
@@ -271,12 +288,15 @@ impl<B: book::Log, D: duramen::Log> Dispatch<B, D> {
         if needed == Needed::Nothing {
             return Ok(());
         }
-        let auth = self.authenticator.ask(
+        let mut auth = self.authenticator.ask(
             credentials(call.headers()),
             &client.caller,
             client.peer,
             (&PROTOCOL, path),
         )?;
+        if let Some(name) = relay::client_of(call) {
+            auth = auth.relayed_for(&name);
+        }
         if !is_for_nodes(needed, call) {
             auth.is_client()?;
         }
@@ -318,6 +338,13 @@ fn is_for_nodes<B>(needed: Needed, call: &http::Request<B>) -> bool {
 
 fn refused(why: impl Into<Refusal>) -> BoxFuture<Reply, Infallible> {
     Box::pin(std::future::ready(Ok(Status::from(why.into()).into_http())))
+}
+
+fn relayed(relay: Arc<Relay>, address: String, call: Call) -> BoxFuture<Reply, Infallible> {
+    Box::pin(async move {
+        let reply = relay.pass_on(&address, call.map(tonic::body::Body::new)).await;
+        Ok(reply.unwrap_or_else(|refusal| Status::from(refusal).into_http()))
+    })
 }
 
 fn crowded() -> BoxFuture<Reply, Infallible> {

@@ -18,8 +18,10 @@ mod observe;
 mod pauses;
 mod peer;
 mod queue;
+mod relay;
 mod reply;
 mod serve;
+mod web;
 mod whole;
 
 use std::pin::Pin;
@@ -27,10 +29,12 @@ use tokio_stream::Stream;
 use tonic::{Response, Status};
 
 pub use admin::AdminService;
+pub(super) use dispatch::Client;
 pub use groups::GroupParts;
 pub use methods::PROTOCOL;
 pub use peer::{PeerParts, PeerService};
 pub use serve::{GrpcFrontend, RpcLimits};
+pub(super) use web::GrpcWeb;
 
 /// What a method answers.
 type Answer<T> = Result<Response<T>, Status>;

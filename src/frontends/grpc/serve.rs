@@ -12,11 +12,14 @@ use super::methods::PROTOCOL;
 use super::observe::ObserveService;
 use super::peer::PeerService;
 use super::queue::QueueService;
+use super::relay::Relay;
+use super::web::GrpcWeb;
 use crate::api::queue::QueueApi;
 use crate::api::topics::TopicsApi;
 use crate::frontends::backend::Backend;
 use crate::frontends::calls::Calls;
 use crate::frontends::dns::DnsFaults;
+use crate::guards::tls::ExpectedServer;
 use crate::net::call_limit::CallLimit;
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
@@ -218,7 +221,35 @@ impl<T: TopicsApi> GrpcFrontend<T> {
         served
     }
 
+    /// The services for clients, as the HTTP port offers them.
+    pub(in crate::frontends) fn web(self, drain: Drain) -> GrpcWeb<T> {
+        GrpcWeb::new(move || {
+            let Backend { tls, authenticator, .. } = &self.backend;
+            let relay = self.admin.as_ref().map(|admin| Relay {
+                control: Arc::clone(&admin.view.control),
+                tls: tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node)),
+                proof: authenticator.proof().clone(),
+                channels: Default::default(),
+            });
+            self.for_clients(&drain).relaying(relay)
+        })
+    }
+
     fn dispatch(&self, health: &HealthSwitch, drain: &Drain) -> Dispatch<LogV1<T>, DuramenLog<T>> {
+        let reflection = || {
+            tonic_reflection::server::Builder::configure()
+                .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
+                .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        };
+        let proven = "the descriptors are built into the program, and a test decodes them";
+        self.for_clients(drain)
+            .with(Some(health.service()))
+            .with(Some(reflection().build_v1().expect(proven)))
+            .with(Some(reflection().build_v1alpha().expect(proven)))
+            .with(self.peer.clone().map(|peer| peer.serve(drain.clone())))
+    }
+
+    fn for_clients(&self, drain: &Drain) -> Dispatch<LogV1<T>, DuramenLog<T>> {
         let (backend, limits) = (&self.backend, &self.limits);
         let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, limits.message_bytes_max);
@@ -248,12 +279,6 @@ impl<T: TopicsApi> GrpcFrontend<T> {
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
         let duramen = pb::duramen::v1::log_server::LogServer::new(duramen)
             .max_decoding_message_size(limits.message_bytes_max);
-        let reflection = || {
-            tonic_reflection::server::Builder::configure()
-                .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
-                .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        };
-        let proven = "the descriptors are built into the program, and a test decodes them";
         let authenticator = Arc::clone(&backend.authenticator);
         let observe = backend.observer.as_ref().map(|observer| ObserveService {
             observer: Arc::clone(observer),
@@ -275,10 +300,6 @@ impl<T: TopicsApi> GrpcFrontend<T> {
                 .max_decoding_message_size(limits.message_bytes_max)
         });
         Dispatch::new(book, duramen, calls, authenticator, limits.room())
-            .with(Some(health.service()))
-            .with(Some(reflection().build_v1().expect(proven)))
-            .with(Some(reflection().build_v1alpha().expect(proven)))
-            .with(self.peer.clone().map(|peer| peer.serve(drain.clone())))
             .with(self.admin.clone().map(AdminServer::new))
             .with(groups.map(GroupsServer::new))
             .with(queue)

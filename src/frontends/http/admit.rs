@@ -1,28 +1,16 @@
 //! Authenticates and authorizes each request of the HTTP port. Permissions on topics are checked by the handlers.
 
+use super::console;
 use super::error::HttpError;
 use super::measured::PROTOCOL;
 use crate::access::Action;
 use crate::frontends::calls::credentials;
-use crate::model::Caller;
+use crate::frontends::grpc::Client;
 use crate::net::authenticator::{Authenticator, Needed};
-use crate::net::connections::ConnectionSlot;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use std::net::SocketAddr;
 use std::sync::Arc;
-
-/// The client of a request.
-#[derive(Debug, Clone)]
-pub struct Client {
-    /// Its address.
-    pub peer: SocketAddr,
-    /// Its identity, as far as the connection proves it.
-    pub caller: Caller,
-    /// Tracks the requests on its connection.
-    pub slot: ConnectionSlot,
-}
 
 const METRICS: &str = "/metrics";
 
@@ -43,6 +31,9 @@ pub async fn admit(
     mut request: Request,
     next: Next,
 ) -> Response {
+    if let Some(file) = console::file(&request) {
+        return file;
+    }
     let path = request.uri().path().to_owned();
     let path = path.as_str();
     let needed = needed(path);
@@ -50,12 +41,8 @@ pub async fn admit(
         return next.run(request).await;
     }
     let call = format!("{} {path}", request.method());
-    let nobody = || Client {
-        peer: SocketAddr::from(([0, 0, 0, 0], 0)),
-        caller: Caller::nobody(),
-        slot: ConnectionSlot::default(),
-    };
-    let Client { peer, caller, slot } = request.extensions_mut().remove().unwrap_or_else(nobody);
+    let client = request.extensions_mut().remove();
+    let Client { peer, caller, slot, .. } = client.expect("each connection adds its client");
     let asked = (&PROTOCOL, &*call);
     let admitted =
         authenticator.ask(credentials(request.headers()), &caller, peer, asked).and_then(|auth| {

@@ -4,7 +4,6 @@
 use super::body;
 use super::error::{HttpError, Mistake, without_quotes};
 use super::measured;
-use super::page;
 use super::serve::App;
 use crate::access::{Action, Denied};
 use crate::api::partition::{PartitionApi, ReadError};
@@ -19,7 +18,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Method, StatusCode, header};
-use http_body::Body as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::sync::Arc;
@@ -75,9 +73,6 @@ pub async fn handle<T: TopicsApi>(State(app): State<Arc<App<T>>>, request: Reque
     if !allowed {
         let allow = [(header::ALLOW, "GET,POST")];
         return (StatusCode::METHOD_NOT_ALLOWED, allow).into_response();
-    }
-    if head.method == Method::GET && body.is_end_stream() && page::is_for(&head.headers) {
-        return page::of(&app.backend.node);
     }
     let auth = AuthContext::of(&head.extensions);
     let action = if head.method == Method::POST { Action::Produce } else { Action::Consume };

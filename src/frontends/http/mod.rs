@@ -1,9 +1,10 @@
 //! HTTP: the API of chapter 1 of *Distributed Services with Go*
-//! ("the book") on `/`, records as JSON on `/v1`, health and metrics.
+//! ("the book") on `/`, records as JSON on `/v1`, health, metrics and the web console.
 
 mod admit;
 mod body;
 mod book;
+mod console;
 mod directory;
 mod error;
 mod health;
@@ -11,10 +12,12 @@ pub(crate) mod hostile;
 mod json;
 mod measured;
 mod observe;
-mod page;
+mod origin;
 mod queue;
 mod records;
+mod reports;
 mod serve;
 
 pub use measured::PROTOCOL;
+pub use reports::{Report, Reports};
 pub use serve::{HttpFrontend, HttpLimits};

@@ -1,4 +1,4 @@
-//! `/observe/tree` and `/observe/explain`: the inside of the node as JSON, read-only.
+//! `/observe/tree`, `/observe/explain` and `/observe/alerts`: the inside of the node as JSON, read-only.
 //! The control thread serves this port, so it answers while a shard hangs.
 
 use super::error::{HttpError, Noted};
@@ -58,6 +58,13 @@ pub async fn explain<T: TopicsApi>(
         }
     };
     Ok(Json(words::explanation(observer(&app)?.explain(subject)?)))
+}
+
+/// Serves `/observe/alerts`.
+pub async fn alerts<T: TopicsApi>(
+    State(app): State<Arc<App<T>>>,
+) -> Result<Json<pb::AlertsResponse>, HttpError> {
+    Ok(Json(words::alerts(observer(&app)?.alerts())))
 }
 
 fn observer<T: TopicsApi>(app: &App<T>) -> Result<&dyn ObserveApi, HttpError> {

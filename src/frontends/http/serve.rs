@@ -1,16 +1,19 @@
 //! Serves the HTTP port on the current thread's runtime, until its last connection is closed.
 
-use super::admit::{self, Client};
 use super::error::Mistake;
 use super::measured::PROTOCOL;
-use super::{book, directory, error, health, measured, observe, queue, records};
+use super::reports::{self, Reports};
+use super::{admit, book, directory, error, health, measured, observe, origin, queue, records};
 use crate::api::directory::DirectoryApi;
 use crate::api::queue::QueueApi;
 use crate::api::topics::TopicsApi;
 use crate::frontends::backend::Backend;
 use crate::frontends::calls::Calls;
+use crate::frontends::grpc::{Client, GrpcFrontend, GrpcWeb};
 use crate::frontends::queue::QueueRoute;
 use crate::frontends::route::Route;
+use crate::model::Proof;
+use crate::net::authenticator::Authenticator;
 use crate::net::connections::ConnectionSlot;
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
@@ -18,10 +21,9 @@ use crate::net::listener::{Admitted, Listener};
 use crate::net::request_body::RequestBudget;
 use crate::net::stream::Stream;
 use crate::net::unread::ReadOn;
-use crate::observe::Complaints;
 use crate::observe::metrics::{Measure, ProtocolMetrics};
 use axum::Router;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -34,7 +36,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tower::{Service, ServiceExt};
+use tower::{Service, ServiceExt, service_fn};
 
 /// The read buffer of a connection, which also limits the head of a request (unit: bytes).
 /// While a large body arrives, the buffer comes on top of what the request budget counts.
@@ -105,6 +107,10 @@ pub struct HttpFrontend<T> {
     pub queue: Option<Arc<dyn QueueApi>>,
     /// The services of users; `None`: the node has none.
     pub directory: Option<Arc<dyn DirectoryApi>>,
+    /// The services that are offered as gRPC-Web; `None`: there are none.
+    pub grpc: Option<GrpcFrontend<T>>,
+    /// Settings, crash reports and registered services; `None`: the port does not show them.
+    pub reports: Option<Arc<dyn Reports>>,
 }
 
 /// What the handlers share.
@@ -117,6 +123,7 @@ pub struct App<T> {
     pub measure: Arc<dyn Measure>,
     pub queue: Option<QueueRoute>,
     pub directory: Option<Arc<dyn DirectoryApi>>,
+    pub reports: Option<Arc<dyn Reports>>,
 }
 
 impl<T: TopicsApi> HttpFrontend<T> {
@@ -126,7 +133,7 @@ impl<T: TopicsApi> HttpFrontend<T> {
     /// # Errors
     /// When the socket cannot be used with the runtime.
     pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
-        let Self { backend, limits, measure, queue, directory } = self;
+        let Self { backend, limits, measure, queue, directory, grpc, reports } = self;
         let listener = Listener {
             socket,
             connections_max: limits.connections_max,
@@ -145,13 +152,28 @@ impl<T: TopicsApi> HttpFrontend<T> {
         let route = backend.route(limits.forward, 2 * limits.body_bytes_max);
         let wait_max = limits.request_deadline;
         let queue = queue.map(|queue| backend.queue(queue, limits.forward, wait_max, &drain));
-        let router =
-            router(App { backend, route, limits, drain, calls, measure, queue, directory });
+        let port = Arc::new(Port {
+            authenticator: Arc::clone(&backend.authenticator),
+            web: grpc.map(|grpc| grpc.web(drain.clone())),
+            router: router(App {
+                backend,
+                route,
+                limits,
+                drain,
+                calls,
+                measure,
+                queue,
+                directory,
+                reports,
+            }),
+        });
         listener
             .run(|Admitted { stream, peer, caller, drain, slot, .. }| {
                 let stream = Accepted { stream, metrics: Arc::clone(&metrics), slot: slot.clone() };
-                let client = Client { peer, caller, slot };
-                let router = noting(router.clone(), client, Arc::clone(&complaints));
+                let client = Client { peer, caller, slot, complaints: Arc::clone(&complaints) };
+                let port = Arc::clone(&port);
+                let router =
+                    service_fn(move |asked| Arc::clone(&port).answer(client.clone(), asked));
                 let logger = logger.clone();
                 let complaints = Arc::clone(&complaints);
                 async move {
@@ -191,6 +213,8 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
         .route("/message/ack", post(queue::ack::<T>))
         .route("/observe/tree", get(observe::tree::<T>))
         .route("/observe/explain", get(observe::explain::<T>))
+        .route("/observe/alerts", get(observe::alerts::<T>))
+        .route("/observe/{*report}", get(reports::serve::<T>))
         .route(
             "/v1/topics/{topic}/records",
             get(records::read::<T>).post(records::append::<T>).fallback(error::method_not_allowed),
@@ -201,27 +225,37 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
         .with_state(Arc::new(app))
 }
 
-/// The router for one client: passes the client's identity to the handlers, and notes its mistakes.
-fn noting(
+/// What answers the requests of all connections.
+struct Port<T: TopicsApi> {
+    authenticator: Arc<Authenticator>,
+    web: Option<GrpcWeb<T>>,
     router: Router,
-    client: Client,
-    complaints: Arc<Complaints>,
-) -> impl Service<http::Request<Incoming>, Response = Response, Error = Infallible, Future: Send> + Clone
-{
-    let router =
-        ServiceExt::<http::Request<ReadOn>>::map_response(router, move |reply: Response| {
-            if let Some(Mistake(reason)) = reply.extensions().get() {
-                complaints.note(client.peer, reason);
-            }
-            reply
-        });
-    ServiceExt::<http::Request<ReadOn>>::map_request(
-        router,
-        move |mut request: http::Request<Incoming>| {
+}
+
+impl<T: TopicsApi> Port<T> {
+    /// Passes a request and its client's identity to the handler, and notes the client's mistakes.
+    async fn answer(
+        self: Arc<Self>,
+        client: Client,
+        mut request: http::Request<Incoming>,
+    ) -> Result<Response, Infallible> {
+        let trusts_machine = || {
+            let is_local = client.peer.ip().to_canonical().is_loopback();
+            is_local && client.caller.proof == Proof::None && self.authenticator.is_open()
+        };
+        let reply = if let Err(foreign) = origin::check(request.headers(), trusts_machine) {
+            foreign.into_response()
+        } else if let Some(web) = self.web.as_ref().filter(|web| web.serves(&request)) {
+            return Ok(web.call(client, request).await.into_response());
+        } else {
             request.extensions_mut().insert(client.clone());
-            request.map(ReadOn::new)
-        },
-    )
+            self.router.clone().oneshot(request.map(ReadOn::new)).await?
+        };
+        if let Some(Mistake(reason)) = reply.extensions().get() {
+            client.complaints.note(client.peer, reason);
+        }
+        Ok(reply)
+    }
 }
 
 async fn serve_connection<R>(

@@ -101,6 +101,12 @@ impl Loaded {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)
     }
 
+    /// Takes the value of a setting, and its origin, from a newer configuration.
+    pub fn take_over(&mut self, field: &Field, newer: &Self) {
+        (field.set)(&mut self.settings, &(field.show)(&newer.settings));
+        self.origins.insert(field.key, newer.origin(field.key));
+    }
+
     /// The keys whose values differ between the two.
     pub fn changed_keys(&self, newer: &Settings) -> Vec<&'static str> {
         let changed = |field: &&Field| (field.show)(&self.settings) != (field.show)(newer);

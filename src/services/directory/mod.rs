@@ -28,6 +28,16 @@ impl Registrations {
         live.filter_map(|(key, _)| key[first.len()..].parse().ok()).collect()
     }
 
+    /// The registrations that have not ended: the service, its address, and the time that is left.
+    pub fn list(&self, now: Timestamp) -> Vec<(String, String, Duration)> {
+        let known = self.read();
+        let live = known.iter().filter(|(_, until)| **until > now).filter_map(|(key, until)| {
+            let (service, address) = key.split_once(' ')?;
+            Some((service.into(), address.into(), Duration::from_millis(until.0.abs_diff(now.0))))
+        });
+        live.collect()
+    }
+
     fn read(&self) -> RwLockReadGuard<'_, BTreeMap<String, Timestamp>> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }

@@ -9,7 +9,7 @@ fn get(headers: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_browser_is_told_what_this_is_and_programs_get_what_they_always_got() {
+async fn a_browser_gets_the_console_and_programs_get_what_they_always_got() {
     let server = HttpServer::start().await;
     server.partition.fill(&["only"]);
     let of_browsers = "accept: text/html,application/xhtml+xml,*/*;q=0.8\r\n";
@@ -18,7 +18,7 @@ async fn a_browser_is_told_what_this_is_and_programs_get_what_they_always_got() 
         (answer.status, answer.header("content-type")),
         (200, Some("text/html; charset=utf-8"))
     );
-    assert!(answer.body.contains("duramen consume log"), "{}", answer.body);
+    assert!(answer.body.contains("console/main.js"), "{}", answer.body);
     for of_programs in ["", "accept: */*\r\n", "accept: application/json\r\n"] {
         let answer = server.send_bytes(&get(of_programs)).await;
         let expected = "EOF while parsing a value at line 1 column 0\n";
@@ -28,6 +28,26 @@ async fn a_browser_is_told_what_this_is_and_programs_get_what_they_always_got() 
     let asked = [get(&format!("{of_browsers}content-length: 12\r\n")), b"{\"offset\":0}".to_vec()];
     let answer = server.send_bytes(&asked.concat()).await;
     assert_eq!(answer.body, "{\"record\":{\"value\":\"b25seQ==\",\"offset\":0}}\n");
+}
+
+#[tokio::test]
+async fn another_web_page_cannot_append() {
+    let server = HttpServer::start().await;
+    let body = r#"{"records":[{}]}"#;
+    for (origin, host, status) in [
+        ("localhost:1", "localhost:2", 403),
+        ("site.example", "site.example", 403),
+        ("localhost:2", "localhost:2", 200),
+    ] {
+        let request = format!(
+            "POST /v1/topics/log/records HTTP/1.1\r\nhost: {host}\r\norigin: http://{origin}\r\n\
+             connection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        assert_eq!(server.send_bytes(request.as_bytes()).await.status, status, "{origin}");
+    }
+    let found = server.send("GET", "/v1/topics/log/records", "").await.json();
+    assert_eq!(found["high_watermark"], 1);
 }
 
 #[tokio::test]

@@ -91,7 +91,15 @@ impl HttpServer {
         let backend = Backend { readiness: reported, quotas, ..backend };
         let (drain_switch, drain) = Drain::channel();
         let measure = Arc::<Metrics>::default();
-        let frontend = HttpFrontend { backend, limits, measure, queue: None, directory: None };
+        let frontend = HttpFrontend {
+            backend,
+            limits,
+            measure,
+            queue: None,
+            directory: None,
+            grpc: None,
+            reports: None,
+        };
         let serving = tokio::spawn(frontend.serve(socket, drain));
         let drain = drain_switch;
         Self { partition, topics, address, readiness, counters, metrics, drain, serving }

@@ -1,0 +1,144 @@
+// The node's public APIs: JSON below /observe/, and duramen.v1 as gRPC-Web.
+
+/** @import {Methods} from "duramen" */
+import { decode, encode, learn } from "./protobuf.js";
+
+/** Status codes of gRPC. */
+export const CODE = { unknown: 2, denied: 7, outOfRange: 11, unavailable: 14, unauthenticated: 16 };
+/** A little more than the node's own deadline. */
+const WAIT_MS_MAX = 35_000;
+const SILENT_AFTER_MS = 3000;
+const SILENT_FOR_MS = 20_000;
+const FRAME_HEAD = 5;
+const TRAILERS = 0x80;
+
+export class Refusal extends Error {
+  /** @param {number} code @param {string} message */
+  constructor(code, message) {
+    super(message);
+    this.code = code;
+  }
+}
+
+/** @type {(error: unknown, code: number) => boolean} */
+export const hasCode = (error, code) => error instanceof Refusal && error.code === code;
+
+/** Denied requests. Polling does not repeat them: each is a line in the audit log. @type {Map<string, Refusal>} */
+export const denied = new Map();
+
+/** Nodes that kept a call waiting in vain. They are not asked for a while. @type {Map<number, Refusal>} */
+const silent = new Map();
+
+/** For what a page can do without. @type {<T>(answer: Promise<T>) => Promise<T | undefined>} */
+export const optional = (answer) =>
+  answer.catch((error) => {
+    if (!(error instanceof Refusal) || error.code === CODE.unauthenticated) throw error;
+    return undefined;
+  });
+
+/** @type {(path: string, init?: RequestInit, key?: string) => Promise<Response>} */
+export async function send(path, init = {}, key = path) {
+  if (denied.has(key)) throw denied.get(key);
+  const headers = new Headers(init.headers);
+  const token = sessionStorage.getItem("token");
+  if (token) headers.set("authorization", `Bearer ${token}`);
+  const signal = init.signal ?? AbortSignal.timeout(WAIT_MS_MAX);
+  const response = await fetch(path, { ...init, headers, signal }).catch(unreachable);
+  const refusal = response.ok ? grpcRefusal(response.headers) : await httpRefusal(response);
+  if (refusal?.code === CODE.denied) denied.set(key, refusal);
+  if (refusal) throw refusal;
+  return response;
+}
+
+/** @returns {never} */
+function unreachable() {
+  throw new Refusal(CODE.unavailable, `the node at ${location.host} does not answer`);
+}
+
+/** @param {Headers} headers */
+function grpcRefusal(headers) {
+  const code = Number(headers.get("grpc-status"));
+  const message = (headers.get("grpc-message") ?? "").replace(/%(?![0-9A-F]{2})/g, "%25");
+  return code ? new Refusal(code, decodeURIComponent(message)) : undefined;
+}
+
+/** @param {Response} response */
+async function httpRefusal(response) {
+  const body = await response.json().catch(() => ({}));
+  const code = { 401: CODE.unauthenticated, 403: CODE.denied }[response.status] ?? CODE.unknown;
+  return new Refusal(code, body.error?.message ?? `HTTP status ${response.status}`);
+}
+
+/** @param {string} what */
+export const observe = async (what) => (await send(`observe/${what}`)).json();
+
+const methods = learn(new Uint8Array(await (await fetch("console/descriptors.bin")).arrayBuffer()));
+
+/**
+ * Calls a method, and yields its responses.
+ * @template {keyof Methods} M
+ * @param {M} method
+ * @param {Partial<Methods[M][0]>} request
+ * @param {{node?: number, signal?: AbortSignal}} options `node`: another node is to answer.
+ * @returns {AsyncGenerator<Methods[M][1]>}
+ */
+export async function* stream(method, request = {}, { node, signal } = {}) {
+  const path = `duramen.v1.${method}`;
+  const message = encode(methods[path].input_type, request);
+  const head = new DataView(new ArrayBuffer(FRAME_HEAD));
+  head.setUint32(1, message.size);
+  const body = await new Blob([head, message]).arrayBuffer();
+  const headers = { "content-type": "application/grpc-web+proto", ...(node && { "duramen-node": `${node}` }) };
+  if (node && silent.has(node)) throw silent.get(node);
+  const [key, askedAt] = [JSON.stringify([path, node, request]), performance.now()];
+  const response = await send(path, { method: "POST", headers, body, signal }, key).catch((error) => {
+    if (node && hasCode(error, CODE.unavailable) && performance.now() - askedAt > SILENT_AFTER_MS) {
+      silent.set(node, error);
+      setTimeout(() => silent.delete(node), SILENT_FOR_MS);
+    }
+    throw error;
+  });
+  let hasEnded = response.headers.has("grpc-status");
+  for await (const [flags, bytes] of frames(response)) {
+    hasEnded = flags === TRAILERS;
+    if (hasEnded) {
+      const lines = [...new TextDecoder().decode(bytes).matchAll(/^(.+?):(.*)$/gm)];
+      const refusal = grpcRefusal(new Headers(Object.fromEntries(lines.map((line) => line.slice(1)))));
+      if (refusal) throw refusal;
+    } else yield/** @type {Methods[M][1]} */ (decode(methods[path].output_type, bytes));
+  }
+  if (!hasEnded) unreachable();
+}
+
+/** @param {Response} response @returns {AsyncGenerator<[number, Uint8Array]>} */
+async function* frames(response) {
+  const reader = response.body?.getReader() ?? unreachable();
+  let rest = new Uint8Array();
+  try {
+    for (;;) {
+      const { value } = await reader.read().catch(unreachable);
+      if (!value) return;
+      const joined = new Uint8Array(rest.length + value.length);
+      joined.set(rest);
+      joined.set(value, rest.length);
+      rest = joined;
+      while (rest.length >= FRAME_HEAD) {
+        const end = FRAME_HEAD + new DataView(rest.buffer, rest.byteOffset).getUint32(1);
+        if (rest.length < end) break;
+        yield [rest[0], rest.subarray(FRAME_HEAD, end)];
+        rest = rest.subarray(end);
+      }
+    }
+  } finally {
+    reader.cancel().catch(() => {});
+  }
+}
+
+/**
+ * Calls a method that has one response.
+ * @template {keyof Methods} M
+ * @param {M} method
+ * @param {Partial<Methods[M][0]>} [request]
+ * @param {{node?: number}} [options]
+ */
+export const call = async (method, request, options) => (await Array.fromAsync(stream(method, request, options)))[0];

@@ -1,0 +1,33 @@
+// Findings: why something waits, and alerts.
+
+/** @import {Alert, Explanation} from "duramen" */
+/** @import {Child} from "./dom.js" */
+import { h } from "./dom.js";
+import { millis, shortPath, time } from "./format.js";
+import { badge, code, link, muted } from "./widgets.js";
+
+/** The reasons of normal operation. */
+const WELL = ["handling", "flushing", "gathering", "housekeeping", "idle", "elsewhere", "serving"];
+
+/** What is wrong, the worst first. @type {(found: Explanation | undefined) => Explanation[]} */
+export const troubles = (found) => (found ? [found, ...found.also].filter(({ reason }) => !WELL.includes(reason)) : []);
+
+/** @type {(label: string, text: Child) => Child} */
+const line = (label, text) => !!text && h("p.labelled", {}, muted(label), h("span", {}, text));
+/** @param {string} subject */
+const about = (subject) =>
+  /^node(\/|$)/.test(subject) ? link(shortPath(subject), "actors", { actor: subject }) : subject;
+
+/** @param {Partial<Explanation> & {reason: string}} found */
+export function explanation({ subject = "", reason, sentence, since_ms, next, advice }) {
+  const state = badge(reason, WELL.includes(reason) ? "good" : undefined);
+  const head = h("div.row", {}, state, about(subject), !!since_ms && muted(`for ${millis(since_ms)}`));
+  return h("div.finding", {}, head, h("p", {}, sentence), line("Next", next), line("Try", advice && code(advice)));
+}
+
+/** @param {Alert} alert */
+export function alertOf({ kind, subject, sentence, advice, reaction, since_ms, ended_ms }) {
+  const when = ended_ms ? `${time(since_ms)}, for ${millis(ended_ms - since_ms)}` : `since ${time(since_ms)}`;
+  const head = h("div.row", {}, badge(kind, ended_ms ? "" : "warn"), about(subject), muted(when));
+  return h("div.finding", {}, head, h("p", {}, sentence), line("Done", reaction), line("Try", advice && code(advice)));
+}

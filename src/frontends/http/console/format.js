@@ -1,0 +1,37 @@
+// Numbers and times for people. An unknown value is a dash.
+
+/** @typedef {(value: number | undefined) => string} Format */
+
+/** @type {(show: (value: number) => string) => Format} */
+const known = (show) => (value) => (value === undefined || Number.isNaN(value) ? "–" : show(value));
+const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const tenths = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
+
+export const count = known((value) => (value < 100 ? tenths : whole).format(value));
+
+/** Each unit with how many of it make the next. @type {(value: number, units: Record<string, number>) => string} */
+function scaled(value, units) {
+  let rest = value;
+  for (const [unit, next] of Object.entries(units)) {
+    if (rest < next) return `${count(rest)}\u00a0${unit}`;
+    rest /= next;
+  }
+  return "–";
+}
+
+export const bytes = known((value) => scaled(value, { B: 1024, KiB: 1024, MiB: 1024, GiB: 1024, TiB: Infinity }));
+export const millis = known((ms) => scaled(ms * 1000, { µs: 1000, ms: 1000, s: 60, min: 60, h: 24, d: Infinity }));
+export const nanos = known((ns) => millis(ns / 1e6));
+export const percent = known((share) => `${count(share * 100)}\u00a0%`);
+/** @param {Format} format */
+export const perSecond = (format) => known((value) => `${format(value)}/s`);
+/** Local time, in the order of ISO 8601, which is that of Swedish. */
+export const time = known((ms) => new Date(ms).toLocaleString("sv"));
+export const exactTime = known((ms) => `${time(ms)}.${`${new Date(ms).getMilliseconds()}`.padStart(3, "0")}`);
+
+/** @type {(number: number, noun: string) => string} */
+export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+/** @param {string} path */
+export const shortPath = (path) => path.replace(/^node\/(partitions\/)?/, "");
+/** @type {<T>(items: T[], of: (item: T) => number | undefined) => number} */
+export const sum = (items, of) => items.reduce((total, item) => total + (of(item) ?? 0), 0);

@@ -1,0 +1,83 @@
+// Gathers what is spread over the nodes of a cluster.
+
+/** @import {MetadataResponse, MetadataTopic, Partition, TopicDescription} from "duramen" */
+import { CODE, call, optional, Refusal, stream } from "./api.js";
+
+/** The lag by topic takes a request for each group: it covers the groups that lag most, and is kept for a while. */
+const LAG_GROUPS_MAX = 50;
+const LAG_KEPT_MS = 10_000;
+
+/** @type {(cluster: {nodes: {id: number, name: string}[]}, id: number) => string} */
+export function nodeName({ nodes }, id) {
+  const name = nodes.find((node) => node.id === id)?.name ?? "node";
+  return nodes.filter((node) => node.name === name).length === 1 ? name : `${name} ${id}`;
+}
+
+/** @param {string} name */
+export async function findTopic(name) {
+  const cluster = await call("Log/Metadata", { topics: [name] });
+  if (!cluster.topics.length) throw new Refusal(CODE.unknown, `there is no topic "${name}", or you may not use it`);
+  return { cluster, topic: cluster.topics[0] };
+}
+
+/**
+ * The state of each partition, as far as it can be had: from this node, or else from its leader.
+ * @param {MetadataTopic} topic
+ * @param {boolean} prefersLeaders Only leaders know how far the replicas are.
+ */
+export async function partitionsOf({ name, partitions }, prefersLeaders = false) {
+  /** @type {Map<number, Partition>} */
+  const found = new Map();
+  /** @param {number} [node] */
+  const add = async (node) => {
+    const answer = await optional(call("Log/Describe", { topic: name }, { node }));
+    for (const state of answer?.partitions ?? [])
+      if (!found.has(state.id) || state.role === "leader") found.set(state.id, state);
+  };
+  await add();
+  const wanted = partitions.filter(({ partition }) =>
+    prefersLeaders ? found.get(partition)?.role !== "leader" : !found.has(partition),
+  );
+  await Promise.all([...new Set(wanted.map(({ leader }) => leader))].filter(Boolean).map(add));
+  /** Unknown unless all partitions are known. @param {(state: Partition) => number} of */
+  const total = (of) =>
+    found.size < partitions.length ? undefined : [...found.values()].reduce((sum, state) => sum + of(state), 0);
+  const records = total((state) => state.high_watermark - state.start_offset);
+  return { found, records, end: total((state) => state.high_watermark), size: total((state) => state.size_bytes) };
+}
+
+/** The groups of all nodes, and a sentence for each node that does not answer. @param {MetadataResponse} cluster */
+export async function allGroups(cluster) {
+  /** @type {string[]} */
+  const missing = [];
+  const lists = cluster.nodes.map(async ({ id: node }) => {
+    const parts = await Array.fromAsync(stream("Groups/ListGroups", {}, { node })).catch((error) => {
+      missing.push(`The groups of ${nodeName(cluster, node)} are missing: ${error.message}`);
+      return [];
+    });
+    return parts.flatMap(({ groups }) => groups.map((group) => ({ ...group, node })));
+  });
+  return { groups: (await Promise.all(lists)).flat().sort((a, b) => a.group.localeCompare(b.group)), missing };
+}
+
+/** Returns a function that finds the groups of each topic, the one that lags most first. */
+export function lagByTopic() {
+  /** @type {{topic: string, group: string, lag: number}[]} */
+  let known = [];
+  let askedAt = -Infinity;
+  return async (/** @type {MetadataResponse} */ cluster) => {
+    if (performance.now() - askedAt < LAG_KEPT_MS) return known;
+    const groups = (await allGroups(cluster)).groups.sort((a, b) => (b.lag ?? 0) - (a.lag ?? 0));
+    const lags = groups.slice(0, LAG_GROUPS_MAX).map(async ({ group, node }) => {
+      const described = await optional(call("Groups/DescribeGroup", { group }, { node }));
+      const topics = [...Map.groupBy(described?.partitions ?? [], ({ topic }) => topic)];
+      return topics.map(([topic, all]) => ({ topic, group, lag: all.reduce((sum, { lag = 0 }) => sum + lag, 0) }));
+    });
+    known = (await Promise.all(lags)).flat().sort((a, b) => b.lag - a.lag);
+    askedAt = performance.now();
+    return known;
+  };
+}
+
+/** Whether a topic holds the state of groups, queues or services. @param {TopicDescription} topic */
+export const isInternal = ({ settings }) => settings?.values.some(({ key }) => key === "internal");

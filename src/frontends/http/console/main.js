@@ -1,0 +1,169 @@
+// The frame around the pages: navigation, polling and signing in.
+
+/** @import {Child} from "./dom.js" */
+/** @import {Page} from "./route.js" */
+import { CODE, call, denied, hasCode } from "./api.js";
+import { h, update } from "./dom.js";
+import { troubles } from "./explain.js";
+import { nodeName } from "./gather.js";
+import { actors } from "./pages/actors.js";
+import { alerts } from "./pages/alerts.js";
+import { cluster } from "./pages/cluster.js";
+import { crash } from "./pages/crash.js";
+import { crashes } from "./pages/crashes.js";
+import { group } from "./pages/group.js";
+import { groups } from "./pages/groups.js";
+import { overview } from "./pages/overview.js";
+import { queues } from "./pages/queues.js";
+import { records } from "./pages/records.js";
+import { requests } from "./pages/requests.js";
+import { services } from "./pages/services.js";
+import { settings } from "./pages/settings.js";
+import { setToken, signIn } from "./pages/sign-in.js";
+import { topic } from "./pages/topic.js";
+import { topics } from "./pages/topics.js";
+import { href, pageName, param } from "./route.js";
+import { switchTheme } from "./theme.js";
+import { badge, button, empty, heading, muted, problem } from "./widgets.js";
+
+const POLL_MS = 2000;
+const POLL_MENU_MS = 6000;
+/** For the live tail, and after the first answer, as a rate needs two. */
+const POLL_SOON_MS = 500;
+
+/** Each entry has a title, its pages, and an icon. @type {[string, Record<string, Page>, string][]} */
+const MENU = [
+  ["Overview", { overview }, "M1 8h3l2.5-6 3 12L12 8h3"],
+  ["Topics", { topics, topic, records }, "M2 3.5h12M2 8h8M2 12.5h10"],
+  ["Groups", { groups, group }, "M6 2a2.5 2.5 0 1 0 .01 0M1 14c0-6 10-6 10 0M11 2.5c2 1 2 3 0 4M13 10q2 1 2 4"],
+  ["Queues", { queues }, "M2 4v8M5.5 4v8M9 8h6M12 5l3 3-3 3"],
+  ["Services", { services }, "M8 1.5a6.5 6.5 0 1 0 .01 0c-4 3-4 10 0 13c4-3 4-10 0-13M2 8h12"],
+  ["Cluster", { cluster }, "M2 2h12v5H2zM2 9.5h12v5H2zM5 4.5h0M5 12h0"],
+  ["Actors", { actors }, "M2 2h5v3H2zM4 5v8h5M4 8h5M9 6.5h5v3H9zM9 11.5h5v3H9z"],
+  ["Requests", { requests }, "M2 5h12l-3-3M14 11H2l3 3"],
+  ["Alerts", { alerts }, "M2 12h12l-2-3V6a4 4 0 0 0-8 0v3zM7 14.5h2"],
+  ["Crashes", { crashes, crash }, "M9 1 3 9h5l-1 6 6-8H8z"],
+  ["Settings", { settings }, "M2 4.5h12M2 11.5h12M6 2v5M10 9v5"],
+];
+
+const frame = h("div.frame");
+/**
+ * The page that is open.
+ * @type {{id: number, left: AbortController, load: ReturnType<Page>, view?: () => Child, error?: unknown,
+ *   isLoading?: boolean, isStale?: boolean}}
+ */
+let visit;
+/** How many findings each entry of the menu has. @type {Record<string, number | undefined>} */
+let findings = {};
+let node = "";
+let timer = 0;
+let isPaused = false;
+
+const entry = () => MENU.find(([, pages]) => Object.hasOwn(pages, pageName()));
+const focusMain = () => document.querySelector("main")?.focus({ preventScroll: true });
+/** @type {Page} */
+const noSuchPage = () => async () => () => heading("No such page", "Choose one from the menu.");
+
+function open() {
+  visit?.left.abort();
+  denied.clear();
+  document.querySelector("dialog")?.close();
+  const left = new AbortController();
+  visit = { id: (visit?.id ?? 0) + 1, left, load: (entry()?.[1][pageName()] ?? noSuchPage)(left.signal) };
+  draw();
+  scrollTo(0, 0);
+  load();
+}
+
+/** Loads the page's data, and plans the next time. One load runs at a time. */
+async function load() {
+  const mine = visit;
+  mine.isStale = mine.isLoading;
+  if (mine.isLoading) return;
+  clearTimeout(timer);
+  const isSoon = !mine.view || param("live");
+  mine.isLoading = true;
+  try {
+    mine.view = await mine.load();
+    mine.error = undefined;
+    loadFrame();
+  } catch (error) {
+    mine.error = error;
+  }
+  mine.isLoading = false;
+  if (mine !== visit) return;
+  draw();
+  if (hasCode(mine.error, CODE.unauthenticated)) return;
+  timer = mine.isStale ? setTimeout(load) : setTimeout(poll, isSoon && !mine.error ? POLL_SOON_MS : POLL_MS);
+}
+
+function poll() {
+  if (!isPaused && !document.hidden) load();
+}
+
+let frameLoadedAt = -Infinity;
+
+async function loadFrame() {
+  if (performance.now() - frameLoadedAt < POLL_MENU_MS) return;
+  frameLoadedAt = performance.now();
+  const unknown = () => undefined;
+  const [found, raised, status] = await Promise.all([
+    call("Observe/Explain").catch(unknown),
+    call("Observe/Alerts").catch(unknown),
+    node ? undefined : call("Admin/ClusterStatus").catch(unknown),
+  ]);
+  findings = { Actors: troubles(found).length, Alerts: raised?.alerts.filter((alert) => !alert.ended_ms).length };
+  if (status?.node) node = nodeName(status, status.node);
+  draw();
+}
+
+function content() {
+  const { view, error } = visit;
+  if (hasCode(error, CODE.unauthenticated)) return signIn("Sign in", error);
+  if (hasCode(error, CODE.denied)) return signIn("Not permitted", error);
+  if (!view) return [heading(entry()?.[0] ?? "", ""), problem(error) || empty("Loading…")];
+  return [problem(error instanceof Error && `This page is out of date: ${error.message}`), view()];
+}
+
+function pause() {
+  isPaused = !isPaused;
+  draw();
+  poll();
+}
+
+function draw() {
+  const links = MENU.map(([title, pages, d]) => {
+    const attributes = { href: href(Object.keys(pages)[0]), "aria-current": title === entry()?.[0] && "page" };
+    const icon = h("svg", { viewBox: "0 0 16 16", "aria-hidden": "true" }, h("path", { d }));
+    return h("a", attributes, icon, title, !!findings[title] && badge(`${findings[title]}`));
+  });
+  const logo = h("img", { src: "console/logo.svg", alt: "" });
+  update(frame, [
+    h(
+      "header",
+      {},
+      button("Skip to content", focusMain, { class: "skip" }),
+      h("div.brand", {}, logo, h("strong", {}, "duramen"), muted(node ? `node ${node}` : location.host)),
+      h("nav", { "aria-label": "Pages" }, links),
+      h(
+        "div.row.tools",
+        {},
+        button("Pause", pause, { "aria-pressed": `${isPaused}`, title: "Stop updating the page" }),
+        button("Theme", switchTheme, { title: "Switch between dark and light" }),
+        !!sessionStorage.getItem("token") && button("Sign out", () => setToken("")),
+      ),
+    ),
+    h("main.stack", { tabindex: -1, "data-key": visit.id, "aria-busy": `${!visit.view && !visit.error}` }, content()),
+  ]);
+  document.title = `${frame.querySelector("h1")?.textContent} · duramen`;
+}
+
+addEventListener("hashchange", () => {
+  open();
+  focusMain();
+});
+addEventListener("redraw", draw);
+addEventListener("refresh", load);
+document.addEventListener("visibilitychange", poll);
+document.body.append(frame, h("div.toasts", { role: "status" }));
+open();

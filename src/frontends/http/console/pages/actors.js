@@ -1,0 +1,174 @@
+// The supervision tree, and why the chosen part waits.
+
+/** @import {Explanation, Place} from "duramen" */
+/** @import {Page} from "../route.js" */
+
+import { call, optional } from "../api.js";
+import { h } from "../dom.js";
+import { explanation, troubles } from "../explain.js";
+import { count, millis, plural, shortPath, sum } from "../format.js";
+import { param, redraw, setParams } from "../route.js";
+import {
+  ask,
+  badge,
+  button,
+  facts,
+  filterBox,
+  firstOf,
+  heading,
+  muted,
+  paged,
+  passes,
+  prose,
+  table,
+} from "../widgets.js";
+
+const ROWS = 200;
+/** The values of duramen.v1.Action, and what each does. */
+const ACTIONS = {
+  Restart: { action: 1, effect: "It stops and starts again, with all that depends on it." },
+  Release: { action: 3, effect: "It goes back into service. If it had crashed, find the cause first." },
+};
+
+/** @type {(verb: keyof typeof ACTIONS, path: string) => void} */
+function act(verb, path) {
+  const { action, effect } = ACTIONS[verb];
+  ask(
+    `${verb} ${shortPath(path)}`,
+    verb,
+    () => effect,
+    async () => {
+      const { next } = await call("Observe/Command", { action, path, reason: "asked for in the console" });
+      return `${shortPath(path)}: ${next}`;
+    },
+  );
+}
+
+/** @type {(place: Place, found: Explanation | undefined) => Node} */
+function details({ path, kind, state, uptime_ms, handled, in_flight, refused, slowest, content, last_exit }, found) {
+  const verb = state === "quarantined" ? "Release" : "Restart";
+  return h(
+    "section.card",
+    { "aria-label": "Explanation" },
+    h("h2", {}, path),
+    h("div", {}, found && firstOf([found, ...found.also].map(explanation))),
+    facts({
+      Kind: kind,
+      Uptime: millis(uptime_ms),
+      ...(kind !== "supervisor" && { Handled: count(handled), "In flight": count(in_flight), Refused: count(refused) }),
+      ...(slowest && { Slowest: `${slowest.message}, ${millis(slowest.took_us / 1000)}` }),
+      ...(content && { "Looks after": content }),
+      ...(last_exit && { "Last exit": last_exit }),
+    }),
+    path !== "node" &&
+      kind !== "worker" &&
+      h(
+        "div.row.foot",
+        {},
+        button(verb, () => act(verb, path)),
+      ),
+  );
+}
+
+/** @param {string} actor */
+function choose(actor) {
+  setParams({ actor });
+  document.querySelector(".split > :first-child")?.scrollIntoView({ block: "nearest" });
+}
+
+/** @type {Page} */
+export function actors() {
+  /** The parts that the user has unfolded or folded. @type {Map<string, boolean>} */
+  const unfolded = new Map();
+  return async () => {
+    const chosen = param("actor") || "node";
+    const [{ places }, ofNode] = await Promise.all([call("Observe/Tree"), call("Observe/Explain")]);
+    const place = places.find(({ path }) => path === chosen) ?? places[0];
+    const found = place === places[0] ? ofNode : await optional(call("Observe/Explain", { actor: chosen }));
+    const waits = new Map(
+      troubles(ofNode)
+        .reverse()
+        .map((one) => [one.subject, one]),
+    );
+    const all = nested(places);
+    /** @param {Branch} branch */
+    const isOpen = ({ path, above }) =>
+      unfolded.get(path) ?? (above.length < 2 || `${chosen}/`.startsWith(`${path}/`) || all.length < 50);
+
+    /** @param {Branch} branch */
+    const name = (branch) => {
+      const { path, above, below } = branch;
+      const attributes = { class: "link", "aria-label": path, "aria-current": path === place.path && "true" };
+      const label = param("filter") || !above.length ? path : path.slice(above[0].path.length + 1);
+      const fold = () => {
+        unfolded.set(path, !isOpen(branch));
+        redraw();
+      };
+      const folder = { class: "link fold", "aria-label": `Parts of ${path}`, "aria-expanded": `${isOpen(branch)}` };
+      const before = [above.map(() => h("span.indent")), below.length ? button("›", fold, folder) : h("span.fold")];
+      return h(
+        "div.branch",
+        {},
+        !param("filter") && before,
+        button(label, () => choose(path), attributes),
+      );
+    };
+    /** A folded part stands for all below it. @param {Branch} branch */
+    const covered = (branch) => (isOpen(branch) || param("filter") ? [branch] : [branch, ...branch.below]);
+    /** @param {"restarts" | "mailbox" | "per_second"} what */
+    const total = (what) => (/** @type {Branch} */ branch) => {
+      const value = sum(covered(branch), (one) => one[what]);
+      return value ? h("strong", {}, count(value)) : muted(0);
+    };
+    /** @param {Branch} branch */
+    const State = (branch) => {
+      const wait = covered(branch)
+        .map(({ path }) => waits.get(path))
+        .find(Boolean);
+      return wait ? [badge(wait.reason), prose(wait.sentence)] : badge(branch.state);
+    };
+    return () => {
+      const { rows, pager } = paged(
+        all.filter(({ path, above }) => (param("filter") ? passes(path) : above.every(isOpen))),
+        ROWS,
+      );
+      const columns = {
+        Part: name,
+        State,
+        "#Restarts": total("restarts"),
+        "#Mailbox": total("mailbox"),
+        "#Messages/s": total("per_second"),
+      };
+      return [
+        heading(
+          "Actors",
+          `${plural(all.length, "part")} of this node. Choose one to see what it waits for.`,
+          filterBox("Filter actors"),
+        ),
+        h(
+          "div.split",
+          {},
+          details(place, found),
+          h("section.card.tree", {}, table("Actors", rows, columns, { key: ({ path }) => path }), pager),
+        ),
+      ];
+    };
+  };
+}
+
+/**
+ * A part with its ancestors, the nearest first, and its descendants.
+ * @typedef {Place & {above: Branch[], below: Branch[]}} Branch
+ */
+
+/** @param {Place[]} places Parents before their children. */
+function nested(places) {
+  /** @type {Branch[]} */
+  let line = [];
+  return places.map((place) => {
+    const above = line.filter(({ path }) => place.path.startsWith(`${path}/`));
+    line = [{ ...place, above, below: [] }, ...above];
+    for (const ancestor of above) ancestor.below.push(line[0]);
+    return line[0];
+  });
+}

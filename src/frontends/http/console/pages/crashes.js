@@ -1,0 +1,30 @@
+// The crash reports of this node.
+
+/** @import {Page} from "../route.js" */
+
+import { observe } from "../api.js";
+import { shortPath, time } from "../format.js";
+import { badge, card, empty, heading, link, prose, table } from "../widgets.js";
+
+/** @type {Page} */
+export const crashes = () => async () => {
+  /** @type {{crashes: {name: string, at: string, path: string, kind: string, reason: string}[]}} */
+  const { crashes } = await observe("crashes");
+  return () => [
+    heading("Crash reports", "Written when a part of this node crashes or is taken out of service"),
+    card(
+      "",
+      table(
+        "Crash reports",
+        crashes.toReversed(),
+        {
+          Time: ({ name, at }) => link(at ? time(Date.parse(at)) : name, "crash", { name }),
+          Part: ({ path }) => shortPath(path),
+          Kind: ({ kind }) => badge(kind || "unreadable"),
+          Reason: ({ reason }) => prose(reason),
+        },
+        { key: ({ name }) => name, none: empty("Nothing has crashed.") },
+      ),
+    ),
+  ];
+};

@@ -1,0 +1,41 @@
+// The consumer groups of all nodes.
+
+/** @import {Page} from "../route.js" */
+
+import { call } from "../api.js";
+import { sample, spark } from "../charts.js";
+import { count } from "../format.js";
+import { allGroups, nodeName } from "../gather.js";
+import { badge, card, empty, filterBox, heading, link, paged, passes, table, warnings } from "../widgets.js";
+
+const ROWS = 50;
+
+/** @type {Page} */
+export const groups = () => async () => {
+  const cluster = await call("Log/Metadata");
+  const { groups, missing } = await allGroups(cluster);
+  const all = groups.filter(({ group }) => passes(group));
+  const rows = paged(all, ROWS).rows.map((row) => ({ ...row, lags: sample(`lag ${row.group}`, row.lag) }));
+  const list = () =>
+    table(
+      "Groups",
+      rows,
+      {
+        Group: ({ group }) => link(group, "group", { group }),
+        State: ({ state }) => badge(state),
+        Coordinator: ({ node }) => nodeName(cluster, node),
+        "#Members": ({ members }) => count(members),
+        "#Lag": ({ lags }) => spark(lags),
+      },
+      { none: empty("No consumer group yet.", "duramen consume log --group billing") },
+    );
+  return () => [
+    heading(
+      "Consumer groups",
+      "The lag is the number of records that a group has yet to read",
+      filterBox("Filter groups"),
+    ),
+    warnings(missing),
+    card("", list(), paged(all, ROWS).pager),
+  ];
+};

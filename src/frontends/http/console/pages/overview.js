@@ -1,0 +1,82 @@
+// Whether all is well, and what this node is doing.
+
+/** @import {Page} from "../route.js" */
+
+import { call, optional, send } from "../api.js";
+import { chart, rate, sample } from "../charts.js";
+import { h } from "../dom.js";
+import { alertOf, explanation, troubles } from "../explain.js";
+import { bytes, count, millis, percent, perSecond } from "../format.js";
+import { isInternal } from "../gather.js";
+import { badge, card, empty, facts, firstOf, heading, link, warnings } from "../widgets.js";
+
+/** The sum over all labels, for each metric. */
+async function metrics() {
+  /** @type {Record<string, number>} */
+  const sums = {};
+  for (const [, name, value] of (await (await send("metrics")).text()).matchAll(/^(\w+).* (\S+)$/gm)) {
+    sums[name] = (sums[name] ?? 0) + Number(value);
+  }
+  return sums;
+}
+
+/** @param {Record<string, number>} now */
+function charts(now) {
+  const of = (/** @type {string} */ name) => sample(name, now[name] ?? 0);
+  const flushes = rate(of("duramen_flush_duration_seconds_count"));
+  const flushing = rate(of("duramen_flush_duration_seconds_sum"));
+  const mean = flushing.map(({ at, value }, index) => ({ at, value: (value * 1000) / flushes[index]?.value }));
+  /** @type {Parameters<typeof chart>[]} */
+  const all = [
+    ["Records appended", rate(of("duramen_log_appended_records_total")), perSecond(count)],
+    ["Bytes appended", rate(of("duramen_log_appended_bytes_total")), perSecond(bytes)],
+    ["Mean time of a flush", mean, millis],
+    ["CPU, of one core", rate(of("process_cpu_seconds_total")), percent],
+    ["Resident memory", of("process_resident_memory_bytes"), bytes],
+    ["Connections", of("duramen_connections_open"), count],
+  ];
+  return () =>
+    h(
+      "div.charts",
+      {},
+      all.map((one) => chart(...one)),
+    );
+}
+
+/** @type {Page} */
+export const overview = () => async () => {
+  const cluster = await call("Log/Metadata");
+  const [status, found, raised, now] = await Promise.all([
+    optional(call("Admin/ClusterStatus")),
+    optional(call("Observe/Explain")),
+    optional(call("Observe/Alerts")),
+    optional(metrics()),
+  ]);
+  const open = raised?.alerts.filter((alert) => !alert.ended_ms) ?? [];
+  const hasFindings = troubles(found).length + open.length > 0;
+  const me = status?.nodes.find(({ id }) => id === status.node);
+  const topics = status?.topics.filter((topic) => !isInternal(topic)) ?? cluster.topics;
+  const drawCharts = now && charts(now);
+  return () => [
+    heading(
+      "Overview",
+      me && `Node ${me.name}, version ${me.version}, gRPC at ${me.rpc_addr}`,
+      status && badge(status.healthy && !hasFindings ? "healthy" : "needs attention"),
+    ),
+    warnings(status?.troubles ?? []),
+    hasFindings && card("Needs attention", firstOf([...open.map(alertOf), ...troubles(found).map(explanation)])),
+    h(
+      "div.card.figures",
+      {},
+      facts({
+        Nodes: link(count(cluster.nodes.length), "cluster"),
+        Topics: link(count(topics.length), "topics"),
+        Partitions: count(topics.flatMap(({ partitions }) => [...partitions]).length),
+        "Stored here": bytes(now?.duramen_log_size_bytes),
+        "Actor restarts": now ? link(count(now.duramen_actor_restarts_total), "actors") : "–",
+        Uptime: millis(now && Math.max(0, Date.now() - now.process_start_time_seconds * 1000)),
+      }),
+    ),
+    drawCharts?.() ?? card("", empty("Charts and findings need the permission to observe.")),
+  ];
+};

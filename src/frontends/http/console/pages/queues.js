@@ -1,0 +1,125 @@
+// The work queues of each namespace, and the next messages of one.
+
+/** @import {DeliveredMessage, Namespace, QueueStatus} from "duramen" */
+/** @import {Child} from "../dom.js" */
+/** @import {Page} from "../route.js" */
+
+import { call } from "../api.js";
+import { sample, spark } from "../charts.js";
+import { count, millis, plural, time } from "../format.js";
+import { inspect, preview } from "../payload.js";
+import { param } from "../route.js";
+import {
+  ask,
+  badge,
+  button,
+  card,
+  empty,
+  filterBox,
+  heading,
+  link,
+  muted,
+  PRIMARY,
+  paged,
+  passes,
+  problem,
+  table,
+} from "../widgets.js";
+
+const NAMESPACES = 10;
+const QUEUES_MAX = 100;
+const PEEKED = 20;
+
+/** @param {QueueStatus} status */
+function waitsFor({ queue, ready, leased, delayed, ready_for_ms, next_in_ms }) {
+  if (ready && queue.endsWith(".dead")) return badge("dead letters", "bad");
+  if (ready) return `a worker, for ${millis(ready_for_ms)}`;
+  if (leased) return "workers to finish";
+  return delayed ? `a delay that ends in ${millis(next_in_ms)}` : "messages";
+}
+
+/** Loads a namespace, and returns its view. @param {Namespace} namespace */
+async function namespaceCard({ name: namespace }) {
+  try {
+    const { queues } = await call("Queue/DescribeQueues", { namespace });
+    const all = queues.filter(({ queue }) => passes(`${namespace}/${queue}`));
+    const rows = all
+      .slice(0, QUEUES_MAX)
+      .map((row) => ({ ...row, history: sample(`ready ${namespace}/${row.queue}`, row.ready) }));
+    const list = () =>
+      table(
+        namespace,
+        rows,
+        {
+          Queue: ({ queue }) => link(queue, "queues", { namespace, queue }),
+          "#Ready": ({ history }) => spark(history),
+          "#Delayed": ({ delayed }) => count(delayed),
+          "#Leased": ({ leased }) => count(leased),
+          "#Idle workers": ({ waiting_workers }) => count(waiting_workers),
+          "Waits for": waitsFor,
+        },
+        { none: empty("All its queues are empty.", `duramen queue enqueue ${namespace}/jobs hello`) },
+      );
+    return () =>
+      card(
+        namespace,
+        list(),
+        all.length > rows.length && empty(`${count(all.length - rows.length)} more: use the filter.`),
+      );
+  } catch (error) {
+    return () => card(namespace, problem(error));
+  }
+}
+
+/** @type {(namespace: string, queue: string) => Promise<() => Child>} */
+async function peek(namespace, queue) {
+  const { messages } = await call("Queue/PeekQueue", { namespace, queue, limit: PEEKED });
+  const redrive = () =>
+    ask(
+      `Redrive ${queue}`,
+      "Redrive",
+      () => "Its messages go back to the queue that they came from.",
+      async () => {
+        const sent = await call("Queue/RedriveQueue", { namespace, queue });
+        return `Sent ${plural(sent.messages, "message")} back`;
+      },
+    );
+  /** @param {DeliveredMessage} delivered */
+  const show = ({ id, message }) => inspect(id, () => ({ Metadata: preview(message?.metadata) }), message?.payload);
+  return () => [
+    heading(
+      `${namespace}/${queue}`,
+      "The next messages. Looking at them leases none.",
+      queue.endsWith(".dead") && button("Redrive", redrive, PRIMARY),
+    ),
+    card(
+      "",
+      table(
+        "Messages",
+        messages,
+        {
+          Message: (one) => button(one.id, () => show(one), { class: "link cover" }),
+          Enqueued: ({ enqueued_ms }) => muted(time(enqueued_ms)),
+          "#Priority": ({ message }) => message?.priority,
+          "#Deliveries": ({ attempt }) => attempt,
+          Payload: ({ message }) => preview(message?.payload),
+        },
+        { key: ({ id }) => id, none: empty("No message is ready.") },
+      ),
+    ),
+  ];
+}
+
+/** @type {Page} */
+export const queues = () => async () => {
+  if (param("queue")) return peek(param("namespace"), param("queue"));
+  const { namespaces } = await call("Queue/ListNamespaces");
+  const cards = await Promise.all(paged(namespaces, NAMESPACES).rows.map(namespaceCard));
+  return () => [
+    heading("Queues", plural(namespaces.length, "namespace"), filterBox("Filter queues")),
+    cards.length
+      ? cards.map((view) => view())
+      : card("", empty("No namespace yet.", "duramen queue namespace create mail")),
+    paged(namespaces, NAMESPACES).pager,
+  ];
+};

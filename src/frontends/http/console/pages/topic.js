@@ -1,0 +1,102 @@
+// The partitions, groups and settings of a topic.
+
+/** @import {MetadataResponse, MetadataTopic, Partition} from "duramen" */
+/** @import {Child} from "../dom.js" */
+/** @import {Page} from "../route.js" */
+
+import { call, optional } from "../api.js";
+import { bar, chart, rate, sample } from "../charts.js";
+import { h } from "../dom.js";
+import { explanation, troubles } from "../explain.js";
+import { bytes, count, perSecond, plural, sum } from "../format.js";
+import { findTopic, lagByTopic, nodeName, partitionsOf } from "../gather.js";
+import { produce } from "../produce.js";
+import { href, pageName, param } from "../route.js";
+import { badge, button, card, facts, firstOf, heading, link, PRIMARY, paged, prose, table } from "../widgets.js";
+
+const ROWS = 50;
+
+/**
+ * What both pages of a topic begin with.
+ * @type {(topic: MetadataTopic, stored?: (partition: number) => unknown) => Child}
+ */
+export function topicHeading(topic, stored) {
+  const tabs = Object.entries({ records: "Records", topic: "Partitions" }).map(([page, title]) =>
+    h("a", { href: href(page, { topic: topic.name }), "aria-current": page === pageName() && "page" }, title),
+  );
+  return [
+    heading(
+      topic.name,
+      `Topic with ${plural(topic.partitions.length, "partition")}`,
+      button("Produce", () => produce(topic, stored), PRIMARY),
+    ),
+    h("nav.tabs", { "aria-label": "Topic" }, tabs),
+  ];
+}
+
+/** @type {(cluster: MetadataResponse, topic: MetadataTopic, found: Map<number, Partition>) => Node} */
+function partitions(cluster, topic, found) {
+  const { rows, pager } = paged(
+    topic.partitions.map((placed) => ({ ...placed, is: found.get(placed.partition) })),
+    ROWS,
+  );
+  const size = sum([...found.values()], (state) => state.size_bytes);
+  /** @type {(id: number, state?: Partition) => Node} */
+  const follower = (id, state) => {
+    const lag = state?.replicas.find(({ node }) => node === id)?.lag;
+    return badge(nodeName(cluster, id) + (lag ? `: ${count(lag)} behind` : ""), lag ? "warn" : "");
+  };
+  const list = table("Partitions", rows, {
+    Partition: ({ partition }) => link(`${topic.name}/${partition}`, "records", { topic: topic.name, partition }),
+    State: ({ is }) => (is ? [badge(is.state), prose(is.reason)] : "–"),
+    Leader: ({ leader }) => (leader ? nodeName(cluster, leader) : badge("no_leader")),
+    Followers: ({ replicas, leader, is }) =>
+      replicas.length > 1 ? replicas.filter((id) => id !== leader).map((id) => [follower(id, is), " "]) : "–",
+    "#Term": ({ term }) => count(term),
+    "#Start": ({ is }) => count(is?.start_offset),
+    "#End": ({ is }) => count(is?.high_watermark),
+    "#Size": ({ is }) => bar(is?.size_bytes, size, bytes),
+  });
+  return card("", list, pager);
+}
+
+/** @type {Page} */
+export function topic() {
+  const [name, findLags] = [param("topic"), lagByTopic()];
+  return async () => {
+    const { cluster, topic } = await findTopic(name);
+    const [{ found, records, size, end }, lags, described, explained] = await Promise.all([
+      partitionsOf(topic, true),
+      findLags(cluster),
+      optional(call("Admin/DescribeTopic", { name })),
+      optional(call("Observe/Explain")),
+    ]);
+    const waits = troubles(explained).filter(({ subject }) => subject.startsWith(`node/partitions/${name}/`));
+    const [ends, kept, sizes] = Object.entries({ end, records, size }).map(([what, value]) =>
+      sample(`${what} ${topic.id}`, value),
+    );
+    const readers = lags.filter((lag) => lag.topic === name);
+    const settings = Object.fromEntries(described?.settings?.values.map(({ key, value }) => [key, value]) ?? []);
+    return () => [
+      topicHeading(topic),
+      waits.length > 0 && card("Needs attention", firstOf(waits.map(explanation))),
+      h(
+        "div.charts",
+        {},
+        chart("Appended", rate(ends), perSecond(count)),
+        chart("Records", kept, count),
+        chart("Size", sizes, bytes),
+      ),
+      partitions(cluster, topic, found),
+      readers.length > 0 &&
+        card(
+          "Consumer groups",
+          table("Groups", readers, {
+            Group: ({ group }) => link(group, "group", { group }),
+            "#Lag": ({ lag }) => bar(lag, records ?? lag),
+          }),
+        ),
+      described && card("Settings", facts({ "Replicas wanted": described.replication_factor, ...settings })),
+    ];
+  };
+}

@@ -1,0 +1,32 @@
+// The address, `#/PAGE?NAME=VALUE`, holds all that is needed to show the same page again.
+
+/** @import {Child} from "./dom.js" */
+/** @typedef {Record<string, string | number>} Params */
+/**
+ * A page is opened once; `left` aborts when the user leaves it. It returns a function that is called again and
+ * again to load what the page shows. That returns the view, which draws without asking the node.
+ * @typedef {(left: AbortSignal) => () => Promise<() => Child>} Page
+ */
+
+export const pageName = () => location.hash.slice(2).split("?")[0] || "overview";
+const params = () => new URLSearchParams(location.hash.replace(/^[^?]*/, ""));
+/** @param {string} name */
+export const param = (name) => params().get(name) ?? "";
+
+/** @type {(page: string, given?: Params) => string} */
+export function href(page, given = {}) {
+  const pairs = Object.entries(given).filter(([, value]) => value !== "");
+  return `#/${page}${pairs.length ? "?" : ""}${new URLSearchParams(pairs.map(([name, value]) => [name, `${value}`]))}`;
+}
+
+/** Draws the view again. */
+export const redraw = () => void dispatchEvent(new Event("redraw"));
+/** Loads the page's data again, now. */
+export const refresh = () => void dispatchEvent(new Event("refresh"));
+
+/** Changes parameters without leaving the page. @param {Params} changed */
+export function setParams(changed) {
+  history.replaceState(null, "", href(pageName(), { ...Object.fromEntries(params()), ...changed }));
+  redraw();
+  refresh();
+}

@@ -1,0 +1,99 @@
+// Reads the records of several partitions as one sequence, forwards or backwards.
+
+/** @import {FetchRequest, LogRecord, MetadataTopic} from "duramen" */
+import { CODE, call, hasCode } from "./api.js";
+import { sum } from "./format.js";
+
+/** @typedef {LogRecord & {partition: number}} Found */
+
+/** Records in one request: few at first, and more while they turn out to be small. */
+const STEP_MIN = 8;
+const STEP_MAX = 2048;
+const STEP_BYTES = 256 << 10;
+
+/** @param {LogRecord} record */
+export const sizeOf = ({ key, value, headers }) =>
+  sum([key, value, ...headers.map(({ value }) => value)], (bytes) => bytes?.length);
+
+export class Reader {
+  /** @param {MetadataTopic} topic @param {number} partition */
+  constructor(topic, partition) {
+    this.place = { topic: topic.name, topic_id: topic.id, partition };
+    /** The offsets that there were when the reader was opened. */
+    this.start = 0;
+    this.end = 0;
+    /** How far `news` has read, and how many records it has left out. */
+    this.followed = 0;
+    this.skipped = 0;
+  }
+
+  /** @param {Partial<FetchRequest>} from */
+  async fetch(from) {
+    const answer = await call("Log/FetchOnce", { ...this.place, ...from });
+    return { ...answer, records: answer.records.map((record) => ({ ...record, partition: this.place.partition })) };
+  }
+
+  async open() {
+    const first = await this.fetch({ start: true, max_records: 1 });
+    [this.start, this.end, this.followed] = [first.base_offset, first.high_watermark, first.high_watermark];
+    return this;
+  }
+
+  /** @param {number} from @param {number} end @returns {AsyncGenerator<Found>} */
+  async *forwards(from, end = this.end) {
+    for (let offset = Math.max(from, this.start); offset < end; ) {
+      const { records, next_offset } = await this.fetch({ offset, max_records: Math.min(end - offset, STEP_MAX) });
+      yield* records.filter((record) => record.offset < end);
+      if (next_offset <= offset) return;
+      offset = next_offset;
+    }
+  }
+
+  /** @param {number} timestamp_ms */
+  async *since(timestamp_ms) {
+    yield* this.forwards((await this.fetch({ timestamp_ms, max_records: 1 })).base_offset);
+  }
+
+  async *backwards() {
+    try {
+      for (let end = this.end, step = STEP_MIN; end > this.start; ) {
+        const records = await Array.fromAsync(this.forwards(end - step, end));
+        end -= step;
+        step = Math.min(step * 4, STEP_MAX, Math.ceil((step * STEP_BYTES) / sum(records, sizeOf)));
+        yield* records.reverse();
+      }
+    } catch (error) {
+      // Retention has removed the rest meanwhile.
+      if (!hasCode(error, CODE.outOfRange)) throw error;
+    }
+  }
+
+  /** The records since the last call. If one response cannot hold them, the rest is skipped. */
+  async news() {
+    const { records, next_offset, high_watermark } = await this.fetch({
+      offset: this.followed,
+      max_records: STEP_MAX,
+      max_bytes: 8 * STEP_BYTES,
+    });
+    this.followed = Math.max(next_offset, high_watermark);
+    this.skipped += this.followed - next_offset;
+    return records;
+  }
+}
+
+/**
+ * Merges by time; each partition keeps its order.
+ * @param {AsyncGenerator<Found>[]} sources
+ * @param {1 | -1} direction
+ * @returns {AsyncGenerator<Found>}
+ */
+export async function* merged(sources, direction) {
+  let heads = await Promise.all(sources.map(async (source) => ({ source, record: (await source.next()).value })));
+  for (;;) {
+    heads = heads.filter(({ record }) => record);
+    if (heads.length === 0) return;
+    const first = heads.reduce((a, b) => ((b.record.timestamp_ms - a.record.timestamp_ms) * direction < 0 ? b : a));
+    yield first.record;
+    first.record = (await first.source.next()).value;
+  }
+}

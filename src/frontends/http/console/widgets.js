@@ -1,0 +1,179 @@
+// What pages are made of.
+
+/** @import {Attributes, Child, Children} from "./dom.js" */
+/** @import {Params} from "./route.js" */
+import { denied } from "./api.js";
+import { h, update } from "./dom.js";
+import { count } from "./format.js";
+import { href, param, refresh, setParams } from "./route.js";
+
+const GOOD = ["running", "serving", "alive", "active", "Stable", "healthy", "done"];
+const BAD = ["quarantined", "dead", "hung", "panic", "panicked", "failed", "no_leader", "no_majority", "disk_full"];
+const NEUTRAL = ["Empty", "unknown", "internal", "removed", "left", "ended", "controller", "this node"];
+const TOAST_MS = 6000;
+
+/** @param {string} state */
+export const toneOf = (state) =>
+  GOOD.includes(state) ? "good" : BAD.includes(state) ? "bad" : NEUTRAL.includes(state) ? "" : "warn";
+/** @type {(state: string, tone?: string) => Node} */
+export const badge = (state, tone = toneOf(state)) => h(`span.badge.${tone}`, {}, state.replaceAll("_", " "));
+/** @type {(text: Child, page: string, params?: Params) => Node} */
+export const link = (text, page, params) => h("a", { href: href(page, params) }, text);
+/** @type {(text: Child, onclick: () => unknown, attributes?: Attributes) => Node} */
+export const button = (text, onclick, attributes) => h("button", { type: "button", onclick, ...attributes }, text);
+export const PRIMARY = { class: "primary" };
+/** @param {Child} text */
+export const code = (text) => h("code", {}, text);
+/** @param {Child} text */
+export const muted = (text) => h("span.muted", {}, text);
+/** @param {Child} text */
+export const prose = (text) => h("div.prose", {}, text);
+/** @param {unknown} error */
+export const problem = (error) =>
+  !!error && h("p.notice.bad", { role: "alert" }, error instanceof Error ? error.message : `${error}`);
+/** @param {string[]} sentences */
+export const warnings = (sentences) =>
+  h("div.stack", {}, firstOf(sentences.map((text) => h("p.notice.warn", {}, text))));
+
+/** The first few, and the others folded away. @type {(items: Node[]) => Child} */
+export function firstOf(items) {
+  const rest = items.slice(2);
+  return rest.length > 1 ? [items.slice(0, 2), h("details", {}, h("summary", {}, `${rest.length} more`), rest)] : items;
+}
+
+/** @type {(title: string, summary: Child, ...actions: Children) => Node} */
+export const heading = (title, summary, ...actions) =>
+  h("div.heading", {}, h("div", {}, h("h1", {}, title), h("p.muted", {}, summary)), h("div.row", {}, actions));
+
+/** @type {(title: string, ...content: Children) => Node} */
+export const card = (title, ...content) => h("section.card", {}, title && h("h2", {}, title), content);
+
+/** Says that there is nothing, and how to change that. @type {(sentence: string, command?: string) => Node} */
+export const empty = (sentence, command) => h("div.empty", {}, h("p", {}, sentence), command && code(command));
+
+/** @param {Record<string, Child>} values */
+export function facts(values) {
+  const fact = (/** @type {string} */ name) => h("div", {}, h("dt", {}, name), h("dd", {}, values[name]));
+  return h("dl.facts", {}, Object.keys(values).map(fact));
+}
+
+/** What may be wider than the screen, and scrolls by keyboard too. @type {(label: string, content: Child) => Node} */
+export const scrolling = (label, content) =>
+  h("div.scroll", { tabindex: 0, role: "group", "aria-label": label }, content);
+
+/**
+ * @template T
+ * @param {string} label
+ * @param {T[]} rows
+ * @param {Record<string, (row: T) => Child>} columns by title; `#` before it means numbers.
+ * @param {{none?: Node, key?: (row: T) => string}} options
+ */
+export function table(label, rows, columns, { none, key } = {}) {
+  if (rows.length === 0) return param("filter") ? empty("Nothing matches the filter.") : (none ?? empty("None."));
+  const all = Object.entries(columns).map(([title, cell]) => ({
+    title: title.replace(/^#/, ""),
+    cell,
+    kind: title[0] === "#" ? "number" : "",
+  }));
+  const head = all.map(({ title, kind }) => h(`th.${kind}`, { scope: "col" }, title));
+  const body = rows.map((row) => {
+    const cells = all.map(({ title, cell, kind }) => h(`td.${kind}`, { "data-title": title }, cell(row)));
+    return h("tr", { "data-key": key?.(row) }, cells);
+  });
+  return scrolling(label, h("table", {}, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body)));
+}
+
+/**
+ * The rows of the current page of a long list, and the buttons to turn it.
+ * @type {<T>(all: T[], size: number) => {rows: T[], pager: Child}}
+ */
+export function paged(all, size) {
+  const last = Math.ceil(all.length / size) - 1;
+  const page = Math.max(0, Math.min(Number(param("page")) || 0, last));
+  const rows = all.slice(page * size, (page + 1) * size);
+  const range = muted(`${count(page * size + 1)} to ${count(page * size + rows.length)} of ${count(all.length)}`);
+  const previous = button("Previous", () => setParams({ page: page - 1 }), { disabled: page === 0 });
+  const next = button("Next", () => setParams({ page: page + 1 }), { disabled: page === last });
+  return { rows, pager: last > 0 && h("div.row.foot", {}, range, previous, next) };
+}
+
+/** @param {string} label */
+export function filterBox(label) {
+  /** @param {{target: HTMLInputElement}} event */
+  const oninput = ({ target }) => setParams({ filter: target.value, page: "" });
+  return h("input", { type: "search", placeholder: label, "aria-label": label, value: param("filter"), oninput });
+}
+
+/** Whether a text passes the filter box. @param {string} text */
+export const passes = (text) => text.toLowerCase().includes(param("filter").toLowerCase());
+
+/** Switches a parameter on and off. @type {(label: string, name: string) => Node} */
+export const toggle = (label, name) =>
+  button(label, () => setParams({ [name]: param(name) ? "" : 1 }), { "aria-pressed": `${!!param(name)}` });
+
+/** @type {(label: string, name: string, attributes?: Attributes, tag?: string) => Node} */
+export const field = (label, name, attributes, tag = "input") =>
+  h("label", {}, label, h(tag, { name, autocomplete: "off", spellcheck: "false", ...attributes }));
+
+/**
+ * `options` are values with their texts.
+ * @type {(label: string, name: string, options: string[][], attributes?: Attributes) => Node}
+ */
+export function choice(label, name, options, attributes) {
+  const all = options.map(([value, text]) => h("option", { value, selected: value === param(name) }, text ?? value));
+  return h("label", {}, label, h("select", { name, "aria-label": label, ...attributes }, all));
+}
+
+/** @type {(kind: string, submit: (values: Record<string, string>) => unknown, ...content: Children) => Node} */
+export function form(kind, submit, ...content) {
+  /** @param {SubmitEvent & {target: HTMLFormElement}} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    submit(/** @type {Record<string, string>} */ (Object.fromEntries(new FormData(event.target))));
+  };
+  return h(`form.${kind}`, { onsubmit }, content);
+}
+
+/** Opens a dialog. @type {(title: string, view: () => Child) => {draw: () => void, close: () => void}} */
+export function dialog(title, view) {
+  const element = /** @type {HTMLDialogElement} */ (
+    h("dialog", { "aria-label": title, onclose: () => element.remove() })
+  );
+  const close = () => element.close();
+  const draw = () =>
+    update(element, [h("h2", {}, title), view(), button("×", close, { class: "close", "aria-label": "Close" })]);
+  draw();
+  document.body.append(element);
+  element.showModal();
+  return { draw, close };
+}
+
+/**
+ * Asks before it acts. `act` returns what it has done.
+ * @type {(title: string, verb: string, fields: () => Child, act: (values: Record<string, string>) =>
+ *   Promise<string>) => void}
+ */
+export function ask(title, verb, fields, act) {
+  /** @type {unknown} */
+  let failure;
+  let isBusy = false;
+  /** @param {Record<string, string>} values */
+  const submit = async (values) => {
+    if (isBusy) return;
+    [isBusy, failure] = [true, undefined];
+    draw();
+    denied.clear();
+    try {
+      const toast = h("p.card", {}, await act(values));
+      close();
+      document.querySelector(".toasts")?.append(toast);
+      setTimeout(() => toast.remove(), TOAST_MS);
+      refresh();
+    } catch (error) {
+      [isBusy, failure] = [false, error];
+      draw();
+    }
+  };
+  const confirm = () => h("button.primary", { "aria-disabled": `${isBusy}` }, verb);
+  const { draw, close } = dialog(title, () => form("stack", submit, fields(), problem(failure), confirm()));
+}

@@ -1,0 +1,95 @@
+// Each page in both themes and on a phone: axe finds no violation, and nothing is wider than the screen.
+
+import { AxeBuilder } from "@axe-core/playwright";
+import { expect } from "@playwright/test";
+import { test, user } from "./nodes.js";
+
+/** Each page, with a text that shows that its data has arrived. */
+const PAGES = {
+  overview: "Resident memory",
+  topics: "3,000",
+  "topic?topic=orders": "billing",
+  groups: "billing",
+  "group?group=billing": "it has no members",
+  queues: "welcome",
+  "queues?namespace=mail&queue=welcome": "ada@example.net",
+  services: "web.service.duramen.",
+  cluster: "leader",
+  actors: "housekeeping",
+  alerts: "slow disk",
+  crashes: "maintenance",
+  crash: "Last messages",
+  settings: "--data-dir",
+  "records?topic=orders": "50 shown",
+};
+/** A real alert takes a fault and a minute. */
+const ALERT = {
+  kind: "slow_disk",
+  subject: "orders/0",
+  sentence: "a flush takes 210 ms, and usually 2 ms",
+  advice: "iostat -x 1",
+  reaction: "",
+  since_ms: Date.UTC(2025, 0),
+};
+
+/** @type {(page: import("@playwright/test").Page, name: string) => Promise<void>} */
+async function look(page, name) {
+  /** @type {["light" | "dark", number, string[]?][]} */
+  const looks = [
+    ["light", 360, ["target-size", "scrollable-region-focusable"]],
+    ["dark", 1360, ["color-contrast"]],
+    ["light", 1360],
+  ];
+  for (const [colorScheme, width, rules] of looks) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize({ width, height: 800 });
+    await page.screenshot({ path: test.info().outputPath(`${name}-${colorScheme}-${width}.png`), caret: "initial" });
+    const axe = new AxeBuilder({ page }).setLegacyMode().options({ preload: false, resultTypes: ["violations"] });
+    const { violations } = await (rules ? axe.withRules(rules) : axe).analyze();
+    expect
+      .soft(
+        violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`),
+        `${name}, ${colorScheme}, ${width}`,
+      )
+      .toEqual([]);
+    expect.soft(await page.evaluate(() => document.documentElement.scrollWidth), name).toBe(width);
+  }
+}
+
+test("every page is accessible", async ({ page, nodes }) => {
+  const { press, sees } = user(page);
+  await nodes.start(nodes.tokenKeys());
+  await nodes.fill();
+  nodes.run("dns fault add shop.example --delay 200ms --share 0.3");
+  nodes.run("actor quarantine log/0 --reason maintenance");
+  await page.route("**/observe/alerts", async (route) => {
+    const { alerts } = await (await route.fetch()).json();
+    await route.fulfill({ json: { alerts: [...alerts, ALERT] } });
+  });
+  for (const [address, text] of Object.entries(PAGES)) {
+    await page.goto(`${nodes.urls[0]}#/${address}`);
+    await sees(text);
+    await look(page, address.replace(/\W+/g, "-"));
+  }
+  for (const opener of ["999", "Produce"]) {
+    await press(opener);
+    await look(page, `dialog-${opener}`);
+    await press("Close");
+  }
+
+  await page.goto(`${nodes.urls[0]}#/requests`);
+  await press("Catch a request");
+  await sees("Waiting for a request");
+  nodes.run("produce orders", "traced");
+  await sees(/Propose.*Append/s);
+  await look(page, "requests");
+  await expect.poll(() => JSON.parse(nodes.run("ps --json")).taps).toBe(0);
+
+  nodes.env.DURAMEN_TOKEN = nodes.token("root");
+  nodes.protect();
+  await page.reload();
+  await sees("Access control is on");
+  await look(page, "sign-in");
+  const sizes = await page.evaluate(() => performance.getEntries().map((entry) => entry.toJSON().transferSize ?? 0));
+  expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(300_000);
+});

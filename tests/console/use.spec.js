@@ -1,0 +1,157 @@
+// What people do with the console.
+
+import { join } from "node:path";
+import { expect } from "@playwright/test";
+import { GOSSIP_KEY, test, user } from "./nodes.js";
+
+for (const size of [1, 3]) {
+  for (const access of ["off", "on"]) {
+    test(`browse, search, produce, tail and explain: ${size} nodes, access control ${access}`, async ({
+      page,
+      nodes,
+    }) => {
+      const { press, type, follow, sees, signIn, produce } = user(page);
+      const keys = nodes.tokenKeys();
+      while (nodes.urls.length < size) await nodes.start(keys);
+      await nodes.fill();
+      nodes.env.DURAMEN_TOKEN = nodes.token("root");
+      if (access === "on") nodes.protect();
+      for (const url of nodes.urls.toReversed()) {
+        await page.goto(`${url}#/topics`);
+        if (access === "on") await signIn(nodes.env.DURAMEN_TOKEN);
+        await sees(/orders\s+serving\s+3\s+3,000[^/]*KiB\s+[12],000/);
+      }
+      await follow("orders");
+      const rows = page.locator("tbody tr");
+      await expect(rows.nth(49)).toContainText('"order":2950,');
+      await type("Contains", '"ORDER":7,');
+      await press("Search");
+      await sees("1 shown of 3,000 records read");
+      await type("Contains", "");
+      await type("Key is", "customer-7");
+      await press("Search");
+      await sees("10 shown of 3,000 records read");
+      await type("Key is", "");
+      await page.getByLabel("Start at").selectOption("A time");
+      await type("Time", "2025-01-01T00:10:01");
+      await press("Search");
+      await expect(rows.first()).toContainText('"order":601,');
+
+      await press("Live tail");
+      await expect(rows.first()).toContainText('"order":2999,');
+      nodes.run("produce orders", "from the shell");
+      await expect(rows.first()).toContainText("from the shell");
+      await produce("from the browser");
+      await expect(rows.first()).toContainText("from the browser");
+
+      nodes.run("actor quarantine orders/1 --reason maintenance");
+      await follow("Overview");
+      await sees("Needs attention");
+      await follow("orders/1");
+      await expect(page.getByLabel("Explanation")).toContainText("maintenance");
+      await press("Release");
+      await press("Release");
+      await expect(page.getByLabel("Explanation")).toContainText("Restart");
+    });
+  }
+}
+
+test("a token permits in the console what it permits elsewhere", async ({ page, nodes }) => {
+  const { press, follow, sees, signIn, produce } = user(page);
+  await nodes.start(nodes.tokenKeys());
+  await nodes.fill();
+  nodes.env.DURAMEN_TOKEN = nodes.token("root");
+  nodes.protect();
+  await page.goto(`${nodes.urls[0]}#/topics`);
+  await signIn("nonsense");
+  await expect(page.getByRole("alert")).toContainText("token");
+  const token = nodes.token("alice");
+  await signIn(token);
+  await sees("1 topic");
+  await follow("orders");
+  await sees('"order":2999,');
+  await produce("forbidden");
+  await expect(page.getByRole("alert")).toContainText(/alice.*produce/);
+  await press("Close");
+  for (const name of ["Actors", "Settings", "Crashes", "Alerts", "Services", "Cluster"]) {
+    await follow(name);
+    await sees("Not permitted");
+  }
+  await press("Sign out");
+  await sees("Access control is on");
+
+  /** The status of a call with an empty request. @type {(method: string, more: object) => Promise<string | null>} */
+  const status = async (method, more) => {
+    const headers = { "content-type": "application/grpc-web", ...more };
+    const response = await fetch(`${nodes.urls[0]}duramen.v1.${method}`, {
+      method: "POST",
+      headers,
+      body: new Uint8Array(5),
+    });
+    return response.headers.get("grpc-status");
+  };
+  const root = { authorization: `Bearer ${nodes.env.DURAMEN_TOKEN}` };
+  expect(await status("Groups/ListGroups", { "duramen-relayed-for-bin": btoa("root") })).toBe("16");
+  expect(await status("Groups/ListGroups", { ...root, "duramen-node": "9" })).toBe("5");
+  expect(await status("Observe/Tree", { ...root, "duramen-node": "9" })).toBe("3");
+  expect(await status("Admin/DeleteTopic", root)).toBe("12");
+});
+
+test("a certificate signs in, and its permissions hold at other nodes", async ({ browser, nodes }) => {
+  nodes.run("tls init --node-name n1");
+  nodes.run("tls node n2");
+  nodes.run("tls client alice");
+  nodes.env.DURAMEN_TLS_DIR = "duramen-tls";
+  await nodes.start("--tls-dir", "duramen-tls");
+  await nodes.start("--tls-dir", "duramen-tls/nodes/n2");
+  nodes.run("topic create orders");
+  for (const topic of ["orders", "log"]) {
+    nodes.run(`produce ${topic}`, "1\n2\n3\n");
+    nodes.run(`consume ${topic} --group billing --count 1`);
+  }
+  nodes.protect();
+  const [certPath, keyPath] = ["client.pem", "client-key.pem"].map((file) =>
+    join(nodes.directory, "duramen-tls/clients/alice", file),
+  );
+  const clientCertificates = nodes.urls.map((origin) => ({ origin, certPath, keyPath }));
+  const page = await browser.newPage({ clientCertificates, ignoreHTTPSErrors: true });
+  for (const url of nodes.urls) {
+    await page.goto(`${url}#/group?group=billing`);
+    await expect(page.getByLabel("Positions").getByRole("link")).toHaveText(["orders/0"]);
+  }
+  await page.close();
+});
+
+test("records stay what they are, and keys choose the partition as in the shell", async ({ page, nodes }) => {
+  const { press, type, follow, sees, produce } = user(page);
+  await nodes.start();
+  await page.goto(`${nodes.urls[0]}#/topics`);
+  await press("New topic");
+  await type("Name", "odd name");
+  await press("Create");
+  await expect(page.getByRole("alert")).toContainText("not valid");
+  await type("Name", "odd");
+  await type("Partitions", "7");
+  await press("Create");
+  await sees(/odd\s+serving/);
+  await follow("odd");
+  await sees("No records yet");
+  nodes.run("produce odd --partition key -k zürich-1", "first");
+  await produce('{"id":12345678901234567891,"html":"<b>é</b>"}', "zürich-1");
+  await sees("at offset 1");
+  await press("1");
+  await expect(page.locator("pre")).toHaveText('{ "id": 12345678901234567891, "html": "<b>é</b>" }');
+  await press("Hex");
+  await sees("7b 22 69 64");
+  await page.keyboard.press("Escape");
+  await expect(page.getByRole("button", { name: "1", exact: true })).toBeFocused();
+
+  await nodes.append("log", 0, [{ value: "x".repeat(5 << 20) }, { value: { base64: "/wA=" } }, {}]);
+  await page.goto(`${nodes.urls[0]}#/records?topic=log`);
+  await expect(page.locator("td:last-child")).toHaveText(["null", "hex ff 00", /^x+…$/]);
+  await follow("Settings");
+  await sees(/gossip.key.*\(not shown\).*DURAMEN_GOSSIP_KEY/s);
+  expect(await page.content()).not.toContain(GOSSIP_KEY);
+  nodes.processes[0].kill();
+  await sees("This page is out of date");
+});
