@@ -241,7 +241,9 @@ impl Plan<'_> {
         {
             return Some(Command::PreferLeader { group: raw, replica });
         }
+        // A spare replica goes first: if it is the only fast one, it must hand over to a slow one.
         if self.is_slow(first.id)
+            && has <= factor
             && let Some(replica) = self.successor(placement, None).filter(|id| !self.is_slow(*id))
         {
             return Some(Command::PreferLeader { group: raw, replica });

@@ -55,6 +55,18 @@ fn a_node_with_a_slow_disk_leads_nothing_unless_all_disks_are_slow() {
 }
 
 #[test]
+fn replicas_move_to_a_node_with_a_slow_disk_without_going_round_in_circles() {
+    let mut world = World::of(1);
+    world.catalogue.apply(&create("single", 6, 1)).unwrap();
+    world.join(2, None);
+    let mut node = node_self(2, None);
+    node.labels.insert(SLOW_DISK_LABEL.into(), "true".into());
+    world.catalogue.apply(&Command::Register(node)).unwrap();
+    world.converge();
+    world.assert_whole();
+}
+
+#[test]
 fn replicas_are_on_different_racks_where_there_are_enough() {
     let mut world = World::of(0);
     world.catalogue = Catalogue::default();
