@@ -76,7 +76,9 @@ impl Reaction for ThrottleFloods {
         for (cause, alert) in active {
             let Cause::Flood(partition) = cause else { continue };
             let flood = floods.of(partition, &self.clock);
+            // After a flood the busiest client is an ordinary one.
             if alert.client.is_none()
+                && alert.worst.departure.is_current
                 && let Some((client, bytes_per_second)) = flood.busiest()
             {
                 alert.client = Some(client.to_string());

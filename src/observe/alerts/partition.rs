@@ -82,9 +82,13 @@ impl PartitionWatch {
         let name = || self.name.clone();
         let mut found = Vec::new();
         found.extend(self.flush_time.observe(flush_time).map(|d| (Cause::SlowDisk, d)));
-        // Followers learn the rates too, for when they lead. They also receive much when they catch up.
         let flood =
             self.records.observe(rate(|s| s.records)).or(self.bytes.observe(rate(|s| s.bytes)));
+        // Followers learn the rates for when they lead. A follower that receives much may only be catching up.
+        if flood.is_some() && sample.leads_up_to.is_none() {
+            (self.records, self.bytes) =
+                (Signal::new(Quantity::Records), Signal::new(Quantity::Bytes));
+        }
         found.extend(sample.leads_up_to.and(flood).map(|d| (Cause::Flood(name()), d)));
         let restarts = self.restarts.observe(Some(grown(|s| s.restarts)));
         found.extend(restarts.map(|d| (Cause::Restarts(name()), d)));

@@ -68,6 +68,8 @@ pub struct Departure {
     pub quantity: Quantity,
     /// Its latest unusual value.
     pub value: f32,
+    /// Whether that is the value of this round.
+    pub is_current: bool,
     /// Its median.
     pub usual: f32,
     /// Values above this are unusual.
@@ -90,7 +92,7 @@ impl Signal {
     pub fn new(quantity: Quantity) -> Self {
         let threshold =
             if quantity.has_any_level() { f32::INFINITY } else { quantity.rule().margin };
-        let latest = Departure { quantity, value: 0.0, usual: 0.0, threshold };
+        let latest = Departure { quantity, value: 0.0, is_current: false, usual: 0.0, threshold };
         Self { latest, history: VecDeque::new(), learned: 0, unusual: 0, rounds: None }
     }
 
@@ -99,6 +101,7 @@ impl Signal {
         let Departure { quantity, usual, threshold, .. } = self.latest;
         let unusual = value.filter(|value| *value > threshold);
         self.latest.value = unusual.unwrap_or(self.latest.value);
+        self.latest.is_current = unusual.is_some();
         if let Some((all, calm)) = self.rounds {
             // Half-way back, so that a value around the threshold is one departure and not many.
             let is_calm = value.is_none_or(|value| value <= usual.midpoint(threshold));
