@@ -155,7 +155,8 @@ impl Refusal {
             _ => "FAILED",
         };
         let definite = outcome_of(status.code()) != Outcome::Failed;
-        Self { definite, ..Self::new(status.code(), reason, status.message()) }
+        let retry_after = status.get_details_retry_info().and_then(|info| info.retry_delay);
+        Self { definite, retry_after, ..Self::new(status.code(), reason, status.message()) }
     }
 
     /// The reason, for people.
