@@ -1,13 +1,16 @@
 // Plugins see records before they are stored, and are supervised. `.ci/plugins` runs the samples with real clients.
 
 use crate::harness::binary::{Binary, run, signal_to};
+use crate::harness::one_record;
 use duramen::api::partition::{PartitionApi, PendingAck, ProduceError};
 use duramen::log::batch::{BatchBuilder, BatchHeader, Compression};
+use duramen::log::disk::SimDisk;
 use duramen::model::{Offset, Record, Timestamp};
 use duramen::ops::settings::{Settings, Value as _, WhenUnavailable};
 use duramen::supervision::{Fault, State};
 use duramen::testing::{Cluster, TestNode, block_on, runtime, until};
 use duramen::wire::pb::duramen::plugin::v1 as pb;
+use duramen::wire::pb::duramen::v1::log_client::LogClient;
 use pb::plugin_server::{Plugin, PluginServer};
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -40,6 +43,7 @@ impl Plugin for Marker {
             match record.value() {
                 b"bad" => answer.rejection = Some("it is bad".into()),
                 b"hang" => std::future::pending().await,
+                b"fail" => return Err(Status::internal("a bug")),
                 b"drop" => continue,
                 b"grow" => value.resize(9 << 20, 0),
                 _ => {}
@@ -155,11 +159,36 @@ fn nothing_overtakes_a_request_whose_plugin_hangs_and_explain_names_the_plugin()
 }
 
 #[test]
+fn a_stream_keeps_its_order_if_a_plugin_fails_while_an_older_request_waits_for_the_disk() {
+    let (disk, servers) = (SimDisk::new(), format!("a={}", marker("+a")));
+    let builder = TestNode::builder().sim_disk(&disk).settings(|settings| {
+        settings.plugins.servers = <_>::read(&servers).unwrap();
+        settings.log.plugins = vec!["a".into()];
+    });
+    let node = builder.start();
+    block_on(propose(&node, &["1"])).unwrap();
+    let mut client = block_on(LogClient::connect(format!("http://{}", node.rpc_addr()))).unwrap();
+    let (requests, sent) = futures_channel::mpsc::unbounded();
+    let mut answers = block_on(client.produce(sent)).unwrap().into_inner();
+    let hold = disk.hold_syncs();
+    for value in ["2", "fail", "late"] {
+        requests.unbounded_send(one_record(value)).unwrap();
+        // Longer than the pause after a failure.
+        std::thread::sleep(Duration::from_millis(400));
+    }
+    hold.release();
+    let are_stored =
+        [(); 3].map(|()| block_on(answers.message()).unwrap().unwrap().error.is_none());
+    assert_eq!(are_stored, [true, false, false]);
+}
+
+#[test]
 fn with_skip_only_the_unavailable_plugin_is_left_out() {
     let node = node("absent,b", |settings| settings.log.plugin_unavailable = WhenUnavailable::Skip);
     block_on(propose(&node, &["1"])).unwrap();
-    block_on(propose(&node, &["bad"])).unwrap_err();
-    assert_eq!(stored(&node), ["1+b"]);
+    let [failed, behind] = [&["drop", "2"][..], &["bad"]].map(|values| propose(&node, values));
+    assert!(block_on(failed).is_ok() && block_on(behind).is_err());
+    assert_eq!(stored(&node), ["1+b", "drop", "2"]);
 }
 
 #[test]

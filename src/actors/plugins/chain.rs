@@ -36,8 +36,17 @@ pub struct Chain {
     pub skips: bool,
     /// The limits of the partition's batches.
     pub limits: BatchLimits,
-    /// The plugins whose last call failed, with its time and error.
-    pub failures: Mutex<BTreeMap<String, (Instant, PluginError)>>,
+    /// The plugins whose last call failed.
+    pub failures: Mutex<BTreeMap<String, Failure>>,
+}
+
+/// A call that has failed.
+#[derive(Debug)]
+pub struct Failure {
+    at: Instant,
+    error: PluginError,
+    /// Whether it begins a [`PAUSE`].
+    pauses: bool,
 }
 
 impl Chain {
@@ -101,18 +110,26 @@ impl Chain {
         records: &[Record],
         arrived: Instant,
     ) -> Result<Verdict, PluginError> {
-        if let Some((_, error)) = self.failures().get(name).filter(|(at, _)| arrived < *at + PAUSE)
-        {
-            return Err(error.clone());
+        let is_paused = |last: &&Failure| last.pauses && arrived < last.at + PAUSE;
+        if let Some(last) = self.failures().get(name).filter(is_paused) {
+            return Err(last.error.clone());
         }
         let (topic, partition) = &self.place;
         let call = |to: PluginConnection| to.transform(topic.as_str(), *partition, records);
         let start_wait = if self.skips { Duration::ZERO } else { self.deadline };
+        let began = Instant::now();
         let verdict =
             async { self.plugins.get(name)?.ask(start_wait, self.deadline, call).await }.await;
         match &verdict {
             Ok(_) => self.failures().remove(name),
-            Err(error) => self.failures().insert(name.into(), (Instant::now(), error.clone())),
+            Err(error) => {
+                // An error about one request must not let those of other producers pass unchecked.
+                let pauses = !self.skips || began.elapsed() >= self.deadline;
+                self.failures().insert(
+                    name.into(),
+                    Failure { at: Instant::now(), error: error.clone(), pauses },
+                )
+            }
         };
         verdict
     }
@@ -120,12 +137,13 @@ impl Chain {
     /// What happens to records, and why, if a plugin has failed lately.
     pub fn trouble(&self) -> Option<String> {
         let failures = self.failures();
-        let (_, error) = failures.values().find(|(at, _)| at.elapsed() < FAILURE_RECENT)?;
+        let Failure { error, .. } =
+            failures.values().find(|last| last.at.elapsed() < FAILURE_RECENT)?;
         let outcome = if self.skips { "stored unchecked" } else { "rejected" };
         Some(format!("records are {outcome}, because {error}"))
     }
 
-    fn failures(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, PluginError)>> {
+    fn failures(&self) -> MutexGuard<'_, BTreeMap<String, Failure>> {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

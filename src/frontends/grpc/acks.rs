@@ -52,7 +52,7 @@ pub trait Dialect: Send + Unpin + 'static {
 
 enum Waiting {
     Ack(PendingAck),
-    Refused(Option<Refusal>),
+    Done(Option<Result<Ack, Refusal>>),
 }
 
 enum Input {
@@ -112,13 +112,30 @@ impl<D: Dialect> AckStream<D> {
                 Poll::Ready(Some(Ok(request))) => {
                     let (tag, lane) = (self.dialect.tag(&request), self.dialect.lane(&request));
                     let begun = self.calls.begin(self.head);
+                    self.look_at_newest(lane, cx);
                     let waiting = match self.propose(request, lane, &begun) {
                         Ok(ack) => Waiting::Ack(ack),
-                        Err(refusal) => Waiting::Refused(Some(refusal)),
+                        Err(refusal) => Waiting::Done(Some(Err(refusal))),
                     };
                     self.outstanding.push_back((tag, lane, begun, waiting));
                 }
             }
+        }
+    }
+
+    /// Pauses a lane whose newest request was refused, by a plugin for example, while older ones are not answered yet.
+    fn look_at_newest(&mut self, lane: u64, cx: &mut Context<'_>) {
+        if let Some((.., waiting)) = self.outstanding.iter_mut().rfind(|(_, of, ..)| *of == lane)
+            && let Waiting::Ack(ack) = waiting
+            && let Poll::Ready(outcome) = Pin::new(ack).poll(cx)
+        {
+            let outcome = outcome.map_err(|error| self.dialect.refused(error));
+            let paused = match &outcome {
+                Ok(_) => Ok(()),
+                Err(refusal) => self.pauses.begin(lane, refusal, Instant::now()),
+            };
+            *waiting = Waiting::Done(Some(outcome));
+            self.end_unless(paused);
         }
     }
 
@@ -183,8 +200,8 @@ impl<D: Dialect> Stream for AckStream<D> {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(outcome) => outcome.map_err(|error| this.dialect.refused(error)),
             },
-            Waiting::Refused(refusal) => {
-                Err(refusal.take().expect("a refusal is taken once, then leaves the queue"))
+            Waiting::Done(outcome) => {
+                outcome.take().expect("an outcome is taken once, then leaves the queue")
             }
         };
         let (tag, lane, begun) = (*tag, *lane, *begun);
