@@ -1,0 +1,92 @@
+{{/* Short enough for the suffixes of pods, services and jobs. */}}
+{{- define "duramen.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-duramen" .Release.Name) (contains "duramen" .Release.Name) -}}
+{{- $name | trunc 40 | trimSuffix "-" -}}
+{{- end }}
+
+{{/* The domain in which each pod has its stable name. */}}
+{{- define "duramen.domain" -}}
+{{ include "duramen.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The names of the pods that found the cluster, and through which others join it, separated by commas. */}}
+{{- define "duramen.founders" -}}
+{{- range $i := until (int (min 3 .Values.replicas)) }}{{ if $i }},{{ end }}{{ include "duramen.name" $ }}-{{ $i }}{{ end -}}
+{{- end }}
+
+{{/* Their addresses. Takes (list $ PORT). */}}
+{{- define "duramen.seeds" -}}
+{{- range $i, $pod := splitList "," (include "duramen.founders" (first .)) -}}
+{{ if $i }},{{ end }}{{ $pod }}.{{ include "duramen.domain" (first $) }}:{{ last $ }}
+{{- end -}}
+{{- end }}
+
+{{- define "duramen.selector" -}}
+app.kubernetes.io/name: duramen
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "duramen.labels" -}}
+{{ include "duramen.selector" . }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{- define "duramen.clientPorts" -}}
+- {name: grpc, port: 8400}
+- {name: http, port: 8080}
+- {name: kafka, port: 9092}
+{{- end }}
+
+{{/* What all pods share. They meet the Pod Security Standard "restricted". */}}
+{{- define "duramen.pod" -}}
+automountServiceAccountToken: false
+# Kubernetes would add variables such as DURAMEN_PORT, which look like settings.
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "duramen.container" -}}
+image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/*
+Takes (list $ PATH). The kubelet has no client certificate, so with TLS a command asks instead. It shows the
+first node's certificate, because the command of a probe cannot name its own pod.
+*/}}
+{{- define "duramen.probe" -}}
+{{- if (first .).Values.tls.enabled -}}
+{{- $dir := printf "/tls/%s-0" (include "duramen.name" (first .)) -}}
+exec:
+  command:
+    - /duramen
+    - health
+    - --cert={{ $dir }}/node.pem
+    - --key={{ $dir }}/node-key.pem
+    {{- if eq (last .) "/livez" }}
+    - --live
+    {{- end }}
+{{- else -}}
+httpGet: {path: {{ last . }}, port: http}
+{{- end }}
+timeoutSeconds: 5
+{{- end }}

@@ -1,0 +1,59 @@
+{{/*
+A hook that runs commands of duramen as the client `admin`. The image has no shell, so each command is a container,
+and all but the last are init containers. Takes a dict with root, name, hook and commands; with `config`, the
+release's ConfigMap is mounted.
+*/}}
+{{- define "duramen.job" -}}
+{{- $name := include "duramen.name" .root -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-{{ .name }}
+  labels: {{- include "duramen.labels" .root | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ .hook }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 3
+  template:
+    spec:
+      restartPolicy: Never
+      {{- include "duramen.pod" .root | nindent 6 }}
+      {{- range $i, $command := .commands }}
+      {{- if eq (add1 $i) (len $.commands) }}
+      containers:
+      {{- else if not $i }}
+      initContainers:
+      {{- end }}
+        - name: {{ slice $command 0 2 | join "-" }}
+          {{- include "duramen.container" $.root | nindent 10 }}
+          args: {{ toJson $command }}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {memory: 128Mi}
+          env:
+            - {name: DURAMEN_ADDR, value: {{ include "duramen.seeds" (list $.root 8400) | quote }}}
+          {{- if $.root.Values.tls.enabled }}
+            - {name: DURAMEN_TLS_DIR, value: /tls}
+          volumeMounts:
+            - {name: tls, mountPath: /tls, readOnly: true}
+            {{- if $.config }}
+            - {name: config, mountPath: /config, readOnly: true}
+            {{- end }}
+          {{- end }}
+      {{- end }}
+      {{- if .root.Values.tls.enabled }}
+      volumes:
+        - name: tls
+          secret:
+            secretName: {{ $name }}-admin-tls
+            defaultMode: 0440
+            items:
+              - {key: ca.crt, path: ca.pem}
+              - {key: tls.crt, path: client.pem}
+              - {key: tls.key, path: client-key.pem}
+        {{- if .config }}
+        - {name: config, configMap: {name: {{ $name }}}}
+        {{- end }}
+      {{- end }}
+{{- end }}

@@ -1,0 +1,25 @@
+{{- if .Values.serviceMonitor.enabled }}
+{{- $name := include "duramen.name" . }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ $name }}
+  labels: {{ merge (include "duramen.labels" . | fromYaml) .Values.serviceMonitor.labels | toJson }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "duramen.selector" . | nindent 6 }}
+      app.kubernetes.io/component: nodes
+  endpoints:
+    - port: http
+      path: /metrics
+      interval: {{ .Values.serviceMonitor.interval }}
+      {{- if .Values.tls.enabled }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ $name }}.{{ .Release.Namespace }}.svc
+        ca: {secret: {name: {{ $name }}-metrics-tls, key: ca.crt}}
+        cert: {secret: {name: {{ $name }}-metrics-tls, key: tls.crt}}
+        keySecret: {name: {{ $name }}-metrics-tls, key: tls.key}
+      {{- end }}
+{{- end }}

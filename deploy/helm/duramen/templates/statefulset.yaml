@@ -1,0 +1,125 @@
+{{- $name := include "duramen.name" . }}
+{{- $domain := include "duramen.domain" . }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "duramen.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ .Values.replicas }}
+  # The founders wait for each other. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ .Values.minReadySeconds }}
+  selector:
+    matchLabels: {{- include "duramen.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "duramen.selector" . | nindent 8 }}
+      {{- $checksum := dict "checksum/settings" (toYaml .Values.settings | sha256sum) }}
+      annotations: {{ merge $checksum .Values.podAnnotations | toJson }}
+    spec:
+      {{- include "duramen.pod" . | nindent 6 }}
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      affinity: {{ toJson .Values.affinity }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ .Values.zones.whenUnsatisfiable }}
+          labelSelector:
+            matchLabels: {{- include "duramen.selector" . | nindent 14 }}
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "duramen.selector" . | nindent 14 }}
+      containers:
+        - name: duramen
+          {{- include "duramen.container" . | nindent 10 }}
+          args: [serve, --config=/config/node.yaml]
+          env:
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - {name: DURAMEN_NODE_NAME, value: $(POD)}
+            # With the prefix the label is valid even if the pod has no zone.
+            - {name: DURAMEN_NODE_LABELS, value: rack=zone-$(ZONE)}
+            # The root of the volume belongs to another user.
+            - {name: DURAMEN_DATA_DIR, value: /data/node}
+            - {name: DURAMEN_CLUSTER_ADVERTISE_RPC, value: "$(POD).{{ $domain }}:8400"}
+            - name: DURAMEN_KAFKA_ADVERTISED_ADDR
+              value: $(POD).{{ ternary .Values.external.domain $domain .Values.external.enabled }}:9092
+            - {name: DURAMEN_GOSSIP_ADVERTISE, value: "$(POD_IP):8401"}
+            {{- if gt (int .Values.replicas) 1 }}
+            - {name: DURAMEN_GOSSIP_JOIN, value: {{ include "duramen.seeds" (list . 8401) | quote }}}
+            - {name: DURAMEN_CLUSTER_FOUNDERS, value: {{ include "duramen.founders" . | quote }}}
+            {{- end }}
+            - name: DURAMEN_GOSSIP_KEY
+              valueFrom:
+                secretKeyRef:
+                  name: {{ .Values.gossip.existingSecret | default (printf "%s-gossip" $name) | quote }}
+                  key: key
+            - {name: DURAMEN_INSECURE_LISTEN, value: {{ not .Values.tls.enabled | quote }}}
+            {{- if .Values.tls.enabled }}
+            - {name: DURAMEN_TLS_DIR, value: /tls/$(POD)}
+            {{- end }}
+            {{- if .Values.access.policy }}
+            # Until the policy is loaded, only the job that loads it may do anything.
+            - {name: DURAMEN_ACCESS_ENABLED, value: "true"}
+            - {name: DURAMEN_ACCESS_ADMINS, value: admin}
+            {{- end }}
+          ports:
+            - {name: grpc, containerPort: 8400}
+            - {name: http, containerPort: 8080}
+            - {name: kafka, containerPort: 9092}
+            - {name: gossip-tcp, containerPort: 8401}
+            - {name: gossip-udp, containerPort: 8401, protocol: UDP}
+          livenessProbe:
+            {{- include "duramen.probe" (list . "/livez") | nindent 12 }}
+            periodSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            {{- include "duramen.probe" (list . "/readyz") | nindent 12 }}
+            periodSeconds: 2
+          lifecycle:
+            # Services stop sending new connections before the node stops accepting them.
+            preStop: {sleep: {seconds: 3}}
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: config, mountPath: /config, readOnly: true}
+            {{- if .Values.tls.enabled }}
+            - {name: tls, mountPath: /tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - {name: config, configMap: {name: {{ $name }}}}
+        {{- if .Values.tls.enabled }}
+        # A subPath for each pod would miss renewed certificates. With spare entries, scaling restarts no pod.
+        - name: tls
+          projected:
+            defaultMode: 0440
+            sources:
+              {{- range until (int (max 9 .Values.replicas)) }}
+              - secret:
+                  name: {{ $name }}-{{ . }}-tls
+                  optional: true
+                  items:
+                    - {key: ca.crt, path: {{ $name }}-{{ . }}/ca.pem}
+                    - {key: tls.crt, path: {{ $name }}-{{ . }}/node.pem}
+                    - {key: tls.key, path: {{ $name }}-{{ . }}/node-key.pem}
+                    - {key: crl.pem, path: {{ $name }}-{{ . }}/crl.pem}
+              {{- end }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.storage.size }}}

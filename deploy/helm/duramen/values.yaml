@@ -1,0 +1,62 @@
+# docs/kubernetes.md explains these values.
+
+# No image is published: build deploy/container/Containerfile, and push it to your registry.
+image:
+  repository: duramen
+  tag: latest
+  pullPolicy: IfNotPresent
+  pullSecrets: [] # names of secrets
+
+# Change it with `helm upgrade`, never with `kubectl scale`: nodes must leave before their pods end.
+replicas: 3
+# Before each upgrade and rollback, a job lets the nodes beyond `replicas` leave.
+leaveBeforeScaleIn: true
+# The pause between two pods of a rolling restart, in which the restarted node catches up.
+minReadySeconds: 10
+# Must exceed the setting shutdown.grace (10 s) by at least 10.
+terminationGracePeriodSeconds: 30
+clusterDomain: cluster.local
+
+storage:
+  size: 10Gi
+  className: "" # empty: the cluster's default
+
+# Settings of config/node.toml, as in `log: {retention_age: 7d}`. The chart sets names, addresses and files.
+settings: {}
+
+gossip:
+  # A secret whose entry `key` is the gossip key. Empty: the chart creates one.
+  existingSecret: ""
+
+zones:
+  # DoNotSchedule leaves a pod pending rather than spread the pods unevenly.
+  whenUnsatisfiable: ScheduleAnyway
+
+tls:
+  # Uses the secrets NAME-0-tls, NAME-1-tls, …, NAME-admin-tls and, for a ServiceMonitor, NAME-metrics-tls.
+  enabled: false
+  # The cert-manager issuer that fills them, as in `{name: my-ca, kind: ClusterIssuer}`. Empty: you create them.
+  issuerRef: {}
+
+access:
+  # Lines for `duramen acl load`. Turns access control on, and needs TLS.
+  policy: []
+
+# One service for each pod, for clients outside of Kubernetes. Needs TLS.
+external:
+  enabled: false
+  domain: "" # POD.DOMAIN must resolve to the address of the pod's service
+  annotations: {}
+  sourceRanges: []
+
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+
+resources:
+  requests: {cpu: 250m, memory: 256Mi}
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+affinity: {}

@@ -1,0 +1,31 @@
+# `terraform test`: AWS is a mock, so nothing is created there. Keys and certificates are real.
+mock_provider "aws" {}
+
+variables {
+  zones    = ["eu-west-1a", "eu-west-1b", "eu-west-1c"]
+  program  = "install" # any file
+  settings = { log = { retention_age = "7d" }, kafka = { connections_max = 99 } }
+}
+
+run "two_nodes_in_one_zone_are_rejected" {
+  command = plan
+  variables {
+    zones = ["eu-west-1a", "eu-west-1a", "eu-west-1b"]
+  }
+  expect_failures = [var.zones]
+}
+
+run "three_nodes" {
+  assert {
+    condition     = [for disk in aws_ebs_volume.data : disk.availability_zone] == [for net in aws_subnet.node : net.availability_zone]
+    error_message = "A disk is not in the zone of its node."
+  }
+  assert {
+    condition     = keys(yamldecode(aws_s3_object.file["n2/node.yaml"].content).kafka) == ["addr", "advertised_addr", "connections_max"]
+    error_message = "The user's settings and the module's are not merged."
+  }
+  assert {
+    condition     = yamldecode(aws_instance.node["n2"].user_data).runcmd[0][4] == aws_ebs_volume.data["n2"].id
+    error_message = "An instance does not mount its own disk."
+  }
+}
