@@ -108,7 +108,7 @@ def main() -> None:
     check_speed(hosts[0], nodes[0], upstream)
     assert not is_gone()
     hosts[2].unplug()
-    print(f"an unplugged node is gone from answers after {until('n3 is gone', is_gone, 15):.1f} s")
+    print(f"an unplugged node is gone from answers after {until('n3 is gone', is_gone, 5):.1f} s")
 
 
 if __name__ == "__main__":
