@@ -59,7 +59,7 @@ impl QueueResults {
         // An error means that another node leads the shard.
         let Ok(Answer::Outgoing(next)) = host.ask(Request::Outgoing).await else { return false };
         let pending: Vec<_> = next.iter().map(|outgoing| self.append(outgoing)).collect();
-        let (mut appended, mut forgotten) = (Vec::new(), BTreeSet::new());
+        let (mut appended, mut forgotten, mut failed) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (outgoing, pending) in next.iter().zip(pending) {
             let ToProduce { topic, partition, .. } = outgoing.produce;
             let outcome = match pending {
@@ -71,12 +71,16 @@ impl QueueResults {
                 Ok(None) => Ok(()),
                 Err(error) => Err(error),
             };
+            // Only the first failure of a partition counts: a result that may be stored must keep its number.
+            if outcome.is_err() && !failed.insert((topic, partition)) {
+                continue;
+            }
             match outcome {
                 Ok(()) => appended.push(outgoing.id.xid),
                 Err(NotTaken::Produce(ProduceError::Sequence {
                     fault: SequenceFault::Forgotten,
                     ..
-                })) => drop(forgotten.insert((topic, partition))),
+                })) => forgotten.push((topic, partition)),
                 // It would never be accepted, and those behind it wait.
                 Err(NotTaken::Produce(
                     error @ (ProduceError::Denied { .. }
@@ -87,7 +91,7 @@ impl QueueResults {
                         "topic" => topic, "partition" => partition, "message" => %outgoing.id,
                         "error" => with_causes(&error));
                     appended.push(outgoing.id.xid);
-                    forgotten.insert((topic, partition));
+                    forgotten.push((topic, partition));
                 }
                 Err(error) => {
                     warn!(self.logger, "the result of a message is not appended yet";
@@ -96,11 +100,8 @@ impl QueueResults {
             }
         }
         let is_progress = !appended.is_empty() || !forgotten.is_empty();
-        if !appended.is_empty() {
-            let _ = host.ask(Request::Appended(appended)).await;
-        }
-        for (topic, partition) in forgotten {
-            let _ = host.ask(Request::Forgotten(topic, partition)).await;
+        if is_progress {
+            let _ = host.ask(Request::Appended(appended, forgotten)).await;
         }
         is_progress
     }

@@ -1,7 +1,7 @@
 // Plugins see records before they are stored, and are supervised. `.ci/plugins` runs the samples with real clients.
 
 use crate::harness::binary::{Binary, run, signal_to};
-use crate::harness::one_record;
+use crate::harness::{PATIENCE, one_record};
 use duramen::api::partition::{PartitionApi, PendingAck, ProduceError};
 use duramen::log::batch::{BatchBuilder, BatchHeader, Compression};
 use duramen::log::disk::SimDisk;
@@ -9,6 +9,7 @@ use duramen::model::{Offset, Record, Timestamp};
 use duramen::ops::settings::{Settings, Value as _, WhenUnavailable};
 use duramen::supervision::{Fault, State};
 use duramen::testing::{Cluster, TestNode, block_on, runtime, until};
+use duramen::wire::client::{ClusterClient, ClusterOptions, JobResult};
 use duramen::wire::pb::duramen::plugin::v1 as pb;
 use duramen::wire::pb::duramen::v1::log_client::LogClient;
 use pb::plugin_server::{Plugin, PluginServer};
@@ -189,6 +190,28 @@ fn with_skip_only_the_unavailable_plugin_is_left_out() {
     let [failed, behind] = [&["drop", "2"][..], &["bad"]].map(|values| propose(&node, values));
     assert!(block_on(failed).is_ok() && block_on(behind).is_err());
     assert_eq!(stored(&node), ["1+b", "drop", "2"]);
+}
+
+#[test]
+fn a_rejected_result_of_the_work_queue_holds_up_no_others() {
+    let node = node("a", |_| {});
+    let rpc = node.rpc_addr().to_string();
+    assert_eq!(typed(&rpc, "queue namespace create work").0, 0);
+    assert!(
+        run(&["queue", "enqueue", "work/q", "--addr", &rpc], b"bad\n1\nbad\nbad\n2\n3\n")
+            .status
+            .success()
+    );
+    let cluster =
+        block_on(ClusterClient::connect(&[rpc], ClusterOptions::default(), None)).unwrap();
+    let mut end = node.log().watch();
+    let all_stored =
+        async move { drop(tokio::time::timeout(PATIENCE, end.wait_for(|end| end.0 >= 3)).await) };
+    let work = cluster.worker("work", "q").concurrency(1).until(all_stored).run(|job| async move {
+        Ok::<_, &str>(Some(JobResult { topic: "log".into(), key: None, value: job.payload }))
+    });
+    block_on(work).unwrap();
+    assert_eq!(stored(&node), ["1+a", "2+a", "3+a"]);
 }
 
 #[test]

@@ -454,13 +454,12 @@ impl Service for Shard {
             }
             Request::Queues => Answer::Queues(self.queues(now)),
             Request::Outgoing => Answer::Outgoing(self.outbox.next(self.number)),
-            Request::Appended(ids) => {
+            Request::Appended(ids, to_renumber) => {
                 let appended = ids.into_iter().filter(|id| self.outbox.remove(*id));
                 step.changes.extend(appended.map(removal));
-                Answer::Noted
-            }
-            Request::Forgotten(topic, partition) => {
-                self.outbox.renumber((topic, partition), &mut step.changes);
+                for target in to_renumber {
+                    self.outbox.renumber(target, &mut step.changes);
+                }
                 Answer::Noted
             }
             Request::Peek(queue, limit) => {

@@ -31,11 +31,10 @@ pub enum Request {
     Queues,
     /// For results that are to be appended to topics. Answered with [`Answer::Outgoing`].
     Outgoing,
-    /// The results of these messages are appended. Answered with [`Answer::Noted`].
-    Appended(Vec<Xid>),
-    /// A partition, by the numbers of its topic and itself, has forgotten the producer of results. Answered with
-    /// [`Answer::Noted`].
-    Forgotten(u32, u32),
+    /// The results of these messages are appended or given up, and the remaining results for these partitions (numbers
+    /// of topic and partition) need a new epoch. One request, so that no crash leaves a gap in the sequence. Answered
+    /// with [`Answer::Noted`].
+    Appended(Vec<Xid>, Vec<(u32, u32)>),
     /// For the next messages of a queue. Answered with [`Answer::Peeked`].
     Peek(String, usize),
     /// Answered with [`Answer::Swept`].

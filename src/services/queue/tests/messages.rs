@@ -204,14 +204,14 @@ fn the_result_of_a_message_is_kept_until_it_is_appended_and_numbered_once() {
     assert_eq!(numbers(&next), [(0, 0), (0, 1), (0, 2), (0, 3), (0, 4)], "five at a time");
     assert_eq!((next[0].id, &next[0].produce), (ids[0], &produce("r")));
     let appended = next[..3].iter().map(|one| one.id.xid).collect();
-    world.ask(Request::Appended(appended));
+    world.ask(Request::Appended(appended, Vec::new()));
     world.change_leader();
     assert_eq!(numbers(&outgoing(&mut world)), [(0, 3), (0, 4), (0, 5), (0, 6)]);
-    world.ask(Request::Forgotten(3, 1));
+    world.ask(Request::Appended(Vec::new(), vec![(3, 1)]));
     world.change_leader();
     let next = outgoing(&mut world);
     assert_eq!(numbers(&next), [(1, 0), (1, 1), (1, 2), (1, 3)]);
     assert_eq!(next[0].id, ids[3]);
-    world.ask(Request::Appended(next.iter().map(|one| one.id.xid).collect()));
+    world.ask(Request::Appended(next.iter().map(|one| one.id.xid).collect(), Vec::new()));
     assert!(outgoing(&mut world).is_empty() && world.lease("q", 1).is_empty());
 }
