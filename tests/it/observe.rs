@@ -246,7 +246,7 @@ fn what_is_not_there_is_told_with_what_may_be_meant() {
         (&["actor", "restart", "flush"], 1, "act on the actor"),
         (&["actor", "release", "raft"], 1, "it is running"),
         (&["tap", "raft", "--sequence", "--message", "Append"], 2, "cannot be used with"),
-        (&["top", "--interval", "1"], 2, "500ms or 2s"),
+        (&["top", "--interval", "1"], 2, "500ms, 30s or 5m"),
     ];
     for (arguments, code, text) in cases {
         let (ended, error) = refused(&node, arguments);

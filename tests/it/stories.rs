@@ -246,6 +246,11 @@ fn a_full_mailbox_is_named_with_its_limit() {
         let recorders = story.node.hub().recorders();
         let raft =
             recorders.iter().find(|known| known.path_text().ends_with("log/0/raft")).unwrap();
+        // A message of the node's start would take one of the four places in the mailbox.
+        let control = &story.node.cluster().control;
+        until("the cluster is founded", || control.catalogue().is_founded()).await;
+        story.node.log().propose_records(one("first")).unwrap().await.unwrap();
+        until("the mailbox is empty", || raft.reading().mailbox == 0).await;
         raft.plan(Some("Persisted"), Mishap::Delay(Duration::from_millis(800)), 1);
         let mut pending = vec![story.node.log().propose_records(one("a")).unwrap()];
         let refused = loop {

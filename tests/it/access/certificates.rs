@@ -58,6 +58,7 @@ fn lacking(path: &str) -> String {
         ("duramen.v1.Log" | "duramen.v1.Groups", _) => of("consume", "other"),
         ("duramen.v1.Queue", "CreateNamespace") => of("create", "other"),
         ("duramen.v1.Queue", "DeleteNamespace") => of("delete", "other"),
+        ("duramen.v1.Queue", "ResizeNamespace") => of("alter", "other"),
         ("duramen.v1.Queue", "Enqueue") => of("produce", "other"),
         ("duramen.v1.Queue", _) => of("consume", "other"),
         ("duramen.v1.Admin", "ClusterStatus") => of("describe", "*"),

@@ -138,10 +138,11 @@ fn the_caller_decides_whether_a_call_is_traced() {
         assert_eq!(one(&spans, name).parent_span_id, caller, "{name}");
     }
     assert_eq!((named(&spans, "flush").len(), spans.len()), (2, 10));
-    // This node has no peers, groups, queues or certificate, and is no mirror.
+    // This node has no peers, groups, queues, plugins or certificate, and is no mirror.
     let shown = CATALOGUE.iter().filter(|family| {
         !family.labels.contains(&"node")
             && !family.labels.contains(&"group")
+            && !family.labels.contains(&"plugin")
             && !family.labels.contains(&"namespace")
             && !family.name.starts_with("duramen_mirror_")
             && !family.name.starts_with("duramen_tls_certificate_")
