@@ -29,7 +29,7 @@ pub struct Flood {
 
 #[derive(Debug, Default)]
 struct Clients {
-    /// `None`: other nodes, which forward for clients that cannot be told apart here.
+    /// Bytes by client. `None` is the sum of the requests that other nodes forward.
     bytes: HashMap<Option<QuotaClient>, u64>,
     throttled: Option<(QuotaClient, TokenBucket)>,
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 /// So many usual values are remembered.
 const HISTORY_LEN: usize = 128;
-/// So many are needed to know what is usual. After that the threshold is computed again after as many.
+/// The threshold is computed each time that this many new values were learned.
 const LEARNING_LEN: usize = 8;
 /// A departure ends after so many calm rounds in a row.
 const CALM_ROUNDS: u32 = 15;
