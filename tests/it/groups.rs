@@ -1,6 +1,8 @@
 // Consumer groups by the commands of the real binary: members share partitions, and positions survive them.
 
 use crate::harness::binary::{Binary, EXE, run, signal_to};
+use duramen::supervision::Fault;
+use duramen::testing::Cluster;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -180,4 +182,27 @@ fn a_member_that_begins_at_the_end_reads_new_partitions_from_their_start() {
     world.produce("1", "new\n");
     until("it has read the new partition", || !lines(&member.output).is_empty());
     assert_eq!(lines(&member.output), ["new"]);
+}
+
+#[test]
+fn a_member_that_ends_after_one_record_leaves_a_position_in_every_partition() {
+    let cluster = Cluster::start(3);
+    cluster.create_topic("orders", 3, 1);
+    let (near, late) = (cluster.leader_of("orders", 0), cluster.leader_of("orders", 1));
+    let address = cluster.node(near).rpc_addr().to_string();
+    let ok = |line: &str| {
+        let output = run(&line.split(' ').chain(["--addr", &address]).collect::<Vec<_>>(), b"");
+        assert!(output.status.success(), "{line}: {}", text(&output.stderr));
+        output.stdout
+    };
+    ok("produce orders a b c --partition any");
+    ok("consume orders --group first");
+    cluster.until_healthy();
+    // The position in this partition is found long after the others can be read.
+    cluster.node(late).inject("orders/1/raft", Fault::Hang(Duration::from_secs(2)));
+    ok("consume orders --group billing --count 1");
+    cluster.until_healthy();
+    until("the lag counts all partitions", || {
+        serde_json::from_slice::<Value>(&ok("group describe billing")).unwrap()["lag"] == 2
+    });
 }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::Sender;
+use tokio::sync::watch;
 use tonic::Code;
 
 /// How long to retry while no node answers.
@@ -112,12 +113,15 @@ impl<'r> Sharing<'r> {
         let is_assigned = |partition| partitions.iter().any(|(at, _)| at.partition == partition);
         self.printed.send_modify(|printed| printed.retain(|partition, _| is_assigned(*partition)));
         let (reads, mut cluster) = (Reads::new(), self.reading.cluster().clone());
+        let unplaced = partitions.iter().filter(|(_, stored)| stored.is_none()).count();
+        let unplaced = watch::Sender::new(unplaced);
         for (count, (at, stored)) in (1..).zip(partitions) {
             // After a lost connection, more may be printed than the group knows.
             let next = stored.max(self.printed.borrow().get(&at.partition).copied());
             let (reading, client) = (self.reading, cluster.clone());
             let or = reading.position_in(at.partition);
             let (printed, to_print) = (Arc::clone(&self.printed), self.to_print.clone());
+            let unplaced = unplaced.clone();
             let read = async move {
                 let partition = at.partition;
                 let first = first(&client, at, next, or).await?;
@@ -126,6 +130,10 @@ impl<'r> Sharing<'r> {
                     printed.entry(partition).or_insert(first);
                     false
                 });
+                // With --count, the first partition that is read may end the command. Any other that had no
+                // position by then would be missing from the group and its lag.
+                unplaced.send_modify(|count| *count -= usize::from(stored.is_none()));
+                let _ = unplaced.subscribe().wait_for(|count| *count == 0).await;
                 let part = Part { partition, position: Position::Offset(first), end: None };
                 reading.read(&client, part, &to_print).await
             };
