@@ -1,7 +1,8 @@
 //! The node as its front ends see it: what each protocol is served from.
 
 use super::forward::Forwarder;
-use super::queue::{QueueLinks, QueueRoute};
+use super::links::NodeLinks;
+use super::queue::QueueRoute;
 use super::route::Route;
 use crate::api::observe::ObserveApi;
 use crate::api::queue::QueueApi;
@@ -58,6 +59,12 @@ impl<T: TopicsApi> Backend<T> {
         Route { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
     }
 
+    /// New connections to other nodes, which may take `answer_max` to answer.
+    pub(super) fn links(&self, answer_max: Duration) -> NodeLinks {
+        let tls = self.tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node));
+        NodeLinks::new(tls, self.authenticator.proof().clone(), answer_max)
+    }
+
     /// The way to the work queue. If `forward` is set, requests go on to leaders on other nodes.
     pub(super) fn queue(
         &self,
@@ -66,9 +73,7 @@ impl<T: TopicsApi> Backend<T> {
         wait_max: Duration,
         drain: &Drain,
     ) -> QueueRoute {
-        let tls = self.tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node));
-        let links =
-            forward.then(|| QueueLinks::new(tls, self.authenticator.proof().clone(), 2 * wait_max));
+        let links = forward.then(|| self.links(2 * wait_max));
         let (quotas, drain) = (self.quotas.clone(), drain.clone());
         let (tracer, clock) = (Arc::clone(&self.instruments.tracer), Arc::clone(&self.clock));
         QueueRoute { queue, links, quotas, wait_max, drain, tracer, clock, merging: Arc::default() }

@@ -12,6 +12,7 @@ pub mod forward;
 pub mod grpc;
 pub mod http;
 pub mod kafka;
+pub mod links;
 mod observe;
 pub mod queue;
 mod refusal;

@@ -9,9 +9,10 @@ mod shard;
 mod spread;
 mod stream;
 
-pub use links::{QueueLinks, on_behalf_of, shard_asked};
+pub use links::shard_asked;
 pub use merge::Merging;
 
+use super::links::NodeLinks;
 use super::refusal::Refusal;
 use crate::access::Action;
 use crate::api::queue::{
@@ -62,7 +63,7 @@ pub struct QueueRoute {
     /// The queue, as far as this node leads it.
     pub queue: Arc<dyn QueueApi>,
     /// Asks other nodes; `None`: requests are not forwarded.
-    pub links: Option<QueueLinks>,
+    pub links: Option<NodeLinks>,
     /// Limits what each client enqueues and dequeues.
     pub quotas: Quotas,
     /// The longest that a request may wait.

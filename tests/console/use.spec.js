@@ -19,7 +19,7 @@ for (const size of [1, 3]) {
       for (const url of nodes.urls.toReversed()) {
         await page.goto(`${url}#/topics`);
         if (access === "on") await signIn(nodes.env.DURAMEN_TOKEN);
-        await sees(/orders\s+serving\s+3\s+3,000[^/]*KiB\s+[12],000/);
+        await sees(/orders\s+serving\s+3\s+3,000[^/]*KiB\s+2,000/);
       }
       await follow("orders");
       const rows = page.locator("tbody tr");
@@ -91,7 +91,7 @@ test("a token permits in the console what it permits elsewhere", async ({ page, 
     return response.headers.get("grpc-status");
   };
   const root = { authorization: `Bearer ${nodes.env.DURAMEN_TOKEN}` };
-  expect(await status("Groups/ListGroups", { "duramen-relayed-for-bin": btoa("root") })).toBe("16");
+  expect(await status("Groups/ListGroups", { "duramen-on-behalf-of-bin": btoa("root") })).toBe("16");
   expect(await status("Groups/ListGroups", { ...root, "duramen-node": "9" })).toBe("5");
   expect(await status("Observe/Tree", { ...root, "duramen-node": "9" })).toBe("3");
   expect(await status("Admin/DeleteTopic", root)).toBe("12");

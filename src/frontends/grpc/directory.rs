@@ -5,7 +5,7 @@ use crate::access::Action;
 use crate::api::directory::{DIRECTORY_TOPIC, DirectoryApi};
 use crate::frontends::directory;
 use crate::frontends::forward::FORWARDED;
-use crate::frontends::queue::on_behalf_of;
+use crate::frontends::links::on_behalf_of;
 use crate::frontends::refusal::Refusal;
 use crate::net::authenticator::AuthContext;
 use crate::wire::pb::duramen::v1 as pb;

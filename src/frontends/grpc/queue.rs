@@ -3,7 +3,8 @@
 use super::{Answer, deadline};
 use crate::api::queue::Sweep;
 use crate::frontends::forward::is_forwarded;
-use crate::frontends::queue::{QueueClient, QueueRoute, on_behalf_of, shard_asked};
+use crate::frontends::links::on_behalf_of;
+use crate::frontends::queue::{QueueClient, QueueRoute, shard_asked};
 use crate::frontends::refusal::Refusal;
 use crate::net::authenticator::AuthContext;
 use crate::observe::Call;

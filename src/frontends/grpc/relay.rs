@@ -3,26 +3,20 @@
 
 use crate::api::control::ControlApi;
 use crate::frontends::forward::CONNECT_MAX;
+use crate::frontends::links::{NodeLinks, ON_BEHALF_OF, gone, on_behalf_of};
 use crate::frontends::refusal::Refusal;
-use crate::guards::tls::ClientTls;
 use crate::model::{NodeId, with_causes};
 use crate::net::authenticator::AuthContext;
-use crate::wire::dial;
-use crate::wire::peer::PeerProof;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Request, Response, Version};
-use std::collections::BTreeMap;
-use std::error::Error;
-use std::sync::{Arc, Mutex, PoisonError};
+use http::{HeaderValue, Request, Response, Version};
+use std::sync::Arc;
+use std::time::Duration;
 use tonic::body::Body;
-use tonic::metadata::{MetadataMap, MetadataValue};
-use tonic::transport::{Channel, Endpoint};
+use tonic::metadata::MetadataMap;
 use tower::ServiceExt;
 
 /// The header with the number of the node that is to answer.
 const NODE: &str = "duramen-node";
-/// The header with the name of the client that a node asks for.
-const CLIENT: &str = "duramen-relayed-for-bin";
 
 /// The methods that are relayed. None changes anything or returns records.
 const RELAYED: [&str; 3] = [
@@ -33,24 +27,22 @@ const RELAYED: [&str; 3] = [
 
 /// The client on whose behalf a call claims to be made; `None` if it is not relayed.
 pub fn client_of<B>(call: &Request<B>) -> Option<String> {
-    if !RELAYED.contains(&call.uri().path()) {
-        return None;
-    }
-    let name = MetadataMap::from_headers(call.headers().clone()).get_bin(CLIENT)?.to_bytes();
-    String::from_utf8(name.ok()?.into()).ok()
+    let is_relayed =
+        RELAYED.contains(&call.uri().path()) && call.headers().contains_key(ON_BEHALF_OF);
+    is_relayed.then(|| on_behalf_of(&MetadataMap::from_headers(call.headers().clone())))
 }
 
 /// See the module.
 #[derive(Debug)]
 pub struct Relay {
     pub control: Arc<dyn ControlApi>,
-    pub tls: Option<ClientTls>,
-    pub proof: PeerProof,
-    /// The connection to each address.
-    pub channels: Mutex<BTreeMap<String, Channel>>,
+    pub links: NodeLinks,
 }
 
 impl Relay {
+    /// How long the other node may take.
+    pub const ANSWER_MAX: Duration = CONNECT_MAX.saturating_mul(2);
+
     /// The address of the node that a call names; `None` if it names none, or this one.
     pub fn target<B>(&self, call: &Request<B>) -> Option<Result<String, Refusal>> {
         let number = call.headers().get(NODE)?.to_str().ok();
@@ -73,41 +65,17 @@ impl Relay {
         address: &str,
         mut call: Request<Body>,
     ) -> Result<Response<Body>, Refusal> {
-        *call.headers_mut() = self.headers(AuthContext::of(call.extensions()).name());
+        let client = AuthContext::of(call.extensions()).name().to_owned();
+        let (channel, marked) = self.links.prepare(address, &client, ()).await?;
+        *call.headers_mut() = marked.into_parts().0.into_headers();
+        call.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         *call.version_mut() = Version::HTTP_2;
-        let reason = match tokio::time::timeout(2 * CONNECT_MAX, self.send(address, call)).await {
+        let reason = match tokio::time::timeout(Self::ANSWER_MAX, channel.oneshot(call)).await {
             Ok(Ok(reply)) => return Ok(reply),
-            Ok(Err(error)) => with_causes(&*error),
+            Ok(Err(error)) => with_causes(&error),
             Err(_) => "it does not answer".into(),
         };
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
-        Err(Refusal::unavailable(format!("the node at {address} cannot be reached: {reason}")))
-    }
-
-    fn headers(&self, client: &str) -> HeaderMap {
-        let mut request = tonic::Request::new(());
-        self.proof.show(&mut request);
-        request.metadata_mut().insert_bin(CLIENT, MetadataValue::from_bytes(client.as_bytes()));
-        let mut headers = request.into_parts().0.into_headers();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        headers
-    }
-
-    async fn send(
-        &self,
-        address: &str,
-        call: Request<Body>,
-    ) -> Result<Response<Body>, Box<dyn Error + Send + Sync>> {
-        let channels = || self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = channels().get(address).cloned();
-        let channel = match known {
-            Some(channel) => channel,
-            None => {
-                let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-                let channel = dial::connect(endpoint, address, self.tls.as_ref()).await?;
-                channels().entry(address.to_owned()).or_insert(channel).clone()
-            }
-        };
-        Ok(channel.oneshot(call).await?)
+        self.links.forget(address);
+        Err(gone(address, &reason))
     }
 }

@@ -19,7 +19,6 @@ use crate::api::topics::TopicsApi;
 use crate::frontends::backend::Backend;
 use crate::frontends::calls::Calls;
 use crate::frontends::dns::DnsFaults;
-use crate::guards::tls::ExpectedServer;
 use crate::net::call_limit::CallLimit;
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
@@ -64,12 +63,10 @@ const PEER_CONNECTIONS: usize = 64;
 /// Open calls of other nodes: each node has a few for each of its threads.
 const CALLS_OF_NODES_MAX: usize = 1024;
 
-/// What a client may send of one call before the node reads it (unit: bytes).
-const STREAM_WINDOW: u32 = 256 << 10;
 /// What all clients together may send before the node reads it (unit: bytes). Each
-/// connection gets an equal share, but at least the window of one call and at most 1 MiB.
+/// connection gets an equal share, but at least 256 KiB and at most 1 MiB.
 const WINDOWS_IN_ALL: usize = 4 << 30;
-const CONNECTION_WINDOW: std::ops::RangeInclusive<usize> = STREAM_WINDOW as usize..=1 << 20;
+const CONNECTION_WINDOW: std::ops::RangeInclusive<usize> = 256 << 10..=1 << 20;
 /// The windows of a call and a connection of other nodes (unit: bytes): entries are large, nodes may be far apart.
 const WINDOWS_OF_NODES: [u32; 2] = [4 << 20, 16 << 20];
 /// The largest frame of HTTP/2 that is accepted (unit: bytes). Batches arrive in few frames, which saves a
@@ -224,12 +221,9 @@ impl<T: TopicsApi> GrpcFrontend<T> {
     /// The services for clients, as the HTTP port offers them.
     pub(in crate::frontends) fn web(self, drain: Drain) -> GrpcWeb<T> {
         GrpcWeb::new(move || {
-            let Backend { tls, authenticator, .. } = &self.backend;
             let relay = self.admin.as_ref().map(|admin| Relay {
                 control: Arc::clone(&admin.view.control),
-                tls: tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node)),
-                proof: authenticator.proof().clone(),
-                channels: Default::default(),
+                links: self.backend.links(Relay::ANSWER_MAX),
             });
             self.for_clients(&drain).relaying(relay)
         })
@@ -339,7 +333,7 @@ where
     }
     let [of_stream, of_connection] = match client.is_node() {
         true => WINDOWS_OF_NODES,
-        false => [STREAM_WINDOW, connection_window(limits.connections_max)],
+        false => windows_of_clients(limits.connections_max),
     };
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
@@ -410,10 +404,12 @@ async fn is_greeted(
     Ok(true)
 }
 
-/// What a client may send on one connection before the node reads it (unit: bytes).
-fn connection_window(connections_max: usize) -> u32 {
+/// What a client may send of one call, and on one connection, before the node reads it (unit: bytes). A smaller window
+/// for a call costs more updates; with all of the connection's, a call that is not read would hold up the others.
+fn windows_of_clients(connections_max: usize) -> [u32; 2] {
     let share = WINDOWS_IN_ALL / connections_max.max(1);
-    share.clamp(*CONNECTION_WINDOW.start(), *CONNECTION_WINDOW.end()) as u32
+    let window = share.clamp(*CONNECTION_WINDOW.start(), *CONNECTION_WINDOW.end()) as u32;
+    [window / 2, window]
 }
 
 /// Tells a client that does not speak HTTP/2 that this is the gRPC port.
