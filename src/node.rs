@@ -33,6 +33,7 @@ mod front;
 mod group_lag;
 mod groups;
 mod handover;
+mod headroom;
 mod hosts;
 mod housekeeping;
 mod inside;

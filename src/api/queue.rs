@@ -390,6 +390,12 @@ pub enum QueueError {
         "the namespace's shard holds {HELD_MAX} messages, which is the most: let workers catch up"
     )]
     Full,
+    /// The leader's disk has room only for acknowledgements.
+    #[error(
+        "the disk has less than twice log.reserve_free_bytes free, which is kept for acknowledgements: let workers \
+         catch up, or free disk space"
+    )]
+    DiskFull,
     /// The shard's leader is starting, has changed, or has too much to do.
     #[error("the shard's leader is busy, or another node is about to lead: ask again in a moment")]
     Busy,

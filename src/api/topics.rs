@@ -226,6 +226,12 @@ impl TopicError {
     }
 }
 
+/// The replicas of this node. Callable from any thread.
+pub trait LocalReplicas: Send + Sync + std::fmt::Debug {
+    /// Those that are out of service until an operator acts, as `TOPIC/NUMBER`.
+    fn quarantined(&self) -> Vec<String>;
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -174,6 +174,11 @@ impl ClusterAddress {
         }
         Ok(cluster)
     }
+
+    /// Connects to one node of the cluster, with the same credentials.
+    pub async fn connect_to(&self, address: &str) -> Result<Client, Failure> {
+        Ok(Client::connect(address, self.secure.options()?).await?)
+    }
 }
 
 #[cfg(test)]

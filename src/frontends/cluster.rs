@@ -5,6 +5,7 @@ use crate::api::control::{ControlApi, ControlError};
 use crate::api::leadership::Leadership;
 use crate::api::presence::{Connections, PresenceBoard, Seen};
 use crate::api::topics::CATALOGUE_RETRY_AFTER;
+use crate::api::topics::LocalReplicas;
 use crate::cluster::{
     Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic, controller_group,
 };
@@ -163,6 +164,20 @@ impl ClusterView {
         }
     }
 
+    /// As [`ClusterView::status`], with the replicas that are out of service here. Other nodes do not know of them.
+    pub fn status_with(&self, replicas: &dyn LocalReplicas) -> pb::ClusterStatus {
+        let (mut status, quarantined) = (self.status(), replicas.quarantined());
+        if !quarantined.is_empty() {
+            status.healthy = false;
+            status.troubles.push(format!(
+                "node {} has quarantined replicas ({}): `duramen explain node` at that node says why",
+                status.node,
+                named(&quarantined)
+            ));
+        }
+        status
+    }
+
     fn node(&self, catalogue: &Catalogue, id: NodeId, node: &Node, leaders: u32) -> pb::NodeStatus {
         let presence = match self.seen(id) {
             _ if node.state == NodeState::Removed => "unknown",
@@ -174,13 +189,16 @@ impl ClusterView {
             NodeState::Leaving => "leaving",
             NodeState::Removed => "removed",
         };
+        // A port that the system chose is not in the catalogue.
+        let chosen = self.presence.of(id).filter(|_| node.gossip_addr.ends_with(":0"));
+        let gossip_addr = chosen.map_or_else(|| node.gossip_addr.clone(), |seen| seen.gossip_addr);
         let is_leaving = node.state == NodeState::Leaving;
         pb::NodeStatus {
             id: id.0,
             uuid: node.uuid.clone(),
             name: node.name.clone(),
             rpc_addr: node.rpc_addr.clone(),
-            gossip_addr: node.gossip_addr.clone(),
+            gossip_addr,
             version: node.version.clone(),
             labels: node.labels.clone().into_iter().collect(),
             state: state.into(),

@@ -426,6 +426,7 @@ impl From<QueueError> for Refusal {
             QueueError::UnknownNamespace => (Code::NotFound, "UNKNOWN_NAMESPACE"),
             QueueError::NameTaken => (Code::AlreadyExists, "EXISTS"),
             QueueError::Full => (Code::ResourceExhausted, "TOO_MANY"),
+            QueueError::DiskFull => (Code::ResourceExhausted, "DISK_FULL"),
             QueueError::NotNow(_) => (Code::FailedPrecondition, "NOT_NOW"),
             QueueError::Busy => return Self::unavailable(error.to_string()),
         };

@@ -1,5 +1,6 @@
 //! The work queue on this node: each namespace is an internal topic, and the leader of each partition serves a shard.
 
+use super::headroom::Headroom;
 use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated};
 use super::queue_readings::QueueReadings;
 use super::queue_results::QueueResults;
@@ -45,6 +46,7 @@ type ShardAt = (TopicId, u32);
 pub(super) struct NodeQueues {
     topics: NodeTopics,
     hosts: Arc<Hosts<Shard>>,
+    headroom: Arc<Headroom>,
     /// Messages that were read from the log.
     ahead: Arc<Mutex<Recent>>,
     /// A message was finished with a result that is to be appended.
@@ -58,7 +60,7 @@ impl fmt::Debug for NodeQueues {
 }
 
 impl NodeQueues {
-    pub fn new(topics: NodeTopics, clock: Arc<dyn Clock>, seed: u64) -> Self {
+    pub fn new(topics: NodeTopics, headroom: Headroom, clock: Arc<dyn Clock>, seed: u64) -> Self {
         let wall = Arc::clone(&clock);
         // Each leader in turn needs a seed of its own: ids are made from it.
         let create = move |topic: TopicId, partition| {
@@ -66,7 +68,8 @@ impl NodeQueues {
             Shard::new(number, seed ^ u64::from(number) << 32 ^ wall.wall().0 as u64)
         };
         let hosts = Hosts::new(SERVICE, topics.clone(), clock, create);
-        Self { topics, hosts, ahead: Arc::default(), results_wanted: Arc::default() }
+        let headroom = Arc::new(headroom);
+        Self { topics, hosts, headroom, ahead: Arc::default(), results_wanted: Arc::default() }
     }
 
     /// What appends the results of finished messages.
@@ -342,6 +345,7 @@ impl QueueApi for NodeQueues {
             if !accepts {
                 return Err(QueueError::NotNow(format!("shard {shard} accepts no messages now")));
             }
+            queues.headroom.admit(&messages).await?;
             match queues.ask(at, Request::Enqueue(messages, shards.generation)).await? {
                 Answer::Enqueued(enqueued) => enqueued,
                 _ => Err(QueueError::Busy),

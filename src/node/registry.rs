@@ -3,6 +3,7 @@
 use super::partition::{Partition, PartitionPlan};
 use crate::actors::handle::PartitionHandle;
 use crate::api::partition::PartitionState;
+use crate::api::topics::LocalReplicas;
 use crate::cluster::INTERNAL;
 use crate::model::{GroupId, TopicName};
 use crate::supervision::ActorPath;
@@ -168,5 +169,13 @@ impl Registry {
     pub fn are_closed(&self) -> bool {
         let all = self.all();
         all.iter().all(|(_, _, local)| local.planted().is_none_or(|one| one.plan.is_closed()))
+    }
+}
+
+impl LocalReplicas for Registry {
+    fn quarantined(&self) -> Vec<String> {
+        let is_out = |(.., local): &Here| local.state().0 == PartitionState::Quarantined;
+        let out = self.all().into_iter().filter(is_out);
+        out.map(|(topic, number, _)| format!("{topic}/{number}")).collect()
     }
 }

@@ -1,13 +1,13 @@
 //! Starts a node. All its parts are built from one [`Base`], each after those that it depends on: partitions,
 //! the cluster, the APIs of the front ends, and the listeners.
 
+mod services;
+
 use super::access::Access;
 use super::alerts::Alerter;
 use super::audit::{AuditCopy, tell_cut_off};
 use super::certificates::Certificates;
 use super::cluster::Cluster;
-use super::coordinator::NodeGroups;
-use super::directory::NodeDirectory;
 use super::ends::NodeEnds;
 use super::front::FrontendContext;
 use super::groups::GroupSight;
@@ -17,7 +17,6 @@ use super::membership::told_rpc;
 use super::mirror::{Copies, Mirror, MirrorControl};
 use super::partition::{PartitionContext, log_options};
 use super::partitions::{Partitions, Registry};
-use super::queues::NodeQueues;
 use super::readings::Readings;
 use super::sockets::{Sockets, local_addr};
 use super::topics::NodeTopics;
@@ -31,14 +30,12 @@ use crate::actors::observer::Observer;
 use crate::actors::peers::PeerPost;
 use crate::actors::replicator::Peers;
 use crate::api::control::ControlApi;
-use crate::api::directory::DirectoryApi;
 use crate::api::ends::EndsApi;
 use crate::api::leadership::Leadership;
 use crate::api::observe::{LogLevelControl, ObserveApi};
-use crate::api::queue::QueueApi;
 use crate::api::readiness::NodeInfo;
 use crate::frontends::forward::Forwarder;
-use crate::frontends::grpc::{AdminService, GroupParts, PeerParts, PeerService};
+use crate::frontends::grpc::{AdminService, PeerParts, PeerService};
 use crate::frontends::route::Route;
 use crate::guards::OpenFiles;
 use crate::guards::tls::{ExpectedServer, Tls};
@@ -347,40 +344,6 @@ impl Base {
         Route { topics: topics.clone(), forwarder, quotas: Quotas::default() }
     }
 
-    /// The work queue; a mirror has none.
-    fn queue(
-        &self,
-        topics: &NodeTopics,
-        access: &Access,
-        readings: &Readings,
-    ) -> Option<Arc<dyn QueueApi>> {
-        if topics.read_only.is_some() {
-            return None;
-        }
-        let PartitionContext { seed, shard, .. } = &self.partition_context;
-        let queues = NodeQueues::new(topics.clone(), Arc::clone(&self.clock), *seed);
-        let (route, actor_logger) = (self.route(topics, access), self.named("node/queues"));
-        let results = queues.results(route, actor_logger);
-        queues.below(&self.root, shard.clone(), results, &readings.queue);
-        Some(Arc::new(queues))
-    }
-
-    fn consumer_groups(
-        &self,
-        topics: &NodeTopics,
-        ends: Arc<dyn EndsApi>,
-        readings: &Readings,
-    ) -> GroupParts {
-        let (clock, actor_logger) = (Arc::clone(&self.clock), self.named("node/coordinator"));
-        let (seed, readings) = (self.partition_context.seed, Arc::clone(&readings.groups));
-        let groups = NodeGroups::new(topics.clone(), clock, seed, actor_logger, readings);
-        // Also without the Kafka port: another node may have one, and the log of groups has to be kept short.
-        if topics.read_only.is_none() {
-            groups.below(&self.root, Arc::clone(&ends));
-        }
-        GroupParts { groups: Arc::new(groups), ends }
-    }
-
     fn ends(&self, topics: &NodeTopics, access: &Access) -> Arc<dyn EndsApi> {
         let tls = self.partition_context.tls.clone();
         let proof = access.authenticator.proof().clone();
@@ -400,16 +363,6 @@ impl Base {
         })
     }
 
-    /// The services of users; a mirror has none.
-    fn directory(&self, topics: &NodeTopics) -> Option<Arc<dyn DirectoryApi>> {
-        if topics.read_only.is_some() {
-            return None;
-        }
-        let directory = NodeDirectory::new(topics.clone(), Arc::clone(&self.clock));
-        directory.below(&self.root);
-        Some(Arc::new(directory))
-    }
-
     fn admin_service(
         &self,
         cluster: &Cluster,
@@ -418,6 +371,7 @@ impl Base {
     ) -> AdminService {
         AdminService {
             view: view.clone(),
+            replicas: Arc::new(topics.partitions.clone()),
             acts: Arc::clone(&cluster.acts),
             anyone_may_act: self.settings.insecure_listen,
             wait_max: self.settings.rpc.request_deadline,

@@ -1,7 +1,9 @@
 // The work queue from outside: by HTTP as docs/queue.md has it, by the commands, and on three nodes.
 
 use crate::harness::binary::{Binary, run};
-use duramen::testing::Cluster;
+use duramen::log::disk::sim::SimDisk;
+use duramen::ops::settings::ByteSize;
+use duramen::testing::{Cluster, TestNode};
 use duramen::wire::client::{ClientError, ClusterClient, ClusterOptions, JobResult, Queue};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::settled_message::Verdict;
@@ -84,6 +86,38 @@ fn a_shell_enqueues_lines_and_works_on_them() {
     assert_eq!(read(ok(&["stats", "mail"], "")), json!({"queues": [], "shards": []}));
     assert_eq!(read(ok(&["namespace", "delete", "mail", "--yes"], "")), json!({"deleted": "mail"}));
     assert_eq!(read(ok(&["namespace", "list"], "")), json!({"namespaces": []}));
+}
+
+#[test]
+fn a_queue_that_has_filled_the_disk_can_be_emptied() {
+    let disk = SimDisk::new();
+    disk.set_capacity(8 << 20);
+    let node = TestNode::builder()
+        .settings(|settings| settings.log.reserve_free_bytes = ByteSize(3 << 20))
+        .sim_disk(&disk)
+        .start();
+    node.ready();
+    let queue = |arguments: &[&str], input: &str| {
+        let address = node.rpc_addr().to_string();
+        let output =
+            run(&[&["queue"], arguments, &["--addr", &address]].concat(), input.as_bytes());
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(String::from_utf8(output.stderr).unwrap())
+        }
+    };
+    queue(&["namespace", "create", "mail"], "").unwrap();
+    let enqueue = || queue(&["enqueue", "mail/a"], &"x".repeat(200_000));
+    let stored = (0..50).take_while(|_| enqueue().is_ok()).count();
+    assert!((5..=10).contains(&stored), "{stored} messages fit into 2 MiB");
+    let error = enqueue().unwrap_err();
+    assert!(error.contains("kept for acknowledgements"), "{error}");
+    for _ in 0..stored {
+        queue(&["dequeue", "mail/a", "--ack"], "").unwrap();
+    }
+    disk.set_capacity(64 << 20);
+    enqueue().unwrap();
 }
 
 /// Asks again until a node answers.

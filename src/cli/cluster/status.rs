@@ -8,12 +8,16 @@ use crate::wire::pb::duramen::v1::{
     ClusterStatus, ClusterStatusRequest, FinishUpgradeRequest, ListTopicsResponse, NodeStatus,
 };
 use clap::{Args, Subcommand};
+use futures_util::future::join_all;
 use serde_json::json;
 use std::fmt::Write;
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// How often a watched cluster is asked.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+/// How long `health` waits for each further member.
+const MEMBER_ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Arguments of `duramen cluster`.
 #[derive(Debug, Args)]
@@ -108,12 +112,38 @@ impl Verdict {
 }
 
 impl Health {
+    /// The status from any node. If that finds nothing wrong, the other members are asked: each knows only the
+    /// state of its own replicas.
+    async fn status(&self) -> Result<ClusterStatus, Failure> {
+        let request = ClusterStatusRequest {};
+        let mut status =
+            self.about.asked(async |admin| admin.cluster_status(request).await).await?;
+        if !status.healthy {
+            return Ok(status);
+        }
+        let others =
+            status.nodes.iter().filter(|node| node.id != status.node && node.state != "removed");
+        let asking = others
+            .map(|node| timeout(MEMBER_ANSWER_MAX, self.troubles_at(node, &status.cluster_id)));
+        // The cluster reaches all members, or it would not be healthy. This machine need not.
+        let answers = join_all(asking).await.into_iter().filter_map(|answer| answer.ok()?);
+        status.troubles = answers.flatten().collect();
+        status.healthy = status.troubles.is_empty();
+        Ok(status)
+    }
+
+    async fn troubles_at(&self, node: &NodeStatus, cluster_id: &str) -> Option<Vec<String>> {
+        let client = self.about.cluster.connect_to(&node.rpc_addr).await.ok()?;
+        let status = client.admin().cluster_status(ClusterStatusRequest {}).await.ok()?;
+        let reported = |trouble| format!("{} ({}) reports: {trouble}", node.name, node.rpc_addr);
+        (status.cluster_id == cluster_id).then(|| status.troubles.iter().map(reported).collect())
+    }
+
     async fn run(&self) -> Result<(), Failure> {
         let is_json = self.about.shape.is_json();
         let mut last_shown = None;
         loop {
-            let request = ClusterStatusRequest {};
-            let asked = self.about.asked(async |admin| admin.cluster_status(request).await).await;
+            let asked = self.status().await;
             if !self.watch && !self.exit_when_healthy {
                 let verdict = Verdict::of(Ok(asked?));
                 verdict.print(is_json)?;

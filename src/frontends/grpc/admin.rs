@@ -6,6 +6,7 @@ use crate::access::{ANYONE, Action, Effect, Policy, PolicyError};
 use crate::api::control::ControlError;
 use crate::api::directory::DirectoryApi;
 use crate::api::replicas::GroupActs;
+use crate::api::topics::LocalReplicas;
 use crate::cluster::{
     AccessChange, Catalogue, Command, INTERNAL, NodeState, Outcome, PROTOCOL, ReplicaState, Topic,
     TopicSettings, lost_without,
@@ -31,6 +32,8 @@ const SETTINGS_MAX: usize = 64;
 pub struct AdminService {
     /// What is known of the cluster.
     pub view: ClusterView,
+    /// The replicas of this node.
+    pub replicas: Arc<dyn LocalReplicas>,
     /// Acts on the groups that have a replica on this node.
     pub acts: Arc<dyn GroupActs>,
     /// Whether clients on other machines may make changes without authentication (the setting `insecure_listen`).
@@ -331,7 +334,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         _: Request<pb::ClusterStatusRequest>,
     ) -> Answer<pb::ClusterStatus> {
-        Ok(Response::new(self.view.status()))
+        Ok(Response::new(self.view.status_with(&*self.replicas)))
     }
 
     async fn leave_node(

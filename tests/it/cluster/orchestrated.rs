@@ -84,3 +84,24 @@ fn all_nodes_leave_but_those_to_keep_and_are_not_ready_then() {
     load.await_acknowledged(20);
     load.finish().assert_kept();
 }
+
+#[test]
+fn a_quarantined_replica_makes_the_cluster_unhealthy_at_every_address() {
+    let cluster = duramen::testing::Cluster::start(3);
+    cluster.create_topic("orders", 1, 3);
+    cluster.until_healthy();
+    let at = |node, arguments: &[&str]| {
+        run(&[arguments, &["--addr", &cluster.node(node).rpc_addr().to_string()]].concat(), b"")
+    };
+    assert!(at(3, &["actor", "quarantine", "orders/0"]).status.success());
+    for node in 1..=3 {
+        cluster.until("health names the replica", |_| {
+            let health = at(node, &["cluster", "health"]);
+            let is_named =
+                String::from_utf8_lossy(&health.stdout).contains("quarantined replicas (orders/0)");
+            is_named && health.status.code() == Some(75)
+        });
+    }
+    assert!(at(3, &["actor", "release", "orders/0"]).status.success());
+    cluster.until("it is healthy again", |_| at(1, &["cluster", "health"]).status.success());
+}

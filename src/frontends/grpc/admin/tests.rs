@@ -18,6 +18,15 @@ use tokio::sync::watch;
 use tonic::Code;
 
 #[derive(Debug)]
+struct NoReplicas;
+
+impl LocalReplicas for NoReplicas {
+    fn quarantined(&self) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+#[derive(Debug)]
 struct InMemory(watch::Sender<Arc<Catalogue>>);
 
 impl InMemory {
@@ -157,6 +166,7 @@ impl Cluster {
         let peers = missed.clone() as _;
         let view = ClusterView { control: control.clone() as _, leadership, presence, peers, gate };
         let service = AdminService {
+            replicas: Arc::new(NoReplicas),
             view,
             acts: acts.clone() as _,
             anyone_may_act: false,

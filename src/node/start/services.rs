@@ -1,0 +1,63 @@
+//! Starts the replicated services. A new service is a function here.
+
+use super::Base;
+use crate::api::directory::DirectoryApi;
+use crate::api::ends::EndsApi;
+use crate::api::queue::QueueApi;
+use crate::frontends::grpc::GroupParts;
+use crate::node::access::Access;
+use crate::node::coordinator::NodeGroups;
+use crate::node::directory::NodeDirectory;
+use crate::node::headroom::Headroom;
+use crate::node::partition::PartitionContext;
+use crate::node::queues::NodeQueues;
+use crate::node::readings::Readings;
+use crate::node::topics::NodeTopics;
+use std::sync::Arc;
+
+impl Base {
+    /// The work queue; a mirror has none.
+    pub(super) fn queue(
+        &self,
+        topics: &NodeTopics,
+        access: &Access,
+        readings: &Readings,
+    ) -> Option<Arc<dyn QueueApi>> {
+        if topics.read_only.is_some() {
+            return None;
+        }
+        let PartitionContext { seed, shard, .. } = &self.partition_context;
+        let headroom = Headroom::new(&self.partition_context);
+        let queues = NodeQueues::new(topics.clone(), headroom, Arc::clone(&self.clock), *seed);
+        let (route, actor_logger) = (self.route(topics, access), self.named("node/queues"));
+        let results = queues.results(route, actor_logger);
+        queues.below(&self.root, shard.clone(), results, &readings.queue);
+        Some(Arc::new(queues))
+    }
+
+    pub(super) fn consumer_groups(
+        &self,
+        topics: &NodeTopics,
+        ends: Arc<dyn EndsApi>,
+        readings: &Readings,
+    ) -> GroupParts {
+        let (clock, actor_logger) = (Arc::clone(&self.clock), self.named("node/coordinator"));
+        let (seed, readings) = (self.partition_context.seed, Arc::clone(&readings.groups));
+        let groups = NodeGroups::new(topics.clone(), clock, seed, actor_logger, readings);
+        // Also without the Kafka port: another node may have one, and the log of groups has to be kept short.
+        if topics.read_only.is_none() {
+            groups.below(&self.root, Arc::clone(&ends));
+        }
+        GroupParts { groups: Arc::new(groups), ends }
+    }
+
+    /// The services of users; a mirror has none.
+    pub(super) fn directory(&self, topics: &NodeTopics) -> Option<Arc<dyn DirectoryApi>> {
+        if topics.read_only.is_some() {
+            return None;
+        }
+        let directory = NodeDirectory::new(topics.clone(), Arc::clone(&self.clock));
+        directory.below(&self.root);
+        Some(Arc::new(directory))
+    }
+}
