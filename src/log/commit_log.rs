@@ -394,14 +394,12 @@ impl Log {
         let bytes = self.encoder.bytes();
         let end = position + bytes;
         let ahead = self.zeros_for(end, bytes);
-        let mut parts = self.encoder.parts();
-        let frames = parts.len();
-        parts.extend(zeros::parts(ahead));
-        let mut outcome = segment.store.write_at(&parts, position);
+        let parts = self.encoder.parts();
+        let mut outcome = zeros::write_after(&*segment.store, &parts, ahead, position);
         let mut zeroed = end + ahead;
         if ahead > 0 && outcome.as_ref().is_err_and(is_full) {
             // The zeros are optional: try without them.
-            outcome = segment.store.write_at(&parts[..frames], position);
+            outcome = segment.store.write_at(&parts, position);
             zeroed = end;
         }
         if let Err(source) = outcome {

@@ -57,9 +57,7 @@ impl Log {
         let segment = self.active.segment.clone();
         let room = self.options.segment_bytes_max - self.active.zeroed_bytes;
         let step = budget.min(self.options.zero_ahead_bytes).min(room);
-        segment
-            .store
-            .write_at(&zeros::parts(step), self.active.zeroed_bytes)
+        zeros::write_after(&*segment.store, &[], step, self.active.zeroed_bytes)
             .map_err(|source| self.failed("write", &segment.path, source))?;
         self.active.zeroed_bytes += step;
         // Sync now, so that the next append's sync is fast.

@@ -1,6 +1,29 @@
 //! Zeros to write, without memory of that size.
 
+use super::disk::DiskFile;
+use std::io;
+
 static PIECE: [u8; 64 << 10] = [0; 64 << 10];
+
+/// Writes `parts` and then `bytes` zeros, with a call for each further piece of zeros. Linux caches one large write as
+/// one large folio, and each small write and sync within it then goes through all of its blocks.
+pub(super) fn write_after(
+    file: &dyn DiskFile,
+    parts: &[&[u8]],
+    bytes: u64,
+    position_bytes: u64,
+) -> io::Result<()> {
+    let mut pieces = self::parts(bytes).into_iter();
+    let Some(first) = pieces.next() else { return file.write_at(parts, position_bytes) };
+    let parts = [parts, &[first]].concat();
+    file.write_at(&parts, position_bytes)?;
+    let mut end = position_bytes + parts.iter().map(|part| part.len() as u64).sum::<u64>();
+    for piece in pieces {
+        file.write_at(&[piece], end)?;
+        end += piece.len() as u64;
+    }
+    Ok(())
+}
 
 /// `bytes` zeros as the parts of a vectored write.
 pub(super) fn parts(bytes: u64) -> Vec<&'static [u8]> {

@@ -116,6 +116,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The file cannot be written.
+    #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
     pub fn write_ports(
         &self,
         rpc: SocketAddr,
@@ -126,7 +127,10 @@ impl DataDir {
         let ports = Ports { pid, node_id, rpc, http, kafka, dns };
         let mut text = serde_json::to_vec_pretty(&ports).expect("addresses are plain values");
         text.push(b'\n');
-        write_whole(&self.path, PORTS, &text)
+        // Not synced: the file means nothing after a power cut, and clients wait for it.
+        let new = self.path.join(format!("{PORTS}.new"));
+        fs::write(&new, text)
+            .and_then(|()| fs::rename(&new, self.path.join(PORTS)))
             .map_err(|source| DataDirError::at(self.path.join(PORTS), source))
     }
 

@@ -149,7 +149,8 @@ impl Drop for FenceGuard<'_> {
     fn drop(&mut self) {
         let mut state = locked(&self.fence.state);
         state.held -= 1;
-        if state.held == 0 {
+        // Only a newer generation can be waiting. Notifying is a system call, also if none is.
+        if state.held == 0 && state.current != state.holder {
             self.fence.released.notify_all();
         }
     }

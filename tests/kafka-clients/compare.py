@@ -1,4 +1,8 @@
-"""duramen beside Apache Kafka, which syncs each append here too: Kafka's own tools with their defaults, in turns."""
+"""duramen beside Apache Kafka, which syncs each append here too: Kafka's own tools with their defaults, in turns.
+
+On two processors, Java's compiler takes one of them for the first ten seconds of a tool. So the producer also has a long
+run, of which only the last third counts.
+"""
 
 import os
 import re
@@ -48,6 +52,10 @@ def loads(turn: int) -> Iterator[Load]:
         read = f"ConsumerPerformance {topic} --group of-{size}-{turn}"
         # Start, end, MB, MB/s, records, records/s.
         yield Load(f"read {size} B, records/s", read, r"(?m)^\d{4}-(?:[^,]*, ){5}([\d.]+)", count)
+    for size, count in ((100, 6_000_000), (1024, 900_000)):
+        produce = f"ProducerPerformance --topic warm-{size}-{turn} --num-records {count} --record-size {size}"
+        produce += f" --throughput -1 --warmup-records {count * 2 // 3}"
+        yield Load(f"produce {size} B, warmed up", produce, r"steady state records sent, ([\d.]+) records/sec", count)
     latency = f"EndToEndLatency --topic latency-{turn} --num-records 2000 --producer-acks all --record-size 100"
     yield Load("end to end, p50 in ms", latency, r"50th = ([\d.]+)", 2_000)
 
