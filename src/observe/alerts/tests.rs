@@ -15,6 +15,7 @@ struct Load {
     errors: u64,
     restarts: u64,
     is_follower_stuck: bool,
+    leads: bool,
 }
 
 const USUAL: Load = Load {
@@ -24,6 +25,7 @@ const USUAL: Load = Load {
     errors: 0,
     restarts: 0,
     is_follower_stuck: false,
+    leads: true,
 };
 
 #[derive(Default)]
@@ -54,7 +56,7 @@ impl World {
             sample.flush_time += Duration::from_millis(10 * load.flush_ms);
             sample.errors += load.errors;
             sample.restarts += load.restarts;
-            sample.leads_up_to = Some(RaftIndex(sample.flushes));
+            sample.leads_up_to = load.leads.then_some(RaftIndex(sample.flushes));
             if !load.is_follower_stuck {
                 sample.followers = vec![(NodeId(2), RaftIndex(sample.flushes - 1))];
             }
@@ -128,4 +130,20 @@ fn restarts_and_unexplained_errors_raise_alerts() {
         world.run(MINUTE, Load { errors: 10, ..USUAL }),
         ["orders/0 rejects or fails 5.0 requests/s, usually 0.0", "restarts ended"]
     );
+}
+
+#[test]
+fn a_follower_that_catches_up_and_then_leads_has_no_flood() {
+    let mut world = World::of(1);
+    world.run(MINUTE, Load { records: 50_000, leads: false, ..USUAL });
+    assert_eq!(world.run(MINUTE, USUAL), [""; 0]);
+}
+
+#[test]
+fn a_flood_is_no_longer_current_while_its_alert_lingers() {
+    let mut world = World::of(1);
+    let during = world.run(MINUTE, Load { records: 50_000, ..USUAL });
+    assert!(world.alerts.list()[0].worst.departure.is_current);
+    assert_eq!(world.run(1, USUAL), during);
+    assert!(!world.alerts.list()[0].worst.departure.is_current);
 }

@@ -17,7 +17,7 @@ const PLACES: [(&str, u32); 5] =
 /// The directory of a release, unpacked.
 fn fixture(name: &str) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/0.1.0");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let packed = root.join(name).with_extension("tar.gz");
     let mut tar = Command::new("tar");
     let status = tar.arg("-xzf").arg(&packed).arg("-C").arg(directory.path()).status();
@@ -112,17 +112,17 @@ fn opens_whole(name: &str) {
 
 #[test]
 fn a_directory_of_the_first_release_that_was_stopped_opens_whole() {
-    opens_whole("stopped");
+    opens_whole("0.1.0/stopped");
 }
 
 #[test]
 fn a_directory_of_the_first_release_that_was_killed_opens_whole() {
-    opens_whole("killed");
+    opens_whole("0.1.0/killed");
 }
 
 #[test]
 fn an_upgraded_cluster_keeps_its_protocol_until_it_is_told_to_finish() {
-    let fixture = fixture("stopped");
+    let fixture = fixture("0.1.0/stopped");
     let node = Binary::start(&fixture.path().join("n0"));
     until_healthy(&node);
     let protocols = || {
@@ -149,7 +149,7 @@ fn assert_whole_but_for_new_topics(node: &Binary, fixture: &Path) {
 
 #[test]
 fn a_cluster_of_the_first_release_opens_whole_on_every_node() {
-    let fixture = fixture("cluster");
+    let fixture = fixture("0.1.0/cluster");
     let network = std::process::id().to_le_bytes();
     let gossip = |n: usize| format!("127.{}.{}.{}:8401", network[0] | 1, network[1], n + 100);
     let directory = |n: usize| -> PathBuf { fixture.path().join(format!("n{n}")) };
@@ -175,7 +175,7 @@ fn a_cluster_of_the_first_release_opens_whole_on_every_node() {
 /// Sends the second batch of an idempotent producer again, exactly as before the upgrade.
 #[test]
 fn a_batch_sent_again_after_the_upgrade_is_stored_once() {
-    let fixture = fixture("killed");
+    let fixture = fixture("0.1.0/killed");
     let node = Binary::start(&fixture.path().join("n0"));
     let before = expected(fixture.path(), "orders", 2);
     crate::harness::on_a_system(writer::send_numbered_again(node.rpc.clone())).unwrap();
@@ -184,7 +184,7 @@ fn a_batch_sent_again_after_the_upgrade_is_stored_once() {
 
 #[test]
 fn a_program_written_for_the_first_release_still_works() {
-    let fixture = fixture("stopped");
+    let fixture = fixture("0.1.0/stopped");
     let directory = tempfile::tempdir().unwrap();
     let node = Binary::start(directory.path());
     ask(&node, &["topic", "create", "orders", "--partitions", "3"]);
@@ -193,4 +193,19 @@ fn a_program_written_for_the_first_release_still_works() {
         let then = expected(fixture.path(), "orders", partition);
         assert_eq!(records(&node, "orders", partition), then);
     }
+}
+
+#[test]
+fn groups_and_queues_of_the_second_release_continue_also_with_more_shards() {
+    let fixture = fixture("0.2.0/services");
+    let node = Binary::start(&fixture.path().join("n0"));
+    until_healthy(&node);
+    assert_eq!(ask(&node, &["consume", "log", "--group", "billing"]), b"unread\n");
+    let next = || lines(&ask(&node, &["queue", "dequeue", "mail/a", "--ack"])).remove(0);
+    assert_eq!(next()["payload"], "first");
+    ask(&node, &["cluster", "finish-upgrade"]);
+    ask(&node, &["queue", "namespace", "resize", "mail", "--shards", "3"]);
+    ask(&node, &["queue", "enqueue", "mail/a", "duplicate", "--unique", "key"]);
+    assert_eq!(next()["payload"], "second");
+    assert_eq!(lines(&ask(&node, &["queue", "stats", "mail"]))[0]["queues"], serde_json::json!([]));
 }
