@@ -47,7 +47,8 @@ use std::process::ExitCode;
 /// A durable commit log in one binary.
 ///
 /// Without a subcommand it runs a node: data in ./duramen-data, gRPC on 127.0.0.1:8400, HTTP on
-/// 127.0.0.1:8080. Every acknowledged record is on stable storage.
+/// 127.0.0.1:8080, Kafka's protocol on 127.0.0.1:9092. Every acknowledged record is on stable
+/// storage.
 #[derive(Debug, Parser)]
 #[command(name = "duramen", version = version::SHORT)]
 #[command(args_conflicts_with_subcommands = true, args_override_self = true)]

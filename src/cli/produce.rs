@@ -12,7 +12,7 @@ use super::{Class, ClusterAddress, Failure, block_on, stdout};
 use crate::guards::chance_of_machine;
 use crate::log::batch::Compression;
 use crate::model::{Clock, SystemClock};
-use crate::ops::settings::{ByteSize, parse_duration};
+use crate::ops::settings::ByteSize;
 use crate::wire::client::{ClusterClient, ProducerOptions};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
@@ -78,7 +78,7 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "N|key|any", value_parser = partition, requires_if("key", "keys"))]
     partition: Option<Partition>,
     /// How long to retry a batch, with new leaders if necessary.
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_duration)]
     deadline: Duration,
     /// Do not number the batches, and do not resend a batch that was not answered. By default,
     /// batches are numbered, so that each is stored once even if it is sent several times.
@@ -132,10 +132,9 @@ fn header(text: &str) -> Result<(String, Vec<u8>), String> {
     Ok((name.to_owned(), value.as_bytes().to_vec()))
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
-    parse_duration(text)
-        .filter(|time| !time.is_zero())
-        .ok_or_else(|| "expected a time with its unit, such as 500ms, 30s or 5m".into())
+fn positive_duration(text: &str) -> Result<Duration, String> {
+    let time = super::duration::duration(text)?;
+    if time.is_zero() { Err("expected a time above zero, such as 30s".into()) } else { Ok(time) }
 }
 
 /// Appends all lines or values.
@@ -326,6 +325,7 @@ fn with_place(
         return failure;
     }
     let mut place = match totals.records {
+        0 if unknown > 0 => "no record is acknowledged".into(),
         0 => "no record is stored".into(),
         1 => "acknowledged 1 record".into(),
         records => format!("acknowledged {records} records"),
@@ -335,7 +335,8 @@ fn with_place(
     }
     let mut advice = Vec::new();
     if unknown > 0 {
-        place += &format!("; {unknown} more were sent and may or may not be stored");
+        let were = if unknown == 1 { "was" } else { "were" };
+        place += &format!("; {unknown} {were} sent without an answer and may be stored");
         let which = match args.number() {
             None => " -o -5000 (the last ones of each partition)".into(),
             Some(partition) => {
@@ -408,7 +409,7 @@ mod tests {
         let failure = with_place(failure, totals(), 40, false, &args());
         let text = failure.to_string();
         assert!(text.contains("acknowledged 1000 records at offsets 5..=1004"), "{text}");
-        assert!(text.contains("40 more were sent and may or may not be stored"), "{text}");
+        assert!(text.contains("40 were sent without an answer and may be stored"), "{text}");
         assert!(text.contains("duramen consume log -o 1005"), "{text}");
         assert!(
             text.contains("line 1001 of words, without the lines that are stored already"),

@@ -78,8 +78,9 @@ pub fn group_trouble(
                 "it has no leader{lost}, although a majority of its {all} can be reached from here"
             ),
             since: Some(since),
-            next: "its replicas go on with electing one".into(),
-            advice: "ask the other nodes the same; `duramen cluster status` shows where they are"
+            next: "its replicas keep trying to elect one".into(),
+            advice: "ask the other nodes the same, as their replicas may be quarantined; \
+                     `duramen cluster status` shows where they are"
                 .into(),
         },
         since => GroupTrouble {
@@ -128,7 +129,7 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &Facts) -> Vec<Expla
     let mut found = Vec::new();
     if known.status.role == ReplicaRole::Learner {
         found.push(Explanation {
-            sentence: "this replica is new: it is being brought up, and does not vote yet".into(),
+            sentence: "this replica is new: it is catching up, and does not vote yet".into(),
             next: "it votes when it has everything".into(),
             ..said(known.path(), Reason::CatchingUp)
         });
@@ -138,7 +139,7 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &Facts) -> Vec<Expla
     }
     for new in known.status.replicas.iter().filter(|one| one.is_learner) {
         found.push(Explanation {
-            sentence: format!("a new replica is being brought up: {}", lacks(new, known, facts)),
+            sentence: format!("a new replica is catching up: {}", lacks(new, known, facts)),
             next: "it votes when it has everything; no other replica is moved before".into(),
             ..said(known.path(), Reason::CatchingUp)
         });
@@ -153,7 +154,7 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &Facts) -> Vec<Expla
                 plural(known.group.voters.len(), "replica"),
                 lost.join(", ")
             ),
-            next: "what is missing there is brought up when it is back".into(),
+            next: "the replica catches up when it is back".into(),
             advice: "start it again; one that is lost for good: duramen node replace NODE".into(),
             ..said(known.path(), Reason::ReplicaMissing)
         });

@@ -50,13 +50,13 @@ impl<'de> Visitor<'de> for TextVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Text, A::Error> {
-        let (Some((key, encoded)), None) =
-            (map.next_entry::<String, String>()?, map.next_key::<String>()?)
-        else {
-            return Err(A::Error::custom(r#"bytes are an object of one field, "base64""#));
+        let wrong = || {
+            A::Error::custom(r#"expected a string or {"base64": "…"}: send other JSON as a string"#)
         };
-        if key != "base64" {
-            return Err(A::Error::unknown_field(&key, &["base64"]));
+        map.next_key::<String>()?.filter(|key| key == "base64").ok_or_else(wrong)?;
+        let encoded: String = map.next_value()?;
+        if map.next_key::<String>()?.is_some() {
+            return Err(wrong());
         }
         let bytes = STANDARD.decode(encoded).map_err(A::Error::custom)?;
         Ok(Text(bytes.into()))

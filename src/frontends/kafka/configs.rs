@@ -140,6 +140,13 @@ pub fn set(
     Ok(())
 }
 
+/// Returns the settings that Kafka's clients see to their defaults. Others, such as plugins, stay.
+pub fn reset(settings: &mut TopicSettings) {
+    for ours in MAPPED.map(|(_, ours, _)| ours).into_iter().chain(["durability"]) {
+        settings.0.entry(ours.to_owned()).and_modify(String::clear);
+    }
+}
+
 fn is_compacted(settings: &BTreeMap<String, String>) -> bool {
     UNLIMITED.iter().all(|(key, value)| settings.get(*key).is_some_and(|own| own == value))
 }
@@ -244,6 +251,14 @@ mod tests {
         let all = describe(&TopicSettings(settings), 3, &defaults());
         let found = all.into_iter().find(|config| config.name == name).unwrap();
         (found.value, found.is_own)
+    }
+
+    #[test]
+    fn a_reset_keeps_the_settings_that_clients_do_not_see() {
+        let all = [("durability", "os"), ("plugins", "schema"), ("retention_age", "1d")];
+        let mut settings = TopicSettings(all.map(|(key, value)| (key.into(), value.into())).into());
+        reset(&mut settings);
+        assert_eq!(settings.0.into_values().collect::<Vec<_>>(), ["", "schema", ""]);
     }
 
     #[test]

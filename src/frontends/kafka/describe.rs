@@ -76,9 +76,7 @@ impl<T: TopicsApi> Session<T> {
         let before = self.settings_of(name)?;
         let mut settings = before.clone();
         if is_whole {
-            // Kafka's clients do not see a topic's plugins, so they cannot mean to remove them.
-            let shown = settings.0.iter_mut().filter(|(key, _)| !key.starts_with("plugin"));
-            shown.for_each(|(_, value)| value.clear());
+            configs::reset(&mut settings);
         }
         for (name, value) in changes {
             let set = configs::set(&mut settings, name, value, &self.app.limits.defaults);

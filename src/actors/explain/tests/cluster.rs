@@ -125,7 +125,7 @@ fn a_replica_that_is_brought_up_or_lost_is_told_though_records_are_stored() {
     facts.partitions[0].status.replicas = vec![progress(4, 500, true)];
     let explanation = of_node(&facts);
     assert_eq!(explanation.reason, Reason::CatchingUp);
-    assert_eq!(explanation.sentence, "a new replica is being brought up: node 4 lacks 500 entries");
+    assert_eq!(explanation.sentence, "a new replica is catching up: node 4 lacks 500 entries");
     let explanation = of_node(&of_three(ReplicaRole::Learner, Some(2), &[2, 3]));
     assert_eq!(explanation.reason, Reason::CatchingUp, "the new one says so itself");
 
