@@ -1,6 +1,6 @@
 //! Merges the messages of several nodes into one order, from taps or from the nodes' log files.
 
-use super::merge::{Merge, RECEIVED};
+use super::merge::{HOLD_BACK, Merge, RECEIVED};
 use super::tap::{TapArgs, as_text};
 use super::{Class, Failure, block_on, failed, json_line, stdout};
 use crate::model::escape::one_line;
@@ -11,11 +11,9 @@ use serde_json::Value;
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// How long a message is held back for earlier ones of other nodes.
-const HOLD_BACK: Duration = Duration::from_millis(300);
 /// Responses that may wait to be merged. Beyond that the taps pause, and nodes drop messages.
 const WAITING_MAX: usize = 1024;
 /// Lines read ahead from each log: more than a node logs in the time by which a line can be late.
@@ -167,22 +165,18 @@ async fn pass_on(
 async fn print(mut page: Page, mut responses: Responses) -> Result<(), Failure> {
     let mut merge = Merge::new(page.names.len());
     let mut dropped = vec![0; page.names.len()];
-    let mut newest = i64::MIN;
+    let start = Instant::now();
     loop {
         let next = tokio::time::timeout(HOLD_BACK, responses.recv()).await;
         let is_over = matches!(next, Ok(None));
-        let until = match next {
-            Ok(Some((source, response))) => {
-                note_dropped(&page.names[source], &mut dropped[source], response.dropped);
-                for envelope in response.envelopes {
-                    newest = newest.max(envelope.time_ms);
-                    merge.push(source, envelope);
-                }
-                newest.saturating_sub(HOLD_BACK.as_millis() as i64)
+        let now = if is_over { Duration::MAX } else { start.elapsed() };
+        if let Ok(Some((source, response))) = next {
+            note_dropped(&page.names[source], &mut dropped[source], response.dropped);
+            for envelope in response.envelopes {
+                merge.push(source, envelope, now);
             }
-            Ok(None) | Err(_) => i64::MAX,
-        };
-        while let Some((source, envelope)) = merge.next(until) {
+        }
+        while let Some((source, envelope)) = merge.next(now) {
             if !page.write(source, &envelope)? {
                 return page.flush().map(drop);
             }
@@ -234,11 +228,11 @@ pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
                 })?;
                 // Skips other lines, and a last one that is cut off.
                 if let Some(envelope) = logged(&line).filter(&wanted) {
-                    merge.push(source, envelope);
+                    merge.push(source, envelope, Duration::ZERO);
                 }
             }
         }
-        let Some((source, envelope)) = merge.next(i64::MAX) else { break };
+        let Some((source, envelope)) = merge.next(Duration::MAX) else { break };
         if !page.write(source, &envelope)? {
             break;
         }

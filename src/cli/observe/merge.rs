@@ -1,9 +1,14 @@
-//! Merges messages of several nodes by time, but never shows one as
-//! received before it was sent, however far the clocks differ. Pure.
+//! Merges messages of several nodes by time, but shows the sending
+//! of a message before its receipt, however far the clocks differ. Pure.
 
 use crate::wire::pb::duramen::v1::Envelope;
 use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
 
+/// How long a message is held back for earlier ones of other nodes.
+pub const HOLD_BACK: Duration = Duration::from_millis(300);
+/// How long a received message is held back until its sender reports it. The sender may be dead, or not tapped.
+const SENDER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Sent messages that are remembered until they are received. At this limit all are forgotten.
 const SENT_MAX: usize = 65_536;
 /// The actor message with what a peer has sent.
@@ -14,7 +19,10 @@ pub const SENT: &str = "Carry";
 /// Merges messages of several sources, each in its own order.
 #[derive(Debug, Default)]
 pub struct Merge {
-    sources: Vec<VecDeque<Envelope>>,
+    /// Each message with the time at which it arrived here.
+    sources: Vec<VecDeque<(Envelope, Duration)>>,
+    /// Whether the sources report the messages that they send; a filter may exclude those.
+    has_senders: bool,
     /// How often each message is sent by queued entries.
     to_be_sent: HashMap<String, usize>,
     /// How often each was sent by returned entries, and not received since.
@@ -27,15 +35,17 @@ impl Merge {
         Self { sources: vec![VecDeque::new(); sources], ..Self::default() }
     }
 
-    /// Takes a message.
-    pub fn push(&mut self, source: usize, envelope: Envelope) {
+    /// Takes a message. `now` counts from the start of the merge.
+    pub fn push(&mut self, source: usize, envelope: Envelope, now: Duration) {
+        self.has_senders |= envelope.message == SENT;
         for message in messages_sent(&envelope) {
             *self.to_be_sent.entry(message.to_owned()).or_default() += 1;
         }
         let queue = &mut self.sources[source];
         let key = |envelope: &Envelope| (envelope.time_ms, envelope.id);
-        let behind = queue.iter().rev().take_while(|known| key(known) > key(&envelope)).count();
-        queue.insert(queue.len() - behind, envelope);
+        let behind =
+            queue.iter().rev().take_while(|(known, _)| key(known) > key(&envelope)).count();
+        queue.insert(queue.len() - behind, (envelope, now));
     }
 
     /// How many messages of a source are queued.
@@ -43,27 +53,34 @@ impl Merge {
         self.sources[source].len()
     }
 
-    /// The next message and its source, unless it is later than this (Unix time, unit: milliseconds).
-    pub fn next(&mut self, until_ms: i64) -> Option<(usize, Envelope)> {
+    /// The next message and its source, unless it is still held back. [`Duration::MAX`] releases all.
+    pub fn next(&mut self, now: Duration) -> Option<(usize, Envelope)> {
         let mut heads: Vec<(i64, usize)> = Vec::with_capacity(self.sources.len());
         for (source, queue) in self.sources.iter().enumerate() {
-            heads.extend(queue.front().map(|envelope| (envelope.time_ms, source)));
+            heads.extend(queue.front().map(|(envelope, _)| (envelope.time_ms, source)));
         }
         heads.sort_unstable();
-        let first = *heads.first().filter(|(time_ms, _)| *time_ms <= until_ms)?;
-        let ready = heads.iter().find(|(_, source)| !self.is_early(&self.sources[*source][0]));
+        let ready = heads.iter().find(|(_, source)| !self.is_early(&self.sources[*source][0].0));
         // If the record of a sending was lost, all can seem early: go by time.
-        let (_, source) = *ready.unwrap_or(&first);
-        let envelope = self.sources[source].pop_front()?;
+        let (_, source) = *ready.or(heads.first())?;
+        let (envelope, arrived) = self.sources[source].front()?;
+        let awaits_sender = self.has_senders && self.lacks_sending(envelope);
+        if now < *arrived + if awaits_sender { SENDER_WAIT_MAX } else { HOLD_BACK } {
+            return None;
+        }
+        let (envelope, _) = self.sources[source].pop_front()?;
         self.note(&envelope);
         Some((source, envelope))
     }
 
     /// Whether this was received, while its sending is still queued.
     fn is_early(&self, envelope: &Envelope) -> bool {
-        envelope.message == RECEIVED
-            && !self.sent.contains_key(&envelope.shown)
-            && self.to_be_sent.contains_key(&envelope.shown)
+        self.lacks_sending(envelope) && self.to_be_sent.contains_key(&envelope.shown)
+    }
+
+    /// Whether this was received, and its sending has not been returned.
+    fn lacks_sending(&self, envelope: &Envelope) -> bool {
+        envelope.message == RECEIVED && !self.sent.contains_key(&envelope.shown)
     }
 
     fn note(&mut self, envelope: &Envelope) {
@@ -117,9 +134,9 @@ mod tests {
     fn merged(all: Vec<Vec<Envelope>>) -> Vec<(usize, u64)> {
         let mut merge = Merge::new(all.len());
         for (source, envelope) in all.into_iter().enumerate() {
-            envelope.into_iter().for_each(|envelope| merge.push(source, envelope));
+            envelope.into_iter().for_each(|envelope| merge.push(source, envelope, Duration::ZERO));
         }
-        std::iter::from_fn(|| merge.next(i64::MAX))
+        std::iter::from_fn(|| merge.next(Duration::MAX))
             .map(|(source, envelope)| (source, envelope.id))
             .collect()
     }
@@ -154,8 +171,24 @@ mod tests {
     #[test]
     fn what_is_too_new_waits() {
         let mut merge = Merge::new(1);
-        merge.push(0, sent(1, 20, VOTE));
-        assert_eq!(merge.next(19), None);
-        assert!(merge.next(20).is_some());
+        merge.push(0, sent(1, 20, VOTE), Duration::ZERO);
+        assert_eq!(merge.next(HOLD_BACK / 2), None);
+        assert!(merge.next(HOLD_BACK).is_some());
+    }
+
+    #[test]
+    fn a_received_message_waits_for_a_slow_sender_but_not_for_ever() {
+        let ids = |merge: &mut Merge, now| -> Vec<u64> {
+            std::iter::from_fn(|| merge.next(now)).map(|(_, envelope)| envelope.id).collect()
+        };
+        let (mut merge, late) = (Merge::new(2), HOLD_BACK * 4);
+        for envelope in [sent(1, 10, VOTE), received(2, 13, ANSWER), received(3, 14, ANSWER)] {
+            merge.push(0, envelope, Duration::ZERO);
+        }
+        assert_eq!(ids(&mut merge, late), [1]);
+        merge.push(1, received(8, 11, VOTE), late);
+        merge.push(1, sent(9, 12, ANSWER), late);
+        assert_eq!(ids(&mut merge, late + HOLD_BACK), [8, 9, 2]);
+        assert_eq!(ids(&mut merge, SENDER_WAIT_MAX), [3]);
     }
 }

@@ -54,8 +54,8 @@ pub struct TapArgs {
     pub(super) sequence: bool,
     #[command(flatten)]
     pub(super) shape: Shape,
-    /// gRPC addresses of the nodes. Messages of several nodes are merged by time, but a message is
-    /// never shown as received before it was sent [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
+    /// gRPC addresses of the nodes. Messages of several nodes are merged by time, and a received message
+    /// waits up to 5 s to be shown after its sending [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
     #[arg(
         long,
         visible_alias = "rpc-addr",

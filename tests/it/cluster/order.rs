@@ -49,10 +49,13 @@ impl Process {
         })
     }
 
+    fn partition(&self) -> Option<pb::PartitionPlacement> {
+        self.status()?.topics.first()?.partitions.first().cloned()
+    }
+
     /// The leader of the topic `log`, and its term.
     fn leader(&self) -> Option<(u32, u64)> {
-        let status = self.status()?;
-        let partition = status.topics.first()?.partitions.first()?.clone();
+        let partition = self.partition()?;
         (partition.leader > 0).then_some((partition.leader, partition.term))
     }
 }
@@ -62,6 +65,18 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// The leader of the topic `log` and its term, once that is the preferred one: any other is about to hand over.
+fn settled_leader(nodes: &[Process]) -> (u32, u64) {
+    let mut known = None;
+    until("the preferred replica leads", || {
+        known = nodes[0].leader();
+        let preferred = nodes[0].partition().map(|partition| partition.replicas[0].node);
+        known.is_some_and(|(node, _)| Some(node) == preferred)
+            && nodes[1..].iter().all(|node| node.leader() == known)
+    });
+    known.unwrap()
 }
 
 /// A message of the group of the topic `log`, as a node sends or receives it.
@@ -129,25 +144,32 @@ fn every_message_of_a_fail_over_is_read_in_order_from_three_nodes_and_from_their
         .unwrap();
     let read = || std::fs::read_to_string(&told).unwrap();
     until("all three are tapped", || {
+        // The replicas of an idle partition send nothing.
+        run(&["produce", "log", "wake up", "--addr", &addresses[0]], b"");
         let shown = read();
         (1..=3).all(|number| shown.contains(&format!("  n{number}  ")))
     });
 
-    let (leader, before) = nodes[0].leader().unwrap();
+    let (leader, before) = settled_leader(&nodes);
     let dead = nodes.remove(leader as usize - 1);
     let logs = (1..=3).map(|n| directory.path().join(format!("n{n}.log")).display().to_string());
     let logs = logs.collect::<Vec<_>>().join(",");
     assert!(dead.log.exists());
     drop(dead);
-    let mut after = None;
-    until("another one leads", || {
-        after = nodes[0].leader().filter(|(node, term)| *node != leader && *term > before);
-        after.is_some()
+    let mut election = None;
+    until("the tap shows a whole election, in order", || {
+        // The winner may have handed over since, which needs no pre-vote.
+        let (shown, latest) = (read(), nodes[0].leader().map_or(0, |(_, term)| term));
+        let terms =
+            |winner| (before + 1..=latest).map(move |term| (winner, 6 - winner - leader, term));
+        let mut possible = (1..=3).filter(|node| *node != leader).flat_map(terms);
+        election = possible.find(|&(winner, voter, term)| {
+            missing(&shown, &fail_over(winner, voter, term)).is_none()
+        });
+        election.is_some()
     });
-    let (winner, term) = after.unwrap();
-    let voter = 6 - winner - leader;
+    let (winner, voter, term) = election.unwrap();
     let steps = fail_over(winner, voter, term);
-    until("the tap has told it to its end, in order", || missing(&read(), &steps).is_none());
     tap.kill().unwrap();
     tap.wait().unwrap();
 
