@@ -3,22 +3,12 @@
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test as base, expect } from "@playwright/test";
 
 const BINARY = process.env.BINARY ?? "duramen";
 export const GOSSIP_KEY = "5a".repeat(32);
-
-/** For gossip, whose port a node does not tell if it chooses one itself. */
-async function freePort() {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
-  await once(server.close(), "close");
-  return port;
-}
 
 export class Nodes {
   directory = mkdtempSync(join(tmpdir(), "duramen-console-"));
@@ -41,9 +31,12 @@ export class Nodes {
   /** Starts a node; all but the first join the first. @param {string[]} flags */
   async start(...flags) {
     const name = `n${this.urls.length + 1}`;
-    const free = ["rpc", "http", "kafka", "dns"].map((port) => `--${port}-addr=127.0.0.1:0`);
-    flags.push(`--gossip-addr=127.0.0.1:${await freePort()}`);
-    if (this.urls.length) flags.push("--join", JSON.parse(this.run("cluster status --json")).nodes[0].gossip_addr);
+    const free = ["rpc", "http", "kafka", "dns", "gossip"].map((port) => `--${port}-addr=127.0.0.1:0`);
+    if (this.urls.length) {
+      const first = () => JSON.parse(this.run("cluster status --json")).nodes[0].gossip_addr;
+      await expect.poll(first).not.toMatch(/:0$/);
+      flags.push("--join", first());
+    }
     const line = ["serve", "--data-dir", name, "--node-name", name, ...free, ...flags];
     const log = openSync(base.info().outputPath(`${name}.log`), "w");
     const env = { DURAMEN_GOSSIP_KEY: GOSSIP_KEY };
@@ -86,6 +79,7 @@ export class Nodes {
   /** Creates a little of everything. Order N of 3,000 is in partition N % 3, and from N seconds after 2025 began. */
   async fill() {
     this.run("topic create orders --partitions 3");
+    this.run("cluster health --exit-when-healthy");
     const orders = Array.from({ length: 3000 }, (_, order) => ({
       key: `customer-${order % 300}`,
       value: JSON.stringify({

@@ -75,6 +75,7 @@ test("a token permits in the console what it permits elsewhere", async ({ page, 
   await press("Close");
   for (const name of ["Actors", "Settings", "Crashes", "Alerts", "Services", "Cluster"]) {
     await follow(name);
+    await expect(page.locator("[aria-current]").first()).toHaveText(name);
     await sees("Not permitted");
   }
   await press("Sign out");

@@ -3,10 +3,11 @@
 use serde_json::Value;
 use std::process::Command;
 
+/// Measures for long enough that a debug build on a busy machine answers some requests.
 fn bench(arguments: &[&str]) -> Vec<Value> {
     let home = tempfile::tempdir().unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_duramen"))
-        .args(["bench", "--json", "--size", "100", "--seconds", "0.3", "--warmup", "0.05"])
+        .args(["bench", "--json", "--size", "100", "--seconds", "1.5", "--warmup", "0.05"])
         .args(["--connections", "4", "--dir"])
         .arg(home.path())
         .args(arguments)
