@@ -7,11 +7,11 @@
 //!
 //! Every change of the disk is made inside the fence, so that a hung thread that was replaced can no longer write.
 
-use super::Install;
-use super::jobs::{self, AppendJob, Job, NoJob, Queue, Report, Sent, Tended};
+use super::jobs::{self, Job, NoJob, Queue, Report, Sent, Tended};
 use super::measured::Measured;
 use super::plan::{Counted, LogPlan};
 use super::worker::{Stop, Worker};
+use super::{Append, Install};
 use crate::actors::explain::SLOW_FLUSH;
 use crate::actors::published::Phase;
 use crate::actors::raft::{
@@ -310,8 +310,8 @@ impl FlushThread {
         Ok(None)
     }
 
-    fn append(&mut self, job: AppendJob) -> Result<(), Stop> {
-        let AppendJob { number, hard_state, install, entries, traces } = job;
+    fn append(&mut self, job: Append) -> Result<(), Stop> {
+        let Append { number, hard_state, install, entries, traces } = job;
         let pass = self.pass.clone();
         let _fenced = pass.enter()?;
         let plan = Arc::clone(&self.plan);

@@ -1,6 +1,6 @@
 //! The jobs for the flush thread, each stamped like a message between actors, and its reports.
 
-use super::Install;
+use super::Append;
 use super::crew::{Crew, Errand};
 use super::flush::{self, FlushThread};
 use super::plan::LogPlan;
@@ -8,8 +8,7 @@ use crate::actors::raft::LogReady;
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
 use crate::model::{Disposition, RaftIndex};
-use crate::observe::{Handled, MailLoad, Mailbox, Mishap, Posted, Recorder, Stamp, TraceContext};
-use crate::raft::HardState;
+use crate::observe::{Handled, Mail, MailLoad, Mailbox, Mishap, Posted, Recorder, Stamp};
 use crate::supervision::mail;
 use actix::Message;
 use std::collections::VecDeque;
@@ -20,21 +19,13 @@ use std::time::Duration;
 /// What the thread is asked to do.
 #[derive(Debug)]
 pub(in crate::actors::log) enum Job {
-    Append(AppendJob),
+    Append(Append),
     Wait(Duration),
     AwaitSpace {
         needed_bytes: u64,
     },
     /// With the table of producers to save first.
     Tend(Option<(RaftIndex, ProducerTable)>),
-}
-
-pub(in crate::actors::log) struct AppendJob {
-    pub number: u64,
-    pub hard_state: Option<HardState>,
-    pub install: Option<Box<Install>>,
-    pub entries: Vec<Entry>,
-    pub traces: Vec<TraceContext>,
 }
 
 /// What the flush thread reports to its actor.
@@ -60,13 +51,6 @@ pub enum Report {
 pub struct Tended {
     /// The oldest entry that the log still has.
     pub first_index: RaftIndex,
-}
-
-impl fmt::Debug for AppendJob {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { number, entries, .. } = self;
-        write!(f, "number {number}, {} entries, {}B", entries.len(), super::bytes_of(entries))
-    }
 }
 
 impl fmt::Debug for Report {
@@ -95,7 +79,7 @@ impl Job {
     /// Whether the job is brief and carries no records, like a vote or housekeeping.
     fn is_brief(&self) -> bool {
         match self {
-            Self::Append(AppendJob { install, entries, .. }) => {
+            Self::Append(Append { install, entries, .. }) => {
                 let is_data = |entry: &Entry| matches!(entry.payload, EntryPayload::Data(_));
                 install.is_none() && !entries.iter().any(is_data)
             }
@@ -106,10 +90,7 @@ impl Job {
 
     fn load(&self) -> MailLoad {
         match self {
-            Self::Append(append) => MailLoad {
-                items: append.entries.len() as u32,
-                bytes: super::bytes_of(&append.entries),
-            },
+            Self::Append(append) => append.load(),
             Self::Wait(_) | Self::AwaitSpace { .. } | Self::Tend(_) => MailLoad::default(),
         }
     }
@@ -133,7 +114,10 @@ impl Sent {
         let Self { stamp, job, posted } = self;
         drop(posted);
         let name = job.name();
-        let show = || format!("{job:?}");
+        let show = || match &job {
+            Job::Append(append) => format!("{append:?}"),
+            job => format!("{job:?}"),
+        };
         let handled = recorder.begin(&stamp, name, job.load(), show);
         match recorder.mishap(name) {
             Some(Mishap::Panic(text)) => panic!("{text}"),

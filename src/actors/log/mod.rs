@@ -23,7 +23,7 @@ use crate::raft::HardState;
 use crate::supervision::{Backoff, ChildSpec, Line, Restart, Seat, mail, receives};
 use actix::prelude::*;
 use arc_swap::ArcSwapOption;
-use jobs::{AppendJob, Job, Jobs};
+use jobs::{Job, Jobs};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +64,7 @@ pub struct Append {
     /// Written first.
     pub hard_state: Option<HardState>,
     /// Resets the log before the entries are written.
-    pub install: Option<Install>,
+    pub install: Option<Box<Install>>,
     /// Contiguous. If the log already has the first index, it is truncated there first.
     pub entries: Vec<Entry>,
     /// The trace spans that the flush belongs to, if any.
@@ -169,7 +169,7 @@ impl fmt::Debug for Append {
         if let Some(last) = entries.last() {
             write!(f, ", to term {} index {}", last.term.0, last.index.0)?;
         }
-        if let Some(Install { start, .. }) = install {
+        if let Some(Install { start, .. }) = install.as_deref() {
             write!(f, ", anew behind index {}", start.index)?;
         }
         f.write_str(if hard_state.is_some() { ", vote)" } else { ")" })
@@ -195,9 +195,7 @@ impl Handler<Append> for LogActor {
     type Result = ();
 
     fn handle(&mut self, message: Append, _: &mut Self::Context) {
-        let Append { number, hard_state, install, entries, traces } = message;
-        let install = install.map(Box::new); // rare: what is queued stays small
-        self.send(Job::Append(AppendJob { number, hard_state, install, entries, traces }));
+        self.send(Job::Append(message));
     }
 }
 
