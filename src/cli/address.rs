@@ -6,6 +6,7 @@ use crate::wire::client::{Client, ClusterClient, ClusterOptions, Observer, WayTo
 use clap::Args;
 use std::path::PathBuf;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 /// The default address of a node's gRPC port.
 pub const RPC_ADDR_DEFAULT: &str = "127.0.0.1:8400";
@@ -68,12 +69,16 @@ impl NodeAddress {
         Self { addr: vec![addr], reached: OnceLock::new(), secure }
     }
 
-    /// Connects to the first that can be reached.
+    /// Connects to the first that answers.
     pub async fn connect(&self) -> Result<Observer, Failure> {
         let options = self.secure.options()?;
         let mut failed = None;
-        for address in addresses(&self.addr) {
+        let mut addresses = addresses(&self.addr).into_iter().peekable();
+        while let Some(address) = addresses.next() {
             match Client::connect(&address, options.clone()).await {
+                Ok(client) if addresses.peek().is_some() && is_silent(&client).await => {
+                    eprintln!("note: {address} does not answer; trying the next address");
+                }
                 Ok(client) => {
                     self.reached.get_or_init(|| address);
                     return Ok(client.observer());
@@ -102,6 +107,12 @@ impl NodeAddress {
             addresses[0]
         )))
     }
+}
+
+/// Whether a node accepts connections without answering, as a frozen process does. An error is an answer too.
+async fn is_silent(client: &Client) -> bool {
+    const PROBE_MAX: Duration = Duration::from_millis(1500);
+    tokio::time::timeout(PROBE_MAX, client.observer().log_levels()).await.is_err()
 }
 
 /// Where a node keeps what it stores; the node need not run.

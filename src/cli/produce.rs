@@ -348,6 +348,7 @@ fn with_place(
                 format!("{partition} -o {from}")
             }
         };
+        advice.push("wait until `duramen explain node` finds nothing wrong: they can still appear until then".into());
         advice.push(format!("see which of them are stored: duramen consume {}{which}", args.topic));
     }
     if is_input_bad {

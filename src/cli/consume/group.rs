@@ -22,6 +22,8 @@ use tonic::Code;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How often positions are committed: about as much is read again if this command is killed.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the partitions that can be read wait for others to get their first position.
+const PLACING_MAX: Duration = Duration::from_secs(5);
 /// How long the last records may take to be printed, and their positions to be committed.
 const FAREWELL_MAX: Duration = Duration::from_secs(5);
 
@@ -133,7 +135,9 @@ impl<'r> Sharing<'r> {
                 // With --count, the first partition that is read may end the command. Any other that had no
                 // position by then would be missing from the group and its lag.
                 unplaced.send_modify(|count| *count -= usize::from(stored.is_none()));
-                let _ = unplaced.subscribe().wait_for(|count| *count == 0).await;
+                let mut others = unplaced.subscribe();
+                let _ =
+                    tokio::time::timeout(PLACING_MAX, others.wait_for(|count| *count == 0)).await;
                 let part = Part { partition, position: Position::Offset(first), end: None };
                 reading.read(&client, part, &to_print).await
             };

@@ -409,7 +409,7 @@ async fn is_greeted(
 fn windows_of_clients(connections_max: usize) -> [u32; 2] {
     let share = WINDOWS_IN_ALL / connections_max.max(1);
     let window = share.clamp(*CONNECTION_WINDOW.start(), *CONNECTION_WINDOW.end()) as u32;
-    [window / 2, window]
+    [(window / 2).max(*CONNECTION_WINDOW.start() as u32), window]
 }
 
 /// Tells a client that does not speak HTTP/2 that this is the gRPC port.

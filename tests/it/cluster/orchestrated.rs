@@ -105,3 +105,14 @@ fn a_quarantined_replica_makes_the_cluster_unhealthy_at_every_address() {
     assert!(at(3, &["actor", "release", "orders/0"]).status.success());
     cluster.until("it is healthy again", |_| at(1, &["cluster", "health"]).status.success());
 }
+
+#[test]
+fn explain_passes_over_an_address_that_never_answers() {
+    let node = duramen::testing::TestNode::start();
+    node.ready();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let both = format!("{},{}", silent.local_addr().unwrap(), node.rpc_addr());
+    let output = run(&["explain", "node", "--addr", &both], b"");
+    let note = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && note.contains("does not answer"), "{note}");
+}
