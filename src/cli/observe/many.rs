@@ -4,6 +4,7 @@ use super::merge::{HOLD_BACK, Merge, RECEIVED};
 use super::tap::{TapArgs, as_text};
 use super::{Class, Failure, block_on, failed, json_line, stdout};
 use crate::model::escape::one_line;
+use crate::model::{Clock, SystemClock};
 use crate::observe::Pattern;
 use crate::wire::client::{Client, ClientError, ClientOptions, Tapped};
 use crate::wire::pb::duramen::v1::{ClusterStatusRequest, Envelope, TapRequest, TapResponse};
@@ -11,7 +12,7 @@ use serde_json::Value;
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Responses that may wait to be merged. Beyond that the taps pause, and nodes drop messages.
@@ -165,11 +166,11 @@ async fn pass_on(
 async fn print(mut page: Page, mut responses: Responses) -> Result<(), Failure> {
     let mut merge = Merge::new(page.names.len());
     let mut dropped = vec![0; page.names.len()];
-    let start = Instant::now();
+    let clock = SystemClock::new();
     loop {
         let next = tokio::time::timeout(HOLD_BACK, responses.recv()).await;
         let is_over = matches!(next, Ok(None));
-        let now = if is_over { Duration::MAX } else { start.elapsed() };
+        let now = if is_over { Duration::MAX } else { clock.monotonic() };
         if let Ok(Some((source, response))) = next {
             note_dropped(&page.names[source], &mut dropped[source], response.dropped);
             for envelope in response.envelopes {

@@ -35,7 +35,7 @@ impl Merge {
         Self { sources: vec![VecDeque::new(); sources], ..Self::default() }
     }
 
-    /// Takes a message. `now` counts from the start of the merge.
+    /// Takes a message. `now` is the time of a monotonic clock.
     pub fn push(&mut self, source: usize, envelope: Envelope, now: Duration) {
         self.has_senders |= envelope.message == SENT;
         for message in messages_sent(&envelope) {
