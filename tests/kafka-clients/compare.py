@@ -1,7 +1,7 @@
 """duramen beside Apache Kafka, which syncs each append here too: Kafka's own tools with their defaults, in turns.
 
-On two processors, Java's compiler takes one of them for the first ten seconds of a tool. So the producer also has a long
-run, of which only the last third counts.
+On two processors, Java's compiler takes one of them for the first ten seconds of a tool. So the producer also has a
+long run, of which only the last third counts.
 """
 
 import os
