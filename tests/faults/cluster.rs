@@ -1,10 +1,9 @@
 //! Real nodes in processes of their own: on loopback, or each in a network namespace of its own.
 
+use crate::port::free_port;
 use std::fs::File;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 /// The program under test.
@@ -39,22 +38,6 @@ pub struct Cluster {
     flags: Vec<String>,
     /// The cluster exists: from now on every node with an empty directory joins it.
     is_founded: bool,
-}
-
-/// A free port that was not returned before. It is below the ephemeral ports, so that no
-/// other connection takes it while its node is down.
-fn free_port() -> u16 {
-    const FIRST: u32 = 12_000;
-    const COUNT: u32 = 20_000;
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
-    let is_free = |port: &u16| {
-        let at = (Ipv4Addr::LOCALHOST, *port);
-        TcpListener::bind(at).is_ok() && UdpSocket::bind(at).is_ok()
-    };
-    let offset = std::process::id().wrapping_mul(61);
-    let next = || offset.wrapping_add(GIVEN.fetch_add(1, Ordering::Relaxed)) % COUNT + FIRST;
-    let ports = std::iter::repeat_with(|| u16::try_from(next()).expect("below 32,000"));
-    ports.take(COUNT as usize).find(is_free).expect("a free port")
 }
 
 fn run(command: &str) -> bool {

@@ -14,6 +14,8 @@ mod canary;
 mod checker;
 mod cluster;
 mod load;
+#[path = "../it/harness/port.rs"]
+mod port;
 #[allow(dead_code, reason = "what needs certificates is not called here")]
 #[path = "../it/access/raw.rs"]
 mod raw;

@@ -2,6 +2,7 @@
 
 use crate::harness::PATIENCE;
 use crate::harness::binary::{Binary, EXE, run, signal_to};
+use crate::harness::free_addr;
 use duramen::guards::tls::{Authority, Host, Wanted};
 use duramen::model::{Clock, SystemClock};
 use rustls::pki_types::pem::PemObject;
@@ -314,8 +315,8 @@ fn an_origin_with_tls_must_have_a_certificate_of_the_given_ca() {
 fn a_purge_reaches_all_edges_also_after_their_node_was_away() {
     let origin = Origin::start("cache-control: max-age=600\r\n");
     let directory = TempDir::new().unwrap();
-    let node = Binary::start(directory.path());
-    let addr = node.rpc.clone();
+    let addr = free_addr();
+    let node = Binary::start_with(directory.path(), &["--rpc-addr", &addr]);
     let edges = [(); 2].map(|()| Edge::start(&origin.url(), &addr, &[]));
     let fill = |target: &str| edges.each_ref().map(|edge| (edge.get(target).1, edge.get(target).0));
     let purge = |url: &str| {

@@ -1,6 +1,7 @@
 // The work queue from outside: by HTTP as docs/queue.md has it, by the commands, and on three nodes.
 
 use crate::harness::binary::{Binary, run};
+use crate::harness::free_addr;
 use duramen::log::disk::sim::SimDisk;
 use duramen::ops::settings::ByteSize;
 use duramen::testing::{Cluster, TestNode};
@@ -204,8 +205,8 @@ fn every_node_serves_the_queue_and_the_loss_of_its_leader_loses_nothing() {
 fn a_worker_retries_what_fails_and_each_result_is_appended_once() {
     const MESSAGES: usize = 60;
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Binary::start(directory.path());
-    let address = node.rpc.clone();
+    let address = free_addr();
+    let mut node = Binary::start_with(directory.path(), &["--rpc-addr", &address]);
     let command = |arguments: &[&str], input: &str| {
         let output = run(&[arguments, &["--addr", &address]].concat(), input.as_bytes());
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

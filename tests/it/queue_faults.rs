@@ -3,6 +3,7 @@
 // `DURAMEN_QUEUE_SHARDS` shards (3), and two more are added and drained all the time.
 
 use crate::harness::binary::Binary;
+use crate::harness::free_addr;
 use crate::producers::member_at;
 use duramen::model::Chance;
 use duramen::wire::client::{ClusterClient, ClusterOptions, JobResult};
@@ -155,7 +156,7 @@ fn killed_workers_and_nodes_lose_no_message_and_a_rolling_restart_repeats_none()
     let directory = tempfile::tempdir().unwrap();
     let network = (std::process::id() % 250) as u8 + 2;
     let start = |number, rpc: &str| member_at(directory.path(), network, number, rpc);
-    let mut nodes: Vec<Binary> = (1..=3).map(|number| start(number, "127.0.0.1:0")).collect();
+    let mut nodes: Vec<Binary> = (1..=3).map(|number| start(number, &free_addr())).collect();
     let seeds: Vec<String> = nodes.iter().map(|node| node.rpc.clone()).collect();
     let score = Arc::new(Score::default());
     score.is_rough.store(true, Ordering::Release);

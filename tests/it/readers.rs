@@ -2,6 +2,7 @@
 // stay the same, the end is announced, and a client can skip messages that are too large for it.
 
 use crate::harness::binary::{Binary, EXE, run};
+use crate::harness::free_addr;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Offset, Record, Timestamp};
 use duramen::testing::{Cluster, block_on};
@@ -151,8 +152,7 @@ fn a_planned_restart_does_not_end_a_reader_that_follows() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().join("data");
     // A fixed port: the node must come back where the reader looks for it.
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let flags = ["--rpc-addr", &port.to_string()];
+    let flags = ["--rpc-addr", &free_addr()];
     let mut node = Binary::start_with(&data_dir, &flags);
     done(&node, &["produce", "log", "0"], "");
     let (mut child, mut lines) = follower(&node.rpc, &["log"]);

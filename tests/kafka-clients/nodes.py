@@ -11,12 +11,12 @@ from typing import Any
 
 PORTS = ("rpc", "http", "gossip", "kafka")
 # Below the ports that outgoing connections get, so that a killed node finds its own free again.
-FREE_PORTS = range(12_000, 32_000)
+UNTRIED_PORTS = random.sample(range(12_000, 32_000), 20_000)
 
 
 def free_port() -> int:
     while True:
-        port = random.choice(FREE_PORTS)
+        port = UNTRIED_PORTS.pop()
         with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
             try:
                 tcp.bind(("127.0.0.1", port))
@@ -67,7 +67,11 @@ class Cluster:
             self.nodes.append(Node(duramen, directory, number, self.nodes[0]))
 
     def __enter__(self) -> "Cluster":
-        self.until_healthy()
+        try:
+            self.until_healthy()
+        except TimeoutError:
+            self.__exit__()
+            raise
         return self
 
     def __exit__(self, *_: object) -> None:

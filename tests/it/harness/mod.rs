@@ -4,6 +4,7 @@
 #![allow(dead_code, reason = "each test takes what it needs")]
 
 pub mod binary;
+pub mod port;
 
 use duramen::node::Node;
 use duramen::ops::settings::Settings;
@@ -18,6 +19,11 @@ use tonic::transport::Channel;
 
 /// How long a condition may take to come true before a test gives up. Not a promise of speed.
 pub const PATIENCE: Duration = Duration::from_secs(20);
+
+/// An address that stays free while its node is down.
+pub fn free_addr() -> String {
+    format!("127.0.0.1:{}", port::free_port())
+}
 
 pub fn silent() -> Logger {
     Logger::root(slog::Discard, o!())

@@ -2,6 +2,7 @@
 
 use super::until;
 use crate::harness::binary::{Binary, EXE, run, signal_to};
+use crate::harness::port::free_port;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{Read, Write};
@@ -25,7 +26,7 @@ impl Guarded {
         assert!(made.status.success(), "{made:?}");
         fs::write(path("gossip.key"), "07".repeat(32)).unwrap();
         fs::write(path("node.toml"), "[access]\nenabled = true\nadmins = [\"root\"]\n").unwrap();
-        let gossip = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let gossip = free_port();
         let flags = [
             ["--tls-dir", &path("tls")],
             ["--config", &path("node.toml")],

@@ -2,6 +2,7 @@
 
 use super::collector::Collector;
 use crate::harness::binary::{self, Binary, EXE, signal_to};
+use crate::harness::free_addr;
 use crate::harness::{PATIENCE, client, on_a_system, one_record, settings, silent};
 use duramen::node::Node;
 use duramen::observe::metrics::catalogue::CATALOGUE;
@@ -168,7 +169,7 @@ async fn post_with(addr: std::net::SocketAddr, traceparent: &str) {
 
 #[test]
 fn a_collector_that_is_away_costs_spans_and_nothing_else() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = free_addr();
     let directory = tempfile::tempdir().unwrap();
     let settings = exporting_to(&format!("http://{free}"), directory.path());
     on_a_system(async {
@@ -203,7 +204,7 @@ fn a_collector_that_is_away_costs_spans_and_nothing_else() {
 
 #[test]
 fn a_client_whose_collector_is_away_says_so_and_appends_all_the_same() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = free_addr();
     let directory = tempfile::tempdir().unwrap();
     let node = Binary::start(&directory.path().join("data"));
     let lines = directory.path().join("lines");
