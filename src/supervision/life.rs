@@ -236,9 +236,9 @@ struct Birth<A: Child> {
 impl<A: Child> Birth<A> {
     /// Boxed, and consumed at the first step: a task keeps room for its arguments until it ends.
     async fn live(self: Box<Self>) {
-        if let Some(life) = self.begin() {
-            life.await;
-        }
+        // With `if let`, each actor's task would keep room for two lives.
+        let Some(life) = self.begin() else { return };
+        life.await;
     }
 
     /// Builds the actor; `None` if that fails. The notice is

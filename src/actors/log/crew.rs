@@ -26,7 +26,7 @@ pub struct Crew {
 
 #[derive(Default)]
 struct Left {
-    errands: VecDeque<Errand>,
+    errands: Ranked<Errand>,
     /// Logs that are not open because the process has too many files open.
     short: Vec<Errand>,
     threads: usize,
@@ -41,6 +41,50 @@ pub(super) enum Errand {
     Attend(Arc<Queue>),
     /// Close a log whose actor has ended.
     Close(Box<FlushThread>),
+}
+
+impl Errand {
+    fn rank(&self) -> Rank {
+        match self {
+            Self::Open(opening) if opening.is_urgent() => Rank::Controller,
+            Self::Attend(queue) if queue.is_urgent => Rank::Controller,
+            Self::Attend(_) => Rank::OpenLog,
+            Self::Open(_) | Self::Close(_) => Rank::Other,
+        }
+    }
+}
+
+/// The order in which errands are done.
+#[derive(Debug, Clone, Copy)]
+enum Rank {
+    /// The whole cluster waits for the controller's log.
+    Controller,
+    /// Open partitions elect their leaders while others are still being opened.
+    OpenLog,
+    Other,
+}
+
+/// A queue for each [`Rank`].
+struct Ranked<T>([VecDeque<T>; 3]);
+
+impl<T> Default for Ranked<T> {
+    fn default() -> Self {
+        Self(Default::default())
+    }
+}
+
+impl<T> Ranked<T> {
+    fn push(&mut self, rank: Rank, errand: T) {
+        self.0[rank as usize].push_back(errand);
+    }
+
+    fn pop(&mut self) -> Option<T> {
+        self.0.iter_mut().find_map(VecDeque::pop_front)
+    }
+
+    fn len(&self) -> usize {
+        self.0.iter().map(VecDeque::len).sum()
+    }
 }
 
 impl fmt::Debug for Crew {
@@ -76,13 +120,7 @@ impl Crew {
     /// No thread runs, and none can be started. The errand is dropped.
     pub(super) fn take(self: &Arc<Self>, errand: Errand) -> io::Result<()> {
         let mut left = self.left();
-        match &errand {
-            // The controller's log comes first, because the whole cluster waits for it. Jobs of open logs
-            // come before the opening of others, so that open partitions can elect their leaders meanwhile.
-            Errand::Open(opening) if opening.is_urgent() => left.errands.push_front(errand),
-            Errand::Attend(_) => left.errands.push_front(errand),
-            _ => left.errands.push_back(errand),
-        }
+        left.errands.push(errand.rank(), errand);
         if left.errands.len() <= left.idle || left.threads == THREADS_MAX {
             self.changed.notify_one();
             return Ok(());
@@ -121,7 +159,7 @@ impl Crew {
     fn next(&self) -> Option<Errand> {
         let mut left = self.left();
         loop {
-            if let Some(errand) = left.errands.pop_front() {
+            if let Some(errand) = left.errands.pop() {
                 return Some(errand);
             }
             left.idle += 1;
@@ -129,14 +167,31 @@ impl Crew {
             let (woken, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
             left = woken;
             left.idle -= 1;
-            if timeout.timed_out() && left.errands.is_empty() {
+            if timeout.timed_out() && left.errands.len() == 0 {
                 if left.short.is_empty() {
                     left.threads -= 1;
                     return None;
                 }
-                let again = std::mem::take(&mut left.short);
-                left.errands.extend(again);
+                for errand in std::mem::take(&mut left.short) {
+                    left.errands.push(errand.rank(), errand);
+                }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn votes_of_partitions_do_not_overtake_the_controllers_log() {
+        let mut errands = Ranked::default();
+        errands.push(Rank::Other, "open");
+        errands.push(Rank::OpenLog, "first vote");
+        errands.push(Rank::Controller, "controller");
+        errands.push(Rank::OpenLog, "second vote");
+        let done: Vec<_> = std::iter::from_fn(|| errands.pop()).collect();
+        assert_eq!(done, ["controller", "first vote", "second vote", "open"]);
     }
 }

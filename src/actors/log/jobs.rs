@@ -152,6 +152,8 @@ pub(in crate::actors::log) struct Jobs {
 pub(super) struct Queue {
     state: Mutex<State>,
     changed: Condvar,
+    /// Whether the shared threads do its jobs before those of other logs.
+    pub is_urgent: bool,
 }
 
 #[derive(Default)]
@@ -183,7 +185,7 @@ pub(super) enum NoJob {
 
 /// The two ends of a new queue, for a thread with this recorder.
 pub(super) fn line(recorder: &Arc<Recorder>, plan: &LogPlan) -> (Jobs, Arc<Queue>) {
-    let queue = Arc::<Queue>::default();
+    let queue = Arc::new(Queue { is_urgent: plan.is_urgent, ..Queue::default() });
     let mailbox = Mailbox::of_new_life(recorder);
     (Jobs { queue: Arc::clone(&queue), mailbox, crew: Arc::clone(&plan.crew) }, queue)
 }

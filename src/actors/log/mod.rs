@@ -117,7 +117,7 @@ pub struct LogActor {
     plan: Arc<LogPlan>,
     jobs: Option<Jobs>,
     raft: ToRaft,
-    ready: Option<LogReady>,
+    ready: Option<Box<LogReady>>,
     /// Housekeeping is in progress.
     tending: bool,
 }
@@ -185,7 +185,7 @@ impl Handler<Attach> for LogActor {
 
     fn handle(&mut self, message: Attach, _: &mut Self::Context) {
         if let Some(ready) = self.ready.take() {
-            message.to.complete(ready);
+            message.to.complete(*ready);
         }
         self.raft.store(Some(Arc::new(message.to)));
     }
@@ -244,7 +244,7 @@ impl Handler<Report> for LogActor {
         match report {
             Report::Recovered(ready) => match &*self.raft.load() {
                 Some(raft) => raft.complete(*ready),
-                None => self.ready = Some(*ready),
+                None => self.ready = Some(ready),
             },
             Report::Tended(tended) => {
                 self.tending = false;

@@ -320,7 +320,6 @@ impl RaftActor {
         self.appending = Some(Appending { number, hard_state: hard_state.clone(), installed });
         let traces = self.proposals.spans();
         let hard_state = hard_state.map(|state| *state);
-        let install = install.map(Box::new);
         self.tell_log(Append { number, hard_state, install, entries, traces });
     }
 

@@ -13,7 +13,7 @@ pub struct Writes {
     /// The newest hard state, written first. Boxed because it is rarely set.
     pub hard_state: Option<Box<HardState>>,
     /// Resets the log before the entries are written.
-    pub install: Option<Install>,
+    pub install: Option<Box<Install>>,
     /// Contiguous. If the log already has the first index, it is truncated there first.
     pub entries: Vec<Entry>,
 }
@@ -31,7 +31,7 @@ impl Writes {
         self.hard_state = hard_state.map(Box::new).or(self.hard_state.take());
         if install.is_some() {
             self.entries.clear();
-            self.install = install;
+            self.install = install.map(Box::new);
         }
         if let Some(first) = entries.first() {
             self.entries.retain(|entry| entry.index < first.index);
