@@ -96,7 +96,8 @@ impl LeaderHint {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "refused: {} ({:?})", self.message, self.code)
+        let outcome = if self.definite { "refused" } else { "outcome unknown" };
+        write!(f, "{outcome}: {} ({:?})", self.message, self.code)
     }
 }
 
