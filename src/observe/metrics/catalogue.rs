@@ -261,18 +261,6 @@ catalogue! {
         "Failed exports of spans or metrics.";
 }
 
-/// The catalogue as a table in Markdown.
-pub fn markdown() -> String {
-    let mut text =
-        String::from("| name | kind | unit | labels | meaning |\n|---|---|---|---|---|\n");
-    for Family { name, kind, unit, labels, help } in CATALOGUE {
-        let labels: Vec<String> = labels.iter().map(|label| format!("`{label}`")).collect();
-        let (kind, labels) = (kind.name(), labels.join(", "));
-        text += &format!("| `{name}` | {kind} | {unit} | {labels} | {help} |\n");
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

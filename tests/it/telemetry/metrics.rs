@@ -5,7 +5,7 @@ use crate::harness::{PATIENCE, on_a_system, settings, silent, until};
 use duramen::api::partition::{PartitionApi, PartitionState, ProduceError};
 use duramen::model::{Record, Timestamp};
 use duramen::node::Node;
-use duramen::observe::metrics::catalogue::{CATALOGUE, Family, Kind, markdown};
+use duramen::observe::metrics::catalogue::{CATALOGUE, Family, Kind};
 use duramen::supervision::{ActorPath, Fault};
 use prometheus_parse::{Scrape, Value};
 use std::collections::BTreeSet;
@@ -141,6 +141,19 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
     }
 }
 
+/// The catalogue as a list, with labels as Prometheus writes them.
+fn markdown() -> String {
+    let mut text = String::new();
+    for family in CATALOGUE {
+        let (name, kind, labels) = (family.name, family.kind.name(), family.labels.join(","));
+        assert_eq!(name.ends_with("_total"), kind == "counter", "{name}");
+        let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
+        let kind = if kind == "histogram" { " (histogram)" } else { "" };
+        text += &format!("- `{name}{labels}`{kind}: {}\n", family.help);
+    }
+    text
+}
+
 #[test]
 fn the_documentation_is_made_from_the_catalogue() {
     let path = in_repository("docs/metrics.md");
@@ -149,9 +162,9 @@ fn the_documentation_is_made_from_the_catalogue() {
          A node exposes these metrics in Prometheus' text format at `GET /metrics` on its HTTP port.\n\
          If `telemetry.otlp_endpoint` is set, it also sends them to that OpenTelemetry collector.\n\
          `deploy/grafana/duramen.json` is a Grafana dashboard for them.\n\n\
-         - Units are written as in UCUM: `s` is seconds, `By` is bytes, `{{record}}` is a number of records.\n\
-         - Counters start at 0 when the node starts.\n\
+         - Names that end in `_total` are counters, from 0 at the node's start. The others are gauges, unless marked.\n\
          - The label `actor` is the kind of an actor: the last part of its path, such as `raft`.\n\n\
+         ## All metrics\n\n\
          {}",
         markdown()
     );
