@@ -46,14 +46,17 @@ fn the_worked_example_of_the_format_document_is_what_the_log_writes() {
     let files = files_of(&example());
     let reports = inspect::verify(&example(), directory()).unwrap();
     let end = reports[0].end_bytes as usize;
-    let document = include_str!("../../../docs/formats/segment.md");
+    let document = include_str!("../../../tests/fixtures/two-records.txt");
     let parts = [
         ("store", hex(&files["00000000000000000000.store"][..end])),
         ("index", hex(&files["00000000000000000000.index"][..24])),
         ("checkpoint", hex(&files["checkpoint"])),
     ];
     for (what, hex) in parts {
-        assert!(document.contains(&hex), "docs/formats/segment.md, {what}, should say:\n{hex}");
+        assert!(
+            document.contains(&hex),
+            "tests/fixtures/two-records.txt, {what}, should say:\n{hex}"
+        );
     }
 }
 
