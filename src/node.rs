@@ -12,7 +12,7 @@
 //! ├─ planter                   matches the partitions to the catalogue      (control thread)
 //! ├─ housekeeping              retention and checkpoints                    (control thread)
 //! ├─ membership                one-for-one: gossip                          (control thread)
-//! └─ frontends                 one-for-one: grpc, kafka (shard thread), http (control thread)
+//! └─ frontends                 one-for-one: grpc, kafka, dns (shard thread), http (control thread)
 //! ```
 
 mod access;
@@ -24,7 +24,6 @@ mod cluster;
 pub mod controller;
 mod coordinator;
 mod directory;
-mod dns;
 mod dry_run;
 mod ends;
 mod files;
@@ -45,6 +44,8 @@ mod partition;
 mod partitions;
 pub mod peers;
 mod plugins;
+#[doc(hidden)] // internal: public only for the example in tests/
+pub mod ports;
 mod queue_readings;
 mod queue_results;
 mod queues;
@@ -55,7 +56,6 @@ mod reconcile_partitions;
 mod registry;
 mod reports;
 mod running;
-mod sockets;
 mod start;
 mod task;
 mod topics;
@@ -169,8 +169,7 @@ pub struct Node {
     data_dir: Arc<DataDir>,
     rpc_addr: SocketAddr,
     http_addr: SocketAddr,
-    kafka_addr: Option<SocketAddr>,
-    dns_addr: Option<SocketAddr>,
+    ports: ports::Ports,
     kafka_advertised: Arc<ArcSwapOption<String>>,
     loaded: Arc<ArcSwapOption<Loaded>>,
     logger: Logger,

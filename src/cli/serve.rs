@@ -419,9 +419,8 @@ async fn announce(node: &Node, settings: Settings, notifier: Notifier, logger: L
             }
         }
     };
-    let (rpc, http, kafka) = (node.rpc_addr(), node.http_addr(), node.kafka_addr());
-    let dns = node.dns_addr();
-    if let Err(error) = node.data_dir().write_ports(rpc, http, [kafka, dns]) {
+    let addresses = node.ports().listening().map(|(port, addr)| (port.section, addr));
+    if let Err(error) = node.data_dir().write_addresses(addresses.collect()) {
         // The disk may be full. The node serves all the same, and its addresses are logged below.
         warn!(logger, "cannot write ports.json to the data directory"; "error" => %error);
     }
@@ -433,10 +432,8 @@ async fn announce(node: &Node, settings: Settings, notifier: Notifier, logger: L
         );
     }
     notifier.ready(state.name());
-    info!(logger, "ready"; "state" => state.name(), "node_id" => node.node_id(),
-        "rpc" => %rpc, "http" => %http, "kafka" => kafka.map(|addr| addr.to_string()),
-        "dns" => dns.map(|addr| addr.to_string()));
-    greeting::print(rpc, http, [kafka, dns], &settings);
+    info!(logger, "ready"; "state" => state.name(), "node_id" => node.node_id(), node.ports());
+    greeting::print(node, &settings);
 }
 
 #[cfg(test)]

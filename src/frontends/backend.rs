@@ -13,10 +13,11 @@ use crate::model::Clock;
 use crate::net::authenticator::Authenticator;
 use crate::net::drain::Drain;
 use crate::net::handshake::Secured;
-use crate::net::listener::ConnectionCounters;
+use crate::net::listener::{ConnectionCounters, Listener};
 use crate::net::quota::Quotas;
 use crate::observe::{Complaints, Instruments};
 use slog::Logger;
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,8 +80,32 @@ impl<T: TopicsApi> Backend<T> {
         QueueRoute { queue, links, quotas, wait_max, drain, tracer, clock, merging: Arc::default() }
     }
 
+    /// Accepts the connections of the port on `socket`, with TLS if it is [`secured`](Self::secured).
+    pub fn listener(
+        &self,
+        socket: TcpListener,
+        secured: Option<Arc<Secured>>,
+        connections_max: usize,
+        drain: &Drain,
+        grace: Duration,
+    ) -> Listener {
+        let (counters, clock) = (Arc::clone(&self.counters), Arc::clone(&self.clock));
+        let (logger, drain) = (self.logger.clone(), drain.clone());
+        Listener {
+            socket,
+            connections_max,
+            kept: 0,
+            grace,
+            counters,
+            clock,
+            logger,
+            drain,
+            secured,
+        }
+    }
+
     /// How connections are secured; `None` without TLS. `alpn` names the protocol in the handshake.
-    pub(super) fn secured(
+    pub fn secured(
         &self,
         alpn: &'static str,
         handshake_max: Duration,

@@ -2,8 +2,9 @@
 
 use super::certificates::Certificates;
 use super::partition::log_options;
+use super::ports::dns;
 use super::start::has_controller;
-use super::{Node, NodeError, access, dns};
+use super::{Node, NodeError, access};
 use crate::log::disk::RealDisk;
 use crate::model::{Clock, SystemClock};
 use crate::ops::data_dir::inspect;

@@ -5,6 +5,7 @@ use super::advertise::is_loopback;
 use super::group_lag::GroupReadings;
 use super::groups::{GroupSight, name_of};
 use super::partitions::Registry;
+use super::ports::{PortState, Ports};
 use crate::actors::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, PartitionFacts, PortFacts, Subject, explain,
 };
@@ -13,12 +14,11 @@ use crate::cluster::{INTERNAL, NodeState};
 use crate::frontends::cluster::progress;
 use crate::frontends::kafka::KAFKA_LABEL;
 use crate::model::GroupId;
-use crate::net::listener::ConnectionCounters;
 use crate::observe::{Complaints, Hub};
 use crate::ops::logger::{LevelSpec, LogControl};
+use crate::ops::settings::Settings;
 use crate::supervision::TreeHandle;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Control of the node's own log levels.
 pub(super) struct OwnLogger(pub LogControl);
@@ -48,9 +48,8 @@ pub(super) struct NodeExplainer {
     pub groups: GroupSight,
     pub consumer_groups: Arc<GroupReadings>,
     pub complaints: Arc<Complaints>,
-    pub hang_after: Duration,
-    /// By section of the settings: how many connections there are, and how many there may be.
-    pub ports: [(&'static str, Arc<ConnectionCounters>, usize); 3],
+    pub settings: Arc<Settings>,
+    pub ports: Ports,
 }
 
 impl NodeExplainer {
@@ -108,10 +107,9 @@ impl Explainer for NodeExplainer {
         let recorders = self.hub.recorders();
         let readings =
             recorders.iter().map(|known| (known.path_text().to_string(), known.reading()));
-        let ports = self.ports.iter().map(|(name, counters, connections_max)| PortFacts {
-            name,
-            connections: counters.open(),
-            connections_max: *connections_max,
+        let ports = self.ports.0.iter().filter_map(|PortState { port, counters, .. }| {
+            let connections_max = (port.connections_max)(&self.settings)? as usize;
+            Some(PortFacts { name: port.section, connections: counters.open(), connections_max })
         });
         let clock = &self.groups.clock;
         let facts = Facts {
@@ -124,7 +122,7 @@ impl Explainer for NodeExplainer {
             cluster: self.cluster(),
             ports: ports.collect(),
             complaints: self.complaints.list(),
-            hang_after: self.hang_after,
+            hang_after: self.settings.supervision.hang_after,
         };
         explain(subject, &facts)
     }

@@ -7,6 +7,7 @@ use super::mirror::Copies;
 use super::open_files;
 use super::partition::PartitionContext;
 use super::partitions::{Local, Registry};
+use super::ports::{PortState, Ports};
 use super::queue_readings::QueueReadings;
 use super::topics::status_of;
 use crate::actors::log::Crew;
@@ -14,12 +15,10 @@ use crate::actors::plugins::Plugins;
 use crate::actors::replicator::Peers;
 use crate::api::partition::{PartitionState, PartitionStatus};
 use crate::frontends::dns::DnsFaults;
-use crate::frontends::{dns, grpc, http, kafka};
 use crate::guards::tls::describe;
 use crate::model::{Timestamp, TopicName};
 use crate::net::authenticator::Authenticator;
 use crate::net::call_limit::CallLimit;
-use crate::net::listener::ConnectionCounters;
 use crate::net::quota::Quotas;
 use crate::net::request_body::RequestBudget;
 use crate::observe::alerts::Alerts;
@@ -55,10 +54,7 @@ pub(super) struct Readings {
     pub instruments: Instruments,
     pub hub: Arc<Hub>,
     pub log_control: Option<LogControl>,
-    pub rpc: Arc<ConnectionCounters>,
-    pub http: Arc<ConnectionCounters>,
-    pub kafka: Arc<ConnectionCounters>,
-    pub dns: Arc<ConnectionCounters>,
+    ports: Ports,
     pub request_budget: OnceLock<RequestBudget>,
     pub quotas: OnceLock<Quotas>,
     /// Open calls; set once there is a gRPC front end.
@@ -74,7 +70,7 @@ pub(super) struct Readings {
     pub tree: OnceLock<TreeHandle>,
     /// Set if the ports use TLS.
     pub certificates: OnceLock<Arc<Certificates>>,
-    /// Counts rejections; set once there is a gRPC front end.
+    /// Counts rejections; set before the front ends start.
     pub authenticator: OnceLock<Arc<Authenticator>>,
     /// Consumer groups that this node coordinates.
     pub groups: Arc<GroupReadings>,
@@ -92,22 +88,20 @@ impl Readings {
         log_control: Option<LogControl>,
         (crashes, context): (Arc<CrashStore>, &PartitionContext),
         (peers, copies): (Arc<Peers>, Option<Arc<Copies>>),
+        ports: Ports,
         started_at: Timestamp,
     ) -> Arc<Self> {
         let PartitionContext { instruments, crew, plugins, .. } = context.clone();
         // All series are there from the start, also before the front ends are.
-        for protocol in [&grpc::PROTOCOL, &http::PROTOCOL, &kafka::PROTOCOL, &dns::PROTOCOL] {
-            instruments.metrics.protocol(protocol);
+        for PortState { port, .. } in &ports.0 {
+            instruments.metrics.protocol(port.protocol);
         }
         Arc::new(Self {
             partitions,
             instruments,
             hub,
             log_control,
-            rpc: Arc::new(ConnectionCounters::sharing(crew.files(), false)),
-            http: Arc::new(ConnectionCounters::sharing(crew.files(), true)),
-            kafka: Arc::new(ConnectionCounters::sharing(crew.files(), false)),
-            dns: Arc::new(ConnectionCounters::sharing(crew.files(), false)),
+            ports,
             crew,
             request_budget: OnceLock::new(),
             quotas: OnceLock::new(),
@@ -154,13 +148,8 @@ impl Readings {
 
     fn read_connections(&self, snapshot: &mut Snapshot) {
         snapshot.number(&of::CONNECTIONS_GAVE_WAY, &[], 0.0);
-        for (protocol, counters) in [
-            (&grpc::PROTOCOL, &self.rpc),
-            (&http::PROTOCOL, &self.http),
-            (&kafka::PROTOCOL, &self.kafka),
-            (&dns::PROTOCOL, &self.dns),
-        ] {
-            let labels = [protocol.name];
+        for PortState { port, counters, .. } in &self.ports.0 {
+            let labels = [port.protocol.name];
             snapshot.number(&of::CONNECTIONS_OPEN, &labels, counters.open() as f64);
             snapshot.number(&of::CONNECTIONS, &labels, counters.accepted() as f64);
             snapshot.number(&of::CONNECTIONS_REFUSED, &labels, counters.refused() as f64);

@@ -58,12 +58,18 @@ impl Node {
 
     /// Where Kafka's clients are served; `None` if that is turned off.
     pub fn kafka_addr(&self) -> Option<SocketAddr> {
-        self.kafka_addr
+        self.ports.addr("kafka")
     }
 
     /// Where DNS queries are answered; `None` if that is turned off.
     pub fn dns_addr(&self) -> Option<SocketAddr> {
-        self.dns_addr
+        self.ports.addr("dns")
+    }
+
+    /// All ports for clients.
+    #[doc(hidden)]
+    pub fn ports(&self) -> &super::ports::Ports {
+        &self.ports
     }
 
     /// Sets the address that Kafka's clients get for this node from now on; `None`: the one that they used.
@@ -133,13 +139,12 @@ impl Node {
     /// alone in its cluster also gets up to `CATALOGUE_PATIENCE` to read its catalogue, and with it all topics.
     pub async fn ready(&self) -> PartitionState {
         let (partitions, begun) = (self.partitions.registry(), Instant::now());
-        loop {
-            partitions.settled().await;
-            if !self.reads_its_catalogue() || begun.elapsed() >= CATALOGUE_PATIENCE {
-                break;
-            }
+        partitions.settled().await;
+        while self.reads_its_catalogue() && begun.elapsed() < CATALOGUE_PATIENCE {
             tokio::time::sleep(Duration::from_micros(500)).await;
         }
+        // The catalogue may have added replicas.
+        partitions.settled().await;
         let out = partitions.states().into_iter().find(|state| *state != PartitionState::Serving);
         out.unwrap_or(PartitionState::Serving)
     }

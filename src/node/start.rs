@@ -17,8 +17,8 @@ use super::membership::told_rpc;
 use super::mirror::{Copies, Mirror, MirrorControl};
 use super::partition::{PartitionContext, log_options};
 use super::partitions::{Partitions, Registry};
+use super::ports::{Port, Ports, Sockets};
 use super::readings::Readings;
-use super::sockets::{Sockets, local_addr};
 use super::topics::NodeTopics;
 use super::{
     ClusterView, MirrorPlan, Node, NodeError, Surroundings, advertise, housekeeping, instruments,
@@ -76,6 +76,7 @@ struct Base {
     shard_threads: ShardThreads,
     peers: Arc<Peers>,
     partition_context: PartitionContext,
+    ports: Ports,
     rpc_addr: SocketAddr,
     kafka_advertised: Arc<ArcSwapOption<String>>,
     /// The node is in no cluster yet, and has none to join.
@@ -87,14 +88,19 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::start`].
-    pub fn start_with(
+    pub fn start_with(settings: &Settings, surroundings: Surroundings) -> Result<Self, NodeError> {
+        Self::start_with_ports(settings, surroundings, &[])
+    }
+
+    /// As [`Node::start_with`], with more protocols.
+    #[doc(hidden)]
+    pub fn start_with_ports(
         settings: &Settings,
         mut surroundings: Surroundings,
+        more: &[&'static Port],
     ) -> Result<Self, NodeError> {
         let mirrored = surroundings.mirror.take();
-        let (base, sockets) = Base::open(settings, surroundings, mirrored.as_ref())?;
-        let (rpc_addr, http_addr) = (base.rpc_addr, local_addr(&sockets.http, settings.http.addr));
-        let (kafka_addr, dns_addr) = (sockets.kafka_addr(), sockets.dns_addr());
+        let (base, sockets) = Base::open(settings, surroundings, mirrored.as_ref(), more)?;
         let partitions = base.partitions(mirrored.is_some())?;
         let (audit, actor_logger) = (base.audit(), base.named("node/access"));
         let access = Access::new(&base.settings, &base.data_dir, &base.clock, &audit, actor_logger);
@@ -112,6 +118,8 @@ impl Node {
         let observer = base.observer(partitions.registry(), groups, &complaints, &readings);
         let ends = base.ends(&topics, &access);
         let context = FrontendContext {
+            root: base.root.clone(),
+            logger: base.logger.clone(),
             peer: base.peer_service(&cluster, &ends),
             groups: base.consumer_groups(&topics, ends, &readings),
             queue: base.queue(&topics, &access, &readings),
@@ -131,19 +139,18 @@ impl Node {
         };
         base.listen(&context, sockets);
         let tree = readings.tree.get_or_init(|| base.root.start()).clone();
-        base.serves(&tree, http_addr, kafka_addr, dns_addr);
+        base.serves(&tree);
         Ok(Self {
             is_new: base.is_new,
             tree,
             partitions,
             observer,
-            rpc_addr,
-            http_addr,
-            kafka_addr,
-            dns_addr,
+            rpc_addr: base.rpc_addr,
+            http_addr: base.ports.addr("http").unwrap_or(settings.http.addr),
             view,
             home: cluster.home,
             hand_over: base.hand_over(),
+            ports: base.ports,
             kafka_advertised: base.kafka_advertised,
             loaded: context.loaded,
             audit,
@@ -165,6 +172,7 @@ impl Base {
         settings: &Settings,
         surroundings: Surroundings,
         mirrored: Option<&MirrorPlan>,
+        more: &[&'static Port],
     ) -> Result<(Self, Sockets), NodeError> {
         log_options(&settings.log).validate()?;
         let data_dir = Arc::new(DataDir::open(&settings.data_dir)?);
@@ -172,9 +180,9 @@ impl Base {
         has_controller(&*surroundings.disk, &settings.data_dir, data_dir.cluster())?;
         let actor_logger = surroundings.logger.new(o!("actor" => "node"));
         let certificates = Certificates::open(settings, &surroundings.clock, actor_logger)?;
-        let sockets = Sockets::open(settings)?;
-        let addrs = (local_addr(&sockets.rpc, settings.rpc.addr), sockets.kafka_addr());
-        Ok((Self::new(settings, surroundings, data_dir, certificates, addrs)?, sockets))
+        let files = Arc::new(OpenFiles::new(open_files::usage));
+        let (ports, sockets) = Ports::open(settings, more, &files)?;
+        Ok((Self::new(settings, surroundings, data_dir, certificates, ports, files)?, sockets))
     }
 
     fn new(
@@ -182,10 +190,13 @@ impl Base {
         surroundings: Surroundings,
         data_dir: Arc<DataDir>,
         certificates: Option<Arc<Certificates>>,
-        (rpc_addr, kafka_addr): (SocketAddr, Option<SocketAddr>),
+        ports: Ports,
+        files: Arc<OpenFiles>,
     ) -> Result<Self, NodeError> {
         let Surroundings { disk, clock, logger, log_control, seed, mirror: _ } = surroundings;
         let actor_logger = logger.new(o!("actor" => "node"));
+        let rpc_addr = ports.addr("rpc").unwrap_or(settings.rpc.addr);
+        let kafka_addr = ports.addr("kafka");
         let settings = Arc::new(advertise::settled(settings, rpc_addr, kafka_addr, &actor_logger));
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
         let filter = log_control.clone().map(|control| Arc::new(control) as Arc<dyn MessageFilter>);
@@ -213,7 +224,7 @@ impl Base {
             logger: logger.clone(),
             instruments: instruments.clone(),
             shard: Place::Shard(shard),
-            crew: Arc::new(Crew::new(Arc::new(OpenFiles::new(open_files::usage)))),
+            crew: Arc::new(Crew::new(files)),
             groups: Arc::<Groups>::default(),
             leadership: Arc::new(Leadership::new(Arc::clone(&clock))),
             post: Arc::clone(&peers) as Arc<dyn PeerPost>,
@@ -239,6 +250,7 @@ impl Base {
             shard_threads,
             peers,
             partition_context,
+            ports,
             rpc_addr,
         })
     }
@@ -413,6 +425,7 @@ impl Base {
             self.log_control.clone(),
             (Arc::clone(&self.crashes), &self.partition_context),
             (Arc::clone(&self.peers), copies),
+            self.ports.clone(),
             self.clock.wall(),
         );
         if let Some(telemetry) = &self.telemetry {
@@ -431,7 +444,6 @@ impl Base {
         complaints: &Arc<Complaints>,
         readings: &Readings,
     ) -> Arc<dyn ObserveApi> {
-        let Settings { rpc, http, kafka, supervision, .. } = &*self.settings;
         let explainer = NodeExplainer {
             tree: self.root.handle(),
             hub: Arc::clone(&self.hub),
@@ -439,12 +451,8 @@ impl Base {
             groups,
             consumer_groups: Arc::clone(&readings.groups),
             complaints: Arc::clone(complaints),
-            hang_after: supervision.hang_after,
-            ports: [
-                ("rpc", Arc::clone(&readings.rpc), rpc.connections_max as usize),
-                ("http", Arc::clone(&readings.http), http.connections_max as usize),
-                ("kafka", Arc::clone(&readings.kafka), kafka.connections_max as usize),
-            ],
+            settings: Arc::clone(&self.settings),
+            ports: self.ports.clone(),
         };
         let own_logger = self.log_control.clone().map(OwnLogger);
         Arc::new(Observer {
@@ -461,39 +469,22 @@ impl Base {
     }
 
     /// Logs where the node listens, and watches its certificates from now on.
-    fn serves(
-        &self,
-        tree: &TreeHandle,
-        http: SocketAddr,
-        kafka: Option<SocketAddr>,
-        dns: Option<SocketAddr>,
-    ) {
-        let shown = |addr: Option<SocketAddr>| addr.map(|addr| addr.to_string());
-        info!(self.logger, "listening"; "rpc" => %self.rpc_addr, "http" => %http,
-            "kafka" => shown(kafka), "dns" => shown(dns), "tls" => self.certificates.is_some());
+    fn serves(&self, tree: &TreeHandle) {
+        info!(self.logger, "listening"; &self.ports, "tls" => self.certificates.is_some());
         if let Some(certificates) = self.certificates.clone() {
             actix_rt::spawn(certificates.watch(tree.clone()));
         }
     }
 
-    /// Serves each protocol on its socket. A new protocol is a row here.
-    fn listen(&self, context: &FrontendContext, Sockets { rpc, http, kafka, dns }: Sockets) {
+    /// Serves each protocol on its socket.
+    fn listen(&self, context: &FrontendContext, sockets: Sockets) {
+        context.readings.authenticator.get_or_init(|| Arc::clone(&context.authenticator));
         // Together: while one drains, the other must not accept requests.
         let frontends = self.root.supervisor(SupervisorSpec {
             order: Order::Together,
             ..supervisor("frontends", Strategy::OneForOne, Exhausted::Escalate, &self.settings)
         });
-        let shard = self.partition_context.shard.clone();
-        context.grpc_below(&frontends, shard.clone(), rpc, self.named("node/frontends/grpc"));
-        context.http_below(&frontends, http, self.named("node/frontends/http"));
-        if let Some(kafka) = kafka {
-            let actor_logger = self.named("node/frontends/kafka");
-            context.kafka_below(&frontends, shard.clone(), kafka, actor_logger);
-        }
-        if let Some(dns) = dns {
-            dns.watch_below(&self.root, self.named("node/dns-records"));
-            context.dns_below(&frontends, shard, dns, self.named("node/frontends/dns"));
-        }
+        self.ports.serve(sockets, context, &frontends, &self.partition_context.shard);
     }
 }
 

@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 /// See the module.
 #[derive(Debug, Clone)]
-pub(super) struct NodeTopics {
-    pub partitions: Registry,
-    pub groups: GroupSight,
+pub struct NodeTopics {
+    pub(super) partitions: Registry,
+    pub(super) groups: GroupSight,
     /// Set if this node accepts no records; says where to produce instead.
     pub read_only: Option<Arc<str>>,
 }

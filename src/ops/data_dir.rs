@@ -26,6 +26,7 @@ pub use error::DataDirError;
 use crate::model::offers_no_directory_sync;
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
 use std::net::SocketAddr;
@@ -66,12 +67,8 @@ pub struct DataDir {
 struct Ports<'a> {
     pid: u32,
     node_id: &'a str,
-    rpc: SocketAddr,
-    http: SocketAddr,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    kafka: Option<SocketAddr>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    dns: Option<SocketAddr>,
+    #[serde(flatten)]
+    addresses: BTreeMap<&'a str, SocketAddr>,
 }
 
 impl DataDir {
@@ -112,19 +109,25 @@ impl DataDir {
         &self.node_id
     }
 
+    /// As [`DataDir::write_addresses`], for these two ports alone.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn write_ports(&self, rpc: SocketAddr, http: SocketAddr) -> Result<(), DataDirError> {
+        self.write_addresses([("rpc", rpc), ("http", http)].into())
+    }
+
     /// Writes where the node listens to `ports.json`, atomically. Blocks.
     ///
     /// # Errors
     /// The file cannot be written.
     #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
-    pub fn write_ports(
+    pub fn write_addresses(
         &self,
-        rpc: SocketAddr,
-        http: SocketAddr,
-        [kafka, dns]: [Option<SocketAddr>; 2],
+        addresses: BTreeMap<&str, SocketAddr>,
     ) -> Result<(), DataDirError> {
         let (pid, node_id) = (std::process::id(), &*self.node_id);
-        let ports = Ports { pid, node_id, rpc, http, kafka, dns };
+        let ports = Ports { pid, node_id, addresses };
         let mut text = serde_json::to_vec_pretty(&ports).expect("addresses are plain values");
         text.push(b'\n');
         // Not synced: the file means nothing after a power cut, and clients wait for it.

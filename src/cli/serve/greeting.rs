@@ -1,21 +1,20 @@
 //! The greeting for a user who starts a node on a terminal: its addresses, and what to type next.
 
+use crate::node::Node;
 use crate::ops::settings::{KafkaAddr, Settings};
 use std::io::{self, IsTerminal, Write};
 use std::net::{IpAddr, SocketAddr};
 
 /// Greets, if standard output is a terminal.
-pub fn print(
-    rpc: SocketAddr,
-    http: SocketAddr,
-    others: [Option<SocketAddr>; 2],
-    settings: &Settings,
-) {
+pub fn print(node: &Node, settings: &Settings) {
     let mut output = io::stdout();
     if output.is_terminal() {
         let program = std::env::args().next().unwrap_or_else(|| "duramen".into());
+        let (rpc, http) = (node.rpc_addr(), node.http_addr());
+        let all = node.ports().listening().map(|(port, addr)| (port.title, addr));
+        let others: Vec<_> = all.filter(|(_, addr)| ![rpc, http].contains(addr)).collect();
         // A terminal that has gone away needs no greeting.
-        let _ = output.write_all(text(&program, rpc, http, others, settings).as_bytes());
+        let _ = output.write_all(text(&program, rpc, http, &others, settings).as_bytes());
     }
 }
 
@@ -23,7 +22,7 @@ fn text(
     program: &str,
     rpc: SocketAddr,
     http: SocketAddr,
-    [kafka, dns]: [Option<SocketAddr>; 2],
+    others: &[(&str, SocketAddr)],
     settings: &Settings,
 ) -> String {
     let local = |address: SocketAddr| {
@@ -36,13 +35,14 @@ fn text(
         format!("{ip}:{}", address.port())
     };
     let (rpc, http) = (local(rpc), local(http));
-    let is_moved = settings.kafka.addr == KafkaAddr::Auto && kafka != Some(KafkaAddr::DEFAULT);
-    let kafka = match kafka.map(local) {
-        None => "off".into(),
-        Some(kafka) if is_moved => format!("{kafka} (port 9092 is taken)"),
-        Some(kafka) => kafka,
+    let other = |&(title, addr): &(&str, SocketAddr)| {
+        let is_moved = title == "Kafka"
+            && settings.kafka.addr == KafkaAddr::Auto
+            && addr != KafkaAddr::DEFAULT;
+        let note = if is_moved { " (port 9092 is taken)" } else { "" };
+        format!("  {title:12}{}{note}\n", local(addr))
     };
-    let dns = dns.map_or_else(String::new, |dns| format!("  DNS         {}\n", local(dns)));
+    let others: String = others.iter().map(other).collect();
     let at =
         if rpc == crate::cli::RPC_ADDR_DEFAULT { String::new() } else { format!(" --addr {rpc}") };
     let tls = settings.tls.dir.as_ref().map(|dir| dir.display());
@@ -59,8 +59,7 @@ fn text(
     let data_dir = settings.data_dir.display();
     format!(
         "\n  duramen {} serves\n\n  gRPC        {rpc}\n  HTTP        {scheme}://{http}\n  \
-         console     {scheme}://{http}/ in a browser\n  \
-         Kafka       {kafka}\n{dns}  \
+         console     {scheme}://{http}/ in a browser\n{others}  \
          durability  {durability}\n  data        {data_dir}\n\n  In another terminal:\n\n    \
          echo 'hello, log' | {program} produce log{at}\n    {program} consume log{at}\n    \
          curl{shown} {scheme}://{http}/v1/topics/log/records\n\n",
@@ -75,14 +74,13 @@ mod tests {
     #[test]
     fn the_commands_can_be_copied_as_they_are() {
         let settings = Settings::default();
-        let kafka = settings.kafka.addr.wanted();
-        let text =
-            text("./duramen", settings.rpc.addr, settings.http.addr, [kafka, None], &settings);
+        let kafka = ("Kafka", KafkaAddr::DEFAULT);
+        let text = text("./duramen", settings.rpc.addr, settings.http.addr, &[kafka], &settings);
         assert!(text.contains("\n    ./duramen consume log\n"), "{text}");
         assert!(text.contains("curl http://127.0.0.1:8080/v1/topics/log/records"), "{text}");
         assert!(text.contains("\n  Kafka       127.0.0.1:9092\n"), "{text}");
         let elsewhere = "0.0.0.0:9".parse().unwrap();
-        let text = super::text("duramen", elsewhere, settings.http.addr, [None, None], &settings);
+        let text = super::text("duramen", elsewhere, settings.http.addr, &[], &settings);
         assert!(text.contains("duramen consume log --addr 127.0.0.1:9\n"), "{text}");
     }
 }

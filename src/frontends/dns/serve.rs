@@ -14,7 +14,7 @@ use crate::frontends::calls::Calls;
 use crate::model::Seldom;
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
-use crate::net::listener::{Admitted, Listener};
+use crate::net::listener::Admitted;
 use crate::net::quota::{QuotaLimits, QuotaUsage};
 use crate::observe::metrics::ProtocolMetrics;
 use arc_swap::ArcSwap;
@@ -96,17 +96,8 @@ impl<T: TopicsApi> DnsFrontend<T> {
         let udp = Arc::new(UdpSocket::from_std(udp)?);
         let metrics = self.backend.instruments.metrics.protocol(&PROTOCOL);
         let (limits, logger) = (self.limits.clone(), self.backend.logger.clone());
-        let listener = Listener {
-            socket: tcp,
-            connections_max: limits.connections_max,
-            kept: 0,
-            grace: limits.grace,
-            counters: Arc::clone(&self.backend.counters),
-            clock: Arc::clone(&self.backend.clock),
-            logger: logger.clone(),
-            drain: drain.clone(),
-            secured: None,
-        };
+        let listener =
+            self.backend.listener(tcp, None, limits.connections_max, &drain, limits.grace);
         let resolver = Arc::new(self.resolver());
         let connections = listener.run(|admitted| {
             let (resolver, metrics) = (Arc::clone(&resolver), Arc::clone(&metrics));

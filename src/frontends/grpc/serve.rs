@@ -183,16 +183,10 @@ impl<T: TopicsApi> GrpcFrontend<T> {
         let dispatch = self.dispatch(&health, &drain);
         let services = dispatch.services();
         let Self { backend, limits, peer, .. } = self;
+        let secured = backend.secured("h2", limits.handshake_max, limits.rotation_grace);
         let listener = Listener {
-            socket,
-            connections_max: limits.connections_max,
             kept: if peer.is_some() { PEER_CONNECTIONS } else { 0 },
-            grace: limits.grace,
-            secured: backend.secured("h2", limits.handshake_max, limits.rotation_grace),
-            counters: backend.counters,
-            clock: backend.clock,
-            logger: backend.logger.clone(),
-            drain: drain.clone(),
+            ..backend.listener(socket, secured, limits.connections_max, &drain, limits.grace)
         };
         let (limits, metrics) = (Arc::new(limits), backend.instruments.metrics.protocol(&PROTOCOL));
         let health = health.follow(&services, &*backend.readiness, drain);

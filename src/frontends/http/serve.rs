@@ -17,7 +17,7 @@ use crate::net::authenticator::Authenticator;
 use crate::net::connections::ConnectionSlot;
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
-use crate::net::listener::{Admitted, Listener};
+use crate::net::listener::Admitted;
 use crate::net::request_body::RequestBudget;
 use crate::net::stream::Stream;
 use crate::net::unread::ReadOn;
@@ -134,17 +134,9 @@ impl<T: TopicsApi> HttpFrontend<T> {
     /// When the socket cannot be used with the runtime.
     pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
         let Self { backend, limits, measure, queue, directory, grpc, reports } = self;
-        let listener = Listener {
-            socket,
-            connections_max: limits.connections_max,
-            kept: 0,
-            grace: limits.grace,
-            counters: Arc::clone(&backend.counters),
-            clock: Arc::clone(&backend.clock),
-            logger: backend.logger.clone(),
-            drain: drain.clone(),
-            secured: backend.secured("http/1.1", limits.handshake_max, limits.rotation_grace),
-        };
+        let secured = backend.secured("http/1.1", limits.handshake_max, limits.rotation_grace);
+        let listener =
+            backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
         let header_read_max = limits.header_read_max;
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let (logger, complaints) = (backend.logger.clone(), Arc::clone(&backend.complaints));

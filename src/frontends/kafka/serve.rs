@@ -15,7 +15,7 @@ use crate::net::authenticator::{Authenticator, Credentials, Needed};
 use crate::net::connections::{ConnectionCall, ConnectionSlot};
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
-use crate::net::listener::{Admitted, Listener};
+use crate::net::listener::Admitted;
 use crate::observe::metrics::{Outcome, ProtocolMetrics};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -57,19 +57,10 @@ impl<T: TopicsApi> KafkaFrontend<T> {
     pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
         let Self { backend, control, groups, limits } = self;
         let secured = backend.secured("", limits.handshake_max, limits.rotation_grace);
+        let listener =
+            backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
         let Backend { topics, authenticator, complaints, quotas, instruments, logger, .. } =
             backend;
-        let listener = Listener {
-            socket,
-            connections_max: limits.connections_max,
-            kept: 0,
-            grace: limits.grace,
-            counters: backend.counters,
-            clock: backend.clock,
-            logger: logger.clone(),
-            drain: drain.clone(),
-            secured,
-        };
         let metrics = instruments.metrics.protocol(&PROTOCOL);
         let calls = Arc::new(Calls::new(instruments, &PROTOCOL));
         let ids = TopicIds::default();

@@ -50,6 +50,16 @@ impl Generation {
         config
     }
 
+    /// The configuration of a gRPC port.
+    pub fn grpc(&self) -> Arc<ServerConfig> {
+        self.server("h2")
+    }
+
+    /// The configuration of an HTTP port.
+    pub fn http(&self) -> Arc<ServerConfig> {
+        self.server("http/1.1")
+    }
+
     /// The credentials for clients.
     pub fn served(&self) -> &Credentials {
         &self.served

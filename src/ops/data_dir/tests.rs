@@ -153,7 +153,7 @@ fn ports_are_told_whole_and_a_killed_nodes_ports_are_forgotten() {
     let base = temporary();
     let data_dir = DataDir::open(base.path()).unwrap();
     let (rpc, http) = addresses();
-    data_dir.write_ports(rpc, http, [Some(http), None]).unwrap();
+    data_dir.write_addresses([("rpc", rpc), ("http", http), ("kafka", http)].into()).unwrap();
     let ports = fs::read(base.path().join("ports.json")).unwrap();
     let ports: serde_json::Value = serde_json::from_slice(&ports).unwrap();
     assert_eq!(
@@ -164,7 +164,7 @@ fn ports_are_told_whole_and_a_killed_nodes_ports_are_forgotten() {
     drop(data_dir);
     let reopened = DataDir::open(base.path()).unwrap();
     assert!(!base.path().join("ports.json").exists(), "the ports were a dead node's");
-    reopened.write_ports(rpc, http, [None, None]).unwrap();
+    reopened.write_ports(rpc, http).unwrap();
     reopened.remove_ports();
     assert!(!base.path().join("ports.json").exists());
 }

@@ -1,8 +1,9 @@
 //! Rules for settings that were read without errors: limits of single values, and values that must fit together.
 
-use super::fields::FIELDS;
-use super::{ByteSize, KafkaAddr, Settings};
+use super::fields::{FIELDS, Field};
+use super::{ByteSize, Settings};
 use crate::access::is_subject;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// What a batch needs besides one record of the largest size.
@@ -18,34 +19,11 @@ pub fn broken(settings: &Settings) -> Vec<(&'static str, String)> {
         .map(|field| (field.key, format!("allowed is {}", (field.limits)().unwrap_or_default())))
         .collect();
     sizes_fit(settings, &mut broken);
-    let kafka = settings.kafka.addr.wanted().map(|address| ("kafka.addr", address));
-    for (key, address) in [("rpc.addr", settings.rpc.addr), ("http.addr", settings.http.addr)]
-        .into_iter()
-        .chain(kafka)
-    {
-        if !address.ip().is_loopback() && !settings.insecure_listen && !settings.tls.is_on() {
-            broken.push((key, reachable_from_outside(address)));
-        }
-    }
-    if !settings.gossip.addr.ip().is_loopback()
-        && settings.gossip.key.is_none()
-        && !settings.insecure_listen
-    {
-        broken.push(("gossip.addr", gossip_from_outside(settings.gossip.addr)));
-    }
-    dns_fits(settings, &mut broken);
+    addresses_fit(settings, &mut broken);
     plugins_fit(settings, &mut broken);
     cluster_fits(settings, &mut broken);
     certificates_fit(settings, &mut broken);
     access_fits(settings, &mut broken);
-    if settings.rpc.addr == settings.http.addr && settings.rpc.addr.port() != 0 {
-        broken.push(("http.addr", "rpc.addr is the same; each needs a port of its own".into()));
-    }
-    for (key, address) in [("rpc.addr", settings.rpc.addr), ("http.addr", settings.http.addr)] {
-        if settings.kafka.addr == KafkaAddr::At(address) && address.port() != 0 {
-            broken.push(("kafka.addr", format!("{key} is the same; each needs a port of its own")));
-        }
-    }
     broken
 }
 
@@ -93,32 +71,31 @@ fn sizes_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     must_hold("replicator.queue_bytes_max", queue, batch.0, batch.1, MESSAGE_OVERHEAD);
 }
 
-fn dns_fits(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
-    let Settings { dns, rpc, http, kafka, gossip, .. } = settings;
-    let Some(addr) = dns.addr else { return };
-    if !addr.ip().is_loopback() && !dns.insecure_listen && !settings.insecure_listen {
-        let ip = addr.ip();
-        let needed = format!(
-            "other machines can reach {ip}, and DNS is neither encrypted nor authenticated; use a loopback address \
-             such as 127.0.0.1:{}, or allow it with dns.insecure_listen",
-            addr.port()
-        );
-        broken.push(("dns.addr", needed));
-    }
-    let taken = [("rpc.addr", rpc.addr), ("http.addr", http.addr), ("gossip.addr", gossip.addr)];
-    let kafka = kafka.addr.wanted().map(|address| ("kafka.addr", address));
-    for (key, _) in taken.into_iter().chain(kafka).filter(|(_, taken)| *taken == addr) {
-        if addr.port() != 0 {
-            broken.push(("dns.addr", format!("{key} is the same; each needs a port of its own")));
+/// Checks every setting `SECTION.addr`. Unless it has a rule of its own, other machines may reach it only with TLS.
+fn addresses_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+    let Settings { dns, gossip, tls, insecure_listen, .. } = settings;
+    let mut taken = BTreeMap::new();
+    for Field { key, show, .. } in FIELDS.iter().filter(|field| field.key.ends_with(".addr")) {
+        // `none` and `auto` name no address.
+        let Ok(addr) = show(settings).parse::<SocketAddr>() else { continue };
+        let exposed = match *key {
+            _ if addr.ip().is_loopback() || *insecure_listen => None,
+            "gossip.addr" => gossip.key.is_none().then(|| gossip_from_outside(addr)),
+            "dns.addr" => (!dns.insecure_listen).then(|| dns_from_outside(addr)),
+            _ => (!tls.is_on()).then(|| reachable_from_outside(addr)),
+        };
+        broken.extend(exposed.map(|needed| (*key, needed)));
+        if let Some(other) = taken.insert(addr, key).filter(|_| addr.port() != 0) {
+            broken.push((key, format!("{other} is the same; each needs a port of its own")));
         }
     }
-    if dns.upstream == dns.addr {
+    if dns.addr.is_some() && dns.upstream == dns.addr {
         broken.push(("dns.upstream", "it is dns.addr: the node would ask itself".into()));
     }
 }
 
 fn cluster_fits(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
-    let Settings { gossip, cluster, rpc, http, .. } = settings;
+    let Settings { gossip, cluster, .. } = settings;
     if cluster.election_ticks <= cluster.heartbeat_ticks {
         let needed =
             format!("must be more than cluster.heartbeat_ticks ({})", cluster.heartbeat_ticks);
@@ -142,13 +119,6 @@ fn cluster_fits(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     }
     if gossip.advertise.is_some_and(|addr| addr.ip().is_unspecified() || addr.port() == 0) {
         broken.push(("gossip.advertise", "must be an address that other nodes can reach".into()));
-    }
-    let is_taken = |taken: SocketAddr| taken == gossip.addr && taken.port() != 0;
-    for (key, taken) in [("rpc.addr", rpc.addr), ("http.addr", http.addr)] {
-        if is_taken(taken) {
-            broken
-                .push(("gossip.addr", format!("{key} is the same; each needs a port of its own")));
-        }
     }
 }
 
@@ -201,6 +171,15 @@ fn access_fits(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
         );
         broken.push(("access.admins", needed));
     }
+}
+
+fn dns_from_outside(address: SocketAddr) -> String {
+    format!(
+        "other machines can reach {}, and DNS is neither encrypted nor authenticated; use a loopback address \
+         such as 127.0.0.1:{}, or allow it with dns.insecure_listen",
+        address.ip(),
+        address.port()
+    )
 }
 
 fn gossip_from_outside(address: SocketAddr) -> String {

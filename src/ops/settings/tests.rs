@@ -140,6 +140,22 @@ fn values_outside_their_limits_and_values_that_do_not_fit_together_are_refused_t
 }
 
 #[test]
+fn every_port_needs_consent_to_be_reached_and_an_address_of_its_own() {
+    let sections: Vec<_> =
+        FIELDS.iter().filter_map(|field| field.key.strip_suffix(".addr")).collect();
+    assert!(sections.len() >= 5, "{sections:?}");
+    for (at, one) in sections.iter().enumerate() {
+        let text = faults(&file(&format!("{one}.addr = '0.0.0.0:7000'")));
+        assert!(text.contains("other machines can reach"), "{text}");
+        for other in &sections[..at] {
+            let text =
+                faults(&file(&format!("{one}.addr = '[::1]:7000'\n{other}.addr = '[::1]:7000'")));
+            assert!(text.contains(&format!("{other}.addr is the same")), "{text}");
+        }
+    }
+}
+
+#[test]
 fn an_address_that_others_reach_needs_consent() {
     let text = faults(&file("[rpc]\naddr = \"0.0.0.0:8400\"\n"));
     assert!(text.contains("node.toml:2: rpc.addr is 0.0.0.0:8400"), "{text}");

@@ -1,16 +1,18 @@
 //! The smallest protocol, built as ARCHITECTURE.md says: each line from a client is appended,
-//! and echoed with its offset once it is stored. The front end uses `net`, `api` and `observe` alone.
+//! and echoed with its offset once it is stored.
 
-use super::memory::MemoryPartition;
-use super::topics::MemoryTopics;
+use crate::harness::{self, binary::http, on_a_system, silent};
+use duramen::access::Action;
 use duramen::api::partition::PartitionApi;
 use duramen::api::topics::{Found, TopicsApi};
-use duramen::model::{ManualClock, Record, Timestamp};
+use duramen::model::Record;
+use duramen::net::authenticator::Credentials;
 use duramen::net::counted::counted;
 use duramen::net::drain::Drain;
-use duramen::net::listener::{Admitted, ConnectionCounters, Listener};
-use duramen::observe::Instruments;
-use duramen::observe::metrics::{Measure, Outcome, Protocol};
+use duramen::net::listener::Admitted;
+use duramen::node::ports::{NodeBackend, Port, Socket};
+use duramen::node::{Node, Surroundings};
+use duramen::observe::metrics::{Outcome, Protocol};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -20,23 +22,52 @@ use tokio::net::TcpStream;
 
 static PROTOCOL: Protocol = Protocol { name: "echo", methods: &[("line", "echo/line")] };
 
+const CONNECTIONS_MAX: u32 = 1;
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The protocol's row. A real one takes its address and limits from its own section of the settings.
+static PORT: Port = Port {
+    section: "echo",
+    title: "echo",
+    protocol: &PROTOCOL,
+    serves_probes: false,
+    connections_max: |_| Some(CONNECTIONS_MAX),
+    open: |_| {
+        let socket = PORT.listen(([127, 0, 0, 1], 0).into())?;
+        Ok(Some(Socket::new(socket, |_, backend| backend, serve)))
+    },
+};
+
+async fn serve(backend: NodeBackend, socket: TcpListener, drain: Drain) -> io::Result<()> {
+    let secured = backend.secured("", WAIT_MAX, WAIT_MAX);
+    let listener = backend.listener(socket, secured, CONNECTIONS_MAX as usize, &drain, WAIT_MAX);
+    let converse = |admitted| {
+        let conversation = converse(backend.clone(), admitted);
+        async move { drop(conversation.await) }
+    };
+    listener.run(converse).await
+}
+
 /// Serves one connection until its client has no more lines.
-async fn serve<T: TopicsApi>(
-    topics: T,
-    instruments: Instruments,
-    Admitted { stream, slot, .. }: Admitted,
-) -> io::Result<()> {
+async fn converse(backend: NodeBackend, admitted: Admitted) -> io::Result<()> {
+    let NodeBackend { topics, instruments, authenticator, clock, .. } = backend;
+    let Admitted { stream, slot, caller, peer, .. } = admitted;
+    let auth = authenticator.ask(Credentials::default(), &caller, peer, (&PROTOCOL, "line"));
+    let auth = auth.map_err(io::Error::other)?;
     let metrics = instruments.metrics.protocol(&PROTOCOL);
     let stream = counted(stream, Arc::clone(&metrics), slot.clone());
     let (reading, mut writing) = tokio::io::split(stream);
     let mut lines = BufReader::new(reading).lines();
     while let Some(line) = lines.next_line().await? {
+        if let Err(denied) = auth.check(Action::Produce, "log") {
+            return writing.write_all(format!("{denied}\n").as_bytes()).await;
+        }
         let _call = slot.call().authorized();
         let begun = instruments.begin(PROTOCOL.method("line"), None);
         let Ok(Found::Here(partition)) = topics.partition("log", 0) else {
             return writing.write_all(b"not here\n").await;
         };
-        let record = Record::of_value(line.clone().into_bytes(), Timestamp(1));
+        let record = Record::of_value(line.clone().into_bytes(), clock.wall());
         let stored = match partition.propose_records(vec![record]) {
             Ok(pending) => pending.await,
             Err(refused) => Err(refused),
@@ -51,51 +82,34 @@ async fn serve<T: TopicsApi>(
     Ok(())
 }
 
-#[tokio::test]
-async fn a_new_protocol_is_a_folder_that_uses_net_and_api() {
-    let (partition, socket) = (MemoryPartition::new(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let address = socket.local_addr().unwrap();
-    let topics = MemoryTopics::of_one(&partition, "node", &address.to_string());
-    let (switch, drain) = Drain::channel();
-    let counters = Arc::<ConnectionCounters>::default();
-    let instruments = Instruments::default();
-    let metrics = Arc::clone(&instruments.metrics);
-    let listener = Listener {
-        socket,
-        connections_max: 1,
-        kept: 0,
-        grace: Duration::from_secs(5),
-        counters: Arc::clone(&counters),
-        clock: Arc::new(ManualClock::default()),
-        logger: slog::Logger::root(slog::Discard, slog::o!()),
-        drain,
-        secured: None,
-    };
-    let serving = tokio::spawn(async move {
-        let serve = |admitted| {
-            let serving = serve(topics.clone(), instruments.clone(), admitted);
-            async move { drop(serving.await) }
-        };
-        listener.run(serve).await
+#[test]
+fn one_row_gives_a_new_protocol_its_socket_actor_limit_and_metrics() {
+    let directory = tempfile::tempdir().unwrap();
+    let settings = harness::settings(directory.path());
+    on_a_system(async {
+        let node = Node::start_with_ports(&settings, Surroundings::of(silent()), &[&PORT]).unwrap();
+        node.ready().await;
+        let address = node.ports().addr("echo").unwrap();
+        // At the limit the connection without a call is closed for the next one.
+        let mut idle = TcpStream::connect(address).await.unwrap();
+        let mut client = TcpStream::connect(address).await.unwrap();
+        assert_eq!(idle.read(&mut [0]).await.unwrap_or(0), 0);
+        client.write_all(b"hello\nworld\n").await.unwrap();
+        client.shutdown().await.unwrap();
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        assert_eq!(answer, "0 hello\n1 world\n");
+        let http_addr = node.http_addr().to_string();
+        let asked = tokio::task::spawn_blocking(move || http(&http_addr, "GET", "/metrics", ""));
+        let (_, shown) = asked.await.unwrap();
+        for line in [
+            r#"duramen_requests_total{protocol="echo",method="line",outcome="ok"} 2"#,
+            r#"duramen_network_received_bytes_total{protocol="echo"} 12"#,
+            r#"duramen_connections_accepted_total{protocol="echo"} 2"#,
+            r#"restarts_total{actor="echo"} 0"#,
+        ] {
+            assert!(shown.contains(line), "{line} is not in\n{shown}");
+        }
+        node.shutdown(WAIT_MAX).await;
     });
-    // At the limit the connection without a call is closed for the next one.
-    let mut idle = TcpStream::connect(address).await.unwrap();
-    super::server::until("the first is connected", || counters.open() == 1).await;
-    let mut client = TcpStream::connect(address).await.unwrap();
-    assert_eq!(idle.read(&mut [0]).await.unwrap_or(0), 0);
-    client.write_all(b"hello\nworld\n").await.unwrap();
-    client.shutdown().await.unwrap();
-    let mut answer = String::new();
-    client.read_to_string(&mut answer).await.unwrap();
-    assert_eq!(answer, "0 hello\n1 world\n");
-    assert_eq!((partition.high_watermark().0, counters.accepted()), (2, 2));
-    let shown = metrics.snapshot().text();
-    for line in [
-        "duramen_requests_total{protocol=\"echo\",method=\"line\",outcome=\"ok\"} 2",
-        "duramen_network_received_bytes_total{protocol=\"echo\"} 12",
-    ] {
-        assert!(shown.contains(line), "{line} is not in\n{shown}");
-    }
-    switch.begin();
-    serving.await.unwrap().unwrap();
 }

@@ -5,6 +5,8 @@ mod writer;
 
 use crate::harness::binary::{Binary, run};
 use duramen::cluster::PROTOCOL;
+use duramen::guards::tls::{Tls, TlsFiles};
+use duramen::ops::data_dir::DataDir;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -208,4 +210,20 @@ fn groups_and_queues_of_the_second_release_continue_also_with_more_shards() {
     ask(&node, &["queue", "enqueue", "mail/a", "duplicate", "--unique", "key"]);
     assert_eq!(next()["payload"], "second");
     assert_eq!(lines(&ask(&node, &["queue", "stats", "mail"]))[0]["queues"], serde_json::json!([]));
+}
+
+#[test]
+fn ports_and_tls_are_set_up_with_the_calls_of_the_first_release() {
+    let directory = tempfile::tempdir().unwrap();
+    let (tls, data) = (directory.path().join("tls"), directory.path().join("data"));
+    assert!(run(&["tls", "init", "--dir", tls.to_str().unwrap()], b"").status.success());
+    let now = Tls::open(TlsFiles::in_dir(&tls, "node"), None).unwrap().now();
+    assert_eq!(now.grpc().alpn_protocols, [b"h2"]);
+    assert_eq!(now.http().alpn_protocols, [b"http/1.1"]);
+    let at = |port| ([127, 0, 0, 1], port).into();
+    let data_dir = DataDir::open(&data).unwrap();
+    data_dir.write_ports(at(1), at(2)).unwrap();
+    let ports: Value =
+        serde_json::from_slice(&std::fs::read(data.join("ports.json")).unwrap()).unwrap();
+    assert_eq!([&ports["rpc"], &ports["http"]], ["127.0.0.1:1", "127.0.0.1:2"]);
 }

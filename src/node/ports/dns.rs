@@ -1,12 +1,12 @@
-//! The DNS port's sockets and record file. The file is read at the start, and again when it has changed.
+//! The DNS port and its record file. The file is read at the start, and again when it has changed.
 
-use super::{NodeError, task};
-use crate::frontends::dns::Records;
+use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket};
+use crate::frontends::dns::{DnsFrontend, DnsLimits, PROTOCOL, Records};
 use crate::net::listener;
-use crate::ops::settings::DnsSettings;
-use crate::supervision::Supervisor;
+use crate::node::task;
+use crate::ops::settings::{DnsSettings, Settings};
 use arc_swap::ArcSwap;
-use slog::{Logger, error, info};
+use slog::{Logger, error, info, o};
 use std::fs;
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -19,41 +19,58 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How often a free port is tried for both UDP and TCP.
 const PORT_TRIES: u32 = 16;
 
-/// What the DNS front end serves on, and its own records.
-#[derive(Debug)]
-pub(super) struct DnsPort {
-    pub tcp: TcpListener,
-    pub udp: UdpSocket,
-    pub records: Arc<ArcSwap<Records>>,
-    /// The record file, and how it looked before it was read.
-    file: Option<(PathBuf, Look)>,
-}
-
 /// Size and modification time of a file, which show that it has changed.
 type Look = Option<(u64, Option<SystemTime>)>;
 
-impl DnsPort {
-    /// Reads the record file and opens the port; `None`: the settings name no address. Blocks briefly.
-    ///
-    /// # Errors
-    /// The file cannot be used, or the port is taken.
-    pub fn open(settings: &DnsSettings) -> Result<Option<Self>, NodeError> {
-        let Some(addr) = settings.addr else { return Ok(None) };
-        let file = settings.records.clone().map(|path| (path.clone(), look(&path)));
-        let records = Arc::new(ArcSwap::from_pointee(records(settings)?));
-        let opened = sockets(addr);
-        let (tcp, udp) =
-            opened.map_err(|source| NodeError::Listen { addr, what: "DNS", source })?;
-        Ok(Some(Self { tcp, udp, records, file }))
-    }
+pub(super) static PORT: Port = Port {
+    section: "dns",
+    title: "DNS",
+    protocol: &PROTOCOL,
+    serves_probes: false,
+    connections_max: |_| None,
+    open,
+};
 
-    /// Adds the task that reads a changed record file below `root`.
-    pub fn watch_below(&self, root: &Supervisor, logger: Logger) {
-        let Some((path, seen)) = self.file.clone() else { return };
-        let records = Arc::clone(&self.records);
-        task::below(root, "dns-records", move || {
-            watch(path.clone(), seen, Arc::clone(&records), logger.clone())
-        });
+fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
+    let Some(addr) = settings.dns.addr else { return Ok(None) };
+    let file = settings.dns.records.clone().map(|path| (look(&path), path));
+    let records = Arc::new(ArcSwap::from_pointee(records(&settings.dns)?));
+    let (tcp, udp) = sockets(addr).map_err(|source| PORT.cannot_listen(addr, source))?;
+    let build = |context: &FrontendContext, backend| {
+        if let Some((seen, path)) = file {
+            let records = Arc::clone(&records);
+            let logger = context.logger.new(o!("actor" => "node/dns-records"));
+            task::below(&context.root, "dns-records", move || {
+                watch(path.clone(), seen, Arc::clone(&records), logger.clone())
+            });
+        }
+        (frontend(context, backend, records), Arc::new(udp))
+    };
+    Ok(Some(Socket::new(tcp, build, |(frontend, udp), tcp, drain| async move {
+        frontend.serve(tcp, udp.try_clone()?, drain).await
+    })))
+}
+
+fn frontend(
+    context: &FrontendContext,
+    backend: NodeBackend,
+    records: Arc<ArcSwap<Records>>,
+) -> DnsFrontend<NodeTopics> {
+    let Settings { dns, shutdown, .. } = &*context.settings;
+    let limits = DnsLimits {
+        queries_per_second: dns.queries_per_second,
+        grace: shutdown.grace,
+        ..DnsLimits::default()
+    };
+    DnsFrontend {
+        backend,
+        control: Arc::clone(&context.admin.view.control),
+        directory: context.admin.directory.clone(),
+        records,
+        upstream: dns.upstream,
+        open_recursion: dns.open_recursion,
+        faults: context.dns_faults(),
+        limits,
     }
 }
 
@@ -61,7 +78,7 @@ impl DnsPort {
 ///
 /// # Errors
 /// The file cannot be read, or has a line that cannot be used.
-pub(super) fn records(settings: &DnsSettings) -> Result<Records, NodeError> {
+pub fn records(settings: &DnsSettings) -> Result<Records, NodeError> {
     let Some(file) = &settings.records else { return Ok(Records::default()) };
     read(file).map_err(|cause| NodeError::DnsRecords { file: file.clone(), cause })
 }

@@ -1,0 +1,188 @@
+//! The ports for clients: one row for each protocol. Its socket, actor, metrics and entries in `ports.json`, the log
+//! and the greeting all follow from that row. Gossip opens its own port.
+
+pub(super) mod dns;
+mod grpc;
+mod http;
+mod kafka;
+
+pub use super::front::FrontendContext;
+
+use super::topics::NodeTopics;
+use super::{FAREWELL, NodeError};
+use crate::actors::frontend::{self, FrontendActor, Serve};
+use crate::frontends::backend::Backend;
+use crate::guards::OpenFiles;
+use crate::net::drain::Drain;
+use crate::net::listener::{self, ConnectionCounters};
+use crate::observe::metrics::Protocol;
+use crate::ops::settings::Settings;
+use crate::supervision::{Place, Supervisor};
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+
+/// The protocols of every node.
+pub(super) static PORTS: &[&Port] = &[&grpc::PORT, &http::PORT, &kafka::PORT, &dns::PORT];
+
+/// How a node serves one protocol.
+#[derive(Debug)]
+pub struct Port {
+    /// Its section in the settings, and its key in `ports.json`.
+    pub section: &'static str,
+    /// Its name in messages.
+    pub title: &'static str,
+    /// Its name and methods in metrics and traces. The actor has the same name.
+    pub protocol: &'static Protocol,
+    /// A port for probes runs on the control thread, and may use the last open files.
+    pub serves_probes: bool,
+    /// The setting `connections_max` of its section, if there is one.
+    pub connections_max: fn(&Settings) -> Option<u32>,
+    /// Opens the socket; `None`: the settings turn the port off. Runs before any other part of the node exists.
+    pub open: fn(&Settings) -> Result<Option<Socket>, NodeError>,
+}
+
+impl Port {
+    /// Listens on `addr`.
+    ///
+    /// # Errors
+    /// [`NodeError::Listen`].
+    pub fn listen(&self, addr: SocketAddr) -> Result<TcpListener, NodeError> {
+        listener::listen(addr).map_err(|source| self.cannot_listen(addr, source))
+    }
+
+    fn cannot_listen(&self, addr: SocketAddr, source: io::Error) -> NodeError {
+        NodeError::Listen { addr, what: self.title, source }
+    }
+}
+
+/// The node as one of its front ends sees it.
+pub type NodeBackend = Backend<NodeTopics>;
+
+/// A listening socket that nothing serves yet.
+pub struct Socket {
+    addr: Option<SocketAddr>,
+    build: Box<Build>,
+}
+
+type Build = dyn FnOnce(&FrontendContext, NodeBackend) -> Serve;
+
+impl Socket {
+    /// `build` makes the front end once. Each start of its actor calls `serve` with a clone of it.
+    pub fn new<F, S>(
+        socket: TcpListener,
+        build: impl FnOnce(&FrontendContext, NodeBackend) -> F + 'static,
+        serve: fn(F, TcpListener, Drain) -> S,
+    ) -> Self
+    where
+        F: Clone + Send + Sync + 'static,
+        S: Future<Output = io::Result<()>> + 'static,
+    {
+        let addr = socket.local_addr().ok();
+        let build = move |context: &FrontendContext, backend| {
+            let frontend = build(context, backend);
+            Serve::new(move |draining| {
+                let frontend = frontend.clone();
+                let serve = move |socket, drain| serve(frontend, socket, drain);
+                serve_until(draining, socket.try_clone(), serve)
+            })
+        };
+        Self { addr, build: Box::new(build) }
+    }
+}
+
+/// A port of a running node.
+#[derive(Debug, Clone)]
+pub(super) struct PortState {
+    pub port: &'static Port,
+    /// `None`: the port is turned off. It still has its metrics.
+    pub addr: Option<SocketAddr>,
+    pub counters: Arc<ConnectionCounters>,
+}
+
+/// The ports of a running node.
+#[derive(Debug, Clone)]
+pub struct Ports(pub(super) Vec<PortState>);
+
+/// The sockets of [`Ports`], in the same order.
+pub(super) struct Sockets(Vec<Option<Socket>>);
+
+impl Ports {
+    /// Opens the sockets of [`PORTS`], then those of `more`.
+    pub(super) fn open(
+        settings: &Settings,
+        more: &[&'static Port],
+        files: &Arc<OpenFiles>,
+    ) -> Result<(Self, Sockets), NodeError> {
+        let open = |&port: &&'static Port| {
+            let socket = (port.open)(settings)?;
+            let addr = socket.as_ref().and_then(|socket| socket.addr);
+            let counters = Arc::new(ConnectionCounters::sharing(files, port.serves_probes));
+            Ok((PortState { port, addr, counters }, socket))
+        };
+        let opened: Result<_, NodeError> = PORTS.iter().chain(more).map(open).collect();
+        opened.map(|(ports, sockets)| (Self(ports), Sockets(sockets)))
+    }
+
+    /// The ports that are on, with their addresses.
+    pub fn listening(&self) -> impl Iterator<Item = (&'static Port, SocketAddr)> {
+        self.0.iter().filter_map(|state| Some((state.port, state.addr?)))
+    }
+
+    /// The address of the port with this section; `None` if it is off.
+    pub fn addr(&self, section: &str) -> Option<SocketAddr> {
+        self.listening().find(|(port, _)| port.section == section).map(|(_, addr)| addr)
+    }
+
+    /// Adds an actor for each socket below `frontends`.
+    pub(super) fn serve(
+        &self,
+        Sockets(sockets): Sockets,
+        context: &FrontendContext,
+        frontends: &Supervisor,
+        shard: &Place,
+    ) {
+        for (PortState { port, counters, .. }, socket) in self.0.iter().zip(sockets) {
+            let Some(Socket { build, .. }) = socket else { continue };
+            let serve = build(context, context.backend(port.protocol.name, counters));
+            let place = if port.serves_probes { Place::Control } else { shard.clone() };
+            let spec =
+                frontend::spec(port.protocol.name, context.settings.shutdown.grace + FAREWELL);
+            let _ = frontends
+                .child(spec, place, move |_, seat| FrontendActor::new(seat, serve.clone()));
+        }
+    }
+}
+
+impl slog::KV for Ports {
+    fn serialize(&self, record: &slog::Record<'_>, to: &mut dyn slog::Serializer) -> slog::Result {
+        // slog passes the pairs of a line from the last to the first.
+        let mut ports = self.0.iter().rev();
+        ports.try_for_each(|state| {
+            slog::Value::serialize(&state.addr, record, state.port.section, to)
+        })
+    }
+}
+
+/// Connects a front end with its actor: when the actor is to stop, the front end drains.
+fn serve_until<F: Future<Output = io::Result<()>> + 'static>(
+    mut draining: frontend::Draining,
+    socket: io::Result<TcpListener>,
+    serve: impl FnOnce(TcpListener, Drain) -> F + 'static,
+) -> frontend::Serving {
+    Box::pin(async move {
+        let socket =
+            socket.map_err(|error| format!("cannot reuse the listening socket: {error}"))?;
+        let (switch, drain) = Drain::channel();
+        let forward = async move {
+            // An error means that the actor is gone, and this future with it.
+            let _ = draining.wait_for(|wanted| *wanted).await;
+            switch.begin();
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            served = serve(socket, drain) => served.map_err(|error| error.to_string()),
+            () = forward => Ok(()),
+        }
+    })
+}
