@@ -282,7 +282,9 @@ fn refused(refusal: &Refusal) -> Failure {
         _ => Class::Runtime,
     };
     let cause = format!("{} ({})", refusal.message, code_name(refusal.code));
-    let failure = Failure::new(class, "the node refused").cause(cause);
+    let what =
+        if refusal.is_outcome_unknown() { "the outcome is unknown" } else { "the node refused" };
+    let failure = Failure::new(class, what).cause(cause);
     match &refusal.leader {
         Some(leader) => {
             failure.advice(format!("repeat the command with --addr {}, the leader", leader.address))
@@ -391,6 +393,17 @@ mod tests {
         assert_eq!(refused(Code::OutOfRange).class.code(), 64);
         let cause = refused(Code::OutOfRange).cause;
         assert_eq!(cause.as_deref(), Some("no (OUT_OF_RANGE)"));
+    }
+
+    #[test]
+    fn an_unknown_outcome_is_not_called_a_refusal() {
+        for (code, is_refused) in [(Code::Unknown, false), (Code::ResourceExhausted, true)] {
+            let (message, retry_after, leader) = ("no".into(), None, None);
+            let refusal = Refusal { code, message, retry_after, definite: false, leader };
+            for text in [refusal.to_string(), format!("{:?}", refused(&refusal))] {
+                assert_eq!(text.contains("refused"), is_refused, "{text}");
+            }
+        }
     }
 
     #[test]

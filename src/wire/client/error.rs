@@ -94,9 +94,16 @@ impl LeaderHint {
     }
 }
 
+impl Refusal {
+    /// Whether the node itself does not know if the request took effect.
+    pub(crate) fn is_outcome_unknown(&self) -> bool {
+        !self.definite && matches!(self.code, Code::Unknown | Code::DeadlineExceeded)
+    }
+}
+
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let outcome = if self.definite { "refused" } else { "outcome unknown" };
+        let outcome = if self.is_outcome_unknown() { "outcome unknown" } else { "refused" };
         write!(f, "{outcome}: {} ({:?})", self.message, self.code)
     }
 }
