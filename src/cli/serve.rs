@@ -12,6 +12,7 @@ use crate::model::SystemClock;
 use crate::node::{MirrorPlan, Node, Surroundings};
 use crate::ops::logger::{self, LoggerHandle};
 use crate::ops::notify::Notifier;
+use crate::ops::settings::fields::addresses;
 use crate::ops::settings::{Flag, Loaded, Settings, Sources, show_duration};
 use crate::ops::signals::{Request, Signals, StopSignal};
 use clap::Args;
@@ -253,15 +254,13 @@ fn first_lines(logger: &Logger, loaded: &Loaded) {
 }
 
 fn warnings(logger: &Logger, loaded: &Loaded) {
-    let Settings { rpc, http, kafka, gossip, tls, .. } = &loaded.settings;
+    let Settings { gossip, tls, .. } = &loaded.settings;
     for warning in &loaded.warnings {
         warn!(logger, "{warning}");
     }
-    let kafka = kafka.addr.wanted().map(|address| ("kafka.addr", address));
-    for (key, address) in
-        [("rpc.addr", rpc.addr), ("http.addr", http.addr)].into_iter().chain(kafka)
-    {
-        if !address.ip().is_loopback() && !tls.is_on() {
+    for (key, address) in addresses(&loaded.settings) {
+        let can_use_tls = !matches!(key, "gossip.addr" | "dns.addr");
+        if can_use_tls && !address.ip().is_loopback() && !tls.is_on() {
             warn!(logger, "other machines can reach an address that nothing protects";
                 "key" => key, "address" => %address);
         }

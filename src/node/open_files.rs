@@ -1,5 +1,6 @@
 //! The process's open files: the count, the limit, and whether the settings fit the limit.
 
+use super::ports::Ports;
 use crate::guards::Usage;
 use crate::ops::settings::Settings;
 use rustix::process::{Resource, getrlimit};
@@ -24,16 +25,16 @@ pub(super) fn usage() -> Option<Usage> {
 }
 
 /// Warns where the process may not open as many files as its settings allow for.
-pub(super) fn check(settings: &Settings, logs: usize, logger: &Logger) {
+pub(super) fn check(settings: &Settings, ports: &Ports, logs: usize, logger: &Logger) {
     let Some(Usage { limit, .. }) = usage() else { return };
-    let connections =
-        settings.rpc.connections_max as usize + settings.http.connections_max as usize;
+    let limits = ports.listening().filter_map(|(port, _)| (port.connections_max)(settings));
+    let connections = limits.sum::<u32>() as usize;
     let needed = connections + logs * FILES_PER_LOG + FILES_OF_NODE;
     if limit < needed {
         warn!(logger, "the process may open fewer files than its logs and connections may need: when \
             they run short connections are refused, then no further partition is opened";
             "files_max" => limit, "files_needed" => needed, "partitions" => logs,
             "advice" => format!("raise the limit (ulimit -n {needed}; with systemd \
-                LimitNOFILE={needed}) or lower rpc.connections_max and http.connections_max"));
+                LimitNOFILE={needed}) or lower rpc.connections_max and that of the other ports"));
     }
 }

@@ -1,5 +1,5 @@
-//! The ports for clients: one row for each protocol. Its socket, actor, metrics and entries in `ports.json`, the log
-//! and the greeting all follow from that row. Gossip opens its own port.
+//! The ports for clients: one row for each protocol. Its socket, actor, connection metrics and entries in `ports.json`,
+//! the log and the greeting all follow from that row. Gossip opens its own port.
 
 pub(super) mod dns;
 mod grpc;
@@ -36,7 +36,7 @@ pub struct Port {
     pub protocol: &'static Protocol,
     /// A port for probes runs on the control thread, and may use the last open files.
     pub serves_probes: bool,
-    /// The setting `connections_max` of its section, if there is one.
+    /// The setting `connections_max` of its section, for warnings and `explain`. The front end enforces it.
     pub connections_max: fn(&Settings) -> Option<u32>,
     /// Opens the socket; `None`: the settings turn the port off. Runs before any other part of the node exists.
     pub open: fn(&Settings) -> Result<Option<Socket>, NodeError>,

@@ -269,7 +269,12 @@ impl Base {
         if self.is_new && !is_mirror {
             partitions.found()?;
         }
-        open_files::check(&self.settings, partitions.list().len(), &self.named("node"));
+        open_files::check(
+            &self.settings,
+            &self.ports,
+            partitions.list().len(),
+            &self.named("node"),
+        );
         Ok(partitions)
     }
 

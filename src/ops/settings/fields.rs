@@ -5,6 +5,7 @@ pub use super::list::FIELDS;
 
 use super::Settings;
 use super::value::TomlKind;
+use std::net::SocketAddr;
 
 /// One setting, without its value.
 #[derive(Debug)]
@@ -83,6 +84,12 @@ fn redacted(key: &str, value: String) -> String {
 /// Whether the value of a key is secret.
 pub fn is_secret(key: &str) -> bool {
     SECRET_ENDINGS.iter().any(|ending| key.ends_with(ending))
+}
+
+/// The settings `SECTION.addr` with their addresses; `none` and `auto` name no address.
+pub fn addresses(settings: &Settings) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+    let fields = FIELDS.iter().filter(|field| field.key.ends_with(".addr"));
+    fields.filter_map(|field| Some((field.key, (field.show)(settings).parse().ok()?)))
 }
 
 /// The field with this key.

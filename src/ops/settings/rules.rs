@@ -1,7 +1,7 @@
 //! Rules for settings that were read without errors: limits of single values, and values that must fit together.
 
-use super::fields::{FIELDS, Field};
-use super::{ByteSize, Settings};
+use super::fields::{FIELDS, addresses};
+use super::{ByteSize, KafkaAddr, Settings};
 use crate::access::is_subject;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -75,19 +75,20 @@ fn sizes_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
 fn addresses_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     let Settings { dns, gossip, tls, insecure_listen, .. } = settings;
     let mut taken = BTreeMap::new();
-    for Field { key, show, .. } in FIELDS.iter().filter(|field| field.key.ends_with(".addr")) {
-        // `none` and `auto` name no address.
-        let Ok(addr) = show(settings).parse::<SocketAddr>() else { continue };
-        let exposed = match *key {
+    for (key, addr) in addresses(settings) {
+        let exposed = match key {
             _ if addr.ip().is_loopback() || *insecure_listen => None,
             "gossip.addr" => gossip.key.is_none().then(|| gossip_from_outside(addr)),
             "dns.addr" => (!dns.insecure_listen).then(|| dns_from_outside(addr)),
             _ => (!tls.is_on()).then(|| reachable_from_outside(addr)),
         };
-        broken.extend(exposed.map(|needed| (*key, needed)));
+        broken.extend(exposed.map(|needed| (key, needed)));
         if let Some(other) = taken.insert(addr, key).filter(|_| addr.port() != 0) {
             broken.push((key, format!("{other} is the same; each needs a port of its own")));
         }
+    }
+    if settings.kafka.addr == KafkaAddr::Auto && dns.addr == Some(KafkaAddr::DEFAULT) {
+        broken.push(("dns.addr", "kafka.addr is the same; each needs a port of its own".into()));
     }
     if dns.addr.is_some() && dns.upstream == dns.addr {
         broken.push(("dns.upstream", "it is dns.addr: the node would ask itself".into()));

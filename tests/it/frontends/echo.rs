@@ -83,7 +83,7 @@ async fn converse(backend: NodeBackend, admitted: Admitted) -> io::Result<()> {
 }
 
 #[test]
-fn one_row_gives_a_new_protocol_its_socket_actor_limit_and_metrics() {
+fn a_node_serves_a_new_protocol_from_one_row() {
     let directory = tempfile::tempdir().unwrap();
     let settings = harness::settings(directory.path());
     on_a_system(async {

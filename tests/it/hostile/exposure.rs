@@ -3,6 +3,7 @@
 use super::until;
 use crate::harness::binary::{Binary, EXE, run, signal_to};
 use crate::harness::port::free_port;
+use duramen::ops::settings::fields::FIELDS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{Read, Write};
@@ -146,6 +147,9 @@ fn a_node_listens_where_the_documentation_says_and_nowhere_else() {
         rows.insert((setting.into(), protocol.into()));
     }
     assert_eq!(documented(), rows);
+    for field in FIELDS.iter().filter(|field| field.key.ends_with(".addr")) {
+        assert!(rows.iter().any(|(setting, _)| setting == field.key), "{} is missing", field.key);
+    }
     // The control: a listening socket of this process is found.
     let own = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let at = ("TCP", own.local_addr().unwrap().port());
