@@ -49,6 +49,9 @@ fn founders_form_one_cluster_and_the_first_founds_no_other_after_it_lost_its_dis
         let listed = run(&["node", "list", "--table", "--addr", &b.rpc], b"").stdout;
         String::from_utf8(listed).unwrap().matches("voter").count() == 3
     });
+    until("the first topic has its three replicas", || {
+        run(&["cluster", "health", "--addr", &b.rpc], b"").status.success()
+    });
     a.kill();
     let a = start("a", "empty", join);
     until("a is refused", || logged("empty", "the name a belongs to node").is_some());
