@@ -294,7 +294,8 @@ impl RaftActor {
 
     /// An idle leader whose active followers have all entries stops ticking and asks them to do the same, so that
     /// idle groups cost nothing. (CockroachDB's quiescence.) Every message wakes its receiver. A lost connection
-    /// wakes the replicas whose leader is on that node; a new one wakes leaders if a follower there lacks entries.
+    /// wakes the replicas whose leader is on that node; a new one wakes leaders if a follower there lacks entries
+    /// or is the preferred leader.
     fn grow_quiet(&mut self) {
         let Some(raft) = &self.raft else { return };
         let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
@@ -314,6 +315,9 @@ impl RaftActor {
         let others: Vec<_> = others.collect();
         if !others.iter().all(|other| other.is_active) {
             return; // a follower that gets no message keeps ticking, and would wake the rest
+        }
+        if self.next_step().is_some() {
+            return; // it became possible since the last check, and only ticks take it
         }
         let (group, me, term) = (self.plan.group, self.plan.me, raft.term());
         let (last, commit) = (raft.last(), raft.commit());
@@ -376,16 +380,16 @@ impl RaftActor {
         wanted.iter().chain(rest).filter(may_stand).copied().collect()
     }
 
-    /// As the leader: takes the next step towards the replicas that the group should have.
-    fn reconcile(&mut self) {
+    /// As the leader: the next step towards the replicas that the group should have, if one is possible now.
+    fn next_step(&self) -> Option<Step> {
+        let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
         let wanted = self.plan.wanted.load();
-        let Some(raft) = &mut self.raft else { return };
-        if raft.role() != Role::Leader || wanted.is_empty() {
-            return;
-        }
-        let (progress, last) = (raft.progress(), raft.last());
-        let members = raft.membership().clone();
-        let step = reconcile(self.plan.me, &members, &progress, last, &wanted);
+        reconcile(self.plan.me, &raft.membership(), &raft.progress(), raft.last(), &wanted)
+    }
+
+    /// Takes that step.
+    fn reconcile(&mut self) {
+        let step = self.next_step();
         if let Some(Step::Transfer(to)) = step
             && !self.may_hand_back(to)
         {
@@ -463,8 +467,10 @@ impl actix::Handler<PeerFound> for RaftActor {
 
     fn handle(&mut self, PeerFound { node }: PeerFound, context: &mut Self::Context) {
         let Some(raft) = &self.raft else { return };
-        let lacks = |p: &ReplicaStanding| p.replica.node() == node && p.matched < raft.last();
-        if raft.progress().iter().any(lacks) {
+        let preferred = self.plan.wanted.load().first().copied();
+        let has_work =
+            |p: &ReplicaStanding| p.matched < raft.last() || Some(p.replica) == preferred;
+        if raft.progress().iter().any(|p| p.replica.node() == node && has_work(p)) {
             self.wake();
             self.drive();
             self.keep_time(context);

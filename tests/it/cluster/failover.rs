@@ -2,10 +2,12 @@
 
 use super::{append, other_than, small, status};
 use duramen::api::partition::{PartitionApi, ReadError};
-use duramen::model::{FIRST_TOPIC, NodeId, Offset};
+use duramen::cluster::Command;
+use duramen::model::{FIRST_TOPIC, GroupId, NodeId, Offset};
 use duramen::ops::settings::ByteSize;
 use duramen::testing::{Cluster, LoadPlan, block_on};
 use duramen::wire::pb::duramen::v1 as pb;
+use std::time::Duration;
 
 #[test]
 fn nothing_acknowledged_is_lost_when_the_leader_is_killed_under_load() {
@@ -127,6 +129,30 @@ fn leadership_is_handed_over_when_asked_for_and_stays_there() {
         load.await_acknowledged(20);
     }
     load.finish().assert_kept();
+}
+
+/// Method: the group is idle for long enough to become quiet, which only the silence of one follower prevents. That
+/// follower becomes the preferred leader, and then answers again.
+#[test]
+fn a_group_does_not_become_quiet_before_its_preferred_replica_leads() {
+    const TICK: Duration = Duration::from_millis(20);
+    let cluster = Cluster::start_with(3, |settings| settings.cluster.tick = TICK);
+    let prefer = |node: usize| {
+        let control = &cluster.node(1).cluster().control;
+        let placement = control.catalogue().placement(GroupId::LOG).cloned().unwrap();
+        let replica = placement.on(NodeId(node as u32)).unwrap().id;
+        let command = Command::PreferLeader { group: GroupId::LOG.raw(), replica };
+        cluster.until("it is preferred", |_| block_on(control.change(command.clone())).is_ok());
+    };
+    for heir in [2, 3, 2, 3, 2, 3, 2] {
+        std::thread::sleep(5 * TICK);
+        cluster.cut(2, 3);
+        std::thread::sleep(40 * TICK);
+        prefer(heir);
+        std::thread::sleep(5 * TICK);
+        cluster.mend(2, 3);
+        cluster.until("it leads", |cluster| cluster.leader_now(GroupId::LOG) == Some(heir));
+    }
 }
 
 #[test]
