@@ -11,6 +11,9 @@ use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
 use std::time::Duration;
 
+/// When to retry a read from a replica that is not ready for it.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
 /// See the module.
 #[derive(Debug, Clone)]
 pub struct Route<T> {
@@ -128,6 +131,13 @@ impl<T: TopicsApi> Route<T> {
         self.quotas.admit(Some(client), || 0)?;
         match self.topics.partition(topic, partition)? {
             Found::Here(here) => Ok(here),
+            // The only replica is assigned to this node, which has not created it yet.
+            Found::Elsewhere(there)
+                if there.nodes.is_empty() && self.topics.topic_id(topic, partition) == 0 =>
+            {
+                let message = format!("{topic}/{partition} is being created: ask again");
+                Err(ReadError::Unavailable { message, retry_after: RETRY_AFTER }.into())
+            }
             Found::Elsewhere(there) => {
                 Err(ReadError::Elsewhere { message: there.sentence() }.into())
             }
@@ -181,7 +191,7 @@ fn request(topic: &str, partition: u32, what: ToAppend, auth: &str) -> pb::Produ
 pub async fn catch_up<P: PartitionApi>(partition: &P, time: Duration) -> Result<(), ReadError> {
     let unavailable = |message: &str| ReadError::Unavailable {
         message: message.into(),
-        retry_after: Duration::from_millis(100),
+        retry_after: RETRY_AFTER,
     };
     let caught_up = async {
         let wanted = partition.read_index().await?;

@@ -194,6 +194,15 @@ async fn a_reader_at_a_node_without_a_replica_is_told_who_has_one() {
 }
 
 #[tokio::test]
+async fn a_reader_of_a_partition_that_is_being_created_can_retry() {
+    let server = Server::start().await;
+    server.topics.put("orders", 0, None);
+    let request = pb::FetchRequest { topic: "orders".into(), ..Default::default() };
+    let status = server.duramen().await.fetch_once(request).await.unwrap_err();
+    assert_eq!(status.code(), Code::Unavailable, "{status:?}");
+}
+
+#[tokio::test]
 async fn a_linearizable_read_waits_until_the_replica_has_what_was_acknowledged() {
     let server = Server::start().await;
     server.partition.fill(&["a"]);
