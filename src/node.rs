@@ -58,6 +58,7 @@ mod reports;
 mod running;
 mod start;
 mod task;
+mod topic_settings;
 mod topics;
 
 pub use crate::frontends::cluster::ClusterView;

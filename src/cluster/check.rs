@@ -3,8 +3,9 @@
 
 use super::catalogue::{INTERNAL, INTERNAL_SINCE, TopicSettings};
 use super::command::{NodeSelf, Rejection, RejectionKind};
-use super::record::PROTOCOL_MIN;
+use super::record::{PROTOCOL, PROTOCOL_MIN};
 use crate::model::Durability;
+use std::time::Duration;
 
 /// Partitions in all topics together.
 pub const PARTITIONS_MAX: u32 = 10_000;
@@ -43,6 +44,10 @@ const SETTINGS: [(&str, Kind, u32); 9] = [
     ("plugin_deadline", Kind::Age, 6),
     ("plugin_unavailable", Kind::RejectOrSkip, 6),
 ];
+
+/// How a topic says that its retention has no limit: with the largest values that a node accepts.
+pub const UNLIMITED: [(&str, &str); 2] =
+    [("retention_age", "36500d"), ("retention_bytes", "1048576TiB")];
 
 const SIZE_UNITS: [(&str, u64); 9] = [
     ("B", 1),
@@ -148,6 +153,23 @@ pub fn topic_setting_names() -> Vec<&'static str> {
     SETTINGS.iter().map(|(name, ..)| *name).filter(|name| *name != INTERNAL).collect()
 }
 
+/// Whether a cluster with the newest protocol stores this value for a topic's setting.
+pub fn is_storable(name: &str, value: &str) -> bool {
+    settings(&TopicSettings([(name.into(), value.into())].into()), false, PROTOCOL).is_ok()
+}
+
+impl TopicSettings {
+    /// The value of a setting that is a size, in bytes.
+    pub fn bytes(&self, name: &str) -> Option<u64> {
+        quantity(self.0.get(name)?, &SIZE_UNITS)
+    }
+
+    /// The value of a setting that is a time.
+    pub fn duration(&self, name: &str) -> Option<Duration> {
+        quantity(self.0.get(name)?, &AGE_UNITS).map(Duration::from_nanos)
+    }
+}
+
 /// Checks the settings of a topic in a cluster that speaks
 /// `protocol`. With `may_remove` an empty value removes a key.
 pub fn settings(
@@ -173,8 +195,8 @@ pub fn settings(
             continue;
         }
         let (is_sound, expected) = match kind {
-            Kind::Size => (is_quantity(value, &SIZE_UNITS), "a size, as 64MiB"),
-            Kind::Age => (is_quantity(value, &AGE_UNITS), "a time, as 7d or 12h"),
+            Kind::Size => (quantity(value, &SIZE_UNITS).is_some(), "a size, as 64MiB"),
+            Kind::Age => (quantity(value, &AGE_UNITS).is_some(), "a time, as 7d or 12h"),
             Kind::Durability => {
                 let levels = [Durability::Fsync, Durability::Interval, Durability::Os];
                 (levels.iter().any(|level| level.name() == value), "fsync, interval or os")
@@ -195,19 +217,18 @@ pub fn settings(
     Ok(())
 }
 
-/// Whether a text is a number, with or without a decimal point, and a unit, as in a node's
-/// settings file. Nodes cannot read fractions of the smallest unit, or values that are too large.
-fn is_quantity(text: &str, units: &[(&str, u64)]) -> bool {
-    let unit_at = text.find(|c: char| !c.is_ascii_digit() && c != '.');
-    let Some((number, unit)) = unit_at.map(|at| text.split_at(at)) else { return false };
+/// Reads a number, with or without a decimal point, and a unit. `None` also for
+/// fractions of the smallest unit, and for values that are too large.
+fn quantity(text: &str, units: &[(&str, u64)]) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     let each = units.iter().find(|(name, _)| *name == unit).map(|(_, each)| u128::from(*each));
     let (Ok(whole), Ok(parts), Some(each), 1..=9) =
         (whole.parse::<u32>(), fraction.parse::<u32>(), each, fraction.len())
     else {
-        return false;
+        return None;
     };
     let denominator = 10_u128.pow(fraction.len() as u32);
     let total = (u128::from(whole) * denominator + u128::from(parts)) * each;
-    total.is_multiple_of(denominator) && total / denominator <= u128::from(u64::MAX)
+    u64::try_from(total / denominator).ok().filter(|_| total.is_multiple_of(denominator))
 }

@@ -16,7 +16,7 @@ pub use catalogue::{
     Catalogue, GroupMembers, Hosted, INTERNAL, INTERNAL_SINCE, Node, NodeState, Placement, Replica,
     ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,
 };
-pub use check::topic_setting_names;
+pub use check::{UNLIMITED, is_storable, topic_setting_names};
 pub use command::{Command, GroupNews, NodeSelf, Outcome, Rejection, RejectionKind};
 pub use placement::{Sight, controller_group, lost_without, next_step, plan};
 pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};

@@ -2,6 +2,7 @@
 //! is a partition's or the controller's, which differ only in name and settings.
 
 use super::files::{self, Mark};
+use super::topic_settings::overridden;
 use super::{plugins, supervisor};
 use crate::actors::gather::GatherOptions;
 use crate::actors::groups::{Groups, Here, Wanted};
@@ -21,11 +22,11 @@ use crate::model::{Clock, Durability, GroupId, ReplicaId, TopicName};
 use crate::observe::Instruments;
 use crate::observe::metrics::LogMetrics;
 use crate::ops::data_dir::remove_empty;
-use crate::ops::settings::{ByteSize, LogSettings, Settings, fields};
+use crate::ops::settings::{ByteSize, LogSettings, Settings};
 use crate::supervision::{
     ActorPath, ActorRef, Admission, ChildSpec, Exhausted, Place, Strategy, Supervisor, TreeError,
 };
-use slog::{Logger, o, warn};
+use slog::{Logger, o};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -257,23 +258,6 @@ fn of_controller(own: LogSettings) -> LogSettings {
     }
 }
 
-/// The node's settings of the log, overridden by those of the topic, which have the same names. A value that this node
-/// cannot read is logged and ignored, so that the replica still starts.
-fn overridden(own: &Settings, topic: &TopicSettings, logger: &Logger) -> LogSettings {
-    if topic.0.is_empty() {
-        return own.log.clone();
-    }
-    let mut settings = own.clone();
-    for (name, value) in topic.0.iter().filter(|(name, _)| *name != INTERNAL) {
-        let field = fields::find(&format!("log.{name}"));
-        if !field.is_some_and(|field| (field.set)(&mut settings, value)) {
-            warn!(logger, "this node cannot read a setting of the topic and uses its own value";
-                "key" => name, "bytes" => value.len());
-        }
-    }
-    settings.log
-}
-
 pub(super) fn log_options(log: &LogSettings) -> LogOptions {
     let defaults = LogOptions::default();
     // A frame holds one request or many small ones. It may need a batch for each record, if
@@ -321,23 +305,5 @@ fn raft_options(settings: &Settings, log: &LogSettings, seed: u64) -> RaftOption
         inflight_max: MESSAGES_IN_FLIGHT_MAX,
         tail_bytes_max: TAIL_BYTES_MAX,
         seed,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::topic_setting_names;
-
-    #[test]
-    fn every_setting_that_a_topic_may_have_changes_its_log() {
-        let (own, logger) = (Settings::default(), Logger::root(slog::Discard, o!()));
-        for name in topic_setting_names() {
-            let changes = |value: &&str| {
-                let topic = TopicSettings([(name.to_owned(), (*value).to_owned())].into());
-                overridden(&own, &topic, &logger) != own.log
-            };
-            assert!(["3MiB", "3h", "os", "skip"].iter().any(changes), "{name}");
-        }
     }
 }

@@ -393,6 +393,7 @@ impl Base {
             anyone_may_act: self.settings.insecure_listen,
             wait_max: self.settings.rpc.request_deadline,
             replication_default: self.settings.cluster.replication_factor,
+            setting_to_store: super::topic_settings::to_store,
             directory: self.directory(topics),
         }
     }

@@ -160,3 +160,17 @@ fn cargo_install_finds_one_package_in_the_repository() {
     assert_eq!(found, [root.join("Cargo.toml").display().to_string()]);
     assert!(root.join("fuzz/Cargo.toml").exists(), "cargo fuzz looks there");
 }
+
+#[test]
+fn a_topic_has_the_spellings_of_a_nodes_settings_and_no_value_takes_it_out_of_service() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Binary::start(directory.path());
+    let typed = |line: &str| with(line, &[("DURAMEN_ADDR", &node.rpc)]);
+    let created = typed("topic create t --set retention_age=1h30m --set retention_bytes=10GB");
+    let topic: serde_json::Value = serde_json::from_slice(&created.stdout).unwrap();
+    let stored = serde_json::json!({"retention_age": "90m", "retention_bytes": "10GB"});
+    assert_eq!(topic["settings"]["values"], stored);
+    let altered = typed("topic alter t --set segment_bytes_max=1KiB");
+    assert!(!altered.status.success() && told(&altered).contains("allowed is 64KiB to 64GiB"));
+    assert!(typed("produce t served").status.success());
+}

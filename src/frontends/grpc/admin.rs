@@ -27,6 +27,8 @@ const IN_FORCE_MAX: Duration = Duration::from_secs(2);
 /// Settings that one request may name.
 const SETTINGS_MAX: usize = 64;
 
+type SettingToStore = fn(&str, &str) -> Result<String, String>;
+
 /// Serves `duramen.v1.Admin`.
 #[derive(Debug, Clone)]
 pub struct AdminService {
@@ -42,6 +44,8 @@ pub struct AdminService {
     pub wait_max: Duration,
     /// The replication factor of a new topic, if the client does not say.
     pub replication_default: u32,
+    /// Checks the name and value of a topic's setting, and returns the value as it is stored.
+    pub setting_to_store: SettingToStore,
     /// Registers services; `None`: the node does not.
     pub directory: Option<Arc<dyn DirectoryApi>>,
 }
@@ -50,7 +54,10 @@ fn topic_name(name: &str) -> Result<TopicName, Refusal> {
     TopicName::new(name).map_err(|error| Refusal::invalid(error.to_string()))
 }
 
-fn settings(settings: Option<pb::TopicSettings>) -> Result<TopicSettings, Refusal> {
+fn settings(
+    settings: Option<pb::TopicSettings>,
+    to_store: SettingToStore,
+) -> Result<TopicSettings, Refusal> {
     let values = settings.unwrap_or_default().values;
     if values.contains_key(INTERNAL) {
         return Err(Refusal::invalid("only the node itself makes a topic internal"));
@@ -58,8 +65,11 @@ fn settings(settings: Option<pb::TopicSettings>) -> Result<TopicSettings, Refusa
     if values.len() > SETTINGS_MAX {
         return Err(Refusal::invalid(format!("at most {SETTINGS_MAX} settings are accepted")));
     }
-    let values =
-        values.into_iter().map(|(key, value)| Ok((checked(key, "key")?, checked(value, "value")?)));
+    let values = values.into_iter().map(|(key, value)| {
+        let (key, value) = (checked(key, "key")?, checked(value, "value")?);
+        let value = to_store(&key, &value).map_err(Refusal::invalid)?;
+        Ok((key, value))
+    });
     values.collect::<Result<_, Refusal>>().map(TopicSettings)
 }
 
@@ -264,7 +274,7 @@ impl pb::admin_server::Admin for AdminService {
             name: name.clone(),
             partitions,
             replication_factor: or(asked.replication_factor, self.replication_default),
-            settings: settings(asked.settings)?,
+            settings: settings(asked.settings, self.setting_to_store)?,
         };
         self.change(&by, command).await?;
         Ok(Response::new(self.describe(&name).await?))
@@ -290,7 +300,7 @@ impl pb::admin_server::Admin for AdminService {
             name: name.clone(),
             partitions: given(asked.partitions),
             replication_factor: given(asked.replication_factor),
-            settings: settings(asked.settings)?,
+            settings: settings(asked.settings, self.setting_to_store)?,
         };
         self.change(&by, command).await?;
         Ok(Response::new(self.describe(&name).await?))

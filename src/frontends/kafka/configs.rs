@@ -1,7 +1,7 @@
 //! Kafka's names for the settings of a topic, and ours. A setting that has no counterpart here is accepted if Kafka has
 //! it, so that programs that set it can create their topics; `docs/kafka.md` lists what each of them does.
 
-use crate::cluster::TopicSettings;
+use crate::cluster::{TopicSettings, UNLIMITED};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -40,24 +40,20 @@ impl Config {
     }
 }
 
-const RETENTION_AGE: &str = "retention_age";
-const RETENTION_BYTES: &str = "retention_bytes";
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const COMPACT: &str = "compact";
 /// Units, the largest first, and how many milliseconds or bytes each has.
 type Units = [(&'static str, u64); 5];
 /// Kafka's names, ours, and the units that ours may have.
 const MAPPED: [(&str, &str, &Units); 4] = [
-    ("retention.ms", RETENTION_AGE, &AGES),
-    ("retention.bytes", RETENTION_BYTES, &SIZES),
+    ("retention.ms", "retention_age", &AGES),
+    ("retention.bytes", "retention_bytes", &SIZES),
     ("segment.ms", "segment_age_max", &AGES),
     ("segment.bytes", "segment_bytes_max", &SIZES),
 ];
 const AGES: Units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 const SIZES: Units =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
-/// The largest values that a node accepts mean “no limit”, which clients write as -1.
-const UNLIMITED: [(&str, &str); 2] = [(RETENTION_AGE, "36500d"), (RETENTION_BYTES, "1048576TiB")];
 /// Settings of Kafka that have no effect here.
 const WITHOUT_EFFECT: [&str; 26] = [
     "compression.type",
@@ -152,12 +148,8 @@ fn is_compacted(settings: &BTreeMap<String, String>) -> bool {
 }
 
 /// All settings of a topic whose partitions have so many replicas.
-pub fn describe(
-    settings: &TopicSettings,
-    replicas: usize,
-    defaults: &TopicDefaults,
-) -> Vec<Config> {
-    let settings = &settings.0;
+pub fn describe(topic: &TopicSettings, replicas: usize, defaults: &TopicDefaults) -> Vec<Config> {
+    let settings = &topic.0;
     let millis = |age: Option<Duration>| age.map(|age| age.as_millis() as u64);
     let inherited = [
         millis(defaults.retention_age),
@@ -165,10 +157,11 @@ pub fn describe(
         millis(defaults.segment_age),
         Some(defaults.segment_bytes),
     ];
-    let mapped = MAPPED.iter().zip(inherited).map(|((name, ours, units), inherited)| {
+    let mapped = MAPPED.iter().zip(inherited).map(|((name, ours, _), inherited)| {
         let own = settings.get(*ours);
         let is_unlimited = own.is_some_and(|own| UNLIMITED.contains(&(ours, own)));
-        let value = own.map_or(inherited, |own| number(own, units)).filter(|_| !is_unlimited);
+        let value = topic.bytes(ours).or(millis(topic.duration(ours)));
+        let value = value.or(inherited).filter(|_| !is_unlimited);
         let value = value.map_or_else(|| "-1".to_owned(), |value| value.to_string());
         Config { name, value, is_own: own.is_some(), is_fixed: false }
     });
@@ -212,14 +205,6 @@ fn quantity(number: u64, units: &Units) -> String {
     let (name, unit) =
         whole.or_else(|| units.iter().rev().find(|(_, unit)| fits(*unit))).unwrap_or(&units[0]);
     format!("{}{name}", number.div_ceil(*unit).min(u64::from(u32::MAX)))
-}
-
-/// The other way round; `None` for a value that nobody set through Kafka's protocol and that is not whole.
-fn number(text: &str, units: &Units) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit())?;
-    let (number, unit) = text.split_at(digits);
-    let (_, each) = units.iter().find(|(name, _)| *name == unit)?;
-    number.parse::<u64>().ok()?.checked_mul(*each)
 }
 
 /// What Kafka's tools ask of a whole node.
@@ -283,6 +268,13 @@ mod tests {
         assert_eq!(shown(BTreeMap::new(), "retention.ms"), ("-1".into(), false));
         assert_eq!(shown(BTreeMap::new(), "segment.bytes"), ("268435456".into(), false));
         assert_eq!(shown(BTreeMap::new(), "min.insync.replicas"), ("2".into(), false));
+    }
+
+    #[test]
+    fn a_value_in_any_unit_of_the_catalogue_is_shown_as_its_number() {
+        let own = |name: &str, value: &str| BTreeMap::from([(name.into(), value.into())]);
+        assert_eq!(shown(own("retention_bytes", "10GB"), "retention.bytes").0, "10000000000");
+        assert_eq!(shown(own("retention_age", "1.5h"), "retention.ms").0, "5400000");
     }
 
     #[test]

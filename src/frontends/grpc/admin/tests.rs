@@ -172,6 +172,7 @@ impl Cluster {
             anyone_may_act: false,
             wait_max: Duration::from_secs(10),
             replication_default: 2,
+            setting_to_store: |_, value| Ok(value.into()),
             directory: None,
         };
         Self { service, control, acts, missed }
