@@ -236,9 +236,14 @@ impl Cluster {
         };
         block_on(self.admin(number).create_topic(asked)).expect("the topic is made");
         let name = TopicName::new(name).expect("it was made");
-        self.until("the topic is known everywhere", |cluster| {
-            let mut nodes = cluster.nodes();
-            nodes.all(|(_, node)| node.cluster().control.catalogue().topics.contains_key(&name))
+        self.until("every node knows the topic, and has its replicas", |cluster| {
+            cluster.nodes().all(|(_, node)| {
+                let catalogue = node.cluster().control.catalogue();
+                let mut hosted = catalogue.hosted_by(id(node)).filter(|one| *one.topic == name);
+                catalogue.topics.contains_key(&name)
+                    && hosted
+                        .all(|one| node.partitions().get(name.as_str(), one.partition).is_some())
+            })
         });
         self.until_healthy();
     }

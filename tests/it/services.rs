@@ -111,9 +111,6 @@ fn counters_survive_the_loss_of_their_leader_and_a_short_log_is_enough() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut cluster = Cluster::start(3);
     cluster.create_topic("counters", 1, 3);
-    cluster.until("every node has its replica", |cluster| {
-        cluster.nodes().all(|(_, node)| node.partitions().get("counters", 0).is_some())
-    });
     let _inside = runtime.enter();
     let handles: BTreeMap<usize, _> = cluster
         .nodes()

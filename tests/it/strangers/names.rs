@@ -299,11 +299,11 @@ fn a_link_in_place_of_a_topics_directory_starts_nothing_and_wipes_nothing() {
     let node = Binary::start_logging_to(&data, &[], log().unwrap());
     let text = || std::fs::read_to_string(outer.path().join("log")).unwrap();
     until("it says why it does not start", || text().contains("orders is a symbolic link"));
-    assert!(!command(&node, &["produce", "orders"]));
+    assert!(!command(&node, &["produce", "orders", "--deadline", "2s"]));
     until("the others serve", || command(&node, &["produce", "log"]));
-    command(&node, &["topic", "create", "fresh"]);
+    assert!(command(&node, &["topic", "create", "fresh", "--no-wait"]));
     until("it says why it is not made", || text().contains("fresh is a symbolic link"));
-    assert!(!command(&node, &["produce", "fresh"]));
+    assert!(!command(&node, &["produce", "fresh", "--deadline", "2s"]));
     node.stop("TERM");
     assert!(contents() == before, "what links lead to is as it was");
 
