@@ -73,7 +73,7 @@ impl Addresses {
 
     /// Sets the members that this node learnt when it joined, or knew in
     /// its last run. Must be called before the replicators are started.
-    pub fn told(&self, members: impl IntoIterator<Item = (NodeId, Whereabouts)>) {
+    pub fn set_listed(&self, members: impl IntoIterator<Item = (NodeId, Whereabouts)>) {
         *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = members.into_iter().collect();
     }
 

@@ -23,14 +23,14 @@ pub enum Seen {
 
 /// The version of a node's report about itself. A later start of the node wins, then a later change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Told {
+pub struct ReportVersion {
     /// Grows at each start of the node.
     pub generation: u64,
     /// Grows at each change of the report, from 1.
     pub version: u64,
 }
 
-impl Told {
+impl ReportVersion {
     /// Whether `incoming` replaces this version. An equal version does.
     pub fn yields_to(self, incoming: Self) -> bool {
         incoming >= self
@@ -57,7 +57,7 @@ pub struct Present {
     /// Its labels, for example `rack`.
     pub labels: BTreeMap<String, String>,
     /// The version of this report.
-    pub told: Told,
+    pub told: ReportVersion,
     /// How gossip sees it.
     pub seen: Seen,
     /// Since when gossip has seen it so, on this node's monotonic clock.
@@ -133,11 +133,11 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn any_claim() -> impl Strategy<Value = Told> {
-        (0..3_u64, 0..3_u64).prop_map(|(generation, version)| Told { generation, version })
+    fn any_claim() -> impl Strategy<Value = ReportVersion> {
+        (0..3_u64, 0..3_u64).prop_map(|(generation, version)| ReportVersion { generation, version })
     }
 
-    fn present(uuid: &str, claim: Told, seen: Seen) -> (String, Present) {
+    fn present(uuid: &str, claim: ReportVersion, seen: Seen) -> (String, Present) {
         let present = Present {
             uuid: uuid.into(),
             node: None,
@@ -159,7 +159,7 @@ mod tests {
         fn in_whatever_order_claims_come_the_newest_is_kept(
             claims in prop::collection::vec(any_claim(), 1..20),
         ) {
-            let keep = |known: Told, claim: Told| if known.yields_to(claim) { claim } else { known };
+            let keep = |known: ReportVersion, claim: ReportVersion| if known.yields_to(claim) { claim } else { known };
             let kept = claims.iter().copied().reduce(keep);
             prop_assert_eq!(kept, claims.iter().copied().max());
             prop_assert_eq!(claims.iter().rev().copied().reduce(keep), kept);
@@ -181,7 +181,7 @@ mod tests {
             left in prop::collection::btree_map("[abc]{1,2}", any_claim(), 0..4),
             right in prop::collection::btree_map("[abc]{1,2}", any_claim(), 0..4),
         ) {
-            let seen = |view: &BTreeMap<String, Told>| -> Presence {
+            let seen = |view: &BTreeMap<String, ReportVersion>| -> Presence {
                 view.iter().map(|(uuid, claim)| present(uuid, *claim, Seen::Alive)).collect()
             };
             prop_assert_eq!(view(&seen(&left)) == view(&seen(&right)), left == right);
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn who_is_gone_is_in_no_view() {
-        let claim = Told { generation: 1, version: 1 };
+        let claim = ReportVersion { generation: 1, version: 1 };
         let both =
             |seen| Presence::from([present("a", claim, Seen::Alive), present("b", claim, seen)]);
         let alone = Presence::from([present("a", claim, Seen::Alive)]);

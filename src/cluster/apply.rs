@@ -414,7 +414,7 @@ impl Catalogue {
         }
         let (_, placement) = self.placement_mut(group)?;
         if term >= placement.term {
-            *placement = placement.told(term, voters, learners);
+            *placement = placement.with_members(term, voters, learners);
         }
         Ok(Outcome::Done)
     }
@@ -535,7 +535,7 @@ impl Catalogue {
 impl Placement {
     /// This placement after the group's leader reported its members: joining
     /// replicas that vote become members, leaving ones that are gone are removed.
-    pub fn told(&self, term: Term, voters: &[ReplicaId], learners: &[ReplicaId]) -> Self {
+    pub fn with_members(&self, term: Term, voters: &[ReplicaId], learners: &[ReplicaId]) -> Self {
         let is_gone = |replica: &Replica| {
             replica.state == ReplicaState::Leaving
                 && !voters.contains(&replica.id)

@@ -201,7 +201,7 @@ impl ClusterHome {
         match known.load() {
             // Nothing saved yet: if the node has just joined, `meet` has named the members.
             Ok(members) if members.is_empty() => {}
-            Ok(members) => addresses.told(members),
+            Ok(members) => addresses.set_listed(members),
             Err(error) => warn!(logger, "the members of the last run are not known";
                 "error" => %error),
         }
@@ -245,7 +245,7 @@ impl Home for ClusterHome {
             // Its name comes with the catalogue.
             (node, Whereabouts { uuid, rpc_addr, name: String::new() })
         });
-        self.replicators.addresses.told(listed);
+        self.replicators.addresses.set_listed(listed);
     }
 
     fn plant(&self, me: ReplicaId, birth: Formation) -> PartitionHandle {

@@ -237,7 +237,7 @@ fn news_of(
         term >= known.term && (known.voters != voters || known.learners != learners)
     } else {
         let known = catalogue.placement(group)?;
-        term >= known.term && known.told(known.term, &voters, &learners) != *known
+        term >= known.term && known.with_members(known.term, &voters, &learners) != *known
     };
     differs.then(|| GroupNews { group: group.raw(), term, voters, learners })
 }

@@ -1,7 +1,7 @@
 //! A node's report about itself in gossip: at most 512 bytes, of which the first is
 //! the version. It is checked on arrival, because without a key anybody can gossip.
 
-use crate::api::presence::Told;
+use crate::api::presence::ReportVersion;
 use std::collections::BTreeMap;
 
 /// The most that memberlist carries.
@@ -119,8 +119,8 @@ impl Meta {
     }
 
     /// The version of the report.
-    pub fn told(&self) -> Told {
-        Told { generation: self.generation, version: self.version }
+    pub fn report_version(&self) -> ReportVersion {
+        ReportVersion { generation: self.generation, version: self.version }
     }
 }
 

@@ -18,7 +18,7 @@ mod transport;
 #[cfg(test)]
 mod tests;
 
-use crate::api::presence::{Presence, PresenceBoard, Present, Seen, Told, view};
+use crate::api::presence::{Presence, PresenceBoard, Present, ReportVersion, Seen, view};
 use crate::cluster::{Catalogue, NodeState};
 use crate::model::{Disposition, NodeId};
 use crate::supervision::{Backoff, ChildSpec, Restart, Seat, mail, receives};
@@ -479,7 +479,7 @@ fn present(sighting: Sighting, meta: Meta, old: Option<&Present>, now: Duration)
         (false, true) => Seen::Left,
         (false, false) => Seen::Dead,
     };
-    let claim: Told = meta.told();
+    let claim: ReportVersion = meta.report_version();
     // An older report can arrive late, by a detour. The newer one is kept while its node is alive.
     if let Some(old) = old.filter(|old| old.seen == Seen::Alive && !old.told.yields_to(claim)) {
         return Present { seen, ..old.clone() };

@@ -458,7 +458,7 @@ fn whom_the_catalogue_does_not_know_yet_a_node_knows_as_it_was_told() {
         rpc_addr: format!("host-{node}:1"),
         name: String::new(),
     };
-    addresses.told([N1, N2].map(|node| (node, place(node))));
+    addresses.set_listed([N1, N2].map(|node| (node, place(node))));
     assert_eq!(addresses.of(N1), Some(place(N1)));
     assert_eq!(addresses.standing(N1), Standing::Member { uuid: uuid(N1) });
     assert_eq!(addresses.standing(N3), Standing::Unknown);

@@ -1,4 +1,4 @@
-// Registered services, and the faults that the DNS port is told to make.
+// Registered services, and the faults that the DNS port injects.
 
 /** @import {Page} from "../route.js" */
 
