@@ -1,5 +1,6 @@
 """The sample plugins behind every front end, also while they are killed. Run by .ci/plugins."""
 
+import fcntl
 import json
 import os
 import signal
@@ -49,7 +50,7 @@ def rejections(node: Node) -> None:
     assert all("received-at" in str(record["headers"]) for record in stored), stored
 
 
-def killed_in_a_stream(node: Node, topic: str) -> None:
+def killed_in_a_stream(node: Node, topic: str, gate: Path) -> None:
     """The topic is named after its setting. Either way every good record is stored once, and in order."""
     run(node, "topic", "create", topic, "--set", "plugins=schema", "--set", f"plugin_unavailable={topic}")
     lines = [f'{{"id": {number}}}\n' for number in range(600)]
@@ -61,9 +62,12 @@ def killed_in_a_stream(node: Node, topic: str) -> None:
         os.kill(before, signal.SIGSTOP)  # so that it dies with records in progress
         producer.stdin.writelines(lines[200:400])
         time.sleep(0.2)
-        os.kill(before, signal.SIGKILL)
-        killed = time.monotonic()
-        status, body = post(node, topic, BAD)
+        with gate.open() as held:
+            # Only a record that arrives before the new process is skipped, so that process waits for it.
+            fcntl.flock(held, fcntl.LOCK_EX if topic == "skip" else fcntl.LOCK_SH)
+            os.kill(before, signal.SIGKILL)
+            killed = time.monotonic()
+            status, body = post(node, topic, BAD)
         producer.stdin.writelines(lines[400:])
         wait("a new process", 30, lambda: pids(node).get("schema", before) != before)
         print(f"{topic}: back after {time.monotonic() - killed:.2f} s; a bad record meanwhile: status {status}")
@@ -85,15 +89,18 @@ def main(duramen: str, curtime: str, directory: Path) -> None:
     for topic, encoding in [("orders", "utf-8"), ("reject", "utf-8-sig"), ("skip", "utf-16")]:
         (directory / f"{topic}.json").write_text(schema, encoding)
     samples = "target/plugins/bin/python -B examples/plugins"
-    programs = f"greeter={samples}/greeter.py,schema={samples}/schema.py {directory},curtime={curtime}"
+    gate = directory / "gate"
+    gate.touch()
+    validator = f"sh -c 'flock --shared {gate} true && exec {samples}/schema.py {directory}'"
+    programs = f"greeter={samples}/greeter.py,schema={validator},curtime={curtime}"
     os.environ["DURAMEN_PLUGINS_PROGRAMS"] = programs
     with Cluster(duramen, directory, 1) as cluster:
         node = cluster.nodes[0]
         wait("three plugins", 30, lambda: len(pids(node)) == 3)
         calls(node)
         rejections(node)
-        killed_in_a_stream(node, "reject")
-        killed_in_a_stream(node, "skip")
+        killed_in_a_stream(node, "reject", gate)
+        killed_in_a_stream(node, "skip", gate)
         running = pids(node).values()
     wait("the plugins of a killed node end", 30, lambda: all(map(has_ended, running)))
     print("plugins: ok")
