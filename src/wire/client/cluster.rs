@@ -101,8 +101,10 @@ struct Shared {
     traceparent: Option<String>,
     routes: Mutex<Routes>,
     nodes: Mutex<HashMap<String, Node>>,
-    /// Counts up, to take turns among nodes.
+    /// Counts up, to take turns among replicas.
     turn: AtomicUsize,
+    /// The same among the nodes that are asked for metadata.
+    refreshes: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -140,6 +142,7 @@ impl ClusterClient {
             routes: Mutex::default(),
             nodes: Mutex::default(),
             turn: AtomicUsize::new(0),
+            refreshes: AtomicUsize::new(0),
         }));
         cluster.any().await?;
         cluster.refresh().await;
@@ -291,7 +294,7 @@ impl ClusterClient {
     /// Asks a node for the cluster's metadata, another one each time: a node that is cut
     /// off does not know the current leaders. If none answers, the known metadata stays.
     async fn refresh(&self) {
-        let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
+        let turn = self.0.refreshes.fetch_add(1, Ordering::Relaxed);
         let Ok(mut client) = self.any_from(turn).await else { return };
         let address = client.address().to_owned();
         match tokio::time::timeout(METADATA_MAX, client.metadata(Vec::new())).await {

@@ -52,6 +52,8 @@ pub struct ClusterChunks {
     /// How many replicas in a row gave no chunk, and since when.
     fruitless: u32,
     since: Duration,
+    /// Chooses the next follower. Each read counts for itself, so that it gets to every one of them.
+    turn: usize,
     /// When the current replica began to answer.
     opened: Duration,
     chance: Chance,
@@ -98,7 +100,7 @@ impl ClusterChunks {
         options: FetchOptions,
         patience: Duration,
     ) -> Self {
-        let since = cluster.now();
+        let (since, turn) = (cluster.now(), cluster.0.turn.fetch_add(1, Ordering::Relaxed));
         Self {
             cluster,
             target: target.clone(),
@@ -113,6 +115,7 @@ impl ClusterChunks {
             read: 0,
             fruitless: 0,
             since,
+            turn,
             opened: since,
             chance: chance_of_machine(),
         }
@@ -313,7 +316,7 @@ impl ClusterChunks {
 
     /// Connects to the followers in turn, then to the leader if they have failed. A
     /// position near the end is read from the leader, which has the newest records.
-    async fn replica(&self) -> Result<Client, ClientError> {
+    async fn replica(&mut self) -> Result<Client, ClientError> {
         if self.cluster.routes().replicas(&self.target).is_empty() || self.fruitless > 0 {
             self.cluster.refresh().await;
         }
@@ -321,13 +324,15 @@ impl ClusterChunks {
         let leader = self.cluster.routes().leader(&self.target);
         let followers = replicas.len() - usize::from(leader.is_some() && !replicas.is_empty());
         let wants_leader = self.is_near_end && self.next.is_none();
-        let turn = self.cluster.0.turn.fetch_add(1, Ordering::Relaxed);
         let is_leaders_turn = wants_leader || self.fruitless as usize >= followers;
-        match (leader, replicas.get(turn % followers.max(1))) {
+        match (leader, replicas.get(self.turn % followers.max(1))) {
             (Some(leader), _) if is_leaders_turn && self.fruitless.is_multiple_of(2) => {
                 self.cluster.node(&leader).await
             }
-            (_, Some(follower)) => self.cluster.node(follower).await,
+            (_, Some(follower)) => {
+                self.turn = self.turn.wrapping_add(1);
+                self.cluster.node(follower).await
+            }
             (_, None) => self.cluster.any().await,
         }
     }

@@ -65,6 +65,17 @@ async fn reads_go_to_followers_in_turn() {
 }
 
 #[tokio::test]
+async fn a_read_finds_the_only_replica_that_is_left() {
+    for left in 1..=3 {
+        let world = filled(3).await;
+        let cluster = world.client(&[left]).await;
+        (1..=3).filter(|node| *node != left).for_each(|node| world.stop(node));
+        let mut chunks = cluster.fetch(&log(), OPTIONS, PATIENCE).await.unwrap();
+        assert_eq!(read_all(&mut chunks).await.unwrap(), all(3), "node {left}");
+    }
+}
+
+#[tokio::test]
 async fn a_read_that_is_cut_goes_on_elsewhere_at_the_next_offset() {
     let world = filled(10).await;
     let cluster = world.client(&[1]).await;
