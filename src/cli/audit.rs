@@ -111,6 +111,12 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             } else {
                 place.read(|entry| keep(None, entry)).map(drop)
             };
+            if last.is_empty() && lines > 0 && !cluster && read.is_ok() {
+                eprintln!(
+                    "note: no lines in {}; --data-dir DIR reads another node's, --cluster those of all nodes",
+                    place.directory()?.display()
+                );
+            }
             let shown = last.iter().map(|(node, entry)| match (json, node) {
                 (true, None) => json_line(entry),
                 (true, Some(node)) => json_line(&Copied { node, entry }),

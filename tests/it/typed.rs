@@ -45,6 +45,8 @@ fn commands_that_only_read_files_do_not_mind_where_clients_find_nodes() {
     let directory = tempfile::tempdir().unwrap();
     Binary::start(directory.path()).stop("TERM");
     let data = directory.path().to_str().unwrap();
+    let empty = with("audit tail", &[("DURAMEN_DATA_DIR", data)]);
+    assert!(told(&empty).contains(&format!("no lines in {data}")), "{}", told(&empty));
     for nodes in ["127.0.0.1:1,127.0.0.1:2", "n1.example.net:8400"] {
         let variables = [("DURAMEN_RPC_ADDR", nodes), ("DURAMEN_DATA_DIR", data)];
         for line in ["crash list", "audit verify", "audit tail", "config show", "config check"] {
