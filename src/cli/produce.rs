@@ -73,7 +73,7 @@ pub struct ProduceArgs {
     #[arg(long)]
     json: bool,
     /// The partition for the records: its number; `key`, to choose it by the record's key as
-    /// Kafka's clients do; or `any`, to use all partitions in turn. Records without a key also use
+    /// Kafka's Java client does; or `any`, to use all partitions in turn. Records without a key also use
     /// them in turn. Records keep their order within a partition [default: 0].
     #[arg(long, value_name = "N|key|any", value_parser = partition, requires_if("key", "keys"))]
     partition: Option<Partition>,

@@ -339,7 +339,7 @@ async fn shake(
         [TLS_HANDSHAKE, ..] => {}
         _ => {
             refuse_plaintext(&mut stream, &first).await.map_err(lost)?;
-            let reason = "it speaks without TLS on a TLS port; give it --tls-dir, or https";
+            let reason = "it speaks without TLS on a TLS port; give it --tls-dir, https or security.protocol=ssl";
             return Err(Failure::Reported(reason.into(), Some(stream)));
         }
     }

@@ -1,5 +1,5 @@
-//! Assigns keys to partitions as Kafka's clients do, so that records
-//! with the same key stay together, whichever client sends them.
+//! Assigns keys to partitions as Kafka's Java client does, so that records with the same key stay
+//! together, whichever of the two sends them. librdkafka's default is another hash.
 
 /// The partition of a key among `partitions` (at least 1).
 ///

@@ -56,7 +56,7 @@ impl Default for ProducerOptions {
 pub enum Place<'k> {
     /// The partition with this number.
     Partition(u32),
-    /// The partition of this key, as Kafka's clients choose it.
+    /// The partition of this key, as Kafka's Java client chooses it.
     Key(&'k [u8]),
     /// The partitions in turn.
     Any,
