@@ -280,6 +280,7 @@ async fn http_passes_on_as_well_and_knows_partitions() {
     let orders = MemoryPartition::new();
     orders.fill(&["seven"]);
     http.topics.put("orders", 7, Some(&orders));
+    http.topics.node(2, "two", &leader.address.to_string());
     http.topics.put("orders", 8, None);
     let read = async |query: &str| {
         http.send("GET", &format!("/v1/topics/orders/records?{query}"), "").await
