@@ -98,33 +98,7 @@ impl Place {
 pub fn run(args: AuditArgs) -> Result<(), Failure> {
     match args.act {
         Act::Tail { lines, json, cluster, place, address } => {
-            let mut last = VecDeque::new();
-            let mut keep = |node: Option<String>, entry: AuditEntry| {
-                last.push_back((node, entry));
-                if last.len() > lines {
-                    last.pop_front();
-                }
-            };
-            let read = if cluster {
-                let mut copies = Copies::default();
-                block_on(copies.read(&address, |node, entry| keep(Some(node.into()), entry)))
-            } else {
-                place.read(|entry| keep(None, entry)).map(drop)
-            };
-            if last.is_empty() && lines > 0 && !cluster && read.is_ok() {
-                eprintln!(
-                    "note: no lines in {}; --data-dir DIR reads another node's, --cluster those of all nodes",
-                    place.directory()?.display()
-                );
-            }
-            let shown = last.iter().map(|(node, entry)| match (json, node) {
-                (true, None) => json_line(entry),
-                (true, Some(node)) => json_line(&Copied { node, entry }),
-                (false, None) => line(entry),
-                (false, Some(node)) => format!("{node} {}", line(entry)),
-            });
-            stdout::write(shown.collect::<String>().as_bytes())?;
-            read
+            tail(lines, json, &place, cluster.then_some(&address))
         }
         Act::Verify { cluster: true, place, address } => {
             let mut copies = Copies::default();
@@ -165,6 +139,42 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             )
         }
     }
+}
+
+/// Prints the last lines: of all nodes if `cluster` is given, else of one directory.
+fn tail(
+    lines: usize,
+    json: bool,
+    place: &Place,
+    cluster: Option<&ClusterAddress>,
+) -> Result<(), Failure> {
+    let mut last = VecDeque::new();
+    let mut keep = |node: Option<String>, entry: AuditEntry| {
+        last.push_back((node, entry));
+        if last.len() > lines {
+            last.pop_front();
+        }
+    };
+    let read = if let Some(address) = cluster {
+        let mut copies = Copies::default();
+        block_on(copies.read(address, |node, entry| keep(Some(node.into()), entry)))
+    } else {
+        place.read(|entry| keep(None, entry)).map(drop)
+    };
+    if last.is_empty() && lines > 0 && cluster.is_none() && read.is_ok() {
+        eprintln!(
+            "note: no lines in {}; --data-dir DIR reads another node's, --cluster those of all nodes",
+            place.directory()?.display()
+        );
+    }
+    let shown = last.iter().map(|(node, entry)| match (json, node) {
+        (true, None) => json_line(entry),
+        (true, Some(node)) => json_line(&Copied { node, entry }),
+        (false, None) => line(entry),
+        (false, Some(node)) => format!("{node} {}", line(entry)),
+    });
+    stdout::write(shown.collect::<String>().as_bytes())?;
+    read
 }
 
 /// An entry with the node that wrote it.
