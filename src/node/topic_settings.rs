@@ -7,7 +7,7 @@ use crate::ops::settings::fields::{self, Field};
 use crate::ops::settings::{LogSettings, Settings};
 use slog::{Logger, warn};
 
-/// Version 0.1.0 gave these settings of a topic no limits, so they keep every value with which a log works.
+/// Released versions gave these settings of a topic no limits, so they keep every value with which a log works.
 const WITHOUT_LIMITS: [&str; 4] =
     ["retention_age", "retention_bytes", "segment_age_max", "segment_bytes_max"];
 
