@@ -6,7 +6,6 @@ use crate::api::partition::PartitionState;
 use crate::api::readiness::{Condition, Readiness, SubsystemStatus};
 use crate::cluster::NodeState;
 use crate::model::GroupId;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long after its start a node is not ready because it lacks the cluster's catalogue. It gets that from a
@@ -20,30 +19,22 @@ pub(super) struct NodeReadiness {
     groups: GroupSight,
     /// When the node started (monotonic time).
     started: Duration,
-    /// Set once all partitions have recovered since the node started.
-    was_whole: AtomicBool,
 }
 
 impl NodeReadiness {
     /// For a node that starts now.
     pub fn new(partitions: Registry, groups: GroupSight) -> Self {
         let started = groups.clock.monotonic();
-        Self { partitions, groups, started, was_whole: AtomicBool::new(false) }
+        Self { partitions, groups, started }
     }
 
     /// The worst condition that one partition may report. Once all partitions have worked, a failed one only
     /// degrades the node. The node is not ready while it starts, or if no partition works.
     fn worst_allowed(&self, conditions: impl Iterator<Item = Condition>) -> Condition {
-        let (mut any, mut any_works, mut all_work) = (false, false, true);
-        for condition in conditions {
-            let works = condition != Condition::NotReady;
-            (any, any_works, all_work) = (true, any_works || works, all_work && works);
-        }
-        if all_work {
-            self.was_whole.store(true, Ordering::Relaxed);
-        }
-        let serves = any_works && self.was_whole.load(Ordering::Relaxed);
-        if serves || !any { Condition::Degraded } else { Condition::NotReady }
+        // With no partition there is nothing to wait for.
+        let best = conditions.min().unwrap_or(Condition::Ready);
+        let serves = best != Condition::NotReady && self.partitions.has_recovered();
+        if serves { Condition::Degraded } else { Condition::NotReady }
     }
 
     /// How well the node knows which topics and nodes there are.
@@ -134,7 +125,6 @@ impl Readiness for NodeReadiness {
             let (state, reason) = local.state();
             condition_of(local, state, &reason)
         });
-        // Called even if all are well, because it records that.
         self.worst_allowed(conditions) != Condition::NotReady
             && self.catalogue() != Condition::NotReady
             && self.outside().is_none()

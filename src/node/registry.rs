@@ -10,13 +10,21 @@ use crate::supervision::ActorPath;
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const STATE_LOOK_INTERVAL: Duration = Duration::from_micros(500);
 
 /// The replicas on this node. Code that runs on the shard may hold this, but not `Partitions`, which holds the shard.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Registry(Arc<ArcSwap<Table>>);
+pub(super) struct Registry(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    table: ArcSwap<Table>,
+    /// See [`Registry::has_recovered`].
+    has_recovered: AtomicBool,
+}
 
 pub(super) type Table = BTreeMap<TopicName, BTreeMap<u32, Arc<Local>>>;
 
@@ -72,19 +80,19 @@ impl Local {
 
 impl Registry {
     pub fn new(table: Table) -> Self {
-        Self(Arc::new(ArcSwap::from_pointee(table)))
+        Self(Arc::new(Shared { table: ArcSwap::from_pointee(table), ..Shared::default() }))
     }
 
     /// The partition, if its replica on this node was started.
     pub fn get(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
-        let table = self.0.load();
+        let table = self.0.table.load();
         let local = table.get(topic)?.get(&partition)?;
         local.planted().map(|planted| planted.handle.clone())
     }
 
     /// As [`Registry::get`], for clients: an internal topic can only be read.
     pub fn get_for_clients(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
-        let table = self.0.load();
+        let table = self.0.table.load();
         let local = table.get(topic)?.get(&partition)?;
         let handle = local.planted()?.handle.clone();
         if !local.plan.settings.0.contains_key(INTERNAL) {
@@ -94,11 +102,11 @@ impl Registry {
     }
 
     pub fn local(&self, topic: &str, partition: u32) -> Option<Arc<Local>> {
-        self.0.load().get(topic)?.get(&partition).cloned()
+        self.0.table.load().get(topic)?.get(&partition).cloned()
     }
 
     pub fn all(&self) -> Vec<Here> {
-        let table = self.0.load();
+        let table = self.0.table.load();
         let of = |(topic, partitions): (&TopicName, &BTreeMap<u32, Arc<Local>>)| {
             let topic = topic.clone();
             let each = partitions.iter();
@@ -108,20 +116,22 @@ impl Registry {
     }
 
     pub fn of_group(&self, group: GroupId) -> Option<Arc<Local>> {
-        let table = self.0.load();
+        let table = self.0.table.load();
         let here = table.values().flat_map(BTreeMap::values);
         here.into_iter().find(|local| local.plan.group == group).cloned()
     }
 
     pub fn of_topic(&self, topic: &str) -> Vec<(u32, Arc<Local>)> {
-        let table = self.0.load();
+        let table = self.0.table.load();
         let here = table.get(topic).into_iter().flatten();
         here.map(|(n, local)| (*n, Arc::clone(local))).collect()
     }
 
     /// Adds all at once, because each call copies the whole table.
     pub fn put(&self, planted: Vec<Here>) {
-        self.0.rcu(|table| {
+        // Noted now: afterwards the new replicas would look like an unfinished start of the node.
+        self.has_recovered();
+        self.0.table.rcu(|table| {
             let mut table = Table::clone(table);
             for (topic, partition, local) in &planted {
                 table.entry(topic.clone()).or_default().insert(*partition, Arc::clone(local));
@@ -131,7 +141,7 @@ impl Registry {
     }
 
     pub fn take(&self, gone: &[Here]) {
-        self.0.rcu(|table| {
+        self.0.table.rcu(|table| {
             let mut table = Table::clone(table);
             for (topic, partition, _) in gone {
                 if let Some(partitions) = table.get_mut(topic) {
@@ -143,6 +153,15 @@ impl Registry {
         });
     }
 
+    /// Whether the node's start is over: at some time since then, no replica was under way.
+    pub fn has_recovered(&self) -> bool {
+        let flag = &self.0.has_recovered;
+        if !flag.load(Ordering::Relaxed) && !self.all().iter().any(|here| here.2.is_under_way()) {
+            flag.store(true, Ordering::Relaxed);
+        }
+        flag.load(Ordering::Relaxed)
+    }
+
     /// Waits until each replica has recovered, is out of service, or waits for free file descriptors.
     pub(super) async fn settled(&self) {
         let is_under_way = |(_, _, local): &Here| local.is_under_way();
@@ -150,6 +169,7 @@ impl Registry {
             // Wait for each replica, then look again: others may have restarted meanwhile.
             let under_way: Vec<_> = self.all().into_iter().filter(is_under_way).collect();
             if under_way.is_empty() {
+                self.0.has_recovered.store(true, Ordering::Relaxed);
                 return;
             }
             for here in under_way {

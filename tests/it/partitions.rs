@@ -319,3 +319,14 @@ fn hosted_replicas_are_those_that_this_file_speaks_of() {
     assert_eq!(hosted.len(), 3);
     assert_eq!(catalogue.hosted_by(NodeId(2)).count(), 0);
 }
+
+#[test]
+fn a_node_stays_ready_while_new_partitions_start() {
+    let node = TestNode::start();
+    let mut catalogue = catalogue();
+    add(&mut catalogue, "orders", 100);
+    follow(&node, &catalogue);
+    // The first probe since the start, so no earlier one has seen the node ready.
+    let (status, body) = http(&node.http_addr().to_string(), "GET", "/readyz?verbose", "");
+    assert_eq!(status, 200, "{body}");
+}
