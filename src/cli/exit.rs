@@ -282,8 +282,11 @@ fn refused(refusal: &Refusal) -> Failure {
         _ => Class::Runtime,
     };
     let cause = format!("{} ({})", refusal.message, code_name(refusal.code));
-    let what =
-        if refusal.is_outcome_unknown() { "the outcome is unknown" } else { "the node refused" };
+    let what = match refusal {
+        _ if refusal.is_outcome_unknown() => "the outcome is unknown",
+        _ if refusal.may_be_interrupted() => "the request failed",
+        _ => "the node refused",
+    };
     let failure = Failure::new(class, what).cause(cause);
     match &refusal.leader {
         Some(leader) => {
@@ -397,7 +400,8 @@ mod tests {
 
     #[test]
     fn an_unknown_outcome_is_not_called_a_refusal() {
-        for (code, is_refused) in [(Code::Unknown, false), (Code::ResourceExhausted, true)] {
+        let codes = [Code::Unknown, Code::Unavailable, Code::ResourceExhausted];
+        for (code, is_refused) in codes.into_iter().zip([false, false, true]) {
             let (message, retry_after, leader) = ("no".into(), None, None);
             let refusal = Refusal { code, message, retry_after, definite: false, leader };
             for text in [refusal.to_string(), format!("{:?}", refused(&refusal))] {

@@ -74,10 +74,13 @@ async fn within<T>(
             let host = address.rsplit_once(':').map_or("127.0.0.1", |(host, _)| host);
             let seconds = time.as_secs();
             Err(Failure::new(Class::Temporary, format!("no answer within {seconds} s"))
-                .cause(format!("the gRPC thread of {} hangs or is busy", address))
+                .cause(format!(
+                    "the node at {address} is paused, or its gRPC thread hangs or is busy"
+                ))
                 .advice(format!(
                     "curl http://{host}:8080/observe/explain; the HTTP port (8080 unless \
-                     http.addr is set) has a thread of its own"
+                     http.addr is set) has a thread of its own\n\
+                     if that does not answer either, check the node's process and machine"
                 )))
         }
     }

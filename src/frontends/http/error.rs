@@ -59,7 +59,12 @@ impl HttpError {
     /// The query is invalid.
     pub fn query(rejection: &QueryRejection) -> Self {
         let noted = Noted::Unquoted("the query is not one that this path knows".into());
-        Self { noted, ..Self::invalid(rejection.body_text()) }
+        // The parser's own words name neither the query nor what it expects.
+        let message = rejection
+            .body_text()
+            .replace("Failed to deserialize query string", "the query is invalid")
+            .replace("invalid digit found in string", "expected a whole number, 0 or more");
+        Self { noted, ..Self::invalid(message) }
     }
 
     /// The value of the `Retry-After` header.

@@ -99,11 +99,20 @@ impl Refusal {
     pub(crate) fn is_outcome_unknown(&self) -> bool {
         !self.definite && matches!(self.code, Code::Unknown | Code::DeadlineExceeded)
     }
+
+    /// Whether the node may have begun the request. Messages do not call that "refused".
+    pub(crate) fn may_be_interrupted(&self) -> bool {
+        !self.definite && self.code == Code::Unavailable
+    }
 }
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let outcome = if self.is_outcome_unknown() { "outcome unknown" } else { "refused" };
+        let outcome = match self {
+            _ if self.is_outcome_unknown() => "outcome unknown",
+            _ if self.may_be_interrupted() => "failed",
+            _ => "refused",
+        };
         write!(f, "{outcome}: {} ({:?})", self.message, self.code)
     }
 }

@@ -101,6 +101,9 @@ async fn what_makes_no_sense_is_refused_in_json_and_stores_nothing() {
         let answer = server.send("GET", &format!("{RECORDS}{query}"), "").await;
         assert_eq!((answer.status, &answer.json()["error"]["code"]), (400, &json!("invalid")));
     }
+    let answer = server.send("GET", &format!("{RECORDS}?offset=-1"), "").await;
+    let expected = "the query is invalid: offset: expected a whole number, 0 or more";
+    assert_eq!(answer.json()["error"]["message"], expected);
     let answer = server.send("DELETE", RECORDS, "").await;
     assert_eq!((answer.status, answer.header("allow")), (405, Some("GET,HEAD,POST")));
     assert_eq!(server.partition.proposals(), 0);
