@@ -58,7 +58,8 @@ fn a_partition_without_a_majority_is_told_by_explain_readyz_describe_and_health(
     cluster.restart(2);
     cluster.until("two of three store records again", |cluster| {
         let told = explained(cluster.node(1), "log/0");
-        ["replica_missing", "idle"].iter().any(|well| told["reason"] == *well)
+        // On a busy disk, one slow flush is the first finding for a minute.
+        ["replica_missing", "idle", "slow_flush"].iter().any(|well| told["reason"] == *well)
     });
     append(&cluster, "again");
 }

@@ -7,6 +7,7 @@ use crate::harness::binary::{Binary, run};
 use duramen::cluster::PROTOCOL;
 use duramen::guards::tls::{Tls, TlsFiles};
 use duramen::ops::data_dir::DataDir;
+use duramen::testing::until;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -101,6 +102,18 @@ fn until_healthy(node: &Binary) {
     }
 }
 
+/// The protocol of the node's cluster, and the newest one that all its nodes speak.
+fn protocols(node: &Binary) -> (u64, u64) {
+    let status = &lines(&ask(node, &["cluster", "status", "--json"]))[0];
+    (status["protocol"].as_u64().unwrap(), status["protocol_available"].as_u64().unwrap())
+}
+
+/// A node records its new version in the catalogue shortly after its start.
+fn until_upgraded(node: &Binary) {
+    until_healthy(node);
+    until("the catalogue has the node's version", || protocols(node).1 == u64::from(PROTOCOL));
+}
+
 /// Opens a directory twice: the second start reads what the first one wrote.
 fn opens_whole(name: &str) {
     let fixture = fixture(name);
@@ -126,19 +139,15 @@ fn a_directory_of_the_first_release_that_was_killed_opens_whole() {
 fn an_upgraded_cluster_keeps_its_protocol_until_it_is_told_to_finish() {
     let fixture = fixture("0.1.0/stopped");
     let node = Binary::start(&fixture.path().join("n0"));
-    until_healthy(&node);
-    let protocols = || {
-        let status = &lines(&ask(&node, &["cluster", "status", "--json"]))[0];
-        (status["protocol"].as_u64().unwrap(), status["protocol_available"].as_u64().unwrap())
-    };
+    until_upgraded(&node);
     let aged = ["topic", "create", "aged", "--set", "segment_age_max=1h", "--rpc-addr", &node.rpc];
-    assert_eq!(protocols(), (3, u64::from(PROTOCOL)));
+    assert_eq!(protocols(&node), (3, u64::from(PROTOCOL)));
     let early = run(&aged, b"");
     assert!(!early.status.success());
     let told = String::from_utf8_lossy(&early.stderr).into_owned();
     assert!(told.contains("duramen cluster finish-upgrade"), "{told}");
     ask(&node, &["cluster", "finish-upgrade"]);
-    assert_eq!(protocols(), (u64::from(PROTOCOL), u64::from(PROTOCOL)));
+    assert_eq!(protocols(&node), (u64::from(PROTOCOL), u64::from(PROTOCOL)));
     assert!(run(&aged, b"").status.success());
     assert_whole_but_for_new_topics(&node, fixture.path());
 }
@@ -201,7 +210,7 @@ fn a_program_written_for_the_first_release_still_works() {
 fn groups_and_queues_of_the_second_release_continue_also_with_more_shards() {
     let fixture = fixture("0.2.0/services");
     let node = Binary::start(&fixture.path().join("n0"));
-    until_healthy(&node);
+    until_upgraded(&node);
     assert_eq!(ask(&node, &["consume", "log", "--group", "billing"]), b"unread\n");
     let next = || lines(&ask(&node, &["queue", "dequeue", "mail/a", "--ack"])).remove(0);
     assert_eq!(next()["payload"], "first");
