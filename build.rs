@@ -1,7 +1,7 @@
 //! Compiles the protobuf files with `protox`, so that a build needs no `protoc`.
 
 use std::error::Error;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const FILES: [&str; 8] = [
     "proto/log/v1/log.proto",
@@ -115,19 +115,9 @@ fn console_files() -> std::io::Result<String> {
     Ok(format!("&[{}]", files.join(",\n")))
 }
 
-/// The commit being built: from the environment, else from git, else `unknown` (a source archive).
+/// The commit that `deploy/release` names. Asking git would recompile the library after every commit.
 fn commit() -> String {
-    // Each commit changes this file; `.git/HEAD` changes only with the branch.
-    let moves = output("git", &["rev-parse", "--git-path", "logs/HEAD"]);
-    for path in
-        moves.into_iter().chain([".git/HEAD".into()]).filter(|path| Path::new(path).exists())
-    {
-        println!("cargo:rerun-if-changed={path}");
-    }
-    std::env::var("DURAMEN_COMMIT")
-        .ok()
-        .or_else(|| output("git", &["rev-parse", "--short=12", "HEAD"]))
-        .unwrap_or_else(|| "unknown".into())
+    std::env::var("DURAMEN_COMMIT").unwrap_or_else(|_| "unknown".into())
 }
 
 fn rustc_version() -> String {

@@ -8,7 +8,7 @@ use serde::Serialize;
 /// The version and the commit.
 pub const SHORT: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILT_FROM_COMMIT"), ")");
 
-/// The commit it was built from; `unknown` outside a repository.
+/// The commit it was built from; `unknown` unless the build had `DURAMEN_COMMIT`, as that of a release has.
 pub const COMMIT: &str = env!("BUILT_FROM_COMMIT");
 
 /// Arguments of `duramen version`.
