@@ -45,11 +45,7 @@ fn nothing_that_was_committed_is_lost_and_no_term_has_two_leaders() {
 }
 
 fn is_caught(sabotage: Sabotage) -> bool {
-    let hook = std::panic::take_hook();
-    std::panic::set_hook(Box::new(|_| {}));
-    let caught = (1..200).any(|seed| catch_unwind(|| live(seed, sabotage)).is_err());
-    std::panic::set_hook(hook);
-    caught
+    (1..200).any(|seed| catch_unwind(|| live(seed, sabotage)).is_err())
 }
 
 #[test]
