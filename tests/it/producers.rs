@@ -2,6 +2,7 @@
 //! response was lost. A batch that cannot be the producer's next one is refused.
 
 use crate::harness::binary::{Binary, http, run};
+use crate::harness::port::Subnet;
 use bytes::Bytes;
 use duramen::api::partition::{Ack, PartitionApi, ProduceError};
 use duramen::log::batch::{BatchBuilder, BatchLimits, records};
@@ -232,13 +233,13 @@ fn a_client_is_told_with_a_code_that_nobody_retries() {
 }
 
 /// One of three nodes. Each one gossips on its own loopback address.
-fn member(directory: &Path, network: u8, number: usize) -> Binary {
+fn member(directory: &Path, network: Subnet, number: usize) -> Binary {
     member_at(directory, network, number, "127.0.0.1:0")
 }
 
 /// A node of a cluster, with its gRPC port at this address.
-pub fn member_at(directory: &Path, network: u8, number: usize, rpc: &str) -> Binary {
-    let gossip = |number: usize| format!("127.{network}.0.{number}:8501");
+pub fn member_at(directory: &Path, network: Subnet, number: usize, rpc: &str) -> Binary {
+    let gossip = |number: usize| format!("{}:8501", network.host(number));
     let (own, first, name) = (gossip(number), gossip(1), format!("n{number}"));
     let mut flags = vec!["--gossip-addr", &own, "--node-name", &name, "--rpc-addr", rpc];
     if number > 1 {
@@ -296,7 +297,7 @@ async fn stored(cluster: &ClusterClient, topic: &str) -> Vec<String> {
 fn a_stream_through_killed_leaders_is_stored_once_and_in_order() {
     const COUNT: usize = 600;
     let directory = tempfile::tempdir().unwrap();
-    let network = (std::process::id() % 250) as u8 + 2;
+    let network = Subnet::allocate();
     let mut nodes: Vec<_> = (1..=3).map(|n| member(directory.path(), network, n)).collect();
     until("orders is made", || {
         run(&["topic", "create", "orders", "--addr", &nodes[0].rpc], b"").status.success()

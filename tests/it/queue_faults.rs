@@ -4,6 +4,7 @@
 
 use crate::harness::binary::Binary;
 use crate::harness::free_addr;
+use crate::harness::port::Subnet;
 use crate::producers::member_at;
 use duramen::model::Chance;
 use duramen::wire::client::{ClusterClient, ClusterOptions, JobResult};
@@ -154,7 +155,7 @@ fn killed_workers_and_nodes_lose_no_message_and_a_rolling_restart_repeats_none()
     let seconds = std::env::var("DURAMEN_QUEUE_SECONDS").map_or(6, |text| text.parse().unwrap());
     let shards = std::env::var("DURAMEN_QUEUE_SHARDS").map_or(3, |text| text.parse().unwrap());
     let directory = tempfile::tempdir().unwrap();
-    let network = (std::process::id() % 250) as u8 + 2;
+    let network = Subnet::allocate();
     let start = |number, rpc: &str| member_at(directory.path(), network, number, rpc);
     let mut nodes: Vec<Binary> = (1..=3).map(|number| start(number, &free_addr())).collect();
     let seeds: Vec<String> = nodes.iter().map(|node| node.rpc.clone()).collect();

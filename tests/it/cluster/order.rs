@@ -1,6 +1,7 @@
 // The messages of a fail-over, from three nodes and in one order: live, and afterwards from the nodes' logs.
 
 use crate::harness::binary::{EXE, run};
+use crate::harness::port::Subnet;
 use duramen::testing::{block_on, until};
 use duramen::wire::client::{Client, ClientOptions};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -16,8 +17,8 @@ struct Process {
 }
 
 impl Process {
-    fn start(directory: &Path, network: u8, number: u8) -> Self {
-        let host = format!("127.{network}.6.{number}");
+    fn start(directory: &Path, network: Subnet, number: u8) -> Self {
+        let host = network.host(number.into());
         let log = directory.join(format!("n{number}.log"));
         let config = directory.join("node.toml");
         let spec = "[logger]\nspec = \"info,partitions/**:trace,replicators/**:trace\"\nformat = \"json\"\n";
@@ -30,7 +31,7 @@ impl Process {
             command.args([flag, &format!("{host}:{port}")]);
         }
         if number > 1 {
-            command.args(["--join", &format!("127.{network}.6.1:8401")]);
+            command.args(["--join", &format!("{}:8401", network.host(1))]);
         }
         let child = command.stdin(Stdio::null()).stderr(File::create(&log).unwrap()).spawn();
         let process = Self { child: child.unwrap(), host, log };
@@ -126,7 +127,7 @@ fn fail_over(winner: u32, voter: u32, term: u64) -> Vec<Step> {
 #[test]
 fn every_message_of_a_fail_over_is_read_in_order_from_three_nodes_and_from_their_logs() {
     let directory = tempfile::tempdir().unwrap();
-    let network = 64 + (std::process::id() % 128) as u8;
+    let network = Subnet::allocate();
     let mut nodes: Vec<Process> =
         (1..=3).map(|number| Process::start(directory.path(), network, number)).collect();
     until("the cluster is well", || {

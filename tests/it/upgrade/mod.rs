@@ -4,6 +4,7 @@
 mod writer;
 
 use crate::harness::binary::{Binary, run};
+use crate::harness::port::Subnet;
 use duramen::cluster::PROTOCOL;
 use duramen::guards::tls::{Tls, TlsFiles};
 use duramen::ops::data_dir::DataDir;
@@ -161,8 +162,8 @@ fn assert_whole_but_for_new_topics(node: &Binary, fixture: &Path) {
 #[test]
 fn a_cluster_of_the_first_release_opens_whole_on_every_node() {
     let fixture = fixture("0.1.0/cluster");
-    let network = std::process::id().to_le_bytes();
-    let gossip = |n: usize| format!("127.{}.{}.{}:8401", network[0] | 1, network[1], n + 100);
+    let network = Subnet::allocate();
+    let gossip = |n: usize| format!("{}:8401", network.host(n + 1));
     let directory = |n: usize| -> PathBuf { fixture.path().join(format!("n{n}")) };
     let first = gossip(0);
     // All at once: no node is ready before there is a majority.
