@@ -31,7 +31,7 @@ use std::fmt;
 
 /// The newest protocol that this program speaks with other nodes. It covers
 /// the catalogue's records and the messages between replicas.
-pub const PROTOCOL: u32 = 6;
+pub const PROTOCOL: u32 = 7;
 /// The oldest that it still speaks.
 pub const PROTOCOL_MIN: u32 = 1;
 

@@ -56,10 +56,10 @@ fn a_wiped_directory_does_not_come_back_under_its_name() {
 #[test]
 fn who_speaks_another_protocol_or_was_removed_stays_out() {
     let mut catalogue = founded();
-    let newer = NodeSelf { protocol_min: 7, protocol_max: 9, ..node_self(2, None) };
+    let newer = NodeSelf { protocol_min: 90, protocol_max: 99, ..node_self(2, None) };
     let (kind, message) = rejected(&mut catalogue, &Command::Register(newer));
     assert_eq!(kind, RejectionKind::Foreign);
-    let all = format!("speaks protocols 7 to 9, the cluster {PROTOCOL}:");
+    let all = format!("speaks protocols 90 to 99, the cluster {PROTOCOL}:");
     assert!(message.contains(&all), "{message}");
     catalogue.apply(&Command::Register(node_self(2, None))).unwrap();
     catalogue.apply(&Command::Remove { node: NodeId(2) }).unwrap();
