@@ -16,6 +16,9 @@ pub struct Writes {
     pub install: Option<Box<Install>>,
     /// Contiguous. If the log already has the first index, it is truncated there first.
     pub entries: Vec<Entry>,
+    /// The highest commit index that the hard state may carry. It is written first, and after a crash the log may
+    /// still have other entries above this index.
+    commit_max: Option<RaftIndex>,
 }
 
 impl Writes {
@@ -28,7 +31,15 @@ impl Writes {
         entries: Vec<Entry>,
     ) {
         self.number = number;
+        // The hard state that comes with a reset has a commit index that holds for the old log.
+        let before_reset = install.as_ref().and(hard_state.as_ref()).map(|state| state.commit);
+        let before_entries = entries.first().map(|first| RaftIndex(first.index.0 - 1));
+        self.commit_max =
+            [self.commit_max, before_reset, before_entries].into_iter().flatten().min();
         self.hard_state = hard_state.map(Box::new).or(self.hard_state.take());
+        if let (Some(state), Some(commit_max)) = (&mut self.hard_state, self.commit_max) {
+            state.commit = state.commit.min(commit_max);
+        }
         if install.is_some() {
             self.entries.clear();
             self.install = install.map(Box::new);
@@ -68,6 +79,44 @@ mod tests {
 
     fn shown(writes: &Writes) -> Vec<(u64, u64)> {
         writes.entries.iter().map(|entry| (entry.index.0, entry.term.0)).collect()
+    }
+
+    fn vote(term: u64, commit: u64) -> Option<HardState> {
+        let state = HardState::bootstrap(crate::raft::Membership::default());
+        Some(HardState { term: Term(term), commit: RaftIndex(commit), ..state })
+    }
+
+    fn stored_commit(writes: &Writes) -> u64 {
+        writes.hard_state.as_ref().expect("a vote").commit.0
+    }
+
+    #[test]
+    fn a_vote_does_not_count_entries_as_committed_that_are_replaced_after_it_is_written() {
+        let mut together = Writes::default();
+        together.add(1, vote(3, 7), None, entries(3, 5..8));
+        assert_eq!(stored_commit(&together), 4);
+
+        let mut later = Writes::default();
+        later.add(1, None, None, entries(3, 5..8));
+        later.add(2, vote(4, 7), None, Vec::new());
+        assert_eq!(stored_commit(&later), 4);
+
+        let mut alone = Writes::default();
+        alone.add(1, vote(4, 7), None, Vec::new());
+        assert_eq!(stored_commit(&alone), 7);
+    }
+
+    #[test]
+    fn a_vote_that_follows_a_reset_in_one_append_claims_nothing_new_of_the_old_log() {
+        let start = crate::log::ResetTo {
+            index: RaftIndex(90),
+            term: Term(3),
+            offset: crate::model::Offset(80),
+        };
+        let mut writes = Writes::default();
+        writes.add(1, vote(3, 4), Some(Install { start, producers: Default::default() }), vec![]);
+        writes.add(2, vote(4, 92), None, entries(4, 91..93));
+        assert_eq!(stored_commit(&writes), 4);
     }
 
     #[test]
