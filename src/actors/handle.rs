@@ -10,6 +10,7 @@ use super::explain::{GroupFacts, OverloadFacts, PartitionFacts};
 use super::plugins::PluginQueue;
 use super::published::{Phase, Published};
 use super::raft::{Body, Propose, RaftActor, ReadIndex};
+use super::service_failures::ServiceFailures;
 use crate::api::partition::{
     AckSender, Chunk, LeaderHint, PartitionApi, PartitionState, PartitionStatus, PendingAck,
     ProduceError, ReadError,
@@ -53,6 +54,7 @@ struct Inner {
     durability: Durability,
     cold_reads: Semaphore,
     refused: AtomicU64,
+    service_failures: ServiceFailures,
     overload: Mutex<Overload>,
     logger: Logger,
     instruments: Instruments,
@@ -90,6 +92,7 @@ impl PartitionHandle {
                 durability,
                 cold_reads,
                 refused,
+                service_failures: ServiceFailures::default(),
                 overload,
                 logger,
                 instruments,
@@ -283,6 +286,7 @@ impl PartitionHandle {
             flush: published.flush_wait().get(),
             entry: published.raft_wait().get(),
             readers: published.readers().list(),
+            service_failures: self.0.service_failures.current(self.0.clock.monotonic()),
             in_flight: raft.in_flight(),
             in_flight_max: raft.admission().messages_max,
             overload: overload.lock().unwrap_or_else(PoisonError::into_inner).streak,
@@ -405,6 +409,10 @@ impl PartitionApi for PartitionHandle {
     }
 
     async fn read_batches(&self, from: Offset, max_bytes: usize) -> Result<Chunk, ReadError> {
+        if from > self.high_watermark() {
+            // "Out of range" makes readers start over, and this replica may only be behind.
+            self.read_index().await?;
+        }
         let view = self.view()?;
         let until = self.high_watermark();
         self.check_range(&view, from, until)?;
@@ -450,6 +458,9 @@ impl PartitionApi for PartitionHandle {
 
     async fn read_index(&self) -> Result<Offset, ReadError> {
         self.readable()?;
+        if self.0.published.leads_alone() {
+            return Ok(self.high_watermark());
+        }
         let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
         let (answer, answered) = oneshot::channel();
         self.0
@@ -468,6 +479,14 @@ impl PartitionApi for PartitionHandle {
     fn leads(&self) -> Option<Term> {
         // What an actor published outlives it.
         self.0.published.leads().filter(|_| self.0.raft.state() == State::Running)
+    }
+
+    fn service_failed(&self, reason: Option<&str>) {
+        let Inner { service_failures, clock, logger, .. } = &*self.0;
+        match reason {
+            Some(reason) => service_failures.add(reason, clock.monotonic(), logger),
+            None => service_failures.clear(),
+        }
     }
 
     fn release_before(&self, offset: Offset) {

@@ -20,6 +20,7 @@ pub mod plugins;
 pub mod published;
 pub mod raft;
 pub mod replicator;
+pub mod service_failures;
 
 // Programs written for 0.1.0 use these paths.
 pub use crate::api::{

@@ -66,6 +66,7 @@ pub struct Published {
     phase: RwLock<Arc<Phase>>,
     term: AtomicU64,
     replica: RwLock<Arc<ReplicaView>>,
+    is_quiet: AtomicBool,
     flushes: AtomicU64,
     /// Records below this offset are no longer needed; 0 if that is not known.
     needed_from: AtomicU64,
@@ -87,6 +88,7 @@ impl Default for Published {
             phase: RwLock::new(Arc::new(Phase::Recovering { done_bytes: 0, total_bytes: 0 })),
             term: AtomicU64::new(0),
             replica: RwLock::default(),
+            is_quiet: AtomicBool::new(false),
             flushes: AtomicU64::new(0),
             needed_from: AtomicU64::new(0),
             deleted_before: AtomicU64::new(0),
@@ -148,6 +150,22 @@ impl Published {
     pub fn leads(&self) -> Option<Term> {
         let term = self.term();
         (self.replica().role == ReplicaRole::Leader).then_some(term)
+    }
+
+    /// Whether the replica leads a group that has no other member.
+    pub fn leads_alone(&self) -> bool {
+        let replica = self.replica.read().unwrap_or_else(PoisonError::into_inner);
+        replica.role == ReplicaRole::Leader
+            && replica.leader.is_some_and(|me| replica.members.is_alone(me))
+    }
+
+    /// Whether the group is idle, so that this replica neither sends nor expects heartbeats.
+    pub fn is_quiet(&self) -> bool {
+        self.is_quiet.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_quiet(&self, is_quiet: bool) {
+        self.is_quiet.store(is_quiet, Ordering::Relaxed);
     }
 
     /// Flushes since the node started.

@@ -3,6 +3,7 @@
 //! tables that these publish: which nodes there are, and which replicas lead.
 
 pub mod addresses;
+pub mod confirm;
 pub mod control;
 pub mod directory;
 pub mod ends;

@@ -94,6 +94,9 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// is read any more. Only for a log without retention of its own.
     fn release_before(&self, _offset: Offset) {}
 
+    /// Reports why the service on this partition could not read or store its state; `None`: it can again.
+    fn service_failed(&self, _reason: Option<&str>) {}
+
     /// Lists a reader of the partition for as long as the returned value lives. `None` if readers are not listed.
     fn reader(&self, _peer: Option<SocketAddr>, _next: Offset) -> Option<Reader> {
         None

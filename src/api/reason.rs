@@ -29,6 +29,8 @@ pub enum Reason {
     SlowReplica,
     /// A plugin of its topic does not answer.
     PluginUnavailable,
+    /// The service on it, such as a queue, keeps failing to read or store its state.
+    ServiceFailing,
     /// It rejects requests until some of those in progress are answered.
     Overloaded,
     /// A thread from before its restart still uses the disk.
@@ -73,7 +75,7 @@ pub enum Reason {
 
 impl Reason {
     /// All reasons, the worst first.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::Quarantined,
         Self::Hung,
         Self::NoMajority,
@@ -87,6 +89,7 @@ impl Reason {
         Self::SlowFlush,
         Self::SlowReplica,
         Self::PluginUnavailable,
+        Self::ServiceFailing,
         Self::Overloaded,
         Self::Fenced,
         Self::Recovering,
@@ -125,6 +128,7 @@ impl Reason {
             Self::SlowFlush => "slow_flush",
             Self::SlowReplica => "slow_replica",
             Self::PluginUnavailable => "plugin_unavailable",
+            Self::ServiceFailing => "service_failing",
             Self::Overloaded => "overloaded",
             Self::Fenced => "fenced",
             Self::Recovering => "recovering",

@@ -56,6 +56,14 @@ impl Membership {
         self.voters.len() == 1 && self.voters.contains(&replica) && self.outgoing.is_empty()
     }
 
+    /// Whether the voters that `counts` accepts are a majority; during a change, of the old voters too.
+    pub(crate) fn has_majority(&self, counts: impl Fn(ReplicaId) -> bool) -> bool {
+        [&self.voters, &self.outgoing].into_iter().all(|voters| {
+            let counted = voters.iter().filter(|voter| counts(**voter)).count();
+            voters.is_empty() || 2 * counted > voters.len()
+        })
+    }
+
     /// All members, each once.
     pub fn members(&self) -> BTreeSet<ReplicaId> {
         let sets = [&self.voters, &self.outgoing, &self.learners, &self.learners_next];

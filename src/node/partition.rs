@@ -15,9 +15,9 @@ use crate::actors::raft::{self as raft_actor, RaftActor, RaftOptions, RaftPlan};
 use crate::api::leadership::Leadership;
 use crate::cluster::{INTERNAL, TopicSettings};
 use crate::guards::tls::ClientTls;
-use crate::log::LogOptions;
 use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;
+use crate::log::{LogOptions, frame};
 use crate::model::{Clock, Durability, GroupId, ReplicaId, TopicName};
 use crate::observe::Instruments;
 use crate::observe::metrics::LogMetrics;
@@ -289,13 +289,17 @@ fn batch_limits(log: &LogSettings) -> BatchLimits {
 fn raft_options(settings: &Settings, log: &LogSettings, seed: u64) -> RaftOptions {
     #[allow(clippy::cast_possible_truncation, reason = "a share between 0 and 1")]
     let fraction = log.gather_fraction as f32;
+    let frame_bytes_max = usize::try_from(log_options(log).frame_bytes_max).unwrap_or(usize::MAX);
+    let payload_bytes_max = frame_bytes_max - frame::HEADER_BYTES;
     RaftOptions {
         gather: GatherOptions {
             fraction,
             wait_max: log.gather_wait_max,
             ..GatherOptions::default()
         },
-        entry_bytes_max: ENTRY_BYTES_MAX.min(log.batch_bytes_max.len()),
+        // Half, because each small record may need the header of a batch.
+        entry_bytes_max: ENTRY_BYTES_MAX.min(log.batch_bytes_max.len()).min(payload_bytes_max / 2),
+        payload_bytes_max,
         limits: batch_limits(log),
         durability: log.durability,
         tick: settings.cluster.tick,

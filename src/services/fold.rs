@@ -76,6 +76,12 @@ pub trait Service: Send + Sync + 'static {
     /// Does what is due at `now`.
     fn tick(&mut self, now: Moment) -> Step<Self::Answer>;
 
+    /// Whether an answer is only a hint for a task of this node, so that it needs no confirmation of the leader.
+    /// Else a task that polls would keep the partition's Raft group from becoming quiet.
+    fn is_hint(_answer: &Self::Answer) -> bool {
+        false
+    }
+
     /// Takes back an answer whose client no longer waits for it.
     fn take_back(&mut self, _answer: Self::Answer, _now: Moment) -> Step<Self::Answer> {
         Step::default()

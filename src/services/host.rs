@@ -2,10 +2,11 @@
 //!
 //! The leader works in rounds: it handles all requests that wait, stores their changes with one append, and
 //! answers when that is committed. So each request sees the changes of those before it, and no answer shows
-//! a change that could still be lost.
+//! a change that could still be lost. A round without changes is answered when a majority has confirmed the leader.
 
 use super::fold::{Change, LiveRecords, Moment, Service, Step, Ticket};
-use crate::api::partition::{PartitionApi, ReadError};
+use crate::api::confirm::{Unconfirmed, confirm_leadership};
+use crate::api::partition::{PartitionApi, ProduceError, ReadError};
 use crate::api::readers::Reader;
 use crate::model::{Clock, Offset, Record, Term};
 use bytes::Bytes;
@@ -32,8 +33,6 @@ const MOVED_MAX: usize = 500;
 const MOVED_BYTES_MAX: usize = 4 << 20;
 /// How often an idle leader checks whether it still leads.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a new leader may take to learn what was committed before it.
-const CONFIRM_MAX: Duration = Duration::from_secs(2);
 
 /// Why a service did not answer. Nothing that the request would have changed is known to be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -181,7 +180,7 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
             {
                 // Dropping the request answers its client that this replica does not lead.
                 let Some(term) = self.partition.leads() else { continue };
-                let Some(end) = self.confirmed_end().await else { continue };
+                let Ok(end) = confirm_leadership(&self.partition, term).await else { continue };
                 folded = self.fold_up_to(end).await;
                 if folded == Folded::Done {
                     return Followed::ToLead(term, request);
@@ -209,9 +208,16 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
         }
     }
 
-    /// The end of everything that was committed before now; `None` if this replica does not know it in time.
-    async fn confirmed_end(&self) -> Option<Offset> {
-        tokio::time::timeout(CONFIRM_MAX, self.partition.read_index()).await.ok()?.ok()
+    /// Whether the state in memory is the current one. Waits for as long as this replica leads: a leader without
+    /// a majority steps down soon, and a slow one need not read its log again.
+    async fn is_current(&self, term: Term) -> bool {
+        loop {
+            match confirm_leadership(&self.partition, term).await {
+                Ok(end) => return end <= self.live.next(),
+                Err(Unconfirmed::NotLeader) => return false,
+                Err(Unconfirmed::NotYet) => tokio::time::sleep(RETRY_AFTER).await,
+            }
+        }
     }
 
     /// Folds the records before `end`.
@@ -228,7 +234,10 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
                 Err(ReadError::Unavailable { retry_after, .. }) => {
                     return Folded::Failed(retry_after);
                 }
-                Err(_) => return Folded::Failed(RETRY_AFTER),
+                Err(error) => {
+                    self.partition.service_failed(Some(&error.to_string()));
+                    return Folded::Failed(RETRY_AFTER);
+                }
             }
             // Records in the page cache are read without a wait, and others share this thread.
             tokio::task::yield_now().await;
@@ -251,7 +260,7 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
         let mut next = Some(first);
         let mut round = Step::default();
         loop {
-            let (mut taken, mut bytes) = (0, 0);
+            let (mut taken, mut bytes) = (0, round.bytes());
             while let Some(request) = next.take() {
                 match request {
                     Request::Ask(request, answer) => {
@@ -272,18 +281,22 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
                 }
             }
             let now = self.now();
-            if self.service.next_tick().is_some_and(|due| due <= now.monotonic) {
+            let is_due = self.service.next_tick().is_some_and(|due| due <= now.monotonic);
+            // After a full round the timers get a round of their own.
+            let is_tick_deferred = is_due && bytes >= ROUND_BYTES_MAX;
+            if is_due && !is_tick_deferred {
                 round.add(self.service.tick(now));
             }
             let Step { changes, answers } = round;
-            if self.partition.leads() != Some(term) || !self.store(changes).await {
+            let has_claims = !answers.iter().all(|(_, answer)| S::is_hint(answer));
+            if !self.finish(term, changes, has_claims).await {
                 return;
             }
             round = Step::default();
             for answer in waiting.answer(answers) {
                 round.add(self.service.take_back(answer, self.now()));
             }
-            if !round.changes.is_empty() || !round.answers.is_empty() {
+            if is_tick_deferred || !round.changes.is_empty() || !round.answers.is_empty() {
                 continue;
             }
             let due = self.service.next_tick().map(|due| due.saturating_sub(now.monotonic));
@@ -305,21 +318,49 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
         Moment { monotonic: self.clock.monotonic(), wall: self.clock.wall() }
     }
 
-    /// Stores changes, and moves old records to the end of a log that has grown long.
-    async fn store(&mut self, mut changes: Vec<Change>) -> bool {
-        if self.live.is_long() && !self.add_moved(&mut changes).await {
+    /// Stores the changes of a round, or confirms leadership if there are none. Returns whether the round's answers
+    /// may be sent.
+    async fn finish(&mut self, term: Term, changes: Vec<Change>, has_claims: bool) -> bool {
+        if self.partition.leads() != Some(term) {
             return false;
         }
+        let stores = !changes.is_empty();
+        self.store(changes).await && (stores || !has_claims || self.is_current(term).await)
+    }
+
+    /// Stores changes, and moves old records to the end of a log that has grown long.
+    async fn store(&mut self, mut changes: Vec<Change>) -> bool {
+        if self.live.is_long() {
+            let wanted = MOVED_MAX.max(2 * changes.len());
+            // Together they could exceed the limit of an append.
+            let is_large = changes.iter().map(Change::bytes).sum::<usize>() >= ROUND_BYTES_MAX;
+            if is_large && !self.append(std::mem::take(&mut changes)).await {
+                return false;
+            }
+            if !self.add_moved(&mut changes, wanted).await {
+                return false;
+            }
+        }
+        self.append(changes).await
+    }
+
+    async fn append(&mut self, changes: Vec<Change>) -> bool {
         if changes.is_empty() {
             return true;
         }
         let at = self.clock.wall();
         let records = changes.iter().map(|change| change.record(at)).collect();
-        let Ok(pending) = self.partition.propose_records(records) else { return false };
-        let Ok(ack) = pending.await else { return false };
-        if ack.base_offset < self.live.next() {
-            return false;
-        }
+        let ack = match async { self.partition.propose_records(records)?.await }.await {
+            Ok(ack) if ack.base_offset >= self.live.next() => ack,
+            Ok(_) | Err(ProduceError::NotLeader { .. } | ProduceError::Stopped { .. }) => {
+                return false;
+            }
+            Err(error) => {
+                self.partition.service_failed(Some(&error.to_string()));
+                return false;
+            }
+        };
+        self.partition.service_failed(None);
         for (number, change) in (0..).zip(&changes) {
             self.live.note(ack.base_offset.plus(number), &change.key, change.value.is_none());
         }
@@ -327,14 +368,16 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
         true
     }
 
-    /// Adds the oldest live records to the changes, with the current state of their keys. Looks at more records than
-    /// are appended, so that the log becomes shorter.
-    async fn add_moved(&mut self, changes: &mut Vec<Change>) -> bool {
+    /// Adds the oldest live records to the changes, with the current state of their keys. Looks at `wanted` records:
+    /// more than the round appends, so that the log becomes shorter.
+    async fn add_moved(&mut self, changes: &mut Vec<Change>, wanted: usize) -> bool {
         let changed: HashSet<Bytes> = changes.iter().map(|change| change.key.clone()).collect();
-        let (mut next, mut left) = (self.live.needed_from(), MOVED_MAX.max(2 * changes.len()));
+        let (mut next, mut left) = (self.live.needed_from(), wanted);
         let mut bytes = 0;
         while left > 0 && next < self.live.next() && bytes < MOVED_BYTES_MAX {
             let read = self.partition.read_records(next, left, READ_BYTES_MAX).await;
+            let read =
+                read.inspect_err(|error| self.partition.service_failed(Some(&error.to_string())));
             let Ok(records) = read else { return false };
             let Some((last, _)) = records.last() else { break };
             (next, left) = (last.next(), left.saturating_sub(records.len()));
@@ -359,8 +402,13 @@ impl<A> Step<A> {
     }
 
     fn bytes(&self) -> usize {
-        let value = |change: &Change| change.value.as_ref().map_or(0, Bytes::len);
-        self.changes.iter().map(|change| change.key.len() + value(change)).sum()
+        self.changes.iter().map(Change::bytes).sum()
+    }
+}
+
+impl Change {
+    fn bytes(&self) -> usize {
+        self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
 }
 

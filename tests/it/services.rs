@@ -5,19 +5,21 @@ use crate::frontends::memory::MemoryPartition;
 use bytes::Bytes;
 use duramen::api::partition::{PartitionApi, ProduceError};
 use duramen::model::SystemClock;
+use duramen::ops::settings::ByteSize;
 use duramen::services::fold::{Change, Moment, Service, Step, Ticket};
 use duramen::services::host::{self, NotServed, ServiceHandle};
-use duramen::testing::Cluster;
+use duramen::testing::{Cluster, TestNode};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Default)]
-struct Counters(BTreeMap<Vec<u8>, u64>);
+pub struct Counters(BTreeMap<Vec<u8>, u64>);
 
-struct Add {
-    counter: &'static str,
-    by: u64,
+pub struct Add {
+    pub counter: &'static str,
+    /// 0 only reads the counter.
+    pub by: u64,
 }
 
 impl Service for Counters {
@@ -41,6 +43,9 @@ impl Service for Counters {
         let count = self.0.entry(counter.into()).or_default();
         *count += by;
         let answers = vec![(ticket, *count)];
+        if by == 0 {
+            return Step { changes: Vec::new(), answers };
+        }
         let value = Some(count.to_be_bytes().to_vec().into());
         Step { changes: vec![Change { key: counter.into(), value }], answers }
     }
@@ -55,7 +60,7 @@ impl Service for Counters {
 }
 
 /// Runs the service on a partition, on the current runtime.
-fn serve<P: PartitionApi>(partition: P) -> ServiceHandle<Counters> {
+pub fn serve<P: PartitionApi>(partition: P) -> ServiceHandle<Counters> {
     let (handle, requests) = host::channel();
     tokio::spawn(host::run(partition, Counters::default, requests, Arc::new(SystemClock::new())));
     handle
@@ -136,4 +141,27 @@ fn counters_survive_the_loss_of_their_leader_and_a_short_log_is_enough() {
     (0..50).for_each(|_| add(&left));
     // An addition that was under way when the leader was lost may count although it was asked again.
     assert!((100..=101).contains(&count), "{count}");
+}
+
+#[test]
+fn a_round_that_keeps_failing_is_reported_until_one_is_stored() {
+    let node = TestNode::builder().settings(|s| s.log.record_bytes_max = ByteSize(1 << 10)).start();
+    node.ready();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let _inside = runtime.enter();
+    let counters = serve(node.log().clone());
+    let too_long: &str = "x".repeat(2 << 10).leak();
+    let series = node.until_some("it is reported", |node| {
+        assert!(runtime.block_on(counters.ask(Add { counter: too_long, by: 1 })).is_err());
+        node.log().facts().service_failures
+    });
+    assert!(series.reason.contains("log.record_bytes_max"), "{series:?}");
+    let rpc = node.rpc_addr().to_string();
+    let explained = crate::harness::binary::run(&["explain", "node", "--json", "--addr", &rpc], b"");
+    assert!(
+        String::from_utf8_lossy(&explained.stdout).contains("service_failing"),
+        "{explained:?}"
+    );
+    assert_eq!(runtime.block_on(counters.ask(Add { counter: "a", by: 1 })), Ok(1));
+    assert_eq!(node.log().facts().service_failures, None);
 }

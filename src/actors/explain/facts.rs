@@ -103,6 +103,8 @@ pub struct PartitionFacts {
     pub entry: (Wait, Duration),
     /// Its readers, those that have waited longest first.
     pub readers: Vec<ReaderStatus>,
+    /// Set while the service on it keeps failing.
+    pub service_failures: Option<crate::actors::service_failures::FailureSeries>,
     /// Requests in progress.
     pub in_flight: usize,
     /// The limit of requests in progress.

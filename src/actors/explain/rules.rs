@@ -123,6 +123,7 @@ fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
         disk(known, facts),
         slow_replica(known, facts),
         plugins(known),
+        service(known),
         overload(known, facts),
     ];
     let mut found: Vec<Explanation> =
@@ -315,6 +316,20 @@ fn plugins(known: &PartitionFacts) -> Option<Explanation> {
         next: "the plugin is called again for the next request".into(),
         advice: "duramen plugin list; the node's log has the plugin's output".into(),
         ..said(known.path(), Reason::PluginUnavailable)
+    })
+}
+
+fn service(known: &PartitionFacts) -> Option<Explanation> {
+    let series = known.service_failures.as_ref()?;
+    let (count, reason) = (series.count, &series.reason);
+    Some(Explanation {
+        sentence: format!(
+            "its service failed {count} times in a row to read or store its state: {reason}"
+        ),
+        since: Some(series.since),
+        next: "it reads its log again, and tries again at the next request".into(),
+        advice: "remove the cause; until then, its clients are asked to try again".into(),
+        ..said(known.path(), Reason::ServiceFailing)
     })
 }
 

@@ -73,6 +73,7 @@ fn calm() -> Facts {
             flush: (Wait::Work, ago(3000)),
             entry: (Wait::Work, ago(3000)),
             readers: Vec::new(),
+            service_failures: None,
             in_flight: 0,
             in_flight_max: 64,
             in_flight_bytes: 0,

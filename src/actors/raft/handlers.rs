@@ -54,6 +54,7 @@ impl actix::Handler<Pump> for RaftActor {
     fn handle(&mut self, _: Pump, context: &mut Self::Context) {
         self.pump_queued = false;
         let result = self.pump();
+        self.reject_out_of_sequence(context);
         self.plan.published.raft_wait().set(self.waits(), &**self.seat.clock());
         self.obey(result, context);
     }

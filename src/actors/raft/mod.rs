@@ -7,6 +7,7 @@
 //! One flush is in flight at a time, so a producer waits for at most the current flush and its own.
 
 mod commit_news;
+mod confirm;
 mod handlers;
 mod messages;
 mod plan;
@@ -311,7 +312,7 @@ impl RaftActor {
         if self.appending.is_some() || self.writes.is_empty() {
             return;
         }
-        let Writes { number, hard_state, install, entries } = std::mem::take(&mut self.writes);
+        let Writes { number, hard_state, install, entries, .. } = std::mem::take(&mut self.writes);
         if let Some(first) = entries.first() {
             // The log is truncated there first, so what it has from there on is lost even if the append fails.
             self.last_kept = self.last_kept.min(RaftIndex(first.index.0 - 1));

@@ -19,6 +19,8 @@ pub struct RaftOptions {
     pub gather: GatherOptions,
     /// An entry accepts no further proposal beyond this many bytes.
     pub entry_bytes_max: usize,
+    /// The most that the log stores in one entry (unit: bytes of batches).
+    pub payload_bytes_max: usize,
     /// The limits that proposals were checked against.
     pub limits: BatchLimits,
     /// How safe committed records are.

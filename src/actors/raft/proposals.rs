@@ -6,9 +6,9 @@ use super::messages::{Body, Propose};
 use super::sequences::{Judged, Sequences, is_same};
 use super::traces::{Appending, Queued, Tracing};
 use crate::api::partition::{Ack, AckSender, ProduceError};
-use crate::log::batch::{BatchBuilder, BatchFacts};
+use crate::log::batch::{BatchBuilder, BatchFacts, ValidBatches};
 use crate::log::{EntryPayload, Placed};
-use crate::model::{Durability, RaftIndex, Timestamp};
+use crate::model::{Durability, RaftIndex, Record, Timestamp};
 use crate::observe::metrics::LogMetrics;
 use crate::observe::{Answer, Receipt, TraceContext};
 use crate::raft::Handle;
@@ -101,6 +101,8 @@ pub(super) struct Proposals {
     pending: VecDeque<Pending>,
     pending_bytes: usize,
     in_flight: VecDeque<InFlight>,
+    /// Idempotent batches that are rejected, but not answered yet.
+    out_of_sequence: Vec<(AckSender, ProduceError)>,
     metrics: Arc<LogMetrics>,
     pub tracing: Tracing,
 }
@@ -115,6 +117,7 @@ impl Proposals {
             pending: VecDeque::new(),
             pending_bytes: 0,
             in_flight: VecDeque::new(),
+            out_of_sequence: Vec::new(),
             metrics: Arc::clone(&plan.metrics),
             tracing: Tracing::new(Arc::clone(&plan.instruments.tracer)),
         }
@@ -172,6 +175,11 @@ impl Proposals {
             }
             let Some(pending) = self.pending.pop_front() else { break };
             self.pending_bytes -= pending.bytes;
+            if let Some(error) = self.exceeds_segment(&pending) {
+                answers.push((pending.asked.receipt, Answer::Refused));
+                pending.asked.answer.send(Err(error));
+                continue;
+            }
             let pending = match numbered {
                 Some(facts) => match self.judge(pending, facts, sequences, &mut askers) {
                     Ok(pending) => pending,
@@ -189,11 +197,7 @@ impl Proposals {
                     let mut newest = Timestamp(i64::MIN);
                     for record in &records {
                         newest = newest.max(record.timestamp);
-                        if self.builder.push(record).is_err() {
-                            // Full, by size or by a timestamp too far from the first one's.
-                            batches.extend(self.builder.finish());
-                            self.builder.push(record).expect("checked when it was proposed");
-                        }
+                        push(&mut self.builder, record, &mut batches);
                     }
                     (records.len() as u32, newest)
                 }
@@ -238,7 +242,8 @@ impl Proposals {
                 if let Some(appending) = asker.traced {
                     self.tracing.refused(appending, &message);
                 }
-                asker.answer.send(Err(ProduceError::Sequence { message, fault }));
+                self.out_of_sequence
+                    .push((asker.answer, ProduceError::Sequence { message, fault }));
                 Err(Some((asker.receipt, Answer::Refused)))
             }
             Judged::Stored(base_offset) => {
@@ -264,6 +269,36 @@ impl Proposals {
                 Err(None)
             }
         }
+    }
+
+    /// The rejections that [`Proposals::gather`] has left to be sent.
+    pub fn take_out_of_sequence(&mut self) -> Vec<(AckSender, ProduceError)> {
+        std::mem::take(&mut self.out_of_sequence)
+    }
+
+    /// Why a proposal does not fit into a segment even in an entry of its own, if it does not.
+    fn exceeds_segment(&self, pending: &Pending) -> Option<ProduceError> {
+        let options = &self.plan.options;
+        if pending.bytes <= options.entry_bytes_max {
+            return None;
+        }
+        let bytes = match &pending.body {
+            Body::Batches(whole) | Body::Copied(whole) => whole.len_bytes(),
+            // `pending.bytes` is only an estimate for these.
+            Body::Records(records) => {
+                let (mut builder, mut batches) =
+                    (BatchBuilder::new().with_limits(options.limits), Vec::new());
+                records.iter().for_each(|record| push(&mut builder, record, &mut batches));
+                batches.into_iter().chain(builder.finish()).map(|batch| batch.len_bytes()).sum()
+            }
+        };
+        let bytes_max = options.payload_bytes_max;
+        (bytes > bytes_max).then(|| ProduceError::TooLarge {
+            message: format!(
+                "a request of {bytes} bytes exceeds the {bytes_max} that a segment of this topic \
+                 holds; send less at once, or raise the topic's segment_bytes_max"
+            ),
+        })
     }
 
     /// Records the index that the entry got.
@@ -329,5 +364,14 @@ impl Proposals {
         let askers = self.in_flight.iter().flat_map(|entry| &entry.askers);
         let all = pending.chain(askers.map(|asker| asker.receipt));
         all.map(|receipt| (receipt, Answer::Unknown)).collect()
+    }
+}
+
+/// Adds a record to the batch that is being built, or to the next one.
+fn push(builder: &mut BatchBuilder, record: &Record, batches: &mut Vec<ValidBatches>) {
+    if builder.push(record).is_err() {
+        // Full, by size or by a timestamp too far from the first one's.
+        batches.extend(builder.finish());
+        builder.push(record).expect("checked when it was proposed");
     }
 }

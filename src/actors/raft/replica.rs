@@ -1,7 +1,7 @@
 //! The role of a replica in its group: publishing it, ticking, talking to peers
 //! and, as the leader, bringing the group to the replicas that it should have.
 
-use super::{Answers, Desire, PeerFound, PeerLost, RaftActor, ReadIndex, Transfer};
+use super::{Answers, Desire, PeerFound, PeerLost, RaftActor, Transfer};
 use crate::actors::peers::Outgoing;
 use crate::actors::published::{Phase, ReplicaView};
 use crate::api::partition::{LeaderHint, ProduceError, ReplicaProgress, ReplicaRole};
@@ -232,6 +232,7 @@ impl RaftActor {
         let has_work =
             !self.is_alone() || self.plan.wanted.load().iter().any(|one| *one != self.plan.me);
         let is_needed = self.raft.is_some() && has_work && !self.is_quiet;
+        self.plan.published.set_quiet(self.is_quiet);
         match (self.ticking, is_needed) {
             (None, true) => {
                 let every = self.plan.options.tick;
@@ -294,8 +295,8 @@ impl RaftActor {
 
     /// An idle leader whose active followers have all entries stops ticking and asks them to do the same, so that
     /// idle groups cost nothing. (CockroachDB's quiescence.) Every message wakes its receiver. A lost connection
-    /// wakes the replicas whose leader is on that node; a new one wakes leaders if a follower there lacks entries
-    /// or is the preferred leader.
+    /// wakes the replicas whose leader is on that node, and leaders that it leaves without a majority; a new one
+    /// wakes leaders if a follower there lacks entries or is the preferred leader.
     fn grow_quiet(&mut self) {
         let Some(raft) = &self.raft else { return };
         let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
@@ -339,6 +340,8 @@ impl RaftActor {
             && raft.term() == message.term
             && (raft.last(), raft.commit()) == (message.index, message.commit)
             && raft.role() != Role::Leader
+            // Only ticks repeat a read, or give it up.
+            && self.reads.is_empty()
             && self.appending.is_none();
         self.is_quiet = agrees;
     }
@@ -409,14 +412,6 @@ impl RaftActor {
             }
         }
     }
-
-    /// Answers reads whose entry is committed here.
-    pub(super) fn answer_reads(&mut self) {
-        if self.reads.is_empty() {
-            return;
-        }
-        self.reads.answer(self.applied, self.plan.published.high_watermark());
-    }
 }
 
 /// Whether a tick only makes up for a missed one. After a pause of this thread the timer fires
@@ -456,6 +451,14 @@ impl actix::Handler<PeerLost> for RaftActor {
         let there: Vec<ReplicaId> = all.copied().filter(|r| r.node() == node).collect();
         for replica in there {
             raft.unreachable(replica);
+        }
+        // Only a leader that ticks notices that it has lost its majority, and steps down.
+        let is_there = |replica: ReplicaId| {
+            replica == self.plan.me
+                || replica.node() != node && self.plan.post.reaches(replica.node())
+        };
+        if raft.role() == Role::Leader && !members.has_majority(is_there) {
+            self.wake();
         }
         self.drive();
         self.keep_time(context);
@@ -513,26 +516,6 @@ impl actix::Handler<Transfer> for RaftActor {
             }
             None => warn!(self.seat.logger(), "no replica can take over leadership"),
         }
-    }
-}
-
-impl actix::Handler<ReadIndex> for RaftActor {
-    type Result = ();
-
-    fn handle(&mut self, ReadIndex { answer }: ReadIndex, context: &mut Self::Context) {
-        if self.is_alone() {
-            // Nobody else can have acknowledged anything. A reader that has gone is no error.
-            let _ = answer.send(Ok(self.plan.published.high_watermark()));
-            return;
-        }
-        let patience = self.plan.options.election_ticks * 4;
-        let Some(read) = self.reads.take(answer, patience) else { return };
-        self.wake();
-        if let Some(raft) = &mut self.raft {
-            raft.read_index(read);
-        }
-        self.drive();
-        self.keep_time(context);
     }
 }
 

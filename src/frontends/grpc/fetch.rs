@@ -72,6 +72,11 @@ impl<P: PartitionApi> Fetch<P> {
         let format = pb::FetchFormat::try_from(request.format)
             .map_err(|_| Refusal::invalid(format!("fetch format {} is unknown", request.format)))?;
         partition.readable()?;
+        if matches!(request.position, Some(Position::Offset(at)) if at > partition.high_watermark().0)
+        {
+            // "Out of range" makes readers start over, and this replica may only be behind.
+            partition.read_index().await?;
+        }
         let (start, end) = (partition.start_offset(), partition.high_watermark());
         let next = match request.position {
             None | Some(Position::Start(_)) => start,

@@ -3,16 +3,16 @@
 //! If there is too little to send, the request waits until one of its partitions has more. Each read goes on where
 //! the last one stopped.
 
-use super::errors::{Code, OK, of_denied, of_read, of_topic, outcome_of};
+use super::errors::{Code, OK, of_read, outcome_of};
 use super::fields::{Unanswerable, Writer};
 use super::frame::{Answer, Request};
+use super::leader::{NO_EPOCH, confirmed_end};
 use super::session::Session;
 use super::table::Api;
 use super::topics::Topic;
-use crate::access::Action;
 use crate::api::partition::{PartitionApi, ReadError};
 use crate::api::readers::{Reader, ReaderWait};
-use crate::api::topics::{Found, TopicsApi};
+use crate::api::topics::TopicsApi;
 use crate::model::Offset;
 use crate::observe::metrics::Outcome;
 use bytes::Bytes;
@@ -39,10 +39,14 @@ struct Asked {
 /// A partition: what the client asked for, and what was found.
 struct Part {
     index: i32,
+    /// The leader epoch that the client knows.
+    epoch: i32,
     next: Offset,
     bytes_max: usize,
     found: Vec<Bytes>,
     bytes: usize,
+    /// Whether records are left that a limit of the request keeps out of the answer.
+    has_backlog: bool,
     code: i16,
     high_watermark: i64,
     start: i64,
@@ -120,10 +124,7 @@ fn read<T: TopicsApi>(
 impl Part {
     fn read(message: &mut super::fields::Reader, version: i16) -> Result<Self, Unanswerable> {
         let index = message.i32()?;
-        if version >= 9 {
-            // The leader's epoch as the client knows it: whatever leader is here has only committed records to give.
-            message.i32()?;
-        }
+        let epoch = if version >= 9 { message.i32()? } else { NO_EPOCH };
         let offset = message.i64()?;
         if version >= 12 {
             message.i32()?;
@@ -135,11 +136,13 @@ impl Part {
         message.end()?;
         Ok(Self {
             index,
+            epoch,
             // A negative offset is beyond every log, and so out of range.
             next: Offset(offset as u64),
             bytes_max,
             found: Vec::new(),
             bytes: 0,
+            has_backlog: false,
             code: OK,
             high_watermark: -1,
             start: -1,
@@ -163,6 +166,8 @@ impl<T: TopicsApi> Session<T> {
                     part.code = code.code();
                     is_over = true;
                 }
+                // Waiting would add nothing of this partition, and only delay its backlog.
+                is_over |= part.has_backlog;
                 total += part.bytes - before;
             }
         }
@@ -178,16 +183,12 @@ impl<T: TopicsApi> Session<T> {
         room: usize,
         is_first: bool,
     ) -> Result<(), Code> {
-        let name = topic.name()?;
-        let denied = |denied| of_denied(&denied);
-        self.pass.check(Action::Consume, name).map_err(denied)?;
-        let index = u32::try_from(part.index).map_err(|_| Code::UnknownTopicOrPartition)?;
-        let found = self.app.topics.partition(name, index).map_err(|error| of_topic(&error))?;
-        let Found::Here(here) = found else { return Err(Code::NotLeaderOrFollower) };
-        if here.is_follower() {
-            return Err(Code::NotLeaderOrFollower);
+        let here = self.leader_to_read(topic.name()?, part.index, part.epoch)?;
+        if part.next > here.written_end() || part.next < here.start_offset() {
+            // "Out of range" makes consumers start over, and the offset may be valid at a newer leader.
+            let confirmed = confirmed_end(&here, self.app.limits.request_deadline).await;
+            confirmed.map_err(|_| Code::NotLeaderOrFollower)?;
         }
-        here.readable().map_err(|error| of_read(&error))?;
         // Before the read: records that come after it must wake the request.
         part.more = Some(here.watch());
         let mut room = room.min(part.bytes_max.saturating_sub(part.bytes));
@@ -205,6 +206,7 @@ impl<T: TopicsApi> Session<T> {
                 return Ok(());
             }
             if room == 0 && !is_due {
+                part.has_backlog = true;
                 return Ok(());
             }
             let chunk = match here.read_batches(part.next, room).await {
@@ -212,6 +214,7 @@ impl<T: TopicsApi> Session<T> {
                 read => read.map_err(|error| of_read(&error))?,
             };
             if chunk.records == 0 || chunk.batches.len() > room && !is_due {
+                part.has_backlog = chunk.records > 0;
                 return Ok(());
             }
             room = room.saturating_sub(chunk.batches.len());

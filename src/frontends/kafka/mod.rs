@@ -20,6 +20,7 @@ mod fields;
 mod frame;
 mod groups;
 pub(crate) mod hostile;
+mod leader;
 mod metadata;
 mod offsets;
 mod produce;

@@ -1,12 +1,13 @@
 //! `ListOffsets`: where a partition begins and ends, and the first record since a time. `OffsetForLeaderEpoch`: whether
 //! a consumer's position is still valid after a change of leaders.
 
-use super::errors::{Code, OK, of_denied, of_read, of_topic};
+use super::errors::{Code, OK, of_read};
+use super::leader::confirmed_end;
 use super::metadata::epoch;
 use super::session::Session;
-use crate::access::Action;
+use crate::api::confirm::Unconfirmed;
 use crate::api::partition::{PartitionApi, ReadError};
-use crate::api::topics::{Found, TopicsApi};
+use crate::api::topics::TopicsApi;
 use crate::model::{Offset, Timestamp};
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
@@ -27,6 +28,8 @@ const NEWEST_TIME: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 /// What is found where no record is that new.
 const NONE: (i64, i64) = (-1, -1);
+/// The first version of `ListOffsets` whose clients know `OFFSET_NOT_AVAILABLE`.
+const NOT_AVAILABLE_SINCE: i16 = 5;
 
 pub async fn answer<T: TopicsApi>(
     session: &mut Session<T>,
@@ -37,7 +40,13 @@ pub async fn answer<T: TopicsApi>(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let (index, at) = (partition.partition_index, partition.timestamp);
-            let found = session.find_offset(&topic.name, index, at).await;
+            let found = session.find_offset(&topic.name, index, partition.current_leader_epoch, at);
+            let found = found.await.map_err(|code| match code {
+                Code::OffsetNotAvailable if session.version < NOT_AVAILABLE_SINCE => {
+                    Code::LeaderNotAvailable
+                }
+                other => other,
+            });
             let answer = ListOffsetsPartitionResponse::default().with_partition_index(index);
             partitions.push(match found {
                 Ok((timestamp, offset)) => answer
@@ -65,11 +74,16 @@ pub async fn epoch_ends<T: TopicsApi>(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let index = partition.partition;
-            let end = session.find_offset(&topic.topic, index, LATEST).await;
+            let end = session
+                .find_offset(&topic.topic, index, partition.current_leader_epoch, LATEST)
+                .await;
             let answer = EpochEndOffset::default().with_partition(index);
             partitions.push(match end {
                 Ok((_, end)) => {
                     answer.with_leader_epoch(partition.leader_epoch).with_end_offset(end)
+                }
+                Err(Code::OffsetNotAvailable) => {
+                    answer.with_error_code(Code::NotLeaderOrFollower.code())
                 }
                 Err(code) => answer.with_error_code(code.code()),
             });
@@ -95,30 +109,26 @@ impl<T: TopicsApi> Session<T> {
         &mut self,
         topic: &str,
         partition: i32,
+        known_epoch: i32,
         at: i64,
     ) -> Result<(i64, i64), Code> {
-        let denied = |denied| of_denied(&denied);
-        self.pass.check(Action::Consume, topic).map_err(denied)?;
-        let partition = u32::try_from(partition).map_err(|_| Code::UnknownTopicOrPartition)?;
-        let found =
-            self.app.topics.partition(topic, partition).map_err(|error| of_topic(&error))?;
-        let Found::Here(here) = found else { return Err(Code::NotLeaderOrFollower) };
-        if here.is_follower() {
-            return Err(Code::NotLeaderOrFollower);
-        }
-        here.readable().map_err(|error| of_read(&error))?;
-        // A new leader does not know at once what an earlier one acknowledged.
-        let not_now = |_| Code::OffsetNotAvailable;
+        let here = self.leader_to_read(topic, partition, known_epoch)?;
+        let time = self.app.limits.request_deadline;
         let found = async {
+            // A new leader does not know at once what an earlier one acknowledged, nor an old one that it is replaced.
+            let end = confirmed_end(&here, time).await.map_err(|why| match why {
+                Unconfirmed::NotLeader => Code::NotLeaderOrFollower,
+                Unconfirmed::NotYet => Code::OffsetNotAvailable,
+            })?;
             match at {
                 EARLIEST | EARLIEST_LOCAL => Ok((-1, here.start_offset().0 as i64)),
-                LATEST => here.read_index().await.map(|end| (-1, end.0 as i64)).map_err(not_now),
+                LATEST => Ok((-1, end.0 as i64)),
                 NEWEST_TIME => newest(&here).await.map_err(|error| of_read(&error)),
                 time @ 0.. => since(&here, Timestamp(time)).await.map_err(|error| of_read(&error)),
                 _ => Err(Code::UnsupportedVersion),
             }
         };
-        let found = tokio::time::timeout(self.app.limits.request_deadline, found).await;
+        let found = tokio::time::timeout(time, found).await;
         found.unwrap_or(Err(Code::OffsetNotAvailable))
     }
 }

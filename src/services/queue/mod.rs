@@ -498,6 +498,10 @@ impl Service for Shard {
         step
     }
 
+    fn is_hint(answer: &Answer) -> bool {
+        matches!(answer, Answer::Targets(..))
+    }
+
     fn take_back(&mut self, answer: Answer, moment: Moment) -> Step<Answer> {
         let (now, mut step) = (micros(moment.wall), Step::default());
         if let Answer::Leased(leased) = answer {

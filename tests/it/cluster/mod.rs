@@ -1,5 +1,6 @@
 // Several nodes as one: what a cluster promises to clients and operators.
 
+mod deposed;
 mod failover;
 mod formation;
 mod groups;
@@ -8,6 +9,7 @@ mod orchestrated;
 mod order;
 mod routing;
 mod shortened;
+mod small_segments;
 mod told;
 
 use duramen::api::partition::PartitionApi;

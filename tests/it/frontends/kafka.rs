@@ -142,7 +142,7 @@ fn produce(acks: i16, value: &'static str) -> ProduceRequest {
     ProduceRequest::default().with_acks(acks).with_timeout_ms(20_000).with_topic_data(vec![topic])
 }
 
-fn fetch(offset: i64, wait_ms: i32) -> FetchRequest {
+pub fn fetch(offset: i64, wait_ms: i32) -> FetchRequest {
     let partition = FetchPartition::default().with_fetch_offset(offset);
     let partition = partition.with_partition_max_bytes(1 << 20);
     let topic = FetchTopic::default().with_topic(log()).with_partitions(vec![partition]);
@@ -156,7 +156,7 @@ fn produced(answer: &ProduceResponse) -> (i16, i64) {
 }
 
 /// The code, the high watermark and how many bytes there are.
-fn fetched(answer: &FetchResponse) -> (i16, i64, usize) {
+pub fn fetched(answer: &FetchResponse) -> (i16, i64, usize) {
     let partition = &answer.responses[0].partitions[0];
     let bytes = partition.records.as_ref().map_or(0, Bytes::len);
     (partition.error_code, partition.high_watermark, bytes)
@@ -327,6 +327,44 @@ async fn a_fetch_waits_for_the_next_record_and_no_longer_than_its_client_or_the_
     server.drain.begin();
     assert_eq!(fetched(&client.answer::<FetchRequest>(11, 2).await), (0, 1, 0));
     assert!(client.is_closed().await);
+}
+
+#[tokio::test]
+async fn a_fetch_does_not_wait_for_its_minimum_behind_a_backlog() {
+    let server = Server::start();
+    for value in ["a", "b", "c"] {
+        server.partition.fill(&[value]);
+    }
+    let mut request = fetch(0, i32::MAX).with_min_bytes(100);
+    request.topics[0].partitions[0].partition_max_bytes = 63;
+    let mut client = server.client().await;
+    let soon = KafkaLimits::default().request_deadline / 2;
+    let answer = tokio::time::timeout(soon, client.ask(11, &request)).await.unwrap();
+    assert!(matches!(fetched(&answer), (0, 3, 1..100)), "{:?}", fetched(&answer));
+}
+
+#[tokio::test]
+async fn consumers_are_checked_against_the_leader_epoch_that_they_know() {
+    let server = Server::start();
+    let mut client = server.client().await;
+    server.partition.leads_again();
+    let now = server.partition.leads().unwrap().0 as i32;
+    let (fenced, unknown) = (Code::FencedLeaderEpoch.code(), Code::UnknownLeaderEpoch.code());
+    for (epoch, code) in [(-1, 0), (now - 1, fenced), (now, 0), (now + 1, unknown)] {
+        let mut request = fetch(0, 0);
+        request.topics[0].partitions[0].current_leader_epoch = epoch;
+        assert_eq!(fetched(&client.ask(11, &request).await).0, code, "fetch in {epoch}");
+        let partition = ListOffsetsPartition::default().with_current_leader_epoch(epoch);
+        let topic = ListOffsetsTopic::default().with_name(log()).with_partitions(vec![partition]);
+        let listed = client.ask(5, &ListOffsetsRequest::default().with_topics(vec![topic])).await;
+        assert_eq!(listed.topics[0].partitions[0].error_code, code, "offsets in {epoch}");
+        let partition = OffsetForLeaderPartition::default().with_current_leader_epoch(epoch);
+        let topic =
+            OffsetForLeaderTopic::default().with_topic(log()).with_partitions(vec![partition]);
+        let ends =
+            client.ask(3, &OffsetForLeaderEpochRequest::default().with_topics(vec![topic])).await;
+        assert_eq!(ends.topics[0].partitions[0].error_code, code, "end in {epoch}");
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,69 @@
+//! Answers that store nothing, and so wait until a majority has confirmed the leader.
+
+use super::reads::ReadAnswer;
+use super::{RaftActor, ReadIndex};
+use crate::api::partition::ProduceError;
+use actix::prelude::*;
+use tokio::sync::oneshot;
+
+/// After how many election timeouts a confirmation is given up.
+const PATIENCE_ELECTIONS: usize = 4;
+
+impl RaftActor {
+    /// Sends the high watermark to `answer` once it covers all that any leader has acknowledged by now.
+    fn confirm(&mut self, answer: ReadAnswer) {
+        if self.is_alone() {
+            // Nobody else can have acknowledged anything. A reader that has gone is no error.
+            let _ = answer.send(Ok(self.plan.published.high_watermark()));
+            return;
+        }
+        let patience = self.plan.options.election_ticks * PATIENCE_ELECTIONS;
+        let Some(read) = self.reads.take(answer, patience) else { return };
+        self.wake();
+        if let Some(raft) = &mut self.raft {
+            raft.read_index(read);
+        }
+        self.drive();
+    }
+
+    /// Answers reads whose entry is committed here.
+    pub(super) fn answer_reads(&mut self) {
+        if self.reads.is_empty() {
+            return;
+        }
+        self.reads.answer(self.applied, self.plan.published.high_watermark());
+    }
+
+    /// Rejects the batches that were found out of sequence. That ends most producers for good, and
+    /// a replica that was deposed without knowing it lacks their latest batches: so it is confirmed first.
+    pub(super) fn reject_out_of_sequence(&mut self, context: &mut Context<Self>) {
+        let rejected = self.proposals.take_out_of_sequence();
+        if rejected.is_empty() {
+            return;
+        }
+        if self.is_alone() {
+            return rejected.into_iter().for_each(|(answer, error)| answer.send(Err(error)));
+        }
+        let term = self.plan.published.leads();
+        let (answer, confirmed) = oneshot::channel();
+        self.confirm(answer);
+        context.spawn(confirmed.into_actor(self).map(move |confirmed, actor, _| {
+            let leads = term.is_some() && actor.plan.published.leads() == term;
+            let is_confirmed = leads && matches!(confirmed, Ok(Ok(_)));
+            for (answer, error) in rejected {
+                let message = "no majority has confirmed this leader; nothing was stored".into();
+                let unconfirmed = ProduceError::NotLeader { message, leader: None };
+                answer.send(Err(if is_confirmed { error } else { unconfirmed }));
+            }
+        }));
+    }
+}
+
+impl actix::Handler<ReadIndex> for RaftActor {
+    type Result = ();
+
+    fn handle(&mut self, ReadIndex { answer }: ReadIndex, context: &mut Self::Context) {
+        self.confirm(answer);
+        self.keep_time(context);
+    }
+}

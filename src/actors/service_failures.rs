@@ -1,0 +1,61 @@
+//! The latest series of failures of the service on a partition, for the log and for `explain`.
+
+use crate::model::Seldom;
+use slog::{Logger, warn};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Fewer failures in a row are ordinary, as at a change of leaders.
+const REPORTED_FROM: u64 = 3;
+/// A series ends this long after its last failure: the service may have moved to another node.
+const SERIES_GAP: Duration = Duration::from_secs(30);
+/// How often a series is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Failures without a success between them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailureSeries {
+    /// How many.
+    pub count: u64,
+    /// When the first happened (monotonic time).
+    pub since: Duration,
+    /// When the last happened (monotonic time).
+    pub last: Duration,
+    /// The reason of the last.
+    pub reason: String,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ServiceFailures(Mutex<(Option<FailureSeries>, Seldom)>);
+
+impl ServiceFailures {
+    fn lock(&self) -> MutexGuard<'_, (Option<FailureSeries>, Seldom)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn add(&self, reason: &str, now: Duration, logger: &Logger) {
+        let (series, last_logged) = &mut *self.lock();
+        let before = series.take().filter(|series| series.goes_on(now));
+        let (count, since) = before.map_or((1, now), |series| (series.count + 1, series.since));
+        *series = Some(FailureSeries { count, since, last: now, reason: reason.into() });
+        if count >= REPORTED_FROM && last_logged.take(now, LOG_INTERVAL) {
+            warn!(logger, "a service keeps failing to read or store its state";
+                "failures" => count, "last" => reason);
+        }
+    }
+
+    pub fn clear(&self) {
+        self.lock().0 = None;
+    }
+
+    /// The series, if it is long and recent enough to be reported.
+    pub fn current(&self, now: Duration) -> Option<FailureSeries> {
+        self.lock().0.clone().filter(|series| series.count >= REPORTED_FROM && series.goes_on(now))
+    }
+}
+
+impl FailureSeries {
+    fn goes_on(&self, now: Duration) -> bool {
+        now.saturating_sub(self.last) < SERIES_GAP
+    }
+}
