@@ -6,8 +6,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The program under test.
-pub const EXE: &str = env!("CARGO_BIN_EXE_duramen");
 /// Names the program of a released version, for the rung of upgrades.
 pub const RELEASED: &str = "DURAMEN_RELEASED";
 
@@ -23,6 +21,7 @@ pub struct Node {
     pub name: String,
     pub rpc: String,
     pub http: String,
+    pub kafka: String,
     pub gossip: String,
     directory: PathBuf,
     child: Option<Child>,
@@ -35,6 +34,8 @@ pub struct Cluster {
     pub directory: PathBuf,
     /// The program that nodes are started with from now on.
     pub exe: String,
+    /// Whether nodes get their address for Kafka's clients. Not every released version has that flag.
+    pub serves_kafka: bool,
     flags: Vec<String>,
     /// The cluster exists: from now on every node with an empty directory joins it.
     is_founded: bool,
@@ -74,6 +75,11 @@ pub fn mounts_missing() -> Option<String> {
     let works = run(&format!("mkdir {at} && mount -t tmpfs -o size=1m tmpfs {at}"));
     run(&format!("umount {at}; rmdir {at}"));
     (!works).then(|| "file systems cannot be mounted here (that takes root)".into())
+}
+
+/// The program under test: the one that `DURAMEN_FAULTS_EXE` names, or that of this build.
+pub fn exe() -> String {
+    std::env::var("DURAMEN_FAULTS_EXE").unwrap_or_else(|_| env!("CARGO_BIN_EXE_duramen").into())
 }
 
 /// The program of a released version, where one is named.
@@ -132,6 +138,7 @@ impl Cluster {
             nodes.push(Node {
                 rpc: format!("{host}:{}", port(8400)),
                 http: format!("{host}:{}", port(8080)),
+                kafka: format!("{host}:{}", port(9092)),
                 gossip: format!("{host}:{}", port(8401)),
                 directory: directory.join(&name),
                 name,
@@ -140,8 +147,8 @@ impl Cluster {
             });
         }
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let (directory, exe) = (directory.to_owned(), EXE.to_owned());
-        Self { net, nodes, directory, exe, flags, is_founded: false }
+        let (directory, exe) = (directory.to_owned(), exe());
+        Self { net, nodes, directory, exe, serves_kafka: false, flags, is_founded: false }
     }
 
     /// Starts them all: the first founds the cluster, the others join it.
@@ -170,6 +177,9 @@ impl Cluster {
         command.arg("--data-dir").arg(&node.directory);
         command.args(["--rpc-addr", &node.rpc, "--http-addr", &node.http]);
         command.args(["--gossip-addr", &node.gossip, "--insecure-listen"]);
+        if self.serves_kafka {
+            command.args(["--kafka-addr", &node.kafka]);
+        }
         // A node that was a member finds the others by its data directory.
         if (number > 0 || self.is_founded) && !node.directory.join("CLUSTER").exists() {
             command.args(["--join", &seed]);
@@ -277,6 +287,18 @@ impl Cluster {
         if self.net == Net::Namespaces {
             for number in 1..=self.nodes.len() {
                 run(&format!("ip netns exec {} iptables -F", namespace(number)));
+            }
+        }
+    }
+
+    /// Ends every fault: all links work, and all nodes run.
+    pub fn restore(&mut self) {
+        self.heal();
+        for number in 0..self.nodes.len() {
+            if self.nodes[number].child.is_none() {
+                self.start_node(number);
+            } else if self.nodes[number].is_paused {
+                self.resume(number);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Clusters of real processes under load and under faults: rungs C1 to C16 of the ladder.
+//! Clusters of real processes under load and under faults: rungs C1 to C16 of the ladder, and K1 to K3.
 //!
 //!     cargo test --test faults                       a few episodes of the shortest rung
 //!     cargo test --test faults -- --gate             the subset that gates each change
@@ -12,8 +12,10 @@
 
 mod canary;
 mod checker;
+mod clients;
 mod cluster;
 mod load;
+#[allow(dead_code, reason = "nodes here differ by their ports or namespaces, not by subnets")]
 #[path = "../it/harness/port.rs"]
 mod port;
 #[allow(dead_code, reason = "what needs certificates is not called here")]
@@ -41,6 +43,7 @@ use std::time::{Duration, Instant};
 
 const PARTITIONS: u32 = 3;
 const PRODUCERS: u32 = 6;
+const LOGS_ARE_WELL: &str = "lost 0, doubled 0, out of order 0, stale reads 0, replicas alike";
 const SHOW: &str = "S1";
 /// Kills of the show: two minutes in a full run, fewer in the subset that gates each change.
 const SHOW_FULL: u32 = 24;
@@ -81,7 +84,7 @@ fn wishes() -> Result<Wishes, String> {
 /// All rungs. The first one is the show, which is not in `RUNGS`.
 fn known() -> Vec<&'static str> {
     let rungs = RUNGS.iter().map(|rung| rung.name);
-    std::iter::once(SHOW).chain(rungs).collect()
+    std::iter::once(SHOW).chain(rungs).chain(clients::RUNGS.iter().map(|rung| rung.name)).collect()
 }
 
 fn main() -> ExitCode {
@@ -94,6 +97,7 @@ fn main() -> ExitCode {
     };
     checker::prove();
     show::prove();
+    clients::prove();
     let begun = Instant::now();
     let seed = wishes.seed.unwrap_or_else(|| {
         let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -129,6 +133,15 @@ fn main() -> ExitCode {
             failed.push(rung.name);
         }
     }
+    for rung in &clients::RUNGS {
+        let count = wishes.episodes.unwrap_or(if wishes.full { rung.full } else { rung.gate });
+        let is_gate = !wishes.full;
+        let play = move || play_clients(rung, count, seed, is_gate);
+        let is_wanted = is_named(rung.name) || wishes.rungs.is_empty() && wishes.full;
+        if is_wanted && !std::thread::spawn(play).join().unwrap_or(false) {
+            failed.push(rung.name);
+        }
+    }
     println!("all of it in {:.0?}", begun.elapsed());
     if failed.is_empty() {
         return ExitCode::SUCCESS;
@@ -160,12 +173,12 @@ fn directory_of(rung: &str) -> Option<(PathBuf, File)> {
 }
 
 /// Prints what is wrong; true if nothing is. A successful run leaves no files behind.
-fn verdict(wrong: &[String], directory: &Path) -> bool {
+fn verdict(wrong: &[String], directory: &Path, all_well: &str) -> bool {
     for text in wrong.iter().take(20) {
         println!("  WRONG: {text}");
     }
     if wrong.is_empty() {
-        println!("  lost 0, doubled 0, out of order 0, stale reads 0, replicas alike");
+        println!("  {all_well}");
         if std::env::var_os("DURAMEN_FAULTS_KEEP").is_none() {
             let _ = std::fs::remove_dir_all(directory);
         }
@@ -179,7 +192,19 @@ fn show(kills: u32) -> bool {
     println!("{SHOW}: a real file through `duramen produce` under kill -9 ({kills} kills)");
     let Some((directory, _lock)) = directory_of(SHOW) else { return false };
     let wrong = show::play(&directory, kills, &[]).err().unwrap_or_default();
-    verdict(&wrong, &directory)
+    verdict(&wrong, &directory, LOGS_ARE_WELL)
+}
+
+/// Runs a rung of Kafka's clients and the queue's; true if all checks pass, or this machine does not allow it.
+fn play_clients(rung: &clients::Rung, count: u32, seed: u64, is_gate: bool) -> bool {
+    if let Some(missing) = rung.needs.missing() {
+        println!("{}: skipped: {missing}", rung.name);
+        return true;
+    }
+    println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);
+    let Some((directory, _lock)) = directory_of(rung.name) else { return false };
+    let wrong = clients::play(rung, &directory, count, seed, is_gate);
+    verdict(&wrong, &directory, "lost 0, undone 0, stale answers 0, denied 0, stranded clients 0")
 }
 
 /// Runs a rung's episodes; true if all checks pass.
@@ -260,7 +285,7 @@ fn play(rung: &Rung, count: u32, seed: u64, is_gate: bool) -> bool {
         wrong.push("no verdict: too few acknowledgements, or reads".into());
     }
     drop(stage);
-    verdict(&wrong, &directory)
+    verdict(&wrong, &directory, LOGS_ARE_WELL)
 }
 
 /// Prints the longest gap and when in the episode it began, if that is wanted.

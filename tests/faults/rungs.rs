@@ -2,7 +2,7 @@
 //! does to a cluster under load. The checks afterwards are the same for all (checker.rs).
 
 use crate::canary;
-use crate::cluster::{EXE, RELEASED, mounts_missing, namespaces_missing, released};
+use crate::cluster::{RELEASED, exe, mounts_missing, namespaces_missing, released};
 use crate::stage::Stage;
 use duramen::testing::Chance;
 use std::time::Duration;
@@ -367,14 +367,14 @@ fn upgrade(stage: &mut Stage, _: &mut Chance, _: u32) -> &'static str {
         stage.until_whole();
         stage.until_acknowledged("after a node was replaced");
     };
-    run(stage, 0, EXE);
-    run(stage, 1, EXE);
+    run(stage, 0, &exe());
+    run(stage, 1, &exe());
     run(stage, 0, &released);
-    run(stage, 2, EXE);
-    run(stage, 0, EXE);
+    run(stage, 2, &exe());
+    run(stage, 0, &exe());
     // All nodes run the new version, and each can still go back to the old one.
     run(stage, 1, &released);
-    run(stage, 1, EXE);
+    run(stage, 1, &exe());
     stage.admin(&["cluster", "finish-upgrade"]);
     stage.admin(&["topic", "create", "aged", "--set", "segment_age_max=1h"]);
     stage.until_whole();

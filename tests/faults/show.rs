@@ -12,7 +12,6 @@ use std::process::{Child, Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-const EXE: &str = env!("CARGO_BIN_EXE_duramen");
 const PARTITIONS: u32 = 6;
 /// How often a leader is killed, and how long it is down then.
 const KILL_INTERVAL: Duration = Duration::from_secs(5);
@@ -32,7 +31,7 @@ struct Produce {
 impl Produce {
     /// Starts `duramen produce` and feeds it a part of the file, spread over the time `lasts`.
     fn start(addresses: &str, partition: u32, part: Vec<u8>, lasts: Duration) -> Self {
-        let mut child = Command::new(EXE)
+        let mut child = Command::new(crate::cluster::exe())
             .args(["produce", TOPIC, "--json", "--rpc-addr", addresses])
             .args(["--partition", &partition.to_string()])
             .stdin(Stdio::piped())
@@ -74,7 +73,7 @@ impl Produce {
 fn real_file(bytes: usize) -> Vec<u8> {
     let mut file = Vec::new();
     while file.len() < bytes {
-        let source = std::fs::File::open(EXE).expect("it was started from there");
+        let source = std::fs::File::open(crate::cluster::exe()).expect("it was started from there");
         let left = (bytes - file.len()) as u64;
         source.take(left).read_to_end(&mut file).expect("it can be read");
     }

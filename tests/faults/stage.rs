@@ -2,7 +2,7 @@
 
 use crate::canary::Canary;
 use crate::checker::{self, Copy, Ledger};
-use crate::cluster::{Cluster, Node};
+use crate::cluster::{Cluster, Node, exe};
 use crate::load::Load;
 use crate::read::{replica_of, span_of};
 use crate::rights;
@@ -57,7 +57,7 @@ impl Stage {
     pub fn ask(&self, arguments: &[&str]) -> Result<String, String> {
         let up = (0..self.cluster.nodes.len()).filter(|number| self.cluster.is_up(*number));
         let addresses: Vec<String> = up.map(|n| self.cluster.nodes[n].rpc.clone()).collect();
-        let output = Command::new(env!("CARGO_BIN_EXE_duramen"))
+        let output = Command::new(exe())
             .args(arguments)
             .args(["--rpc-addr", &addresses.join(",")])
             .envs(rights::token_of_root().map(|token| ("DURAMEN_TOKEN", token)))
