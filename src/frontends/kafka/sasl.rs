@@ -5,6 +5,7 @@ use super::errors::{Code, OK};
 use super::session::Session;
 use crate::access::Denied;
 use crate::api::topics::TopicsApi;
+use crate::model::Proof;
 use crate::net::authenticator::AuthContext;
 use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -63,7 +64,7 @@ pub async fn handshake<T: TopicsApi>(
     })
 }
 
-/// Verifies the token. From then on the connection acts for the token's subject.
+/// Verifies the token. From then on the connection acts for the token's subject; a later token must have the same.
 pub async fn authenticate<T: TopicsApi>(
     session: &mut Session<T>,
     asked: SaslAuthenticateRequest,
@@ -83,7 +84,21 @@ pub async fn authenticate<T: TopicsApi>(
         };
         return refused(Code::SaslAuthenticationFailed, message.into());
     };
-    match session.verified(token).await {
+    let verified = session.verified(token).await;
+    let earlier = Some(session.auth.caller()).filter(|caller| caller.proof == Proof::Token);
+    match verified {
+        // Without access control an invalid token is no error. It changes nothing either.
+        Ok(auth) if earlier.is_some() && auth.caller().proof != Proof::Token => response,
+        Ok(auth) if earlier.is_some_and(|earlier| earlier.subject != auth.caller().subject) => {
+            let message = format!(
+                "the connection belongs to {}, and a new token must have that name: open another \
+                 connection for {}",
+                session.auth.caller(),
+                auth.caller()
+            );
+            session.auth.was_denied("authenticate".into(), message.clone());
+            refused(Code::SaslAuthenticationFailed, message)
+        }
         Err(denied) => refused(Code::SaslAuthenticationFailed, denied.to_string()),
         Ok(auth) => {
             // Clients that can get a new token do so in time, and authenticate again on the same connection.

@@ -22,6 +22,17 @@ async fn authenticate(client: &mut Client, message: String) -> Result<i64, i16> 
     if answer.error_code == 0 { Ok(answer.session_lifetime_ms) } else { Err(answer.error_code) }
 }
 
+/// A connection of this subject.
+pub fn signed_in(issuer: &Issuer, node: &TestNode, subject: &str) -> Client {
+    block_on(async {
+        let mut client = Client::connect(node.kafka_addr()).await;
+        assert_eq!(handshake(&mut client, "PLAIN").await, 0);
+        let message = format!("\0\0{}", issuer.token(subject));
+        assert_eq!(authenticate(&mut client, message).await, Ok(0));
+        client
+    })
+}
+
 /// The error of the topic `log` in the cluster's metadata. Only clients that may consume it see it.
 async fn topic_error(client: &mut Client) -> i16 {
     let topic = MetadataRequestTopic::default().with_name(Some(TopicName("log".into())));
@@ -55,8 +66,11 @@ fn kafkas_clients_prove_their_name_by_a_token() {
         assert!((500_000..=700_000).contains(&lifetime), "{lifetime}");
         assert_ne!(topic_error(&mut client).await, 0, "bob has no permission");
         assert_eq!(handshake(&mut client, "OAUTHBEARER").await, 0);
-        assert!(authenticate(&mut client, bearer(issuer.token("alice"))).await.is_ok());
-        assert_eq!(topic_error(&mut client).await, 0, "a client may authenticate again");
+        assert_eq!(authenticate(&mut client, bearer(issuer.token("alice"))).await, failed);
+        assert_ne!(topic_error(&mut client).await, 0, "the connection is still bob's");
+        assert_eq!(handshake(&mut client, "OAUTHBEARER").await, 0);
+        let renewed = authenticate(&mut client, bearer(issuer.token("bob"))).await.unwrap();
+        assert!(renewed > 3_000_000, "a client may renew its token: {renewed}");
 
         let mut stranger = Client::connect(address).await;
         stranger.send(9, 1, &MetadataRequest::default()).await;
