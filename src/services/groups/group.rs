@@ -3,6 +3,7 @@
 use super::member::Member;
 use super::positions::Committed;
 use super::stored::{self, Unreadable};
+use super::topics::TopicsVersion;
 use super::turn::Turn;
 use crate::api::groups::{
     DescribedGroup, DescribedMember, GroupAnswer, GroupError, GroupState, LeavingMember,
@@ -32,6 +33,8 @@ pub(super) struct Group {
     /// The newest record of all the above.
     pub record: Option<Bytes>,
     pub positions: BTreeMap<TopicPartition, Committed>,
+    /// The state of the catalogue that the positions were last compared with.
+    pub reconciled: Option<TopicsVersion>,
     pub phase: Phase,
     /// Ids that were given to members that have yet to join, and how long they are kept (monotonic).
     pub promised: BTreeMap<String, Duration>,

@@ -2,18 +2,20 @@
 //! version. Whatever this program does not know is an error: a change of any field takes the next version.
 
 use super::group::Group;
-use super::member::Member;
+use super::member::{Member, Subscription};
 use super::positions::Committed;
 use crate::api::groups::{MEMBERS_MAX, PROTOCOLS_MAX, Position, Protocol, TopicPartition};
-use crate::model::{Payload, Timestamp, TopicName};
+use crate::model::{Payload, Timestamp, TopicId, TopicName};
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use std::string::FromUtf8Error;
 use std::time::Duration;
 
 const GROUP: u8 = 1;
 const POSITION: u8 = 2;
-/// The version of all values that this program writes.
+/// The version of groups, and of positions without the number of their topic.
 const VERSION: u8 = 1;
+/// The version of positions with that number.
+const NUMBERED: u8 = 2;
 
 /// A newer program has written this, or it is damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,22 +68,29 @@ pub(super) fn read_key(key: &[u8]) -> Result<Key, Unreadable> {
 }
 
 pub(super) fn position(committed: &Committed) -> Bytes {
-    let Committed { position, at } = committed;
-    let mut value = Vec::with_capacity(25 + position.text.len());
-    value.put_u8(VERSION);
+    let Committed { position, at, topic, stores_topic } = committed;
+    let topic = topic.filter(|_| *stores_topic);
+    let mut value = Vec::with_capacity(29 + position.text.len());
+    value.put_u8(if topic.is_some() { NUMBERED } else { VERSION });
     value.put_i64(position.offset);
     value.put_i32(position.leader_epoch);
     value.put_i64(at.0);
     put(&mut value, position.text.as_bytes());
+    if let Some(TopicId(number)) = topic {
+        value.put_u32(number);
+    }
     value.into()
 }
 
 pub(super) fn read_position(value: &[u8]) -> Result<Committed, Unreadable> {
-    let mut reader = Reader::new(Bytes::copy_from_slice(value))?;
+    let stores_topic = value.first() == Some(&NUMBERED);
+    let version = if stores_topic { NUMBERED } else { VERSION };
+    let mut reader = Reader::new(Bytes::copy_from_slice(value), version)?;
     let (offset, leader_epoch) = (reader.0.try_get_i64()?, reader.0.try_get_i32()?);
     let at = Timestamp(reader.0.try_get_i64()?);
     let position = Position { offset, leader_epoch, text: reader.text()? };
-    reader.end(Committed { position, at })
+    let topic = stores_topic.then(|| reader.0.try_get_u32().map(TopicId)).transpose()?;
+    reader.end(Committed { position, at, topic, stores_topic })
 }
 
 pub(super) fn group(group: &Group) -> Bytes {
@@ -112,7 +121,7 @@ pub(super) fn group(group: &Group) -> Bytes {
 
 /// Reads what [`group`] has written; everything else of the group is as in an empty one.
 pub(super) fn read_group(value: Bytes) -> Result<Group, Unreadable> {
-    let mut reader = Reader::new(value)?;
+    let mut reader = Reader::new(value, VERSION)?;
     let mut group = Group {
         generation: reader.0.try_get_i32()?,
         stored_at: Timestamp(reader.0.try_get_i64()?),
@@ -145,8 +154,8 @@ fn put(value: &mut Vec<u8>, bytes: &[u8]) {
 struct Reader(Bytes);
 
 impl Reader {
-    fn new(mut value: Bytes) -> Result<Self, Unreadable> {
-        if value.try_get_u8()? == VERSION { Ok(Self(value)) } else { Err(Unreadable) }
+    fn new(mut value: Bytes, version: u8) -> Result<Self, Unreadable> {
+        if value.try_get_u8()? == version { Ok(Self(value)) } else { Err(Unreadable) }
     }
 
     fn count(&mut self, max: usize) -> Result<usize, Unreadable> {
@@ -180,6 +189,7 @@ impl Reader {
             host,
             session_timeout,
             rebalance_timeout,
+            subscription: Subscription::of(&protocols),
             protocols,
             assignment,
             expires,

@@ -1,9 +1,10 @@
 //! The handling of one request or timer: what it may use, and what it leads to.
 
-use super::Answer;
+use super::{Answer, Topics};
 use crate::api::groups::{GroupAnswer, GroupError};
 use crate::services::fold::{Change, Moment, Step, Ticket};
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How a coordinator of groups behaves.
@@ -12,7 +13,7 @@ pub struct Options {
     /// A group that was empty waits for further members until none has come for so long. It spares the
     /// first ones a rebalance each.
     pub gather: Duration,
-    /// A group without members keeps its positions for so long.
+    /// Positions that no member reads are kept for so long.
     pub retention: Duration,
 }
 
@@ -30,6 +31,7 @@ impl Default for Options {
 pub(super) struct Turn {
     pub now: Moment,
     pub options: Options,
+    pub topics: Arc<dyn Topics>,
     /// Random: for the id of a new member.
     pub fresh: u128,
     /// How many generations began.

@@ -2,12 +2,14 @@
 
 use super::super::harness::PATIENCE;
 use duramen::model::Offset;
-use duramen::testing::Cluster;
+use duramen::testing::{Cluster, block_on};
 use duramen::wire::client::{ClusterClient, ClusterOptions, GroupEvent, GroupMember, Target};
 use duramen::wire::pb::duramen::v1::groups_client::GroupsClient;
 use duramen::wire::pb::duramen::v1::member_event::Event;
 use duramen::wire::pb::duramen::v1::member_request::{JoinAs, Request};
-use duramen::wire::pb::duramen::v1::{GroupDescription, MemberRequest};
+use duramen::wire::pb::duramen::v1::{
+    DeleteTopicRequest, GroupDescription, MemberRequest, PartitionPosition,
+};
 use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
 use tokio::sync::mpsc;
@@ -125,4 +127,24 @@ fn a_deleted_topic_keeps_no_member_from_the_others() {
         let Some(Event::Assigned(assigned)) = event else { panic!("{event:?}") };
         assert_eq!(assigned.partitions.len(), 1);
     });
+}
+
+#[test]
+fn positions_do_not_outlive_a_topic_that_was_created_anew_while_no_coordinator_ran() {
+    let mut cluster = Cluster::start(1);
+    cluster.create_topic("orders", 1, 1);
+    let at = |topic: &str| PartitionPosition { topic: topic.into(), partition: 0, offset: Some(5) };
+    cluster.until("the group has positions", |cluster| {
+        block_on(cluster.client(1).groups().commit("billing", vec![at("log"), at("orders")]))
+            .is_ok()
+    });
+    block_on(cluster.node(1).tree().remove(&cluster.node(1).path("coordinator"))).unwrap();
+    block_on(cluster.admin(1).delete_topic(DeleteTopicRequest { name: "orders".into() })).unwrap();
+    cluster.create_topic("orders", 1, 1);
+    cluster.crash(1);
+    cluster.restart(1);
+    let group = cluster.until_some("the group has a coordinator", |cluster| {
+        block_on(cluster.client(1).groups().describe("billing")).ok()
+    });
+    assert_eq!(group.partitions.iter().map(|at| &*at.topic).collect::<Vec<_>>(), ["log"]);
 }

@@ -5,6 +5,7 @@ use crate::api::groups::*;
 use crate::services::fold::Service;
 use crate::services::groups::{Answer, Options, Request};
 use bytes::Bytes;
+use std::time::Duration;
 
 #[test]
 fn positions_are_those_last_committed_and_may_go_back() {
@@ -34,7 +35,7 @@ fn while_a_group_has_members_only_they_commit() {
     assert_eq!(world.ask(deletion.clone()), Err(GroupError::NonEmptyGroup));
     assert_eq!(world.ask(GroupRequest::Delete), Err(GroupError::NonEmptyGroup));
     world.ask(leave(&place.member, None)).unwrap();
-    assert_eq!(world.ask(deletion), Ok(GroupAnswer::Done));
+    assert_eq!(world.ask(deletion), Ok(GroupAnswer::Kept([].into())));
     assert_eq!(world.positions(), []);
 }
 
@@ -97,22 +98,34 @@ fn a_deleted_group_leaves_nothing() {
 }
 
 #[test]
-fn no_group_keeps_positions_of_a_deleted_topic() {
+fn positions_that_no_member_reads_can_be_deleted_while_the_group_runs() {
     let mut world = World::new(1);
-    for group in 0..2_500 {
-        for topic in ["gone", "kept"] {
-            let request = commit(None, topic, 1);
-            world.send(Request::Group { group: format!("g{group}"), request });
-        }
+    let place = world.stable(reader(&["t"]));
+    for topic in ["t", "u"] {
+        world.ask(commit(Some(by(&place)), topic, 1)).unwrap();
     }
-    let before = world.log.len();
-    let ticket = world.send(Request::TopicDeleted(partition("gone", 0).topic));
-    assert!(world.log.len() - before <= 1_000, "requests in between need not wait for long");
-    assert!(world.waiting.contains(&ticket));
-    world.pass(seconds(0));
-    assert!(!world.waiting.contains(&ticket));
-    let removed = world.log[before..].iter().filter(|change| change.value.is_none());
-    assert_eq!((removed.count(), world.log.len() - before), (2_500, 2_500));
+    let kept = world.ask(GroupRequest::DeletePositions(vec![partition("t", 0), partition("u", 0)]));
+    assert_eq!(kept, Ok(GroupAnswer::Kept([partition("t", 0).topic].into())));
+    world.change_coordinator();
+    assert_eq!(world.positions(), [("t".into(), 0, 1)]);
+}
+
+#[test]
+fn positions_that_no_member_reads_expire_once_they_are_no_longer_committed() {
+    let (mut world, retention) = (World::new(1), Options::default().retention);
+    let place = world.stable(reader(&["t"]));
+    world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
+    let mut run = |time: Duration, request: GroupRequest| {
+        for _ in 0..time.as_secs() / 1_000 {
+            world.ask(request.clone()).unwrap();
+            world.pass(seconds(1_000));
+        }
+        world.positions().len()
+    };
+    assert_eq!(run(retention, commit(Some(by(&place)), "u", 1)), 2);
+    assert_eq!(run(retention - seconds(10_000), heartbeat(&place)), 2);
+    run(seconds(20_000), heartbeat(&place));
+    assert_eq!(world.positions(), [("t".into(), 0, 1)]);
 }
 
 #[test]
@@ -137,7 +150,7 @@ fn groups_are_listed_with_their_type_and_state() {
     let mut world = World::new(1);
     world.stable(client("a"));
     let request = commit(None, "t", 1);
-    world.send(Request::Group { group: "plain".into(), request });
+    world.send(Request::Group { group: "plain".into(), request, by: None });
     let ticket = world.send(Request::List);
     let Some(Answer::Groups(listed)) = world.any_answer(ticket) else { panic!("no list") };
     let listed: Vec<_> = listed

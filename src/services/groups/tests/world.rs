@@ -1,12 +1,12 @@
 //! A coordinator with its log, a clock that is moved by hand, and clients that remember their requests.
 
 use crate::api::groups::*;
-use crate::model::{Timestamp, TopicName};
+use crate::model::{Timestamp, TopicId, TopicName};
 use crate::services::fold::{Change, Moment, Service, Step, Ticket};
-use crate::services::groups::{Answer, Groups, Options, Request};
+use crate::services::groups::{Answer, Groups, Options, Request, Topics, TopicsVersion};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub type Answered = Result<GroupAnswer, GroupError>;
@@ -22,7 +22,40 @@ pub enum Fate {
     Lost,
 }
 
+/// The topics as a node knows them.
+#[derive(Debug, Clone)]
+pub struct Catalogue {
+    numbers: BTreeMap<TopicName, TopicId>,
+    newest: u32,
+    pub stores_numbers: bool,
+}
+
+impl Catalogue {
+    pub fn create(&mut self, name: &str) {
+        self.newest += 1;
+        self.numbers.insert(TopicName::new(name).unwrap(), TopicId(self.newest));
+    }
+
+    pub fn delete(&mut self, name: &str) {
+        self.numbers.remove(name).unwrap();
+    }
+}
+
+impl Topics for Mutex<Catalogue> {
+    fn number(&self, name: &TopicName) -> Option<TopicId> {
+        self.lock().unwrap().numbers.get(name).copied()
+    }
+
+    fn version(&self) -> TopicsVersion {
+        let Catalogue { numbers, newest, stores_numbers } = &*self.lock().unwrap();
+        let (deleted, stores_numbers) = (*newest as usize - numbers.len(), *stores_numbers);
+        TopicsVersion { newest: TopicId(*newest), deleted, stores_numbers }
+    }
+}
+
 pub struct World {
+    /// At first with the topics `t` and `u`.
+    pub catalogue: Arc<Mutex<Catalogue>>,
     pub groups: Groups,
     pub now: Duration,
     pub log: Vec<Change>,
@@ -30,6 +63,8 @@ pub struct World {
     pub waiting: BTreeSet<Ticket>,
     answers: BTreeMap<Ticket, Answer>,
     pub fate: Fate,
+    /// The most changes that one step had.
+    pub largest_step: usize,
     asked: u64,
     seed: u64,
 }
@@ -40,11 +75,16 @@ pub fn seconds(seconds: u64) -> Duration {
 
 impl World {
     pub fn new(seed: u64) -> Self {
-        let mut groups = Groups::new(Options::default(), seed, Arc::default());
+        let mut catalogue = Catalogue { numbers: BTreeMap::new(), newest: 0, stores_numbers: true };
+        catalogue.create("t");
+        catalogue.create("u");
+        let catalogue = Arc::new(Mutex::new(catalogue));
+        let mut groups =
+            Groups::new(Options::default(), Arc::clone(&catalogue) as _, seed, Arc::default());
         groups.lead(Moment { monotonic: Duration::ZERO, wall: Timestamp(0) });
         let (log, waiting, answers) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
         let (now, fate, asked) = (Duration::ZERO, Fate::Done, 0);
-        Self { groups, now, log, waiting, answers, fate, asked, seed }
+        Self { catalogue, groups, now, log, waiting, answers, fate, largest_step: 0, asked, seed }
     }
 
     pub fn moment(&self) -> Moment {
@@ -54,6 +94,7 @@ impl World {
 
     /// Commits what a step has changed, and sends its answers.
     fn finish(&mut self, step: Step<Answer>) {
+        self.largest_step = self.largest_step.max(step.changes.len());
         if self.fate != Fate::Lost {
             self.log.extend(step.changes);
         }
@@ -77,7 +118,7 @@ impl World {
 
     /// Asks the group `g`, and returns before the answer.
     pub fn begin(&mut self, request: GroupRequest) -> Ticket {
-        self.send(Request::Group { group: "g".into(), request })
+        self.send(Request::Group { group: "g".into(), request, by: None })
     }
 
     pub fn any_answer(&mut self, ticket: Ticket) -> Option<Answer> {
@@ -111,8 +152,8 @@ impl World {
 
     /// Another node takes over. Nobody is answered by the old one any more.
     pub fn change_coordinator(&mut self) {
-        let before =
-            std::mem::replace(&mut self.groups, Groups::new(Options::default(), 0, Arc::default()));
+        let empty = self.without_groups();
+        let before = std::mem::replace(&mut self.groups, empty);
         self.load();
         for Change { key, .. } in &self.log {
             assert_eq!(
@@ -123,10 +164,14 @@ impl World {
         }
     }
 
+    fn without_groups(&self) -> Groups {
+        Groups::new(Options::default(), Arc::clone(&self.catalogue) as _, self.seed, Arc::default())
+    }
+
     /// Begins anew with what the log holds.
     pub fn load(&mut self) {
         self.seed += 1;
-        self.groups = Groups::new(Options::default(), self.seed, Arc::default());
+        self.groups = self.without_groups();
         for change in &self.log {
             self.groups.apply(&change.key, change.value.as_deref());
         }
@@ -188,6 +233,14 @@ pub fn client(name: &str) -> JoinGroup {
         may_skip_assignment: true,
         reason: None,
     }
+}
+
+/// A consumer of these topics, with the longest session.
+pub fn reader(topics: &[&str]) -> JoinGroup {
+    let topics: Vec<_> = topics.iter().map(|topic| TopicName::new(topic).unwrap()).collect();
+    let protocols =
+        vec![Protocol { name: "range".into(), metadata: consumer::subscription(&topics) }];
+    JoinGroup { protocols, session_timeout: SESSION_TIMEOUT_MAX, ..client("a") }
 }
 
 pub fn protocol(name: &str, metadata: &str) -> Protocol {
