@@ -314,6 +314,16 @@ impl Gate {
         if is_permitted { Ok(()) } else { Err(state.denied(caller, action, object)) }
     }
 
+    /// An object on which the caller has this permission if it has it on any; otherwise `*`.
+    pub fn some_object(&self, caller: &Caller, action: Action) -> String {
+        let state = self.0.state.load();
+        let found = match (&state.laws.cluster, &caller.subject) {
+            (Law::Judge(judge), Some(subject)) => judge.some_object(subject, action),
+            _ => None,
+        };
+        found.unwrap_or(ANYONE).to_owned()
+    }
+
     /// Checks that the caller has proved a name, if access control requires one.
     ///
     /// # Errors

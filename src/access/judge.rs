@@ -163,6 +163,13 @@ impl Judge {
         }
     }
 
+    /// The object of one of the subject's rules by which it has this permission, if it has any.
+    pub fn some_object(&self, subject: &str, action: Action) -> Option<&str> {
+        let Self::Own(index) = self else { return None };
+        let mut objects = index.rules_of(subject).map(|(object, ..)| object.as_str());
+        objects.find(|object| self.permits(subject, action, object))
+    }
+
     /// The object by which this policy decides: `*` for casbin's files.
     pub fn object_of<'o>(&self, object: &'o str) -> &'o str {
         if matches!(self, Self::Files(_)) { ANYONE } else { object }
@@ -170,12 +177,21 @@ impl Judge {
 }
 
 impl Index {
+    /// The rules for the subject, for its roles, and for everybody.
+    fn rules_of<'i>(
+        &'i self,
+        subject: &str,
+    ) -> impl Iterator<Item = &'i (String, Actions, Effect)> {
+        let roles = self.roles.get(subject).into_iter().flatten();
+        let of_roles = roles.filter_map(|role| self.rules.get(role));
+        let own = [self.rules.get(subject), self.rules.get(ANYONE)];
+        own.into_iter().flatten().chain(of_roles).flatten()
+    }
+
     /// Whether at least one rule allows it and none denies it.
     fn permits(&self, subject: &str, action: Action, object: &str) -> bool {
-        let roles = self.roles.get(subject).into_iter().flatten().map(String::as_str);
-        let all = [subject, ANYONE].into_iter().chain(roles);
         let mut is_given = false;
-        for (rule, actions, effect) in all.filter_map(|one| self.rules.get(one)).flatten() {
+        for (rule, actions, effect) in self.rules_of(subject) {
             if actions.cover(action) && covers(rule, object) {
                 match effect {
                     Effect::Deny => return false,

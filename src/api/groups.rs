@@ -4,9 +4,13 @@
 //! One node coordinates a group. In each generation one member, the leader, assigns the partitions;
 //! the coordinator only passes its assignments on.
 
+pub mod consumer;
+
 use crate::model::{NodeId, Payload, TopicName};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest name of a group (unit: bytes).
@@ -38,13 +42,30 @@ pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, GroupError>> + Sen
 /// Everything that a front end may do with consumer groups. Callable from any thread.
 pub trait GroupsApi: Send + Sync + fmt::Debug {
     /// Asks a group that this node coordinates. Joining can take as long as a rebalance.
-    fn ask(&self, group: &str, request: GroupRequest) -> Answering<GroupAnswer>;
+    fn ask(&self, group: &str, request: GroupRequest, by: Asker) -> Answering<GroupAnswer>;
 
-    /// The groups that this node coordinates.
+    /// The groups that this node coordinates. [`GroupError::Loading`] while some of them may be missing.
     fn list(&self) -> Answering<Vec<ListedGroup>>;
+
+    /// The same without those whose coordinator is still loading or being elected.
+    fn list_loaded(&self) -> Answering<Vec<ListedGroup>> {
+        self.list()
+    }
 
     /// The node that coordinates a group, whether the group exists or not; `None` while there is none.
     fn coordinator(&self, group: &str) -> Option<NodeId>;
+}
+
+/// The permissions of the client that asks a group; `None` for the node itself, and while access control is off.
+pub type Asker = Option<Arc<dyn Permissions>>;
+
+/// What a client may do. The coordinator checks it for every request that changes a group, whichever port it came by.
+pub trait Permissions: Send + Sync + fmt::Debug {
+    /// Checks that the client may consume this topic; with `None`, any topic.
+    ///
+    /// # Errors
+    /// [`GroupError::Denied`] or [`GroupError::PolicyUnknown`].
+    fn check_consume(&self, topic: Option<&TopicName>) -> Result<(), GroupError>;
 }
 
 /// What a group may be asked.
@@ -66,7 +87,7 @@ pub enum GroupRequest {
     Describe,
     /// Removes a group that has no members, with its positions. Answered with [`GroupAnswer::Done`].
     Delete,
-    /// Removes positions of a group that has no members. Answered with [`GroupAnswer::Done`].
+    /// Removes positions, except in topics that members read. Answered with [`GroupAnswer::Kept`].
     DeletePositions(Vec<TopicPartition>),
 }
 
@@ -185,6 +206,8 @@ pub enum GroupAnswer {
     Positions(Vec<(TopicPartition, Option<Position>)>),
     /// The group and its members.
     Described(DescribedGroup),
+    /// The positions are removed, except in these topics, which members read.
+    Kept(BTreeSet<TopicName>),
     /// It is done.
     Done,
 }
@@ -386,6 +409,12 @@ pub enum GroupError {
     /// The coordinator is not ready.
     #[error("the group's coordinator is still starting or busy: ask again in a moment")]
     Loading,
+    /// The client may not use the group, for this reason.
+    #[error("{0}")]
+    Denied(String),
+    /// This node does not know what the client may do, for this reason.
+    #[error("{0}")]
+    PolicyUnknown(String),
     /// This node or its cluster has no groups.
     #[error("{why}")]
     NoGroups {

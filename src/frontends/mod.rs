@@ -9,6 +9,7 @@ pub mod cluster;
 mod directory;
 pub mod dns;
 pub mod forward;
+mod groups;
 pub mod grpc;
 pub mod http;
 pub mod kafka;

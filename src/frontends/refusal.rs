@@ -396,6 +396,10 @@ impl From<GroupError> for Refusal {
     fn from(error: GroupError) -> Self {
         let (code, reason, retry_after) = match &error {
             GroupError::UnknownGroup => (Code::NotFound, "UNKNOWN_GROUP", None),
+            GroupError::Denied(_) => (Code::PermissionDenied, DENIED, None),
+            GroupError::PolicyUnknown(_) => {
+                (Code::Unavailable, "POLICY_NOT_KNOWN_YET", Some(CATALOGUE_RETRY_AFTER))
+            }
             GroupError::InvalidSessionTimeout
             | GroupError::InvalidGroupId
             | GroupError::InvalidMember

@@ -12,10 +12,11 @@ use crate::access::Action;
 use crate::api::ends::{EndsApi, KnownEnds};
 use crate::api::groups::{
     CommitPositions, DescribedGroup, DescribedMember, GroupAnswer, GroupError, GroupRequest,
-    GroupsApi, ListedGroup, Position, TopicPartition,
+    GroupsApi, ListedGroup, Position, TopicPartition, consumer,
 };
 use crate::api::partition::LeaderHint;
 use crate::api::topics::TopicsApi;
+use crate::frontends::groups::asker;
 use crate::frontends::refusal::Refusal;
 use crate::model::{NodeId, Term, TopicName};
 use crate::net::authenticator::AuthContext;
@@ -55,8 +56,13 @@ pub struct GroupsService<T> {
 
 impl<T: TopicsApi> GroupsService<T> {
     /// Asks the group's coordinator, if that is this node.
-    async fn ask(&self, group: &str, request: GroupRequest) -> Result<GroupAnswer, Refusal> {
-        let answer = self.parts.groups.ask(group, request).await;
+    async fn ask(
+        &self,
+        group: &str,
+        request: GroupRequest,
+        auth: &AuthContext,
+    ) -> Result<GroupAnswer, Refusal> {
+        let answer = self.parts.groups.ask(group, request, asker(auth)).await;
         answer.map_err(|error| self.refusal(group, error))
     }
 
@@ -77,11 +83,15 @@ impl<T: TopicsApi> GroupsService<T> {
         }
     }
 
-    /// All positions of a group.
-    async fn positions(&self, group: &str) -> Result<BTreeMap<TopicPartition, Position>, Refusal> {
-        match self.ask(group, GroupRequest::Fetch(None)).await? {
+    /// The positions of a group in the topics that the client may consume.
+    async fn positions(
+        &self,
+        group: &str,
+        auth: &AuthContext,
+    ) -> Result<BTreeMap<TopicPartition, Position>, Refusal> {
+        match self.ask(group, GroupRequest::Fetch(None), auth).await? {
             GroupAnswer::Positions(all) => {
-                Ok(all.into_iter().filter_map(|(at, position)| Some((at, position?))).collect())
+                visible(all.into_iter().filter_map(|(at, position)| Some((at, position?))), auth)
             }
             _ => Err(GroupError::Loading.into()),
         }
@@ -92,15 +102,13 @@ impl<T: TopicsApi> GroupsService<T> {
         group: String,
         auth: &AuthContext,
     ) -> Result<pb::GroupDescription, Refusal> {
-        let GroupAnswer::Described(described) = self.ask(&group, GroupRequest::Describe).await?
+        let GroupAnswer::Described(described) =
+            self.ask(&group, GroupRequest::Describe, auth).await?
         else {
             return Err(GroupError::Loading.into());
         };
-        let mut positions = self.positions(&group).await?;
-        let mut readers = readers(&described);
-        let may_see = |at: &TopicPartition| auth.may(Action::Consume, at.topic.as_str());
-        positions.retain(|at, _| may_see(at));
-        readers.retain(|at, _| may_see(at));
+        let positions = self.positions(&group, auth).await?;
+        let readers = visible(readers(&described), auth)?;
         let mut ends = KnownEnds::default();
         ends.learn(&*self.parts.ends, positions.keys().chain(readers.keys())).await;
         let mut all: Vec<&TopicPartition> = positions.keys().chain(readers.keys()).collect();
@@ -142,14 +150,13 @@ impl<T: TopicsApi> GroupsService<T> {
         groups: Vec<ListedGroup>,
         ends: &mut KnownEnds,
         auth: &AuthContext,
-    ) -> Vec<pb::GroupSummary> {
+    ) -> Result<Vec<pb::GroupSummary>, Refusal> {
         let mut positions = Vec::with_capacity(groups.len());
         for listed in &groups {
             // A group that was deleted or has moved meanwhile is listed without its lag.
-            let mut of_group = self.positions(&listed.group).await.unwrap_or_default();
-            of_group.retain(|at, _| auth.may(Action::Consume, at.topic.as_str()));
-            positions.push(of_group);
+            positions.push(self.positions(&listed.group, auth).await.unwrap_or_default());
         }
+        auth.check_policy_known()?;
         // For all groups at once: a node that does not answer is waited for only once.
         ends.learn(&*self.parts.ends, positions.iter().flat_map(BTreeMap::keys)).await;
         let summaries = groups.into_iter().zip(positions).map(|(listed, positions)| {
@@ -158,7 +165,7 @@ impl<T: TopicsApi> GroupsService<T> {
             let (state, members) = (state.name().into(), members as u32);
             pb::GroupSummary { group, state, protocol_type, members, lag }
         });
-        summaries.collect()
+        Ok(summaries.collect())
     }
 
     /// A position of a request, if its partition exists.
@@ -178,12 +185,21 @@ impl<T: TopicsApi> GroupsService<T> {
     }
 }
 
+/// The entries of the topics that the client may consume.
+fn visible<V>(
+    all: impl IntoIterator<Item = (TopicPartition, V)>,
+    auth: &AuthContext,
+) -> Result<BTreeMap<TopicPartition, V>, Refusal> {
+    let shown = auth.permitted(&[Action::Consume], all, |(at, _)| at.topic.as_str())?;
+    Ok(shown.into_iter().collect())
+}
+
 /// The member that reads each partition.
 fn readers(group: &DescribedGroup) -> BTreeMap<TopicPartition, String> {
-    let is_of_consumers = group.protocol_type == range::PROTOCOL_TYPE;
+    let is_of_consumers = group.protocol_type == consumer::PROTOCOL_TYPE;
     let members = group.members.iter().filter(|_| is_of_consumers);
     let assigned = members.flat_map(|member| {
-        let partitions = range::partitions(&member.assignment).into_iter();
+        let partitions = consumer::partitions(&member.assignment).into_iter();
         partitions.map(|at| (at, member.member.clone()))
     });
     assigned.collect()
@@ -225,7 +241,8 @@ impl<T: TopicsApi> pb::groups_server::Groups for GroupsService<T> {
                 let mut next = left.split_off(left.len().saturating_sub(LISTED_AT_ONCE));
                 next.reverse();
                 let groups = service.summaries(next, &mut ends, &auth).await;
-                Some((Ok(pb::ListGroupsResponse { groups }), (service, left, ends, auth)))
+                let listed = groups.map(|groups| pb::ListGroupsResponse { groups });
+                Some((listed.map_err(Status::from), (service, left, ends, auth)))
             });
         Ok(Response::new(Box::pin(lists)))
     }
@@ -254,7 +271,7 @@ impl<T: TopicsApi> pb::groups_server::Groups for GroupsService<T> {
         let positions = positions.collect::<Result<_, Refusal>>()?;
         let commit = GroupRequest::Commit(CommitPositions { by: None, positions });
         let committing = async {
-            self.ask(&group, commit).await.map_err(|refusal| match refusal {
+            self.ask(&group, commit, &auth).await.map_err(|refusal| match refusal {
                 // An operator is no member that could join again.
                 no if no == GroupError::UnknownMember.into() => GroupError::NonEmptyGroup.into(),
                 other => other,
@@ -271,12 +288,7 @@ impl<T: TopicsApi> pb::groups_server::Groups for GroupsService<T> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
         let group = request.into_inner().group;
-        let deleting = async {
-            for at in self.positions(&group).await?.keys() {
-                auth.check(Action::Consume, at.topic.as_str())?;
-            }
-            self.ask(&group, GroupRequest::Delete).await
-        };
+        let deleting = self.ask(&group, GroupRequest::Delete, &auth);
         deadline::within(time, deleting, Refusal::action_deadline).await?;
         Ok(Response::new(pb::DeleteGroupResponse {}))
     }

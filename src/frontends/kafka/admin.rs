@@ -110,7 +110,10 @@ impl<T: TopicsApi> Session<T> {
         let name = match &asked.name {
             Some(name) => name.to_string(),
             None => {
+                // Ids can be computed, and an error would name the topic.
+                let uses = [Action::Delete, Action::Describe];
                 let name = self.app.name(asked.topic_id.into_bytes());
+                let name = name.filter(|name| self.auth.permits(&uses, name) != Ok(false));
                 name.ok_or_else(|| unknown(Code::UnknownTopicId))?.to_string()
             }
         };

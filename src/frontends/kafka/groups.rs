@@ -9,8 +9,8 @@ pub use admin::{delete_groups, describe_groups, list_groups};
 pub use positions::{commit, delete_positions, fetch};
 
 use crate::api::groups::{
-    GroupAnswer, GroupError, GroupRequest, GroupsApi, JoinGroup, Joined, LeavingMember, Membership,
-    Protocol, SyncGroup,
+    Answering, Asker, GroupAnswer, GroupError, GroupRequest, GroupsApi, JoinGroup, Joined,
+    LeavingMember, Membership, Protocol, SyncGroup,
 };
 use crate::model::{NodeId, Payload};
 use bytes::Bytes;
@@ -54,10 +54,22 @@ pub trait Connection {
     fn host(&self) -> String;
     /// Number, host and port of a node that the client can reach.
     fn broker(&self, node: NodeId) -> Option<(i32, String, i32)>;
-    /// Whether the client may read a topic, and so commit positions in it.
-    fn may_consume(&self, topic: &str) -> bool;
-    /// Whether there is such a partition.
-    fn has_partition(&self, topic: &str, partition: u32) -> bool;
+    /// The answer in hand names no leader or coordinator. If this node is cut off it will never know one, and clients
+    /// ask another node only when their connection ends: so it is closed after the answer.
+    fn send_elsewhere(&mut self);
+    /// The client's permissions, for the coordinator.
+    fn asker(&self) -> Asker;
+    /// Checks that the client may read a topic, and so commit positions in it.
+    fn check_consume(&self, topic: &str) -> Result<(), Code>;
+    /// Whether it may read this topic or, with `None`, any. A "no" is not audited; an error: the node cannot decide.
+    fn may_consume(&self, topic: Option<&str>) -> Result<bool, Code>;
+    /// Checks that there is such a partition.
+    fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code>;
+
+    /// Asks a group on the client's behalf.
+    fn ask(&self, group: &str, request: GroupRequest) -> Answering<GroupAnswer> {
+        self.groups().ask(group, request, self.asker())
+    }
 }
 
 /// Names the node that coordinates a group.
@@ -85,11 +97,17 @@ pub async fn find_coordinator<C: Connection>(
             .with_host(host.into())
             .with_port(port)
     };
-    let response = FindCoordinatorResponse::default();
-    if from.version() >= FIND_HAS_KEYS {
-        return response.with_coordinators(asked.coordinator_keys.into_iter().map(find).collect());
+    let has_keys = from.version() >= FIND_HAS_KEYS;
+    let keys = if has_keys { asked.coordinator_keys } else { vec![asked.key] };
+    let mut found: Vec<Coordinator> = keys.into_iter().map(find).collect();
+    if found.iter().any(|one| one.error_code == Code::CoordinatorNotAvailable.code()) {
+        from.send_elsewhere();
     }
-    let found = find(asked.key);
+    let response = FindCoordinatorResponse::default();
+    if has_keys {
+        return response.with_coordinators(found);
+    }
+    let found = found.pop().unwrap_or_default();
     response
         .with_error_code(found.error_code)
         .with_error_message(found.error_message)
@@ -122,7 +140,7 @@ pub async fn join<C: Connection>(from: &mut C, asked: JoinGroupRequest) -> JoinG
         may_skip_assignment: version >= JOIN_SKIPS_ASSIGNMENT,
         reason: text(asked.reason),
     };
-    let answer = from.groups().ask(&asked.group_id, GroupRequest::Join(Box::new(join)));
+    let answer = from.ask(&asked.group_id, GroupRequest::Join(Box::new(join)));
     let answer = match answer.await {
         Ok(GroupAnswer::Joined(joined)) => return joined_response(joined),
         answer => answer,
@@ -167,7 +185,7 @@ pub async fn sync<C: Connection>(from: &mut C, asked: SyncGroupRequest) -> SyncG
         assignments,
     };
     let response = SyncGroupResponse::default();
-    match from.groups().ask(&asked.group_id, GroupRequest::Sync(sync)).await {
+    match from.ask(&asked.group_id, GroupRequest::Sync(sync)).await {
         Ok(GroupAnswer::Synced(synced)) => response
             .with_protocol_type(Some(synced.protocol_type.into()))
             .with_protocol_name(Some(synced.protocol.into()))
@@ -179,7 +197,7 @@ pub async fn sync<C: Connection>(from: &mut C, asked: SyncGroupRequest) -> SyncG
 /// Keeps a member's session alive, and answers whether it must join again.
 pub async fn heartbeat<C: Connection>(from: &mut C, asked: HeartbeatRequest) -> HeartbeatResponse {
     let by = membership(asked.generation_id, &asked.member_id, asked.group_instance_id);
-    let answer = from.groups().ask(&asked.group_id, GroupRequest::Heartbeat(by)).await;
+    let answer = from.ask(&asked.group_id, GroupRequest::Heartbeat(by)).await;
     HeartbeatResponse::default().with_error_code(done(&answer))
 }
 
@@ -197,7 +215,7 @@ pub async fn leave<C: Connection>(from: &mut C, asked: LeaveGroupRequest) -> Lea
         vec![LeavingMember { member: asked.member_id.to_string(), instance: None, reason: None }]
     };
     let response = LeaveGroupResponse::default();
-    match from.groups().ask(&asked.group_id, GroupRequest::Leave(members)).await {
+    match from.ask(&asked.group_id, GroupRequest::Leave(members)).await {
         Ok(GroupAnswer::Left(left)) if has_members => {
             let members = asked.members.into_iter().zip(left).map(|(member, left)| {
                 MemberResponse::default()
@@ -260,7 +278,8 @@ fn code(error: &GroupError) -> Code {
         GroupError::NonEmptyGroup => Code::NonEmptyGroup,
         GroupError::UnknownGroup => Code::GroupIdNotFound,
         GroupError::NotCoordinator => Code::NotCoordinator,
-        GroupError::Loading => Code::CoordinatorLoadInProgress,
+        GroupError::Denied(_) => Code::GroupAuthorizationFailed,
+        GroupError::Loading | GroupError::PolicyUnknown(_) => Code::CoordinatorLoadInProgress,
         GroupError::NoGroups { .. } | GroupError::Newer => Code::CoordinatorNotAvailable,
     }
 }

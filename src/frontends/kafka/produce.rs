@@ -136,9 +136,11 @@ impl<T: TopicsApi> Session<T> {
     ) -> Result<PendingAck, Refusal> {
         let refusal = |code: Code, message: String| Refusal { code, message };
         let name = topic.name().map_err(|code| refusal(code, code.to_string()))?;
-        self.pass
-            .check(Action::Produce, name)
-            .map_err(|denied| refusal(of_denied(&denied), denied.to_string()))?;
+        self.pass.check(Action::Produce, name).map_err(|denied| match topic {
+            Topic::Named(_) => refusal(of_denied(&denied), denied.to_string()),
+            // Ids can be computed, and the denial names the topic.
+            Topic::Identified(..) => refusal(of_denied(&denied), of_denied(&denied).to_string()),
+        })?;
         let unknown = |_| refusal(Code::UnknownTopicOrPartition, "no such partition".into());
         let partition = u32::try_from(index).map_err(unknown)?;
         let found = self.app.topics.partition(name, partition);

@@ -2,10 +2,10 @@
 
 use super::super::fold::Ticket;
 use crate::api::groups::{
-    GroupError, JoinGroup, MEMBER_TEXT_BYTES_MAX, PROTOCOLS_MAX, Protocol, SESSION_TIMEOUT_MAX,
-    SESSION_TIMEOUT_MIN,
+    GROUP_BYTES_MAX, GroupError, JoinGroup, MEMBER_TEXT_BYTES_MAX, PROTOCOLS_MAX, Protocol,
+    SESSION_TIMEOUT_MAX, SESSION_TIMEOUT_MIN, consumer,
 };
-use crate::model::Payload;
+use crate::model::{Payload, TopicName};
 use std::time::Duration;
 
 /// A member of a group.
@@ -17,6 +17,8 @@ pub(super) struct Member {
     pub session_timeout: Duration,
     pub rebalance_timeout: Duration,
     pub protocols: Vec<Protocol>,
+    /// What `protocols` say, if the group is one of consumers.
+    pub subscription: Subscription,
     pub assignment: Payload,
     /// When its session ends, unless it shows life before (monotonic).
     pub expires: Duration,
@@ -24,6 +26,27 @@ pub(super) struct Member {
     pub waits: Option<Waits>,
     /// Whether it has asked for its assignment of this generation.
     pub has_synced: bool,
+}
+
+/// The topics that a consumer reads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Subscription {
+    /// Sorted, each once.
+    pub topics: Vec<TopicName>,
+    /// False if some of the metadata cannot be read: the member may read further topics.
+    pub is_whole: bool,
+}
+
+impl Subscription {
+    pub fn of(protocols: &[Protocol]) -> Self {
+        let (mut topics, mut is_whole) = (Vec::new(), true);
+        for protocol in protocols {
+            is_whole &= consumer::read_topics(&protocol.metadata, &mut topics);
+        }
+        topics.sort();
+        topics.dedup();
+        Self { topics, is_whole }
+    }
 }
 
 /// A request that waits for other members.
@@ -52,6 +75,7 @@ impl Member {
             session_timeout: join.session_timeout,
             // A rebalance that ends at once would never see anybody join.
             rebalance_timeout: join.rebalance_timeout.max(SESSION_TIMEOUT_MIN),
+            subscription: Subscription::of(&join.protocols),
             protocols: join.protocols,
             assignment: Payload::default(),
             expires: Duration::ZERO,
@@ -119,6 +143,9 @@ pub(super) fn check(join: &JoinGroup) -> Result<(), GroupError> {
         || !own.into_iter().chain(&join.instance).chain(names).all(fits)
     {
         return Err(GroupError::InvalidMember);
+    }
+    if bytes_of(&join.protocols) > GROUP_BYTES_MAX {
+        return Err(GroupError::GroupFull);
     }
     Ok(())
 }

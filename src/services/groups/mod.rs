@@ -16,20 +16,23 @@ mod cleanup;
 mod group;
 mod join;
 mod member;
+mod permission;
 mod positions;
 mod rebalance;
 mod stored;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod turn;
 
+pub use topics::{Topics, TopicsVersion};
 pub use turn::Options;
 
 use super::fold::{Moment, Service, Step, Ticket};
 use crate::api::groups::{
-    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest, ListedGroup,
+    Asker, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest, ListedGroup,
 };
-use crate::model::{Chance, TopicName};
+use crate::model::Chance;
 use crate::observe::metrics::Counter;
 use bytes::Bytes;
 use cleanup::Cleanup;
@@ -44,7 +47,7 @@ use turn::Turn;
 const TICKED_MAX: usize = 1_000;
 
 /// A request to a coordinator.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub enum Request {
     /// From a client, to one group.
     Group {
@@ -52,11 +55,13 @@ pub enum Request {
         group: String,
         /// The request.
         request: GroupRequest,
+        /// The client's permissions.
+        by: Asker,
     },
     /// For all groups of this partition.
     List,
-    /// A topic was deleted: no group keeps positions of it.
-    TopicDeleted(TopicName),
+    /// The topics have changed: all groups are compared with them now, not only at their next request.
+    CleanUp,
 }
 
 /// The answer to a [`Request`].
@@ -66,14 +71,15 @@ pub enum Answer {
     Group(Result<GroupAnswer, GroupError>),
     /// To [`Request::List`].
     Groups(Vec<ListedGroup>),
-    /// To [`Request::TopicDeleted`]: no position is left.
-    TopicForgotten,
+    /// To [`Request::CleanUp`]: it has begun.
+    CleaningUp,
 }
 
 /// All groups on one partition of the internal topic.
 #[derive(Debug)]
 pub struct Groups {
     options: Options,
+    topics: Arc<dyn Topics>,
     chance: Chance,
     groups: BTreeMap<Arc<str>, Group>,
     /// When each group has something to do.
@@ -88,9 +94,15 @@ pub struct Groups {
 impl Groups {
     /// Without groups. Every coordinator needs a seed of its own, so that no two members get the same id.
     /// Each rebalance is counted in `rebalances`.
-    pub fn new(options: Options, seed: u64, rebalances: Arc<Counter>) -> Self {
+    pub fn new(
+        options: Options,
+        topics: Arc<dyn Topics>,
+        seed: u64,
+        rebalances: Arc<Counter>,
+    ) -> Self {
         Self {
             options,
+            topics,
             chance: Chance::new(seed),
             groups: BTreeMap::new(),
             timers: BTreeSet::new(),
@@ -102,7 +114,8 @@ impl Groups {
 
     fn turn(&mut self, now: Moment) -> Turn {
         let fresh = u128::from(self.chance.next_u64()) << 64 | u128::from(self.chance.next_u64());
-        Turn { now, options: self.options, fresh, generations: 0, step: Step::default() }
+        let topics = Arc::clone(&self.topics);
+        Turn { now, options: self.options, topics, fresh, generations: 0, step: Step::default() }
     }
 
     fn finish(&self, turn: Turn) -> Step<Answer> {
@@ -110,15 +123,22 @@ impl Groups {
         turn.step
     }
 
-    fn ask(&mut self, ticket: Ticket, id: &str, request: GroupRequest, turn: &mut Turn) {
+    fn ask(
+        &mut self,
+        ticket: Ticket,
+        id: &str,
+        request: GroupRequest,
+        by: &Asker,
+        turn: &mut Turn,
+    ) {
         let answer = match self.groups.get_mut(id) {
-            Some(group) => ask(group, ticket, request, turn),
+            Some(group) => ask(group, ticket, request, by, turn),
             None if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX => {
                 Err(GroupError::InvalidGroupId)
             }
             None => {
                 let mut group = Group::new(id);
-                let answer = ask(&mut group, ticket, request, turn);
+                let answer = ask(&mut group, ticket, request, by, turn);
                 if self.groups.len() >= GROUPS_MAX && !group.is_nothing() {
                     // Nothing of it is stored or answered.
                     turn.step = Step::default();
@@ -158,16 +178,21 @@ fn ask(
     group: &mut Group,
     ticket: Ticket,
     request: GroupRequest,
+    by: &Asker,
     turn: &mut Turn,
 ) -> Result<Option<GroupAnswer>, GroupError> {
     if group.is_unreadable {
         return Err(GroupError::Newer);
     }
+    if let GroupRequest::Join(join) = &request {
+        member::check(join)?;
+    }
+    group.reconcile(turn);
+    if let Some(client) = by {
+        group.authorize(&request, &**client)?;
+    }
     match request {
-        GroupRequest::Join(join) => {
-            member::check(&join)?;
-            return group.join(ticket, *join, turn);
-        }
+        GroupRequest::Join(join) => return group.join(ticket, *join, turn),
         GroupRequest::Sync(sync) => return group.sync(ticket, sync, turn),
         GroupRequest::Heartbeat(by) => group.heartbeat(&by, turn),
         GroupRequest::Leave(members) => Ok(group.leave(members, turn)),
@@ -176,7 +201,7 @@ fn ask(
         GroupRequest::Describe if group.is_nothing() => Err(GroupError::UnknownGroup),
         GroupRequest::Describe => Ok(GroupAnswer::Described(group.described(turn.now.monotonic))),
         GroupRequest::Delete => group.delete(turn),
-        GroupRequest::DeletePositions(partitions) => group.delete_positions(&partitions, turn),
+        GroupRequest::DeletePositions(partitions) => group.delete_positions(partitions, turn),
     }
     .map(Some)
 }
@@ -259,14 +284,16 @@ impl Service for Groups {
     fn handle(&mut self, ticket: Ticket, request: Request, now: Moment) -> Step<Answer> {
         let mut turn = self.turn(now);
         match request {
-            Request::Group { group, request } => self.ask(ticket, &group, request, &mut turn),
+            Request::Group { group, request, by } => {
+                self.ask(ticket, &group, request, &by, &mut turn)
+            }
             Request::List => {
                 let listed = self.groups.values().map(Group::listed).collect();
                 turn.step.answers.push((ticket, Answer::Groups(listed)));
             }
-            Request::TopicDeleted(topic) => {
-                self.cleanup.forget(ticket, topic);
-                self.clean(&mut turn);
+            Request::CleanUp => {
+                self.cleanup.due = now.monotonic;
+                turn.step.answers.push((ticket, Answer::CleaningUp));
             }
         }
         self.finish(turn)

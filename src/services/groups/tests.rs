@@ -1,5 +1,7 @@
 mod members;
+mod permission;
 mod positions;
 mod random;
 mod records;
+mod topics;
 mod world;

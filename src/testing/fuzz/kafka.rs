@@ -221,7 +221,7 @@ impl ControlApi for Nobody {
 }
 
 impl GroupsApi for Nobody {
-    fn ask(&self, _: &str, _: GroupRequest) -> groups::Answering<GroupAnswer> {
+    fn ask(&self, _: &str, _: GroupRequest, _: groups::Asker) -> groups::Answering<GroupAnswer> {
         Box::pin(std::future::ready(Err(GroupError::NotCoordinator)))
     }
 

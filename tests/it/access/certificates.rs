@@ -54,7 +54,11 @@ fn lacking(path: &str) -> String {
         ("log.v1.Log", _) => of("consume", "*"),
         ("duramen.v1.Log", "Produce" | "ProduceOnce") => of("produce", "other"),
         ("duramen.v1.Log", "Describe") => of("describe", "other"),
-        ("duramen.v1.Groups", "DeleteGroup") => of("consume", "log"),
+        ("duramen.v1.Groups", "DeleteGroup") => {
+            "canary not permitted to use this group: that needs consume on all its topics, or on any \
+             topic if it has none; `duramen audit tail` names the topic"
+                .into()
+        }
         ("duramen.v1.Log" | "duramen.v1.Groups", _) => of("consume", "other"),
         ("duramen.v1.Queue", "CreateNamespace") => of("create", "other"),
         ("duramen.v1.Queue", "DeleteNamespace") => of("delete", "other"),

@@ -1,13 +1,19 @@
 // Consumer groups under access control: positions belong to those who may read the topic.
 
-use super::{Issuer, code};
+use super::kafka::signed_in;
+use super::{Issuer, code, raw};
+use crate::frontends::kafka_groups as kafka;
 use crate::harness::PATIENCE;
-use duramen::testing::{TestNode, block_on};
+use duramen::testing::{TestNode, block_on, until};
 use duramen::wire::client::{
     Bearer, ClientError, ClientOptions, ClusterClient, ClusterOptions, GroupEvent,
 };
 use duramen::wire::pb::duramen::v1 as pb;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{DeleteGroupsRequest, DescribeGroupsRequest};
 use pb::change_access_request::Change;
+use pb::member_request::{JoinAs, Request};
+use prost::Message;
 use std::time::Duration;
 use tonic::Code;
 
@@ -74,4 +80,124 @@ fn a_member_whose_right_is_taken_has_to_leave() {
         }
     });
     assert_eq!(code(&ended), Some(Code::PermissionDenied), "{ended:?}");
+}
+
+/// Subjects, and whether they may use a group that reads `log` for the topic `other` too.
+const SUBJECTS: [(&str, bool); 5] =
+    [("nobody", false), ("alice", false), ("bob", false), ("denied", false), ("both", true)];
+
+/// A node with the topics `log` and `other`, and the rules of [`SUBJECTS`].
+fn start(issuer: &Issuer) -> TestNode {
+    let node = TestNode::builder().settings(issuer.trusted()).start();
+    issuer.enforce(
+        node.rpc_addr(),
+        "p, alice, log, consume\np, bob, other, consume\np, role:reader, *, consume\n\
+         g, both, role:reader\ng, denied, role:reader\np, denied, lo*, consume, deny\n\
+         p, writer, *, produce\np, void, x-*, consume\np, void, x*, consume, deny",
+    );
+    let other = pb::CreateTopicRequest { name: "other".into(), ..Default::default() };
+    block_on(issuer.admin(node.rpc_addr()).create_topic(other)).unwrap();
+    node
+}
+
+/// Joins by gRPC to read `other`, and returns the first event.
+fn join(
+    issuer: &Issuer,
+    node: &TestNode,
+    subject: &str,
+    (group, id): (&str, &str),
+) -> Option<Code> {
+    let (group, id, topics) = (group.into(), id.into(), vec!["other".into()]);
+    let request = Some(Request::Member(JoinAs { group, id, topics, ..JoinAs::default() }));
+    let first = tokio_stream::once(pb::MemberRequest { request }.encode_to_vec().into());
+    let requests = tokio_stream::StreamExt::chain(first, tokio_stream::pending());
+    let token = [("authorization", format!("Bearer {}", issuer.token(subject)))];
+    let first = block_on(async {
+        let channel = raw::channel(node.rpc_addr()).await;
+        raw::stream(channel, "/duramen.v1.Groups/Join", &token, requests).await?.message().await
+    });
+    first.err().map(|status| status.code())
+}
+
+fn is_permitted_by_grpc(code: Option<Code>) -> bool {
+    assert!(matches!(code, None | Some(Code::PermissionDenied)), "{code:?}");
+    code.is_none()
+}
+
+fn is_permitted_by_kafka(code: i16) -> bool {
+    let denials =
+        [ResponseError::GroupAuthorizationFailed, ResponseError::TopicAuthorizationFailed];
+    assert!(code == 0 || denials.iter().any(|denial| denial.code() == code), "{code}");
+    code == 0
+}
+
+#[test]
+fn the_kafka_port_and_grpc_let_the_same_clients_change_a_group() {
+    let issuer = Issuer::new();
+    let node = start(&issuer);
+    let (mut root, mut groups_made) = (signed_in(&issuer, &node, "root"), 0);
+    let mut group = || {
+        groups_made += 1;
+        let name = format!("g{groups_made}");
+        until("it has a position", || kafka::commit(&mut root, &name, None, ("log", 0)) == 0);
+        name
+    };
+    for (subject, may) in SUBJECTS {
+        let mut client = signed_in(&issuer, &node, subject);
+        let delete = DeleteGroupsRequest::default().with_groups_names(vec![kafka::group(&group())]);
+        let by_kafka = [
+            block_on(client.ask(3, &kafka::join(&group(), "other"))).error_code,
+            kafka::commit(&mut client, &group(), None, ("other", 0)),
+            block_on(client.ask(2, &delete)).results[0].error_code,
+        ];
+        let mut groups = issuer.client(node.rpc_addr(), subject).groups();
+        let at = pb::PartitionPosition { topic: "other".into(), partition: 0, offset: Some(0) };
+        let by_grpc = [
+            join(&issuer, &node, subject, (&group(), "")),
+            code(&block_on(groups.commit(&group(), vec![at]))),
+            code(&block_on(groups.delete(&group()))),
+        ];
+        let expected = [may, may, may || subject == "alice"];
+        assert_eq!(by_kafka.map(is_permitted_by_kafka), expected, "{subject}");
+        assert_eq!(by_grpc.map(is_permitted_by_grpc), expected, "{subject}");
+    }
+}
+
+#[test]
+fn both_show_the_same_of_a_member_and_its_id_does_not_help_to_remove_it() {
+    let issuer = Issuer::new();
+    let node = start(&issuer);
+    let member = kafka::member(&mut signed_in(&issuer, &node, "alice"), GROUP, "log");
+    assert_eq!(
+        join(&issuer, &node, "bob", (GROUP, &member.member_id)),
+        Some(Code::PermissionDenied)
+    );
+    for (subject, may) in SUBJECTS {
+        let by_grpc = block_on(issuer.client(node.rpc_addr(), subject).groups().describe(GROUP));
+        let by_grpc = by_grpc.unwrap();
+        let describe = DescribeGroupsRequest::default().with_groups(vec![kafka::group(GROUP)]);
+        let by_kafka = block_on(signed_in(&issuer, &node, subject).ask(5, &describe));
+        assert_eq!((by_grpc.members.len(), by_kafka.groups[0].members.len()), (1, 1));
+        let shown = &by_kafka.groups[0].members[0];
+        let names_log = |bytes: &[u8]| bytes.windows(3).any(|part| part == b"log");
+        let shown =
+            [&shown.member_metadata, &shown.member_assignment].map(|bytes| names_log(bytes));
+        let sees = may || subject == "alice";
+        assert_eq!((shown, by_grpc.partitions.len() == 1), ([sees; 2], sees), "{subject}");
+    }
+}
+
+#[test]
+fn a_group_without_topics_is_open_to_subjects_that_may_consume_any() {
+    let issuer = Issuer::new();
+    let node = start(&issuer);
+    let mut root = signed_in(&issuer, &node, "root");
+    for (subject, may) in
+        [("nobody", false), ("writer", false), ("void", false), ("bob", true), ("denied", true)]
+    {
+        until("it has a coordinator", || kafka::position(&mut root, subject, "log").is_ok());
+        let worker = kafka::join(subject, "log").with_protocol_type("connect".into());
+        let code = block_on(signed_in(&issuer, &node, subject).ask(3, &worker)).error_code;
+        assert_eq!(is_permitted_by_kafka(code), may, "{subject}");
+    }
 }

@@ -6,7 +6,7 @@ use super::peer_nodes::{Controller, N1};
 use super::server::until;
 use bytes::{Bytes, BytesMut};
 use duramen::api::groups::{
-    Answering, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
+    Answering, Asker, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
 };
 use duramen::api::partition::{PartitionApi, ProduceError, SequenceFault};
 use duramen::frontends::backend::Backend;
@@ -39,7 +39,7 @@ use tokio::net::TcpStream;
 struct NoGroups;
 
 impl GroupsApi for NoGroups {
-    fn ask(&self, _: &str, _: GroupRequest) -> Answering<GroupAnswer> {
+    fn ask(&self, _: &str, _: GroupRequest, _: Asker) -> Answering<GroupAnswer> {
         Box::pin(std::future::ready(Err(GroupError::NotCoordinator)))
     }
 

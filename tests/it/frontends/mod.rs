@@ -15,6 +15,7 @@ mod http_records;
 mod http_server;
 pub mod kafka;
 mod kafka_admin;
+pub mod kafka_groups;
 pub mod memory;
 mod peer_nodes;
 mod peers;

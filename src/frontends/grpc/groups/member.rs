@@ -2,13 +2,14 @@
 //! partitions to read. The member leaves when the client's stream ends.
 
 use super::{GroupsService, range};
-use crate::access::Action;
+use crate::access::{Action, Denied};
 use crate::api::groups::{
     CommitPositions, GroupAnswer, GroupError, GroupRequest, JoinGroup, Joined, LeavingMember,
-    Membership, Protocol, SyncGroup, TopicPartition,
+    Membership, Protocol, SyncGroup, TopicPartition, consumer,
 };
 use crate::api::topics::{TopicError, TopicsApi};
 use crate::frontends::cluster::named;
+use crate::frontends::groups::asker;
 use crate::frontends::refusal::Refusal;
 use crate::model::TopicName;
 use crate::net::authenticator::StreamPass;
@@ -69,6 +70,15 @@ impl From<Refusal> for End {
     }
 }
 
+impl From<Denied> for End {
+    fn from(denied: Denied) -> Self {
+        match denied {
+            Denied::NotKnownYet { .. } => Self::Moved(denied.into()),
+            denied => Self::Refused(denied.into()),
+        }
+    }
+}
+
 impl<T: TopicsApi> Member<T> {
     pub fn new(
         service: GroupsService<T>,
@@ -95,8 +105,10 @@ impl<T: TopicsApi> Member<T> {
         if !matches!(end, End::Moved(_)) && !self.id.is_empty() {
             let (member, reason) = (self.id.clone(), Some("its stream ended".to_owned()));
             let leave = GroupRequest::Leave(vec![LeavingMember { member, instance: None, reason }]);
+            // A member leaves also if its permission was revoked. Until it has joined, its id is only the client's claim.
+            let by = asker(self.pass.auth()).filter(|_| self.generation == 0);
             // Without an answer, the group notices the missing heartbeats.
-            let _ = self.service.parts.groups.ask(&self.asked.group, leave).await;
+            let _ = self.service.parts.groups.ask(&self.asked.group, leave, by).await;
         }
         if let End::Refused(refusal) | End::Moved(refusal) = end {
             // An error means that the client is gone.
@@ -139,7 +151,7 @@ impl<T: TopicsApi> Member<T> {
         let mut deleted = None;
         for topic in &asked.topics {
             // First the permission: without it, nobody learns which topics there are.
-            self.pass.check(Action::Consume, topic).map_err(Refusal::from)?;
+            self.pass.check(Action::Consume, topic)?;
             match self.service.topics.partition(topic, 0) {
                 Ok(_) => self.topics.extend(TopicName::new(topic)),
                 // It existed when the member joined first.
@@ -163,7 +175,8 @@ impl<T: TopicsApi> Member<T> {
 
     /// Asks the group for what it answers at once.
     async fn ask(&self, request: GroupRequest) -> Result<Result<GroupAnswer, GroupError>, End> {
-        self.unless_moved(self.service.parts.groups.ask(&self.asked.group, request).await)
+        let by = asker(self.pass.auth());
+        self.unless_moved(self.service.parts.groups.ask(&self.asked.group, request, by).await)
     }
 
     /// Asks the group for what depends on other members. The client may leave meanwhile.
@@ -171,7 +184,8 @@ impl<T: TopicsApi> Member<T> {
         &mut self,
         request: GroupRequest,
     ) -> Result<Result<GroupAnswer, GroupError>, End> {
-        let mut answering = self.service.parts.groups.ask(&self.asked.group, request);
+        let by = asker(self.pass.auth());
+        let mut answering = self.service.parts.groups.ask(&self.asked.group, request, by);
         loop {
             tokio::select! {
                 answer = &mut answering => return self.unless_moved(answer),
@@ -190,9 +204,11 @@ impl<T: TopicsApi> Member<T> {
         answer: Result<GroupAnswer, GroupError>,
     ) -> Result<Result<GroupAnswer, GroupError>, End> {
         match answer {
-            Err(error @ (GroupError::NotCoordinator | GroupError::Loading)) => {
-                Err(End::Moved(self.service.refusal(&self.asked.group, error)))
-            }
+            Err(
+                error @ (GroupError::NotCoordinator
+                | GroupError::Loading
+                | GroupError::PolicyUnknown(_)),
+            ) => Err(End::Moved(self.service.refusal(&self.asked.group, error))),
             answer => Ok(answer),
         }
     }
@@ -205,7 +221,7 @@ impl<T: TopicsApi> Member<T> {
     /// Checks that the client may still read its topics.
     fn check_access(&mut self) -> Result<(), End> {
         for topic in &self.topics {
-            self.pass.check(Action::Consume, topic.as_str()).map_err(Refusal::from)?;
+            self.pass.check(Action::Consume, topic.as_str())?;
         }
         Ok(())
     }
@@ -218,7 +234,7 @@ impl<T: TopicsApi> Member<T> {
         };
         loop {
             self.check_access()?;
-            let metadata = range::subscription(&self.topics);
+            let metadata = consumer::subscription(&self.topics);
             let join = JoinGroup {
                 member: self.id.clone(),
                 instance: None,
@@ -226,7 +242,7 @@ impl<T: TopicsApi> Member<T> {
                 host: self.host.clone(),
                 session_timeout: or(self.asked.session_timeout_ms, SESSION_TIMEOUT_DEFAULT),
                 rebalance_timeout: or(self.asked.rebalance_timeout_ms, REBALANCE_TIMEOUT_DEFAULT),
-                protocol_type: range::PROTOCOL_TYPE.into(),
+                protocol_type: consumer::PROTOCOL_TYPE.into(),
                 protocols: vec![Protocol { name: range::NAME.into(), metadata }],
                 needs_id_first: true,
                 may_skip_assignment: false,
@@ -264,7 +280,7 @@ impl<T: TopicsApi> Member<T> {
         let by = self.membership();
         let sync = SyncGroup { by, protocol_type, protocol, assignments };
         match self.await_others(GroupRequest::Sync(sync)).await? {
-            Ok(GroupAnswer::Synced(synced)) => Ok(Some(range::partitions(&synced.assignment))),
+            Ok(GroupAnswer::Synced(synced)) => Ok(Some(consumer::partitions(&synced.assignment))),
             Err(GroupError::InconsistentProtocol) => {
                 Err(Refusal::from(GroupError::InconsistentProtocol).into())
             }
@@ -353,7 +369,7 @@ impl<T: TopicsApi> Member<T> {
     async fn commit(&mut self, commit: pb::Positions) -> Result<(), End> {
         let (mut positions, mut invalid) = (Vec::new(), Vec::new());
         for wanted in commit.positions {
-            self.pass.check(Action::Consume, &wanted.topic).map_err(Refusal::from)?;
+            self.pass.check(Action::Consume, &wanted.topic)?;
             match self.service.checked(wanted) {
                 Ok(position) => positions.push(position),
                 Err(refusal) => invalid.push(refusal.message().to_owned()),

@@ -1,7 +1,10 @@
 //! Looking at groups, and deleting them.
 
 use super::{Connection, OK, code, done, refused};
-use crate::api::groups::{DescribedGroup, GroupAnswer, GroupError, GroupRequest, ListedGroup};
+use crate::api::groups::{
+    DescribedGroup, DescribedMember, GroupAnswer, GroupError, GroupRequest, ListedGroup, consumer,
+};
+use crate::model::{Payload, TopicName};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{
@@ -13,6 +16,7 @@ use kafka_protocol::messages::{
     ListGroupsRequest, ListGroupsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
@@ -53,15 +57,51 @@ pub async fn describe_groups<C: Connection>(
 ) -> DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(asked.groups.len());
     for id in asked.groups {
-        let answer = from.groups().ask(&id, GroupRequest::Describe).await;
+        let answer = from.ask(&id, GroupRequest::Describe).await;
         let group = match answer {
-            Ok(GroupAnswer::Described(group)) => described(group),
+            Ok(GroupAnswer::Described(mut group)) => match hide_topics(from, &mut group) {
+                Ok(()) => described(group),
+                Err(code) => Described::default().with_error_code(code.code()),
+            },
             Err(GroupError::UnknownGroup) => Described::default().with_group_state(DEAD.into()),
             answer => Described::default().with_error_code(refused(&answer).code()),
         };
         groups.push(group.with_group_id(id));
     }
     DescribeGroupsResponse::default().with_groups(groups)
+}
+
+/// Removes from the members' subscriptions and assignments the topics that the client may not consume.
+fn hide_topics<C: Connection>(from: &C, group: &mut DescribedGroup) -> Result<(), Code> {
+    if !from.may_consume(None)? {
+        for member in &mut group.members {
+            (member.metadata, member.assignment) = (Payload::default(), Payload::default());
+        }
+    } else if group.protocol_type == consumer::PROTOCOL_TYPE {
+        group.members.iter_mut().try_for_each(|member| hide_topics_of(from, member))?;
+    }
+    Ok(())
+}
+
+fn hide_topics_of<C: Connection>(from: &C, member: &mut DescribedMember) -> Result<(), Code> {
+    let mut subscribed = consumer::topics(&member.metadata);
+    let mut assigned: BTreeMap<TopicName, Vec<u32>> = BTreeMap::new();
+    for at in consumer::partitions(&member.assignment) {
+        assigned.entry(at.topic).or_default().push(at.partition);
+    }
+    let mut hidden = BTreeSet::new();
+    for topic in subscribed.iter().chain(assigned.keys()) {
+        if !from.may_consume(Some(topic.as_str()))? {
+            hidden.insert(topic.clone());
+        }
+    }
+    if !hidden.is_empty() {
+        subscribed.retain(|topic| !hidden.contains(topic));
+        assigned.retain(|topic, _| !hidden.contains(topic));
+        member.metadata = consumer::subscription(&subscribed);
+        member.assignment = consumer::assignment(&Vec::from_iter(assigned));
+    }
+    Ok(())
 }
 
 fn described(group: DescribedGroup) -> Described {
@@ -89,22 +129,9 @@ pub async fn delete_groups<C: Connection>(
 ) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(asked.groups_names.len());
     for id in asked.groups_names {
-        let code = match holds_foreign_positions(from, &id).await {
-            true => Code::GroupAuthorizationFailed.code(),
-            false => done(&from.groups().ask(&id, GroupRequest::Delete).await),
-        };
+        let code = done(&from.ask(&id, GroupRequest::Delete).await);
         let result = DeletableGroupResult::default().with_error_code(code);
         results.push(result.with_group_id(id));
     }
     DeleteGroupsResponse::default().with_results(results)
-}
-
-/// Whether the group has positions in topics that the client may not read.
-async fn holds_foreign_positions<C: Connection>(from: &mut C, group: &str) -> bool {
-    match from.groups().ask(group, GroupRequest::Fetch(None)).await {
-        Ok(GroupAnswer::Positions(all)) => {
-            all.iter().any(|(at, _)| !from.may_consume(at.topic.as_str()))
-        }
-        _ => false,
-    }
 }

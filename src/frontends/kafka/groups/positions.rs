@@ -2,7 +2,8 @@
 
 use super::{Connection, OK, done, membership, refused};
 use crate::api::groups::{
-    CommitPositions, GroupAnswer, GroupRequest, POSITION_TEXT_BYTES_MAX, Position, TopicPartition,
+    CommitPositions, GroupAnswer, GroupError, GroupRequest, POSITION_TEXT_BYTES_MAX, Position,
+    TopicPartition,
 };
 use crate::model::TopicName;
 use kafka_protocol::error::ResponseError as Code;
@@ -60,7 +61,7 @@ pub async fn commit<C: Connection>(
     }
     if !positions.is_empty() {
         let commit = CommitPositions { by: (generation >= 0).then_some(by), positions };
-        let code = done(&from.groups().ask(&asked.group_id, GroupRequest::Commit(commit)).await);
+        let code = done(&from.ask(&asked.group_id, GroupRequest::Commit(commit)).await);
         let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         partitions.filter(|one| one.error_code == OK).for_each(|one| one.error_code = code);
     }
@@ -73,9 +74,7 @@ fn position<C: Connection>(
     committed: OffsetCommitRequestPartition,
 ) -> Result<(TopicPartition, Position), Code> {
     let at = readable(from, topic, committed.partition_index)?;
-    if !from.has_partition(topic, at.partition) {
-        return Err(Code::UnknownTopicOrPartition);
-    }
+    from.check_partition(topic, at.partition)?;
     let text = committed.committed_metadata.unwrap_or_default();
     if text.len() > POSITION_TEXT_BYTES_MAX {
         return Err(Code::OffsetMetadataTooLarge);
@@ -86,12 +85,15 @@ fn position<C: Connection>(
 
 /// A partition that the client may read, if there is one of this name.
 fn readable<C: Connection>(from: &C, topic: &str, index: i32) -> Result<TopicPartition, Code> {
-    if !from.may_consume(topic) {
-        return Err(Code::TopicAuthorizationFailed);
-    }
+    from.check_consume(topic)?;
     let unknown = Code::UnknownTopicOrPartition;
     let topic = TopicName::new(topic).map_err(|_| unknown)?;
     Ok(TopicPartition { topic, partition: u32::try_from(index).map_err(|_| unknown)? })
+}
+
+/// Whether the node could not decide. Clients ask again only if that is the code of the whole group.
+fn is_undecided(code: Code) -> bool {
+    matches!(code, Code::CoordinatorLoadInProgress | Code::NotCoordinator)
 }
 
 /// A topic with its partitions: number, error and position of each.
@@ -145,68 +147,94 @@ async fn fetch_group<C: Connection>(
     group: &str,
     topics: Option<Vec<(Name, Vec<i32>)>>,
 ) -> (i16, Vec<Fetched>) {
-    let all =
-        topics.iter().flatten().flat_map(|(name, indexes)| indexes.iter().map(move |i| (name, *i)));
-    let some: Vec<_> = all.filter_map(|(name, index)| readable(from, name, index).ok()).collect();
-    let asking = from.groups().ask(group, GroupRequest::Fetch(topics.is_some().then_some(some)));
-    let (code, found) = match asking.await {
-        Ok(GroupAnswer::Positions(found)) => (OK, found),
-        answer => (refused(&answer).code(), Vec::new()),
+    let Some(topics) = topics else {
+        let found = positions(from.ask(group, GroupRequest::Fetch(None)).await);
+        let shown = found.and_then(|found| by_topic(from, found));
+        return shown.map_or_else(|code| (code.code(), Vec::new()), |shown| (OK, shown));
     };
+    let checked = topics.into_iter().map(|(name, indexes)| {
+        let partitions = indexes.into_iter().map(|index| (index, readable(from, &name, index)));
+        let partitions: Vec<_> = partitions.collect();
+        (name, partitions)
+    });
+    let checked: Vec<_> = checked.collect();
+    let all = checked.iter().flat_map(|(_, partitions)| partitions).map(|(_, at)| at.clone());
+    let (some, codes): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
+    let undecided = codes.into_iter().filter_map(Result::err).find(|code| is_undecided(*code));
+    let request = GroupRequest::Fetch(Some(some.into_iter().flatten().collect()));
+    let found = match undecided {
+        Some(code) => Err(code),
+        None => positions(from.ask(group, request).await),
+    };
+    let (code, found) = found.map_or_else(|code| (code.code(), BTreeMap::new()), |all| (OK, all));
     if code != OK && from.version() >= FETCH_HAS_ERROR {
         return (code, Vec::new());
     }
-    let found = found.into_iter().filter_map(|(at, position)| Some((at, position?)));
-    let Some(topics) = topics else { return (OK, by_topic(from, found)) };
-    let found: BTreeMap<TopicPartition, Position> = found.collect();
-    let topics = topics.into_iter().map(|(name, indexes)| {
-        let partitions = indexes.into_iter().map(|index| match readable(from, &name, index) {
+    let topics = checked.into_iter().map(|(name, partitions)| {
+        let partitions = partitions.into_iter().map(|(index, at)| match at {
             Ok(at) => (index, code, found.get(&at).cloned().unwrap_or(NO_POSITION)),
             Err(code) => (index, code.code(), NO_POSITION),
         });
-        let partitions = partitions.collect();
-        (name, partitions)
+        (name, partitions.collect())
     });
     (OK, topics.collect())
+}
+
+/// The positions in a group's answer.
+fn positions(
+    answer: Result<GroupAnswer, GroupError>,
+) -> Result<BTreeMap<TopicPartition, Position>, Code> {
+    let Ok(GroupAnswer::Positions(found)) = answer else { return Err(refused(&answer)) };
+    Ok(found.into_iter().filter_map(|(at, position)| Some((at, position?))).collect())
 }
 
 /// Those that the client may see.
 fn by_topic<C: Connection>(
     from: &C,
-    found: impl Iterator<Item = (TopicPartition, Position)>,
-) -> Vec<Fetched> {
+    found: BTreeMap<TopicPartition, Position>,
+) -> Result<Vec<Fetched>, Code> {
     let mut topics: BTreeMap<TopicName, Vec<_>> = BTreeMap::new();
     for (TopicPartition { topic, partition }, position) in found {
         topics.entry(topic).or_default().push((partition as i32, OK, position));
     }
-    topics.retain(|topic, _| from.may_consume(topic.as_str()));
-    let named = |(topic, partitions)| (Name(StrBytes::from(String::from(topic))), partitions);
-    topics.into_iter().map(named).collect()
+    let mut shown = Vec::new();
+    for (topic, partitions) in topics {
+        if from.may_consume(Some(topic.as_str()))? {
+            shown.push((Name(StrBytes::from(String::from(topic))), partitions));
+        }
+    }
+    Ok(shown)
 }
 
-/// Deletes positions of a group that has no members.
+/// Deletes positions, except in topics that members of the group read.
 pub async fn delete_positions<C: Connection>(
     from: &mut C,
     asked: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
+    let response = OffsetDeleteResponse::default();
     let mut deleted = Vec::new();
     let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in asked.topics {
-        let partitions = topic.partitions.into_iter().map(|partition| {
-            let index = partition.partition_index;
-            let at = readable(from, &topic.name, index).map(|at| deleted.push(at));
-            OffsetDeleteResponsePartition::default()
-                .with_partition_index(index)
-                .with_error_code(at.map_or_else(|code| code.code(), |()| OK))
-        });
-        let partitions = partitions.collect();
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for index in topic.partitions.iter().map(|partition| partition.partition_index) {
+            let code = match readable(from, &topic.name, index).map(|at| deleted.push(at)) {
+                Ok(()) => OK,
+                Err(code) if is_undecided(code) => return response.with_error_code(code.code()),
+                Err(code) => code.code(),
+            };
+            let partition = OffsetDeleteResponsePartition::default().with_partition_index(index);
+            partitions.push(partition.with_error_code(code));
+        }
         let answer = OffsetDeleteResponseTopic::default().with_partitions(partitions);
         topics.push(answer.with_name(topic.name));
     }
-    let response = OffsetDeleteResponse::default();
-    let asking = from.groups().ask(&asked.group_id, GroupRequest::DeletePositions(deleted));
-    match done(&asking.await) {
-        OK => response.with_topics(topics),
-        code => response.with_error_code(code),
+    let kept = match from.ask(&asked.group_id, GroupRequest::DeletePositions(deleted)).await {
+        Ok(GroupAnswer::Kept(kept)) => kept,
+        answer => return response.with_error_code(refused(&answer).code()),
+    };
+    let read = topics.iter_mut().filter(|topic| kept.contains(topic.name.as_str()));
+    for one in read.flat_map(|topic| &mut topic.partitions).filter(|one| one.error_code == OK) {
+        one.error_code = Code::GroupSubscribedToTopic.code();
     }
+    response.with_topics(topics)
 }

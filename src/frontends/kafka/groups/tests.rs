@@ -1,7 +1,7 @@
 use super::*;
 use crate::api::groups::{
-    Answering, CommitPositions, DescribedGroup, DescribedMember, GroupState, JoinedMember,
-    ListedGroup, Position, Synced, TopicPartition,
+    CommitPositions, DescribedGroup, DescribedMember, GroupState, JoinedMember, ListedGroup,
+    Position, Synced, TopicPartition,
 };
 use crate::model::TopicName;
 use kafka_protocol::messages::{
@@ -25,7 +25,7 @@ struct Fake {
 }
 
 impl GroupsApi for Fake {
-    fn ask(&self, group: &str, request: GroupRequest) -> Answering<GroupAnswer> {
+    fn ask(&self, group: &str, request: GroupRequest, _: Asker) -> Answering<GroupAnswer> {
         *self.asked.lock().unwrap_or_else(PoisonError::into_inner) = Some((group.into(), request));
         Box::pin(ready(self.answer.clone()))
     }
@@ -67,12 +67,22 @@ impl Connection for Fake {
         Some((node.0 as i32, "host".into(), 9092))
     }
 
-    fn may_consume(&self, topic: &str) -> bool {
-        topic != "secret"
+    fn send_elsewhere(&mut self) {}
+
+    fn asker(&self) -> Asker {
+        None
     }
 
-    fn has_partition(&self, topic: &str, partition: u32) -> bool {
-        topic == "t" && partition < 2
+    fn check_consume(&self, topic: &str) -> Result<(), Code> {
+        if topic == "secret" { Err(Code::TopicAuthorizationFailed) } else { Ok(()) }
+    }
+
+    fn may_consume(&self, topic: Option<&str>) -> Result<bool, Code> {
+        Ok(topic != Some("secret"))
+    }
+
+    fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code> {
+        if topic == "t" && partition < 2 { Ok(()) } else { Err(Code::UnknownTopicOrPartition) }
     }
 }
 
@@ -421,13 +431,14 @@ fn positions_are_deleted() {
             topic.with_partitions(vec![partition.clone()])
         };
         let request = OffsetDeleteRequest::default().with_group_id(str("g").into());
-        request.with_topics(vec![topic("t"), topic("secret")])
+        request.with_topics(vec![topic("t"), topic("secret"), topic("read")])
     };
-    talk!(0..=0, Ok(GroupAnswer::Done), delete_positions, request, |_version, fake, read| {
+    let kept = GroupAnswer::Kept([TopicName::new("read").unwrap()].into());
+    talk!(0..=0, Ok(kept.clone()), delete_positions, request, |_version, fake, read| {
         let GroupRequest::DeletePositions(asked) = fake.asked() else { panic!("another request") };
-        assert_eq!(asked.len(), 1);
+        assert_eq!(asked.len(), 2);
         let codes = read.topics.iter().map(|topic| topic.partitions[0].error_code);
-        assert_eq!(codes.collect::<Vec<_>>(), [0, 29]);
+        assert_eq!(codes.collect::<Vec<_>>(), [0, 29, 86]);
     });
     talk!(
         0..=0,
