@@ -44,6 +44,21 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
         self.cluster().nodes
     }
 
+    /// Whether this node reaches no majority of the nodes. The others may then serve without it.
+    fn is_cut_off(&self) -> bool {
+        is_minority(&self.nodes())
+    }
+
+    /// The nodes to name to clients: those that answer. A node that is cut off does not know which do, and names all,
+    /// because clients forget nodes that are not named.
+    fn nodes_for_clients(&self) -> Vec<NodeAt> {
+        let mut nodes = self.nodes();
+        if !is_minority(&nodes) {
+            nodes.retain(|node| node.is_there);
+        }
+        nodes
+    }
+
     /// One topic of that view.
     fn topic(&self, name: &str) -> Option<TopicView> {
         self.cluster().topics.into_iter().find(|topic| topic.name == name)
@@ -53,6 +68,11 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
     fn is_current(&self) -> bool {
         true
     }
+}
+
+/// Whether at most half of the nodes answer.
+fn is_minority(nodes: &[NodeAt]) -> bool {
+    2 * nodes.iter().filter(|node| node.is_there).count() <= nodes.len()
 }
 
 /// Where a partition is.

@@ -24,6 +24,10 @@ const CATALOGUE_LOOK: Duration = Duration::from_millis(2);
 /// Names listed in one sentence.
 const NAMED_MAX: usize = 5;
 
+/// Why a node does not answer a request that needs the whole catalogue.
+pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes of its cluster yet: ask \
+    again in a moment, or ask another node; `duramen explain node` shows more";
+
 /// Gives a node that has just started a moment to read its catalogue. Returns whether it has.
 pub async fn wait_until(is_known: impl Fn() -> bool) -> bool {
     let known = async {

@@ -1,6 +1,7 @@
 //! Authenticates requests by certificate, by token, or by the proof that nodes send each other, and checks
 //! their permissions. One table for each protocol says what its methods need. Rejections go to the audit log.
 
+mod listing;
 mod stream_pass;
 
 pub use stream_pass::StreamPass;

@@ -7,21 +7,21 @@ use super::task;
 use super::topics::NodeTopics;
 use crate::api::ends::EndsApi;
 use crate::api::groups::{
-    Answering, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
+    Answering, Asker, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
 };
 use crate::api::topics::TopicsApi;
 use crate::cluster::{Catalogue, INTERNAL_SINCE, Topic};
-use crate::model::{Clock, NodeId, TopicId, TopicName, with_causes};
-use crate::services::groups::{Answer, Groups, Options, Request};
+use crate::model::{Clock, GroupId, NodeId, TopicId, TopicName, with_causes};
+use crate::services::groups::{Answer, Groups, Options, Request, Topics, TopicsVersion};
 use crate::services::host::NotServed;
 use crate::supervision::Supervisor;
 use futures_util::future::join_all;
 use slog::{Logger, warn};
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
 
 /// Names for the internal topic. Users may own the first one, which Kafka's tools know.
 const NAMES: [&str; 2] = ["__consumer_offsets", "__duramen_groups"];
@@ -33,6 +33,14 @@ const PARTITIONS: u32 = 8;
 const REPLICATION_FACTOR: u32 = 3;
 /// Pause after the internal topic could not be created. Clients ask for their groups all the time.
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
+/// The first protocol whose nodes read positions with the number of their topic.
+const NUMBERED_SINCE: u32 = 7;
+/// How long a list of groups waits for coordinators that are loading or being elected …
+const LOADING_MAX: Duration = Duration::from_secs(1);
+/// … and how often it asks them meanwhile.
+const LOADING_LOOK: Duration = Duration::from_millis(50);
+/// How long a consumer that asks for its positions waits for the newest catalogue.
+const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
 /// See the module. Cheap to clone.
 #[derive(Clone)]
@@ -63,10 +71,11 @@ impl NodeGroups {
         readings: Arc<GroupReadings>,
     ) -> Self {
         let (wall, rebalances) = (Arc::clone(&clock), Arc::clone(&readings.rebalances));
+        let known: Arc<dyn Topics> = Arc::new(topics.clone());
         // Each coordinator in turn needs a seed of its own: member ids are made from it.
         let create = move |_, partition: u32| {
             let seed = seed ^ u64::from(partition) ^ wall.wall().0 as u64;
-            Groups::new(Options::default(), seed, Arc::clone(&rebalances))
+            Groups::new(Options::default(), Arc::clone(&known), seed, Arc::clone(&rebalances))
         };
         let hosts = Hosts::new(SERVICE, topics.clone(), clock, create);
         Self(Arc::new(Inner { topics, logger, hosts, wanted: Notify::new(), readings }))
@@ -88,18 +97,20 @@ impl NodeGroups {
         });
     }
 
-    /// Creates the internal topic when it is needed, and reports deleted topics to the coordinators.
+    /// Creates the internal topic when it is needed, and has the coordinators clean up when topics are deleted.
     async fn run(self) {
         let Inner { topics, wanted, .. } = &*self.0;
         let mut catalogues = topics.control().watch();
-        let mut known = BTreeMap::new();
+        let mut known = None;
         loop {
             let catalogue = catalogues.borrow_and_update().clone();
-            // Right after a start the catalogue can be an old one, in which other topics had the same names.
-            if topics.control().is_current() {
-                let now = catalogue.topics.iter().map(|(name, topic)| (topic.id, name.clone()));
-                let before = std::mem::replace(&mut known, now.collect());
-                self.forget_deleted(before, &known).await;
+            let TopicsVersion { deleted, stores_numbers, .. } = topics.version();
+            // Right after a start the catalogue can be an old one, in which topics are missing.
+            let now = (deleted, stores_numbers);
+            if self.0.hosts.knows_all() && known.replace(now) != Some(now) {
+                // A coordinator that misses this cleans up when it begins to lead.
+                let coordinators = self.0.hosts.all();
+                join_all(coordinators.iter().map(|one| one.ask(Request::CleanUp))).await;
             }
             tokio::select! {
                 changed = catalogues.changed() => if changed.is_err() { return },
@@ -120,26 +131,40 @@ impl NodeGroups {
         if let Err(error) = created {
             warn!(self.0.logger, "consumer groups cannot be used: their topic was not created";
                 "error" => with_causes(&error));
-            tokio::time::sleep(REJECTED_PAUSE).await;
+            sleep(REJECTED_PAUSE).await;
         }
     }
 
-    /// Reports deleted topics to the coordinators.
-    async fn forget_deleted(
-        &self,
-        before: BTreeMap<TopicId, TopicName>,
-        now: &BTreeMap<TopicId, TopicName>,
-    ) {
-        let gone = before.into_iter().filter(|(id, _)| !now.contains_key(id));
-        let gone: BTreeSet<TopicName> = gone.map(|(_, name)| name).collect();
-        for name in gone {
-            self.ask_all(|| Request::TopicDeleted(name.clone())).await;
+    /// The groups that this node coordinates, and whether these are all: each partition with a replica here has
+    /// answered, or is led by another node.
+    async fn listed(&self) -> (Vec<ListedGroup>, bool) {
+        let Inner { topics, hosts, .. } = &*self.0;
+        if topics.read_only.is_some() || !hosts.knows_all() {
+            return (Vec::new(), topics.read_only.is_some());
         }
+        let (catalogue, me) = (topics.control().catalogue(), topics.control().node());
+        let Some((_, topic)) = self.topic(&catalogue) else { return (Vec::new(), true) };
+        let mut asked = Vec::new();
+        for (partition, placement) in (0..).zip(&topic.partitions) {
+            if me.is_some_and(|me| placement.on(me).is_some()) {
+                asked.push(self.listed_in(topic.id, partition));
+            }
+        }
+        let answers = join_all(asked).await;
+        let is_whole = answers.iter().all(Option::is_some);
+        (answers.into_iter().flatten().flatten().collect(), is_whole)
     }
 
-    async fn ask_all(&self, request: impl Fn() -> Request) -> Vec<Result<Answer, NotServed>> {
-        let coordinators = self.0.hosts.all();
-        join_all(coordinators.iter().map(|coordinator| coordinator.ask(request()))).await
+    /// The groups of a partition that this node coordinates; `None` if it may be about to.
+    async fn listed_in(&self, topic: TopicId, partition: u32) -> Option<Vec<ListedGroup>> {
+        let Inner { topics, hosts, .. } = &*self.0;
+        if let Some(coordinator) = hosts.get(topic, partition)
+            && let Ok(Answer::Groups(groups)) = coordinator.ask(Request::List).await
+        {
+            return Some(groups);
+        }
+        let (leader, _) = topics.groups.view.leader(GroupId::partition_of(topic, partition));
+        (leader.is_some() && leader != topics.control().node()).then(Vec::new)
     }
 
     /// Why this node will not find a coordinator however often it is asked, if that is so.
@@ -175,11 +200,19 @@ impl NodeGroups {
 }
 
 impl GroupsApi for NodeGroups {
-    fn ask(&self, group: &str, request: GroupRequest) -> Answering<GroupAnswer> {
+    fn ask(&self, group: &str, request: GroupRequest, by: Asker) -> Answering<GroupAnswer> {
         let place = self.place(group);
         let coordinator = place.as_ref().and_then(|(_, id, n)| self.0.hosts.get(*id, *n));
         let never = if place.is_none() { self.never() } else { None };
-        let request = Request::Group { group: group.to_owned(), request };
+        let control = self.0.topics.control();
+        // A coordinator with an old catalogue would take topics for deleted.
+        let behind = (!self.0.hosts.knows_all()).then(|| match self.coordinator(group) {
+            node if node.is_some() && node == control.node() => GroupError::Loading,
+            _ => GroupError::NotCoordinator,
+        });
+        // The topic may have been created anew just now. Without a controller that cannot happen, and consumers go on.
+        let confirmed = matches!(request, GroupRequest::Fetch(Some(_))).then(|| control.confirm());
+        let request = Request::Group { group: group.to_owned(), request, by };
         Box::pin(async move {
             let Some(coordinator) = coordinator else {
                 return Err(match place {
@@ -187,6 +220,12 @@ impl GroupsApi for NodeGroups {
                     None => never.unwrap_or(GroupError::Loading),
                 });
             };
+            if let Some(error) = behind {
+                return Err(error);
+            }
+            if let Some(confirmed) = confirmed {
+                let _ = timeout(CONFIRM_MAX, confirmed).await;
+            }
             match coordinator.ask(request).await {
                 Ok(Answer::Group(answer)) => answer,
                 Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator),
@@ -198,17 +237,39 @@ impl GroupsApi for NodeGroups {
     fn list(&self) -> Answering<Vec<ListedGroup>> {
         let groups = self.clone();
         Box::pin(async move {
-            let listed = groups.ask_all(|| Request::List).await.into_iter();
-            let listed = listed.filter_map(|answer| match answer {
-                Ok(Answer::Groups(groups)) => Some(groups),
-                _ => None,
-            });
-            Ok(listed.flatten().collect())
+            let until = Instant::now() + LOADING_MAX;
+            loop {
+                match groups.listed().await {
+                    (listed, true) => return Ok(listed),
+                    _ if Instant::now() >= until => return Err(GroupError::Loading),
+                    _ => sleep(LOADING_LOOK).await,
+                }
+            }
         })
+    }
+
+    fn list_loaded(&self) -> Answering<Vec<ListedGroup>> {
+        let groups = self.clone();
+        Box::pin(async move { Ok(groups.listed().await.0) })
     }
 
     fn coordinator(&self, group: &str) -> Option<NodeId> {
         let (name, _, partition) = self.place(group)?;
         self.0.topics.leader(name.as_str(), partition).map(|leader| leader.node)
+    }
+}
+
+impl Topics for NodeTopics {
+    fn number(&self, name: &TopicName) -> Option<TopicId> {
+        self.control().catalogue().topics.get(name).map(|topic| topic.id)
+    }
+
+    fn version(&self) -> TopicsVersion {
+        let catalogue = self.control().catalogue();
+        TopicsVersion {
+            newest: TopicId(catalogue.last_topic),
+            deleted: (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len()),
+            stores_numbers: catalogue.protocol >= NUMBERED_SINCE,
+        }
     }
 }

@@ -70,7 +70,7 @@ impl GroupReadings {
 
 async fn gather(groups: &dyn GroupsApi, ends: &dyn EndsApi) -> Gathered {
     let mut gathered = Gathered::default();
-    let mut listed = groups.list().await.unwrap_or_default();
+    let mut listed = groups.list_loaded().await.unwrap_or_default();
     listed.sort_by(|a, b| a.group.cmp(&b.group));
     let mut positions = Vec::new();
     for (number, group) in listed.into_iter().enumerate() {
@@ -79,7 +79,7 @@ async fn gather(groups: &dyn GroupsApi, ends: &dyn EndsApi) -> Gathered {
         gathered.members += group.members as u64;
         if number < SERIES_MAX
             && let Ok(GroupAnswer::Positions(found)) =
-                groups.ask(&group.group, GroupRequest::Fetch(None)).await
+                groups.ask(&group.group, GroupRequest::Fetch(None), None).await
         {
             positions.push((group.group, found));
         }
@@ -105,7 +105,7 @@ async fn gather(groups: &dyn GroupsApi, ends: &dyn EndsApi) -> Gathered {
 mod tests {
     use super::*;
     use crate::api::ends::Ending;
-    use crate::api::groups::{Answering, ListedGroup, Position, TopicPartition};
+    use crate::api::groups::{Answering, Asker, ListedGroup, Position, TopicPartition};
     use crate::model::{NodeId, Offset};
     use std::future::ready;
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -119,7 +119,7 @@ mod tests {
     }
 
     impl GroupsApi for Fake {
-        fn ask(&self, group: &str, request: GroupRequest) -> Answering<GroupAnswer> {
+        fn ask(&self, group: &str, request: GroupRequest, _: Asker) -> Answering<GroupAnswer> {
             assert_eq!(request, GroupRequest::Fetch(None));
             let position = Position { offset: 1, leader_epoch: -1, text: String::new() };
             let all = [at("a", 0), at("a", 1), at(group, 0)];

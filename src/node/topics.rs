@@ -55,15 +55,20 @@ impl NodeTopics {
 
     fn elsewhere(&self, topic: &str, partition: u32) -> Result<Elsewhere, TopicError> {
         let name = TopicName::new(topic)?;
+        // Before the catalogue is taken, which may become current at any moment.
+        let is_current = self.is_current();
         let catalogue = self.control().catalogue();
         let Some(known) = catalogue.topics.get(&name) else {
-            if !self.control().is_current() {
+            if !is_current {
                 return Err(TopicError::NotKnownYet { topic: topic.into() });
             }
             let names = catalogue.topics.keys().map(TopicName::as_str);
             return Err(TopicError::unknown_topic(topic, names));
         };
         let Some(placement) = known.partitions.get(partition as usize) else {
+            if !is_current {
+                return Err(TopicError::NotKnownYet { topic: topic.into() });
+            }
             let partitions = u32::try_from(known.partitions.len()).unwrap_or(u32::MAX);
             return Err(TopicError::UnknownPartition {
                 topic: topic.into(),
@@ -174,7 +179,7 @@ impl TopicsApi for NodeTopics {
     }
 
     fn is_current(&self) -> bool {
-        self.control().is_current()
+        self.control().is_current() && self.control().catalogue().is_founded()
     }
 
     fn nodes(&self) -> Vec<NodeAt> {

@@ -142,7 +142,7 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
                 block_on(about.asked_of_cluster(async |cluster| cluster.groups().await))?;
             for address in missing {
                 eprintln!(
-                    "note: {address} does not answer: groups that it coordinates, if any, are missing"
+                    "note: {address} does not answer, or waits for a coordinator: groups may be missing"
                 );
             }
             about.shape.print(&ListGroupsResponse { groups }, as_table)
@@ -266,7 +266,7 @@ async fn wanted(
         let partitions = match partition {
             Some(partition) => *partition..partition.saturating_add(1),
             // For an unknown topic, the search for a position in its first partition says so.
-            None => 0..cluster.partitions(topic).await.unwrap_or(1),
+            None => 0..cluster.partitions_within(topic, PATIENCE).await?.unwrap_or(1),
         };
         wanted.extend(partitions.map(|partition| Target { topic: topic.clone(), partition }));
     }

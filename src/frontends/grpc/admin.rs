@@ -288,7 +288,7 @@ impl pb::admin_server::Admin for AdminService {
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
         let given = |asked: u32| (asked != 0).then_some(asked);
-        let catalogue = self.view.control.catalogue();
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         not_internal(&catalogue, &name)?;
         let has = catalogue.topics.get(&name).map(|topic| topic.partitions.len() as u32);
         if let Some(more) =
@@ -313,7 +313,8 @@ impl pb::admin_server::Admin for AdminService {
         let (by, asked) = self.acting(request)?;
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
-        not_internal(&self.view.control.catalogue(), &name)?;
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        not_internal(&catalogue, &name)?;
         self.change(&by, Command::DeleteTopic { name }).await?;
         Ok(Response::new(pb::DeleteTopicResponse {}))
     }
@@ -334,9 +335,12 @@ impl pb::admin_server::Admin for AdminService {
     ) -> Answer<pb::ListTopicsResponse> {
         let auth = AuthContext::of(request.extensions());
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
-        let shown = catalogue.topics.iter();
-        let shown = shown.filter(|(name, _)| auth.may(Action::Describe, name.as_str()));
-        let topics = shown.map(|(name, topic)| self.view.topic(name, topic));
+        let shown =
+            auth.permitted(&[Action::Describe], &catalogue.topics, |(name, _)| name.as_str());
+        let topics = shown
+            .map_err(Refusal::from)?
+            .into_iter()
+            .map(|(name, topic)| self.view.topic(name, topic));
         Ok(Response::new(pb::ListTopicsResponse { topics: topics.collect() }))
     }
 
@@ -498,7 +502,9 @@ impl pb::admin_server::Admin for AdminService {
     }
 
     async fn get_access(&self, request: Request<pb::GetAccessRequest>) -> Answer<pb::AccessState> {
-        Ok(Response::new(self.access(&AuthContext::of(request.extensions()))))
+        let auth = AuthContext::of(request.extensions());
+        self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        Ok(Response::new(self.access(&auth)))
     }
 
     async fn change_access(
@@ -537,10 +543,15 @@ impl pb::admin_server::Admin for AdminService {
             Refusal::invalid(format!("there is no such action; there are {known}"))
         })?;
         let object = if object.is_empty() { ANYONE.to_owned() } else { checked(object, "object")? };
-        let catalogue = self.view.control.catalogue();
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         let speaking = catalogue.access.policy.speaking(&subject, action, &object);
         let is_taken = speaking.iter().any(|rule| rule.effect == Effect::Deny);
-        let judged = by.auth.would(&subject, action, &object);
+        let judged = match by.auth.would(&subject, action, &object) {
+            Err(denied @ crate::access::Denied::NotKnownYet { .. }) => {
+                return Err(Refusal::from(denied).into());
+            }
+            judged => judged,
+        };
         Ok(Response::new(pb::TestAccessResponse {
             permitted: !speaking.is_empty() && !is_taken,
             passes: judged.is_ok(),

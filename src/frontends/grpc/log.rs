@@ -10,7 +10,7 @@ use crate::api::partition::{Ack, PartitionStatus, PendingAck, ProduceError, Repl
 use crate::api::readiness::NodeInfo;
 use crate::api::topics::{ClusterView, TopicsApi};
 use crate::frontends::calls::Calls;
-use crate::frontends::cluster::wait_until;
+use crate::frontends::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::frontends::forward::is_forwarded;
 use crate::frontends::refusal::{self, Refusal};
 use crate::frontends::route::{Route, ToAppend, catch_up};
@@ -146,14 +146,20 @@ impl<T: TopicsApi> pb::log_server::Log for DuramenLog<T> {
         let auth = AuthContext::of(request.extensions());
         let asked = request.into_inner().topics;
         let topics = &self.proposer.route.topics;
-        // Answers even if this times out: an incomplete answer is better than none, and other nodes may know more.
-        wait_until(|| topics.is_current()).await;
+        // An older catalogue is shown too: its partitions can be read without a majority.
+        let is_current = wait_until(|| topics.is_current()).await;
         let mut view = topics.cluster();
-        if auth.is_judged() {
-            let uses = [Action::Produce, Action::Consume, Action::Describe];
-            view.topics.retain(|topic| uses.iter().any(|use_| auth.may(*use_, &topic.name)));
+        let all = std::mem::take(&mut view.topics);
+        let shown = auth.permitted(&AuthContext::TOPIC_USES, all, |topic| topic.name.as_str());
+        view.topics = shown.map_err(Refusal::from)?;
+        let is_missing = |name: &String| view.topics.iter().all(|topic| topic.name != *name);
+        if !is_current && (view.nodes.is_empty() || asked.iter().any(is_missing)) {
+            return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
         }
-        Ok(Response::new(metadata(view, &asked)))
+        Ok(Response::new(pb::MetadataResponse {
+            incomplete: !is_current,
+            ..metadata(view, &asked)
+        }))
     }
 }
 
@@ -212,6 +218,7 @@ fn metadata(view: ClusterView, asked: &[String]) -> pb::MetadataResponse {
         nodes: nodes.collect(),
         topics: topics.collect(),
         controller_leader: controller_leader.map_or(0, |node| node.0),
+        incomplete: false,
     }
 }
 

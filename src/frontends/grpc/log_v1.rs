@@ -10,6 +10,7 @@ use crate::api::partition::{Ack, PartitionApi, PendingAck, ProduceError, ReadErr
 use crate::api::readers::ReaderWait;
 use crate::api::topics::TopicsApi;
 use crate::frontends::calls::Calls;
+use crate::frontends::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::frontends::forward::is_forwarded;
 use crate::frontends::refusal::Refusal;
 use crate::frontends::route::{NotTaken, Route, ToAppend};
@@ -152,11 +153,12 @@ impl<T: TopicsApi> pb::log_server::Log for LogV1<T> {
         &self,
         _request: Request<pb::GetServersRequest>,
     ) -> Answer<pb::GetServersResponse> {
-        let view = self.route.topics.cluster();
-        let leader = view.leader_of(FIRST_TOPIC, 0);
-        // The book's clients connect to every server in the list: only reachable nodes are in it.
-        let there = view.nodes.into_iter().filter(|node| node.is_there);
-        let servers = there.map(|node| pb::Server {
+        let topics = &self.route.topics;
+        if !wait_until(|| !topics.nodes().is_empty()).await {
+            return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
+        }
+        let leader = topics.cluster().leader_of(FIRST_TOPIC, 0);
+        let servers = topics.nodes_for_clients().into_iter().map(|node| pb::Server {
             is_leader: Some(node.id) == leader,
             id: node.name,
             rpc_addr: node.rpc_addr,

@@ -33,7 +33,7 @@ impl<T: TopicsApi> Session<T> {
     pub fn brokers(&self) -> Vec<Broker> {
         let catalogue = self.app.control.catalogue();
         let me = self.app.control.node();
-        let nodes = self.app.topics.nodes().into_iter().filter(|node| node.is_there);
+        let nodes = self.app.topics.nodes_for_clients().into_iter();
         let brokers = nodes.filter_map(|node| {
             let label = |name| Some(catalogue.nodes.get(&node.id)?.labels.get(name)?.clone());
             let address = match Some(node.id) == me {

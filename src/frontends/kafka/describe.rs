@@ -1,10 +1,10 @@
 //! Requests that show and change settings, and the one that shows the cluster.
 
 use super::admin::{Refusal, code_and_text};
-use super::configs::{self, Config};
-use super::errors::{Code, of_control};
+use super::configs::{self, Config, Edit, Edits, TopicConfigs};
+use super::errors::{Code, of_control, of_denied};
 use super::session::Session;
-use crate::access::{ANYONE, Action};
+use crate::access::{ANYONE, Action, Denied};
 use crate::api::topics::TopicsApi;
 use crate::cluster::{Command, TopicSettings};
 use crate::model::TopicName;
@@ -52,7 +52,10 @@ impl<T: TopicsApi> Session<T> {
             _ => (ANYONE, Code::ClusterAuthorizationFailed),
         };
         let allowed = self.auth.check(Action::Describe, object);
-        allowed.map_err(|error| (denied, error.to_string()))?;
+        allowed.map_err(|error| match error {
+            Denied::NotKnownYet { .. } => (of_denied(&error), error.to_string()),
+            error => (denied, error.to_string()),
+        })?;
         match kind {
             TOPIC => self.configs_of(name),
             NODE => Ok(configs::of_node(&limits.defaults, limits.creates_topics)),

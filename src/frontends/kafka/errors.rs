@@ -32,9 +32,10 @@ pub fn outcome_of(code: i16) -> Outcome {
 pub fn of_topic(error: &TopicError) -> Code {
     match error {
         TopicError::Name(_) => Code::InvalidTopicException,
-        TopicError::NotKnownYet { .. }
-        | TopicError::UnknownTopic { .. }
-        | TopicError::UnknownPartition { .. } => Code::UnknownTopicOrPartition,
+        TopicError::NotKnownYet { .. } => Code::NotLeaderOrFollower,
+        TopicError::UnknownTopic { .. } | TopicError::UnknownPartition { .. } => {
+            Code::UnknownTopicOrPartition
+        }
     }
 }
 

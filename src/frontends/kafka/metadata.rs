@@ -2,11 +2,14 @@
 
 use super::brokers::broker_id;
 use super::errors::{Code, OK};
+use super::fields::Unanswerable;
+use super::groups::Connection;
 use super::session::Session;
 use crate::access::{Action, Denied};
 use crate::api::topics::{PartitionView, TopicView, TopicsApi};
-use crate::frontends::cluster::wait_until;
+use crate::frontends::cluster::CATALOGUE_BEHIND;
 use crate::model::{NodeId, Term};
+use crate::net::authenticator::AuthContext;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -15,31 +18,50 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
+/// Marks the topics that hold the namespaces of the work queue.
+const QUEUE_SERVICE: &str = "queue";
+
 /// Answers with all topics, or with those that the client names. One that is missing may be created for it.
+///
+/// # Errors
+/// The node does not know its cluster, or is asked for all topics and does not know them: a list cannot say that.
 pub async fn answer<T: TopicsApi>(
     session: &mut Session<T>,
     asked: MetadataRequest,
-) -> MetadataResponse {
-    let topics = session.app.topics.clone();
-    // Answers even if this times out: other nodes may know more.
-    wait_until(|| topics.is_current()).await;
+) -> Result<MetadataResponse, Unanswerable> {
+    let informed = session.until_informed().await;
+    let is_informed = informed.is_ok();
     let named = asked.topics.filter(|topics| session.version > 0 || !topics.is_empty());
+    let may_create = asked.allow_auto_topic_creation && is_informed;
     let mut found = Vec::new();
     match named {
         None => {
-            let all = topics.cluster().topics;
-            found.extend(all.into_iter().filter(|topic| session.sees(&topic.name)).map(Ok));
+            informed?;
+            let all = session.all_topics().map_err(|denied| Unanswerable(denied.to_string()))?;
+            found.extend(all.into_iter().map(Ok));
         }
         Some(named) => {
             for topic in named {
                 let (name, id) = (topic.name.map(|name| name.0), topic.topic_id);
-                let view = session.find(name.as_ref(), id, asked.allow_auto_topic_creation).await;
+                let view = session.find(name.as_ref(), id, may_create).await;
+                let view = view.map_err(|code| match code {
+                    Code::UnknownTopicOrPartition | Code::UnknownTopicId if !is_informed => {
+                        Code::LeaderNotAvailable
+                    }
+                    code => code,
+                });
                 found.push(view.map_err(|code| (code, name, id)));
             }
         }
     }
     let brokers = session.brokers();
-    let there: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
+    if brokers.is_empty() {
+        return Err(Unanswerable(CATALOGUE_BEHIND.into()));
+    }
+    let mut there: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
+    for node in session.app.topics.nodes().iter().filter(|node| !node.is_there) {
+        there.remove(&broker_id(node.id));
+    }
     let described = found.into_iter().map(|found| match found {
         Ok(topic) => {
             let id = Uuid::from_bytes(session.app.id_of(topic.id));
@@ -52,6 +74,10 @@ pub async fn answer<T: TopicsApi>(
             .with_name(Some(TopicName(name.unwrap_or_default())))
             .with_topic_id(id),
     });
+    let described: Vec<_> = described.collect();
+    if described.iter().any(lacks_leader) {
+        session.send_elsewhere();
+    }
     let brokers = brokers.into_iter().map(|broker| {
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(broker.id))
@@ -60,19 +86,31 @@ pub async fn answer<T: TopicsApi>(
             .with_rack(broker.rack.map(StrBytes::from))
     });
     let cluster_id = session.app.control.catalogue().cluster_id.clone();
-    MetadataResponse::default()
+    Ok(MetadataResponse::default()
         .with_brokers(brokers.collect())
         .with_cluster_id(Some(cluster_id.into()))
         // Any node accepts changes of topics.
         .with_controller_id(BrokerId(session.own_id()))
-        .with_topics(described.collect())
+        .with_topics(described))
+}
+
+fn lacks_leader(topic: &MetadataResponseTopic) -> bool {
+    let mut codes = topic.partitions.iter().map(|partition| partition.error_code);
+    let missing = Code::LeaderNotAvailable.code();
+    topic.error_code == missing || codes.any(|code| code == missing)
 }
 
 impl<T: TopicsApi> Session<T> {
-    /// Whether the client may know of a topic: it may use it in some way.
-    pub fn sees(&self, topic: &str) -> bool {
-        let uses = [Action::Produce, Action::Consume, Action::Describe];
-        uses.iter().any(|action| self.auth.may(*action, topic))
+    /// The topics that the client may know of, without the namespaces of the work queue: a pattern would match them, and
+    /// its consumer would get the queue's own records.
+    fn all_topics(&self) -> Result<Vec<TopicView>, Denied> {
+        let mut all = self.app.topics.cluster().topics;
+        let catalogue = self.app.control.catalogue();
+        all.retain(|topic| {
+            let known = catalogue.topics.get(topic.name.as_str());
+            known.is_none_or(|known| known.internal() != Some(QUEUE_SERVICE))
+        });
+        self.auth.permitted(&AuthContext::TOPIC_USES, all, |topic| topic.name.as_str())
     }
 
     async fn find(
@@ -82,15 +120,18 @@ impl<T: TopicsApi> Session<T> {
         may_create: bool,
     ) -> Result<TopicView, Code> {
         let topics = &self.app.topics;
-        let Some(name) = name else {
-            let name = self.app.name(id.into_bytes()).filter(|name| self.sees(name));
-            return name.and_then(|name| topics.topic(&name)).ok_or(Code::UnknownTopicId);
+        let sees = |name: &str| match self.auth.sees(name) {
+            Err(Denied::NotKnownYet { .. }) => Err(Code::LeaderNotAvailable),
+            sees => Ok(sees == Ok(true)),
         };
-        if !self.sees(name) {
-            return Err(match self.auth.check(Action::Describe, name) {
-                Err(Denied::NotKnownYet { .. }) => Code::LeaderNotAvailable,
-                _ => Code::TopicAuthorizationFailed,
-            });
+        let Some(name) = name else {
+            let name = self.app.name(id.into_bytes()).ok_or(Code::UnknownTopicId)?;
+            let is_seen = sees(&name)?;
+            return topics.topic(&name).filter(|_| is_seen).ok_or(Code::UnknownTopicId);
+        };
+        // The second check puts the denial into the audit log.
+        if !sees(name)? && self.auth.check(Action::Describe, name).is_err() {
+            return Err(Code::TopicAuthorizationFailed);
         }
         match topics.topic(name) {
             Some(topic) => Ok(topic),

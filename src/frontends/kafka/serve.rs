@@ -146,6 +146,9 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
                 Some(frame) => self.serve(frame).await?,
                 None => return Ok(()),
             }
+            if self.session.is_ending {
+                return Ok(());
+            }
         }
     }
 

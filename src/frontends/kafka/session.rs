@@ -2,14 +2,18 @@
 
 use super::brokers::broker_id;
 use super::configs::TopicDefaults;
+use super::errors::Code;
+use super::fields::Unanswerable;
 use super::groups::Connection;
 use super::sasl::Mechanism;
 use super::topics::TopicIds;
-use crate::access::Action;
+use crate::access::{Action, Denied};
 use crate::api::control::ControlApi;
-use crate::api::groups::GroupsApi;
-use crate::api::topics::TopicsApi;
+use crate::api::groups::{Asker, GroupsApi};
+use crate::api::topics::{TopicError, TopicsApi};
 use crate::frontends::calls::Calls;
+use crate::frontends::cluster::{CATALOGUE_BEHIND, wait_until};
+use crate::frontends::groups::asker;
 use crate::model::NodeId;
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
@@ -116,6 +120,8 @@ pub struct Session<T> {
     pub client: String,
     /// Until then no request is read, because the client is over its quota.
     pub paused_until: Option<Instant>,
+    /// The connection is closed after the answer in hand.
+    pub is_ending: bool,
 }
 
 impl<T> Session<T> {
@@ -131,6 +137,7 @@ impl<T> Session<T> {
             version: 0,
             client: String::new(),
             paused_until: None,
+            is_ending: false,
         }
     }
 
@@ -162,6 +169,32 @@ impl<T> Session<T> {
     }
 }
 
+impl<T: TopicsApi> Session<T> {
+    /// Gives a node that has just started a moment to learn all topics and the policy.
+    pub async fn until_informed(&self) -> Result<(), Unanswerable> {
+        let (topics, auth) = (&self.app.topics, &self.auth);
+        wait_until(|| topics.is_current() && auth.check_policy_known().is_ok()).await;
+        auth.check_policy_known().map_err(|denied| Unanswerable(denied.to_string()))?;
+        if topics.is_current() { Ok(()) } else { Err(Unanswerable(CATALOGUE_BEHIND.into())) }
+    }
+
+    /// The code of a request to a group that this node cannot decide yet. Clients repeat it here, or look for the
+    /// coordinator again.
+    fn not_known_yet(&self) -> Code {
+        match self.app.topics.is_cut_off() {
+            true => Code::NotCoordinator,
+            false => Code::CoordinatorLoadInProgress,
+        }
+    }
+
+    fn not_consumed(&self, denied: &Denied) -> Code {
+        match denied {
+            Denied::NotKnownYet { .. } => self.not_known_yet(),
+            _ => Code::TopicAuthorizationFailed,
+        }
+    }
+}
+
 impl<T: TopicsApi> Connection for Session<T> {
     fn groups(&self) -> &dyn GroupsApi {
         &*self.app.groups
@@ -184,11 +217,29 @@ impl<T: TopicsApi> Connection for Session<T> {
         Some((broker.id, broker.host, broker.port))
     }
 
-    fn may_consume(&self, topic: &str) -> bool {
-        self.auth.check(Action::Consume, topic).is_ok()
+    fn send_elsewhere(&mut self) {
+        self.is_ending = self.app.topics.is_cut_off();
     }
 
-    fn has_partition(&self, topic: &str, partition: u32) -> bool {
-        self.app.topics.partition(topic, partition).is_ok()
+    fn asker(&self) -> Asker {
+        asker(&self.auth)
+    }
+
+    fn check_consume(&self, topic: &str) -> Result<(), Code> {
+        self.auth.check(Action::Consume, topic).map_err(|denied| self.not_consumed(&denied))
+    }
+
+    fn may_consume(&self, topic: Option<&str>) -> Result<bool, Code> {
+        let permits = |object: &str| self.auth.permits(&[Action::Consume], object);
+        let may = topic.map_or_else(|| permits(&self.auth.some_object(Action::Consume)), permits);
+        may.map_err(|denied| self.not_consumed(&denied))
+    }
+
+    fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code> {
+        match self.app.topics.partition(topic, partition) {
+            Ok(_) => Ok(()),
+            Err(TopicError::NotKnownYet { .. }) => Err(self.not_known_yet()),
+            Err(_) => Err(Code::UnknownTopicOrPartition),
+        }
     }
 }

@@ -44,14 +44,28 @@ pub enum Serve<T: 'static> {
     InTurn(for<'s> fn(&'s mut Session<T>, Request, &'static Api<T>) -> Answering<'s>),
 }
 
-/// Serves a message of `kafka-protocol` of this [`shape`] by a function from request to response.
+/// Serves a message of `kafka-protocol` of this [`shape`] by a function from request to response. With `try` the
+/// function may close the connection instead. With `informed` it is called only if the node knows all topics and the
+/// policy: these answers have no code for "not known yet" after which clients ask again.
 macro_rules! typed {
     ($shape:literal, $answer:path) => {
-        InTurn(|session, request, api| {
+        typed!(@ $shape, session, asked, $answer(session, asked).await)
+    };
+    (try $shape:literal, $answer:path) => {
+        typed!(@ $shape, session, asked, $answer(session, asked).await?)
+    };
+    (informed $shape:literal, $answer:path) => {
+        typed!(@ $shape, session, asked, {
+            session.until_informed().await?;
+            $answer(session, asked).await
+        })
+    };
+    (@ $shape:literal, $session:ident, $asked:ident, $answer:expr) => {
+        InTurn(|$session, request, api| {
             Box::pin(async move {
-                let asked = api.decode($shape, &request)?;
-                (session.version, session.client) = (request.version, request.client()?);
-                let answer = $answer(session, asked).await;
+                let $asked = api.decode($shape, &request)?;
+                ($session.version, $session.client) = (request.version, request.client()?);
+                let answer = $answer;
                 api.encode(&request, &answer)
             })
         })
@@ -91,7 +105,7 @@ apis! {
     OffsetForLeaderEpoch "offset_for_leader_epoch" (2, 4), 4, Topic(Action::Consume)
         => typed!("3+:4 [ s [ 4 4 4 ] ]", offsets::epoch_ends);
     Metadata "metadata" (0, 13), 9, Known
-        => typed!("[ 10+:16 s ] 4+:1 8-10:1 8+:1", metadata::answer);
+        => typed!(try "[ 10+:16 s ] 4+:1 8-10:1 8+:1", metadata::answer);
     ApiVersions "api_versions" (0, 4), 3, Nothing
         => InTurn(|_, request, _| Box::pin(ready(versions::answer::<T>(&request))));
     // Never flexible.
@@ -118,21 +132,21 @@ apis! {
     OffsetDelete "offset_delete" (0, 0), 1, Known
         => typed!("s [ s [ 4 ] ]", groups::delete_positions);
     CreateTopics "create_topics" (2, 7), 5, Topic(Action::Create)
-        => typed!("[ s 4 2 [ 4 *4 ] [ s s ] ] 4 1", admin::create_topics);
+        => typed!(informed "[ s 4 2 [ 4 *4 ] [ s s ] ] 4 1", admin::create_topics);
     DeleteTopics "delete_topics" (1, 6), 4, Topic(Action::Delete)
-        => typed!("6+:[ s 16 ] -5:*s 4", admin::delete_topics);
+        => typed!(informed "6+:[ s 16 ] -5:*s 4", admin::delete_topics);
     DeleteRecords "delete_records" (0, 2), 2, Topic(Action::Delete)
-        => typed!("[ s [ 4 8 ] ] 4", delete_records::answer);
+        => typed!(informed "[ s [ 4 8 ] ] 4", delete_records::answer);
     CreatePartitions "create_partitions" (0, 3), 2, Topic(Action::Alter)
-        => typed!("[ s 4 [ *4 ] ] 4 1", admin::create_partitions);
+        => typed!(informed "[ s 4 [ *4 ] ] 4 1", admin::create_partitions);
     DescribeConfigs "describe_configs" (1, 4), 4, Known
-        => typed!("[ 1 s *s ] 1 3+:1", describe::describe_configs);
+        => typed!(informed "[ 1 s *s ] 1 3+:1", describe::describe_configs);
     AlterConfigs "alter_configs" (0, 2), 2, Topic(Action::Alter)
-        => typed!("[ 1 s [ s s ] ] 1", describe::alter_configs);
+        => typed!(informed "[ 1 s [ s s ] ] 1", describe::alter_configs);
     IncrementalAlterConfigs "incremental_alter_configs" (0, 1), 1, Topic(Action::Alter)
-        => typed!("[ 1 s [ s 1 s ] ] 1", describe::incremental_alter_configs);
+        => typed!(informed "[ 1 s [ s 1 s ] ] 1", describe::incremental_alter_configs);
     DescribeCluster "describe_cluster" (0, 2), 0, Known
-        => typed!("1 1+:1 2+:1", describe::describe_cluster);
+        => typed!(informed "1 1+:1 2+:1", describe::describe_cluster);
 }
 
 impl<T: TopicsApi> Api<T> {

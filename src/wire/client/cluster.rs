@@ -6,6 +6,7 @@ mod groups;
 mod key;
 mod lane;
 mod member;
+mod partitions;
 mod producer;
 mod routes;
 mod stamp;
@@ -184,25 +185,10 @@ impl ClusterClient {
         ClusterChunks::offset_of(self.clone(), target, position, patience).await
     }
 
-    /// How many partitions a topic has; `None` if no node knows.
-    pub async fn partitions(&self, topic: &str) -> Option<u32> {
-        if let Some(count) = self.routes().partitions(topic) {
-            return Some(count);
-        }
-        self.refresh().await;
-        self.routes().partitions(topic)
-    }
-
     /// Whether no node has answered yet, not even with a refusal: the addresses may not be those of nodes.
     pub(crate) fn knows_no_node(&self) -> bool {
         let is_connected = self.nodes().values().any(|node| node.client.is_some());
         !is_connected && self.routes().addresses().is_empty()
-    }
-
-    /// As [`ClusterClient::partitions`], but always asks a node: partitions can be added to a topic.
-    pub async fn partitions_now(&self, topic: &str) -> Option<u32> {
-        self.refresh().await;
-        self.routes().partitions(topic)
     }
 
     /// A connection to any node, for calls that all nodes take.
@@ -294,8 +280,13 @@ impl ClusterClient {
     /// Asks a node for the cluster's metadata, another one each time: a node that is cut
     /// off does not know the current leaders. If none answers, the known metadata stays.
     async fn refresh(&self) {
+        let _ = self.try_refresh().await;
+    }
+
+    /// The same. Returns whether the node knew all topics.
+    async fn try_refresh(&self) -> Result<bool, ClientError> {
         let turn = self.0.refreshes.fetch_add(1, Ordering::Relaxed);
-        let Ok(mut client) = self.any_from(turn).await else { return };
+        let mut client = self.any_from(turn).await?;
         let address = client.address().to_owned();
         match tokio::time::timeout(METADATA_MAX, client.metadata(Vec::new())).await {
             Ok(Ok(mut metadata)) => {
@@ -304,14 +295,23 @@ impl ClusterClient {
                     // Behind a forwarded port, the node's own address may be unreachable from here.
                     alone.rpc_addr = address;
                 }
+                let is_whole = !metadata.incomplete;
                 self.routes().learn(metadata);
+                Ok(is_whole)
             }
-            Ok(Err(ClientError::Refused(_))) => self.let_in(&address),
+            Ok(Err(error @ ClientError::Refused(_))) => {
+                self.let_in(&address);
+                Err(error)
+            }
             Ok(Err(error)) => {
                 self.met(&error);
                 self.lost(&address);
+                Err(error)
             }
-            Err(_) => self.lost(&address),
+            Err(_) => {
+                self.lost(&address);
+                Ok(false)
+            }
         }
     }
 

@@ -7,11 +7,13 @@ mod groups;
 mod held;
 mod kafka;
 mod node;
+mod not_known;
 mod ports;
 pub mod raw;
 mod stale;
 mod switch;
 mod tokens;
+mod without_rules;
 
 use duramen::access::{KeyKind, Secret, TokenTerms, new_token};
 use duramen::model::{Clock, SystemClock};

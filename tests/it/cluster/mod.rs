@@ -5,6 +5,7 @@ mod failover;
 mod formation;
 mod groups;
 mod identity;
+mod minority;
 mod orchestrated;
 mod order;
 mod routing;

@@ -6,12 +6,15 @@ use crate::guards::{Classify, ErrorClass};
 use crate::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 
+/// How long a list waits for coordinators that are loading or being elected.
+const LOADING_MAX: Duration = Duration::from_secs(5);
+
 /// The groups of a cluster.
 #[derive(Debug, Default)]
 pub struct GroupList {
     /// The groups, in order of their names.
     pub groups: Vec<pb::GroupSummary>,
-    /// The nodes that did not answer. Groups that they coordinate are missing.
+    /// The nodes that did not answer, or did not know their groups yet. Groups that they coordinate are missing.
     pub missing: Vec<String>,
 }
 
@@ -21,30 +24,49 @@ impl ClusterClient {
     /// # Errors
     /// No node answers.
     pub async fn groups(&self) -> Result<GroupList, ClientError> {
+        let since = self.now();
+        loop {
+            let (listed, retry_after) = self.groups_now().await;
+            match retry_after.filter(|_| self.now().saturating_sub(since) < LOADING_MAX) {
+                // All nodes again: the groups may have gone to one that has answered already.
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => return listed,
+            }
+        }
+    }
+
+    /// Asks each node once. Also returns when to ask again, if a node has said so.
+    async fn groups_now(&self) -> (Result<GroupList, ClientError>, Option<Duration>) {
         self.refresh().await;
         let mut addresses = self.routes().addresses();
         if addresses.is_empty() {
-            addresses.push(self.any().await?.address().to_owned());
+            match self.any().await {
+                Ok(client) => addresses.push(client.address().to_owned()),
+                Err(error) => return (Err(error), None),
+            }
         }
-        let (mut list, mut failed) = (GroupList::default(), None);
+        let (mut list, mut failed, mut retry_after) = (GroupList::default(), None, None);
         for address in &addresses {
             let listed = async { self.node(address).await?.groups().list().await };
             match listed.await {
                 Ok(groups) => list.groups.extend(groups),
                 Err(error) => {
                     list.missing.push(address.clone());
+                    retry_after = retry_after.or(error.retry_after());
                     failed = Some(error);
                 }
             }
         }
         match failed {
-            Some(error) if list.missing.len() == addresses.len() => return Err(error),
+            Some(error) if list.missing.len() == addresses.len() => {
+                return (Err(error), retry_after);
+            }
             _ => {}
         }
         list.groups.sort_by(|a, b| a.group.cmp(&b.group));
         // A group that moved meanwhile was listed by two nodes.
         list.groups.dedup_by(|a, b| a.group == b.group);
-        Ok(list)
+        (Ok(list), retry_after)
     }
 
     /// Asks the node that coordinates a group.

@@ -116,15 +116,25 @@ impl ClusterProducer {
         if let Some(limiter) = &self.options.limiter {
             limiter.wait().await;
         }
+        let (reply, receipt) = oneshot::channel();
         let partition = match place {
             Place::Partition(partition) => partition,
-            Place::Key(bytes) => key::partition_of_key(bytes, self.partitions().await),
+            // A guess would put the key into another partition than its earlier records.
+            Place::Key(bytes) => {
+                match self.cluster.partitions_within(&self.topic, self.options.deadline).await {
+                    Ok(count) => key::partition_of_key(bytes, count.unwrap_or(1).max(1)),
+                    Err(error) => {
+                        // The receipt is held here.
+                        let _ = reply.send(Err(error));
+                        return Ok(Receipt(receipt));
+                    }
+                }
+            }
             Place::Any => {
                 self.turn = self.turn.wrapping_add(1);
                 self.turn % self.partitions().await
             }
         };
-        let (reply, receipt) = oneshot::channel();
         // A lane ends only with its runtime, and the receipt reports that.
         let _ended = self.lane(partition).send(Submitted { batch, records, reply }).await;
         Ok(Receipt(receipt))

@@ -116,6 +116,7 @@ mod tests {
         let replicas = vec![1, 2, 3];
         let partitions = vec![pb::MetadataPartition { partition: 0, leader, term, replicas }];
         pb::MetadataResponse {
+            incomplete: false,
             nodes: (1..=3).map(node).collect(),
             topics: vec![pb::MetadataTopic { name: "log".into(), id: 1, partitions }],
             ..Default::default()
