@@ -3,14 +3,18 @@
 
 use super::action::Actions;
 use super::policy::{Effect, Membership, Policy, PolicyError, Rule, shown};
+use crate::model::lines_of;
 use std::str::FromStr;
 
 /// The longest text of a policy that is read.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Lines in one text, without empty lines and comments.
 const LINES_MAX: usize = 10_000;
+/// Spreadsheets write semicolons where numbers have a decimal comma, and tabs when cells are copied.
+const SEPARATORS: [char; 3] = [',', ';', '\t'];
 
-/// The fields of each line, with its number. Empty lines and comments are left out.
+/// The fields of each line, with its number. Empty lines and comments are left out, and so are the empty cells with
+/// which a spreadsheet pads its lines.
 ///
 /// # Errors
 /// [`PolicyError`]: the text is too long, or a line cannot be parsed.
@@ -21,19 +25,26 @@ pub(super) fn lines(text: &str) -> Result<Vec<(usize, Vec<String>)>, PolicyError
         return Err(PolicyError(message));
     }
     let mut found = Vec::new();
-    for (at, line) in text.split('\n').enumerate() {
+    for (at, line) in lines_of(text).enumerate() {
         let line = line.trim();
-        if line.is_empty() || line.starts_with('#') {
+        // A spreadsheet quotes a comment with a comma in it.
+        let is_comment = line.starts_with('#') || line.starts_with("\"#");
+        if is_comment || line.chars().all(|c| c.is_whitespace() || SEPARATORS.contains(&c)) {
             continue;
         }
-        let Some(fields) = fields(line) else {
+        let Some(mut fields) = fields(line) else {
             return Err(PolicyError(format!(
                 "line {}: a field is quoted in part, or holds a control character; with a comma or a \
                  quote in it write \"Doe, Jane\" or \"the \"\"new\"\" one\"",
                 at + 1
             )));
         };
-        found.push((at + 1, fields));
+        while fields.last().is_some_and(String::is_empty) {
+            fields.pop();
+        }
+        if !fields.is_empty() {
+            found.push((at + 1, fields));
+        }
     }
     if found.len() > LINES_MAX {
         return Err(PolicyError(format!("{} lines; at most {LINES_MAX} are read", found.len())));
@@ -44,13 +55,20 @@ pub(super) fn lines(text: &str) -> Result<Vec<(usize, Vec<String>)>, PolicyError
 /// The fields of a line, without quotes and surrounding blanks. `None`: the line cannot be parsed.
 /// The crate `csv` accepts quotes only directly after a comma, but casbin's files have a blank there.
 fn fields(line: &str) -> Option<Vec<String>> {
+    // The first field is `p` or `g`, so the separator is what follows it.
+    let separator = match line.find(SEPARATORS).map(|at| &line[at..]) {
+        Some(rest) if rest.trim_start().starts_with(';') => ';',
+        Some(rest) if rest.starts_with('\t') && !rest.trim_start().starts_with(',') => '\t',
+        _ => ',',
+    };
+    let is_blank = |c: char| c.is_whitespace() && c != separator;
     let mut fields = Vec::new();
     let mut rest = Some(line);
-    while let Some(text) = rest.map(str::trim_start) {
+    while let Some(text) = rest.map(|rest| rest.trim_start_matches(is_blank)) {
         let (field, behind) = match text.strip_prefix('"') {
             Some(text) => quoted(text)?,
             None => {
-                let (field, behind) = text.split_at(text.find(',').unwrap_or(text.len()));
+                let (field, behind) = text.split_at(text.find(separator).unwrap_or(text.len()));
                 (field.to_owned(), behind)
             }
         };
@@ -59,8 +77,8 @@ fn fields(line: &str) -> Option<Vec<String>> {
         }
         // Blanks at the ends come from spreadsheets and are not part of a name.
         fields.push(field.trim().to_owned());
-        let behind = behind.trim_start();
-        rest = if behind.is_empty() { None } else { Some(behind.strip_prefix(',')?) };
+        let behind = behind.trim_start_matches(is_blank);
+        rest = if behind.is_empty() { None } else { Some(behind.strip_prefix(separator)?) };
     }
     Some(fields)
 }

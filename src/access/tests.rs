@@ -229,6 +229,24 @@ fn the_text_of_a_policy_is_read_strictly_and_written_as_it_is_read() {
 }
 
 #[test]
+fn a_policy_is_the_same_when_a_spreadsheet_has_saved_it() {
+    let plain = "p, role:shop, orders-*, produce\np, *, secret, *, deny\ng, alice, role:shop\n";
+    let padded = "\"# shop, and others\",,,,\np,role:shop,orders-*,produce,\n,,,,\n# secrets,,,,\n\
+        p,*,secret,*,deny\n\"g\",\"alice\",\"role:shop\",\"\",\"\"\n";
+    for separator in [",", ";", "\t"] {
+        for end in ["\n", "\r\n", "\r"] {
+            let saved = padded.replace(',', separator).replace('\n', end);
+            assert_eq!(saved.parse::<Policy>().unwrap(), plain.parse().unwrap(), "{saved:?}");
+        }
+        for gap in ["p,,alice,orders,consume", "p,alice,orders,consume,,deny", "g,alice,,"] {
+            assert!(gap.replace(',', separator).parse::<Policy>().is_err(), "{gap}");
+        }
+    }
+    let judge = Judge::of_files(BOOK_MODEL, "p,alice,*,consume,,\r\n,,,,,\r\n").unwrap();
+    assert!(judge.permits("alice", Action::Consume, "log"));
+}
+
+#[test]
 fn fields_of_casbins_files_may_be_quoted_with_commas_and_quotes_in_them() {
     let policy = "p, \"Doe, Jane\", *, consume\np,\"the \"\"new\"\" one\" ,\" *\", produce\n";
     let judge = Judge::of_files(BOOK_MODEL, policy).unwrap();

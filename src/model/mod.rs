@@ -23,7 +23,7 @@ pub use membership::Membership;
 pub use peer::{PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot};
 pub use record::{Header, Payload, Record};
 pub use seldom::Seldom;
-pub use text::{text_of, unmarked};
+pub use text::{lines_of, text_of, unmarked};
 pub use topic::{FIRST_TOPIC, TopicName, TopicNameError};
 pub use unsyncable::offers_no_directory_sync;
 

@@ -36,6 +36,11 @@ pub fn text_of(bytes: Vec<u8>) -> Result<String> {
     String::from_utf8(bytes).map_err(|_| invalid("it is not UTF-8 text; save it as UTF-8"))
 }
 
+/// The lines of a file that a person wrote. They end in LF, CR LF or, as some programs on a Mac save them, CR.
+pub fn lines_of(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
+}
+
 fn invalid(what: &str) -> Error {
     Error::new(ErrorKind::InvalidData, what)
 }

@@ -1,7 +1,7 @@
 //! Policies, and models in casbin's format. Whatever they contain, only a rule can permit anything.
 
 use crate::access::{Action, Effect, Gate, Judge, Law, Laws, Policy, is_subject};
-use crate::model::{Caller, Proof};
+use crate::model::{Caller, Proof, lines_of};
 
 const MODEL: &str = "[request_definition]\nr = sub, obj, act\n[policy_definition]\n\
     p = sub, obj, act\n[policy_effect]\ne = some(where (p.eft == allow))\n[matchers]\n\
@@ -65,9 +65,10 @@ pub(super) fn model(bytes: &[u8]) {
             let is_named = || {
                 let fields = |line: &str| {
                     let field = |field: &str| field.trim().trim_matches('"').to_owned();
-                    line.split(',').map(field).collect::<Vec<_>>()
+                    let fields = line.split([',', ';', '\t']).map(field);
+                    fields.filter(|field| !field.is_empty()).collect::<Vec<_>>()
                 };
-                policy.lines().any(|line| fields(line) == ["p", subject, "*", action.name()])
+                lines_of(policy).any(|line| fields(line) == ["p", subject, "*", action.name()])
             };
             assert!(!is_permitted || !of_the_book || is_named(), "{subject} {action}: no rule");
         }
