@@ -3,8 +3,9 @@
 use crate::cache::Cache;
 use crate::model::Clock;
 use hickory_proto::ProtoError;
-use hickory_proto::op::{Edns, Message, Query, ResponseCode};
-use hickory_proto::rr::{Name, RData, Record, RecordType};
+use hickory_proto::op::{Edns, Header, Message, MessageType, Query};
+use hickory_proto::rr::{Name, RData, RecordType};
+use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -14,6 +15,8 @@ use tokio::net::{TcpStream, UdpSocket};
 
 /// Memory for answers (unit: bytes).
 const CACHE_BYTES_MAX: u64 = 16 << 20;
+/// The memory that the cache needs for an answer beside its key and packet (unit: bytes).
+const ENTRY_BYTES: usize = 512;
 /// The longest that an answer is kept, whatever it allows.
 const LIFETIME_MAX: Duration = Duration::from_secs(86_400);
 /// How often a query is sent, as packets get lost.
@@ -40,64 +43,59 @@ pub enum Unanswered {
     /// The server cannot be reached.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The query cannot be written.
+    /// The query cannot be written, or the answer read.
     #[error(transparent)]
     Query(#[from] ProtoError),
 }
 
-/// An answer of the server.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Found {
-    pub code: ResponseCode,
-    pub answers: Vec<Record>,
-    pub authorities: Vec<Record>,
+/// An answer of the server. It is kept as its packet: decoded records take over ten times the memory.
+#[derive(Debug)]
+struct Found {
+    packet: Box<[u8]>,
     /// When it came (monotonic time).
     at: Duration,
-    bytes: usize,
+    lifetime: Duration,
 }
 
 impl Found {
-    fn new(answer: Message, bytes: usize, at: Duration) -> Self {
-        let Message { metadata, answers, authorities, .. } = answer;
-        Self { code: metadata.response_code, answers, authorities, at, bytes }
-    }
-
-    /// How long it may be kept. That there is no record may be kept for as long as the zone's SOA record says.
-    fn lifetime(&self) -> Duration {
-        let of_answers = self.answers.iter().map(|record| record.ttl);
-        let of_absence = self.authorities.iter().filter_map(|record| match &record.data {
+    /// That there is no record may be kept for as long as the zone's SOA record says.
+    fn new(answer: &Message, packet: &[u8], at: Duration) -> Self {
+        let of_answers = answer.answers.iter().map(|record| record.ttl);
+        let of_absence = answer.authorities.iter().filter_map(|record| match &record.data {
             RData::SOA(soa) => Some(record.ttl.min(soa.minimum)),
             _ => None,
         });
         let least = of_answers.chain(of_absence).min().unwrap_or(0);
-        Duration::from_secs(least.into()).min(LIFETIME_MAX)
+        let lifetime = Duration::from_secs(least.into()).min(LIFETIME_MAX);
+        Self { packet: packet.into(), at, lifetime }
     }
 
     fn is_over(&self, now: Duration) -> bool {
-        now >= self.at + self.lifetime()
+        now >= self.at + self.lifetime
     }
 
     /// The answer for a client, whose records may be kept only for the time that remains.
-    fn remaining(&self, now: Duration) -> Self {
+    fn remaining(&self, now: Duration) -> Result<Message, ProtoError> {
         let age = u32::try_from(now.saturating_sub(self.at).as_secs()).unwrap_or(u32::MAX);
-        let mut found = self.clone();
-        for record in found.answers.iter_mut().chain(&mut found.authorities) {
+        let mut answer = Message::from_vec(&self.packet)?;
+        for record in answer.answers.iter_mut().chain(&mut answer.authorities) {
             record.decrement_ttl(age);
         }
-        found
+        Ok(answer)
     }
 }
 
 impl Upstream {
     /// Asks the server at this address.
     pub fn new(addr: SocketAddr, clock: Arc<dyn Clock>) -> Self {
-        let cache = Cache::new(CACHE_BYTES_MAX, LIFETIME_MAX, |found: &Arc<Found>| found.bytes);
-        Self { addr, cache, clock }
+        let bytes_of = |found: &Arc<Found>| ENTRY_BYTES + found.packet.len();
+        Self { addr, cache: Cache::new(CACHE_BYTES_MAX, LIFETIME_MAX, bytes_of), clock }
     }
 
     /// The answer from memory, or else from the server. Clients that ask the same at the same time share it.
-    pub async fn ask(&self, name: &Name, kind: RecordType) -> Result<Found, Arc<Unanswered>> {
-        let key = format!("{kind} {}", name.to_ascii().to_ascii_lowercase());
+    pub async fn ask(&self, name: &Name, kind: RecordType) -> Result<Message, Arc<Unanswered>> {
+        // By its number: all types that the library does not know have the same name.
+        let key = format!("{} {}", u16::from(kind), name.to_ascii().to_ascii_lowercase());
         let kept = self.cache.get(&key).await;
         if kept.is_some_and(|kept| kept.is_over(self.clock.monotonic())) {
             self.cache.delete(&key).await;
@@ -105,7 +103,7 @@ impl Upstream {
         let fetch = async { self.fetch(Query::query(name.clone(), kind)).await.map(Some) };
         let found = self.cache.get_or_fetch(&key, fetch).await?;
         let found = found.ok_or(Unanswered::Late)?;
-        Ok(found.remaining(self.clock.monotonic()))
+        Ok(found.remaining(self.clock.monotonic()).map_err(Unanswered::from)?)
     }
 
     async fn fetch(&self, question: Query) -> Result<Arc<Found>, Unanswered> {
@@ -118,9 +116,7 @@ impl Upstream {
         let mut failed = Unanswered::Late;
         for _ in 0..TRIES {
             match tokio::time::timeout(TRY_MAX, self.exchange(&query, &packet)).await {
-                Ok(Ok((answer, bytes))) => {
-                    return Ok(Arc::new(Found::new(answer, bytes, self.clock.monotonic())));
-                }
+                Ok(Ok(found)) => return Ok(Arc::new(found)),
                 Ok(Err(error)) => failed = error.into(),
                 Err(_) => {}
             }
@@ -130,7 +126,11 @@ impl Upstream {
 
     /// Sends a query by UDP, and by TCP if the answer is too large for that. Each has a port of its own, which
     /// others would have to guess to forge the answer.
-    async fn exchange(&self, query: &Message, packet: &[u8]) -> io::Result<(Message, usize)> {
+    async fn exchange(&self, query: &Message, packet: &[u8]) -> io::Result<Found> {
+        let found = |packet: &[u8]| {
+            answer_to(query, packet)
+                .map(|answer| Found::new(&answer, packet, self.clock.monotonic()))
+        };
         let any: SocketAddr = match self.addr {
             SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
             SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -138,21 +138,29 @@ impl Upstream {
         let socket = UdpSocket::bind(any).await?;
         socket.connect(self.addr).await?;
         socket.send(packet).await?;
-        let mut buffer = vec![0; UDP_BYTES_MAX.into()];
+        // One byte more shows that a packet was longer than the query allows.
+        let mut buffer = vec![0; usize::from(UDP_BYTES_MAX) + 1];
         loop {
             let len = socket.recv(&mut buffer).await?;
-            match answer_to(query, &buffer[..len]) {
-                Some(answer) if answer.metadata.truncation => break,
-                Some(answer) => return Ok((answer, len)),
-                None => {}
+            if is_cut_answer_to(query, &buffer[..len]) {
+                break;
+            }
+            if let Some(found) = found(&buffer[..len]) {
+                return Ok(found);
             }
         }
         let mut stream = TcpStream::connect(self.addr).await?;
         write_packet(&mut stream, packet).await?;
-        let buffer = read_packet(&mut stream).await?;
-        let answer = answer_to(query, &buffer).ok_or(io::ErrorKind::InvalidData)?;
-        Ok((answer, buffer.len()))
+        found(&read_packet(&mut stream).await?).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
+}
+
+/// Whether a packet is only a part of the answer. Its header alone decides, as it can end within a record.
+fn is_cut_answer_to(query: &Message, packet: &[u8]) -> bool {
+    Header::read(&mut BinDecoder::new(packet)).is_ok_and(|Header { metadata, .. }| {
+        let is_cut = metadata.truncation || packet.len() > UDP_BYTES_MAX.into();
+        is_cut && metadata.id == query.metadata.id && metadata.message_type == MessageType::Response
+    })
 }
 
 /// The packet as the answer to this query, and to no other.
@@ -182,7 +190,8 @@ pub async fn write_packet(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hickory_proto::op::{MessageType, OpCode};
+    use hickory_proto::op::OpCode;
+    use hickory_proto::rr::Record;
     use hickory_proto::rr::rdata::SOA;
 
     fn found(answers: &[u32], absence: Option<(u32, u32)>) -> Found {
@@ -195,7 +204,7 @@ mod tests {
             let soa = SOA::new(Name::root(), Name::root(), 1, 1, 1, 1, minimum);
             answer.add_authority(record(ttl, RData::SOA(soa)));
         }
-        Found::new(answer, 100, Duration::from_secs(1000))
+        Found::new(&answer, &answer.to_vec().unwrap(), Duration::from_secs(1000))
     }
 
     #[test]
@@ -203,11 +212,12 @@ mod tests {
         let at = Duration::from_secs;
         let both = found(&[300, 60], None);
         assert!(!both.is_over(at(1059)) && both.is_over(at(1060)));
-        let ttls: Vec<u32> = both.remaining(at(1045)).answers.iter().map(|one| one.ttl).collect();
+        let ttls: Vec<u32> =
+            both.remaining(at(1045)).unwrap().answers.iter().map(|one| one.ttl).collect();
         assert_eq!(ttls, [255, 15]);
         assert!(found(&[], Some((900, 30))).is_over(at(1030)), "the SOA record's minimum");
         assert!(!found(&[], Some((30, 900))).is_over(at(1029)));
         assert!(found(&[], None).is_over(at(1000)), "it does not say how long");
-        assert_eq!(found(&[u32::MAX], None).lifetime(), LIFETIME_MAX);
+        assert_eq!(found(&[u32::MAX], None).lifetime, LIFETIME_MAX);
     }
 }
