@@ -6,7 +6,7 @@ use crate::net::listener;
 use crate::node::task;
 use crate::ops::settings::{DnsSettings, Settings};
 use arc_swap::ArcSwap;
-use slog::{Logger, error, info, o};
+use slog::{Logger, error, info, o, warn};
 use std::fs;
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -16,6 +16,8 @@ use std::time::{Duration, SystemTime};
 
 /// How often the record file is looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How many doubtful lines of the record file are logged.
+const WARNINGS_MAX: usize = 10;
 /// How often a free port is tried for both UDP and TCP.
 const PORT_TRIES: u32 = 16;
 
@@ -40,6 +42,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
         if let Some((seen, path)) = file {
             let records = Arc::clone(&records);
             let logger = context.logger.new(o!("actor" => "node/dns-records"));
+            log_warnings(&records.load(), &path, &logger);
             task::below(&context.root, "dns-records", move || {
                 watch(path.clone(), seen, Arc::clone(&records), logger.clone())
             });
@@ -93,12 +96,21 @@ async fn watch(path: PathBuf, mut seen: Look, records: Arc<ArcSwap<Records>>, lo
         seen = now;
         match read(&path) {
             Ok(changed) => {
+                log_warnings(&changed, &path, &logger);
                 records.store(Arc::new(changed));
                 info!(logger, "the DNS records were read again"; "file" => %path.display());
             }
             Err(cause) => error!(logger, "the DNS records have changed and cannot be used; those \
                 before stay in force"; "file" => %path.display(), "error" => cause),
         }
+    }
+}
+
+fn log_warnings(records: &Records, path: &Path, logger: &Logger) {
+    let all = records.warnings();
+    for warning in all.iter().take(WARNINGS_MAX) {
+        warn!(logger, "a line of the record file is probably a mistake"; "file" => %path.display(),
+            "warning" => %warning, "warnings" => all.len());
     }
 }
 

@@ -17,6 +17,7 @@ mod kafka;
 mod log;
 mod peer;
 mod policy;
+mod records;
 mod settings;
 mod token;
 
@@ -154,6 +155,13 @@ pub const TARGETS: &[Target] = &[
         run: policy::model,
         seeds: policy::model_seeds,
         memory_bytes: 4 * MIB,
+        memory_per_byte: 4 * KIB,
+    },
+    Target {
+        name: "records",
+        run: records::run,
+        seeds: records::seeds,
+        memory_bytes: MIB,
         memory_per_byte: 4 * KIB,
     },
     Target {
