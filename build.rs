@@ -34,6 +34,8 @@ const SHOWN_AS_JSON: &[&str] = &[
     "PluginStatus",
     "DnsFaults",
     "RegisterServiceResponse",
+    "ServiceRegistrations",
+    "ServiceRegistration",
     "DnsFault",
     "ClusterStatus",
     "NodeStatus",

@@ -11,22 +11,62 @@ pub const DIRECTORY_TOPIC: &str = "_services";
 /// Addresses that can be registered at once.
 pub const ADDRESSES_MAX: usize = 10_000;
 
-/// A pending registration.
-pub type Registering = Pin<Box<dyn Future<Output = Result<(), DirectoryError>> + Send>>;
+/// What the node that takes registrations can be asked.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DirectoryRequest {
+    /// Registers an address of a service, or extends its registration.
+    Register {
+        /// The name of the service.
+        service: String,
+        /// Its address.
+        address: SocketAddr,
+        /// For how long.
+        ttl: Duration,
+    },
+    /// Ends registrations, and answers with them.
+    Deregister {
+        /// The name of the service.
+        service: String,
+        /// Its address; `None`: all of them.
+        address: Option<SocketAddr>,
+    },
+    /// Answers with the registrations.
+    List {
+        /// The name of a service; `None`: all services.
+        service: Option<String>,
+    },
+}
+
+/// An address of a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Registration {
+    /// The name of the service.
+    pub service: String,
+    /// The address.
+    pub address: String,
+    /// The time until the registration ends.
+    pub left: Duration,
+}
+
+/// The answer to a [`DirectoryRequest`].
+pub type DirectoryAnswer = Result<Vec<Registration>, DirectoryError>;
 
 /// Registers and finds services. Callable from any thread.
 pub trait DirectoryApi: fmt::Debug + Send + Sync {
-    /// Registers an address of a service, or extends its registration. Resolves once that is stored.
-    fn register(&self, service: String, address: SocketAddr, ttl: Duration) -> Registering;
+    /// Resolves once the request's changes are stored.
+    fn ask(
+        &self,
+        request: DirectoryRequest,
+    ) -> Pin<Box<dyn Future<Output = DirectoryAnswer> + Send>>;
 
     /// The addresses of a service; `None`: this node has no copy of the registrations.
     fn find(&self, service: &str) -> Option<Vec<SocketAddr>>;
 
-    /// All registrations that this node knows: the service, its address, and the time that is left.
-    fn list(&self) -> Vec<(String, String, Duration)>;
+    /// All registrations that this node knows.
+    fn list(&self) -> Vec<Registration>;
 }
 
-/// Why an address was not registered.
+/// Why a request was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DirectoryError {
     /// Another node takes registrations.

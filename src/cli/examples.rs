@@ -116,7 +116,9 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "service",
         "\
-  duramen service register web 10.0.0.7:8080            web.service.duramen.; repeat it to stay",
+  duramen service register web 10.0.0.7:8080            web.service.duramen.; repeat it to stay
+  duramen service list
+  duramen service deregister web 10.0.0.7:8080          before its time ends",
     ),
     (
         "dns",

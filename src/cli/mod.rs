@@ -114,7 +114,7 @@ enum Command {
     Group(cluster::group::GroupArgs),
     /// Use the work queue: enqueue, dequeue and acknowledge messages.
     Queue(cluster::queue::QueueArgs),
-    /// Register services of yours, which DNS clients find by name.
+    /// Register, list and deregister services of yours, which DNS clients find by name.
     Service(cluster::service::ServiceArgs),
     /// Spoil DNS answers of a running node, to test clients.
     Dns(observe::dns::DnsArgs),

@@ -1,6 +1,6 @@
-//! Registers services of users, for gRPC and HTTP.
+//! Registers, lists and deregisters services of users, for gRPC and HTTP. The callers check permissions.
 
-use crate::api::directory::{DirectoryApi, DirectoryError};
+use crate::api::directory::{DirectoryApi, DirectoryError, DirectoryRequest, Registration};
 use crate::frontends::refusal::Refusal;
 use crate::wire::pb::duramen::v1 as pb;
 use std::net::SocketAddr;
@@ -12,30 +12,70 @@ const TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_se
 /// The longest name of a service, which is a limit of DNS.
 const NAME_BYTES_MAX: usize = 63;
 
-/// Checks a request, and registers its address. The caller checks the client's permission.
+/// Checks a request, and registers its address.
 pub async fn register(
     directory: Option<&dyn DirectoryApi>,
     asked: pb::RegisterServiceRequest,
 ) -> Result<pb::RegisterServiceResponse, Refusal> {
     let pb::RegisterServiceRequest { name, address, ttl_ms } = asked;
-    let (name, ttl) = (name.to_ascii_lowercase(), Duration::from_millis(ttl_ms));
-    if !is_name(&name) {
-        let needed = "1 to 63 letters, digits and hyphens, with no hyphen at the ends";
-        return Err(Refusal::invalid(format!("{name:?} is no name of a service: use {needed}")));
-    }
-    let address: SocketAddr = address.parse().map_err(|_| {
-        let needed = "an IP address and a port, as in 10.0.0.7:8080";
-        Refusal::invalid(format!("{address:?} is no address of a service: give {needed}"))
-    })?;
+    let (name, address) = (name_in(&name)?, address_in(&address)?);
+    let ttl = Duration::from_millis(ttl_ms);
     if !TTL.contains(&ttl) {
         let (least, most) = (TTL.start(), TTL.end());
         let message = format!("{ttl:?} is no time to live: give {least:?} to {most:?}");
         return Err(Refusal::invalid(message));
     }
-    let none = || Refusal::not_now("this node is a mirror, which registers no services");
-    let registering = directory.ok_or_else(none)?.register(name.clone(), address, ttl);
-    registering.await.map_err(refusal)?;
+    ask(directory, DirectoryRequest::Register { service: name.clone(), address, ttl }).await?;
     Ok(pb::RegisterServiceResponse { dns_name: format!("{name}.service.duramen.") })
+}
+
+/// Checks a request, and ends the registrations that it names.
+pub async fn deregister(
+    directory: Option<&dyn DirectoryApi>,
+    asked: pb::DeregisterServiceRequest,
+) -> Result<pb::ServiceRegistrations, Refusal> {
+    let service = name_in(&asked.name)?;
+    let address = asked.address.as_deref().map(address_in).transpose()?;
+    ask(directory, DirectoryRequest::Deregister { service, address }).await
+}
+
+/// The registrations of one service, or of all.
+pub async fn list(
+    directory: Option<&dyn DirectoryApi>,
+    asked: pb::ListServicesRequest,
+) -> Result<pb::ServiceRegistrations, Refusal> {
+    let service = (!asked.name.is_empty()).then(|| name_in(&asked.name)).transpose()?;
+    ask(directory, DirectoryRequest::List { service }).await
+}
+
+async fn ask(
+    directory: Option<&dyn DirectoryApi>,
+    request: DirectoryRequest,
+) -> Result<pb::ServiceRegistrations, Refusal> {
+    let none = || Refusal::not_now("this node is a mirror, which registers no services");
+    let found = directory.ok_or_else(none)?.ask(request).await.map_err(refusal)?;
+    let shown = |Registration { service, address, left }| pb::ServiceRegistration {
+        name: service,
+        address,
+        ends_in_ms: left.as_millis() as u64,
+    };
+    Ok(pb::ServiceRegistrations { services: found.into_iter().map(shown).collect() })
+}
+
+fn name_in(text: &str) -> Result<String, Refusal> {
+    let name = text.to_ascii_lowercase();
+    if !is_name(&name) {
+        let needed = "1 to 63 letters, digits and hyphens, with no hyphen at the ends";
+        return Err(Refusal::invalid(format!("{name:?} is no name of a service: use {needed}")));
+    }
+    Ok(name)
+}
+
+fn address_in(text: &str) -> Result<SocketAddr, Refusal> {
+    text.parse().map_err(|_| {
+        let needed = "an IP address and a port, as in 10.0.0.7:8080";
+        Refusal::invalid(format!("{text:?} is no address of a service: give {needed}"))
+    })
 }
 
 fn refusal(error: DirectoryError) -> Refusal {

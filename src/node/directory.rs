@@ -3,13 +3,16 @@
 use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated};
 use super::task;
 use super::topics::NodeTopics;
-use crate::api::directory::{DIRECTORY_TOPIC, DirectoryApi, DirectoryError, Registering};
+use crate::api::directory::{
+    DIRECTORY_TOPIC, DirectoryAnswer, DirectoryApi, DirectoryError, DirectoryRequest, Registration,
+};
 use crate::api::topics::TopicsApi;
 use crate::model::{Clock, TopicId, TopicName};
-use crate::services::directory::{Directory, Register, Registrations};
+use crate::services::directory::{Directory, Registrations};
 use crate::supervision::Supervisor;
 use std::fmt;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,9 +77,17 @@ impl NodeDirectory {
     }
 
     /// Asks this node's replica, as soon as it is known which node leads.
-    async fn ask(&self, register: Register) -> Result<(), DirectoryError> {
+    async fn ask_leader(&self, request: DirectoryRequest) -> DirectoryAnswer {
         if self.topic().is_none() {
-            self.create().await?;
+            if matches!(request, DirectoryRequest::Register { .. }) {
+                self.create().await?;
+            } else {
+                // Without the topic nothing was ever registered, but this node may not have heard of it yet.
+                self.topics.control().confirm().await.map_err(|_| DirectoryError::Busy)?;
+                if self.topic().is_none() {
+                    return Ok(Vec::new());
+                }
+            }
         }
         loop {
             let leader = self.topics.leader(DIRECTORY_TOPIC, PARTITION);
@@ -86,9 +97,9 @@ impl NodeDirectory {
             }
             let host = self.topic().and_then(|topic| self.hosts.get(topic, PARTITION));
             if let Some(host) = host
-                && let Ok(has_room) = host.ask(register.clone()).await
+                && let Ok(answer) = host.ask(request.clone()).await
             {
-                return if has_room { Ok(()) } else { Err(DirectoryError::Full) };
+                return answer;
             }
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
@@ -96,10 +107,13 @@ impl NodeDirectory {
 }
 
 impl DirectoryApi for NodeDirectory {
-    fn register(&self, service: String, address: SocketAddr, ttl: Duration) -> Registering {
+    fn ask(
+        &self,
+        request: DirectoryRequest,
+    ) -> Pin<Box<dyn Future<Output = DirectoryAnswer> + Send>> {
         let directory = self.clone();
         Box::pin(async move {
-            let asked = directory.ask(Register { service, address, ttl });
+            let asked = directory.ask_leader(request);
             let answered = tokio::time::timeout(CREATION_MAX, asked).await;
             answered.unwrap_or(Err(DirectoryError::Busy))
         })
@@ -112,7 +126,7 @@ impl DirectoryApi for NodeDirectory {
         Some(self.known.find(service, self.clock.wall()))
     }
 
-    fn list(&self) -> Vec<(String, String, Duration)> {
-        self.known.list(self.clock.wall())
+    fn list(&self) -> Vec<Registration> {
+        self.known.list(None, self.clock.wall())
     }
 }

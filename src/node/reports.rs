@@ -1,7 +1,7 @@
 //! The node's settings, crash reports and registered services as JSON, for the HTTP port.
 
 use super::Node;
-use crate::api::directory::DirectoryApi;
+use crate::api::directory::{DirectoryApi, Registration};
 use crate::frontends::http::{Report, Reports};
 use crate::model::with_causes;
 use crate::ops::crash::{self, CrashFileError};
@@ -45,8 +45,8 @@ impl NodeReports {
 
     fn services(&self) -> Value {
         let all = self.directory.iter().flat_map(|directory| directory.list());
-        let shown = all.map(|(name, address, left)| {
-            json!({"name": name, "address": address, "ends_in_ms": left.as_millis() as u64})
+        let shown = all.map(|Registration { service, address, left }| {
+            json!({"name": service, "address": address, "ends_in_ms": left.as_millis() as u64})
         });
         shown.collect()
     }

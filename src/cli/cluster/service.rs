@@ -1,10 +1,14 @@
-//! `duramen service`: registers services of users, which DNS clients find by name.
+//! `duramen service`: registers, lists and deregisters services of users, which DNS clients find by name.
 
-use super::{About, Class, Failure, block_on};
+use super::{About, Class, Failure, align, block_on};
 use crate::cli::duration::duration;
+use crate::cli::observe::table::time_ms;
 use crate::model::escape::one_line;
 use crate::wire::client::Client;
-use crate::wire::pb::duramen::v1::{RegisterServiceRequest, RegisterServiceResponse};
+use crate::wire::pb::duramen::v1::{
+    DeregisterServiceRequest, ListServicesRequest, RegisterServiceRequest, RegisterServiceResponse,
+    ServiceRegistration, ServiceRegistrations,
+};
 use clap::{Args, Subcommand, ValueEnum};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -42,6 +46,22 @@ enum Verb {
         #[command(flatten)]
         about: About,
     },
+    /// List the registered addresses, and when each registration ends.
+    List {
+        /// Only those of this service.
+        name: Option<String>,
+        #[command(flatten)]
+        about: About,
+    },
+    /// End the registration of an address now. It is no error if there is none.
+    Deregister {
+        /// The name of the service.
+        name: String,
+        /// Its address, IP:PORT; without it, all its addresses.
+        address: Option<String>,
+        #[command(flatten)]
+        about: About,
+    },
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -50,16 +70,58 @@ enum Check {
     Tcp,
 }
 
-/// Registers the address, and prints its name in DNS.
+/// Runs the subcommand.
 pub fn run(args: ServiceArgs) -> Result<(), Failure> {
-    let Verb::Register { name, address, ttl, check, about } = args.verb;
-    let request = RegisterServiceRequest { name, address, ttl_ms: ttl.as_millis() as u64 };
     block_on(async {
-        match (check, request.address.parse()) {
-            (Some(Check::Tcp), Ok(address)) => keep_registered(&about, &request, address).await,
-            // If the address is none, the node says what is wrong with it.
-            _ => print(&about, &register(&about, &request).await?),
+        match args.verb {
+            Verb::Register { name, address, ttl, check, about } => {
+                let request =
+                    RegisterServiceRequest { name, address, ttl_ms: ttl.as_millis() as u64 };
+                match (check, request.address.parse()) {
+                    (Some(Check::Tcp), Ok(address)) => {
+                        keep_registered(&about, &request, address).await
+                    }
+                    // If the address is none, the node says what is wrong with it.
+                    _ => print(&about, &register(&about, &request).await?),
+                }
+            }
+            Verb::List { name, about } => {
+                list(&about, ListServicesRequest { name: name.unwrap_or_default() }).await
+            }
+            Verb::Deregister { name, address, about } => {
+                deregister(&about, DeregisterServiceRequest { name, address }).await
+            }
         }
+    })
+}
+
+async fn list(about: &About, request: ListServicesRequest) -> Result<(), Failure> {
+    let list = async |client: &Client| client.admin().list_services(request.clone()).await;
+    let found = about.asked_of_cluster(async |cluster| cluster.ask_any(PATIENCE, list).await);
+    about.shape.print(&found.await?, |ServiceRegistrations { services }| {
+        if services.is_empty() {
+            return "no address is registered; `duramen service register NAME IP:PORT` adds one\n"
+                .into();
+        }
+        let row = |one: &ServiceRegistration| {
+            vec![one.name.clone(), one.address.clone(), time_ms(Some(one.ends_in_ms))]
+        };
+        let head = ["SERVICE", "ADDRESS", "ENDS IN"].map(str::to_owned).to_vec();
+        align(&std::iter::once(head).chain(services.iter().map(row)).collect::<Vec<_>>())
+    })
+}
+
+async fn deregister(about: &About, request: DeregisterServiceRequest) -> Result<(), Failure> {
+    let end = async |client: &Client| client.admin().deregister_service(request.clone()).await;
+    let ended = about.asked_of_cluster(async |cluster| cluster.ask_any(PATIENCE, end).await);
+    about.shape.print(&ended.await?, |ServiceRegistrations { services }| {
+        if services.is_empty() {
+            return "it was not registered; `duramen service list` shows what is\n".into();
+        }
+        let line = |one: &ServiceRegistration| {
+            format!("deregistered {} {}\n", one_line(&one.name), one_line(&one.address))
+        };
+        services.iter().map(line).collect()
     })
 }
 

@@ -12,6 +12,7 @@ use crate::cluster::{
     TopicSettings, lost_without,
 };
 use crate::frontends::cluster::{ClusterView, named};
+use crate::frontends::directory as services;
 use crate::frontends::refusal::Refusal;
 use crate::model::{GroupId, NodeId, NodeNotFound, ReplicaId, TopicName};
 use crate::net::authenticator::AuthContext;
@@ -566,9 +567,26 @@ impl pb::admin_server::Admin for AdminService {
         request: Request<pb::RegisterServiceRequest>,
     ) -> Answer<pb::RegisterServiceResponse> {
         let (By { auth, metadata }, asked) = self.acting(request)?;
-        let directory = self.directory.as_deref();
-        let registering = directory::register(directory, (&auth, &metadata), self.wait_max, asked);
-        Ok(Response::new(registering.await?))
+        let answer = services::register(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+    }
+
+    async fn deregister_service(
+        &self,
+        request: Request<pb::DeregisterServiceRequest>,
+    ) -> Answer<pb::ServiceRegistrations> {
+        let (By { auth, metadata }, asked) = self.acting(request)?;
+        let answer = services::deregister(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+    }
+
+    async fn list_services(
+        &self,
+        request: Request<pb::ListServicesRequest>,
+    ) -> Answer<pb::ServiceRegistrations> {
+        let (By { auth, metadata }, asked) = self.acting(request)?;
+        let answer = services::list(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Describe, self.wait_max, answer).await
     }
 }
 

@@ -1,26 +1,25 @@
-//! Registers services of users; a part of `duramen.v1.Admin`.
+//! Services of users; a part of `duramen.v1.Admin`.
 
 use super::deadline;
 use crate::access::Action;
-use crate::api::directory::{DIRECTORY_TOPIC, DirectoryApi};
-use crate::frontends::directory;
+use crate::api::directory::DIRECTORY_TOPIC;
 use crate::frontends::forward::FORWARDED;
 use crate::frontends::links::on_behalf_of;
 use crate::frontends::refusal::Refusal;
 use crate::net::authenticator::AuthContext;
-use crate::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 use tonic::metadata::MetadataMap;
+use tonic::{Response, Status};
 
-/// Registers an address for a client, if it may. Other nodes call this for their HTTP clients.
-pub async fn register(
-    directory: Option<&dyn DirectoryApi>,
+/// Answers a client's request about services, if it may. Other nodes call this for their HTTP clients.
+pub async fn permitted<T>(
     (auth, metadata): (&AuthContext, &MetadataMap),
+    action: Action,
     wait_max: Duration,
-    asked: pb::RegisterServiceRequest,
-) -> Result<pb::RegisterServiceResponse, Refusal> {
+    answer: impl Future<Output = Result<T, Refusal>>,
+) -> Result<Response<T>, Status> {
     let mut pass = auth.pass(metadata.contains_key(FORWARDED));
-    pass.check_for(&on_behalf_of(metadata), Action::Produce, DIRECTORY_TOPIC)?;
+    pass.check_for(&on_behalf_of(metadata), action, DIRECTORY_TOPIC).map_err(Refusal::from)?;
     let time = deadline::at_most(wait_max, metadata);
-    deadline::within(time, directory::register(directory, asked), Refusal::action_deadline).await
+    Ok(Response::new(deadline::within(time, answer, Refusal::action_deadline).await?))
 }

@@ -41,7 +41,11 @@ pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The service that other nodes call.
 const PEER_SERVICE: &str = "duramen.v1.Peer";
 /// The method by which nodes forward appends of their clients.
-const PASSED_ON: [&str; 2] = ["/duramen.v1.Log/Produce", "/duramen.v1.Admin/RegisterService"];
+const PASSED_ON: [&str; 3] = [
+    "/duramen.v1.Log/Produce",
+    "/duramen.v1.Admin/RegisterService",
+    "/duramen.v1.Admin/DeregisterService",
+];
 /// The methods of the work queue: nodes forward all of them.
 const QUEUE: &str = "/duramen.v1.Queue/";
 

@@ -33,6 +33,8 @@ pub static PROTOCOL: Protocol = Protocol {
         ("change_access", "duramen.v1.Admin/ChangeAccess"),
         ("test_access", "duramen.v1.Admin/TestAccess"),
         ("register_service", "duramen.v1.Admin/RegisterService"),
+        ("deregister_service", "duramen.v1.Admin/DeregisterService"),
+        ("list_services", "duramen.v1.Admin/ListServices"),
         ("list_groups", "duramen.v1.Groups/ListGroups"),
         ("describe_group", "duramen.v1.Groups/DescribeGroup"),
         ("commit_positions", "duramen.v1.Groups/CommitPositions"),
@@ -90,6 +92,8 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Admin/ChangeAccess", Whole(Admin)),
     ("/duramen.v1.Admin/TestAccess", Whole(Admin)),
     ("/duramen.v1.Admin/RegisterService", Topic(Produce)),
+    ("/duramen.v1.Admin/DeregisterService", Topic(Produce)),
+    ("/duramen.v1.Admin/ListServices", Topic(Describe)),
     // As on the Kafka port: positions of a topic need the right to consume it, which the handlers check.
     ("/duramen.v1.Groups/ListGroups", Known),
     ("/duramen.v1.Groups/DescribeGroup", Known),

@@ -1,4 +1,4 @@
-//! `POST /v1/services`: registers an address of a service, at any node.
+//! `/v1/services`: registers an address of a service, or ends its registration, at any node.
 
 use super::body;
 use super::error::HttpError;
@@ -26,7 +26,14 @@ struct Registration {
     ttl_ms: u64,
 }
 
-/// See the module.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Deregistration {
+    name: String,
+    address: Option<String>,
+}
+
+/// `POST`.
 pub async fn register<T: TopicsApi>(
     State(app): State<Arc<App<T>>>,
     Extension(auth): Extension<AuthContext>,
@@ -48,4 +55,27 @@ pub async fn register<T: TopicsApi>(
         (here, _) => here?,
     };
     Ok(Json(json!({ "dns_name": registered.dns_name })))
+}
+
+/// `DELETE`.
+pub async fn deregister<T: TopicsApi>(
+    State(app): State<Arc<App<T>>>,
+    Extension(auth): Extension<AuthContext>,
+    body: Body,
+) -> Result<Json<pb::ServiceRegistrations>, HttpError> {
+    let body = body::read(body, &app.limits).await?;
+    let client = auth.pass(false).check_for("", Action::Produce, DIRECTORY_TOPIC)?;
+    let Deregistration { name, address } =
+        serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
+    let asked = pb::DeregisterServiceRequest { name, address };
+    let here = directory::deregister(app.directory.as_deref(), asked.clone()).await;
+    let links = app.queue.as_ref().and_then(|queue| queue.links.as_ref());
+    Ok(Json(match (here, links) {
+        (Err(Refusal { leader: Some(leader), .. }), Some(links)) => {
+            let (link, request) = links.prepare(&leader.rpc_addr, &client, asked).await?;
+            let answered = AdminClient::new(link.channel()).deregister_service(request).await;
+            answered.map_err(Refusal::of_leader)?.into_inner()
+        }
+        (here, _) => here?,
+    }))
 }

@@ -198,7 +198,7 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
         .route("/metrics", get(measured::metrics::<T>))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz::<T>))
-        .route("/v1/services", post(directory::register::<T>))
+        .route("/v1/services", post(directory::register::<T>).delete(directory::deregister::<T>))
         .route("/ns", get(queue::namespaces::<T>).post(queue::create_namespace::<T>))
         .route("/message/enqueue", post(queue::enqueue::<T>))
         .route("/message/dequeue", post(queue::dequeue::<T>))

@@ -2,7 +2,9 @@
 //! registration (milliseconds since 1970, 8 bytes, the highest first).
 
 use super::fold::{Change, Moment, Service, Step, Ticket};
-use crate::api::directory::ADDRESSES_MAX;
+use crate::api::directory::{
+    ADDRESSES_MAX, DirectoryAnswer, DirectoryError, DirectoryRequest, Registration,
+};
 use crate::model::Timestamp;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -28,12 +30,15 @@ impl Registrations {
         live.filter_map(|(key, _)| key[first.len()..].parse().ok()).collect()
     }
 
-    /// The registrations that have not ended: the service, its address, and the time that is left.
-    pub fn list(&self, now: Timestamp) -> Vec<(String, String, Duration)> {
+    /// The registrations that have not ended, of one service or of all.
+    pub fn list(&self, service: Option<&str>, now: Timestamp) -> Vec<Registration> {
+        let first = service.map(|service| format!("{service} ")).unwrap_or_default();
         let known = self.read();
-        let live = known.iter().filter(|(_, until)| **until > now).filter_map(|(key, until)| {
+        let wanted = known.range(first.clone()..).take_while(|(key, _)| key.starts_with(&first));
+        let live = wanted.filter(|(_, until)| **until > now).filter_map(|(key, until)| {
             let (service, address) = key.split_once(' ')?;
-            Some((service.into(), address.into(), Duration::from_millis(until.0.abs_diff(now.0))))
+            let left = Duration::from_millis(until.0.abs_diff(now.0));
+            Some(Registration { service: service.into(), address: address.into(), left })
         });
         live.collect()
     }
@@ -45,17 +50,6 @@ impl Registrations {
     fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<String, Timestamp>> {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// A request: register an address, or extend its registration.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Register {
-    /// The name of the service.
-    pub service: String,
-    /// Its address.
-    pub address: SocketAddr,
-    /// For how long.
-    pub ttl: Duration,
 }
 
 /// See the module.
@@ -78,9 +72,8 @@ fn value(until: Timestamp) -> Bytes {
 }
 
 impl Service for Directory {
-    type Request = Register;
-    /// Whether there was room.
-    type Answer = bool;
+    type Request = DirectoryRequest;
+    type Answer = DirectoryAnswer;
     type Key = Box<[u8]>;
 
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
@@ -99,23 +92,48 @@ impl Service for Directory {
         self.looked_at = now.monotonic;
     }
 
-    fn handle(&mut self, ticket: Ticket, asked: Register, now: Moment) -> Step<bool> {
-        let key = format!("{} {}", asked.service, asked.address);
-        let mut known = self.known.write();
-        if known.len() >= ADDRESSES_MAX && !known.contains_key(&key) {
-            return Step { answers: vec![(ticket, false)], ..Step::default() };
-        }
-        let until = Timestamp(now.wall.0.saturating_add(asked.ttl.as_millis() as i64));
-        known.insert(key.clone(), until);
-        let changes = vec![Change { key: key.into(), value: Some(value(until)) }];
-        Step { changes, answers: vec![(ticket, true)] }
+    fn handle(
+        &mut self,
+        ticket: Ticket,
+        asked: DirectoryRequest,
+        now: Moment,
+    ) -> Step<DirectoryAnswer> {
+        let mut changes = Vec::new();
+        let answer = match asked {
+            DirectoryRequest::Register { service, address, ttl } => {
+                let key = format!("{service} {address}");
+                let mut known = self.known.write();
+                if known.len() >= ADDRESSES_MAX && !known.contains_key(&key) {
+                    Err(DirectoryError::Full)
+                } else {
+                    let until = Timestamp(now.wall.0.saturating_add(ttl.as_millis() as i64));
+                    known.insert(key.clone(), until);
+                    changes.push(Change { key: key.into(), value: Some(value(until)) });
+                    Ok(Vec::new())
+                }
+            }
+            DirectoryRequest::Deregister { service, address } => {
+                let mut ended = self.known.list(Some(&service), now.wall);
+                if let Some(address) = address.map(|address| address.to_string()) {
+                    ended.retain(|one| one.address == address);
+                }
+                let mut known = self.known.write();
+                for key in ended.iter().map(|one| format!("{service} {}", one.address)) {
+                    known.remove(&key);
+                    changes.push(Change { key: key.into(), value: None });
+                }
+                Ok(ended)
+            }
+            DirectoryRequest::List { service } => Ok(self.known.list(service.as_deref(), now.wall)),
+        };
+        Step { changes, answers: vec![(ticket, answer)] }
     }
 
     fn next_tick(&self) -> Option<Duration> {
         (!self.known.read().is_empty()).then(|| self.looked_at + LOOK_EVERY)
     }
 
-    fn tick(&mut self, now: Moment) -> Step<bool> {
+    fn tick(&mut self, now: Moment) -> Step<DirectoryAnswer> {
         self.looked_at = now.monotonic;
         let ended =
             self.known.write().extract_if(.., |_, until| *until <= now.wall).collect::<Vec<_>>();
@@ -133,9 +151,13 @@ mod tests {
         Moment { monotonic, wall: Timestamp(1_000_000 + seconds as i64 * 1000) }
     }
 
-    fn register(service: &str, address: &str, seconds: u64) -> Register {
+    fn register(service: &str, address: &str, seconds: u64) -> DirectoryRequest {
         let ttl = Duration::from_secs(seconds);
-        Register { service: service.into(), address: address.parse().unwrap(), ttl }
+        DirectoryRequest::Register {
+            service: service.into(),
+            address: address.parse().unwrap(),
+            ttl,
+        }
     }
 
     #[test]
@@ -143,7 +165,7 @@ mod tests {
         let (known, copied) = (Registrations::default(), Registrations::default());
         let (mut leader, mut follower) =
             (Directory::new(known.clone()), Directory::new(copied.clone()));
-        let mut follow = |step: Step<bool>| {
+        let mut follow = |step: Step<DirectoryAnswer>| {
             for Change { key, value } in step.changes {
                 follower.apply(&key, value.as_deref());
             }
@@ -173,7 +195,7 @@ mod tests {
         let mut leader = Directory::new(Registrations::default());
         let mut add = |host| {
             let asked = register("web", &format!("10.0.{}.{}:80", host / 256, host % 256), 30);
-            leader.handle(Ticket(1), asked, at(0)).answers[0].1
+            leader.handle(Ticket(1), asked, at(0)).answers[0].1.is_ok()
         };
         assert!((0..ADDRESSES_MAX).all(&mut add));
         assert!(!add(ADDRESSES_MAX) && add(0));

@@ -105,6 +105,10 @@ calls! {
     test_access: TestAccessRequest -> TestAccessResponse;
     /// Registers an address of a service for a limited time.
     register_service: RegisterServiceRequest -> RegisterServiceResponse;
+    /// Ends the registration of an address of a service, or of all its addresses.
+    deregister_service: DeregisterServiceRequest -> ServiceRegistrations;
+    /// Lists the registered addresses of a service, or of all services.
+    list_services: ListServicesRequest -> ServiceRegistrations;
 }
 
 impl Admin {

@@ -66,7 +66,8 @@ fn lacking(path: &str) -> String {
         ("duramen.v1.Queue", "Enqueue") => of("produce", "other"),
         ("duramen.v1.Queue", _) => of("consume", "other"),
         ("duramen.v1.Admin", "ClusterStatus") => of("describe", "*"),
-        ("duramen.v1.Admin", "RegisterService") => of("produce", "_services"),
+        ("duramen.v1.Admin", "RegisterService" | "DeregisterService") => of("produce", "_services"),
+        ("duramen.v1.Admin", "ListServices") => of("describe", "_services"),
         ("duramen.v1.Admin", method) => match method.strip_suffix("Topic") {
             Some(action) => of(&action.to_lowercase(), "other"),
             None => of("admin", "*"),

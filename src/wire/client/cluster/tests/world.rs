@@ -462,4 +462,6 @@ unscripted! {
     change_access: ChangeAccessRequest -> AccessState;
     test_access: TestAccessRequest -> TestAccessResponse;
     register_service: RegisterServiceRequest -> RegisterServiceResponse;
+    deregister_service: DeregisterServiceRequest -> ServiceRegistrations;
+    list_services: ListServicesRequest -> ServiceRegistrations;
 }
