@@ -1,5 +1,7 @@
 //! A node answers DNS queries: about the cluster, from a file, and with the answers of another server.
 
+mod resolvers;
+
 use crate::harness::PATIENCE;
 use crate::harness::binary::{Binary, http, run, serve};
 use hickory_proto::op::{Edns, Message, MessageType, Query, ResponseCode};
@@ -150,7 +152,9 @@ fn records_of_a_file_are_answered_and_read_again_when_it_changes() {
     until("the changed file", || client.data("blog.acme.com.", RecordType::A).len() == 2);
     fs::write(&file, "blog.acme.com. 10.0.0\n").unwrap();
     until("the mistake is logged", || fs::read_to_string(&log).unwrap().contains("line 1: "));
-    assert_eq!(client.data("blog.acme.com.", RecordType::A), ["10.0.0.8", "10.0.0.9"]);
+    let mut kept = client.data("blog.acme.com.", RecordType::A);
+    kept.sort();
+    assert_eq!(kept, ["10.0.0.8", "10.0.0.9"]);
     drop(node);
 
     let refused = serve(&data_dir, &flags).output().unwrap();
@@ -326,6 +330,8 @@ fn a_registered_service_is_found_until_its_time_ends() {
 
     register("10.0.0.7:8082", "1h");
     assert_eq!(client.data(name, RecordType::A), ["10.0.0.7"], "once for both ports");
+    assert!(run(&["service", "deregister", "web", "--addr", &node.rpc], b"").status.success());
+    assert_eq!(client.ask(name, RecordType::A).metadata.response_code, ResponseCode::NXDomain);
 
     let refused = run(&["service", "register", "web", "db:80", "--addr", &node.rpc], b"");
     let error = String::from_utf8(refused.stderr).unwrap();
@@ -342,6 +348,40 @@ fn every_node_takes_registrations_by_http() {
         until("it is registered", || post(&body) == registered);
         for wrong in ["{}", &body.replace("web", "a.b"), &body.replace("60000", "0")] {
             assert_eq!(post(wrong).0, 400, "{wrong}");
+        }
+    }
+}
+
+#[test]
+fn every_node_lists_and_deregisters_services() {
+    let cluster = duramen::testing::Cluster::start(3);
+    let service = |at: SocketAddr, arguments: &[&str]| {
+        let at = at.to_string();
+        let output = run(&[&["service"], arguments, &["--json", "--addr", &at]].concat(), b"");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let answer: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        let all = answer["services"].as_array().into_iter().flatten();
+        all.map(|one| one["address"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    let [one, two, three, other] = ["10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80"];
+    for (_, node) in cluster.nodes() {
+        let at = node.rpc_addr();
+        assert!(service(at, &["list"]).is_empty());
+        for (name, address) in [("web", one), ("web", two), ("web", three), ("web2", other)] {
+            service(at, &["register", name, address, "--ttl=1h"]);
+        }
+        assert_eq!(service(at, &["list"]), [one, two, three, other]);
+        assert_eq!(service(at, &["deregister", "Web", one]), [one]);
+        assert!(service(at, &["deregister", "web", one]).is_empty());
+        let (port, body) =
+            (node.http_addr().to_string(), r#"{"name":"web","address":"10.0.0.2:80"}"#);
+        until("it is deregistered", || http(&port, "DELETE", "/v1/services", body).0 == 200);
+        assert_eq!(service(at, &["list", "web"]), [three]);
+        assert_eq!(service(at, &["deregister", "web"]), [three]);
+        assert_eq!(service(at, &["deregister", "web2"]), [other]);
+        for (_, node) in cluster.nodes() {
+            let known = || http(&node.http_addr().to_string(), "GET", "/observe/services", "").1;
+            until("each node's copy is empty", || known().trim() == r#"{"services":[]}"#);
         }
     }
 }

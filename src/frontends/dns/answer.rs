@@ -2,13 +2,14 @@
 
 use super::PROTOCOL;
 use super::faults::{DnsFaults, FaultKind};
-use super::members::{Asked, Members};
-use super::records::Records;
+use super::machine::MachineResolver;
+use super::members::{self, Asked, Members, soa};
+use super::records::{self, Records};
 use super::upstream::{UDP_BYTES_MAX, Upstream};
 use crate::access::{ANYONE, Action};
 use crate::api::topics::TopicsApi;
 use crate::frontends::calls::{CallHead, Calls};
-use crate::model::{Caller, Clock, Seldom};
+use crate::model::{Caller, Chance, Clock, Seldom};
 use crate::net::authenticator::{Authenticator, Credentials};
 use crate::net::quota::{QuotaClient, QuotaUsage};
 use crate::observe::metrics::Outcome;
@@ -18,12 +19,13 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use slog::{Logger, warn};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// How many aliases (CNAME) one answer follows.
 const ALIASES_MAX: usize = 8;
-/// How often it is logged that the other server does not answer.
+/// How often it is logged that names cannot be resolved elsewhere.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
 
 /// How a query came.
@@ -39,15 +41,18 @@ pub struct Resolver<T> {
     pub members: Members<T>,
     /// `None`: all other names are refused.
     pub upstream: Option<Upstream>,
-    /// Whether the other server is asked for clients on other machines too.
+    pub machine: MachineResolver,
+    /// Whether clients on other machines can have the other server asked for any name too.
     pub open_recursion: bool,
+    /// Counts answers, to vary the order of their records.
+    pub answered: AtomicU64,
     pub faults: DnsFaults,
     /// The queries of each other machine.
     pub usage: Mutex<QuotaUsage>,
     pub authenticator: Arc<Authenticator>,
     pub calls: Arc<Calls>,
     pub clock: Arc<dyn Clock>,
-    /// When it was last logged that the other server does not answer.
+    /// When it was last logged that a name cannot be resolved elsewhere.
     pub complained: Mutex<Seldom>,
     pub logger: Logger,
 }
@@ -143,9 +148,15 @@ impl<T: TopicsApi> Resolver<T> {
             _ if asked.op_code != OpCode::Query => ResponseCode::NotImp,
             _ if query.version() > 0 => ResponseCode::BADVERS,
             [question] if question.query_class != DNSClass::IN => ResponseCode::Refused,
-            [question] => self.resolve(question, client, &mut answer).await,
+            [question] => {
+                let code = self.resolve(question, client, &mut answer).await;
+                without_alias_of_node(&mut answer, question.query_type, code)
+            }
             _ => ResponseCode::FormErr,
         };
+        // Not in turn: a client that asks for A and AAAA each time would only see every other order.
+        let turn = Chance::new(self.answered.fetch_add(1, Ordering::Relaxed)).next_u64();
+        rotate(&mut answer.answers, turn);
         answer
     }
 
@@ -160,7 +171,11 @@ impl<T: TopicsApi> Resolver<T> {
         for _ in 0..ALIASES_MAX {
             let records = match self.known(&name, client) {
                 Known::Records(records) => records,
-                Known::Absent => return ResponseCode::NXDomain,
+                Known::Absent => {
+                    answer.metadata.authoritative = true;
+                    answer.add_authority(self.absence(&name));
+                    return ResponseCode::NXDomain;
+                }
                 Known::Refused => return ResponseCode::Refused,
                 Known::Unsure => return ResponseCode::ServFail,
                 Known::Elsewhere => return self.forward(&name, kind, client, answer).await,
@@ -173,8 +188,12 @@ impl<T: TopicsApi> Resolver<T> {
             let is_wanted = |record: &Record| {
                 [kind, RecordType::CNAME].contains(&record.record_type()) || kind == RecordType::ANY
             };
+            let aliases = answer.answers.len();
             answer.answers.extend(records.into_iter().filter(is_wanted));
             let Some(target) = alias else {
+                if answer.answers.len() == aliases {
+                    answer.add_authority(self.absence(&name));
+                }
                 self.add_addresses(client, answer);
                 return ResponseCode::NoError;
             };
@@ -184,17 +203,38 @@ impl<T: TopicsApi> Resolver<T> {
     }
 
     fn known(&self, name: &Name, client: SocketAddr) -> Known {
-        if let Some(records) = self.records.load().of(name) {
-            return Known::Records(records.to_vec());
+        let file = self.records.load();
+        if let Some(records) = file.of(name) {
+            // Those of a wildcard have its name.
+            let named = |one: &Record| Record::from_rdata(name.clone(), one.ttl, one.data.clone());
+            return Known::Records(records.iter().map(named).collect());
         }
-        let Some(asked) = Asked::of(name) else { return Known::Elsewhere };
+        let Some(asked) = Asked::of(name) else {
+            return if file.zone_above(name).is_some() { Known::Absent } else { Known::Elsewhere };
+        };
         if !self.may(client, &asked) {
             return Known::Refused;
         }
         match self.members.records(name, &asked) {
             Some(records) => Known::Records(records),
-            None if self.members.is_complete(&asked) => Known::Absent,
-            None => Known::Unsure,
+            None if !self.members.is_complete(&asked) => Known::Unsure,
+            None if file.is_branch(name) || self.members.is_branch(&asked) => {
+                Known::Records(Vec::new())
+            }
+            None => Known::Absent,
+        }
+    }
+
+    /// The SOA record for an answer that a name, or its record of a type, does not exist (RFC 2308, section 3).
+    fn absence(&self, name: &Name) -> Record {
+        let file = self.records.load();
+        match file.soa(name) {
+            Some(record @ Record { data: RData::SOA(soa), .. }) => {
+                let ttl = record.ttl.min(soa.minimum);
+                Record::from_rdata(record.name.clone(), ttl, record.data.clone())
+            }
+            _ if Asked::of(name).is_some() => soa(name.trim_to(1), members::TTL),
+            _ => soa(file.zone_above(name).unwrap_or_else(|| name.clone()), records::TTL),
         }
     }
 
@@ -227,6 +267,8 @@ impl<T: TopicsApi> Resolver<T> {
         self.upstream.as_ref().filter(|_| is_served)
     }
 
+    /// Adds the records of a name that is neither the file's nor the cluster's. The resolvers of glibc and Go do not
+    /// follow an alias themselves, so its target is resolved for every client: an operator has chosen it.
     async fn forward(
         &self,
         name: &Name,
@@ -234,27 +276,118 @@ impl<T: TopicsApi> Resolver<T> {
         client: SocketAddr,
         answer: &mut Message,
     ) -> ResponseCode {
-        let wanted = answer.metadata.recursion_desired;
-        let Some(upstream) = self.upstream_for(client.ip()).filter(|_| wanted) else {
-            // A client that got an alias can ask another server for its target.
-            let has_alias = !answer.answers.is_empty();
+        let has_alias = !answer.answers.is_empty();
+        let is_of_node = answer.answers.last().is_some_and(|alias| is_node(&alias.name));
+        let is_wanted = answer.metadata.recursion_desired || is_of_node;
+        let upstream =
+            if has_alias { self.upstream.as_ref() } else { self.upstream_for(client.ip()) };
+        // Nodes find each other by the machine's resolver, so that has the right address of a node.
+        let asks_machine = is_of_node || has_alias && is_wanted && upstream.is_none();
+        if asks_machine && kind.is_ip_addr() {
+            // Many machines know their own name by a loopback address, which is useless on others.
+            let is_for_others = is_of_node && !client.ip().to_canonical().is_loopback();
+            match self.ask_machine(name, kind, is_for_others, answer).await {
+                Ok(()) => return ResponseCode::NoError,
+                Err(_) if upstream.is_some() => {}
+                Err(error) if self.may_complain() => {
+                    warn!(self.logger, "the target of an alias has no address on this machine";
+                        "name" => %name, "error" => error,
+                        "advice" => "add it to the file dns.records, or set dns.upstream");
+                }
+                Err(_) => {}
+            }
+        }
+        let Some(upstream) = upstream.filter(|_| is_wanted) else {
+            // A resolver that got an alias can ask another server for its target.
             return if has_alias { ResponseCode::NoError } else { ResponseCode::Refused };
         };
         match upstream.ask(name, kind).await {
             Ok(found) => {
                 answer.answers.extend(found.answers);
                 answer.authorities = found.authorities;
-                found.code
+                found.metadata.response_code
             }
             Err(error) => {
-                let now = self.clock.monotonic();
-                let mut complained = self.complained.lock().unwrap_or_else(PoisonError::into_inner);
-                if complained.take(now, COMPLAIN_EVERY) {
+                if self.may_complain() {
                     warn!(self.logger, "the DNS server for all other names does not answer";
                         "error" => %error, "advice" => "check the setting dns.upstream");
                 }
                 ResponseCode::ServFail
             }
+        }
+    }
+
+    /// Adds the addresses of one type that the machine's resolver has for a name.
+    async fn ask_machine(
+        &self,
+        name: &Name,
+        kind: RecordType,
+        is_for_others: bool,
+        answer: &mut Message,
+    ) -> Result<(), String> {
+        let mut addresses = self.machine.addresses(name).await?;
+        addresses.retain(|address| !(is_for_others && address.is_loopback()));
+        if addresses.is_empty() {
+            return Err("it has only loopback addresses".into());
+        }
+        let record =
+            |address: IpAddr| Record::from_rdata(name.clone(), members::TTL, address.into());
+        let records = addresses.into_iter().map(record);
+        let wanted: Vec<Record> =
+            records.filter(|one: &Record| one.record_type() == kind).collect();
+        if wanted.is_empty() {
+            answer.add_authority(soa(name.clone(), members::TTL));
+        }
+        answer.answers.extend(wanted);
+        Ok(())
+    }
+
+    fn may_complain(&self) -> bool {
+        let mut complained = self.complained.lock().unwrap_or_else(PoisonError::into_inner);
+        complained.take(self.clock.monotonic(), COMPLAIN_EVERY)
+    }
+}
+
+fn is_node(name: &Name) -> bool {
+    matches!(Asked::of(name), Some(Asked::Node(_) | Asked::Broker(_)))
+}
+
+/// Gives a node that advertises a host name the addresses of that host in place of the alias: the target of an SRV
+/// record must not be an alias (RFC 2782), and other resolvers may not know the host. If the host was not found, the
+/// alias stays.
+fn without_alias_of_node(
+    answer: &mut Message,
+    kind: RecordType,
+    code: ResponseCode,
+) -> ResponseCode {
+    let is_alias = |record: &Record| record.record_type() == RecordType::CNAME;
+    let Some(at) = answer.answers.iter().position(|one| is_alias(one) && is_node(&one.name)) else {
+        return code;
+    };
+    let is_found = code == ResponseCode::NoError
+        && !(answer.authorities.is_empty() && answer.answers.iter().all(is_alias));
+    if [RecordType::CNAME, RecordType::ANY].contains(&kind) || kind.is_ip_addr() && !is_found {
+        return code;
+    }
+    let of_host = answer.answers.split_off(at);
+    let node = &of_host[0].name;
+    let addresses = of_host.iter().filter_map(|record| record.data.ip_addr());
+    let record = |address: IpAddr| Record::from_rdata(node.clone(), members::TTL, address.into());
+    answer.answers.extend(addresses.map(record));
+    answer.authorities.clear();
+    if answer.answers.len() == at {
+        answer.add_authority(soa(node.trim_to(1), members::TTL));
+    }
+    ResponseCode::NoError
+}
+
+/// Changes which of several addresses or services comes first, as most clients take the first one.
+fn rotate(records: &mut [Record], turn: u64) {
+    let is_same_set =
+        |a: &Record, b: &Record| a.record_type() == b.record_type() && a.name == b.name;
+    for set in records.chunk_by_mut(is_same_set) {
+        if matches!(set[0].data, RData::A(_) | RData::AAAA(_) | RData::SRV(_)) {
+            set.rotate_left((turn % set.len() as u64) as usize);
         }
     }
 }

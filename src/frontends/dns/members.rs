@@ -5,14 +5,14 @@ use crate::api::control::ControlApi;
 use crate::api::directory::DirectoryApi;
 use crate::api::topics::{NodeAt, TopicsApi};
 use crate::frontends::kafka::KAFKA_LABEL;
-use hickory_proto::rr::rdata::{CNAME, SRV};
+use hickory_proto::rr::rdata::{CNAME, SOA, SRV};
 use hickory_proto::rr::{Name, RData, Record};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// How long clients may keep these records, which change when a node fails (unit: seconds).
-const TTL: u32 = 5;
+pub const TTL: u32 = 5;
 const ZONE: &str = "duramen";
 
 /// What a name in the zone means.
@@ -30,6 +30,8 @@ pub enum Asked {
     Host(IpAddr),
     /// `_kafka._tcp.duramen.`: all nodes that serve Kafka's clients.
     Brokers,
+    /// `duramen.` itself.
+    Apex,
     /// There are names below this one.
     Branch,
     /// Nothing.
@@ -41,7 +43,7 @@ impl Asked {
     pub fn of(name: &Name) -> Option<Self> {
         let labels: Vec<_> = name.iter().map(String::from_utf8_lossy).collect();
         let (_, below) = labels.split_last().filter(|(zone, _)| zone.eq_ignore_ascii_case(ZONE))?;
-        let Some((kind, of)) = below.split_last() else { return Some(Self::Branch) };
+        let Some((kind, of)) = below.split_last() else { return Some(Self::Apex) };
         let of = of.join(".");
         Some(match kind.to_ascii_lowercase().as_str() {
             "node" | "kafka" | "topic" | "service" | "host" | "_tcp" if of.is_empty() => {
@@ -71,6 +73,7 @@ impl<T: TopicsApi> Members<T> {
     /// The records of a name; `None` if there is no such node or topic.
     pub fn records(&self, name: &Name, asked: &Asked) -> Option<Vec<Record>> {
         let data: Vec<RData> = match asked {
+            Asked::Apex => return Some(vec![soa(name.clone(), TTL)]),
             Asked::Branch => return Some(Vec::new()),
             Asked::Unknown => return None,
             Asked::Node(node) => self.named(node).filter_map(|node| host(&node.rpc_addr)).collect(),
@@ -94,6 +97,23 @@ impl<T: TopicsApi> Members<T> {
         let is_list = matches!(asked, Asked::Topic(_) | Asked::Brokers);
         let records = data.into_iter().map(|data| Record::from_rdata(name.clone(), TTL, data));
         (is_list || records.len() > 0).then(|| records.collect())
+    }
+
+    /// Whether there are names below this one, as `orders.v2.topic.duramen.` is below `v2.topic.duramen.`
+    pub fn is_branch(&self, asked: &Asked) -> bool {
+        let is_below = |name: &str, branch: &str| {
+            let mut ends = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
+            ends.any(|end| end.eq_ignore_ascii_case(branch))
+        };
+        match asked {
+            Asked::Node(branch) | Asked::Broker(branch) => {
+                self.nodes().any(|node| is_below(&node.name, branch))
+            }
+            Asked::Topic(branch) => {
+                self.control.catalogue().topics.keys().any(|name| is_below(name.as_str(), branch))
+            }
+            _ => false,
+        }
     }
 
     /// Whether this node knows all names of this kind. It learns them after its start.
@@ -130,6 +150,19 @@ impl<T: TopicsApi> Members<T> {
         let nodes = self.nodes().filter(|node| leaders.contains(&node.id));
         Some(nodes.filter_map(|node| service(&node, "node", &node.rpc_addr)).collect())
     }
+}
+
+/// Whether this is `duramen.`
+pub fn is_apex(name: &Name) -> bool {
+    name.iter().len() == 1 && name.iter().all(|label| label.eq_ignore_ascii_case(ZONE.as_bytes()))
+}
+
+/// A SOA record that says for how long clients may remember that a record does not exist. Its other numbers are
+/// for zone transfers, of which there are none.
+pub fn soa(zone: Name, ttl: u32) -> Record {
+    let contact = zone.prepend_label("hostmaster").unwrap_or_else(|_| zone.clone());
+    let data = SOA::new(zone.clone(), contact, 1, 3600, 600, 86_400, ttl);
+    Record::from_rdata(zone, ttl, RData::SOA(data))
 }
 
 /// The address of a host, or its name.
@@ -184,7 +217,8 @@ mod tests {
         assert_eq!(of("N1.example.Node.DURAMEN."), Some(Asked::Node("N1.example".into())));
         assert_eq!(of("orders.v2.topic.duramen."), Some(Asked::Topic("orders.v2".into())));
         assert_eq!(of("_Kafka._tcp.duramen."), Some(Asked::Brokers));
-        for branch in ["duramen.", "node.duramen.", "_tcp.duramen."] {
+        assert_eq!(of("Duramen."), Some(Asked::Apex));
+        for branch in ["node.duramen.", "_tcp.duramen."] {
             assert_eq!(of(branch), Some(Asked::Branch), "{branch}");
         }
         assert_eq!(of("_http._tcp.duramen."), Some(Asked::Unknown));

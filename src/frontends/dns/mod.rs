@@ -7,11 +7,13 @@
 //!    ├─ records.rs  the record file
 //!    ├─ members.rs  the names of nodes and topics
 //!    ├─ upstream.rs all other names: another server, and a cache
+//!    ├─ machine.rs  the targets of aliases, by this machine's own resolver
 //!    └─ faults.rs   rules that spoil answers, for tests of clients
 //! ```
 
 mod answer;
 mod faults;
+mod machine;
 mod members;
 mod records;
 mod serve;

@@ -3,6 +3,7 @@
 use super::PROTOCOL;
 use super::answer::{Resolver, Transport};
 use super::faults::DnsFaults;
+use super::machine::MachineResolver;
 use super::members::Members;
 use super::records::Records;
 use super::upstream::{Upstream, read_packet, write_packet};
@@ -11,7 +12,6 @@ use crate::api::directory::DirectoryApi;
 use crate::api::topics::TopicsApi;
 use crate::frontends::backend::Backend;
 use crate::frontends::calls::Calls;
-use crate::model::Seldom;
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
 use crate::net::listener::Admitted;
@@ -21,6 +21,7 @@ use arc_swap::ArcSwap;
 use slog::{Logger, debug};
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
@@ -127,13 +128,15 @@ impl<T: TopicsApi> DnsFrontend<T> {
             records: self.records,
             members: Members { topics, control: self.control, directory: self.directory },
             upstream: self.upstream.map(|addr| Upstream::new(addr, Arc::clone(&clock))),
+            machine: MachineResolver::default(),
             open_recursion: self.open_recursion,
+            answered: AtomicU64::new(0),
             faults: self.faults,
             usage: Mutex::new(QuotaUsage::new(QuotaLimits { requests, bytes: None })),
             authenticator,
             calls: Arc::new(Calls::new(instruments, &PROTOCOL)),
             clock,
-            complained: Mutex::new(Seldom::default()),
+            complained: Mutex::default(),
             logger,
         }
     }
