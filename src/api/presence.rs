@@ -4,6 +4,7 @@
 use crate::model::NodeId;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -90,13 +91,39 @@ pub trait Connections: Send + Sync + fmt::Debug {
     fn misses(&self, node: NodeId) -> bool;
 }
 
+/// A node that runs twice: one process has a copy of the other's data directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Duplicate {
+    /// The node's name.
+    pub name: String,
+    /// Where the two processes gossip.
+    pub gossip_addrs: [SocketAddr; 2],
+}
+
+impl Duplicate {
+    /// What an operator has to do.
+    pub const ADVICE: &str = "stop the one that runs on the copy; to add its machine to the \
+        cluster, start it with an empty --data-dir, a name of its own and --join";
+}
+
+impl fmt::Display for Duplicate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, gossip_addrs: [one, other] } = self;
+        write!(
+            f,
+            "node {name} runs twice, with the gossip addresses {one} and {other}: one has a copy \
+             of the other's data directory, as on a cloned machine"
+        )
+    }
+}
+
 /// Publishes the presence to its readers.
 #[derive(Debug, Clone)]
-pub struct PresenceBoard(Arc<watch::Sender<Arc<Presence>>>);
+pub struct PresenceBoard(Arc<watch::Sender<Arc<Presence>>>, watch::Sender<Vec<Duplicate>>);
 
 impl Default for PresenceBoard {
     fn default() -> Self {
-        Self(Arc::new(watch::channel(Arc::default()).0))
+        Self(Arc::new(watch::channel(Arc::default()).0), watch::channel(Vec::new()).0)
     }
 }
 
@@ -120,6 +147,16 @@ impl PresenceBoard {
     /// Follows the presence as it changes.
     pub fn watch(&self) -> watch::Receiver<Arc<Presence>> {
         self.0.subscribe()
+    }
+
+    /// Publishes which nodes run twice.
+    pub fn set_duplicates(&self, duplicates: Vec<Duplicate>) {
+        self.1.send_replace(duplicates);
+    }
+
+    /// The nodes that run twice.
+    pub fn duplicates(&self) -> Vec<Duplicate> {
+        self.1.borrow().clone()
     }
 
     /// How gossip sees a member; `None` if gossip does not know it.

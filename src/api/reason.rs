@@ -3,6 +3,8 @@
 /// Why a part of a node is in its present state. Ordered by severity, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
+    /// A node runs twice, once on a copy of its data directory.
+    DuplicateNode,
     /// It is out of service until an operator releases it.
     Quarantined,
     /// It has been handling one message for too long.
@@ -75,7 +77,8 @@ pub enum Reason {
 
 impl Reason {
     /// All reasons, the worst first.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
+        Self::DuplicateNode,
         Self::Quarantined,
         Self::Hung,
         Self::NoMajority,
@@ -115,6 +118,7 @@ impl Reason {
     /// The code by which programs identify it.
     pub const fn code(self) -> &'static str {
         match self {
+            Self::DuplicateNode => "duplicate_node",
             Self::Quarantined => "quarantined",
             Self::Hung => "hung",
             Self::NoMajority => "no_majority",

@@ -97,6 +97,7 @@ impl NodeExplainer {
             leaving: leaves.map(|me| progress(&catalogue, me)),
             policy: view.gate.rejects_all(),
             hidden_kafka: kafka,
+            duplicates: view.presence.duplicates(),
             elsewhere: elsewhere.collect(),
         }
     }

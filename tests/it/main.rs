@@ -14,6 +14,7 @@ mod controller;
 mod crash_reports;
 mod dns;
 mod dry_run;
+mod duplicates;
 mod edge;
 mod fault_domains;
 mod frontends;

@@ -3,6 +3,7 @@
 use super::rules::said;
 use super::{ElsewhereFacts, Explanation, Facts, PortFacts, Reason};
 use crate::api::control::Joining;
+use crate::api::presence::Duplicate;
 
 /// The actor that brings a node into its cluster, by its path below the node.
 const FORMATION: &str = "/controller/formation";
@@ -52,6 +53,12 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
         next: "they use the other nodes, and not the partitions that this one leads".into(),
         advice: "set kafka.addr to an address that they reach, or to none".into(),
         ..said(&path("/frontends/kafka"), Reason::Serving)
+    }));
+    found.extend(cluster.duplicates.iter().map(|duplicate| Explanation {
+        sentence: duplicate.to_string(),
+        next: "both can vote as the same node, so acknowledged records can be lost".into(),
+        advice: Duplicate::ADVICE.into(),
+        ..said(&path("/membership/gossip"), Reason::DuplicateNode)
     }));
     found.extend(facts.ports.iter().filter_map(|port| full(port, facts)));
     let leaderless = cluster.elsewhere.iter().filter(|there| there.leader.is_none());

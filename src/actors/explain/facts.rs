@@ -2,6 +2,7 @@
 
 use crate::api::control::Joining;
 use crate::api::partition::PartitionStatus;
+use crate::api::presence::Duplicate;
 use crate::api::readers::ReaderStatus;
 use crate::model::{NodeId, Timestamp};
 use crate::observe::{Complaint, Reading, Wait};
@@ -49,6 +50,8 @@ pub struct ClusterFacts {
     pub policy: Option<String>,
     /// Where Kafka's clients reach this node, if only those on its own machine do and others reach its gRPC port.
     pub hidden_kafka: Option<String>,
+    /// The nodes that run twice.
+    pub duplicates: Vec<Duplicate>,
     /// Partitions that this node has no replica of.
     pub elsewhere: Vec<ElsewhereFacts>,
 }

@@ -80,7 +80,8 @@ struct State {
     connections: [TokenBucket; 2],
     lines: TokenBucket,
     unlogged: u64,
-    nodes: BTreeMap<Id, SocketAddr>,
+    /// The last two addresses of each node. One that runs twice is heard from both.
+    nodes: BTreeMap<Id, [SocketAddr; 2]>,
     askers: BTreeMap<SocketAddr, usize>,
 }
 
@@ -165,7 +166,7 @@ impl Gate {
     fn has_turn(&self, from: SocketAddr) -> bool {
         let now = self.clock.monotonic();
         let mut state = self.state();
-        let is_known = state.nodes.values().any(|known| *known == from);
+        let is_known = state.nodes.values().flatten().any(|known| *known == from);
         state.packets[usize::from(is_known)].allow(now)
     }
 
@@ -173,7 +174,7 @@ impl Gate {
     pub fn takes_connection(&self, from: IpAddr) -> bool {
         let now = self.clock.monotonic();
         let mut state = self.state();
-        let is_known = state.nodes.values().any(|known| known.ip() == from);
+        let is_known = state.nodes.values().flatten().any(|known| known.ip() == from);
         state.connections[usize::from(is_known)].allow(now)
     }
 
@@ -195,7 +196,7 @@ impl Gate {
             return true;
         }
         let mut state = self.state();
-        if state.nodes.values().any(|known| *known == to) {
+        if state.nodes.values().flatten().any(|known| *known == to) {
             return true;
         }
         let left = state.askers.get_mut(&to).map(|left| (left.checked_sub(len), left));
@@ -215,7 +216,9 @@ impl Gate {
     pub fn admit(&self, id: &Id, address: SocketAddr) -> Result<(), TooMany> {
         let mut state = self.state();
         if let Some(known) = state.nodes.get_mut(id) {
-            *known = address;
+            if known[0] != address {
+                *known = [address, known[0]];
+            }
             return Ok(());
         }
         let is_member = || {
@@ -230,7 +233,7 @@ impl Gate {
             self.refuse(GossipRefused::Nodes, address);
             return Err(TooMany);
         }
-        state.nodes.insert(id.clone(), address);
+        state.nodes.insert(id.clone(), [address; 2]);
         Ok(())
     }
 

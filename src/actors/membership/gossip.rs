@@ -6,13 +6,15 @@
 //! minute. And nobody sees panics in memberlist's tasks, so [`super::panics`] counts them.
 
 use super::MembershipOptions;
+use super::duplicates::{CONFLICTS_MAX, Conflict};
 use super::gate::{Gate, Id, TooMany, label};
 use super::meta::Meta;
 use super::transport::{Gated, GatedOptions};
 use futures_util::FutureExt;
 use memberlist::Memberlist;
 use memberlist::delegate::{
-    AliveDelegate, CompositeDelegate, EventDelegate, MergeDelegate, NodeDelegate, VoidDelegate,
+    AliveDelegate, CompositeDelegate, ConflictDelegate, EventDelegate, MergeDelegate, NodeDelegate,
+    VoidDelegate,
 };
 use memberlist::proto::{MaybeResolvedAddress, Meta as MetaBytes, NodeState, SecretKey};
 use std::collections::BTreeSet;
@@ -56,7 +58,7 @@ impl Pace {
 
 type Node = NodeState<Id, SocketAddr>;
 type Void = VoidDelegate<Id, SocketAddr>;
-type Delegates = CompositeDelegate<Id, SocketAddr, Ears, Void, Ears, Ears, Ears, Void>;
+type Delegates = CompositeDelegate<Id, SocketAddr, Ears, Ears, Ears, Ears, Ears, Void>;
 type List = Memberlist<Gated, Delegates>;
 
 /// The callbacks for memberlist, which calls them on its own tasks.
@@ -70,6 +72,8 @@ struct Shared {
     meta: Mutex<Vec<u8>>,
     /// The newest generation of this node that others know, perhaps from before this start.
     generation_heard: AtomicU64,
+    /// Those heard of since they were last taken.
+    conflicts: Mutex<BTreeSet<Conflict>>,
     /// Called when anything has changed.
     noticed: Box<dyn Fn() + Send + Sync>,
 }
@@ -81,6 +85,20 @@ impl AliveDelegate for Ears {
 
     async fn notify_alive(&self, peer: Arc<Node>) -> Result<(), TooMany> {
         self.0.gate.admit(peer.id(), *peer.address())
+    }
+}
+
+impl ConflictDelegate for Ears {
+    type Id = Id;
+    type Address = SocketAddr;
+
+    async fn notify_conflict(&self, known: Arc<Node>, other: Arc<Node>) {
+        let mut gossip_addrs = [*known.address(), *other.address()];
+        gossip_addrs.sort_unstable();
+        let mut conflicts = self.0.conflicts.lock().unwrap_or_else(PoisonError::into_inner);
+        if conflicts.len() < CONFLICTS_MAX {
+            conflicts.insert(Conflict { uuid: known.id().to_string(), gossip_addrs });
+        }
     }
 }
 
@@ -159,11 +177,13 @@ impl Gossip {
             gate: Arc::clone(&gate),
             meta: Mutex::new(meta),
             generation_heard: AtomicU64::new(0),
+            conflicts: Mutex::default(),
             noticed,
         });
         let ears = Ears(Arc::clone(&shared));
         let delegates = CompositeDelegate::<Id, SocketAddr>::new()
             .with_alive_delegate(ears.clone())
+            .with_conflict_delegate(ears.clone())
             .with_event_delegate(ears.clone())
             .with_merge_delegate(ears.clone())
             .with_node_delegate(ears);
@@ -180,6 +200,18 @@ impl Gossip {
     /// The newest generation of this node that others have reported; 0 for none.
     pub fn generation_heard(&self) -> u64 {
         self.shared.generation_heard.load(Ordering::Relaxed)
+    }
+
+    /// The nodes that were reported at a second address since the last call.
+    pub fn take_conflicts(&self) -> BTreeSet<Conflict> {
+        std::mem::take(&mut self.shared.conflicts.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Whether this node, and no other one, answers a probe at this address.
+    pub async fn answers(&self, uuid: &str, address: SocketAddr) -> bool {
+        let Ok(id) = Id::new(uuid) else { return false };
+        let is_me = uuid == self.shared.uuid && address == self.addr();
+        is_me || self.list.ping(memberlist::proto::Node::new(id, address)).await.is_ok()
     }
 
     /// All nodes that are known, including this one.

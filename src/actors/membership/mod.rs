@@ -6,6 +6,7 @@
 //! peer that does not answer) are retried after growing pauses. A node serves its records without gossip.
 
 mod discovery;
+mod duplicates;
 mod frame;
 mod gate;
 mod gossip;
@@ -226,6 +227,9 @@ impl MembershipActor {
         if let Some(group) = self.options.multicast {
             self.discover(group, gossip.addr(), context);
         }
+        let (board, logger) = (self.board.clone(), self.seat.logger().clone());
+        let watching = duplicates::watch(gossip, board, self.options.pace.look, logger);
+        context.spawn(watching.into_actor(self));
         self.survey(context);
     }
 

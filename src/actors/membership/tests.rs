@@ -232,6 +232,30 @@ async fn a_member_without_its_catalogue_is_found_by_what_its_directory_says_of_i
 }
 
 #[tokio::test]
+async fn a_node_is_a_duplicate_only_while_it_answers_at_two_addresses() {
+    let seed = start(plan("a", &[]));
+    let join = [seed.addr().await];
+    let lost = start(plan("b", &join));
+    seed.sees_alive(&["a", "b"]).await;
+    // It comes back at a new address before it is missed.
+    let old = lost.addr().await;
+    lost.kill();
+    let _not_reused = UdpSocket::bind(old);
+    let moved = start(plan("b", &join));
+    let new = moved.addr().await;
+    until("it is seen there", || seed.board.now()["b"].gossip_addr == new).await;
+    for node in [&seed, &moved] {
+        assert!(!node.lines.0.lock().unwrap().iter().any(|line| line.contains("runs twice")));
+    }
+
+    let copy = start(plan("b", &join));
+    until("the copy is reported", || !seed.board.duplicates().is_empty()).await;
+    copy.kill();
+    seed.lines.logged("a node no longer runs twice").await;
+    until("the report has ended", || seed.board.duplicates().is_empty()).await;
+}
+
+#[tokio::test]
 async fn who_says_farewell_has_left_and_was_not_lost() {
     let one = start(plan("a", &[]));
     let two = start(plan("b", &[one.addr().await]));

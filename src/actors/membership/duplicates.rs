@@ -1,0 +1,93 @@
+//! Finds nodes that run twice, on a data directory and on a copy of it.
+//!
+//! Gossip also reports a node at two addresses when it has restarted at a new one. So a conflict counts only once
+//! the node answers probes at both.
+
+use super::gossip::Gossip;
+use crate::api::presence::{Duplicate, PresenceBoard};
+use futures_util::future::{join, join_all};
+use slog::{Logger, error, info};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Conflicts that are probed at a time. Gossip reports further ones again.
+pub const CONFLICTS_MAX: usize = 16;
+/// A conflict is over after so many rounds in a row in which one address did not answer.
+const MISSES_MAX: u32 = 10;
+/// A duplicate is logged again after so many rounds in which both answered.
+const REPEAT_AFTER: u32 = 60;
+
+/// A node that gossip has reported at two addresses.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Conflict {
+    pub uuid: String,
+    /// Sorted.
+    pub gossip_addrs: [SocketAddr; 2],
+}
+
+/// How the rounds of probes of a conflict went.
+#[derive(Debug, Default)]
+struct Rounds {
+    answered: u32,
+    missed_in_a_row: u32,
+}
+
+/// Probes the conflicts with a pause between rounds, and logs and publishes the duplicates.
+pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, logger: Logger) {
+    let mut conflicts: BTreeMap<Conflict, Rounds> = BTreeMap::new();
+    let duplicate = |Conflict { uuid, gossip_addrs }: &Conflict| {
+        let name = board.now().get(uuid).map(|present| present.name.clone());
+        let name = name.unwrap_or_else(|| uuid.escape_debug().to_string());
+        Duplicate { name, gossip_addrs: *gossip_addrs }
+    };
+    loop {
+        tokio::time::sleep(pause).await;
+        for conflict in gossip.take_conflicts() {
+            if conflicts.len() < CONFLICTS_MAX {
+                conflicts.entry(conflict).or_default();
+            }
+        }
+        let answers = join_all(conflicts.keys().map(|one| both_answer(&gossip, one))).await;
+        for ((conflict, rounds), is_answered) in conflicts.iter_mut().zip(answers) {
+            if !is_answered {
+                rounds.missed_in_a_row += 1;
+                continue;
+            }
+            if rounds.answered.is_multiple_of(REPEAT_AFTER) {
+                error!(logger, "{}", duplicate(conflict); "advice" => Duplicate::ADVICE);
+                tell_twin(&gossip, conflict).await;
+            }
+            *rounds = Rounds { answered: rounds.answered.saturating_add(1), missed_in_a_row: 0 };
+        }
+        conflicts.retain(|conflict, rounds| {
+            let is_over = rounds.missed_in_a_row >= MISSES_MAX;
+            if is_over && rounds.answered > 0 {
+                info!(logger, "a node no longer runs twice"; "name" => duplicate(conflict).name);
+            }
+            !is_over
+        });
+        let confirmed = conflicts.iter().filter(|(_, rounds)| rounds.answered > 0);
+        board.set_duplicates(confirmed.map(|(conflict, _)| duplicate(conflict)).collect());
+    }
+}
+
+async fn both_answer(
+    gossip: &Gossip,
+    Conflict { uuid, gossip_addrs: [one, other] }: &Conflict,
+) -> bool {
+    join(gossip.answers(uuid, *one), gossip.answers(uuid, *other)).await == (true, true)
+}
+
+/// If this node is one of the two, lets the other one know: other nodes do not pass on the second address.
+async fn tell_twin(gossip: &Gossip, conflict: &Conflict) {
+    let me = gossip.addr();
+    let twin = match conflict.gossip_addrs {
+        [one, other] if one == me => other,
+        [one, other] if other == me => one,
+        _ => return,
+    };
+    // If that fails, it is tried again with the next line in the log.
+    let _ = gossip.reach(&twin.to_string()).await;
+}
