@@ -1,7 +1,8 @@
 //! Forwards append requests to the node that leads their partition. A forwarded request is marked,
 //! and is not forwarded again. One stream to each node carries the requests of all clients, in order.
 
-use crate::api::partition::{Ack, AckSender, LeaderHint, PendingAck, ProduceError, SequenceFault};
+use super::refusal::produce_error;
+use crate::api::partition::{Ack, AckSender, LeaderHint, PendingAck, ProduceError};
 use crate::guards::tls::ClientTls;
 use crate::model::{NodeId, Offset, Timestamp};
 use crate::wire::convert::durability_from_wire;
@@ -16,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Endpoint;
-use tonic::{Code, Request, Streaming};
+use tonic::{Request, Streaming};
 
 /// The metadata key that marks a call whose requests were forwarded.
 pub(super) const FORWARDED: &str = "duramen-forwarded";
@@ -30,7 +31,8 @@ const OUTSTANDING_MAX: usize = 256;
 pub(super) const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// A connection without requests is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// When to retry after an error of forwarding.
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The largest answer: they hold numbers and a sentence.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
@@ -192,7 +194,7 @@ async fn open(address: &str, inner: &Inner) -> Result<Opened, String> {
 /// Turns a leader's answer back into the result that the leader's front end had.
 fn outcome(response: pb::ProduceResponse) -> Result<Ack, ProduceError> {
     if let Some(error) = response.error {
-        return Err(refusal(error));
+        return Err(produce_error(error));
     }
     let Some(durability) = durability_from_wire(response.durability) else {
         let message = "the leader's answer does not say how safe the records are".into();
@@ -204,37 +206,4 @@ fn outcome(response: pb::ProduceResponse) -> Result<Ack, ProduceError> {
         timestamp: Timestamp(response.timestamp_ms),
         durability,
     })
-}
-
-fn refusal(error: pb::Error) -> ProduceError {
-    let pb::Error { code, message, retry_after_ms, definite, leader, producer_unknown } = error;
-    let retry_after = match retry_after_ms {
-        0 => RETRY_AFTER,
-        millis => Duration::from_millis(millis.into()),
-    };
-    let code = Code::from(code);
-    if !definite {
-        return match code {
-            Code::DeadlineExceeded => ProduceError::Deadline,
-            _ => ProduceError::Unknown { message },
-        };
-    }
-    if let Some(pb::Leader { node, rpc_addr, term }) = leader {
-        let hint = LeaderHint { node: NodeId(node), rpc_addr, term: crate::model::Term(term) };
-        return ProduceError::NotLeader { message, leader: (node > 0).then_some(hint) };
-    }
-    match code {
-        Code::InvalidArgument => ProduceError::Invalid { message },
-        Code::PermissionDenied | Code::Unauthenticated => ProduceError::Denied { message },
-        Code::FailedPrecondition => {
-            let fault =
-                if producer_unknown { SequenceFault::Forgotten } else { SequenceFault::Gap };
-            ProduceError::Sequence { message, fault }
-        }
-        Code::ResourceExhausted if retry_after_ms == 0 => ProduceError::DiskFull { message },
-        Code::ResourceExhausted => ProduceError::Overloaded { message, retry_after },
-        Code::Unavailable if retry_after_ms == 0 => ProduceError::Quarantined { message },
-        // This includes a topic that the leader does not know yet, or no longer knows.
-        _ => ProduceError::Restarting { message, retry_after },
-    }
 }

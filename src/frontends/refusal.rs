@@ -1,6 +1,10 @@
 //! Why a request was refused, the same for every protocol. gRPC sends it as a call's status, or as an `error`
 //! within a stream; HTTP has a status for each code.
 
+mod forwarded;
+
+pub(super) use forwarded::produce_error;
+
 use crate::access::Denied;
 use crate::api::control::ControlError;
 use crate::api::groups::GroupError;
@@ -16,6 +20,7 @@ use crate::net::request_body::{self, BodyError};
 use crate::observe::metrics::Outcome;
 use crate::wire::convert::leader_keys;
 use crate::wire::pb::duramen::v1 as pb;
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -41,21 +46,20 @@ pub fn to_pb(leader: LeaderHint) -> pb::Leader {
 pub struct Refusal {
     pub(super) code: Code,
     /// A code for programs, more precise than `code` (`google.rpc.ErrorInfo.reason`).
-    pub(super) reason: &'static str,
+    pub(super) reason: Cow<'static, str>,
     pub(super) message: String,
     pub(super) retry_after: Option<Duration>,
     definite: bool,
     /// The leader that accepts the request.
     pub leader: Option<LeaderHint>,
-    /// See `pb::Error`.
-    producer_unknown: bool,
+    /// Why a batch of an idempotent producer is not its next one.
+    fault: Option<SequenceFault>,
 }
 
 impl Refusal {
     fn new(code: Code, reason: &'static str, message: impl Into<String>) -> Self {
-        let message = message.into();
-        let (retry_after, definite, leader, producer_unknown) = (None, true, None, false);
-        Self { code, reason, message, retry_after, definite, leader, producer_unknown }
+        let (reason, message) = (reason.into(), message.into());
+        Self { code, reason, message, retry_after: None, definite: true, leader: None, fault: None }
     }
 
     /// The request is invalid.
@@ -143,22 +147,6 @@ impl Refusal {
         Self { retry_after, ..Self::new(Code::Unavailable, "UNAVAILABLE", message) }
     }
 
-    /// The refusal of the leader that a request was forwarded to.
-    pub fn of_leader(status: Status) -> Self {
-        let reason = match status.code() {
-            Code::InvalidArgument => "INVALID",
-            Code::NotFound => "NOT_FOUND",
-            Code::PermissionDenied => DENIED,
-            Code::FailedPrecondition => "NOT_NOW",
-            Code::ResourceExhausted => "OVERLOADED",
-            Code::Unavailable => return Self::unavailable(status.message()),
-            _ => "FAILED",
-        };
-        let definite = outcome_of(status.code()) != Outcome::Failed;
-        let retry_after = status.get_details_retry_info().and_then(|info| info.retry_delay);
-        Self { definite, retry_after, ..Self::new(status.code(), reason, status.message()) }
-    }
-
     /// The reason, for people.
     pub fn message(&self) -> &str {
         &self.message
@@ -198,7 +186,9 @@ impl Refusal {
             retry_after_ms,
             definite: self.definite,
             leader,
-            producer_unknown: self.producer_unknown,
+            producer_unknown: self.fault == Some(SequenceFault::Forgotten),
+            producer_fenced: self.fault == Some(SequenceFault::Fenced),
+            reason: self.reason.into_owned(),
         }
     }
 }
@@ -255,14 +245,12 @@ impl From<ProduceError> for Refusal {
         };
         let message = error.to_string();
         let (retry_after, definite) = (error.retry_after(), error.is_definite());
-        let producer_unknown =
-            matches!(&error, ProduceError::Sequence { fault: SequenceFault::Forgotten, .. });
-        let leader = match error {
-            ProduceError::NotLeader { leader, .. } => leader,
-            _ => None,
+        let (leader, fault) = match error {
+            ProduceError::NotLeader { leader, .. } => (leader, None),
+            ProduceError::Sequence { fault, .. } => (None, Some(fault)),
+            _ => (None, None),
         };
-        let refusal = Self::new(code, reason, message);
-        Self { retry_after, definite, leader, producer_unknown, ..refusal }
+        Self { retry_after, definite, leader, fault, ..Self::new(code, reason, message) }
     }
 }
 

@@ -131,7 +131,7 @@ impl IntoResponse for HttpError {
 
 impl From<Refusal> for HttpError {
     fn from(refusal: Refusal) -> Self {
-        let status = match (refusal.reason, refusal.code) {
+        let status = match (&*refusal.reason, refusal.code) {
             ("TOO_LARGE", _) => StatusCode::PAYLOAD_TOO_LARGE,
             ("DISK_FULL", _) => StatusCode::INSUFFICIENT_STORAGE,
             ("ELSEWHERE", _) => StatusCode::MISDIRECTED_REQUEST,

@@ -32,8 +32,7 @@ fn answer(request: &pb::ProduceRequest) -> Result<pb::ProduceResponse, Status> {
             message: "no".into(),
             retry_after_ms,
             definite: true,
-            leader: None,
-            producer_unknown: false,
+            ..Default::default()
         }),
         ..Default::default()
     };

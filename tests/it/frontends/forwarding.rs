@@ -145,6 +145,9 @@ async fn a_refusal_of_the_leader_comes_back_in_its_own_words() {
             ProduceError::Overloaded { message: message.clone(), retry_after },
             Code::ResourceExhausted,
         ),
+        (ProduceError::TooLarge { message: message.clone() }, Code::InvalidArgument),
+        (ProduceError::ReadOnly { message: message.clone() }, Code::FailedPrecondition),
+        (ProduceError::Stopped { message: message.clone() }, Code::Unavailable),
         (ProduceError::DiskFull { message: message.clone() }, Code::ResourceExhausted),
         (ProduceError::Quarantined { message: message.clone() }, Code::Unavailable),
         (ProduceError::Unknown { message: message.clone() }, Code::Unknown),
@@ -154,6 +157,9 @@ async fn a_refusal_of_the_leader_comes_back_in_its_own_words() {
         assert_eq!((status.code(), status.message()), (code, "slow down"));
         let info = status.get_details_error_info().unwrap();
         assert_eq!(info.metadata["definite"], error.is_definite().to_string());
+        leader.partition.refuse_next(error.clone());
+        let direct = leader.duramen().await.produce_once(produce("log", 0, 1)).await.unwrap_err();
+        assert_eq!(info.reason, direct.get_details_error_info().unwrap().reason);
         let pause = status.get_details_retry_info().and_then(|info| info.retry_delay);
         assert_eq!(pause, error.retry_after());
         // The leader's stream refuses further requests until its pause is over.

@@ -219,7 +219,7 @@ impl Scripted {
                 retry_after_ms,
                 definite,
                 leader,
-                producer_unknown: false,
+                ..Default::default()
             });
             let correlation_id = request.correlation_id;
             Reaction::Answer(pb::ProduceResponse { correlation_id, error, ..Default::default() })
