@@ -235,7 +235,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "segment",
         "\
-  duramen segment verify duramen-data/partitions/log/0
+  duramen segment verify duramen-data
   duramen segment dump duramen-data --records",
     ),
     (

@@ -1,5 +1,7 @@
 //! `duramen segment`: prints and checks the files of a log, without a node. Read-only.
 
+mod verify;
+
 use super::consume::format::Format;
 use super::path::path;
 use super::stdout::{self, settle};
@@ -8,7 +10,7 @@ use crate::log::LogError;
 use crate::log::batch::{BatchLimits, records};
 use crate::log::disk::RealDisk;
 use crate::log::frame::FrameKind;
-use crate::log::inspect::{self, DumpedFrame, StoreReport, Tail};
+use crate::log::inspect::{self, DumpedFrame};
 use crate::model::{Offset, Record};
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -31,7 +33,7 @@ pub struct SegmentArgs {
 enum SegmentCommand {
     /// Print the frames of a log, up to the first damaged one.
     Dump {
-        /// A store file, the directory of a log, or a data directory.
+        /// A store file, the directory of a log, or a data directory for its topic `log`.
         #[arg(value_parser = path())]
         path: PathBuf,
         /// Print one JSON object per frame.
@@ -41,8 +43,8 @@ enum SegmentCommand {
         #[arg(long)]
         records: bool,
     },
-    /// Check all checksums of a log, and that its files match. While a node writes to the log, its
-    /// end can look incomplete.
+    /// Check all checksums of a log, or of all logs of a data directory, and that their files match.
+    /// While a node writes to a log, its end can look incomplete.
     Verify {
         /// A store file, the directory of a log, or a data directory.
         #[arg(value_parser = path())]
@@ -57,7 +59,7 @@ enum SegmentCommand {
 pub fn run(args: SegmentArgs) -> Result<(), Failure> {
     match args.command {
         SegmentCommand::Dump { path, json, records } => dump(&resolve(path), json, records),
-        SegmentCommand::Verify { path, json } => verify(&resolve(path), json),
+        SegmentCommand::Verify { path, json } => verify::run(&path, json),
     }
 }
 
@@ -192,90 +194,6 @@ fn each_record(
     Ok(())
 }
 
-fn verify(path: &Path, as_json: bool) -> Result<(), Failure> {
-    let reports = inspect::verify(&RealDisk, path).map_err(|error| unreadable(&error))?;
-    let mut text = String::new();
-    for report in &reports {
-        let line = if as_json { report_json(report) } else { report_text(report) };
-        text.push_str(&line);
-        text.push('\n');
-    }
-    stdout::write_text(&text)?;
-    verdict(&reports)
-}
-
-/// The name of a tail, and its reason.
-fn tail(report: &StoreReport) -> (&'static str, String) {
-    match &report.tail {
-        Tail::End => ("whole", String::new()),
-        Tail::Torn { reason } => ("torn", reason.clone()),
-        Tail::Corrupt { reason } => ("corrupt", reason.clone()),
-        Tail::UnknownVersion { found } => ("unknown", format!("frame version {found}")),
-    }
-}
-
-fn report_text(report: &StoreReport) -> String {
-    let (verdict, reason) = tail(report);
-    let index = if report.index_is_right { "" } else { ", index to be rebuilt" };
-    let place = match verdict {
-        "whole" => String::new(),
-        _ => format!(" behind byte {}: {reason}", report.end_bytes),
-    };
-    format!(
-        "{} {verdict}{place}: offsets {}..{}, {} records in {} batches in {} frames, {} of {} \
-         bytes{index}",
-        file_name(&report.path),
-        report.base,
-        report.next,
-        report.records,
-        report.batches,
-        report.frames,
-        report.end_bytes,
-        report.file_bytes,
-    )
-}
-
-fn report_json(report: &StoreReport) -> String {
-    let (verdict, reason) = tail(report);
-    json!({
-        "file": report.path.display().to_string(),
-        "verdict": verdict,
-        "reason": reason,
-        "base_offset": report.base.0,
-        "next_offset": report.next.0,
-        "records": report.records,
-        "batches": report.batches,
-        "frames": report.frames,
-        "first_index": report.entries.map(|(first, _)| first.0),
-        "last_index": report.entries.map(|(_, last)| last.0),
-        "end_bytes": report.end_bytes,
-        "file_bytes": report.file_bytes,
-        "index_is_right": report.index_is_right,
-    })
-    .to_string()
-}
-
-/// A crash leaves a torn end, which recovery cuts off. Damage to durable data is a failure.
-fn verdict(reports: &[StoreReport]) -> Result<(), Failure> {
-    let damaged = |report: &&StoreReport| {
-        matches!(report.tail, Tail::Corrupt { .. } | Tail::UnknownVersion { .. })
-    };
-    let Some(report) = reports.iter().find(damaged) else { return Ok(()) };
-    let (_, reason) = tail(report);
-    let error = format!("{} is damaged", report.path.display());
-    if matches!(report.tail, Tail::UnknownVersion { .. }) {
-        return Err(Failure::new(Class::Config, error)
-            .cause(reason)
-            .advice("a newer version of duramen wrote it: use that version"));
-    }
-    Err(Failure::new(Class::Io, error)
-        .cause(format!("behind byte {}: {reason}", report.end_bytes))
-        .advice(
-            "copy the directory before anything else; `duramen segment dump` prints the undamaged \
-             part",
-        ))
-}
-
 fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned()
 }
@@ -283,47 +201,6 @@ fn file_name(path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::RaftIndex;
-
-    fn report(tail: Tail) -> StoreReport {
-        StoreReport {
-            path: "d/00000000000000000000.store".into(),
-            base: Offset(0),
-            file_bytes: 4096,
-            end_bytes: 900,
-            frames: 2,
-            batches: 2,
-            records: 10,
-            entries: Some((RaftIndex(1), RaftIndex(2))),
-            next: Offset(10),
-            tail,
-            index_is_right: false,
-        }
-    }
-
-    #[test]
-    fn a_torn_end_is_told_and_is_no_failure() {
-        let report = report(Tail::Torn { reason: "a short frame".into() });
-        assert_eq!(
-            report_text(&report),
-            "00000000000000000000.store torn behind byte 900: a short frame: offsets 0..10, 10 \
-             records in 2 batches in 2 frames, 900 of 4096 bytes, index to be rebuilt"
-        );
-        assert_eq!(verdict(&[report]), Ok(()));
-    }
-
-    #[test]
-    fn damage_is_a_failure_that_names_the_place() {
-        let reports =
-            [report(Tail::End), report(Tail::Corrupt { reason: "a wrong checksum".into() })];
-        let failure = verdict(&reports).unwrap_err();
-        assert_eq!(failure.class, Class::Io);
-        assert_eq!(failure.cause.as_deref(), Some("behind byte 900: a wrong checksum"));
-        let object: serde_json::Value = serde_json::from_str(&report_json(&reports[1])).unwrap();
-        assert_eq!((&object["verdict"], &object["last_index"]), (&"corrupt".into(), &2.into()));
-        let later = verdict(&[report(Tail::UnknownVersion { found: 9 })]).unwrap_err();
-        assert_eq!(later.class, Class::Config);
-    }
 
     #[test]
     fn a_data_directory_stands_for_its_log() {

@@ -273,6 +273,43 @@ fn a_rotten_byte_in_the_log_quarantines_it_and_changes_no_file() {
     assert!(!verify.status.success(), "verify sees it too");
 }
 
+#[test]
+fn verify_checks_every_log_of_a_data_directory_and_names_the_damaged_ones() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Binary::start(directory.path());
+    let command = |line: &str, input: &[u8]| {
+        let arguments: Vec<&str> = line.split(' ').chain(["--rpc-addr", &node.rpc]).collect();
+        let output = run(&arguments, input);
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    };
+    command("topic create orders --partitions 3", b"");
+    for partition in 0..3 {
+        command(&format!("produce orders --partition {partition}"), b"an order\n");
+    }
+    assert!(node.stop("TERM").success());
+    let verify = || run(&["segment", "verify", directory.path().to_str().unwrap()], b"");
+    let whole = verify();
+    assert!(whole.status.success(), "{whole:?}");
+    let listed = String::from_utf8(whole.stdout).unwrap();
+    for log in ["controller/", "partitions/log/0/", "partitions/orders/2/"] {
+        assert!(listed.lines().any(|line| line.starts_with(log)), "{log} in {listed}");
+    }
+
+    let store = |partition: u32| {
+        directory.path().join(format!("partitions/orders/{partition}/{:020}.store", 0))
+    };
+    let mut bytes = std::fs::read(store(0)).unwrap();
+    let value = bytes.windows(8).position(|part| part == b"an order").unwrap();
+    bytes[value] ^= 0x10;
+    std::fs::write(store(0), bytes).unwrap();
+    std::fs::remove_file(store(2)).unwrap();
+    let damaged = verify();
+    let said = String::from_utf8(damaged.stderr).unwrap();
+    assert_eq!(damaged.status.code(), Some(74), "{said}");
+    let named = [0, 1, 2].map(|partition| said.contains(&format!("orders/{partition}")));
+    assert_eq!(named, [true, false, true], "{said}");
+}
+
 /// Goal: a start that cannot work fails with the right exit code and message, and changes nothing.
 #[test]
 fn a_node_that_cannot_start_says_why_and_what_to_try() {

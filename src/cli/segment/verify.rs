@@ -1,0 +1,237 @@
+//! `duramen segment verify`: checks a store file, a log, or all logs of a data directory.
+
+use super::{file_name, unreadable};
+use crate::cli::stdout;
+use crate::cli::{Class, Failure};
+use crate::log::disk::{Disk, RealDisk};
+use crate::log::inspect::{self, StoreReport, Tail};
+use crate::log::{LogError, producers};
+use crate::model::{RaftIndex, with_causes};
+use serde_json::json;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+/// Where a data directory keeps the log of the catalogue …
+const CONTROLLER: &str = "controller";
+/// … and those of the topics, each in `TOPIC/NUMBER`.
+const PARTITIONS: &str = "partitions";
+const ADVICE_DAMAGED: &str =
+    "copy the directory before anything else; `duramen segment dump` prints the undamaged part";
+const ADVICE_NEWER: &str = "a newer version of duramen wrote it: use that version";
+
+/// Prints a line for each store file. Blocks.
+pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
+    if [CONTROLLER, PARTITIONS].iter().any(|name| path.join(name).is_dir()) {
+        return all_logs(path, as_json);
+    }
+    let reports = inspect::verify(&RealDisk, path).map_err(|error| unreadable(&error))?;
+    print(&reports, as_json, file_name)?;
+    verdict(&reports)
+}
+
+/// Goes on after a damaged log, and names all of them at the end.
+fn all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
+    let name = |path: &Path| path.strip_prefix(data_dir).unwrap_or(path).display().to_string();
+    let logs = logs_in(data_dir)?;
+    let mut failed = Vec::new();
+    for log in &logs {
+        let checked = match check(log) {
+            Ok(reports) => {
+                print(&reports, as_json, name)?;
+                verdict(&reports)
+            }
+            Err(error) => {
+                let reason = with_causes(&error);
+                let file = log.display().to_string();
+                let line = match as_json {
+                    true => {
+                        json!({"file": file, "verdict": "corrupt", "reason": reason}).to_string()
+                    }
+                    false => format!("{} corrupt: {reason}", name(log)),
+                };
+                stdout::write_text(&format!("{line}\n"))?;
+                let is_newer = matches!(error, LogError::UnknownVersion { .. });
+                let class = if is_newer { Class::Config } else { Class::Io };
+                Err(Failure::new(class, file).cause(reason))
+            }
+        };
+        failed.extend(checked.err().map(|failure| (name(log), failure)));
+    }
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let causes = failed.iter().map(|(log, failure)| {
+        format!("{log}: {}", failure.cause.as_deref().unwrap_or(&failure.error))
+    });
+    let causes = causes.collect::<Vec<_>>().join("\n");
+    let (class, state, advice) = match failed.iter().any(|(_, failure)| failure.class == Class::Io)
+    {
+        true => (Class::Io, "damaged", ADVICE_DAMAGED),
+        false => (Class::Config, "unreadable", ADVICE_NEWER),
+    };
+    let error =
+        format!("{state} logs in {}: {} of {}", data_dir.display(), failed.len(), logs.len());
+    Err(Failure::new(class, error).cause(causes).advice(advice))
+}
+
+/// The directories of all logs of a data directory.
+fn logs_in(data_dir: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let mut logs = Vec::from_iter(Some(data_dir.join(CONTROLLER)).filter(|log| log.is_dir()));
+    for topic in directories_in(&data_dir.join(PARTITIONS))? {
+        logs.extend(directories_in(&topic)?);
+    }
+    Ok(logs)
+}
+
+fn directories_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let paths = |entries: std::fs::ReadDir| entries.map(|entry| Ok(entry?.path())).collect();
+    let mut found: Vec<PathBuf> = match std::fs::read_dir(directory).and_then(paths) {
+        Ok(found) => found,
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        Err(error) => {
+            return Err(Failure::io(format!("cannot list {}", directory.display()), &error));
+        }
+    };
+    found.retain(|path| path.is_dir());
+    found.sort_unstable();
+    Ok(found)
+}
+
+/// Checks the stores of a log, and its table of producers.
+fn check(log: &Path) -> Result<Vec<StoreReport>, LogError> {
+    // A node that stops while it creates or removes a log leaves an empty directory.
+    if RealDisk.list(log).is_ok_and(|names| names.is_empty()) {
+        return Ok(Vec::new());
+    }
+    let reports = inspect::verify(&RealDisk, log)?;
+    producers::load(&RealDisk, log, RaftIndex(0), RaftIndex(0))?;
+    Ok(reports)
+}
+
+fn print(
+    reports: &[StoreReport],
+    as_json: bool,
+    name: impl Fn(&Path) -> String,
+) -> Result<(), Failure> {
+    let mut text = String::new();
+    for report in reports {
+        match as_json {
+            true => text.push_str(&report_json(report)),
+            false => text.push_str(&report_text(report, &name(&report.path))),
+        }
+        text.push('\n');
+    }
+    stdout::write_text(&text)
+}
+
+/// The name of a tail, and its reason.
+fn tail(report: &StoreReport) -> (&'static str, String) {
+    match &report.tail {
+        Tail::End => ("whole", String::new()),
+        Tail::Torn { reason } => ("torn", reason.clone()),
+        Tail::Corrupt { reason } => ("corrupt", reason.clone()),
+        Tail::UnknownVersion { found } => ("unknown", format!("frame version {found}")),
+    }
+}
+
+fn report_text(report: &StoreReport, name: &str) -> String {
+    let (verdict, reason) = tail(report);
+    let index = if report.index_is_right { "" } else { ", index to be rebuilt" };
+    let place = match verdict {
+        "whole" => String::new(),
+        _ => format!(" behind byte {}: {reason}", report.end_bytes),
+    };
+    format!(
+        "{name} {verdict}{place}: offsets {}..{}, {} records in {} batches in {} frames, {} of {} \
+         bytes{index}",
+        report.base,
+        report.next,
+        report.records,
+        report.batches,
+        report.frames,
+        report.end_bytes,
+        report.file_bytes,
+    )
+}
+
+fn report_json(report: &StoreReport) -> String {
+    let (verdict, reason) = tail(report);
+    json!({
+        "file": report.path.display().to_string(),
+        "verdict": verdict,
+        "reason": reason,
+        "base_offset": report.base.0,
+        "next_offset": report.next.0,
+        "records": report.records,
+        "batches": report.batches,
+        "frames": report.frames,
+        "first_index": report.entries.map(|(first, _)| first.0),
+        "last_index": report.entries.map(|(_, last)| last.0),
+        "end_bytes": report.end_bytes,
+        "file_bytes": report.file_bytes,
+        "index_is_right": report.index_is_right,
+    })
+    .to_string()
+}
+
+/// A crash leaves a torn end, which recovery cuts off. Damage to durable data is a failure.
+fn verdict(reports: &[StoreReport]) -> Result<(), Failure> {
+    let damaged = |report: &&StoreReport| {
+        matches!(report.tail, Tail::Corrupt { .. } | Tail::UnknownVersion { .. })
+    };
+    let Some(report) = reports.iter().find(damaged) else { return Ok(()) };
+    let (_, reason) = tail(report);
+    let error = format!("{} is damaged", report.path.display());
+    if matches!(report.tail, Tail::UnknownVersion { .. }) {
+        return Err(Failure::new(Class::Config, error).cause(reason).advice(ADVICE_NEWER));
+    }
+    Err(Failure::new(Class::Io, error)
+        .cause(format!("behind byte {}: {reason}", report.end_bytes))
+        .advice(ADVICE_DAMAGED))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Offset;
+
+    fn report(tail: Tail) -> StoreReport {
+        StoreReport {
+            path: "d/00000000000000000000.store".into(),
+            base: Offset(0),
+            file_bytes: 4096,
+            end_bytes: 900,
+            frames: 2,
+            batches: 2,
+            records: 10,
+            entries: Some((RaftIndex(1), RaftIndex(2))),
+            next: Offset(10),
+            tail,
+            index_is_right: false,
+        }
+    }
+
+    #[test]
+    fn a_torn_end_is_told_and_is_no_failure() {
+        let report = report(Tail::Torn { reason: "a short frame".into() });
+        assert_eq!(
+            report_text(&report, &file_name(&report.path)),
+            "00000000000000000000.store torn behind byte 900: a short frame: offsets 0..10, 10 \
+             records in 2 batches in 2 frames, 900 of 4096 bytes, index to be rebuilt"
+        );
+        assert_eq!(verdict(&[report]), Ok(()));
+    }
+
+    #[test]
+    fn damage_is_a_failure_that_names_the_place() {
+        let reports =
+            [report(Tail::End), report(Tail::Corrupt { reason: "a wrong checksum".into() })];
+        let failure = verdict(&reports).unwrap_err();
+        assert_eq!(failure.class, Class::Io);
+        assert_eq!(failure.cause.as_deref(), Some("behind byte 900: a wrong checksum"));
+        let object: serde_json::Value = serde_json::from_str(&report_json(&reports[1])).unwrap();
+        assert_eq!((&object["verdict"], &object["last_index"]), (&"corrupt".into(), &2.into()));
+        let later = verdict(&[report(Tail::UnknownVersion { found: 9 })]).unwrap_err();
+        assert_eq!(later.class, Class::Config);
+    }
+}
