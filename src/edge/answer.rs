@@ -3,6 +3,7 @@
 use super::Edge;
 use super::headers::{Conditions, normalise, remove_hop_by_hop};
 use super::stored::{Found, WHILE_REVALIDATE};
+use crate::net::browser::uses_foreign_name;
 use crate::wire::origin::Body;
 use bytes::Bytes;
 use http::header::{
@@ -72,6 +73,9 @@ impl Edge {
         };
         let is_local = peer.ip().to_canonical().is_loopback() && !has(&OF_PROXIES, &request);
         if request.uri().path() == LIST_PATH && is_local {
+            if uses_foreign_name(request.headers(), |_| false) {
+                return sentence(StatusCode::FORBIDDEN, "use localhost or an IP address");
+            }
             let listing = serde_json::to_vec(&self.listing()).expect("it has text and numbers");
             return own("application/json", listing.into());
         }

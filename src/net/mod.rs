@@ -2,6 +2,7 @@
 //! table, authentication, the memory budget of requests, and draining.
 
 pub mod authenticator;
+pub mod browser;
 pub mod call_limit;
 mod certificate_watch;
 pub mod connections;

@@ -219,6 +219,11 @@ fn the_second_request_is_a_hit_however_it_is_asked() {
     );
     let through_a_proxy = edge.ask("GET", "/.duramen/edge", "x-forwarded-for: 192.0.2.1\r\n");
     assert!(!through_a_proxy.body.contains("entries"), "that is for this machine only");
+    let mut browser = TcpStream::connect(&edge.address).unwrap();
+    let head = "host: site.example\r\nuser-agent: Mozilla/5.0\r\nconnection: close";
+    write!(browser, "GET /.duramen/edge HTTP/1.1\r\n{head}\r\n\r\n").unwrap();
+    let answer = std::io::read_to_string(browser).unwrap();
+    assert!(answer.starts_with("HTTP/1.1 403"), "nor for a web site with its name here: {answer}");
 }
 
 #[test]

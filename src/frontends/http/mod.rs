@@ -19,5 +19,6 @@ mod reports;
 mod serve;
 
 pub use measured::PROTOCOL;
+pub use origin::HostNames;
 pub use reports::{Report, Reports};
 pub use serve::{HttpFrontend, HttpLimits};

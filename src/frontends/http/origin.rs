@@ -2,37 +2,52 @@
 //! user's certificate, but it names the page in `Origin`. Programs send no such header.
 
 use super::error::HttpError;
+use crate::net::browser::{host_name, uses_foreign_name};
+use arc_swap::ArcSwapOption;
 use http::uri::Authority;
 use http::{HeaderMap, StatusCode, header};
-use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The names by which browsers may reach a node that has neither TLS nor access control.
+#[derive(Debug, Clone, Default)]
+pub struct HostNames {
+    /// Those in the settings, with or without a port.
+    pub configured: Vec<String>,
+    /// The address that Kafka's clients get, which may change while the node runs.
+    pub kafka_advertised: Arc<ArcSwapOption<String>>,
+}
+
+impl HostNames {
+    fn contains(&self, name: &str) -> bool {
+        let advertised = self.kafka_advertised.load();
+        let mut all = self.configured.iter().chain(advertised.as_deref());
+        all.any(|known| host_name(known).is_some_and(|known| known == name))
+    }
+}
 
 /// Checks that a request comes from a program, or from a page of this port.
 ///
-/// `trusts_machine`: the client gets in only because it is on the node's machine. Then the page's host must not be a
-/// name, whose owner could first serve a page and then point the name to this machine (DNS rebinding).
-pub fn check(headers: &HeaderMap, trusts_machine: impl FnOnce() -> bool) -> Result<(), HttpError> {
-    let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
-    let page = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
-    let page = page.and_then(|(_, authority)| authority.parse::<Authority>().ok());
-    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-    let message = match page.filter(|page| host.is_some_and(|host| page == host)) {
-        None => {
-            "requests of other web pages are rejected: Origin differs from Host. A proxy must \
-             pass the Host header on unchanged"
-        }
-        Some(page) if is_in_dns(page.host()) && trusts_machine() => {
-            "without TLS or access control, a browser on the node's machine must use localhost or \
-             an IP address: any other name could be that of another web site"
-        }
-        Some(_) => return Ok(()),
+/// `names`: `None` if TLS or access control keeps out a web site that points its own name to the node.
+pub fn check(headers: &HeaderMap, names: Option<&HostNames>) -> Result<(), HttpError> {
+    let message = if is_of_other_page(headers) {
+        "requests of other web pages are rejected: Origin differs from Host. A proxy must pass the \
+         Host header on unchanged"
+    } else if names.is_some_and(|names| uses_foreign_name(headers, |name| names.contains(name))) {
+        "without TLS or access control, browsers cannot use this name for the node: it could be \
+         that of another web site. Use localhost or an IP address, or add the name to \
+         http.host_names"
+    } else {
+        return Ok(());
     };
     Err(HttpError::new(StatusCode::FORBIDDEN, "foreign_origin", message))
 }
 
-/// Whether a browser asks DNS for the address of this host.
-fn is_in_dns(host: &str) -> bool {
-    host.rsplit('.').next() != Some("localhost")
-        && host.trim_matches(['[', ']']).parse::<IpAddr>().is_err()
+fn is_of_other_page(headers: &HeaderMap) -> bool {
+    let Some(origin) = headers.get(header::ORIGIN) else { return false };
+    let page = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+    let page = page.and_then(|(_, authority)| authority.parse::<Authority>().ok());
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
+    page.zip(host).is_none_or(|(page, host)| page != host)
 }
 
 #[cfg(test)]
@@ -41,7 +56,7 @@ mod tests {
 
     #[test]
     fn only_pages_of_the_port_itself_pass() {
-        for (origin, host, [authenticated, trusted]) in [
+        for (origin, host, [authenticated, open]) in [
             ("http://127.0.0.1:8080", "127.0.0.1:8080", [true, true]),
             ("http://[::1]:8080", "[::1]:8080", [true, true]),
             ("http://localhost:8080", "LOCALHOST:8080", [true, true]),
@@ -54,8 +69,8 @@ mod tests {
             let headers = [(header::ORIGIN, origin), (header::HOST, host)];
             let headers = headers.map(|(name, value)| (name, value.parse().unwrap()));
             let headers = HeaderMap::from_iter(headers);
-            assert_eq!(check(&headers, || false).is_ok(), authenticated, "{origin}");
-            assert_eq!(check(&headers, || true).is_ok(), trusted, "{origin}");
+            assert_eq!(check(&headers, None).is_ok(), authenticated, "{origin}");
+            assert_eq!(check(&headers, Some(&HostNames::default())).is_ok(), open, "{origin}");
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::error::Mistake;
 use super::measured::PROTOCOL;
+use super::origin::HostNames;
 use super::reports::{self, Reports};
 use super::{admit, book, directory, error, health, measured, observe, origin, queue, records};
 use crate::api::directory::DirectoryApi;
@@ -12,7 +13,6 @@ use crate::frontends::calls::Calls;
 use crate::frontends::grpc::{Client, GrpcFrontend, GrpcWeb};
 use crate::frontends::queue::QueueRoute;
 use crate::frontends::route::Route;
-use crate::model::Proof;
 use crate::net::authenticator::Authenticator;
 use crate::net::connections::ConnectionSlot;
 use crate::net::counted::counted;
@@ -72,6 +72,8 @@ pub struct HttpLimits {
     pub answer_bytes_max: usize,
     /// How long open requests may take to finish after the drain began.
     pub grace: Duration,
+    /// The names that browsers may use without TLS and access control.
+    pub host_names: HostNames,
 }
 
 impl Default for HttpLimits {
@@ -90,6 +92,7 @@ impl Default for HttpLimits {
             answer_bytes_default: 1 << 20,
             answer_bytes_max: 2 << 20,
             grace: Duration::from_secs(10),
+            host_names: HostNames::default(),
         }
     }
 }
@@ -146,6 +149,7 @@ impl<T: TopicsApi> HttpFrontend<T> {
         let queue = queue.map(|queue| backend.queue(queue, limits.forward, wait_max, &drain));
         let port = Arc::new(Port {
             authenticator: Arc::clone(&backend.authenticator),
+            host_names: backend.tls.is_none().then(|| limits.host_names.clone()),
             web: grpc.map(|grpc| grpc.web(drain.clone())),
             router: router(App {
                 backend,
@@ -220,6 +224,8 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
 /// What answers the requests of all connections.
 struct Port<T: TopicsApi> {
     authenticator: Arc<Authenticator>,
+    /// `None` with TLS.
+    host_names: Option<HostNames>,
     web: Option<GrpcWeb<T>>,
     router: Router,
 }
@@ -231,11 +237,8 @@ impl<T: TopicsApi> Port<T> {
         client: Client,
         mut request: http::Request<Incoming>,
     ) -> Result<Response, Infallible> {
-        let trusts_machine = || {
-            let is_local = client.peer.ip().to_canonical().is_loopback();
-            is_local && client.caller.proof == Proof::None && self.authenticator.is_open()
-        };
-        let reply = if let Err(foreign) = origin::check(request.headers(), trusts_machine) {
+        let names = self.host_names.as_ref().filter(|_| self.authenticator.is_open());
+        let reply = if let Err(foreign) = origin::check(request.headers(), names) {
             foreign.into_response()
         } else if let Some(web) = self.web.as_ref().filter(|web| web.serves(&request)) {
             return Ok(web.call(client, request).await.into_response());

@@ -1,7 +1,7 @@
 //! The HTTP port, for clients, probes and the console.
 
 use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, grpc};
-use crate::frontends::http::{HttpFrontend, HttpLimits, PROTOCOL};
+use crate::frontends::http::{HostNames, HttpFrontend, HttpLimits, PROTOCOL};
 use crate::node::reports::NodeReports;
 use crate::observe::metrics::Measure;
 use crate::ops::settings::Settings;
@@ -30,6 +30,7 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend<Nod
         forward: context.settings.rpc.forward,
         rotation_grace: context.settings.tls.rotation_grace,
         grace: context.settings.shutdown.grace,
+        host_names: host_names(context),
         ..HttpLimits::default()
     };
     let measure = Arc::clone(&context.readings) as Arc<dyn Measure>;
@@ -42,4 +43,13 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend<Nod
         directory: directory.clone(),
     }) as _);
     HttpFrontend { backend, limits, measure, queue, directory, grpc, reports }
+}
+
+/// Every name for this node that its settings have. The nodes to join often share one.
+fn host_names(context: &FrontendContext) -> HostNames {
+    let Settings { node, http, cluster, gossip, .. } = &*context.settings;
+    let addresses = cluster.advertise_rpc.iter().chain(&gossip.join).map(ToString::to_string);
+    let names = http.host_names.iter().cloned().chain([node.shown_name()]);
+    let kafka_advertised = Arc::clone(&context.kafka_advertised);
+    HostNames { configured: names.chain(addresses).collect(), kafka_advertised }
 }

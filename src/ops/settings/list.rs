@@ -67,6 +67,9 @@ settings! {
         /// HTTP connections that may be open at once. At the limit a new one closes an idle one; if none is idle, the
         /// new one is refused.
         connections_max: u32 = 256, in 1..=65_536;
+        /// Further names by which browsers may reach this node while it has neither TLS nor access control, such as
+        /// that of a proxy. Addresses, names without a dot, node.name and advertised names always work.
+        host_names: Vec<String> = Vec::new();
     }
 
     /// The port for Kafka's clients.

@@ -90,6 +90,11 @@ fn addresses_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) 
     if settings.kafka.addr == KafkaAddr::Auto && dns.addr == Some(KafkaAddr::DEFAULT) {
         broken.push(("dns.addr", "kafka.addr is the same; each needs a port of its own".into()));
     }
+    let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    if let Some(name) = settings.http.host_names.iter().find(|name| !name.chars().all(is_of_name)) {
+        let needed = "write each name in full, as in duramen.example.net, without http:// and port";
+        broken.push(("http.host_names", format!("{name:?} is no host name: {needed}")));
+    }
     if dns.addr.is_some() && dns.upstream == dns.addr {
         broken.push(("dns.upstream", "it is dns.addr: the node would ask itself".into()));
     }

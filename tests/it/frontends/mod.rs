@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
 
+mod browsers;
 mod echo;
 mod forwarding;
 mod grpc_book;

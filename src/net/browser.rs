@@ -1,0 +1,68 @@
+//! Protects ports without authentication from DNS rebinding: a web site serves a page, then points its own name to the
+//! port, and the browser lets the page read the answers. The `Host` of such a request is the site's name.
+
+use http::uri::Authority;
+use http::{HeaderMap, header};
+use std::net::IpAddr;
+
+/// Names with these ends are never those of a web site: browsers resolve the first themselves, nodes the second.
+const PRIVATE_SUFFIXES: [&str; 2] = [".localhost", ".node.duramen"];
+
+/// Whether a browser sent the request, and used a name that could belong to a web site. `is_own`: whether a name in
+/// lower case is known to be this server's.
+pub fn uses_foreign_name(headers: &HeaderMap, is_own: impl FnOnce(&str) -> bool) -> bool {
+    let Some(host) = headers.get(header::HOST).filter(|_| is_browser(headers)) else {
+        return false;
+    };
+    let Some(name) = host.to_str().ok().and_then(host_name) else { return true };
+    let is_safe = !name.contains('.')
+        || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || PRIVATE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+        || is_own(&name);
+    !is_safe
+}
+
+/// The host of `HOST` or `HOST:PORT`, in lower case and without a final dot.
+pub fn host_name(authority: &str) -> Option<String> {
+    let authority: Authority = authority.parse().ok()?;
+    let host = authority.host();
+    Some(host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase())
+}
+
+/// Browsers send no `Origin` when a page reads from its own site. PowerShell only imitates their `User-Agent`.
+fn is_browser(headers: &HeaderMap) -> bool {
+    let is_browser = |agent: &[u8]| {
+        agent.starts_with(b"Mozilla/") && !String::from_utf8_lossy(agent).contains("PowerShell/")
+    };
+    headers.contains_key(header::ORIGIN)
+        || headers.get(header::USER_AGENT).is_some_and(|agent| is_browser(agent.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_rejected(host: &str, agent: &str) -> bool {
+        let headers = [(header::HOST, host), (header::USER_AGENT, agent)];
+        let headers = headers.map(|(name, value)| (name, value.parse().unwrap()));
+        uses_foreign_name(&HeaderMap::from_iter(headers), |name| name == "n1.example")
+    }
+
+    #[test]
+    fn a_browser_needs_an_address_a_name_without_a_dot_or_a_known_name() {
+        let firefox = "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0";
+        for host in ["10.0.0.7:80", "[::ffff:10.0.0.7]:80", "n1", "a.localhost", "N1.Example.:80"] {
+            assert!(!is_rejected(host, firefox), "{host}");
+        }
+        for host in ["site.example", "localhost.example", "10.0.0.7.example", "x.n1.example", ""] {
+            assert!(is_rejected(host, firefox), "{host}");
+        }
+    }
+
+    #[test]
+    fn programs_may_use_any_name() {
+        for agent in ["curl/8.5.0", "Mozilla/5.0 (Windows NT; en-US) WindowsPowerShell/5.1"] {
+            assert!(!is_rejected("site.example", agent), "{agent}");
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! A web site that points its own name to a node cannot use it through a browser.
+
+use super::http_server::read_answer;
+use duramen::testing::{TestNode, block_on};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+const BROWSER: &str = "Mozilla/5.0 (X11; Linux x86_64) Chrome/140.0";
+
+fn status(node: &TestNode, path: &str, host: &str, agent: &str) -> u16 {
+    let request = format!(
+        "GET {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: {agent}\r\nconnection: close\r\n\r\n"
+    );
+    block_on(async {
+        let mut stream = TcpStream::connect(node.http_addr()).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        read_answer(stream).await.status
+    })
+}
+
+#[test]
+fn a_browser_reads_only_by_a_name_of_the_node_and_a_program_by_any() {
+    let node = TestNode::builder().settings(|settings| {
+        settings.node.name = Some("n1.example".into());
+        settings.http.host_names = vec!["Proxy.example".into()];
+    });
+    let node = node.start();
+    for path in ["/v1/topics/log/records", "/observe/settings", "/metrics"] {
+        assert_eq!(status(&node, path, "site.example:8080", BROWSER), 403, "{path}");
+    }
+    let records = "/v1/topics/log/records";
+    assert_eq!(status(&node, records, "site.example:8080", "curl/8.5.0"), 200);
+    for host in ["127.0.0.1:8080", "localhost", "duramen:8080", "n1.example:80", "proxy.example"] {
+        assert_eq!(status(&node, records, host, BROWSER), 200, "{host}");
+    }
+}
