@@ -1,9 +1,10 @@
 //! Requests and answers as they lie on a connection: a length, a header, a message.
 
 use super::fields::{Reader, Unanswerable, Writer};
+use super::memory::{RequestMemory, Reservation, Reserving, UNRESERVED_BYTES_MAX};
 use crate::net::request_body::{Arriving, BodyError};
 use crate::observe::metrics::Outcome;
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -37,51 +38,102 @@ pub enum FrameError {
     Broken(#[from] io::Error),
 }
 
-/// The requests on a connection.
+/// A request without its length.
 #[derive(Debug)]
+pub struct Frame {
+    pub bytes: Bytes,
+    /// The memory of a large request, to be held until it is answered.
+    pub reservation: Option<Reservation>,
+}
+
+/// The requests on a connection.
 pub struct Frames<S> {
     /// The connection, to write answers to.
     pub stream: S,
+    /// The client has not proved a name yet, although it must. It cannot reserve memory that others would wait for:
+    /// its incomplete requests share the budget of the other ports, in which the oldest is rejected.
+    pub is_stranger: bool,
     buffer: BytesMut,
     arriving: Arriving,
+    memory: RequestMemory,
+    reserving: Option<Reserving>,
+    /// The memory of the request that is arriving.
+    reservation: Option<Reservation>,
     bytes_max: usize,
 }
 
 impl<S: AsyncRead + Unpin> Frames<S> {
     /// Reads requests of at most `bytes_max` bytes.
-    pub fn new(stream: S, arriving: Arriving, bytes_max: usize) -> Self {
-        Self { stream, buffer: BytesMut::new(), arriving, bytes_max }
+    pub fn new(stream: S, arriving: Arriving, memory: RequestMemory, bytes_max: usize) -> Self {
+        let (buffer, reserving, reservation) = (BytesMut::new(), None, None);
+        Self {
+            stream,
+            is_stranger: false,
+            buffer,
+            arriving,
+            memory,
+            reserving,
+            reservation,
+            bytes_max,
+        }
     }
 
-    /// The next request without its length; `None` once the client has closed the connection. If the
-    /// future is dropped, nothing is lost.
+    /// The next request; `None` once the client has closed the connection. If the future is dropped, nothing is lost.
     ///
     /// # Errors
     /// [`FrameError`]: the connection is of no more use.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
+    pub async fn next(&mut self) -> Result<Option<Frame>, FrameError> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, FrameError>> {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame>, FrameError>> {
         loop {
             let wanted = self.wanted()?;
+            let is_large = wanted > UNRESERVED_BYTES_MAX;
+            if is_large && !self.is_stranger {
+                ready!(self.poll_reserve(wanted, cx));
+            }
             if wanted > PREFIX_BYTES && self.buffer.len() >= wanted {
                 return Poll::Ready(Ok(Some(self.take(wanted))));
             }
-            let missing =
-                (wanted - self.buffer.len()).min(RESERVED_BYTES_MAX.max(self.buffer.len()));
-            self.buffer.reserve(missing.max(READ_BYTES / 2));
-            match poll_read_buf(Pin::new(&mut self.stream), cx, &mut self.buffer) {
+            // A stranger counts also while its bytes come without a pause.
+            if is_large
+                && self.is_stranger
+                && let Poll::Ready(error) = self.arriving.poll(self.buffer.len(), cx)
+            {
+                return Poll::Ready(Err(error.into()));
+            }
+            let missing = wanted - self.buffer.len();
+            let (least, most) = match is_large {
+                true => (0, missing),
+                false => (READ_BYTES / 2, UNRESERVED_BYTES_MAX),
+            };
+            self.buffer.reserve(missing.min(RESERVED_BYTES_MAX.max(self.buffer.len())).max(least));
+            match poll_read_buf(Pin::new(&mut self.stream), cx, &mut (&mut self.buffer).limit(most))
+            {
                 Poll::Ready(Ok(0)) if self.buffer.is_empty() => return Poll::Ready(Ok(None)),
                 Poll::Ready(Ok(0)) => return Poll::Ready(Err(cut_off(wanted, self.buffer.len()))),
                 Poll::Ready(read) => drop(read?),
                 Poll::Pending if self.buffer.is_empty() => return Poll::Pending,
                 Poll::Pending => {
-                    let error = ready!(self.arriving.poll(self.buffer.len(), cx));
-                    return Poll::Ready(Err(error.into()));
+                    let counted = if self.is_stranger { self.buffer.len() } else { 0 };
+                    return Poll::Ready(Err(ready!(self.arriving.poll(counted, cx)).into()));
                 }
             }
         }
+    }
+
+    /// Waits for the memory of the request that is arriving.
+    fn poll_reserve(&mut self, wanted: usize, cx: &mut Context<'_>) -> Poll<()> {
+        if self.reservation.is_none() {
+            // The client's time begins when the node reads.
+            self.arriving.complete();
+            let reserving =
+                self.reserving.get_or_insert_with(|| self.memory.reserve(wanted - PREFIX_BYTES));
+            self.reservation = Some(ready!(reserving.as_mut().poll(cx)));
+            self.reserving = None;
+        }
+        Poll::Ready(())
     }
 
     /// How many bytes the next request has, with its length; only the length, if that is not there yet.
@@ -99,7 +151,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
             }
             Ok(length) if length > self.bytes_max && prefix[0] < b' ' => {
                 Err(Unanswerable(format!(
-                    "a request has {length} bytes, over the limit of {} (rpc.message_bytes_max); send less at once",
+                    "a request has {length} bytes, over the limit of {} (kafka.request_bytes_max); send less at once",
                     self.bytes_max
                 )))
             }
@@ -107,15 +159,15 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         }
     }
 
-    fn take(&mut self, wanted: usize) -> Bytes {
+    fn take(&mut self, wanted: usize) -> Frame {
         self.arriving.complete();
         let mut frame = self.buffer.split_to(wanted).freeze();
-        if wanted > READ_BYTES && self.buffer.is_empty() {
+        if wanted > UNRESERVED_BYTES_MAX || wanted > READ_BYTES && self.buffer.is_empty() {
             // The rest of this buffer would keep the memory of a large request.
-            self.buffer = BytesMut::new();
+            self.buffer = BytesMut::from(&self.buffer[..]);
         }
         frame.advance(PREFIX_BYTES);
-        frame
+        Frame { bytes: frame, reservation: self.reservation.take() }
     }
 }
 
@@ -232,6 +284,7 @@ mod tests {
     use super::*;
     use crate::frontends::kafka::PROTOCOL;
     use crate::net::request_body::RequestBudget;
+    use futures_util::FutureExt;
     use std::time::Duration;
     use tokio::io::{AsyncWriteExt, duplex};
 
@@ -247,7 +300,7 @@ mod tests {
         for piece in [1, 3, 4_099, 1 << 20] {
             let (mut client, server) = duplex(1 << 16);
             let arriving = RequestBudget::default().of_frames(&PROTOCOL, LONG);
-            let mut frames = Frames::new(server, arriving, 1 << 20);
+            let mut frames = Frames::new(server, arriving, RequestMemory::new(1 << 20), 1 << 20);
             let sent = all.clone();
             tokio::spawn(async move {
                 for part in sent.chunks(piece) {
@@ -255,7 +308,7 @@ mod tests {
                 }
             });
             for length in [8, 5_000, 9, 200_000] {
-                assert_eq!(frames.next().await.unwrap().unwrap().len(), length);
+                assert_eq!(frames.next().await.unwrap().unwrap().bytes.len(), length);
             }
             assert!(frames.next().await.unwrap().is_none(), "closed between two requests");
         }
@@ -270,10 +323,40 @@ mod tests {
             (frame(20)[..20].to_vec(), "ended 4 bytes before a request did"),
         ] {
             let arriving = RequestBudget::default().of_frames(&PROTOCOL, LONG);
-            let mut frames = Frames::new(&sent[..], arriving, 1000);
+            let mut frames = Frames::new(&sent[..], arriving, RequestMemory::new(1000), 1000);
             let error = frames.next().await.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_large_request_waits_for_memory_and_small_ones_do_not() {
+        let memory = RequestMemory::new(32 << 20);
+        let (small, large) = (frame(100), frame(2 << 20));
+        let frames = |sent| {
+            let arriving = RequestBudget::new(1 << 20).of_frames(&PROTOCOL, LONG);
+            Frames::<&[u8]>::new(sent, arriving, memory.clone(), 32 << 20)
+        };
+        let taken = memory.reserve(63 << 20).await;
+        let mut waiting = frames(&large);
+        assert!(waiting.next().now_or_never().is_none());
+        assert!(waiting.buffer.len() <= UNRESERVED_BYTES_MAX, "the rest is left to the socket");
+        assert!(frames(&small).next().await.unwrap().unwrap().reservation.is_none());
+        drop(taken);
+        let read = waiting.next().await.unwrap().unwrap();
+        assert!(memory.reserve(63 << 20).now_or_never().is_none(), "the request holds its share");
+        drop(read);
+        drop(memory.reserve(64 << 20).await);
+    }
+
+    #[tokio::test]
+    async fn a_stranger_reserves_nothing_and_is_held_to_the_budget_of_incomplete_requests() {
+        let (large, memory) = (frame(2 << 20), RequestMemory::new(32 << 20));
+        let _all = memory.reserve(64 << 20).await;
+        let arriving = RequestBudget::new(1 << 20).of_frames(&PROTOCOL, LONG);
+        let mut frames = Frames::new(&large[..], arriving, memory, 32 << 20);
+        frames.is_stranger = true;
+        assert!(matches!(frames.next().await, Err(FrameError::Body(BodyError::OverBudget { .. }))));
     }
 
     #[test]

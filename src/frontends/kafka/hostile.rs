@@ -1,6 +1,7 @@
 //! A conversation as the fuzz target `kafka` has it: over any stream, without a listener.
 
 use super::frame::{FrameError, Frames};
+use super::memory::RequestMemory;
 use super::serve::Conversation;
 use super::session::{App, KafkaLimits, Session};
 use super::table::PROTOCOL;
@@ -30,7 +31,8 @@ pub(crate) async fn converse<T: TopicsApi>(
     let limits = KafkaLimits { request_deadline: Duration::ZERO, ..KafkaLimits::default() };
     let (_switch, drain) = Drain::channel();
     let arriving = limits.request_budget.of_frames(&PROTOCOL, limits.request_deadline);
-    let frames = Frames::new(stream, arriving, limits.request_bytes_max);
+    let memory = RequestMemory::new(limits.request_bytes_max);
+    let frames = Frames::new(stream, arriving, memory, limits.request_bytes_max);
     let (ids, calls) = (TopicIds::default(), Calls::new(Instruments::default(), &PROTOCOL));
     let (calls, drained) = (Arc::new(calls), drain.clone());
     let quotas = Quotas::default();

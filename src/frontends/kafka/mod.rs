@@ -3,6 +3,7 @@
 //! ```text
 //! serve.rs        a connection: requests in, answers out in their order
 //! ├─ frame.rs     length and header of requests and answers
+//! ├─ memory.rs    when a large request may be read
 //! ├─ table.rs     one row for each request that is answered
 //! └─ produce.rs, fetch.rs, metadata.rs, …   one file for each of them
 //! ```
@@ -21,6 +22,7 @@ mod frame;
 mod groups;
 pub(crate) mod hostile;
 mod leader;
+mod memory;
 mod metadata;
 mod offsets;
 mod produce;

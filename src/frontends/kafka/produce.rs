@@ -2,15 +2,17 @@
 //!
 //! All of a request is proposed as soon as it is read, so that the requests of a connection share flushes. The
 //! answer follows when all its records are as safe as their topics say, whatever `acks` the client asked for.
+//! While a partition has too many requests in progress, its batches wait and the connection is not read.
 
 use super::errors::{Code, OK, of_denied, of_produce, of_topic, outcome_of};
 use super::fields::{Unanswerable, Writer};
 use super::frame::{Answer, Request};
+use super::memory::UNRESERVED_BYTES_MAX;
 use super::session::Session;
-use super::table::{Answering, Api};
+use super::table::{Answering, Api, Beginning};
 use super::topics::Topic;
 use crate::access::Action;
-use crate::api::partition::{PartitionApi, PendingAck, ProduceError};
+use crate::api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
 use crate::api::topics::{Found, TopicsApi};
 use crate::observe::metrics::Outcome;
 use bytes::Bytes;
@@ -24,6 +26,8 @@ const VERSION_MIN: i16 = 3;
 const IDS_SINCE: i16 = 13;
 /// The client expects no answer.
 const ACKS_NONE: i16 = 0;
+/// The client expects its records on all replicas. Only then does its timeout count.
+const ACKS_ALL: i16 = -1;
 
 /// What a request asks for.
 struct Asked {
@@ -43,54 +47,57 @@ struct Part {
 struct Refusal {
     code: Code,
     message: String,
+    /// Set if the partition only has no room at present: when to look again.
+    room_after: Option<Duration>,
 }
 
 impl From<ProduceError> for Refusal {
     fn from(error: ProduceError) -> Self {
-        Self { code: of_produce(&error), message: error.to_string() }
+        let is_overload = matches!(error, ProduceError::Overloaded { .. });
+        let room_after = error.retry_after().filter(|_| is_overload);
+        Self { code: of_produce(&error), message: error.to_string(), room_after }
     }
 }
 
 /// Proposes all batches of a request, and answers it later.
-pub fn propose<T: TopicsApi>(
-    session: &mut Session<T>,
+pub fn propose<'s, T: TopicsApi>(
+    session: &'s mut Session<T>,
     request: Request,
     api: &'static Api<T>,
+) -> Beginning<'s> {
+    Box::pin(propose_all(session, api.is_flexible(request.version), request))
+}
+
+async fn propose_all<T: TopicsApi>(
+    session: &mut Session<T>,
+    is_flexible: bool,
+    request: Request,
 ) -> Answering<'static> {
-    let is_flexible = api.is_flexible(request.version);
-    let Asked { acks, time, topics } = match read(session, &request, is_flexible) {
+    let Asked { acks, time, topics: asked } = match read(session, &request, is_flexible) {
         Ok(asked) => asked,
         Err(error) => return Box::pin(ready(Err(error))),
     };
-    let until = Instant::now() + time.min(session.app.limits.request_deadline);
-    let batches = topics.iter().flat_map(|(_, partitions)| partitions);
-    let mut throttle_ms = session.throttle(|| batches.map(|(_, batches)| batches.len()).sum());
-    let topics = topics.into_iter().map(|(topic, partitions)| {
-        let propose = |(index, batches): (i32, Bytes)| {
-            let bytes = batches.len();
-            let part = session.propose(&topic, index, batches);
+    let until = Instant::now() + time;
+    let all = asked.iter().flat_map(|(_, partitions)| partitions);
+    let bytes: usize = all.map(|(_, batches)| batches.len()).sum();
+    let mut throttle_ms = session.throttle(|| bytes);
+    let mut topics = Vec::with_capacity(asked.len());
+    for (topic, partitions) in asked {
+        let mut parts = Vec::with_capacity(partitions.len());
+        for (index, batches) in partitions {
+            let part = session.propose(&topic, index, &batches, until).await;
             if let (Ok(name), Ok(_)) = (topic.name(), &part.proposed) {
-                throttle_ms =
-                    throttle_ms.max(session.throttle_flood(name, index.cast_unsigned(), bytes));
+                let flood_ms = session.throttle_flood(name, index.cast_unsigned(), batches.len());
+                throttle_ms = throttle_ms.max(flood_ms);
             }
-            part
-        };
-        let parts = partitions.into_iter().map(propose).collect();
-        (topic, parts)
-    });
-    let topics: Vec<(Topic, Vec<Part>)> = topics.collect();
-    if acks != ACKS_NONE {
-        return Box::pin(answer(request, is_flexible, topics, until, throttle_ms));
-    }
-    // Such a client learns only from the closed connection that its records were refused.
-    let refused =
-        topics.into_iter().flat_map(|(_, parts)| parts).find_map(|part| part.proposed.err());
-    Box::pin(ready(match refused {
-        Some(Refusal { message, .. }) => {
-            Err(Unanswerable(format!("records that are sent without acks were refused: {message}")))
+            parts.push(part);
         }
-        None => Ok(None),
-    }))
+        topics.push((topic, parts));
+    }
+    match acks {
+        ACKS_NONE => Box::pin(no_answer(topics, bytes > UNRESERVED_BYTES_MAX, until)),
+        _ => Box::pin(answer(request, is_flexible, topics, until, throttle_ms)),
+    }
 }
 
 fn read<T: TopicsApi>(
@@ -116,15 +123,33 @@ fn read<T: TopicsApi>(
         message.end()?;
         topics.push((topic, partitions));
     }
-    let time = Duration::from_millis(u64::try_from(time_ms).unwrap_or(0));
+    let time_max = session.app.limits.request_deadline;
+    let time = match acks {
+        ACKS_ALL => Duration::from_millis(u64::try_from(time_ms).unwrap_or(0)).min(time_max),
+        _ => time_max,
+    };
     Ok(Asked { acks, time, topics })
 }
 
 impl<T: TopicsApi> Session<T> {
-    fn propose(&mut self, topic: &Topic, index: i32, batches: Bytes) -> Part {
+    /// Proposes the batches for one partition, and waits for room in it at most `until` then.
+    async fn propose(
+        &mut self,
+        topic: &Topic,
+        index: i32,
+        batches: &Bytes,
+        until: Instant,
+    ) -> Part {
         let mut start = -1;
-        let proposed = self.try_propose(topic, index, batches, &mut start);
-        Part { index, start, proposed }
+        loop {
+            let proposed = self.try_propose(topic, index, batches.clone(), &mut start);
+            match proposed.as_ref().err().and_then(|refusal| refusal.room_after) {
+                Some(pause) if Instant::now() + pause < until && !self.app.drain.has_begun() => {
+                    tokio::time::sleep(pause).await;
+                }
+                _ => return Part { index, start, proposed },
+            }
+        }
     }
 
     fn try_propose(
@@ -134,7 +159,7 @@ impl<T: TopicsApi> Session<T> {
         batches: Bytes,
         start: &mut i64,
     ) -> Result<PendingAck, Refusal> {
-        let refusal = |code: Code, message: String| Refusal { code, message };
+        let refusal = |code: Code, message: String| Refusal { code, message, room_after: None };
         let name = topic.name().map_err(|code| refusal(code, code.to_string()))?;
         self.pass.check(Action::Produce, name).map_err(|denied| match topic {
             Topic::Named(_) => refusal(of_denied(&denied), denied.to_string()),
@@ -154,6 +179,31 @@ impl<T: TopicsApi> Session<T> {
     }
 }
 
+async fn stored(proposed: Result<PendingAck, Refusal>, until: Instant) -> Result<Ack, Refusal> {
+    let answered = tokio::time::timeout_at(until, proposed?).await;
+    Ok(answered.unwrap_or(Err(ProduceError::Deadline))?)
+}
+
+/// Ends a request without acks. Its client learns only from the closed connection that records were refused.
+/// A large one ends when it is stored: until then it holds its memory.
+async fn no_answer(
+    topics: Vec<(Topic, Vec<Part>)>,
+    is_large: bool,
+    until: Instant,
+) -> Result<Option<Answer>, Unanswerable> {
+    for (_, parts) in topics {
+        for Part { proposed, .. } in parts {
+            let refused =
+                if is_large { stored(proposed, until).await.err() } else { proposed.err() };
+            if let Some(Refusal { message, .. }) = refused {
+                let message = format!("records that are sent without acks were refused: {message}");
+                return Err(Unanswerable(message));
+            }
+        }
+    }
+    Ok(None)
+}
+
 async fn answer(
     request: Request,
     is_flexible: bool,
@@ -167,13 +217,7 @@ async fn answer(
         topic.write(&mut answer);
         answer.list(Some(parts.len()));
         for Part { index, start, proposed } in parts {
-            let stored = match proposed {
-                Ok(pending) => tokio::time::timeout_at(until, pending)
-                    .await
-                    .unwrap_or(Err(ProduceError::Deadline))
-                    .map_err(Refusal::from),
-                Err(refusal) => Err(refusal),
-            };
+            let stored = stored(proposed, until).await;
             let (code, message, offset) = match &stored {
                 Ok(ack) => (OK, None, ack.base_offset.0 as i64),
                 Err(refusal) => (refusal.code.code(), Some(&*refusal.message), -1),

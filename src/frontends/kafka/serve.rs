@@ -1,9 +1,10 @@
 //! Serves the Kafka port. The answers on a connection leave in the order of its requests.
 
 use super::fields::Unanswerable;
-use super::frame::{Answer, FrameError, Frames, Request};
+use super::frame::{Answer, Frame, FrameError, Frames, Request};
+use super::memory::{RequestMemory, Reservation};
 use super::session::{App, KafkaLimits, Session};
-use super::table::{Answering, Api, PROTOCOL, Serve};
+use super::table::{Answering, Api, Beginning, PROTOCOL, Serve};
 use super::topics::TopicIds;
 use crate::access::Denied;
 use crate::api::control::ControlApi;
@@ -17,11 +18,11 @@ use crate::net::counted::counted;
 use crate::net::drain::Drain;
 use crate::net::listener::Admitted;
 use crate::observe::metrics::{Outcome, ProtocolMetrics};
-use bytes::Bytes;
 use futures_util::FutureExt;
 use kafka_protocol::messages::ApiKey;
 use slog::debug;
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,15 +64,15 @@ impl<T: TopicsApi> KafkaFrontend<T> {
             backend;
         let metrics = instruments.metrics.protocol(&PROTOCOL);
         let calls = Arc::new(Calls::new(instruments, &PROTOCOL));
-        let ids = TopicIds::default();
+        let (ids, memory) = (TopicIds::default(), RequestMemory::new(limits.request_bytes_max));
         let app = Arc::new(App { topics, control, groups, ids, quotas, limits, calls, drain });
         listener
             .run(|admitted| {
-                let (peer, logger) = (admitted.peer, logger.clone());
+                let (peer, logger, memory) = (admitted.peer, logger.clone(), memory.clone());
                 let (app, complaints) = (Arc::clone(&app), Arc::clone(&complaints));
                 let (authenticator, metrics) = (Arc::clone(&authenticator), Arc::clone(&metrics));
                 async move {
-                    let ended = converse(app, admitted, &authenticator, metrics).await;
+                    let ended = converse(app, admitted, &authenticator, metrics, memory).await;
                     let Err(error) = ended else { return };
                     if let FrameError::Unanswerable(reason) = &error {
                         complaints.note(peer, &reason.to_string());
@@ -88,6 +89,7 @@ async fn converse<T: TopicsApi>(
     Admitted { stream, peer, caller, drain, slot, .. }: Admitted,
     authenticator: &Arc<Authenticator>,
     metrics: Arc<ProtocolMetrics>,
+    memory: RequestMemory,
 ) -> Result<(), FrameError> {
     let local = stream.tcp().local_addr()?;
     let stream = counted(stream, metrics, slot.clone());
@@ -95,7 +97,7 @@ async fn converse<T: TopicsApi>(
     let auth = auth.map_err(|denied| Unanswerable(denied.to_string()))?;
     let limits = &app.limits;
     let arriving = limits.request_budget.of_frames(&PROTOCOL, limits.request_deadline);
-    let frames = Frames::new(stream, arriving, limits.request_bytes_max);
+    let frames = Frames::new(stream, arriving, memory, limits.request_bytes_max);
     let session = Session::new(app, peer, local, auth);
     Conversation { session, frames, slot, waiting: VecDeque::new() }.run(drain).await
 }
@@ -113,7 +115,7 @@ pub(super) struct Conversation<T, S> {
 pub(super) struct Waiting {
     answer: Answering<'static>,
     call: OpenCall,
-    _on_connection: ConnectionCall,
+    _held: (ConnectionCall, Option<Reservation>),
 }
 
 impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
@@ -133,6 +135,8 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
         loop {
             let (is_due, has_room) =
                 (!self.waiting.is_empty(), self.waiting.len() < outstanding_max);
+            let auth = &self.session.auth;
+            self.frames.is_stranger = auth.caller().subject.is_none() && auth.is_judged();
             let frame = tokio::select! {
                 biased;
                 answer = first(&mut self.waiting), if is_due => {
@@ -152,8 +156,8 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
         }
     }
 
-    async fn serve(&mut self, frame: Bytes) -> Result<(), FrameError> {
-        let request = Request::of(frame)?;
+    async fn serve(&mut self, Frame { bytes, reservation }: Frame) -> Result<(), FrameError> {
+        let request = Request::of(bytes)?;
         let found = Api::<T>::find(request.key);
         let method = found.map_or(Api::<T>::ALL.len(), |(method, _)| method);
         let call = self.session.app.calls.open(CallHead { method, trace: None });
@@ -163,9 +167,9 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
         };
         match &api.serve {
             Serve::AtOnce(begin) => {
-                let _for_it = self.session.app.calls.enter(call.call());
-                let answer = begin(&mut self.session, request, api);
-                self.waiting.push_back(Waiting { answer, call, _on_connection: on_connection });
+                let answer = self.begin(*begin, request, api, &call).await?;
+                let _held = (on_connection, reservation);
+                self.waiting.push_back(Waiting { answer, call, _held });
             }
             Serve::InTurn(answer) => {
                 self.answer_all().await?;
@@ -174,10 +178,36 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
                     answer = answer(&mut self.session, request, api) => answer,
                     () = stops => Err(Unanswerable("the node stops".into())),
                 };
+                drop(reservation);
                 self.write(finish(call, answer)?).await?;
             }
         }
         Ok(())
+    }
+
+    /// Begins a request. If that has to wait, earlier requests are answered meanwhile.
+    async fn begin(
+        &mut self,
+        begin: for<'s> fn(&'s mut Session<T>, Request, &'static Api<T>) -> Beginning<'s>,
+        request: Request,
+        api: &'static Api<T>,
+        call: &OpenCall,
+    ) -> Result<Answering<'static>, FrameError> {
+        let app = &self.session.app;
+        let (calls, write_max) = (Arc::clone(&app.calls), app.limits.write_max);
+        let mut beginning = begin(&mut self.session, request, api);
+        loop {
+            let begun = poll_fn(|cx| {
+                let _for_it = calls.enter(call.call());
+                beginning.as_mut().poll(cx)
+            });
+            let due = tokio::select! {
+                biased;
+                answer = begun => return Ok(answer),
+                due = first(&mut self.waiting) => due?,
+            };
+            write(&mut self.frames.stream, due, write_max).await?;
+        }
     }
 
     /// Checks that a request can be answered, and that its caller may make it.
@@ -229,25 +259,31 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
         Ok(ended?)
     }
 
-    async fn write(&mut self, mut answer: Answer) -> Result<(), FrameError> {
-        let time: Duration = self.session.app.limits.write_max;
-        let stream = &mut self.frames.stream;
-        let written = async {
-            stream.write_all_buf(&mut answer).await?;
-            // TLS may hold back the end of what was written.
-            stream.flush().await
-        };
-        let written = tokio::time::timeout(time, written).await;
-        written.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
-        Ok(())
+    async fn write(&mut self, answer: Answer) -> io::Result<()> {
+        write(&mut self.frames.stream, answer, self.session.app.limits.write_max).await
     }
+}
+
+/// Writes an answer, for which the client has `time` to read it.
+async fn write(
+    stream: &mut (impl AsyncWrite + Unpin),
+    mut answer: Answer,
+    time: Duration,
+) -> io::Result<()> {
+    let written = async {
+        stream.write_all_buf(&mut answer).await?;
+        // TLS may hold back the end of what was written.
+        stream.flush().await
+    };
+    let written = tokio::time::timeout(time, written).await;
+    written.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
 /// The next request, after the pause of a client that is over its quota. If the future is dropped, nothing is lost.
 async fn next<S: AsyncRead + Unpin>(
     frames: &mut Frames<S>,
     paused_until: &mut Option<Instant>,
-) -> Result<Option<Bytes>, FrameError> {
+) -> Result<Option<Frame>, FrameError> {
     if let Some(until) = *paused_until {
         tokio::time::sleep_until(until).await;
         *paused_until = None;

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 pub struct KafkaLimits {
     /// Connections open at once. At the limit an idle one is closed for a new one, or the new one is refused.
     pub connections_max: usize,
-    /// The memory that incomplete requests share.
+    /// The memory that incomplete requests of clients share which have yet to prove their name.
     pub request_budget: RequestBudget,
     /// The largest request.
     pub request_bytes_max: usize,
@@ -65,7 +65,7 @@ impl Default for KafkaLimits {
         Self {
             connections_max: 1024,
             request_budget: RequestBudget::default(),
-            request_bytes_max: 17 << 20,
+            request_bytes_max: 100 << 20,
             outstanding_max: 16,
             request_deadline: Duration::from_secs(30),
             write_max: Duration::from_secs(5 * 60),

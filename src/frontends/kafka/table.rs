@@ -24,6 +24,9 @@ use Serve::{AtOnce, InTurn};
 pub type Answering<'s> =
     Pin<Box<dyn Future<Output = Result<Option<Answer>, Unanswerable>> + Send + 's>>;
 
+/// The part of a request's work that must be done before the next request is read.
+pub type Beginning<'s> = Pin<Box<dyn Future<Output = Answering<'static>> + Send + 's>>;
+
 /// A request that is answered.
 pub struct Api<T: 'static> {
     pub key: ApiKey,
@@ -39,7 +42,7 @@ pub struct Api<T: 'static> {
 /// How a request is answered.
 pub enum Serve<T: 'static> {
     /// At once, without a wait for the answers to earlier requests.
-    AtOnce(fn(&mut Session<T>, Request, &'static Api<T>) -> Answering<'static>),
+    AtOnce(for<'s> fn(&'s mut Session<T>, Request, &'static Api<T>) -> Beginning<'s>),
     /// Once all earlier requests are answered.
     InTurn(for<'s> fn(&'s mut Session<T>, Request, &'static Api<T>) -> Answering<'s>),
 }

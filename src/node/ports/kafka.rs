@@ -32,7 +32,7 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> KafkaFrontend<No
     let limits = KafkaLimits {
         connections_max: kafka.connections_max as usize,
         request_budget: context.request_budget(),
-        request_bytes_max: rpc.message_bytes_max.len(),
+        request_bytes_max: request_bytes_max(&context.settings).len(),
         outstanding_max: rpc.outstanding_batches_max as usize,
         request_deadline: rpc.request_deadline,
         write_max: rpc.idle_timeout,
@@ -55,4 +55,13 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> KafkaFrontend<No
     let control = Arc::clone(&context.admin.view.control);
     let groups = Arc::clone(&context.groups.groups);
     KafkaFrontend { backend, control, groups, limits }
+}
+
+/// Settings from before `kafka.request_bytes_max` raise the limit by `rpc.message_bytes_max`.
+fn request_bytes_max(Settings { kafka, rpc, .. }: &Settings) -> ByteSize {
+    let is_default = kafka.request_bytes_max == Settings::default().kafka.request_bytes_max;
+    match is_default && rpc.message_bytes_max > kafka.request_bytes_max {
+        true => rpc.message_bytes_max,
+        false => kafka.request_bytes_max,
+    }
 }

@@ -85,6 +85,9 @@ settings! {
         connections_max: u32 = 1024, in 1..=65_536;
         /// Creates a topic when a Kafka client first produces to it. auto: only if kafka.addr is a loopback address.
         auto_create_topics: Option<bool> = None;
+        /// Largest request of a Kafka client. All requests together take at most twice as much memory, or 64MiB;
+        /// further ones wait. While this has its default, a larger rpc.message_bytes_max raises it.
+        request_bytes_max: ByteSize = mib(100), in kib(64)..=gib(1);
     }
 
     /// The DNS front end.

@@ -32,6 +32,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -107,7 +108,7 @@ impl Client {
     }
 
     /// The next answer, which must be to the request of this number.
-    async fn answer<Q: Request>(&mut self, version: i16, number: i32) -> Q::Response {
+    pub async fn answer<Q: Request>(&mut self, version: i16, number: i32) -> Q::Response {
         let length = self.0.read_u32().await;
         let length = length.unwrap_or_else(|error| panic!("answer {number}: {error}"));
         let mut bytes = vec![0; length as usize];
@@ -287,6 +288,36 @@ async fn a_client_without_acks_gets_no_answer_and_learns_of_a_refusal_by_the_end
     client.send(9, 3, &produce(0, "three")).await;
     assert!(client.is_closed().await);
     assert_eq!(server.partition.values().len(), 2);
+}
+
+#[tokio::test]
+async fn a_producer_waits_for_an_overloaded_partition_and_its_records_stay_in_order() {
+    let server = Server::start();
+    let mut client = server.client().await;
+    let overloaded = |retry_after| ProduceError::Overloaded { message: "full".into(), retry_after };
+    (0..3).for_each(|_| server.partition.refuse_next(overloaded(Duration::from_millis(1))));
+    for number in 0..2 {
+        client.send(9, number, &produce(-1, "x")).await;
+    }
+    for number in 0..2 {
+        assert_eq!(produced(&client.answer::<ProduceRequest>(9, number).await), (0, number.into()));
+    }
+    server.partition.refuse_next(overloaded(Duration::from_secs(3600)));
+    let late = client.ask(9, &produce(-1, "x")).await;
+    assert_eq!(produced(&late).0, Code::NotEnoughReplicas.code(), "not beyond its timeout");
+}
+
+#[tokio::test]
+async fn the_timeout_of_a_producer_counts_only_if_it_asks_for_all_replicas() {
+    let server = Server::start();
+    let (mut one, mut all) = (server.client().await, server.client().await);
+    server.partition.hold();
+    one.send(9, 1, &produce(1, "x").with_timeout_ms(0)).await;
+    until("it is proposed", || server.partition.proposals() == 1).await;
+    let late = all.ask(9, &produce(-1, "x").with_timeout_ms(5)).await;
+    assert_eq!(produced(&late).0, Code::RequestTimedOut.code());
+    assert!(server.partition.release());
+    assert_eq!(produced(&one.answer::<ProduceRequest>(9, 1).await), (0, 0));
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ mod http_server;
 pub mod kafka;
 mod kafka_admin;
 pub mod kafka_groups;
+mod kafka_producers;
 pub mod memory;
 mod peer_nodes;
 mod peers;
