@@ -16,7 +16,7 @@ use crate::api::partition::{
     ProduceError, ReadError,
 };
 use crate::api::readers::Reader;
-use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression};
+use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
 use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
 use crate::model::{
     Clock, Durability, Offset, Record, ReplicaId, Seldom, Term, Timestamp, with_causes,
@@ -25,7 +25,7 @@ use crate::observe::Instruments;
 use crate::observe::metrics::RefusedFor;
 use crate::supervision::{ActorRef, Load, Permit, Refused, State};
 use bytes::Bytes;
-use check::{check_records, check_request};
+use check::{check_batches, check_records, check_request};
 use decode::decode;
 use slog::{Logger, warn};
 use std::net::SocketAddr;
@@ -153,6 +153,15 @@ impl PartitionHandle {
         &self.0.published
     }
 
+    fn propose_raw(
+        &self,
+        raw: Bytes,
+        as_body: fn(ValidBatches) -> Body,
+    ) -> Result<PendingAck, ProduceError> {
+        let bytes = raw.len();
+        self.propose(as_body(check_batches(&self.0.limits, raw)?), bytes)
+    }
+
     fn propose(&self, body: Body, bytes: usize) -> Result<PendingAck, ProduceError> {
         let inner = &*self.0;
         if let Some(reason) = &self.1 {
@@ -183,7 +192,7 @@ impl PartitionHandle {
     ) -> Result<(), ProduceError> {
         let bytes = match &body {
             Body::Records(records) => check_records(&self.0.limits, records),
-            Body::Batches(all) | Body::Copied(all) => {
+            Body::Batches(all) | Body::Resumed(all) | Body::Copied(all) => {
                 check_request(&self.0.limits, all.len_bytes()).map(|()| all.len_bytes())
             }
         };
@@ -374,18 +383,11 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
-        let bytes = raw.len();
-        check_request(&self.0.limits, bytes)?;
-        let whole = batch::validate(raw, &self.0.limits).map_err(invalid)?;
-        if whole.batch_count() > 1 && whole.producers().next().is_some() {
-            return Err(ProduceError::Invalid {
-                message:
-                    "a batch with a producer id goes alone in its request: send one request for \
-                    each"
-                        .into(),
-            });
-        }
-        self.propose(Body::Batches(whole), bytes)
+        self.propose_raw(raw, Body::Batches)
+    }
+
+    fn propose_resumed(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
+        self.propose_raw(raw, Body::Resumed)
     }
 
     fn readable(&self) -> Result<(), ReadError> {

@@ -32,6 +32,16 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// As above.
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError>;
 
+    /// As [`PartitionApi::propose_batches`], but an idempotent producer that the partition does not know goes on at
+    /// the sequence of this batch. The caller makes sure that no earlier batch of it is missing. If the producer was
+    /// forgotten, a batch that is sent again is stored twice.
+    ///
+    /// # Errors
+    /// As above.
+    fn propose_resumed(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
+        self.propose_batches(raw)
+    }
+
     /// Whether the log can be read yet. Until then its bounds are
     /// unknown, and the methods below return those of an empty log.
     ///

@@ -1,8 +1,9 @@
 //! Checks a produce request against the limits of its partition.
 
 use crate::api::partition::ProduceError;
-use crate::log::batch::{BatchError, BatchLimits, HEADERS_MAX};
+use crate::log::batch::{self, BatchError, BatchLimits, HEADERS_MAX, ValidBatches};
 use crate::model::Record;
+use bytes::Bytes;
 
 /// Returns the most bytes that the records can take in a batch.
 pub(super) fn check_records(
@@ -29,6 +30,21 @@ pub(super) fn check_records(
     }
     check_request(limits, bytes)?;
     Ok(bytes)
+}
+
+/// Checks every byte of a client's batches.
+pub(super) fn check_batches(
+    limits: &BatchLimits,
+    raw: Bytes,
+) -> Result<ValidBatches, ProduceError> {
+    check_request(limits, raw.len())?;
+    let whole = batch::validate(raw, limits).map_err(invalid)?;
+    if whole.batch_count() > 1 && whole.producers().next().is_some() {
+        let message =
+            "a batch with a producer id goes alone in its request: send one request for each";
+        return Err(ProduceError::Invalid { message: message.into() });
+    }
+    Ok(whole)
 }
 
 /// A request becomes one entry, so the limit for one batch holds for all its batches together.

@@ -52,12 +52,13 @@ pub struct Failure {
 impl Chain {
     /// What to store for a request. Batches that no plugin changes keep their bytes.
     pub(super) async fn apply(&self, body: Body, arrived: Instant) -> Result<Body, ProduceError> {
-        let batches = match body {
+        let (batches, as_body): (_, fn(ValidBatches) -> Body) = match body {
             Body::Records(mut records) => {
                 self.transform(&mut records, arrived).await?;
                 return Ok(Body::Records(records));
             }
-            Body::Batches(batches) => batches,
+            Body::Batches(batches) => (batches, Body::Batches),
+            Body::Resumed(batches) => (batches, Body::Resumed),
             copied @ Body::Copied(_) => return Ok(copied),
         };
         if batches.record_count() > RECORDS_MAX {
@@ -70,9 +71,9 @@ impl Chain {
         let records: Result<_, _> = decoded.map(|item| item.map(|(_, record)| record)).collect();
         let mut records = records.map_err(invalid)?;
         if !self.transform(&mut records, arrived).await? {
-            return Ok(Body::Batches(batches));
+            return Ok(as_body(batches));
         }
-        rebuild(&batches, &records, self.limits).map(Body::Batches).map_err(invalid)
+        rebuild(&batches, &records, self.limits).map(as_body).map_err(invalid)
     }
 
     /// Returns whether a plugin has changed the records.

@@ -19,6 +19,8 @@ pub enum Body {
     Records(Vec<Record>),
     /// Whole batches, kept as they are.
     Batches(ValidBatches),
+    /// The same, from an idempotent producer that may go on at any sequence if it is not known.
+    Resumed(ValidBatches),
     /// Whole batches of another cluster, which has already checked the sequences of idempotent producers.
     Copied(ValidBatches),
 }
@@ -195,7 +197,9 @@ impl Body {
     fn records(&self) -> u32 {
         match self {
             Self::Records(records) => records.len() as u32,
-            Self::Batches(whole) | Self::Copied(whole) => whole.record_count(),
+            Self::Batches(whole) | Self::Resumed(whole) | Self::Copied(whole) => {
+                whole.record_count()
+            }
         }
     }
 }
@@ -215,7 +219,7 @@ impl fmt::Debug for Body {
                 }
                 "records"
             }
-            Self::Batches(whole) | Self::Copied(whole) => {
+            Self::Batches(whole) | Self::Resumed(whole) | Self::Copied(whole) => {
                 take(whole.bytes());
                 "batched records"
             }

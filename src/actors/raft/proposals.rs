@@ -54,7 +54,7 @@ impl Pending {
     fn numbered(&self) -> Option<BatchFacts> {
         match &self.body {
             Body::Records(_) | Body::Copied(_) => None,
-            Body::Batches(whole) => whole.producers().next(),
+            Body::Batches(whole) | Body::Resumed(whole) => whole.producers().next(),
         }
     }
 }
@@ -201,7 +201,7 @@ impl Proposals {
                     }
                     (records.len() as u32, newest)
                 }
-                Body::Batches(whole) | Body::Copied(whole) => {
+                Body::Batches(whole) | Body::Resumed(whole) | Body::Copied(whole) => {
                     batches.extend(self.builder.finish());
                     let facts = (whole.record_count(), whole.max_timestamp());
                     batches.push(whole);
@@ -230,7 +230,10 @@ impl Proposals {
         sequences: &mut Sequences,
         next: &mut Vec<Asker>,
     ) -> Result<Pending, Option<(Receipt, Answer)>> {
-        let judged = sequences.judge(&facts);
+        let judged = match pending.body {
+            Body::Resumed(_) => sequences.judge_resumed(&facts),
+            _ => sequences.judge(&facts),
+        };
         if judged == Judged::New {
             return Ok(pending);
         }
@@ -283,7 +286,7 @@ impl Proposals {
             return None;
         }
         let bytes = match &pending.body {
-            Body::Batches(whole) | Body::Copied(whole) => whole.len_bytes(),
+            Body::Batches(whole) | Body::Copied(whole) | Body::Resumed(whole) => whole.len_bytes(),
             // `pending.bytes` is only an estimate for these.
             Body::Records(records) => {
                 let (mut builder, mut batches) =

@@ -197,6 +197,18 @@ impl Sequences {
         }
     }
 
+    /// The same, but a producer that is not known goes on at this batch. Only the leader decides: tables apply
+    /// whatever is committed, so replicas of any version agree.
+    pub fn judge_resumed(&mut self, batch: &BatchFacts) -> Judged {
+        match self.judge(batch) {
+            Judged::Refused(SequenceFault::Forgotten, _) => {
+                self.under_way.entry(batch.producer_id).or_default().push_back(*batch);
+                Judged::New
+            }
+            judged => judged,
+        }
+    }
+
     /// The verdict of the table, if `newest` were already in it.
     fn beside(&self, newest: &BatchFacts, batch: &BatchFacts) -> Verdict {
         if batch.epoch < newest.epoch {
@@ -313,6 +325,21 @@ mod tests {
         assert!(refused(&sequences.judge(&facts(7, 4, 5, 1)), "where 0 comes next"));
         assert_eq!(sequences.judge(&facts(7, 4, 0, 1)), Judged::New, "a later life begins anew");
         assert!(refused(&sequences.judge(&facts(7, 3, 1, 1)), "its epoch 3 is over"));
+    }
+
+    #[test]
+    fn an_unknown_producer_resumes_at_any_sequence_and_a_follower_gets_the_same_table() {
+        let (mut leader, mut follower) = (Sequences::default(), Sequences::default());
+        assert_eq!(leader.judge_resumed(&facts(7, 0, 40, 2)), Judged::New);
+        assert_eq!(leader.judge_resumed(&facts(7, 0, 40, 2)), Judged::UnderWay);
+        assert!(refused(&leader.judge_resumed(&facts(7, 0, 50, 1)), "where 42 comes next"));
+        for replica in [&mut leader, &mut follower] {
+            store(replica, 1, 0, vec![batch(7, 0, 40, 2)]);
+            replica.commit(RaftIndex(1));
+            assert_eq!(replica.judge(&facts(7, 0, 40, 2)), Judged::Stored(Offset(0)));
+            assert_eq!(replica.judge(&facts(7, 0, 42, 1)), Judged::New);
+        }
+        assert_eq!(leader.committed(), follower.committed());
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub fn of_produce(error: &ProduceError) -> Code {
         ProduceError::Invalid { .. } => Code::InvalidRecord,
         // Clients split the batch.
         ProduceError::TooLarge { .. } => Code::MessageTooLarge,
-        // Sent again after a pause, without asking for the leader: the node is the right one.
+        // There was no room until the request's timeout. Sent again, without asking for the leader.
         ProduceError::Overloaded { .. } => Code::NotEnoughReplicas,
         ProduceError::Restarting { .. } | ProduceError::Stopped { .. } => Code::LeaderNotAvailable,
         ProduceError::Quarantined { .. } | ProduceError::DiskFull { .. } => Code::KafkaStorageError,
@@ -53,10 +53,9 @@ pub fn of_produce(error: &ProduceError) -> Code {
         ProduceError::ReadOnly { .. } => Code::PolicyViolation,
         ProduceError::Denied { .. } => Code::TopicAuthorizationFailed,
         ProduceError::Sequence { fault, .. } => match fault {
-            SequenceFault::Gap => Code::OutOfOrderSequenceNumber,
+            // An unknown producer is rejected only while an earlier batch of its connection is missing.
+            SequenceFault::Gap | SequenceFault::Forgotten => Code::OutOfOrderSequenceNumber,
             SequenceFault::Fenced => Code::InvalidProducerEpoch,
-            // Clients go on under a new producer id.
-            SequenceFault::Forgotten => Code::UnknownProducerId,
         },
         // The records may be stored; only idempotent producers can send them again without harm.
         ProduceError::Unknown { .. } | ProduceError::Deadline => Code::RequestTimedOut,

@@ -25,6 +25,7 @@ mod leader;
 mod memory;
 mod metadata;
 mod offsets;
+mod pipelines;
 mod produce;
 mod producer_id;
 mod sasl;

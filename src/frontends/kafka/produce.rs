@@ -8,6 +8,7 @@ use super::errors::{Code, OK, of_denied, of_produce, of_topic, outcome_of};
 use super::fields::{Unanswerable, Writer};
 use super::frame::{Answer, Request};
 use super::memory::UNRESERVED_BYTES_MAX;
+use super::pipelines::Unanswered;
 use super::session::Session;
 use super::table::{Answering, Api, Beginning};
 use super::topics::Topic;
@@ -41,6 +42,8 @@ struct Part {
     index: i32,
     start: i64,
     proposed: Result<PendingAck, Refusal>,
+    /// Set for an idempotent batch.
+    numbered: Option<Unanswered>,
 }
 
 /// Why nothing was stored.
@@ -141,13 +144,20 @@ impl<T: TopicsApi> Session<T> {
         until: Instant,
     ) -> Part {
         let mut start = -1;
+        // As the request names it: a node that has yet to learn of an id has no name for it.
+        let name: &[u8] = match topic {
+            Topic::Named(name) => name.as_bytes(),
+            Topic::Identified(id, _) => id,
+        };
+        let numbered = self.pipelines.begin(name, index, batches, Instant::now());
+        let may_resume = numbered.as_ref().is_some_and(|batch| batch.may_resume);
         loop {
-            let proposed = self.try_propose(topic, index, batches.clone(), &mut start);
+            let proposed = self.try_propose(topic, index, batches.clone(), may_resume, &mut start);
             match proposed.as_ref().err().and_then(|refusal| refusal.room_after) {
                 Some(pause) if Instant::now() + pause < until && !self.app.drain.has_begun() => {
                     tokio::time::sleep(pause).await;
                 }
-                _ => return Part { index, start, proposed },
+                _ => return Part { index, start, proposed, numbered },
             }
         }
     }
@@ -157,6 +167,7 @@ impl<T: TopicsApi> Session<T> {
         topic: &Topic,
         index: i32,
         batches: Bytes,
+        may_resume: bool,
         start: &mut i64,
     ) -> Result<PendingAck, Refusal> {
         let refusal = |code: Code, message: String| Refusal { code, message, room_after: None };
@@ -172,29 +183,48 @@ impl<T: TopicsApi> Session<T> {
         match found.map_err(|error| refusal(of_topic(&error), error.to_string()))? {
             Found::Here(here) => {
                 *start = here.start_offset().0 as i64;
-                Ok(here.propose_batches(batches)?)
+                match may_resume {
+                    true => Ok(here.propose_resumed(batches)?),
+                    false => Ok(here.propose_batches(batches)?),
+                }
             }
             Found::Elsewhere(there) => Err(refusal(Code::NotLeaderOrFollower, there.sentence())),
         }
     }
 }
 
-async fn stored(proposed: Result<PendingAck, Refusal>, until: Instant) -> Result<Ack, Refusal> {
-    let answered = tokio::time::timeout_at(until, proposed?).await;
-    Ok(answered.unwrap_or(Err(ProduceError::Deadline))?)
+/// Waits for the outcome of the batches for one partition.
+async fn stored(
+    proposed: Result<PendingAck, Refusal>,
+    numbered: Option<Unanswered>,
+    until: Instant,
+) -> Result<Ack, Refusal> {
+    let stored = match proposed {
+        Ok(pending) => tokio::time::timeout_at(until, pending)
+            .await
+            .unwrap_or(Err(ProduceError::Deadline))
+            .map_err(Refusal::from),
+        Err(refusal) => Err(refusal),
+    };
+    if let Some(batch) = numbered {
+        batch.end(stored.is_ok(), Instant::now());
+    }
+    stored
 }
 
 /// Ends a request without acks. Its client learns only from the closed connection that records were refused.
-/// A large one ends when it is stored: until then it holds its memory.
+/// The outcome is waited for only where it is needed: a large request holds its memory until then.
 async fn no_answer(
     topics: Vec<(Topic, Vec<Part>)>,
     is_large: bool,
     until: Instant,
 ) -> Result<Option<Answer>, Unanswerable> {
     for (_, parts) in topics {
-        for Part { proposed, .. } in parts {
-            let refused =
-                if is_large { stored(proposed, until).await.err() } else { proposed.err() };
+        for Part { proposed, numbered, .. } in parts {
+            let refused = match is_large || numbered.is_some() {
+                true => stored(proposed, numbered, until).await.err(),
+                false => proposed.err(),
+            };
             if let Some(Refusal { message, .. }) = refused {
                 let message = format!("records that are sent without acks were refused: {message}");
                 return Err(Unanswerable(message));
@@ -216,8 +246,8 @@ async fn answer(
     for (topic, parts) in topics {
         topic.write(&mut answer);
         answer.list(Some(parts.len()));
-        for Part { index, start, proposed } in parts {
-            let stored = stored(proposed, until).await;
+        for Part { index, start, proposed, numbered } in parts {
+            let stored = stored(proposed, numbered, until).await;
             let (code, message, offset) = match &stored {
                 Ok(ack) => (OK, None, ack.base_offset.0 as i64),
                 Err(refusal) => (refusal.code.code(), Some(&*refusal.message), -1),

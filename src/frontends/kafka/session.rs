@@ -5,6 +5,7 @@ use super::configs::TopicDefaults;
 use super::errors::Code;
 use super::fields::Unanswerable;
 use super::groups::Connection;
+use super::pipelines::Pipelines;
 use super::sasl::Mechanism;
 use super::topics::TopicIds;
 use crate::access::{Action, Denied};
@@ -122,6 +123,8 @@ pub struct Session<T> {
     pub paused_until: Option<Instant>,
     /// The connection is closed after the answer in hand.
     pub is_ending: bool,
+    /// Its idempotent batches that are unanswered or were rejected.
+    pub pipelines: Pipelines,
 }
 
 impl<T> Session<T> {
@@ -138,6 +141,7 @@ impl<T> Session<T> {
             client: String::new(),
             paused_until: None,
             is_ending: false,
+            pipelines: Pipelines::default(),
         }
     }
 

@@ -330,7 +330,7 @@ async fn a_refusal_has_the_code_that_makes_clients_do_the_right_thing() {
         (ProduceError::NotLeader { message: message(), leader: None }, Code::NotLeaderOrFollower),
         (ProduceError::TooLarge { message: message() }, Code::MessageTooLarge),
         (sequence(SequenceFault::Gap), Code::OutOfOrderSequenceNumber),
-        (sequence(SequenceFault::Forgotten), Code::UnknownProducerId),
+        (sequence(SequenceFault::Forgotten), Code::OutOfOrderSequenceNumber),
     ] {
         server.partition.refuse_next(error);
         let answer = client.ask(9, &produce(-1, "x")).await;
