@@ -1,4 +1,5 @@
-//! Connections to other nodes, for calls that this node makes on behalf of a client.
+//! Connections to other nodes, for calls that this node makes on behalf of a client. A node serves only so many
+//! calls on one connection, and workers wait in theirs, so there are as many connections as the open calls need.
 
 use super::forward::{CONNECT_MAX, FORWARDED};
 use crate::frontends::refusal::Refusal;
@@ -9,6 +10,7 @@ use crate::wire::peer::PeerProof;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
@@ -16,13 +18,34 @@ use tonic::transport::{Channel, Endpoint};
 /// The key of the name of the client that a node asks for.
 pub(super) const ON_BEHALF_OF: &str = "duramen-on-behalf-of-bin";
 
+/// Calls on one connection: half of the default of `rpc.streams_max`, because the other node counts a cancelled call
+/// a little longer.
+const CALLS_PER_CONNECTION: usize = 64;
+
+/// A connection, opened by its first call. Each open call holds a reference, and so does the list.
+type Connection = Arc<OnceCell<Channel>>;
+
+/// Room for one call on a connection, until this is dropped.
+#[derive(Debug)]
+pub struct LinkCall {
+    channel: Channel,
+    _counted: Connection,
+}
+
+impl LinkCall {
+    /// The connection to make the call on.
+    pub fn channel(&self) -> Channel {
+        self.channel.clone()
+    }
+}
+
 /// See the module. Clones share the connections.
 #[derive(Debug, Clone)]
 pub struct NodeLinks(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    channels: Mutex<BTreeMap<String, Channel>>,
+    channels: Mutex<BTreeMap<String, Vec<Connection>>>,
     tls: Option<ClientTls>,
     proof: PeerProof,
     /// How long a node may take to answer.
@@ -42,41 +65,51 @@ impl NodeLinks {
         Self(Arc::new(Inner { channels: Mutex::default(), tls, proof, answer_max }))
     }
 
-    /// The connection to a node, and the request marked as forwarded for a client.
+    /// Room on a connection to a node, and the request marked as forwarded for a client.
     pub async fn prepare<Q>(
         &self,
         address: &str,
         on_behalf_of: &str,
         request: Q,
-    ) -> Result<(Channel, Request<Q>), Refusal> {
+    ) -> Result<(LinkCall, Request<Q>), Refusal> {
         let mut request = Request::new(request);
         request.set_timeout(self.0.answer_max);
         let metadata = request.metadata_mut();
         metadata.insert(FORWARDED, MetadataValue::from_static("1"));
         metadata.insert_bin(ON_BEHALF_OF, MetadataValue::from_bytes(on_behalf_of.as_bytes()));
         self.0.proof.show(&mut request);
-        Ok((self.channel(address).await?, request))
+        Ok((self.call(address).await?, request))
     }
 
-    /// Closes the connection to a node once its calls are over; the next call opens another.
+    /// Closes the connections to a node once their calls are over; the next call opens another.
     pub fn forget(&self, address: &str) {
         self.0.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
     }
 
-    async fn channel(&self, address: &str) -> Result<Channel, Refusal> {
-        let channels = || self.0.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(channel) = channels().get(address) {
-            return Ok(channel.clone());
-        }
-        let gone = |reason: String| gone(address, &reason);
-        let endpoint = Endpoint::from_shared(format!("http://{address}"));
-        let endpoint = endpoint.map_err(|error| gone(error.to_string()))?.tcp_nodelay(true);
-        let connecting = dial::connect(endpoint, address, self.0.tls.as_ref());
+    async fn call(&self, address: &str) -> Result<LinkCall, Refusal> {
+        let connection = self.connection_with_room(address);
+        let connecting = connection.get_or_try_init(|| self.connect(address));
         let channel = tokio::time::timeout(CONNECT_MAX, connecting).await;
-        let channel = channel.map_err(|_| gone("it does not answer".into()))?;
-        let channel = channel.map_err(|error| gone(with_causes(&*error)))?;
-        channels().insert(address.to_owned(), channel.clone());
-        Ok(channel)
+        let channel = channel.map_err(|_| gone(address, "it does not answer"))??.clone();
+        Ok(LinkCall { channel, _counted: connection })
+    }
+
+    fn connection_with_room(&self, address: &str) -> Connection {
+        let mut channels = self.0.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_room = |known: &&Connection| Arc::strong_count(known) <= CALLS_PER_CONNECTION;
+        if let Some(known) = channels.get(address).and_then(|all| all.iter().find(has_room)) {
+            return Arc::clone(known);
+        }
+        let new = Connection::default();
+        channels.entry(address.to_owned()).or_default().push(Arc::clone(&new));
+        new
+    }
+
+    async fn connect(&self, address: &str) -> Result<Channel, Refusal> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"));
+        let endpoint = endpoint.map_err(|error| gone(address, &error.to_string()))?;
+        let channel = dial::connect(endpoint.tcp_nodelay(true), address, self.0.tls.as_ref()).await;
+        channel.map_err(|error| gone(address, &with_causes(&*error)))
     }
 }
 

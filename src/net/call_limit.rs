@@ -33,6 +33,8 @@ pub struct CallLimit(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     calls_max: usize,
+    /// Calls that a connection may have beyond the limit.
+    few: usize,
     taken: AtomicUsize,
     refused: Counter,
 }
@@ -60,8 +62,17 @@ impl Default for CallLimit {
 impl CallLimit {
     /// Allows `calls_max` open calls.
     pub fn new(calls_max: usize) -> Self {
+        Self::with(calls_max, FEW)
+    }
+
+    /// The same, without the few calls that each connection may always have.
+    pub fn strict(calls_max: usize) -> Self {
+        Self::with(calls_max, 0)
+    }
+
+    fn with(calls_max: usize, few: usize) -> Self {
         let (taken, refused) = (AtomicUsize::new(0), Counter::default());
-        Self(Arc::new(Shared { calls_max, taken, refused }))
+        Self(Arc::new(Shared { calls_max, few, taken, refused }))
     }
 
     /// Counts the calls of a new connection.
@@ -84,9 +95,9 @@ impl ConnectionCalls {
     /// [`TooManyCalls`]: only connections with few calls may still begin one.
     pub fn take(&self) -> Result<CallPermit, TooManyCalls> {
         let Own { port, taken } = &*self.0;
-        let Shared { calls_max, taken: all, refused } = &*port.0;
+        let Shared { calls_max, few, taken: all, refused } = &*port.0;
         let own = taken.load(Ordering::Relaxed);
-        if own >= FEW && all.load(Ordering::Relaxed) >= *calls_max {
+        if own >= *few && all.load(Ordering::Relaxed) >= *calls_max {
             refused.one();
             return Err(TooManyCalls { calls_max: *calls_max, own });
         }

@@ -129,7 +129,7 @@ impl Drop for OpenConnection {
 pub(super) enum Room {
     /// For any client.
     Ordinary,
-    /// Beyond the limit, for other nodes only. A node is identified by its first call.
+    /// Beyond the limit, for other nodes and probes only. The first call identifies them.
     Reserved,
 }
 
@@ -150,7 +150,7 @@ struct Entry {
 }
 
 impl ConnectionTable {
-    /// Allows `limit` connections, and `reserved` more for other nodes.
+    /// Allows `limit` connections, and `reserved` more for other nodes and probes.
     pub fn new(
         (limit, reserved): (usize, usize),
         counters: Arc<ConnectionCounters>,
@@ -166,7 +166,9 @@ impl ConnectionTable {
         self.open.retain(|entry| !entry.slot.is_closed());
         for (room, limit) in [(Room::Ordinary, self.limit), (Room::Reserved, self.reserved)] {
             let count = self.open.iter().filter(|entry| entry.room == room).count();
-            if count < limit && self.has_files(room) {
+            let has_room =
+                count < limit || room == Room::Ordinary && count < limit + self.counters.extra();
+            if has_room && self.has_files(room) {
                 return Some((room, false));
             }
             if count > 0 && self.close_idlest(room) {

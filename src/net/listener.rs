@@ -12,8 +12,8 @@ use slog::{Logger, debug, info, warn};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -57,6 +57,16 @@ pub struct ConnectionCounters {
     pub not_accepted: Counter,
     files: Arc<OpenFiles>,
     is_for_probes: bool,
+    extra: OnceLock<Extra>,
+}
+
+/// Says how many connections a port takes at present beyond its `connections_max`.
+struct Extra(Box<dyn Fn() -> usize + Send + Sync>);
+
+impl std::fmt::Debug for Extra {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Extra")
+    }
 }
 
 impl ConnectionCounters {
@@ -65,11 +75,21 @@ impl ConnectionCounters {
         Self { files: Arc::clone(files), is_for_probes, ..Self::default() }
     }
 
-    /// Whether enough open files are left for one more connection. `is_kept`: it is reserved for other nodes.
+    /// Lets the port take as many further connections as `extra` says. It is asked only at the limit.
+    pub fn allow_extra(&self, extra: impl Fn() -> usize + Send + Sync + 'static) {
+        self.extra.get_or_init(|| Extra(Box::new(extra)));
+    }
+
+    /// How many connections the port takes at present beyond its `connections_max`.
+    pub fn extra(&self) -> usize {
+        self.extra.get().map_or(0, |Extra(extra)| extra())
+    }
+
+    /// Whether enough open files are left for one more connection. `is_kept`: it is a reserved one.
     pub(super) fn has_files(&self, is_kept: bool, now: Duration) -> bool {
         let claim = match (self.is_for_probes, is_kept) {
-            (true, _) => FileClaim::Probe,
-            (false, true) => FileClaim::Node,
+            (true, true) => FileClaim::Probe,
+            (true, false) | (false, true) => FileClaim::Node,
             (false, false) => FileClaim::Client,
         };
         self.files.admit(claim, now)
@@ -105,6 +125,11 @@ impl ConnectionCounters {
         self.handshakes_open.store(count, Ordering::Relaxed);
     }
 
+    /// Counts a connection that is refused because too many are open. Returns how many were.
+    pub fn refuse(&self) -> u64 {
+        self.refused.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
     /// New connections that were refused because too many were open.
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
@@ -124,7 +149,7 @@ pub struct Admitted {
     pub drain: Drain,
     /// Records the calls on the connection.
     pub slot: ConnectionSlot,
-    /// The connection is beyond the limit: only other nodes may use it.
+    /// The connection is beyond the limit: only other nodes and probes may use it.
     pub is_kept: bool,
 }
 
@@ -135,7 +160,7 @@ pub struct Listener {
     pub socket: std::net::TcpListener,
     /// How many connections may be open; see [`super::connections`].
     pub connections_max: usize,
-    /// How many more may be open, for other nodes only. A node is identified by its first call.
+    /// How many more may be open, for other nodes and probes only. The first call identifies them.
     pub kept: usize,
     /// How long open connections may take to finish after the drain began.
     pub grace: Duration,
@@ -213,7 +238,7 @@ impl Listener {
         }
         let found = open.table.room();
         if found.is_none() {
-            let refused = self.counters.refused.fetch_add(1, Ordering::Relaxed) + 1;
+            let refused = self.counters.refuse();
             // Powers of two: a flood of connections must not become a flood of log lines.
             if refused.is_power_of_two() {
                 warn!(self.logger, "connection refused: too many are open and in use";

@@ -79,6 +79,19 @@ impl FrontendContext {
         self.readings.calls.get_or_init(|| CallLimit::new(calls_max)).clone()
     }
 
+    /// Gives a port room for the workers of the queue, each of which may have a connection, once a namespace exists.
+    pub(super) fn admit_workers(&self, counters: &ConnectionCounters) {
+        let Some(queue) = self.queue.as_ref().map(Arc::downgrade) else { return };
+        let workers_max = self.settings.admission.workers_max as usize;
+        counters.allow_extra(move || {
+            // Workers come back while a node that has just started does not know its namespaces yet.
+            let is_unused = queue
+                .upgrade()
+                .is_none_or(|queue| queue.namespaces().is_ok_and(|all| all.is_empty()));
+            if is_unused { 0 } else { workers_max }
+        });
+    }
+
     /// The node as the front end with this name and these counters sees it.
     pub(super) fn backend(
         &self,

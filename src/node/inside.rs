@@ -109,7 +109,8 @@ impl Explainer for NodeExplainer {
         let readings =
             recorders.iter().map(|known| (known.path_text().to_string(), known.reading()));
         let ports = self.ports.0.iter().filter_map(|PortState { port, counters, .. }| {
-            let connections_max = (port.connections_max)(&self.settings)? as usize;
+            let connections_max =
+                (port.connections_max)(&self.settings)? as usize + counters.extra();
             Some(PortFacts { name: port.section, connections: counters.open(), connections_max })
         });
         let clock = &self.groups.clock;

@@ -33,6 +33,7 @@ mod producers;
 mod queue;
 mod queue_faults;
 mod queue_shards;
+mod queue_workers;
 mod readers;
 mod real_input;
 mod services;

@@ -48,6 +48,10 @@ const PASSED_ON: [&str; 3] = [
 ];
 /// The methods of the work queue: nodes forward all of them.
 const QUEUE: &str = "/duramen.v1.Queue/";
+/// Those of them in which workers wait.
+const OF_WORKERS: [&str; 3] = ["Dequeue", "DequeueStream", "GetOffer"];
+/// The method that probes call.
+const PROBE: &str = "/grpc.health.v1.Health/Check";
 
 type Body = Whole<MapErr<RequestBody<ReadOn>, fn(BodyError) -> Status>>;
 type Call = http::Request<Body>;
@@ -69,12 +73,14 @@ pub struct Room {
     pub calls: CallLimit,
     /// The same for other nodes, separate.
     pub calls_of_nodes: CallLimit,
+    /// How many calls of the queue's workers do not count as those of clients.
+    pub calls_of_workers: CallLimit,
 }
 
 impl Room {
     /// The call limits of a new connection.
-    fn places(&self) -> [ConnectionCalls; 2] {
-        [self.calls.of_connection(), self.calls_of_nodes.of_connection()]
+    fn places(&self) -> [ConnectionCalls; 3] {
+        [&self.calls, &self.calls_of_nodes, &self.calls_of_workers].map(CallLimit::of_connection)
     }
 }
 
@@ -86,8 +92,8 @@ pub struct Dispatch<B: book::Log, D: duramen::Log> {
     calls: Arc<Calls>,
     authenticator: Arc<Authenticator>,
     room: Room,
-    /// The call limits of this connection, for clients and for nodes.
-    places: [ConnectionCalls; 2],
+    /// The call limits of this connection, for clients, nodes and workers.
+    places: [ConnectionCalls; 3],
     /// The client of this connection.
     client: Option<Client>,
     /// Set on a connection that is reserved for other nodes.
@@ -96,7 +102,7 @@ pub struct Dispatch<B: book::Log, D: duramen::Log> {
     relay: Option<Arc<Relay>>,
 }
 
-/// Marks a connection beyond the limit for clients. It serves other nodes only, so that clients
+/// Marks a connection beyond the limit for clients. It serves other nodes, or one probe, so that clients
 /// cannot lock them out. Becomes true when a call arrives on it that is not for the peer service.
 pub type KeptForPeers = Arc<AtomicBool>;
 
@@ -212,10 +218,12 @@ impl<B: book::Log, D: duramen::Log> hyper::service::Service<http::Request<Incomi
             && name != Some(PEER_SERVICE)
         {
             kept.store(true, Ordering::Release);
-            replying.reply = crowded();
-            return replying;
+            if uri.path() != PROBE {
+                replying.reply = crowded();
+                return replying;
+            }
         }
-        match self.place(needed) {
+        match self.place(needed, uri.path()) {
             Ok(place) => replying.place = Some(place),
             Err(taken) => {
                 replying.reply = refused(taken);
@@ -279,9 +287,15 @@ impl<B: book::Log, D: duramen::Log> Dispatch<B, D> {
     }
 
     /// Counts a call against the limits; fails if too many are open.
-    fn place(&self, needed: Needed) -> Result<CallPermit, TooManyCalls> {
-        let [of_clients, of_nodes] = &self.places;
-        if needed == Needed::Node { of_nodes.take() } else { of_clients.take() }
+    fn place(&self, needed: Needed, path: &str) -> Result<CallPermit, TooManyCalls> {
+        let [of_clients, of_nodes, of_workers] = &self.places;
+        if needed == Needed::Node {
+            of_nodes.take()
+        } else if path.strip_prefix(QUEUE).is_some_and(|method| OF_WORKERS.contains(&method)) {
+            of_workers.take().or_else(|_| of_clients.take())
+        } else {
+            of_clients.take()
+        }
     }
 
     /// Authenticates and authorizes a call. Permissions on a topic are checked by the call's handler.

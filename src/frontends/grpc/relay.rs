@@ -66,15 +66,16 @@ impl Relay {
         mut call: Request<Body>,
     ) -> Result<Response<Body>, Refusal> {
         let client = AuthContext::of(call.extensions()).name().to_owned();
-        let (channel, marked) = self.links.prepare(address, &client, ()).await?;
+        let (link, marked) = self.links.prepare(address, &client, ()).await?;
         *call.headers_mut() = marked.into_parts().0.into_headers();
         call.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         *call.version_mut() = Version::HTTP_2;
-        let reason = match tokio::time::timeout(Self::ANSWER_MAX, channel.oneshot(call)).await {
-            Ok(Ok(reply)) => return Ok(reply),
-            Ok(Err(error)) => with_causes(&error),
-            Err(_) => "it does not answer".into(),
-        };
+        let reason =
+            match tokio::time::timeout(Self::ANSWER_MAX, link.channel().oneshot(call)).await {
+                Ok(Ok(reply)) => return Ok(reply),
+                Ok(Err(error)) => with_causes(&error),
+                Err(_) => "it does not answer".into(),
+            };
         self.links.forget(address);
         Err(gone(address, &reason))
     }

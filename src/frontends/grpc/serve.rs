@@ -87,6 +87,8 @@ pub struct RpcLimits {
     pub cancelled_max: usize,
     /// Calls of clients open at once on all connections.
     pub calls: CallLimit,
+    /// Calls of the queue's workers that may be open beside those.
+    pub workers_max: usize,
     /// Whether to forward appends to leaders on other nodes.
     pub forward: bool,
     /// The memory that clients' incomplete requests share.
@@ -124,6 +126,7 @@ impl RpcLimits {
             bytes_max: MessageMax::Set(self.message_bytes_max),
             calls: self.calls.clone(),
             calls_of_nodes: CallLimit::new(CALLS_OF_NODES_MAX),
+            calls_of_workers: CallLimit::strict(self.workers_max),
         }
     }
 }
@@ -135,6 +138,7 @@ impl Default for RpcLimits {
             streams_max: 128,
             cancelled_max: 1024,
             calls: CallLimit::default(),
+            workers_max: 0,
             forward: true,
             request_budget: RequestBudget::default(),
             message_bytes_max: 17 << 20,

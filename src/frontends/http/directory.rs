@@ -48,8 +48,8 @@ pub async fn register<T: TopicsApi>(
     let links = app.queue.as_ref().and_then(|queue| queue.links.as_ref());
     let registered = match (here, links) {
         (Err(Refusal { leader: Some(leader), .. }), Some(links)) => {
-            let (channel, request) = links.prepare(&leader.rpc_addr, &client, asked).await?;
-            let answered = AdminClient::new(channel).register_service(request).await;
+            let (link, request) = links.prepare(&leader.rpc_addr, &client, asked).await?;
+            let answered = AdminClient::new(link.channel()).register_service(request).await;
             answered.map_err(Refusal::of_leader)?.into_inner()
         }
         (here, _) => here?,

@@ -5,6 +5,7 @@ mod admit;
 mod body;
 mod book;
 mod console;
+mod crowding;
 mod directory;
 mod error;
 mod health;

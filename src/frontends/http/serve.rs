@@ -1,5 +1,6 @@
 //! Serves the HTTP port on the current thread's runtime, until its last connection is closed.
 
+use super::crowding::{Crowding, PROBE_CONNECTIONS, closing};
 use super::error::Mistake;
 use super::measured::PROTOCOL;
 use super::origin::HostNames;
@@ -17,7 +18,7 @@ use crate::net::authenticator::Authenticator;
 use crate::net::connections::ConnectionSlot;
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
-use crate::net::listener::Admitted;
+use crate::net::listener::{Admitted, Listener};
 use crate::net::request_body::RequestBudget;
 use crate::net::stream::Stream;
 use crate::net::unread::ReadOn;
@@ -47,6 +48,8 @@ const READ_BYTES: usize = 64 << 10;
 pub struct HttpLimits {
     /// Connections open at once. At the limit an idle one is closed for a new one, or the new one is refused.
     pub connections_max: usize,
+    /// Workers of the queue that may wait on further connections.
+    pub workers_max: usize,
     /// The memory that incomplete requests share.
     pub request_budget: RequestBudget,
     /// The largest request body.
@@ -80,6 +83,7 @@ impl Default for HttpLimits {
     fn default() -> Self {
         Self {
             connections_max: 1024,
+            workers_max: 0,
             request_budget: RequestBudget::default(),
             body_bytes_max: 16 << 20,
             forward: true,
@@ -138,8 +142,10 @@ impl<T: TopicsApi> HttpFrontend<T> {
     pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
         let Self { backend, limits, measure, queue, directory, grpc, reports } = self;
         let secured = backend.secured("http/1.1", limits.handshake_max, limits.rotation_grace);
-        let listener =
-            backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
+        let listener = Listener {
+            kept: PROBE_CONNECTIONS,
+            ..backend.listener(socket, secured, limits.connections_max, &drain, limits.grace)
+        };
         let header_read_max = limits.header_read_max;
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let (logger, complaints) = (backend.logger.clone(), Arc::clone(&backend.complaints));
@@ -150,6 +156,7 @@ impl<T: TopicsApi> HttpFrontend<T> {
         let port = Arc::new(Port {
             authenticator: Arc::clone(&backend.authenticator),
             host_names: backend.tls.is_none().then(|| limits.host_names.clone()),
+            crowding: Crowding::new(&limits, Arc::clone(&backend.counters)),
             web: grpc.map(|grpc| grpc.web(drain.clone())),
             router: router(App {
                 backend,
@@ -164,12 +171,13 @@ impl<T: TopicsApi> HttpFrontend<T> {
             }),
         });
         listener
-            .run(|Admitted { stream, peer, caller, drain, slot, .. }| {
+            .run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
                 let stream = Accepted { stream, metrics: Arc::clone(&metrics), slot: slot.clone() };
                 let client = Client { peer, caller, slot, complaints: Arc::clone(&complaints) };
                 let port = Arc::clone(&port);
-                let router =
-                    service_fn(move |asked| Arc::clone(&port).answer(client.clone(), asked));
+                let router = service_fn(move |asked| {
+                    Arc::clone(&port).admit(client.clone(), is_kept, asked)
+                });
                 let logger = logger.clone();
                 let complaints = Arc::clone(&complaints);
                 async move {
@@ -226,14 +234,30 @@ struct Port<T: TopicsApi> {
     authenticator: Arc<Authenticator>,
     /// `None` with TLS.
     host_names: Option<HostNames>,
+    crowding: Crowding,
     web: Option<GrpcWeb<T>>,
     router: Router,
 }
 
 impl<T: TopicsApi> Port<T> {
+    /// Answers a request if the port has room for it. `is_kept`: its connection is beyond the limit.
+    async fn admit(
+        self: Arc<Self>,
+        client: Client,
+        is_kept: bool,
+        request: http::Request<Incoming>,
+    ) -> Result<Response, Infallible> {
+        let _waiting = match self.crowding.admit(request.uri().path(), is_kept) {
+            Ok(permit) => permit,
+            Err(crowded) => return Ok(crowded.answer(request.map(ReadOn::new).uri().path())),
+        };
+        let reply = self.answer(client, request).await?;
+        Ok(if is_kept { closing(reply) } else { reply })
+    }
+
     /// Passes a request and its client's identity to the handler, and notes the client's mistakes.
     async fn answer(
-        self: Arc<Self>,
+        &self,
         client: Client,
         mut request: http::Request<Incoming>,
     ) -> Result<Response, Infallible> {

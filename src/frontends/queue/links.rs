@@ -38,10 +38,10 @@ impl Link<'_> {
     ) -> Result<A, Refusal> {
         let Self { links, leader, shard, on_behalf_of } = self;
         // Boxed, so that requests which stay on this node need no room for a handshake.
-        let (channel, mut request) =
+        let (link, mut request) =
             Box::pin(links.prepare(&leader.rpc_addr, on_behalf_of, request)).await?;
         request.metadata_mut().insert(SHARD, MetadataValue::from(*shard));
-        let mut client = QueueClient::new(channel)
+        let mut client = QueueClient::new(link.channel())
             .max_decoding_message_size(ANSWER_BYTES_MAX)
             .max_encoding_message_size(ANSWER_BYTES_MAX);
         let answered = Box::pin(call(&mut client, request)).await;

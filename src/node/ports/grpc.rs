@@ -22,11 +22,13 @@ pub(super) fn frontend(
     backend: NodeBackend,
 ) -> GrpcFrontend<NodeTopics> {
     let rpc = &context.settings.rpc;
+    context.admit_workers(&backend.counters);
     let limits = RpcLimits {
         connections_max: rpc.connections_max as usize,
         streams_max: rpc.streams_max,
         cancelled_max: 8 * rpc.streams_max as usize,
         calls: context.calls(),
+        workers_max: context.settings.admission.workers_max as usize,
         request_budget: context.request_budget(),
         message_bytes_max: rpc.message_bytes_max.len(),
         outstanding_batches_max: rpc.outstanding_batches_max as usize,

@@ -22,8 +22,10 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
 
 fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend<NodeTopics> {
     let http = &context.settings.http;
+    context.admit_workers(&backend.counters);
     let limits = HttpLimits {
         connections_max: http.connections_max as usize,
+        workers_max: context.settings.admission.workers_max as usize,
         request_budget: context.request_budget(),
         body_bytes_max: http.body_bytes_max.len(),
         request_deadline: context.settings.rpc.request_deadline,

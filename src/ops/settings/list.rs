@@ -299,6 +299,9 @@ settings! {
         /// Bytes of incomplete requests of all clients together. Above the limit the oldest is rejected. Must be at
         /// least 64KiB larger than rpc.message_bytes_max and http.body_bytes_max.
         incoming_bytes_max: ByteSize = mib(18), in mib(1)..=gib(64);
+        /// Workers of the queue that may wait at the gRPC port, and as many at the HTTP port. Once a namespace exists,
+        /// their connections and calls come on top of connections_max and rpc.calls_max.
+        workers_max: u32 = 4096, in 0..=65_536;
     }
 
     /// What each client can append and read at this node in a second.

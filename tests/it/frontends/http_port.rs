@@ -104,8 +104,12 @@ async fn connections_are_bounded_and_those_without_requests_give_way() {
         assert!(matches!(silent.read(&mut [0; 8]).await, Ok(0) | Err(_)));
     }
     assert_eq!((server.counters.refused(), server.counters.crowded.get()), (0, 2));
-    let closed = connect().await.read(&mut [0; 8]).await;
-    assert!(matches!(closed, Ok(0) | Err(_)), "{closed:?}");
+    for probe in ["/livez", "/readyz", "/metrics"] {
+        let request = format!("GET {probe} HTTP/1.1\r\nhost: x\r\n\r\n");
+        assert_eq!(server.send_bytes(request.as_bytes()).await.status, 200, "and it is closed");
+    }
+    let refused = append().await.unwrap();
+    assert_eq!((refused.status, refused.header("retry-after")), (429, Some("1")));
     assert_eq!(server.counters.refused(), 1);
     while server.partition.release() {}
     for appending in appending {

@@ -443,6 +443,9 @@ fn clients_however_many_lock_no_node_out() {
             let refused = one_too_many.describe(describe.clone()).await.unwrap_err();
             assert!(refused.message().contains("too many connections"), "{refused}");
         }
+        let mut probe =
+            tonic_health::pb::health_client::HealthClient::new(receiver.server.channel().await);
+        probe.check(tonic_health::pb::HealthCheckRequest::default()).await.unwrap();
         assert!(introduce(receiver.server.address, introduction()).await.is_ok());
         first.describe(describe).await.unwrap();
     });

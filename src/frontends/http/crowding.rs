@@ -1,0 +1,77 @@
+//! Keeps a busy HTTP port usable: probes have connections of their own, and waiting workers leave some for others.
+
+use super::error::HttpError;
+use super::queue::QueueFailure;
+use super::serve::HttpLimits;
+use crate::net::listener::ConnectionCounters;
+use axum::response::{IntoResponse, Response};
+use http::{HeaderValue, StatusCode, header};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Connections beyond the limit. Each serves one request, and only that of a probe.
+pub const PROBE_CONNECTIONS: usize = 64;
+/// What orchestrators and monitors ask for.
+const PROBES: [&str; 3] = ["/livez", "/readyz", "/metrics"];
+/// Where workers wait.
+const DEQUEUE: &str = "/message/dequeue";
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Why a request is rejected before it is read.
+#[derive(Debug, Clone, Copy)]
+pub enum Crowded {
+    Connections,
+    Workers,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Crowding {
+    workers: Semaphore,
+    counters: Arc<ConnectionCounters>,
+}
+
+impl Crowding {
+    /// Workers get their own connections, and three in four of the others.
+    pub fn new(limits: &HttpLimits, counters: Arc<ConnectionCounters>) -> Self {
+        let shared = limits.connections_max - limits.connections_max / 4;
+        Self { workers: Semaphore::new(limits.workers_max + shared), counters }
+    }
+
+    /// Admits a request. A worker holds the permit while it waits. `is_kept`: the connection is beyond the limit.
+    pub fn admit(&self, path: &str, is_kept: bool) -> Result<Option<SemaphorePermit<'_>>, Crowded> {
+        if is_kept && !PROBES.contains(&path) {
+            self.counters.refuse();
+            return Err(Crowded::Connections);
+        }
+        let permit = (path == DEQUEUE).then(|| self.workers.try_acquire());
+        permit.transpose().map_err(|_| Crowded::Workers)
+    }
+}
+
+impl Crowded {
+    /// The answer to a request for this path, in the form of its errors.
+    pub fn answer(self, path: &str) -> Response {
+        let message = match self {
+            Self::Connections => {
+                "too many connections are open (http.connections_max); try another node, or again later"
+            }
+            Self::Workers => {
+                "too many workers wait at this port (admission.workers_max); try another node, or again later"
+            }
+        };
+        let error = HttpError::new(StatusCode::TOO_MANY_REQUESTS, "overloaded", message);
+        let error = HttpError { retry_after: Some(RETRY_AFTER), ..error };
+        closing(match path == "/ns" || path.starts_with("/message/") {
+            true => QueueFailure::from(error).into_response(),
+            false => error.into_response(),
+        })
+    }
+}
+
+/// The same response, as the last of its connection.
+pub fn closing(mut response: Response) -> Response {
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response
+}
