@@ -1,11 +1,11 @@
 //! A client of one HTTP server that is no node, such as the origin of an edge: plain, or over TLS.
 
 use bytes::Bytes;
-use http::header::HOST;
+use http::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING};
 use http::uri::{PathAndQuery, Scheme};
 use http::{Request, Response, Uri};
 use http_body_util::combinators::UnsyncBoxBody;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{self, Client};
@@ -80,6 +80,11 @@ impl Origin {
         Ok(Self { address, client })
     }
 
+    /// The scheme and the host of the server.
+    pub fn address(&self) -> &Uri {
+        &self.address
+    }
+
     /// Sends a request; of its URI, path and query count. Returns as soon as the head of the answer is there.
     ///
     /// # Errors
@@ -99,6 +104,11 @@ impl Origin {
         *request.headers_mut() = head.headers;
         // The client adds the one of the origin.
         request.headers_mut().remove(HOST);
+        if request.body().size_hint().exact().is_none() {
+            // Without this header, the client takes a GET of unknown length for one without a body.
+            request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+            request.headers_mut().remove(CONTENT_LENGTH);
+        }
         match tokio::time::timeout(answer_max, self.client.request(request)).await {
             Ok(answered) => answered.map_err(OriginError::Unreachable),
             Err(_) => Err(OriginError::Silent { after: answer_max }),
