@@ -168,7 +168,7 @@ async fn listing(address: SocketAddr) -> Result<Listing, Failure> {
 }
 
 fn as_table(listing: &Listing) -> String {
-    let heads = ["URL", "BYTES", "AGE", "FRESH FOR", "HITS"].map(str::to_owned).to_vec();
+    let heads = ["URL", "BYTES", "AGE", "FRESH FOR", "HITS", "HOST"].map(str::to_owned).to_vec();
     let seconds = |count: u64| match count {
         0..60 => format!("{count} s"),
         _ => time_ms(Some(count.saturating_mul(1000))),
@@ -176,7 +176,7 @@ fn as_table(listing: &Listing) -> String {
     let rows = listing.entries.iter().map(|entry| {
         let (age, fresh_for) = (seconds(entry.age_s), seconds(entry.fresh_for_s));
         let bytes = ByteSize(entry.bytes as u64).approximate();
-        vec![entry.url.clone(), bytes, age, fresh_for, entry.hits.to_string()]
+        vec![entry.url.clone(), bytes, age, fresh_for, entry.hits.to_string(), entry.host.clone()]
     });
     let mut text = align(&std::iter::once(heads).chain(rows).collect::<Vec<_>>());
     if listing.left_out > 0 {

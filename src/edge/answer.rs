@@ -1,17 +1,17 @@
 //! Answers one request: from memory, from the origin, or with what the origin says to a request that is passed on.
 
 use super::Edge;
+use super::forwarded::{X_FORWARDED_FOR, add_forwarding_headers};
 use super::headers::{Conditions, normalise, remove_hop_by_hop};
-use super::stored::{Found, WHILE_REVALIDATE};
+use super::stored::{Asked, Reuse};
 use crate::net::browser::uses_foreign_name;
 use crate::wire::origin::Body;
 use bytes::Bytes;
 use http::header::{
-    CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, FORWARDED, HeaderName, HeaderValue, IF_MATCH,
-    IF_UNMODIFIED_SINCE, PRAGMA, RANGE, VIA,
+    CONTENT_LENGTH, CONTENT_TYPE, FORWARDED, HeaderMap, HeaderName, HeaderValue, IF_MATCH,
+    IF_UNMODIFIED_SINCE, RANGE, VIA,
 };
-use http::request::Parts;
-use http::{Method, Request, Response, StatusCode, Uri, response};
+use http::{Method, Request, Response, StatusCode, response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body as _, Incoming};
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ pub const ANSWER_MAX: Duration = Duration::from_secs(30);
 const UPLOAD_MAX: Duration = Duration::from_secs(3600);
 const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
 /// Where one of these is, a proxy on this machine speaks for somebody else.
-const OF_PROXIES: [HeaderName; 3] = [FORWARDED, VIA, HeaderName::from_static("x-forwarded-for")];
+const OF_PROXIES: [HeaderName; 3] = [FORWARDED, VIA, X_FORWARDED_FOR];
 /// A GET with one of these is not for a cache.
 const OF_THE_ORIGIN: [HeaderName; 3] = [RANGE, IF_MATCH, IF_UNMODIFIED_SINCE];
 
@@ -65,36 +65,37 @@ impl Edge {
     /// Answers a request of the client at `peer`.
     pub(super) async fn answer(
         self: &Arc<Self>,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
         peer: SocketAddr,
     ) -> Response<Body> {
-        let has = |names: &[HeaderName], request: &Request<Incoming>| {
-            names.iter().any(|name| request.headers().contains_key(name))
+        let (mut head, body) = request.into_parts();
+        let has = |names: &[HeaderName], headers: &HeaderMap| {
+            names.iter().any(|name| headers.contains_key(name))
         };
-        let is_local = peer.ip().to_canonical().is_loopback() && !has(&OF_PROXIES, &request);
-        if request.uri().path() == LIST_PATH && is_local {
-            if uses_foreign_name(request.headers(), |_| false) {
+        let is_local = peer.ip().to_canonical().is_loopback() && !has(&OF_PROXIES, &head.headers);
+        if head.uri.path() == LIST_PATH && is_local {
+            if uses_foreign_name(&head.headers, |_| false) {
                 return sentence(StatusCode::FORBIDDEN, "use localhost or an IP address");
             }
             let listing = serde_json::to_vec(&self.listing()).expect("it has text and numbers");
             return own("application/json", listing.into());
         }
-        if request.method() == Method::CONNECT {
+        if head.method == Method::CONNECT {
             return sentence(StatusCode::NOT_IMPLEMENTED, "this server opens no tunnels");
         }
-        remove_hop_by_hop(request.headers_mut());
-        normalise(request.headers_mut());
+        remove_hop_by_hop(&mut head.headers);
+        normalise(&mut head.headers);
+        add_forwarding_headers(&mut head, peer.ip());
         // A body could change the answer, and stored answers are found without it.
-        let is_for_the_cache = matches!(*request.method(), Method::GET | Method::HEAD)
-            && !has(&OF_THE_ORIGIN, &request)
-            && request.body().is_end_stream();
+        let is_for_the_cache = matches!(head.method, Method::GET | Method::HEAD)
+            && !has(&OF_THE_ORIGIN, &head.headers)
+            && body.is_end_stream();
         if !is_for_the_cache {
-            return Source::Bypass.mark(self.pass(request).await);
+            return Source::Bypass.mark(self.pass(&Asked::new(head), body).await);
         }
-        let (mut asked, _) = request.into_parts();
-        let conditions = Conditions::take(&mut asked.headers);
-        let is_head = std::mem::replace(&mut asked.method, Method::GET) == Method::HEAD;
-        let mut response = self.get(asked).await;
+        let conditions = Conditions::take(&mut head.headers);
+        let is_head = std::mem::replace(&mut head.method, Method::GET) == Method::HEAD;
+        let mut response = self.get(Asked::new(head)).await;
         let is_known = response.status() == StatusCode::OK && conditions.has(response.headers());
         if is_known {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -104,47 +105,38 @@ impl Edge {
     }
 
     /// Passes a request on. If it changed something, the stored answers of its URL are no longer valid.
-    async fn pass(&self, request: Request<Incoming>) -> Response<Body> {
-        let (url, is_safe) = (url_of(request.uri()), request.method().is_safe());
-        let answer_max = if request.body().is_end_stream() { ANSWER_MAX } else { UPLOAD_MAX };
-        let asked = self.origin.ask(request.map(BodyExt::boxed_unsync), answer_max).await;
-        let (mut head, body) = match asked {
-            Ok(response) => response.into_parts(),
-            Err(error) => return self.failed(&error, &Found::Nothing),
+    async fn pass(&self, asked: &Asked, body: Incoming) -> Response<Body> {
+        let answer_max = if body.is_end_stream() { ANSWER_MAX } else { UPLOAD_MAX };
+        let request = Request::from_parts(asked.head.clone(), body.boxed_unsync());
+        let (head, body) = match self.exchange(asked, request, answer_max).await {
+            Ok(answer) => answer,
+            Err(error) => return self.failed(&error, None),
         };
-        if !is_safe && (head.status.is_success() || head.status.is_redirection()) {
-            self.forget(&url).await;
+        let is_done = head.status.is_success() || head.status.is_redirection();
+        if is_done && !asked.head.method.is_safe() {
+            self.forget(&asked.url).await;
         }
-        remove_hop_by_hop(&mut head.headers);
         passed(head, body.boxed_unsync())
     }
 
-    async fn get(self: &Arc<Self>, asked: Parts) -> Response<Body> {
-        let (url, now) = (url_of(&asked.uri), self.now());
-        let found = self.find(&url, &asked).await;
-        let stored = match &found {
-            Found::Fresh(stored) => return stored.response(Source::Hit, now),
-            Found::Stale(stored) if stored.may_be_stale(WHILE_REVALIDATE, now) => stored,
-            Found::Stale(_) | Found::Nothing => return self.ask_once(&url, &asked).await,
-        };
-        // A client that reloads a page wants a new one.
-        if asked.headers.contains_key(CACHE_CONTROL) || asked.headers.contains_key(PRAGMA) {
-            return self.ask_once(&url, &asked).await;
+    async fn get(self: &Arc<Self>, asked: Asked) -> Response<Body> {
+        let Some(stored) = self.find(&asked).await else { return self.ask_once(&asked).await };
+        let now = self.now();
+        if let Some(fresh) = stored.serve(&asked, Reuse::Fresh, now) {
+            return fresh;
         }
+        let Some(stale) = stored.serve(&asked, Reuse::WhileRevalidating, now) else {
+            return self.ask_once(&asked).await;
+        };
         if !stored.is_refreshing.swap(true, Ordering::Relaxed) {
-            let (edge, stored) = (Arc::clone(self), Arc::clone(stored));
+            let edge = Arc::clone(self);
             tokio::spawn(async move {
-                edge.ask_once(&url, &asked).await;
+                edge.ask_once(&asked).await;
                 stored.is_refreshing.store(false, Ordering::Relaxed);
             });
         }
-        stored.response(Source::Stale, now)
+        stale
     }
-}
-
-/// The name of a stored answer: path and query.
-fn url_of(uri: &Uri) -> String {
-    uri.path_and_query().map_or_else(|| "/".into(), ToString::to_string)
 }
 
 /// A body that is there as a whole.

@@ -2,14 +2,15 @@
 
 use super::Edge;
 use super::answer::{ANSWER_MAX, Source, full, passed, sentence};
+use super::forwarded::rewrite_location;
 use super::headers::remove_hop_by_hop;
-use super::stored::{Found, IF_ERROR, Stored, Variants};
+use super::stored::{Asked, Reuse, Stored};
 use crate::model::with_causes;
 use crate::wire::origin::{Body, OriginError};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http::request::Parts;
-use http::{Request, Response, StatusCode};
+use http::header::CONTENT_LENGTH;
+use http::{Method, Request, Response, StatusCode, response};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
 use slog::warn;
@@ -23,81 +24,129 @@ const BODY_BYTES_MAX: u64 = 16 << 20;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Edge {
-    /// What is stored for a request.
-    pub(super) async fn find(&self, url: &str, asked: &Parts) -> Found {
-        let variants = self.stored.get(url).await;
-        variants.map_or(Found::Nothing, |variants| variants.find(asked, self.now()))
+    /// What is stored for a request, fresh or not.
+    pub(super) async fn find(&self, asked: &Asked) -> Option<Arc<Stored>> {
+        self.stored.get(&asked.url).await?.find(asked).cloned()
     }
 
     /// Asks the origin, or waits for another request that asks it for the same URL.
-    pub(super) async fn ask_once(&self, url: &str, asked: &Parts) -> Response<Body> {
+    pub(super) async fn ask_once(&self, asked: &Asked) -> Response<Body> {
         let mut own = None;
         let asking = async {
-            let (response, is_stored) = self.ask(url, asked).await?;
+            let (response, is_stored) = self.ask(asked).await?;
             own = Some(response);
             Ok(is_stored.then_some(()))
         };
-        let asking = self.asking.get_or_fetch(url, asking).await;
+        let asking = self.asking.get_or_fetch(&asked.url, asking).await;
         if let Some(response) = own {
             if let Ok(Some(())) = asking {
                 // The next one is found in `stored`, or asks again.
-                self.asking.delete(url).await;
+                self.asking.delete(&asked.url).await;
             }
             return response;
         }
-        let error = match (asking, self.find(url, asked).await) {
-            (_, Found::Fresh(stored)) => return stored.response(Source::Hit, self.now()),
-            (Err(error), _) => error,
+        if let Some(fresh) = self.reuse(asked, Reuse::Fresh).await {
+            return fresh;
+        }
+        let error = match asking {
+            Err(error) => error,
             // The answer to the other request is not for this one.
-            (Ok(_), _) => match self.ask(url, asked).await {
+            Ok(_) => match self.ask(asked).await {
                 Ok((response, _)) => return response,
                 Err(error) => Arc::new(error),
             },
         };
-        self.failed(&error, &self.find(url, asked).await)
+        let stale = self.reuse(asked, Reuse::IfError).await;
+        self.failed(&error, stale)
     }
 
-    /// Asks the origin. Returns the answer, and whether it is stored now.
-    async fn ask(&self, url: &str, asked: &Parts) -> Result<(Response<Body>, bool), OriginError> {
-        let (purges, now) = (self.purges_of(url).load(Ordering::SeqCst), self.now());
-        let mut request = Request::from_parts(asked.clone(), full(Bytes::new()));
-        let known = match self.find(url, asked).await {
-            Found::Fresh(known) | Found::Stale(known) => Some(known),
-            Found::Nothing => None,
-        };
-        if let Some(known) = &known {
-            known.add_validators(request.headers_mut());
-        }
-        let (mut head, body) = self.origin.ask(request, ANSWER_MAX).await?.into_parts();
+    /// Sends a request to the origin. Every request goes this way, also one that is not for the cache.
+    pub(super) async fn exchange(
+        &self,
+        asked: &Asked,
+        request: Request<Body>,
+        answer_max: Duration,
+    ) -> Result<(response::Parts, Incoming), OriginError> {
+        let (mut head, body) = self.origin.ask(request, answer_max).await?.into_parts();
         remove_hop_by_hop(&mut head.headers);
-        let (stored, source) = match known {
-            Some(known) if head.status == StatusCode::NOT_MODIFIED => {
-                (known.confirmed(asked, head, now), Source::Revalidated)
-            }
-            Some(known) if is_failure(head.status) && known.may_be_stale(IF_ERROR, now) => {
+        rewrite_location(&mut head.headers, &asked.head, self.origin.address());
+        let is_refused = matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        if is_refused && matches!(asked.head.method, Method::GET | Method::HEAD) {
+            // Like a purge, this also counts for answers that are on their way.
+            self.purges_of(&asked.url).fetch_add(1, Ordering::SeqCst);
+            self.remove(asked).await;
+        }
+        Ok((head, body))
+    }
+
+    async fn reuse(&self, asked: &Asked, reuse: Reuse) -> Option<Response<Body>> {
+        self.find(asked).await?.serve(asked, reuse, self.now())
+    }
+
+    /// Asks the origin. Unless it fails, its answer replaces the stored one, even if it cannot be stored itself.
+    /// Returns the answer, and whether it may be stored.
+    async fn ask(&self, asked: &Asked) -> Result<(Response<Body>, bool), OriginError> {
+        let (purges, sent) = (self.purges_of(&asked.url).load(Ordering::SeqCst), self.now());
+        let known = self.find(asked).await;
+        let mut request = Request::from_parts(asked.head.clone(), full(Bytes::new()));
+        if let Some(known) = &known {
+            request.headers_mut().extend(known.conditions());
+        }
+        let (mut head, body) = self.exchange(asked, request, ANSWER_MAX).await?;
+        let received = self.now();
+        if is_failure(head.status) {
+            if known.is_some_and(|known| known.permits(asked, Reuse::IfError, received)) {
                 return Err(OriginError::Failed(head.status));
             }
-            _ => {
-                let stored = Stored::new(asked, &head, now);
-                let body = match stored.is_worth_keeping(now) {
-                    true => self.collect(body).await?,
-                    false => Err(body.boxed_unsync()),
-                };
-                match body {
-                    Ok(body) => (stored.with(body), Source::Miss),
-                    Err(body) => return Ok((Source::Miss.mark(passed(head, body)), false)),
-                }
+            return Ok((Source::Miss.mark(passed(head, body.boxed_unsync())), false));
+        }
+        let confirmed = known.filter(|_| head.status == StatusCode::NOT_MODIFIED);
+        let confirmed = confirmed.map(|known| (known.complete(&mut head), known.hits()));
+        let admitted = Stored::admit(asked, &head, sent, received);
+        // A success whose body breaks off is a failure, for which the old answer stays.
+        if admitted.is_none() || !head.status.is_success() {
+            self.remove(asked).await;
+        }
+        let (source, body, hits) = match confirmed {
+            Some((body, hits)) => (Source::Revalidated, Ok(body), hits),
+            None if admitted.is_some() => (Source::Miss, self.collect(body).await?, 0),
+            None => (Source::Miss, Err(body.boxed_unsync()), 0),
+        };
+        let body = match body {
+            Ok(whole) => whole,
+            Err(stream) => {
+                self.remove(asked).await;
+                return Ok((source.mark(passed(head, stream)), false));
             }
         };
-        let response = stored.response(source, now);
-        let variants = self.stored.get(url).await.unwrap_or_default();
-        let variants = Variants::clone(&variants).with(asked, stored, now);
-        self.stored.insert(url, Arc::new(variants)).await;
-        if self.purges_of(url).load(Ordering::SeqCst) != purges {
-            // The answer may be older than the purge.
-            self.stored.delete(url).await;
+        let is_admitted = admitted.is_some();
+        if let Some(admitted) = admitted {
+            self.replace(asked, Some(admitted.with(body.clone(), hits)), purges).await;
         }
-        Ok((response, true))
+        head.headers.insert(CONTENT_LENGTH, body.len().into());
+        Ok((source.mark(passed(head, full(body))), is_admitted))
+    }
+
+    /// Removes the stored answers to a request.
+    async fn remove(&self, asked: &Asked) {
+        if self.find(asked).await.is_some() {
+            self.replace(asked, None, self.purges_of(&asked.url).load(Ordering::SeqCst)).await;
+        }
+    }
+
+    /// Replaces the stored answers to a request. `purges` is the URL's counter from before `new` was requested.
+    async fn replace(&self, asked: &Asked, new: Option<Stored>, purges: u64) {
+        let purges_now = || self.purges_of(&asked.url).load(Ordering::SeqCst);
+        let before = purges_now();
+        let variants = self.stored.get(&asked.url).await.unwrap_or_default();
+        // The answer may be older than a purge.
+        let variants = variants.replaced(asked, new.filter(|_| before == purges));
+        let is_empty = variants.all().next().is_none();
+        self.stored.insert(&asked.url, Arc::new(variants)).await;
+        // The insertion may have brought back what was purged meanwhile.
+        if is_empty || purges_now() != before {
+            self.stored.delete(&asked.url).await;
+        }
     }
 
     /// Reads a body that is to be stored. Returns it as a stream if it is too large, or if too many others arrive.
@@ -122,17 +171,18 @@ impl Edge {
     }
 
     /// The answer if the origin gives none: a stale one if that is permitted, else a sentence.
-    pub(super) fn failed(&self, error: &OriginError, found: &Found) -> Response<Body> {
+    pub(super) fn failed(
+        &self,
+        error: &OriginError,
+        stale: Option<Response<Body>>,
+    ) -> Response<Body> {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.take(self.clock.monotonic(), LOG_INTERVAL) {
             warn!(self.logger, "no answer from the origin"; "error" => with_causes(error));
         }
         drop(logged);
-        let now = self.now();
-        if let Found::Fresh(stored) | Found::Stale(stored) = found
-            && stored.may_be_stale(IF_ERROR, now)
-        {
-            return stored.response(Source::Stale, now);
+        if let Some(stale) = stale {
+            return stale;
         }
         let status = match error {
             OriginError::Silent { .. } => StatusCode::GATEWAY_TIMEOUT,

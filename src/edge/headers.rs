@@ -1,9 +1,11 @@
 //! What a proxy and a cache read and change in headers.
 
 use http::header::{
-    AGE, CACHE_CONTROL, CONNECTION, ETAG, HeaderMap, HeaderName, HeaderValue, IF_MODIFIED_SINCE,
-    IF_NONE_MATCH, LAST_MODIFIED,
+    AGE, CACHE_CONTROL, CONNECTION, DATE, ETAG, HeaderMap, HeaderName, HeaderValue,
+    IF_MODIFIED_SINCE, IF_NONE_MATCH, LAST_MODIFIED, VARY,
 };
+use jiff::fmt::rfc2822::DateTimeParser;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Headers that are meant for one connection only, besides those that `Connection` names.
 const HOP_BY_HOP: [&str; 9] = [
@@ -17,8 +19,8 @@ const HOP_BY_HOP: [&str; 9] = [
     "transfer-encoding",
     "upgrade",
 ];
-/// The largest age (unit: seconds), as RFC 9111 has it.
-const AGE_MAX: u64 = 1 << 31;
+/// Larger numbers of seconds count as this, as RFC 9111 has it.
+const SECONDS_MAX: u64 = 1 << 31;
 
 /// Removes what was meant for the previous connection only.
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
@@ -30,7 +32,7 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(*name)));
 }
 
-/// Rewrites what `CachePolicy` would misread: directives in capitals, values that are not ASCII, and endless ages.
+/// Rewrites what [`directive`] and `CachePolicy` would misread: directives in capitals, and values that are not ASCII.
 pub fn normalise(headers: &mut HeaderMap) {
     if let http::header::Entry::Occupied(mut entry) = headers.entry(CACHE_CONTROL) {
         for value in entry.iter_mut() {
@@ -39,10 +41,6 @@ pub fn normalise(headers: &mut HeaderMap) {
             *value =
                 HeaderValue::from_bytes(&bytes).unwrap_or(HeaderValue::from_static("no-store"));
         }
-    }
-    let age = headers.get(AGE).and_then(|age| age.to_str().ok()?.parse::<u64>().ok());
-    if age.is_some_and(|age| age > AGE_MAX) {
-        headers.insert(AGE, AGE_MAX.into());
     }
 }
 
@@ -53,6 +51,38 @@ pub fn directive<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
         (key.trim() == name).then(|| value.trim().trim_matches('"'))
     })
+}
+
+/// The time that a directive in `Cache-Control` names.
+pub fn directive_time(headers: &HeaderMap, name: &str) -> Option<Duration> {
+    seconds(directive(headers, name)?)
+}
+
+/// The age of an answer when it arrives (RFC 9111, 4.2.3): by its `Date`, or by its `Age` and the time on the way.
+pub fn initial_age(answer: &HeaderMap, sent: SystemTime, received: SystemTime) -> Duration {
+    let age = answer.get(AGE).and_then(|age| seconds(age.to_str().ok()?.split(',').next()?));
+    let by_age = age.unwrap_or_default() + received.duration_since(sent).unwrap_or_default();
+    // A date has whole seconds, so the fraction of the current second is no age.
+    let now_s = received.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let by_date = answer.get(DATE).and_then(|date| {
+        let date = DateTimeParser::new().relaxed_weekday(true).parse_timestamp(date.as_bytes());
+        now_s.checked_sub(u64::try_from(date.ok()?.as_second()).unwrap_or(0))
+    });
+    by_age.max(Duration::from_secs(by_date.unwrap_or(0)))
+}
+
+/// The request headers on which an answer depends. `None` if they cannot be known: `Vary` has `*`, or is not valid.
+pub fn varies_by(answer: &HeaderMap) -> Option<Vec<HeaderName>> {
+    let lines = answer.get_all(VARY).iter().map(HeaderValue::as_bytes);
+    let names = lines.flat_map(|line| line.split(|byte| *byte == b',')).map(<[u8]>::trim_ascii);
+    let names = names.filter(|name| !name.is_empty());
+    names.map(|name| HeaderName::from_bytes(name).ok().filter(|name| name != "*")).collect()
+}
+
+fn seconds(text: &str) -> Option<Duration> {
+    let text = text.trim();
+    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then(|| Duration::from_secs(text.parse().unwrap_or(SECONDS_MAX).min(SECONDS_MAX)))
 }
 
 /// The conditions of a GET. The edge judges them itself, because it sends conditions of its own to the origin.
@@ -111,14 +141,14 @@ mod tests {
         let mut sent = headers(&[
             ("cache-control", "Private , Max-Age=\"60\""),
             ("cache-control", "No-Store"),
-            ("age", "18446744073709551615"),
+            ("cache-control", "min-fresh=18446744073709551616"),
         ]);
         normalise(&mut sent);
         assert_eq!(directive(&sent, "private"), Some(""));
         assert_eq!(directive(&sent, "max-age"), Some("60"));
         assert_eq!(directive(&sent, "no-store"), Some(""));
         assert_eq!(directive(&sent, "public"), None);
-        assert_eq!(sent[AGE], "2147483648");
+        assert_eq!(directive_time(&sent, "min-fresh"), Some(Duration::from_secs(SECONDS_MAX)));
     }
 
     #[test]

@@ -2,17 +2,21 @@
 //! else passes through.
 //!
 //! ```text
-//! serve.rs   connections
-//! answer.rs  one request: from memory, from the origin, or passed through
-//! ask.rs     one request to the origin, for all clients that wait for the same URL
-//! stored.rs  what may be stored, and when it may be given: pure
+//! serve.rs      connections
+//! answer.rs     one request: from memory, from the origin, or passed through
+//! forwarded.rs  what the origin learns of the client and the public name: pure
+//! ask.rs        one request to the origin, for all clients that wait for the same URL
+//! variants.rs   the answers of one URL: pure
+//! stored.rs     what may be stored, and when it may be given: pure
 //! ```
 
 mod answer;
 mod ask;
+mod forwarded;
 mod headers;
 mod serve;
 mod stored;
+mod variants;
 
 use crate::cache::Cache;
 use crate::model::{Clock, Seldom};
@@ -24,8 +28,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use stored::{KEPT_MAX, Variants};
+use stored::KEPT_MAX;
 use tokio::sync::Semaphore;
+use variants::Variants;
 
 pub use answer::LIST_PATH;
 
@@ -68,6 +73,9 @@ impl fmt::Debug for Edge {
 pub struct Listed {
     /// Path and query.
     pub url: String,
+    /// The public name under which it was requested. Older edges do not list it.
+    #[serde(default)]
+    pub host: String,
     /// The length of the body.
     pub bytes: usize,
     /// Seconds since the origin made or confirmed it.
@@ -103,7 +111,7 @@ impl Edge {
         }
     }
 
-    /// Forgets the answers of a URL (path and query), also one that is on its way from the origin.
+    /// Forgets the answers of a URL (path and query) under all names, also one that is on its way from the origin.
     pub async fn forget(&self, url: &str) {
         self.purges_of(url).fetch_add(1, Ordering::SeqCst);
         self.stored.delete(url).await;
@@ -135,6 +143,7 @@ impl Edge {
                 }
                 entries.push(Listed {
                     url: String::clone(&url),
+                    host: stored.name().host(),
                     bytes: stored.body_bytes(),
                     age_s: stored.age(now).as_secs(),
                     fresh_for_s: stored.fresh_for(now).as_secs(),
@@ -142,7 +151,7 @@ impl Edge {
                 });
             }
         }
-        entries.sort_by(|a, b| a.url.cmp(&b.url));
+        entries.sort_by(|a, b| (&a.url, &a.host).cmp(&(&b.url, &b.host)));
         Listing { entries, left_out }
     }
 }

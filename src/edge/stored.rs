@@ -1,159 +1,222 @@
-//! Stored answers, and when one may be given: the rules of RFC 9111. Pure; time is an argument.
+//! One stored answer, and the rules of RFC 9111 for it. Pure; time is an argument.
+//!
+//! Only [`Stored::admit`] makes a stored answer, and only [`Stored::permits`] decides whether a client gets one
+//! without a word of the origin.
 
 use super::answer::{Source, full};
-use super::headers::{directive, normalise};
+use super::forwarded::PublicName;
+use super::headers::{directive, directive_time, initial_age, normalise, varies_by};
 use crate::wire::origin::Body;
 use bytes::Bytes;
 use http::header::{
-    AGE, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, ETAG, HeaderMap, IF_MODIFIED_SINCE,
-    IF_NONE_MATCH, LAST_MODIFIED, SET_COOKIE, VARY,
+    AGE, AUTHORIZATION, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, COOKIE,
+    DATE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_MODIFIED_SINCE, IF_NONE_MATCH,
+    LAST_MODIFIED, PRAGMA, SET_COOKIE, VARY,
 };
 use http::{Response, StatusCode, request, response};
-use http_cache_semantics::{BeforeRequest, CacheOptions, CachePolicy};
-use std::sync::Arc;
+use http_cache_semantics::{CacheOptions, CachePolicy};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+#[cfg(test)]
+mod tests;
+
 /// How long an answer is kept without a word of the origin, fresh or not.
 pub const KEPT_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Answers that are kept for one URL, if they depend on headers of the request.
-const VARIANTS_MAX: usize = 32;
+/// An answer that names no lifetime is fresh for this part of the time since its `Last-Modified`.
+const HEURISTIC_FRACTION: f32 = 0.1;
 /// Memory that an answer takes besides its text (unit: bytes).
 const OVERHEAD_BYTES: usize = 1024;
 /// What the headers of a 304 do not change, because the old body stays.
-const OF_THE_BODY: [http::HeaderName; 3] = [CONTENT_LENGTH, CONTENT_ENCODING, CONTENT_RANGE];
+const OF_THE_BODY: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_ENCODING, CONTENT_RANGE];
 
-/// The directive with which an origin permits a stale answer while it fails (RFC 5861).
-pub const IF_ERROR: &str = "stale-if-error";
-/// The directive with which an origin permits a stale answer while a new one is fetched (RFC 5861).
-pub const WHILE_REVALIDATE: &str = "stale-while-revalidate";
+/// A request for the cache, as it goes to the origin.
+#[derive(Debug)]
+pub struct Asked {
+    /// Its method, URI and headers.
+    pub head: request::Parts,
+    /// Its path and query.
+    pub url: String,
+    /// The name under which the client knows the site.
+    pub name: PublicName,
+}
 
-/// One answer of the origin.
+/// Why a stored answer is to be given without a word of the origin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reuse {
+    /// It is fresh.
+    Fresh,
+    /// A new one is being fetched (`stale-while-revalidate` of RFC 5861).
+    WhileRevalidating,
+    /// The origin fails (`stale-if-error` of RFC 5861).
+    IfError,
+}
+
+/// One answer of the origin that other clients may get. It never has a cookie.
 #[derive(Debug)]
 pub struct Stored {
-    policy: CachePolicy,
+    name: PublicName,
+    /// The headers that `Vary` names, each with all of its lines in the request.
+    selecting: Vec<(HeaderName, Vec<Box<[u8]>>)>,
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
-    /// The memory for headers, of the request too.
-    head_bytes: usize,
-    stale_from: SystemTime,
+    /// It may have been made for one client. Only its `ETag` can show that another would get the same.
+    may_be_personal: bool,
+    received: SystemTime,
+    initial_age: Duration,
+    /// The age from which it is stale.
+    lifetime: Duration,
     hits: AtomicU64,
     /// A new answer is being fetched while clients get this one.
     pub is_refreshing: AtomicBool,
 }
 
-/// What is known of an answer to the request at hand.
-#[derive(Debug)]
-pub enum Found {
-    /// It may be given.
-    Fresh(Arc<Stored>),
-    /// It must be validated first, unless the origin permits something else.
-    Stale(Arc<Stored>),
-    /// There is none.
-    Nothing,
+impl Asked {
+    /// For a request that has its forwarding headers.
+    pub fn new(head: request::Parts) -> Self {
+        let url = head.uri.path_and_query().map_or_else(|| "/".into(), ToString::to_string);
+        Self { url, name: PublicName::of(&head.headers), head }
+    }
 }
 
-/// The answers of one URL. They differ in the request headers that `Vary` names.
-#[derive(Debug, Default, Clone)]
-pub struct Variants(Vec<Arc<Stored>>);
-
 impl Stored {
-    /// The answer to a request that was sent at `asked_at`, still without its body.
-    pub fn new(asked: &request::Parts, answer: &response::Parts, asked_at: SystemTime) -> Self {
-        let mut headers = answer.headers.clone();
+    /// What is stored of a new or a confirmed answer, still without its body. `None` if it is not for other clients,
+    /// or if storing it would never save a transfer.
+    pub fn admit(
+        asked: &Asked,
+        answer: &response::Parts,
+        sent: SystemTime,
+        received: SystemTime,
+    ) -> Option<Self> {
+        let (request, mut headers) = (&asked.head.headers, answer.headers.clone());
         normalise(&mut headers);
-        let mut plain = Response::new(());
-        *plain.status_mut() = answer.status;
-        *plain.headers_mut() = headers.clone();
-        let policy = CachePolicy::new_options(asked, &plain, asked_at, CacheOptions::default());
-        Self {
-            stale_from: asked_at + policy.time_to_live(asked_at).min(KEPT_MAX),
-            // The policy has a copy of both.
-            head_bytes: text_bytes(&asked.headers) + 2 * text_bytes(&headers),
-            policy,
+        let initial_age = initial_age(&headers, sent, received);
+        headers.remove(AGE);
+        let sets_cookie = headers.remove(SET_COOKIE).is_some();
+        let says = |name| directive(&headers, name).is_some();
+        // RFC 9111, 3.5. `CachePolicy` would also take a repeated directive for this permission.
+        let ignores_login = says("public") || says("s-maxage") || says("must-revalidate");
+        if sets_cookie && !says("public") || request.contains_key(AUTHORIZATION) && !ignores_login {
+            return None;
+        }
+        let varies_by = varies_by(&headers)?;
+        let identifies = |name| request.contains_key(name) && !varies_by.contains(name);
+        let lifetime_with = |guess| lifetime(&asked.head, answer.status, &headers, received, guess);
+        let stated = lifetime_with(0.0)?;
+        let may_be_personal =
+            [COOKIE, AUTHORIZATION].iter().any(identifies) && !says("public") && stated.is_zero();
+        let lifetime = if may_be_personal { stated } else { lifetime_with(HEURISTIC_FRACTION)? };
+        let selecting = varies_by.into_iter().map(|name| {
+            let lines = request.get_all(&name).iter().map(|line| line.as_bytes().into()).collect();
+            (name, lines)
+        });
+        let stored = Self {
+            name: PublicName::of(request),
+            selecting: selecting.collect(),
             status: answer.status,
             headers,
             body: Bytes::new(),
+            may_be_personal,
+            received,
+            initial_age,
+            lifetime,
             hits: AtomicU64::default(),
             is_refreshing: AtomicBool::default(),
-        }
+        };
+        let reuses = [Reuse::Fresh, Reuse::WhileRevalidating, Reuse::IfError];
+        let is_useful = stored.conditions().next().is_some()
+            || reuses.into_iter().any(|reuse| stored.origin_permits(reuse, received));
+        is_useful.then_some(stored)
     }
 
-    /// Adds the body.
-    pub fn with(self, body: Bytes) -> Self {
-        Self { body, ..self }
+    /// Adds the body, and the hits that it has had.
+    pub fn with(self, body: Bytes, hits: u64) -> Self {
+        Self { body, hits: hits.into(), ..self }
     }
 
-    /// The same answer after the origin has said that it still holds, with the headers of a 304.
-    pub fn confirmed(
-        &self,
-        asked: &request::Parts,
-        mut confirmation: response::Parts,
-        asked_at: SystemTime,
-    ) -> Self {
-        let mut headers = self.headers.clone();
-        headers.remove(AGE);
-        OF_THE_BODY.iter().for_each(|name| drop(confirmation.headers.remove(name)));
-        headers.extend(confirmation.headers);
-        confirmation.headers = headers;
-        confirmation.status = self.status;
-        let hits = self.hits.load(Ordering::Relaxed).into();
-        Self { hits, ..Self::new(asked, &confirmation, asked_at).with(self.body.clone()) }
+    /// Whether it is an answer to this request, fresh or not.
+    pub fn matches(&self, asked: &Asked) -> bool {
+        self.name == asked.name
+            && self.selecting.iter().all(|(name, lines)| {
+                let sent = asked.head.headers.get_all(name).iter().map(HeaderValue::as_bytes);
+                sent.eq(lines.iter().map(|line| &**line))
+            })
     }
 
-    /// Whether it may be stored, and whether that would ever save a transfer.
-    pub fn is_worth_keeping(&self, now: SystemTime) -> bool {
-        let has = |name| self.headers.contains_key(name);
-        let is_fresh = !self.policy.time_to_live(now).is_zero();
-        let can_last = has(ETAG)
-            || has(LAST_MODIFIED)
-            || self.may_be_stale(IF_ERROR, now)
-            || self.may_be_stale(WHILE_REVALIDATE, now);
-        // A cookie is for one client, unless the origin says that the answer is public.
-        let is_for_all = !has(SET_COOKIE) && self.headers.get(VARY).is_none_or(|vary| vary != "*");
-        self.policy.is_storable() && (is_fresh || can_last && is_for_all)
-    }
-
-    /// Whether the origin permits this answer by [`IF_ERROR`] or [`WHILE_REVALIDATE`] although it is stale.
-    pub fn may_be_stale(&self, permission: &str, now: SystemTime) -> bool {
-        let forbidden = ["no-cache", "must-revalidate", "proxy-revalidate"];
-        let is_forbidden = forbidden.iter().any(|name| directive(&self.headers, name).is_some());
-        let seconds = directive(&self.headers, permission).and_then(|time| time.parse().ok());
-        let stale_for = now.duration_since(self.stale_from).unwrap_or_default();
-        !is_forbidden && stale_for < Duration::from_secs(seconds.unwrap_or(0))
-    }
-
-    /// Asks the origin to answer only if it has something else.
-    pub fn add_validators(&self, request: &mut HeaderMap) {
-        for (condition, validator) in [(IF_NONE_MATCH, ETAG), (IF_MODIFIED_SINCE, LAST_MODIFIED)] {
-            if let Some(value) = self.headers.get(validator) {
-                request.insert(condition, value.clone());
+    /// Whether a client may get it without a word of the origin. A request can only restrict what the origin
+    /// permits, so `max-stale` has no effect.
+    pub fn permits(&self, asked: &Asked, reuse: Reuse, now: SystemTime) -> bool {
+        let request = &asked.head.headers;
+        let client_accepts = match reuse {
+            Reuse::Fresh => {
+                let pragma = request.get(PRAGMA).and_then(|pragma| pragma.to_str().ok());
+                !pragma.is_some_and(|pragma| pragma.contains("no-cache"))
+                    && directive(request, "no-cache").is_none()
+                    && directive_time(request, "max-age").is_none_or(|max| self.age(now) <= max)
+                    && directive_time(request, "min-fresh").unwrap_or_default()
+                        <= self.fresh_for(now)
             }
-        }
+            // A client that reloads a page wants a new one.
+            Reuse::WhileRevalidating => {
+                !request.contains_key(CACHE_CONTROL) && !request.contains_key(PRAGMA)
+            }
+            Reuse::IfError => true,
+        };
+        self.matches(asked) && self.origin_permits(reuse, now) && client_accepts
     }
 
-    /// As a response.
-    pub fn response(&self, source: Source, now: SystemTime) -> Response<Body> {
+    /// As a response, if [`Stored::permits`] that.
+    pub fn serve(&self, asked: &Asked, reuse: Reuse, now: SystemTime) -> Option<Response<Body>> {
+        if !self.permits(asked, reuse, now) {
+            return None;
+        }
+        self.hits.fetch_add(1, Ordering::Relaxed);
         let mut response = Response::new(full(self.body.clone()));
         *response.status_mut() = self.status;
         *response.headers_mut() = self.headers.clone();
         response.headers_mut().insert(CONTENT_LENGTH, self.body.len().into());
-        if matches!(source, Source::Hit | Source::Stale) {
-            response.headers_mut().insert(AGE, self.age(now).as_secs().into());
-            self.hits.fetch_add(1, Ordering::Relaxed);
+        response.headers_mut().insert(AGE, self.age(now).as_secs().into());
+        let source = if reuse == Reuse::Fresh { Source::Hit } else { Source::Stale };
+        Some(source.mark(response))
+    }
+
+    /// Request headers that ask the origin to answer only if it has something else.
+    pub fn conditions(&self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+        let tag = self.headers.get(ETAG).map(|tag| (IF_NONE_MATCH, tag.clone()));
+        let date = self.headers.get(LAST_MODIFIED).filter(|_| !self.may_be_personal);
+        tag.into_iter().chain(date.map(|date| (IF_MODIFIED_SINCE, date.clone())))
+    }
+
+    /// Turns the 304 that answered [`Stored::conditions`] into the whole answer for its client. Returns the body.
+    pub fn complete(&self, confirmation: &mut response::Parts) -> Bytes {
+        let mut new = std::mem::replace(&mut confirmation.headers, self.headers.clone());
+        OF_THE_BODY.iter().for_each(|name| drop(new.remove(name)));
+        // The old body still depends on these, even if the 304 names only others.
+        if let Some(named) = varies_by(&new).filter(|_| new.contains_key(VARY)) {
+            for (name, _) in self.selecting.iter().filter(|(name, _)| !named.contains(name)) {
+                new.append(VARY, name.clone().into());
+            }
         }
-        source.mark(response)
+        confirmation.headers.remove(DATE);
+        confirmation.headers.extend(new);
+        confirmation.status = self.status;
+        self.body.clone()
+    }
+
+    /// The name under which it was requested.
+    pub fn name(&self) -> &PublicName {
+        &self.name
     }
 
     /// Time since the origin made or confirmed it, in other caches too.
     pub fn age(&self, now: SystemTime) -> Duration {
-        self.policy.age(now)
+        self.initial_age + now.duration_since(self.received).unwrap_or_default()
     }
 
     /// Time until it is stale.
     pub fn fresh_for(&self, now: SystemTime) -> Duration {
-        self.policy.time_to_live(now)
+        self.lifetime.saturating_sub(self.age(now))
     }
 
     /// How often it was given from memory.
@@ -165,158 +228,49 @@ impl Stored {
     pub fn body_bytes(&self) -> usize {
         self.body.len()
     }
-}
 
-impl Variants {
-    /// The answer to a request.
-    pub fn find(&self, asked: &request::Parts, now: SystemTime) -> Found {
-        let mut found = Found::Nothing;
-        for stored in &self.0 {
-            match stored.policy.before_request(asked, now) {
-                BeforeRequest::Fresh(_) => return Found::Fresh(Arc::clone(stored)),
-                BeforeRequest::Stale { matches: true, .. } => {
-                    found = Found::Stale(Arc::clone(stored))
-                }
-                BeforeRequest::Stale { .. } => {}
-            }
-        }
-        found
-    }
-
-    /// Adds the answer to a request, in place of those that would have been its answer before.
-    pub fn with(mut self, asked: &request::Parts, stored: Stored, now: SystemTime) -> Self {
-        self.0.retain(|old| {
-            let old = Self(vec![Arc::clone(old)]);
-            matches!(old.find(asked, now), Found::Nothing)
-        });
-        self.0.insert(0, Arc::new(stored));
-        self.0.truncate(VARIANTS_MAX);
-        self
-    }
-
-    /// All of them.
-    pub fn all(&self) -> impl Iterator<Item = &Stored> {
-        self.0.iter().map(|stored| &**stored)
-    }
-
-    /// The memory that they take (unit: bytes).
+    /// The memory that it takes (unit: bytes).
     pub fn len_bytes(&self) -> usize {
-        self.all().map(|stored| OVERHEAD_BYTES + stored.head_bytes + stored.body.len()).sum()
+        let headers = self.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
+        let selecting = self.selecting.iter().flat_map(|(_, lines)| lines).map(|line| line.len());
+        let text_bytes: usize = headers.chain(selecting).sum();
+        OVERHEAD_BYTES + self.name.len_bytes() + text_bytes + self.body.len()
+    }
+
+    fn origin_permits(&self, reuse: Reuse, now: SystemTime) -> bool {
+        let stale_time = |permission| {
+            let forbidding = ["no-cache", "must-revalidate", "proxy-revalidate"];
+            let forbids = forbidding.iter().any(|name| directive(&self.headers, name).is_some());
+            directive_time(&self.headers, permission).filter(|time| !forbids && !time.is_zero())
+        };
+        let beyond_lifetime = match reuse {
+            Reuse::Fresh => Some(Duration::ZERO),
+            Reuse::WhileRevalidating => stale_time("stale-while-revalidate"),
+            Reuse::IfError => stale_time("stale-if-error"),
+        };
+        let age = self.age(now);
+        beyond_lifetime.is_some_and(|time| age < self.lifetime.saturating_add(time))
+            && age < self.initial_age + KEPT_MAX
     }
 }
 
-fn text_bytes(headers: &HeaderMap) -> usize {
-    headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use http::{HeaderName, HeaderValue, Request};
-    use std::time::UNIX_EPOCH;
-
-    fn at(seconds: u64) -> SystemTime {
-        UNIX_EPOCH + Duration::from_secs(1_800_000_000 + seconds)
-    }
-
-    fn headers(lines: &[&'static str]) -> HeaderMap {
-        let line = |line: &&'static str| {
-            let (name, value) = line.split_once(": ").unwrap();
-            (HeaderName::from_static(name), HeaderValue::from_static(value))
-        };
-        let mut headers = HeaderMap::new();
-        for (name, value) in lines.iter().map(line) {
-            headers.append(name, value);
-        }
-        headers
-    }
-
-    fn asked(lines: &[&'static str]) -> request::Parts {
-        let (mut asked, ()) = Request::get("/a").body(()).unwrap().into_parts();
-        asked.headers = headers(lines);
-        asked
-    }
-
-    fn answer(lines: &[&'static str]) -> response::Parts {
-        let (mut answer, ()) = Response::new(()).into_parts();
-        answer.headers = headers(lines);
-        answer
-    }
-
-    fn stored(lines: &[&'static str]) -> Stored {
-        Stored::new(&asked(&[]), &answer(lines), at(0))
-    }
-
-    #[test]
-    fn an_answer_is_fresh_for_its_time_and_then_given_only_with_permission() {
-        let policy = "cache-control: max-age=60, stale-if-error=30";
-        let found = |now| {
-            let variants =
-                Variants::default().with(&asked(&[]), stored(&[policy, "age: 10"]), at(0));
-            variants.find(&asked(&[]), now)
-        };
-        assert!(matches!(found(at(49)), Found::Fresh(old) if old.age(at(49)).as_secs() == 59));
-        let Found::Stale(old) = found(at(50)) else { panic!("it is 60 seconds old") };
-        assert!(old.may_be_stale(IF_ERROR, at(79)) && !old.may_be_stale(IF_ERROR, at(80)));
-        assert!(!old.may_be_stale(WHILE_REVALIDATE, at(50)));
-        for forbids in [
-            "cache-control: no-cache",
-            "cache-control: must-revalidate",
-            "cache-control: proxy-revalidate",
-        ] {
-            let strict = stored(&[policy, forbids]);
-            assert!(!strict.may_be_stale(IF_ERROR, at(0)), "{forbids}");
-        }
-    }
-
-    #[test]
-    fn what_could_never_be_given_again_is_not_kept() {
-        for (lines, is_kept) in [
-            (&["cache-control: max-age=1"][..], true),
-            (&["etag: \"a\""], true),
-            (&["cache-control: no-cache", "last-modified: Tue, 01 Dec 2026 00:00:00 GMT"], true),
-            (&["content-type: text/event-stream"], false),
-            (&["cache-control: no-cache"], false),
-            (&["etag: \"a\"", "vary: *"], false),
-            (&["etag: \"a\"", "set-cookie: a=b"], false),
-            (&["cache-control: public, max-age=1", "set-cookie: a=b"], true),
-            (&["cache-control: private, max-age=1"], false),
-        ] {
-            assert_eq!(stored(lines).is_worth_keeping(at(0)), is_kept, "{lines:?}");
-        }
-    }
-
-    #[test]
-    fn a_confirmation_changes_headers_but_not_the_body() {
-        let old =
-            stored(&["etag: \"a\"", "age: 9", "link: 1", "link: 2", "content-encoding: gzip"]);
-        let new = answer(&["cache-control: max-age=60", "content-encoding: br", "etag: \"a\""]);
-        let new = old.with(Bytes::from_static(b"body")).confirmed(&asked(&[]), new, at(100));
-        let lines = ["etag: \"a\"", "link: 1", "link: 2", "content-encoding: gzip"];
-        let mut expected = headers(&lines);
-        expected.extend(headers(&["cache-control: max-age=60"]));
-        assert_eq!((new.headers.clone(), &*new.body), (expected, &b"body"[..]));
-        assert_eq!((new.age(at(101)).as_secs(), new.fresh_for(at(101)).as_secs()), (1, 59));
-    }
-
-    #[test]
-    fn each_variant_has_one_answer_and_their_number_is_limited() {
-        let lines = ["cache-control: max-age=60", "vary: accept-language, cookie"];
-        let mut variants = Variants::default();
-        for (language, count) in
-            [("accept-language: de", 1), ("accept-language: en", 2), ("accept-language: de", 2)]
-        {
-            let asked = asked(&[language]);
-            variants = variants.with(&asked, Stored::new(&asked, &answer(&lines), at(0)), at(0));
-            assert_eq!(variants.all().count(), count);
-            assert!(matches!(variants.find(&asked, at(1)), Found::Fresh(_)));
-        }
-        assert!(matches!(variants.find(&asked(&[]), at(1)), Found::Nothing));
-        for number in 0..2 * VARIANTS_MAX {
-            let mut asked = asked(&[]);
-            asked.headers.insert("cookie", number.into());
-            variants = variants.with(&asked, Stored::new(&asked, &answer(&lines), at(0)), at(0));
-        }
-        assert_eq!(variants.all().count(), VARIANTS_MAX);
-    }
+/// How long an answer without `Age` is fresh. `None` if its status or a directive forbids storing it.
+fn lifetime(
+    asked: &request::Parts,
+    status: StatusCode,
+    headers: &HeaderMap,
+    now: SystemTime,
+    heuristic_fraction: f32,
+) -> Option<Duration> {
+    let mut answer = Response::new(());
+    *answer.status_mut() = status;
+    *answer.headers_mut() = headers.clone();
+    let options = CacheOptions {
+        cache_heuristic: heuristic_fraction,
+        // `immutable` says that a fresh answer does not change, not that an answer is fresh (RFC 8246).
+        immutable_min_time_to_live: Duration::ZERO,
+        ..CacheOptions::default()
+    };
+    let policy = CachePolicy::new_options(asked, &answer, now, options);
+    policy.is_storable().then(|| policy.time_to_live(now))
 }

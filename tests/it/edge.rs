@@ -1,5 +1,8 @@
 //! An edge answers from memory what HTTP permits, and forgets what was purged.
 
+mod forwarding;
+mod visitors;
+
 use crate::harness::PATIENCE;
 use crate::harness::binary::{Binary, EXE, run, signal_to};
 use crate::harness::free_addr;
@@ -20,8 +23,10 @@ use tempfile::{NamedTempFile, TempDir};
 trait Duplex: Read + Write + Send {}
 impl<T: Read + Write + Send> Duplex for T {}
 
-/// A server that counts its requests, and answers each with the count and the same headers. To a request that
-/// has its ETag, it answers 304.
+/// Gets a request and its number, and returns the answer.
+type Handler = dyn Fn(&Message, usize) -> String + Send + Sync;
+
+/// A server that counts its requests.
 struct Origin {
     address: SocketAddr,
     asked: Arc<AtomicUsize>,
@@ -30,11 +35,29 @@ struct Origin {
 }
 
 impl Origin {
+    /// Answers each request with the count and the same headers; one that has its ETag with 304.
     fn start(headers: &'static str) -> Self {
         Self::start_with(headers, None)
     }
 
     fn start_with(headers: &'static str, tls: Option<Arc<ServerConfig>>) -> Self {
+        let handler = move |request: &Message, number: usize| {
+            if request.head.starts_with("get /slow") {
+                std::thread::sleep(Duration::from_millis(200));
+            }
+            match request.header("if-none-match").as_deref() {
+                Some("\"one\"") => reply(304, headers, ""),
+                _ => reply(200, headers, &number.to_string()),
+            }
+        };
+        Self::listen(Arc::new(handler), tls)
+    }
+
+    fn answering(handler: impl Fn(&Message, usize) -> String + Send + Sync + 'static) -> Self {
+        Self::listen(Arc::new(handler), None)
+    }
+
+    fn listen(handler: Arc<Handler>, tls: Option<Arc<ServerConfig>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let (asked, is_over) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
@@ -45,11 +68,12 @@ impl Origin {
                     return;
                 }
                 let (tcp, tls, count) = (tcp.unwrap(), tls.clone(), Arc::clone(&count));
+                let handler = Arc::clone(&handler);
                 std::thread::spawn(move || match tls {
-                    None => answer(Box::new(tcp), headers, &count),
+                    None => answer(Box::new(tcp), &*handler, &count),
                     Some(tls) => {
                         let connection = ServerConnection::new(tls).unwrap();
-                        answer(Box::new(StreamOwned::new(connection, tcp)), headers, &count);
+                        answer(Box::new(StreamOwned::new(connection, tcp)), &*handler, &count);
                     }
                 });
             }
@@ -75,7 +99,7 @@ impl Drop for Origin {
     }
 }
 
-fn answer(stream: Box<dyn Duplex>, headers: &str, count: &AtomicUsize) {
+fn answer(stream: Box<dyn Duplex>, handler: &Handler, count: &AtomicUsize) {
     let mut stream = BufReader::new(stream);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
@@ -84,17 +108,22 @@ fn answer(stream: Box<dyn Duplex>, headers: &str, count: &AtomicUsize) {
             return;
         }
     }
-    let number = count.fetch_add(1, Ordering::SeqCst) + 1;
-    if head.starts_with("GET /slow") {
-        std::thread::sleep(Duration::from_millis(200));
+    let mut request = Message { head: head.to_lowercase(), body: String::new() };
+    let is_chunked = request.header("transfer-encoding").is_some();
+    while is_chunked && !request.body.ends_with("0\r\n\r\n") {
+        if stream.read_line(&mut request.body).unwrap_or(0) == 0 {
+            return;
+        }
     }
-    let has = head.contains("if-none-match: \"one\"");
-    let (status, body) =
-        if has { ("304 Not Modified", String::new()) } else { ("200 OK", number.to_string()) };
-    let length = if has { String::new() } else { format!("content-length: {}\r\n", body.len()) };
-    let answer = format!("HTTP/1.1 {status}\r\nconnection: close\r\n{length}{headers}\r\n{body}");
+    let answer = handler(&request, count.fetch_add(1, Ordering::SeqCst) + 1);
     let _ = stream.get_mut().write_all(answer.as_bytes());
     let _ = stream.get_mut().flush();
+}
+
+fn reply(status: u16, headers: &str, body: &str) -> String {
+    let length =
+        if status == 304 { String::new() } else { format!("content-length: {}\r\n", body.len()) };
+    format!("HTTP/1.1 {status} Status\r\nconnection: close\r\n{length}{headers}\r\n{body}")
 }
 
 /// `duramen edge` as a process. Killed when dropped.
@@ -139,17 +168,19 @@ impl Edge {
         (answer.header("x-cache").unwrap_or_default(), answer.body)
     }
 
-    fn ask(&self, method: &str, target: &str, headers: &str) -> Answer {
+    fn ask(&self, method: &str, target: &str, headers: &str) -> Message {
+        self.send(&format!("{method} {target} HTTP/1.1\r\nhost: edge\r\n{headers}"), "")
+    }
+
+    fn send(&self, head: &str, body: &str) -> Message {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        let request = format!(
-            "{method} {target} HTTP/1.1\r\nhost: edge\r\nconnection: close\r\n{headers}\r\n"
-        );
+        let request = format!("{head}connection: close\r\n\r\n{body}");
         stream.write_all(request.as_bytes()).unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").expect("a whole answer");
-        Answer { head: head.to_lowercase(), body: body.to_owned() }
+        Message { head: head.to_lowercase(), body: body.to_owned() }
     }
 }
 
@@ -160,19 +191,23 @@ impl Drop for Edge {
     }
 }
 
-struct Answer {
+/// A request or an answer. The head is in lower case.
+#[derive(Debug, Clone)]
+struct Message {
     head: String,
     body: String,
 }
 
-impl Answer {
+impl Message {
     fn status(&self) -> &str {
         self.head.split(' ').nth(1).unwrap()
     }
 
+    /// All its lines, joined.
     fn header(&self, name: &str) -> Option<String> {
-        let mut lines = self.head.lines().filter_map(|line| line.split_once(": "));
-        lines.find(|(found, _)| *found == name).map(|(_, value)| value.to_owned())
+        let lines = self.head.lines().filter_map(|line| line.split_once(": "));
+        let values: Vec<_> = lines.filter(|line| line.0 == name).map(|line| line.1).collect();
+        (!values.is_empty()).then(|| values.join("\n"))
     }
 }
 
@@ -224,21 +259,6 @@ fn the_second_request_is_a_hit_however_it_is_asked() {
     write!(browser, "GET /.duramen/edge HTTP/1.1\r\n{head}\r\n\r\n").unwrap();
     let answer = std::io::read_to_string(browser).unwrap();
     assert!(answer.starts_with("HTTP/1.1 403"), "nor for a web site with its name here: {answer}");
-}
-
-#[test]
-fn what_is_for_one_client_is_not_given_to_another() {
-    for headers in [
-        "cache-control: Private, max-age=600\r\n",
-        "cache-control: no-store\r\netag: \"two\"\r\n",
-        "set-cookie: session=1\r\netag: \"two\"\r\n",
-        "set-cookie: session=1\r\ncache-control: max-age=600, stale-if-error=600\r\n",
-    ] {
-        let origin = Origin::start(headers);
-        let edge = Edge::alone(&origin);
-        assert_eq!(edge.get("/"), pair("miss", "1"), "{headers}");
-        assert_eq!(edge.get("/"), pair("miss", "2"), "{headers}");
-    }
 }
 
 #[test]

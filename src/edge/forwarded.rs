@@ -1,0 +1,198 @@
+//! What the origin learns of the client and of the address that the client asked for. Pure.
+
+use http::header::{FORWARDED, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, VIA};
+use http::request::Parts;
+use http::{Method, Uri, Version};
+use std::net::IpAddr;
+
+/// The addresses of the client and of the proxies in front of the edge.
+pub const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const X_FORWARDED_HOST: &str = "x-forwarded-host";
+const X_FORWARDED_PROTO: &str = "x-forwarded-proto";
+/// Headers from which web frameworks build links and redirects, besides `Forwarded`. Hardly any names them in `Vary`.
+const OF_THE_NAME: [&str; 8] = [
+    X_FORWARDED_HOST,
+    X_FORWARDED_PROTO,
+    "x-forwarded-port",
+    "x-forwarded-prefix",
+    "x-forwarded-protocol",
+    "x-forwarded-scheme",
+    "x-forwarded-server",
+    "x-forwarded-ssl",
+];
+
+/// All that a request tells the origin about the public address. Requests share answers only if it is equal.
+#[derive(Debug, PartialEq, Eq)]
+pub struct PublicName(Vec<u8>);
+
+impl PublicName {
+    /// That of a request that has passed [`add_forwarding_headers`].
+    pub fn of(headers: &HeaderMap) -> Self {
+        // A header's value contains neither a line feed nor a zero byte.
+        let mut text = Vec::new();
+        for name in OF_THE_NAME {
+            for line in headers.get_all(name) {
+                text.extend_from_slice(line.as_bytes());
+                text.push(b'\n');
+            }
+            text.push(0);
+        }
+        for line in headers.get_all(FORWARDED) {
+            for pair in line.as_bytes().split_inclusive(|byte| b",;".contains(byte)) {
+                match pair.split_last() {
+                    Some((end @ (b',' | b';'), _)) if names_a_machine(pair) => text.push(*end),
+                    _ if names_a_machine(pair) => {}
+                    _ => text.extend_from_slice(pair),
+                }
+            }
+            text.push(b'\n');
+        }
+        Self(text)
+    }
+
+    /// The host, as printable ASCII.
+    pub fn host(&self) -> String {
+        let host = self.0.split(|byte| matches!(byte, b'\n' | 0)).next();
+        host.unwrap_or_default().escape_ascii().to_string()
+    }
+
+    /// The memory that it takes (unit: bytes).
+    pub fn len_bytes(&self) -> usize {
+        self.0.capacity()
+    }
+}
+
+/// Adds `Via` and the `X-Forwarded-` headers to the request of the client at `peer`. A host and a protocol that are
+/// there already stay: the edge has no TLS, so often a proxy in front of it knows them.
+pub fn add_forwarding_headers(asked: &mut Parts, peer: IpAddr) {
+    let via = if asked.version == Version::HTTP_10 { "1.0 duramen" } else { "1.1 duramen" };
+    append(&mut asked.headers, VIA, via);
+    append(&mut asked.headers, X_FORWARDED_FOR, &peer.to_canonical().to_string());
+    // A request line with a whole URL overrides `Host` (RFC 9112, 3.2.2).
+    let host = asked.uri.authority().map(|host| host.as_str().as_bytes());
+    let host = host.or_else(|| asked.headers.get(HOST).map(HeaderValue::as_bytes));
+    let host = host.and_then(|host| HeaderValue::from_bytes(&host.to_ascii_lowercase()).ok());
+    if let Some(host) = host {
+        asked.headers.entry(X_FORWARDED_HOST).or_insert(host);
+    }
+    asked.headers.entry(X_FORWARDED_PROTO).or_insert(HeaderValue::from_static("http"));
+}
+
+/// Puts the public name in place of the origin's address in `Location`, for origins that only read `Host`.
+pub fn rewrite_location(answer: &mut HeaderMap, asked: &Parts, origin: &Uri) {
+    let location = answer.get(LOCATION).and_then(|old| public_location(old, asked, origin));
+    if let Some(location) = location {
+        answer.insert(LOCATION, location);
+    }
+}
+
+fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Option<HeaderValue> {
+    let location = location.as_bytes();
+    let slashes = location.windows(3).position(|three| three == b"://")? + 3;
+    let host_bytes = location[slashes..].iter().take_while(|byte| !b"/?#".contains(byte)).count();
+    let (server, path) = location.split_at(slashes + host_bytes);
+    let server = Uri::try_from(server).ok()?;
+    let port = |uri: &Uri| {
+        uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 })
+    };
+    let is_origin = server.scheme() == origin.scheme()
+        && server.host()?.eq_ignore_ascii_case(origin.host()?)
+        && port(&server) == port(origin);
+    // Such a redirect is about the name itself. Rewritten, it would be a loop.
+    let is_same_url = matches!(asked.method, Method::GET | Method::HEAD)
+        && asked.uri.path_and_query().is_some_and(|asked| asked.as_str().as_bytes() == path);
+    if !is_origin || is_same_url {
+        return None;
+    }
+    // In a list, the first entry is from the proxy nearest to the client.
+    let first = |name: &str| {
+        let list = asked.headers.get(name)?.as_bytes();
+        list.split(|byte| *byte == b',').next().map(<[u8]>::trim_ascii)
+    };
+    let public = [first(X_FORWARDED_PROTO)?, &b"://"[..], first(X_FORWARDED_HOST)?, path];
+    HeaderValue::from_bytes(&public.concat()).ok()
+}
+
+/// Whether a part of `Forwarded` only names a client or a proxy, however leniently the origin reads it.
+fn names_a_machine(pair: &[u8]) -> bool {
+    let mut parts = pair.split(|byte| *byte == b'=');
+    let key = parts.next().unwrap_or_default().trim_ascii();
+    (key.eq_ignore_ascii_case(b"for") || key.eq_ignore_ascii_case(b"by")) && parts.count() == 1
+}
+
+/// Adds an entry to a list. The result is one line, because many servers read only one.
+fn append(headers: &mut HeaderMap, name: HeaderName, entry: &str) {
+    let mut list: Vec<&[u8]> = headers.get_all(&name).iter().map(HeaderValue::as_bytes).collect();
+    list.push(entry.as_bytes());
+    if let Ok(list) = HeaderValue::from_bytes(&list.join(&b", "[..])) {
+        headers.insert(name, list);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http::Request;
+    use proptest::prelude::*;
+
+    fn asked(lines: &[(&str, &str)]) -> Parts {
+        let mut request = Request::get("/a").header(HOST, "Shop.example");
+        for (name, value) in lines {
+            request = request.header(*name, *value);
+        }
+        let (mut asked, ()) = request.body(()).unwrap().into_parts();
+        add_forwarding_headers(&mut asked, [192, 0, 2, 1].into());
+        asked
+    }
+
+    fn rewritten(location: &str, origin: &str) -> String {
+        let mut answer = HeaderMap::new();
+        answer.insert(LOCATION, location.parse().unwrap());
+        rewrite_location(&mut answer, &asked(&[]), &origin.parse().unwrap());
+        String::from_utf8_lossy(answer[LOCATION].as_bytes()).into_owned()
+    }
+
+    #[test]
+    fn only_redirects_to_the_origin_are_rewritten() {
+        for (location, public) in [
+            ("http://app/b?c#d", "http://shop.example/b?c#d"),
+            ("HTTP://App:80", "http://shop.example"),
+            ("http://app//other.example", "http://shop.example//other.example"),
+        ] {
+            assert_eq!(rewritten(location, "http://app"), public);
+        }
+        for other in
+            ["/b?to=http://app/", "https://app/b", "http://app:81/b", "http://app.example/b"]
+        {
+            assert_eq!(rewritten(other, "http://app"), other);
+        }
+        assert_eq!(rewritten("https://app/a", "https://app"), "https://app/a", "no loop");
+    }
+
+    #[test]
+    fn the_name_does_not_depend_on_the_client() {
+        let name = |forwarded| PublicName::of(&asked(&[("forwarded", forwarded)]).headers);
+        assert_eq!(name("for=192.0.2.2;host=a"), name("For=\"[2001:db8::1]\";host=a"));
+        assert_eq!(name("host=a;for=192.0.2.2").host(), "shop.example");
+    }
+
+    proptest! {
+        #[test]
+        fn a_host_anywhere_in_forwarded_is_part_of_the_name(
+            before in "(for|by|[=;, \"a])*",
+            after in "(for|by|[=;, \"a])*",
+        ) {
+            let name = |host: &str| {
+                let forwarded = format!("{before}host={host}{after}");
+                PublicName::of(&asked(&[("forwarded", &forwarded)]).headers)
+            };
+            prop_assert_ne!(name("one"), name("two"));
+        }
+
+        #[test]
+        fn any_location_stays_or_gets_the_public_name(location in "(http://|app|[:/?#@8é])*") {
+            let new = rewritten(&location, "http://app");
+            prop_assert!(new == location || new.starts_with("http://shop.example"), "{}", new);
+        }
+    }
+}
