@@ -24,6 +24,7 @@ mod observe;
 mod path;
 mod produce;
 mod progress;
+mod resolver;
 mod secure;
 mod segment;
 mod serve;
@@ -171,6 +172,12 @@ enum Command {
     },
     /// Print the version and build information.
     Version(version::VersionArgs),
+}
+
+/// As [`run`], for a program that is linked statically.
+pub fn run_static() -> ExitCode {
+    resolver::use_builtin_name_services();
+    run()
 }
 
 /// Parses the arguments of the process, runs the command, and returns the exit code.

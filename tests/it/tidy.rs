@@ -266,15 +266,15 @@ fn functions_fit_on_a_screen() {
 }
 
 #[test]
-fn unsafe_code_is_kept_to_the_disk_and_two_words_to_the_allocator() {
+fn unsafe_code_is_kept_to_the_disk_the_allocator_and_the_resolver() {
     for source in sources() {
         let has_unsafe = source.text.lines().any(|line| {
             let code = line.split("//").next().unwrap_or_default();
             code.contains("unsafe {") || code.contains("unsafe impl") || code.contains("unsafe fn")
         });
         if has_unsafe {
-            let is_allowed =
-                source.path.starts_with("log/disk") || source.path.ends_with("cli/allocator.rs");
+            let places = ["log/disk", "cli/allocator.rs", "cli/resolver.rs"];
+            let is_allowed = places.iter().any(|place| source.path.starts_with(place));
             assert!(is_allowed, "{}", source.path.display());
             assert!(source.text.contains("// SAFETY:"), "{}", source.path.display());
         }
