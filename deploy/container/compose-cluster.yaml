@@ -2,6 +2,8 @@
 x-node: &node
   image: duramen
   read_only: true
+  # An image in podman's default format has none of its own.
+  healthcheck: {test: [CMD, /duramen, health], interval: 5s, timeout: 3s, start_period: 30s}
 services:
   n1:
     <<: *node

@@ -6,6 +6,8 @@ services:
       context: ../../target/dist
       dockerfile: ../../deploy/container/Containerfile
     read_only: true
+    # An image in podman's default format has none of its own.
+    healthcheck: {test: [CMD, /duramen, health], interval: 5s, timeout: 3s, start_period: 30s}
     environment:
       # The address by which clients outside of the container reach the published port.
       DURAMEN_KAFKA_ADVERTISED_ADDR: localhost:9092
