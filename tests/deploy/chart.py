@@ -5,6 +5,8 @@ import os
 import signal
 import sys
 import threading
+from datetime import datetime
+from itertools import pairwise
 from pathlib import Path
 
 from addons import DOMAIN, issue, start_addons
@@ -81,6 +83,22 @@ def roll_out(tag: str, replicas: int, *flags: str) -> None:
     print(f"image {tag}: {replicas} nodes are healthy", flush=True)
 
 
+def check_pauses() -> None:
+    """After a rolling restart: each node had minReadySeconds before the next pod began its 3 s of preStop."""
+    found = api("GET", f"{CORE}/pods?labelSelector=app.kubernetes.io/name=duramen")["items"]
+    created = sorted(datetime.fromisoformat(pod["metadata"]["creationTimestamp"]) for pod in found)
+    assert all((later - earlier).total_seconds() >= 13 for earlier, later in pairwise(created)), created
+
+
+def check_upgrade_waits() -> None:
+    """While a node is down, an upgrade stops no other."""
+    before = pods()
+    flags = ["--timeout=30s", "--set=leaveBeforeScaleIn=false"]  # that job could fail first
+    assert not succeeds(DEPLOY / "ci/rollout", NAMESPACE, "duramen", "3", *flags)
+    assert succeeds("kubectl", "get", "job/duramen-health")
+    assert pods() == before, "a second pod was stopped"
+
+
 def check_access() -> None:
     issue({"secretName": "shop", "commonName": "shop", "uris": ["duramen://shop"], "usages": ["client auth"]})
     assert succeeds(DURAMEN, "acl", "test", "shop", "produce", "orders")
@@ -111,12 +129,21 @@ def check_mishaps(load: Load) -> None:
     until("all pods are back, at new addresses", is_whole)
     run("kubectl", "delete", "pvc/data-duramen-0", "pod/duramen-0")
     until("the empty node is refused", lambda: "belongs to node" in Path("duramen-0.log").read_text())
+    check_upgrade_waits()
     until("its old self is removed", lambda: succeeds(DURAMEN, "node", "remove", "duramen-0"))
     until("it has joined", is_whole)
     load.check(run(DURAMEN, "consume", "orders"))
     print("all pods were replaced at once, and the first lost its disk", flush=True)
     run("kubectl", "delete", "pvc", "data-duramen-3", "data-duramen-4")
     roll_out("2", 4)
+
+
+def check_new_size() -> None:
+    """Another storage.size, as the manual sets it. These disks cannot grow, so the claims stay."""
+    before = pods()
+    run("kubectl", "delete", "statefulset", "duramen", "--cascade=orphan")
+    roll_out("2", len(before), "--set=storage.size=50Gi")
+    assert pods() == before, "the new StatefulSet restarted a pod"
 
 
 def main() -> None:
@@ -137,6 +164,7 @@ def main() -> None:
     roll_out("2", 3)
     second = pods()
     assert not first.items() & second.items(), "a pod was not replaced"
+    check_pauses()
     roll_out("2", 5)
     until("the new nodes have replicas", lambda: all(node["replicas"] > 3 for node in members()))
     roll_out("2", 3)
@@ -144,6 +172,7 @@ def main() -> None:
     load.finish()
     if not HAS_TLS:
         check_mishaps(load)
+        check_new_size()
 
 
 def fail_main_thread(failure: threading.ExceptHookArgs) -> None:

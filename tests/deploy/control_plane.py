@@ -37,8 +37,9 @@ def start_control_plane(pods_know_zones: bool) -> None:
     flags = f"""--etcd-servers=http://127.0.0.1:2379 --cert-dir=certs --token-auth-file=tokens.csv
         --bind-address=127.0.0.1 --advertise-address={BRIDGE} --service-cluster-ip-range=10.96.0.0/24
         --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key
-        --service-account-issuer={SERVER} --disable-admission-plugins=TaintNodesByCondition
-        --feature-gates=PodTopologyLabelsAdmission={pods_know_zones}"""
+        --service-account-issuer={SERVER} --disable-admission-plugins=TaintNodesByCondition"""
+    if pods_know_zones:
+        flags += " --feature-gates=PodTopologyLabelsAdmission=true"
     start("apiserver", "kube-apiserver", *flags.split())
     run("kubectl", "config", "set-cluster", "test", f"--server={SERVER}", f"--certificate-authority={CA}")
     run("kubectl", "config", "set-credentials", "test", f"--token={TOKEN}")

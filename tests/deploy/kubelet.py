@@ -108,17 +108,18 @@ class Pod(threading.Thread):
     def supervise(self, container: Json, enter: list[Word], process: Process) -> None:
         """Probes until the process ends or the pod is deleted. What would make a kubelet kill it fails the test."""
         due = {kind: 0.0 for kind in ["readinessProbe", "livenessProbe"] if kind in container}
-        failures, is_ready = dict.fromkeys(due, 0), False
+        failures, successes, is_ready = dict.fromkeys(due, 0), dict.fromkeys(due, 0), False
         while process.poll() is None and not self.deleted.wait(0.2):
             for kind in [kind for kind, at in due.items() if at < time.monotonic()]:
                 probe = container[kind]
                 due[kind] = time.monotonic() + probe["periodSeconds"]
                 passes = self.passes(probe, container, enter)
                 failures[kind] = 0 if passes else failures[kind] + 1
+                successes[kind] = successes[kind] + 1 if passes else 0
                 has_failed = failures[kind] >= probe["failureThreshold"]
                 if kind == "livenessProbe":
                     assert not has_failed, f"{self.name} fails its liveness probe"
-                elif has_failed if is_ready else passes:
+                elif has_failed if is_ready else successes[kind] >= probe["successThreshold"]:
                     is_ready = passes
                     self.report("Running", is_ready)
         if process.poll() is None:

@@ -11,12 +11,15 @@ image:
 replicas: 3
 # Before each upgrade and rollback, a job lets the nodes beyond `replicas` leave.
 leaveBeforeScaleIn: true
-# The pause between two pods of a rolling restart, in which the restarted node catches up.
+# Before each upgrade, a job waits until the cluster is healthy: Kubernetes would stop a pod while another is down.
+healthyBeforeUpgrade: true
+# How long a node must be ready before its pod is. Meanwhile it catches up, and a rolling restart waits.
 minReadySeconds: 10
 # Must exceed the setting shutdown.grace (10 s) by at least 10.
 terminationGracePeriodSeconds: 30
 clusterDomain: cluster.local
 
+# An upgrade cannot change these: see "Grow the volumes" in docs/kubernetes.md.
 storage:
   size: 10Gi
   className: "" # empty: the cluster's default

@@ -1,7 +1,7 @@
 {{/*
 A hook that runs commands of duramen as the client `admin`. The image has no shell, so each command is a container,
 and all but the last are init containers. Takes a dict with root, name, hook and commands; with `config`, the
-release's ConfigMap is mounted.
+release's ConfigMap is mounted, and with a `weight` the job runs after those without.
 */}}
 {{- define "duramen.job" -}}
 {{- $name := include "duramen.name" .root -}}
@@ -12,6 +12,7 @@ metadata:
   labels: {{- include "duramen.labels" .root | nindent 4 }}
   annotations:
     helm.sh/hook: {{ .hook }}
+    helm.sh/hook-weight: {{ .weight | default 0 | quote }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 3

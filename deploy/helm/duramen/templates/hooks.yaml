@@ -10,6 +10,16 @@
 {{ include "duramen.job" (dict "root" . "name" "leave" "hook" "pre-upgrade,pre-rollback" "commands" (list $keep)) }}
 {{- end }}
 
+{{- /*
+With --reuse-values, a release of an older chart lacks the value, and gets the job. Argo CD renders each upgrade as an
+installation, and runs these hooks at the real one too, for which leaveBeforeScaleIn=false turns them off.
+A rollback does not wait: it is how an upgrade that broke a pod is undone.
+*/}}
+{{- if and (ne (toString .Values.healthyBeforeUpgrade) "false") (or .Release.IsUpgrade .Values.leaveBeforeScaleIn) }}
+---
+{{ include "duramen.job" (dict "root" . "name" "health" "hook" "pre-upgrade" "weight" 1 "commands" (list $healthy)) }}
+{{- end }}
+
 {{- if .Values.access.policy }}
 {{- $commands := list $healthy (list "acl" "load" "/config/policy.csv") (list "acl" "on") }}
 {{- $hook := "post-install,post-upgrade,post-rollback" }}

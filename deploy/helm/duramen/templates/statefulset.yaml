@@ -10,7 +10,6 @@ spec:
   replicas: {{ .Values.replicas }}
   # The founders wait for each other. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "duramen.selector" . | nindent 6 }}
   template:
@@ -84,6 +83,11 @@ spec:
           readinessProbe:
             {{- include "duramen.probe" (list . "/readyz") | nindent 12 }}
             periodSeconds: 2
+            {{- if gt (int .Values.replicas) 1 }}
+            # Instead of the StatefulSet's minReadySeconds, which evictions ignore, and so do updates of Parallel pods
+            # before Kubernetes 1.34.
+            successThreshold: {{ div (add1 .Values.minReadySeconds) 2 | add1 }}
+            {{- end }}
           lifecycle:
             # Services stop sending new connections before the node stops accepting them.
             preStop: {sleep: {seconds: 3}}
