@@ -18,8 +18,10 @@ pub const NAME_BYTES_MAX: usize = 255;
 pub const MESSAGES_MAX: usize = 10_000;
 /// Payload and metadata in one request (unit: bytes).
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// An answer has no further message beyond so many bytes.
-pub const ANSWER_BYTES_MAX: usize = 8 << 20;
+/// The size of an answer with several messages: what gRPC clients accept by default (unit: bytes).
+pub const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// Results that may wait in a shard to be appended to their topics (unit: bytes of memory).
+pub const RESULT_BYTES_MAX: usize = 256 << 20;
 /// Messages that a namespace's shard may hold.
 pub const HELD_MAX: usize = 50_000_000;
 /// Longest lease, delay and time to live.
@@ -30,9 +32,6 @@ pub const LEASE_DEFAULT: Duration = Duration::from_secs(30);
 pub const ATTEMPTS_DEFAULT: u16 = 25;
 /// What the name of a queue ends with that holds the messages which were delivered too often.
 pub const DEAD_SUFFIX: &str = ".dead";
-
-/// The most messages that [`QueueApi::sweep`] touches at a time, so that others do not wait for long.
-pub const SWEPT_MAX: usize = 10_000;
 
 /// A pending answer.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, QueueError>> + Send>>;
@@ -58,8 +57,15 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     /// Deletes a namespace with all its messages, on behalf of a client.
     fn delete_namespace(&self, name: TopicName, by: Option<OnBehalf>) -> Answering<()>;
 
+    /// Resolves once this node knows all namespaces, shards and topics that existed when this was called. Only then
+    /// does one that it does not find not exist.
+    fn catch_up(&self) -> Answering<()>;
+
     /// All namespaces.
-    fn namespaces(&self) -> Vec<Namespace>;
+    ///
+    /// # Errors
+    /// This node does not know all yet.
+    fn namespaces(&self) -> Result<Vec<Namespace>, QueueError>;
 
     /// Finds a namespace by its name or its number.
     ///
@@ -67,7 +73,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     /// There is none, or this node does not know all yet.
     fn namespace(&self, asked: &str) -> Result<Namespace, QueueError>;
 
-    /// The namespace that messages with these ids belong to, unless it was deleted.
+    /// The namespace that messages with these ids belong to, if this node knows it and the shard.
     fn namespace_of(&self, id: MessageId) -> Option<Namespace>;
 
     /// The number of a topic that results can be appended to, and how many partitions it has.
@@ -117,7 +123,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     ) -> Answering<Vec<Delivery>>;
 
     /// Removes waiting messages of a queue, or sends those of a dead-letter queue back to where they came from.
-    /// Answers with how many there were; with [`SWEPT_MAX`], more may be left.
+    /// Answers with how many there were.
     fn sweep(
         &self,
         namespace: &Namespace,
@@ -390,6 +396,19 @@ pub enum QueueError {
         "the namespace's shard holds {HELD_MAX} messages, which is the most: let workers catch up"
     )]
     Full,
+    /// As many results as the shard may hold wait for their topics.
+    #[error(
+        "{} MiB of results wait to be appended to their topics, which is the most: nothing was settled in this shard. \
+         Ask again in a moment; if it lasts, `duramen explain node` on the shard's leader shows why",
+        RESULT_BYTES_MAX >> 20
+    )]
+    ResultsFull,
+    /// This node cannot tell whether a namespace or topic exists.
+    #[error(
+        "this node has not caught up with its cluster, and may not know every namespace and topic: ask again in a \
+         moment, or ask another node"
+    )]
+    NotKnownYet,
     /// The leader's disk has room only for acknowledgements.
     #[error(
         "the disk has less than twice log.reserve_free_bytes free, which is kept for acknowledgements: let workers \

@@ -420,7 +420,9 @@ impl From<QueueError> for Refusal {
             QueueError::Full => (Code::ResourceExhausted, "TOO_MANY"),
             QueueError::DiskFull => (Code::ResourceExhausted, "DISK_FULL"),
             QueueError::NotNow(_) => (Code::FailedPrecondition, "NOT_NOW"),
-            QueueError::Busy => return Self::unavailable(error.to_string()),
+            QueueError::Busy | QueueError::ResultsFull | QueueError::NotKnownYet => {
+                return Self::unavailable(error.to_string());
+            }
         };
         Self::new(code, reason, error.to_string())
     }

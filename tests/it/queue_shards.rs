@@ -154,7 +154,12 @@ async fn large_messages_of_many_shards_come_in_several_answers_and_lose_no_attem
     for _ in 0..14 {
         work.add(vec![large.clone()]).await;
     }
-    assert_eq!((work.take(100).await.len(), work.take(100).await.len()), (10, 4));
+    let mut left = 14;
+    while left > 0 {
+        let taken = work.take(100).await.len();
+        assert!((1..=4).contains(&taken), "{taken} of {left}");
+        left -= taken;
+    }
 }
 
 #[test]

@@ -59,10 +59,18 @@ pub(super) fn note(
     queue: &str,
     step: &mut Step<Answer>,
 ) {
+    add(Note { event: event.into(), at, queue: queue.to_owned(), ..Note::default() }, ids, step);
+}
+
+/// Notes that messages are ready again at once, if there are any.
+pub(super) fn note_ready(event: Event, at: i64, ids: Vec<Xid>, step: &mut Step<Answer>) {
+    add(Note { event: event.into(), at, is_ready: true, ..Note::default() }, ids, step);
+}
+
+fn add(note: Note, ids: impl IntoIterator<Item = Xid>, step: &mut Step<Answer>) {
     let ids: Vec<u8> = ids.into_iter().flat_map(|id| id.0).collect();
     if !ids.is_empty() {
-        let note = Note { event: event.into(), at, ids: ids.into(), queue: queue.to_owned() };
-        let value = Some(note.encode_to_vec().into());
+        let value = Some(Note { ids: ids.into(), ..note }.encode_to_vec().into());
         step.changes.push(Change { key: Bytes::new(), value });
     }
 }

@@ -11,27 +11,32 @@
 //! stored: it follows from the time.
 
 mod changes;
+mod lane;
 mod outbox;
 mod polls;
 mod recent;
 mod request;
+mod size;
 mod state;
 mod stored;
+mod sweep;
 #[cfg(test)]
 mod tests;
+mod unique;
 
-pub use outbox::Outgoing;
+pub use outbox::{Cause, Outgoing, Progress, Refused, Target};
 pub use recent::Recent;
 pub use request::{Answer, Leased, Request};
+pub use sweep::SweepCursor;
 
 use super::fold::{Change, Moment, Service, Step, Ticket};
 use crate::api::queue::{
     Dequeue, Enqueued, HELD_MAX, Look, MessageId, NewMessage, Offer, QueueError, QueueStatus,
-    SWEPT_MAX, Settle, Sweep, Verdict, Xid,
+    Settle, Verdict, Xid,
 };
 use crate::model::{Chance, Timestamp};
 use bytes::{BufMut, Bytes, BytesMut};
-use changes::{SEAL, note, removal, room, seal, stored};
+use changes::{SEAL, note, note_ready, removal, room, stored};
 use outbox::Outbox;
 use polls::{Poll, Polls};
 use prost::Message as _;
@@ -42,6 +47,8 @@ use stored::{Event, Note, StoredHead, StoredMessage, StoredState as State};
 
 /// A message behind so many others is not delivered soon, so its payload is not kept in memory.
 const BACKLOG_KEPT_MAX: usize = 10_000;
+/// Messages that become due, or are swept, in one step.
+const STEP_MESSAGES_MAX: usize = 10_000;
 
 /// See the module.
 #[derive(Debug)]
@@ -108,9 +115,10 @@ impl Shard {
         MessageId { shard: self.number, xid }
     }
 
-    /// The time for so many messages that become ready now, one after another.
+    /// The time for so many messages that become ready now, one after another. After the clock was set back, it stays
+    /// ahead of the clock until the shard is empty, which keeps the order.
     fn ready_now(&mut self, now: i64, messages: usize) -> i64 {
-        let first = now.max(self.last_ready + 1);
+        let first = if self.messages.len() == 0 { now } else { now.max(self.last_ready + 1) };
         self.last_ready = first + messages as i64;
         first
     }
@@ -136,10 +144,11 @@ impl Shard {
             }
             let id = self.next_id(now);
             let stored = stored(message, now, ready);
-            let at = stored.head.as_ref().map(|head| self.messages.add(id, head));
+            let bytes = stored.encoded_len();
+            let at = stored.head.as_ref().map(|head| self.messages.add(id, head, bytes));
             buffer.put_slice(&id.0);
             let key = buffer.split().freeze();
-            buffer.reserve(stored.encoded_len());
+            buffer.reserve(bytes);
             stored.encode_raw(&mut buffer);
             let stored = buffer.split().freeze();
             if at.is_some_and(|at| self.messages.backlog(at) <= BACKLOG_KEPT_MAX) {
@@ -195,17 +204,15 @@ impl Shard {
         }
     }
 
-    fn seal(&mut self, generation: u64, step: &mut Step<Answer>) -> bool {
-        let is_empty = self.messages.len() == 0;
-        if is_empty {
-            // Stored each time: only a commit proves that this replica still leads, and knows all messages.
-            self.sealed = self.sealed.max(generation);
-            step.changes.push(seal(self.sealed));
+    fn settle(
+        &mut self,
+        settled: &[Settle],
+        now: i64,
+        step: &mut Step<Answer>,
+    ) -> Result<Vec<bool>, QueueError> {
+        if self.outbox.is_full() && settled.iter().any(|settle| settle.produce.is_some()) {
+            return Err(QueueError::ResultsFull);
         }
-        is_empty
-    }
-
-    fn settle(&mut self, settled: &[Settle], now: i64, step: &mut Step<Answer>) -> Vec<bool> {
         let (mut returned, mut released) = (Vec::new(), Vec::new());
         let done = settled.iter().map(|Settle { id, attempt, verdict, produce }| {
             let Some(at) = self.messages.find(id.xid) else { return false };
@@ -247,7 +254,7 @@ impl Shard {
             self.give_back(released, Event::Undelivered, now, step);
         }
         self.give_back(returned, Event::Returned, now, step);
-        done
+        Ok(done)
     }
 
     /// Makes messages ready again at once, and delivers them to requests that wait.
@@ -262,7 +269,7 @@ impl Shard {
             self.messages.give_back(at, State::Ready, time);
             queues.push(self.messages.queue_of(at));
         }
-        note(event, first, ids, "", step);
+        note_ready(event, first, ids, step);
         queues.dedup();
         queues.iter().for_each(|queue| self.serve(queue, now, step));
     }
@@ -270,7 +277,7 @@ impl Shard {
     /// Does what has become due to messages: delays and leases end, and messages expire.
     fn pass(&mut self, now: i64, step: &mut Step<Answer>) {
         let mut queues = Vec::new();
-        for _ in 0..SWEPT_MAX {
+        for _ in 0..STEP_MESSAGES_MAX {
             let Some(at) = self.messages.next_due(now) else { break };
             let message = self.messages.get(at);
             if message.expires() <= now && message.state != State::Leased {
@@ -287,30 +294,6 @@ impl Shard {
         }
         queues.dedup();
         queues.iter().for_each(|queue| self.serve(queue, now, step));
-    }
-
-    fn sweep(&mut self, queue: &str, sweep: Sweep, now: i64, step: &mut Step<Answer>) -> usize {
-        let is_waiting = |at: &u32| self.messages.get(*at).state != State::Leased;
-        let waiting = self.messages.of_queue(queue).filter(is_waiting).take(SWEPT_MAX);
-        let waiting: Vec<u32> = waiting.collect();
-        let source = queue.strip_suffix(crate::api::queue::DEAD_SUFFIX);
-        match (sweep, source) {
-            (Sweep::Purge, _) => {
-                let removed = waiting.iter().map(|at| removal(self.messages.remove(*at)));
-                step.changes.extend(removed);
-            }
-            (Sweep::Redrive, None) => return 0,
-            (Sweep::Redrive, Some(source)) => {
-                let first = self.ready_now(now, waiting.len());
-                let ids = waiting.iter().map(|at| self.messages.get(*at).id).collect::<Vec<_>>();
-                note(Event::Redriven, first, ids, source, step);
-                for (at, time) in waiting.iter().zip(first..) {
-                    self.messages.transfer(*at, source, time);
-                }
-                self.serve(source, now, step);
-            }
-        }
-        waiting.len()
     }
 
     fn queues(&self, now: i64) -> Vec<QueueStatus> {
@@ -338,6 +321,9 @@ impl Shard {
         let event = Event::try_from(note.event).unwrap_or(Event::Unknown);
         for (id, time) in note.messages() {
             let Some(at) = self.messages.find(id) else { continue };
+            if note.is_ready || event == Event::Redriven {
+                self.last_ready = self.last_ready.max(time);
+            }
             match event {
                 Event::Unknown => {}
                 Event::Leased => {
@@ -350,10 +336,11 @@ impl Shard {
                     self.messages.count_attempt(at, true);
                 }
                 Event::Extended => self.messages.set(at, State::Leased, time),
+                Event::Returned if note.is_ready => self.messages.give_back(at, State::Ready, time),
                 Event::Returned => self.messages.give_back(at, State::Delayed, time),
                 Event::Undelivered => {
                     self.messages.count_attempt(at, false);
-                    self.messages.set(at, State::Delayed, time);
+                    self.messages.set(at, State::Ready, time);
                 }
                 Event::Redriven => self.messages.transfer(at, &note.queue, time),
             }
@@ -398,7 +385,10 @@ impl Service for Shard {
             self.outbox.insert(id, result);
         }
         let Some(head) = head else { return };
-        self.messages.add(id, &head);
+        if self.messages.len() == 0 {
+            self.last_ready = 0;
+        }
+        self.messages.add(id, &head, value.len());
         if head.state == i32::from(State::Ready) {
             self.last_ready = self.last_ready.max(head.at);
         }
@@ -453,14 +443,10 @@ impl Service for Shard {
                 Answer::Noted
             }
             Request::Queues => Answer::Queues(self.queues(now)),
-            Request::Outgoing => Answer::Outgoing(self.outbox.next(self.number)),
-            Request::Appended(ids, to_renumber) => {
-                let appended = ids.into_iter().filter(|id| self.outbox.remove(*id));
-                step.changes.extend(appended.map(removal));
-                for target in to_renumber {
-                    self.outbox.renumber(target, &mut step.changes);
-                }
-                Answer::Noted
+            Request::Targets => Answer::Targets(self.number, self.outbox.targets()),
+            Request::Appended(progress) => {
+                self.outbox.advance(&progress, &mut step.changes);
+                Answer::Outgoing(self.outbox.next(progress.target, self.number))
             }
             Request::Peek(queue, limit) => {
                 let places = self.messages.peek(&queue, limit, now);
@@ -470,8 +456,8 @@ impl Service for Shard {
                 });
                 Answer::Peeked(peeked.collect())
             }
-            Request::Sweep(queue, sweep) => {
-                Answer::Swept(self.sweep(&queue, sweep, now, &mut step))
+            Request::Sweep(queue, sweep, cursor) => {
+                self.sweep(&queue, (sweep, cursor), now, &mut step)
             }
         };
         step.answers.push((ticket, answer));

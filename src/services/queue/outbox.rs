@@ -4,14 +4,20 @@
 //! results as an idempotent producer: the numbers are stored with them, so one that is sent again after a crash is
 //! recognised. Each result is a batch of its own, and few are under way, because partitions remember only the last
 //! batches of a producer.
+//!
+//! When a partition expects another number, because a result was dropped or the partition has lost its end or forgotten
+//! the producer, a new epoch begins with the first result that waits.
 
+use super::changes::removal;
 use super::stored::{StoredMessage, StoredNumbers, StoredResult};
-use crate::api::queue::{MessageId, ToProduce, Xid};
+use crate::api::queue::{MessageId, RESULT_BYTES_MAX, ToProduce, Xid};
 use crate::model::Timestamp;
 use crate::services::fold::Change;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use std::collections::{BTreeMap, HashMap};
+use std::iter::successors;
+use std::ops::Bound;
 
 /// Results for a partition that are under way at a time: so many batches of a producer are remembered.
 const UNDER_WAY_MAX: usize = 5;
@@ -19,9 +25,15 @@ const UNDER_WAY_MAX: usize = 5;
 const NUMBERS: [u8; 4] = [0xff; 4];
 /// After the largest sequence number comes 0.
 const SEQUENCES: u64 = 1 << 31;
+/// Epochs of one producer. After them another producer takes over.
+const EPOCHS: u32 = 1 << 15;
+/// About what a result takes in memory beside its key, value and client (unit: bytes).
+const OVERHEAD_BYTES: usize = 256;
+/// The most that [`Outbox::rewrite`] stores in its one step, well below the largest batch (unit: bytes).
+const REWRITTEN_BYTES_MAX: usize = 10 << 20;
 
 /// The numbers of a topic and a partition.
-type Target = (u32, u32);
+pub type Target = (u32, u32);
 
 /// A result to append.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,29 +44,78 @@ pub struct Outgoing {
     pub produce: ToProduce,
     /// When the message was finished.
     pub at: Timestamp,
-    /// The producer's epoch and sequence number for it.
-    pub sequence: (i16, i32),
+    /// Counts the epochs of all producers that the shard has used for the partition.
+    pub epoch: u32,
+    /// Its sequence number in that epoch.
+    pub sequence: i32,
+}
+
+impl Outgoing {
+    /// Which of the shard's producers sends it, and in which of its epochs.
+    pub fn producer(&self) -> (u32, i16) {
+        (self.epoch / EPOCHS, (self.epoch % EPOCHS) as i16)
+    }
+}
+
+/// What became of the results that were sent to a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Progress {
+    /// The partition.
+    pub target: Target,
+    /// The results of these messages are stored there.
+    pub appended: Vec<Xid>,
+    /// The first result that waits is not accepted as it is.
+    pub refused: Option<Refused>,
+    /// Whether all nodes can read an epoch that begins at another number than 0.
+    pub is_upgraded: bool,
+}
+
+/// A result that its partition does not accept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Refused {
+    /// Its message.
+    pub id: Xid,
+    /// The epoch in which it was sent.
+    pub epoch: u32,
+    /// Why.
+    pub cause: Cause,
+}
+
+/// See [`Refused`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// It will never be accepted, and is dropped.
+    Rejected,
+    /// The partition expects another sequence number.
+    OutOfSequence,
+    /// The partition knows a later epoch of the producer.
+    Fenced,
 }
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    /// By partition: the epoch, and the number of the next result.
-    numbers: HashMap<Target, (u32, u64)>,
+    numbers: HashMap<Target, StoredNumbers>,
     results: BTreeMap<(Target, u64), (Xid, StoredResult)>,
     places: HashMap<Xid, (Target, u64)>,
+    bytes: usize,
 }
 
 impl Outbox {
+    /// Whether it accepts no more results.
+    pub fn is_full(&self) -> bool {
+        self.bytes >= RESULT_BYTES_MAX
+    }
+
     /// Adds a result, and the changes that store it.
     pub fn add(&mut self, id: Xid, produce: &ToProduce, at: Timestamp, changes: &mut Vec<Change>) {
         let target = (produce.topic, produce.partition);
-        let (epoch, number) = self.numbers.get(&target).copied().unwrap_or_default();
+        let numbers = self.numbers(target);
         let result = StoredResult {
             topic: produce.topic,
             partition: produce.partition,
-            epoch,
-            number,
+            epoch: numbers.epoch,
+            number: numbers.next,
             key: produce.key.clone().map(|key| key.0),
             value: produce.value.clone().map(|value| value.0),
             at: at.0,
@@ -62,16 +123,19 @@ impl Outbox {
         };
         changes.push(change(id, &result));
         self.insert(id, result);
-        self.set_numbers(target, (epoch, number + 1), changes);
+        self.set_numbers(target, StoredNumbers { next: numbers.next + 1, ..numbers }, changes);
     }
 
-    fn set_numbers(&mut self, target: Target, numbers: (u32, u64), changes: &mut Vec<Change>) {
+    fn numbers(&self, target: Target) -> StoredNumbers {
+        self.numbers.get(&target).copied().unwrap_or_default()
+    }
+
+    fn set_numbers(&mut self, target: Target, numbers: StoredNumbers, changes: &mut Vec<Change>) {
         self.numbers.insert(target, numbers);
         let mut key = BytesMut::from(&NUMBERS[..]);
         key.put_u32(target.0);
         key.put_u32(target.1);
-        let value = StoredNumbers { epoch: numbers.0, next: numbers.1 }.encode_to_vec();
-        changes.push(Change { key: key.freeze(), value: Some(value.into()) });
+        changes.push(Change { key: key.freeze(), value: Some(numbers.encode_to_vec().into()) });
     }
 
     /// Adds a result that is stored.
@@ -79,13 +143,15 @@ impl Outbox {
         self.remove(id);
         let place = ((result.topic, result.partition), result.number);
         self.places.insert(id, place);
+        self.bytes += bytes(&result);
         self.results.insert(place, (id, result));
     }
 
     /// Removes a result; false if there is none of this message.
     pub fn remove(&mut self, id: Xid) -> bool {
         let place = self.places.remove(&id);
-        place.and_then(|place| self.results.remove(&place)).is_some()
+        let removed = place.and_then(|place| self.results.remove(&place));
+        removed.inspect(|(_, result)| self.bytes -= bytes(result)).is_some()
     }
 
     /// Applies a record with the numbers of a partition; false if it is another one.
@@ -96,47 +162,94 @@ impl Outbox {
             && let Ok(partition) = rest.try_into()
         {
             let target = (u32::from_be_bytes(*topic), u32::from_be_bytes(partition));
-            self.numbers.insert(target, (numbers.epoch, numbers.next));
+            self.numbers.insert(target, numbers);
         }
         true
     }
 
-    /// The results to append now, those of a partition in order. `shard`: that of their messages.
-    pub fn next(&self, shard: u32) -> Vec<Outgoing> {
-        let (mut next, mut last, mut count) = (Vec::new(), None, 0);
-        for ((target, number), (id, result)) in &self.results {
-            count = if last == Some(*target) { count + 1 } else { 1 };
-            last = Some(*target);
-            if count <= UNDER_WAY_MAX {
-                let produce = ToProduce {
-                    topic: result.topic,
-                    partition: result.partition,
-                    key: result.key.clone().map(Into::into),
-                    value: result.value.clone().map(Into::into),
-                    on_behalf_of: result.on_behalf_of.clone(),
-                };
-                let sequence = (result.epoch as i16, (number % SEQUENCES) as i32);
-                let (id, at) = (MessageId { shard, xid: *id }, Timestamp(result.at));
-                next.push(Outgoing { id, produce, at, sequence });
-            }
-        }
-        next
+    /// The partitions that results wait for.
+    pub fn targets(&self) -> Vec<Target> {
+        let first = self.results.keys().next().map(|(target, _)| *target);
+        let after = |target: &Target| {
+            let later = (Bound::Excluded((*target, u64::MAX)), Bound::Unbounded);
+            self.results.range(later).next().map(|((target, _), _)| *target)
+        };
+        successors(first, after).collect()
     }
 
-    /// Begins a new epoch for a partition that has forgotten the producer.
-    pub fn renumber(&mut self, target: Target, changes: &mut Vec<Change>) {
-        let (epoch, _) = self.numbers.get(&target).copied().unwrap_or_default();
-        let epoch = (epoch + 1) % (1 << 15);
-        let results = self.results.range((target, 0)..=(target, u64::MAX));
-        let results: Vec<_> = results.map(|(_, known)| known.clone()).collect();
+    fn waiting(&self, target: Target) -> impl Iterator<Item = &(Xid, StoredResult)> {
+        self.results.range((target, 0)..=(target, u64::MAX)).map(|(_, known)| known)
+    }
+
+    /// The results to append to a partition now, in order. `shard`: that of their messages.
+    pub fn next(&self, target: Target, shard: u32) -> Vec<Outgoing> {
+        let StoredNumbers { epoch, first, .. } = self.numbers(target);
+        let next = self.waiting(target).take(UNDER_WAY_MAX).map(|(id, result)| {
+            let produce = ToProduce {
+                topic: result.topic,
+                partition: result.partition,
+                key: result.key.clone().map(Into::into),
+                value: result.value.clone().map(Into::into),
+                on_behalf_of: result.on_behalf_of.clone(),
+            };
+            let sequence = (result.number.wrapping_sub(first) % SEQUENCES) as i32;
+            let (id, at) = (MessageId { shard, xid: *id }, Timestamp(result.at));
+            Outgoing { id, produce, at, epoch, sequence }
+        });
+        next.collect()
+    }
+
+    /// Removes the results that are appended or rejected, and begins a new epoch if the partition needs one.
+    pub fn advance(&mut self, progress: &Progress, changes: &mut Vec<Change>) {
+        let appended = progress.appended.iter().filter(|id| self.remove(**id));
+        changes.extend(appended.map(|id| removal(*id)));
+        let (target, numbers) = (progress.target, self.numbers(progress.target));
+        let Some(Refused { id, epoch, cause }) = progress.refused else { return };
+        // Another leader may have gone on since. Results that it has sent must keep their numbers.
+        let first = self.waiting(target).next().filter(|(first, _)| *first == id);
+        let Some((_, first)) = first.filter(|_| epoch == numbers.epoch) else { return };
+        let first = first.number;
+        if cause == Cause::Rejected {
+            self.remove(id);
+            changes.push(removal(id));
+        }
+        let last = match cause {
+            _ if !progress.is_upgraded => return self.rewrite(target, changes),
+            // Those behind it may be stored already. If they are not, the next one is out of sequence.
+            Cause::Rejected => return,
+            Cause::OutOfSequence => epoch,
+            Cause::Fenced => epoch | (EPOCHS - 1),
+        };
+        let numbers = StoredNumbers { epoch: last.wrapping_add(1), first, ..numbers };
+        self.set_numbers(target, numbers, changes);
+    }
+
+    /// Begins a new epoch as cluster protocol 6 needs it: all results of the partition are stored again, numbered from 0.
+    /// Does nothing if they are too many for one step.
+    fn rewrite(&mut self, target: Target, changes: &mut Vec<Change>) {
+        let mut sum = 0;
+        let is_too_much = self.waiting(target).any(|(_, result)| {
+            sum += bytes(result);
+            sum > REWRITTEN_BYTES_MAX
+        });
+        if is_too_much {
+            return;
+        }
+        let epoch = (self.numbers(target).epoch + 1) % EPOCHS;
+        let results: Vec<_> = self.waiting(target).cloned().collect();
         let next = results.len() as u64;
         for (number, (id, result)) in (0..).zip(results) {
             let result = StoredResult { epoch, number, ..result };
             changes.push(change(id, &result));
             self.insert(id, result);
         }
-        self.set_numbers(target, (epoch, next), changes);
+        self.set_numbers(target, StoredNumbers { epoch, next, first: 0 }, changes);
     }
+}
+
+fn bytes(StoredResult { key, value, on_behalf_of, .. }: &StoredResult) -> usize {
+    let parts: usize = [key, value].into_iter().flatten().map(Bytes::len).sum();
+    parts + on_behalf_of.len() + OVERHEAD_BYTES
 }
 
 fn change(id: Xid, result: &StoredResult) -> Change {

@@ -1,7 +1,7 @@
 //! What a shard is asked, and what it answers.
 
-use super::Outgoing;
 use super::stored::{Head, StoredMessage};
+use super::{Outgoing, Progress, SweepCursor, Target};
 use crate::api::queue::{
     Delivery, Dequeue, Enqueued, Look, MessageId, NewMessage, Offer, QueueError, QueueStatus,
     Settle, Sweep, Xid,
@@ -29,16 +29,14 @@ pub enum Request {
     Undelivered(Vec<Xid>),
     /// Answered with [`Answer::Queues`].
     Queues,
-    /// For results that are to be appended to topics. Answered with [`Answer::Outgoing`].
-    Outgoing,
-    /// The results of these messages are appended or given up, and the remaining results for these partitions (numbers
-    /// of topic and partition) need a new epoch. One request, so that no crash leaves a gap in the sequence. Answered
-    /// with [`Answer::Noted`].
-    Appended(Vec<Xid>, Vec<(u32, u32)>),
+    /// For the partitions that results wait for. Answered with [`Answer::Targets`].
+    Targets,
+    /// What became of results for a partition. Answered with [`Answer::Outgoing`].
+    Appended(Progress),
     /// For the next messages of a queue. Answered with [`Answer::Peeked`].
     Peek(String, usize),
-    /// Answered with [`Answer::Swept`].
-    Sweep(String, Sweep),
+    /// One step of a sweep. Answered with [`Answer::Swept`].
+    Sweep(String, Sweep, SweepCursor),
 }
 
 /// The answer to a [`Request`].
@@ -49,10 +47,12 @@ pub enum Answer {
     /// The messages; none if there was none in time.
     Leased(Vec<Leased>),
     /// Whether each verdict had any effect.
-    Settled(Vec<bool>),
+    Settled(Result<Vec<bool>, QueueError>),
     /// The queues that are not empty.
     Queues(Vec<QueueStatus>),
-    /// The next results to append.
+    /// The shard's number, as in [`MessageId::shard`], and the partitions.
+    Targets(u32, Vec<Target>),
+    /// The next results to append to the partition, in order.
     Outgoing(Vec<Outgoing>),
     /// Whether the shard was empty.
     Sealed(bool),
@@ -62,8 +62,8 @@ pub enum Answer {
     Noted,
     /// The messages, which are not leased.
     Peeked(Vec<Leased>),
-    /// How many messages were removed or moved.
-    Swept(usize),
+    /// How many messages were removed or moved, and where to go on if more may be left.
+    Swept(usize, Option<SweepCursor>),
 }
 
 /// A leased message.

@@ -3,14 +3,18 @@
 //! Each queue has a lane for each fairness key. The lanes take turns; within a lane messages are delivered by the time
 //! when they became ready, and each step of priority counts as much as [`AGEING`]. So no message waits for ever.
 
+use super::lane::{Lane, Ranked, Turns};
+use super::size::Size;
 use super::stored::{Head, StoredState as State};
-use crate::api::queue::{DEAD_SUFFIX, Offer, Xid};
+use super::unique::UniqueKeys;
+use crate::api::queue::{ANSWER_BYTES_MAX, DEAD_SUFFIX, Offer, Xid};
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use slab::Slab;
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::iter::from_fn;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// A message is delivered before those of the next better priority that are this much younger (unit: µs).
@@ -18,8 +22,8 @@ pub(super) const AGEING: i64 = 60_000_000;
 
 /// Entries of a lane's heap that may be out of date, beside as many as there are messages.
 const STALE_MAX: usize = 1_000;
-/// So that describing a queue takes no long time.
-const TIMERS_LOOKED_AT_MAX: usize = 10_000;
+/// Timers, and lanes of a queue, that a description looks at, so that it takes no long time.
+const LOOKED_AT_MAX: usize = 10_000;
 
 /// A message. All times are in microseconds since 1970.
 #[derive(Debug)]
@@ -35,7 +39,7 @@ pub(super) struct Message {
     /// 0: no limit.
     attempts_max: u16,
     pub state: State,
-    is_unique: bool,
+    size: Size,
 }
 
 impl Message {
@@ -55,7 +59,7 @@ impl Message {
     }
 
     /// Whether an entry with this rank in the lane's heap still counts.
-    fn is_ready(&self, lane: u32, rank: i64) -> bool {
+    pub fn is_ready(&self, lane: u32, rank: i64) -> bool {
         self.state == State::Ready && self.lane == lane && self.rank() == rank
     }
 
@@ -69,49 +73,14 @@ impl Message {
     }
 }
 
-/// The messages of one queue and fairness key.
-#[derive(Debug)]
-struct Lane {
-    queue: u32,
-    key: Box<str>,
-    messages: usize,
-    /// By rank. An entry whose message has another rank or state by now does not count.
-    ready: BinaryHeap<Reverse<Ranked>>,
-    is_in_turn: bool,
-}
-
-/// An entry of a lane's heap, in 12 bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[repr(C, packed(4))]
-struct Ranked {
-    rank: i64,
-    at: u32,
-}
-
-impl Lane {
-    /// Takes the next entry that counts out of the heap. `number` is the lane's own.
-    fn pop(&mut self, number: u32, messages: &Slab<Message>, now: i64) -> Option<Ranked> {
-        from_fn(|| self.ready.pop()).map(|Reverse(next)| next).find(|next| {
-            let message = messages.get(next.at as usize);
-            message.is_some_and(|message| {
-                message.is_ready(number, next.rank) && message.expires() > now
-            })
-        })
-    }
-}
-
 /// A queue.
 #[derive(Debug)]
 struct Queue {
     name: Arc<str>,
     lanes: HashMap<Box<str>, u32>,
-    /// The lanes that may have something to deliver.
-    turn: VecDeque<u32>,
+    turns: Turns,
     counts: [usize; 3],
 }
-
-/// A queue and the key that a message has there.
-type UniqueKey = Arc<(Box<str>, Box<str>)>;
 
 /// See the module. Messages are named by their place, which is only valid until they are removed.
 #[derive(Debug, Default)]
@@ -124,8 +93,7 @@ pub(super) struct Messages {
     by_name: HashMap<Arc<str>, u32>,
     /// When something happens to a message by itself.
     timers: BTreeSet<(i64, u32)>,
-    unique: HashMap<UniqueKey, u32>,
-    unique_keys: HashMap<u32, UniqueKey>,
+    unique: UniqueKeys,
 }
 
 impl Messages {
@@ -143,14 +111,11 @@ impl Messages {
     }
 
     pub fn find_unique(&self, queue: &str, key: &str) -> Option<u32> {
-        if key.is_empty() || self.unique.is_empty() {
-            return None;
-        }
-        self.unique.get(&(queue.into(), key.into())).copied()
+        self.unique.find(queue, key)
     }
 
-    /// Adds a message whose id is new.
-    pub fn add(&mut self, id: Xid, head: &Head) -> u32 {
+    /// Adds a message whose id is new, and whose record has this length.
+    pub fn add(&mut self, id: Xid, head: &Head, stored_bytes: usize) -> u32 {
         let lane = self.lane(&head.queue, &head.fairness_key);
         let state = State::try_from(head.state).unwrap_or_default();
         let number = |value: u32| u16::try_from(value).unwrap_or(u16::MAX);
@@ -164,16 +129,12 @@ impl Messages {
             attempts: number(head.attempts),
             attempts_max: number(head.attempts_max),
             state,
-            is_unique: !head.unique_key.is_empty(),
+            size: Size::of(stored_bytes),
         }) as u32;
         let (messages, hasher) = (&self.messages, &self.hasher);
         let hash_of = |at: &u32| hasher.hash_one(messages[*at as usize].id);
         self.by_id.insert_unique(hasher.hash_one(id), at, hash_of);
-        if !head.unique_key.is_empty() {
-            let key = Arc::new((head.queue.as_str().into(), head.unique_key.as_str().into()));
-            self.unique.insert(Arc::clone(&key), at);
-            self.unique_keys.insert(at, key);
-        }
+        self.unique.add(at, &head.queue, &head.unique_key);
         self.enter(at);
         at
     }
@@ -181,7 +142,7 @@ impl Messages {
     /// Removes a message.
     pub fn remove(&mut self, at: u32) -> Xid {
         self.leave(at);
-        self.forget_unique(at);
+        self.unique.remove(at);
         let message = self.messages.remove(at as usize);
         let hash = self.hasher.hash_one(message.id);
         if let Ok(entry) = self.by_id.find_entry(hash, |known| *known == at) {
@@ -218,7 +179,7 @@ impl Messages {
     /// Puts a message in another queue, ready and as if it had never been delivered.
     pub fn transfer(&mut self, at: u32, queue: &str, time: i64) {
         self.leave(at);
-        self.forget_unique(at);
+        self.unique.transfer(at, queue);
         let before = self.messages[at as usize].lane;
         let key = self.lanes[before as usize].key.clone();
         let lane = self.lane(queue, &key);
@@ -229,47 +190,69 @@ impl Messages {
         self.prune(before);
     }
 
-    /// Leases the next messages of a queue. Each further lease ends a microsecond later.
+    /// Leases the next messages of a queue, as many as fit into an answer. Each further lease ends a microsecond later.
     pub fn lease(&mut self, queue: &str, limit: usize, now: i64, until: i64) -> Vec<u32> {
         let Some(queue) = self.by_name.get(queue).copied() else { return Vec::new() };
-        let mut leased = Vec::new();
-        for until in (until..).take(limit) {
-            let Some(at) = self.next(queue, now) else { break };
-            self.set(at, State::Leased, until);
-            self.count_attempt(at, true);
-            leased.push(at);
+        let (mut leased, mut bytes) = (Vec::new(), 0);
+        while leased.len() < limit {
+            let turns = &mut self.queues[queue as usize].turns;
+            let Some(number) = turns.first() else { break };
+            let lane = &mut self.lanes[number as usize];
+            let Some(next) = lane.pop(number, &self.messages, now) else {
+                turns.remove(lane);
+                continue;
+            };
+            bytes += self.messages[next.at as usize].size.bytes();
+            if bytes > ANSWER_BYTES_MAX && !leased.is_empty() {
+                lane.ready.push(Reverse(next));
+                break;
+            }
+            turns.move_to_end(number, lane);
+            self.set(next.at, State::Leased, until + leased.len() as i64);
+            self.count_attempt(next.at, true);
+            leased.push(next.at);
         }
         leased
     }
 
-    /// The next messages that a queue delivers, without a lease.
+    /// The messages that [`Messages::lease`] would take. No lane loses its turn.
     pub fn peek(&mut self, queue: &str, limit: usize, now: i64) -> Vec<u32> {
-        let Some(queue) = self.by_name.get(queue).copied() else { return Vec::new() };
-        let found: Vec<u32> = (0..limit).map_while(|_| self.next(queue, now)).collect();
-        for at in &found {
-            self.leave(*at);
-            self.enter(*at);
+        let Some(queue) = self.by_name.get(queue) else { return Vec::new() };
+        let (mut turns, mut again) = (self.queues[*queue as usize].turns.iter(), VecDeque::new());
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        while taken.len() < limit && bytes <= ANSWER_BYTES_MAX {
+            let Some(number) = turns.next().or_else(|| again.pop_front()) else { break };
+            if let Some(next) = self.lanes[number as usize].pop(number, &self.messages, now) {
+                bytes += self.messages[next.at as usize].size.bytes();
+                taken.push((number, next));
+                again.push_back(number);
+            }
         }
-        found
+        for (number, next) in &taken {
+            self.lanes[*number as usize].ready.push(Reverse(*next));
+        }
+        if bytes > ANSWER_BYTES_MAX && taken.len() > 1 {
+            taken.pop();
+        }
+        taken.into_iter().map(|(_, next)| next.at).collect()
     }
 
     /// What a queue would deliver next. No lane loses its turn.
     pub fn offer(&mut self, queue: &str, limit: usize, now: i64) -> Offer {
         let mut offer = Offer::default();
         let Some(queue) = self.by_name.get(queue) else { return offer };
-        let (queue, mut position) = (&mut self.queues[*queue as usize], 0);
-        while let Some(number) = queue.turn.get(position).copied() {
+        let (queue, mut from) = (&mut self.queues[*queue as usize], 0);
+        while let Some((position, number)) = queue.turns.first_from(from) {
+            from = position + 1;
             let lane = &mut self.lanes[number as usize];
             let next: Vec<_> =
                 from_fn(|| lane.pop(number, &self.messages, now)).take(limit.max(1)).collect();
             lane.ready.extend(next.iter().copied().map(Reverse));
             if next.is_empty() {
-                lane.is_in_turn = false;
-                queue.turn.remove(position);
-            } else if position == 0 {
+                queue.turns.remove(lane);
+            } else if offer.ranks.is_empty() {
                 offer.ranks = next.iter().map(|next| next.rank).collect();
                 offer.fairness_key = Some(lane.key.to_string());
-                position += 1;
             } else {
                 let ready = queue.counts[State::Ready as usize];
                 return Offer { ranks: vec![0; ready.min(limit)], fairness_key: None };
@@ -281,20 +264,6 @@ impl Messages {
     /// About how many messages are ready in the lane of this one.
     pub fn backlog(&self, at: u32) -> usize {
         self.lanes[self.get(at).lane as usize].ready.len()
-    }
-
-    /// The next message that a queue delivers. It is no longer listed as ready.
-    fn next(&mut self, queue: u32, now: i64) -> Option<u32> {
-        let turn = &mut self.queues[queue as usize].turn;
-        while let Some(number) = turn.pop_front() {
-            let lane = &mut self.lanes[number as usize];
-            if let Some(next) = lane.pop(number, &self.messages, now) {
-                turn.push_back(number);
-                return Some(next.at);
-            }
-            lane.is_in_turn = false;
-        }
-        None
     }
 
     /// The next message to which something happens by itself, if that is before `now`.
@@ -316,7 +285,6 @@ impl Messages {
     pub fn head(&self, at: u32, enqueued: i64) -> Head {
         let message = &self.messages[at as usize];
         let lane = &self.lanes[message.lane as usize];
-        let unique_key = self.unique_keys.get(&at).map(|key| key.1.to_string());
         Head {
             queue: self.queues[lane.queue as usize].name.to_string(),
             priority: message.priority,
@@ -326,7 +294,7 @@ impl Messages {
             expires: if message.expires() == i64::MAX { 0 } else { message.expires() },
             attempts: message.attempts.into(),
             attempts_max: message.attempts_max.into(),
-            unique_key: unique_key.unwrap_or_default(),
+            unique_key: self.unique.of(at).to_owned(),
             fairness_key: lane.key.to_string(),
         }
     }
@@ -339,17 +307,17 @@ impl Messages {
     /// Since when a queue's next message has been ready.
     pub fn ready_since(&self, queue: &str) -> Option<i64> {
         let queue = &self.queues[*self.by_name.get(queue)? as usize];
-        let next = |lane: &u32| {
-            let Reverse(next) = self.lanes[*lane as usize].ready.peek()?;
+        let next = |lane: u32| {
+            let Reverse(next) = self.lanes[lane as usize].ready.peek()?;
             self.messages.get(next.at as usize).map(|message| message.at)
         };
-        queue.turn.iter().filter_map(next).min()
+        queue.turns.iter().take(LOOKED_AT_MAX).filter_map(next).min()
     }
 
     /// When the next message of each queue becomes ready by itself, where that is among the next things to happen.
     pub fn next_in(&self) -> HashMap<&Arc<str>, i64> {
         let mut next = HashMap::new();
-        for (due, at) in self.timers.iter().take(TIMERS_LOOKED_AT_MAX) {
+        for (due, at) in self.timers.iter().take(LOOKED_AT_MAX) {
             let message = &self.messages[*at as usize];
             if message.state != State::Ready {
                 let queue = self.lanes[message.lane as usize].queue;
@@ -359,12 +327,22 @@ impl Messages {
         next
     }
 
-    /// The messages of a queue, in no order.
-    pub fn of_queue(&self, queue: &str) -> impl Iterator<Item = u32> {
+    /// The places of all messages are below this number.
+    pub fn places(&self) -> usize {
+        self.messages.capacity()
+    }
+
+    pub fn has_queue(&self, queue: &str) -> bool {
+        self.by_name.contains_key(queue)
+    }
+
+    /// The messages of a queue in these places that are not leased.
+    pub fn waiting(&self, queue: &str, places: Range<usize>) -> impl Iterator<Item = u32> {
         let queue = self.by_name.get(queue).copied();
-        let is_in = move |message: &Message| Some(self.lanes[message.lane as usize].queue) == queue;
-        let messages = self.messages.iter().filter(move |(_, message)| is_in(message));
-        messages.map(|(at, _)| at as u32)
+        let is_waiting = move |message: &Message| {
+            message.state != State::Leased && Some(self.lanes[message.lane as usize].queue) == queue
+        };
+        places.filter(move |at| self.messages.get(*at).is_some_and(is_waiting)).map(|at| at as u32)
     }
 
     fn lane(&mut self, queue: &str, key: &str) -> u32 {
@@ -372,8 +350,8 @@ impl Messages {
             Some(number) => *number,
             None => {
                 let name: Arc<str> = queue.into();
-                let (lanes, turn, counts) = Default::default();
-                let queue = Queue { name: Arc::clone(&name), lanes, turn, counts };
+                let (lanes, turns, counts) = Default::default();
+                let queue = Queue { name: Arc::clone(&name), lanes, turns, counts };
                 let number = self.queues.insert(queue) as u32;
                 self.by_name.insert(name, number);
                 number
@@ -383,9 +361,7 @@ impl Messages {
         if let Some(lane) = queue.lanes.get(key) {
             return *lane;
         }
-        let (messages, ready, is_in_turn) = Default::default();
-        let lane = Lane { queue: number, key: key.into(), messages, ready, is_in_turn };
-        let lane = self.lanes.insert(lane) as u32;
+        let lane = self.lanes.insert(Lane::new(number, key)) as u32;
         queue.lanes.insert(key.into(), lane);
         lane
     }
@@ -407,10 +383,7 @@ impl Messages {
                     messages.get(at as usize).is_some_and(|known| known.is_ready(number, rank))
                 });
             }
-            if !lane.is_in_turn {
-                lane.is_in_turn = true;
-                queue.turn.push_back(message.lane);
-            }
+            queue.turns.add(message.lane, lane);
         }
     }
 
@@ -425,27 +398,15 @@ impl Messages {
         self.queues[lane.queue as usize].counts[message.state as usize] -= 1;
     }
 
-    fn forget_unique(&mut self, at: u32) {
-        let message = &mut self.messages[at as usize];
-        if std::mem::take(&mut message.is_unique)
-            && let Some(key) = self.unique_keys.remove(&at)
-            && self.unique.get(&key) == Some(&at)
-        {
-            self.unique.remove(&key);
-        }
-    }
-
     /// Removes a lane without messages, and a queue without lanes.
     fn prune(&mut self, number: u32) {
         if self.lanes[number as usize].messages > 0 {
             return;
         }
-        let lane = self.lanes.remove(number as usize);
+        let mut lane = self.lanes.remove(number as usize);
         let queue = &mut self.queues[lane.queue as usize];
         queue.lanes.remove(&lane.key);
-        if lane.is_in_turn {
-            queue.turn.retain(|other| *other != number);
-        }
+        queue.turns.remove(&mut lane);
         if queue.lanes.is_empty() {
             let queue = self.queues.remove(lane.queue as usize);
             self.by_name.remove(&queue.name);

@@ -52,12 +52,15 @@ pub(super) struct StoredResult {
 }
 
 /// How the results for a partition are numbered.
-#[derive(Clone, PartialEq, Eq, Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(super) struct StoredNumbers {
     #[prost(uint32, tag = "1")]
     pub epoch: u32,
     #[prost(uint64, tag = "2")]
     pub next: u64,
+    /// The number of the result that has sequence 0 in this epoch. Always 0 before cluster protocol 7.
+    #[prost(uint64, tag = "3")]
+    pub first: u64,
 }
 
 /// What decides when a message is delivered. Times are in microseconds since 1970.
@@ -112,6 +115,9 @@ pub(super) struct Note {
     /// The queue that they go to, if it is another one.
     #[prost(string, tag = "4")]
     pub queue: String,
+    /// Returned messages are ready at once. Their time only orders them, and may be ahead of the clock.
+    #[prost(bool, tag = "5")]
+    pub is_ready: bool,
 }
 
 /// The event of a [`Note`].

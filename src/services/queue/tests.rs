@@ -2,5 +2,6 @@
 
 mod messages;
 mod random;
+mod results;
 mod shards;
 mod world;

@@ -3,7 +3,7 @@
 use super::world::*;
 use crate::api::queue::*;
 use crate::services::fold::Service;
-use crate::services::queue::{Answer, Outgoing, Request};
+use crate::services::queue::{Answer, Request, SweepCursor};
 use std::time::Duration;
 
 #[test]
@@ -177,41 +177,83 @@ fn a_message_for_tomorrow_does_not_hold_the_log() {
 }
 
 #[test]
-fn the_result_of_a_message_is_kept_until_it_is_appended_and_numbered_once() {
-    let mut world = World::new();
-    let produce = |value: &'static str| ToProduce {
-        topic: 3,
-        partition: 1,
-        key: None,
-        value: Some(value.into()),
-        on_behalf_of: "ada".into(),
-    };
-    let ids = [0; 7].map(|_| world.add(message("q", "a")));
-    world.lease("q", 7);
-    for id in ids {
-        let (attempt, verdict, produce) = (Some(1), Verdict::Done, Some(produce("r")));
-        let settle = Settle { id, attempt, verdict, produce };
-        let asked = [settle.clone(), settle].to_vec();
-        assert_eq!(world.ask(Request::Settle(asked)), Answer::Settled(vec![true, false]));
+fn a_unique_key_is_taken_again_after_a_redrive() {
+    for changes_leader in [false, true] {
+        let mut world = World::new();
+        let keyed = || NewMessage { unique_key: "k".into(), attempts_max: 1, ..message("q", "a") };
+        let ids = [0; 2].map(|_| {
+            let id = world.add(keyed());
+            world.lease("q", 1);
+            assert!(world.settle(id, Verdict::Return(Duration::ZERO)));
+            id
+        });
+        assert_ne!(ids[0], ids[1], "a dead letter does not hold the key");
+        if changes_leader {
+            // Enough for the dead letters to be moved within the log.
+            world.enqueue(vec![message("other", "x"); 2_000]);
+            world.work("other", 2_000);
+            world.change_leader();
+        }
+        assert_eq!(world.sweep("q.dead", Sweep::Redrive), 2);
+        for _ in ids {
+            let Enqueued { id, is_new } = world.enqueue(vec![keyed()])[0];
+            assert!(!is_new && ids.contains(&id) && world.settle(id, Verdict::Done));
+        }
+        assert!(world.enqueue(vec![keyed()])[0].is_new);
     }
-    let outgoing = |world: &mut World| match world.ask(Request::Outgoing) {
-        Answer::Outgoing(next) => next,
-        other => panic!("{other:?}"),
+}
+
+#[test]
+fn a_clock_that_was_ahead_delays_no_returned_message() {
+    for verdict in [Verdict::Return(Duration::ZERO), Verdict::Release] {
+        let mut world = World::new();
+        world.now += seconds(3_600);
+        let id = world.add(message("q", "a"));
+        world.now -= seconds(3_600);
+        world.lease("q", 1);
+        assert!(world.settle(id, verdict));
+        world.change_leader();
+        world.add(message("q", "b"));
+        assert_eq!(world.work("q", 1), ["a"]);
+        assert_eq!(world.work("q", 1), ["b"]);
+        world.add(message("q", "c"));
+        world.pass(seconds(5));
+        assert_eq!(world.status("q").unwrap().ready_for, Some(seconds(5)), "it ages again");
+    }
+}
+
+#[test]
+fn a_peek_shows_what_is_delivered_next_and_takes_no_turn() {
+    let mut world = World::new();
+    let of = |key: &'static str| NewMessage { fairness_key: key.into(), ..message("q", key) };
+    let ids = world.enqueue(vec![of("a"), of("a"), of("a"), of("b"), of("c"), of("c")]);
+    let expected = [0, 3, 4, 1, 5, 2].map(|number| ids[number].id);
+    for limit in [1, 6, 4] {
+        let Answer::Peeked(peeked) = world.ask(Request::Peek("q".into(), limit)) else { panic!() };
+        assert_eq!(peeked.iter().map(|one| one.id).collect::<Vec<_>>(), expected[..limit]);
+    }
+    assert_eq!(world.lease("q", 9).iter().map(|one| one.id).collect::<Vec<_>>(), expected);
+}
+
+/// Takes minutes if each key that ends goes through the others.
+#[test]
+fn a_fairness_key_for_each_message_is_no_more_work_for_a_longer_queue() {
+    const MESSAGES: usize = 150_000;
+    let mut world = World::new();
+    let keyed = |key: usize| NewMessage { fairness_key: key.to_string(), ..message("q", "x") };
+    world.enqueue((0..MESSAGES).map(keyed).collect());
+    assert_eq!(world.sweep("q", Sweep::Purge), MESSAGES);
+}
+
+#[test]
+fn a_sweep_goes_in_steps_and_begins_again_with_another_leader() {
+    let mut world = World::new();
+    world.enqueue(vec![message("q", "x"); 10_005]);
+    let purge = |cursor| Request::Sweep("q".into(), Sweep::Purge, cursor);
+    let Answer::Swept(10_000, Some(cursor)) = world.ask(purge(SweepCursor::default())) else {
+        panic!()
     };
-    let numbers = |next: &[Outgoing]| next.iter().map(|one| one.sequence).collect::<Vec<_>>();
+    world.log.retain(|offset, _| (10_000..10_005).contains(&offset.0));
     world.change_leader();
-    let next = outgoing(&mut world);
-    assert_eq!(numbers(&next), [(0, 0), (0, 1), (0, 2), (0, 3), (0, 4)], "five at a time");
-    assert_eq!((next[0].id, &next[0].produce), (ids[0], &produce("r")));
-    let appended = next[..3].iter().map(|one| one.id.xid).collect();
-    world.ask(Request::Appended(appended, Vec::new()));
-    world.change_leader();
-    assert_eq!(numbers(&outgoing(&mut world)), [(0, 3), (0, 4), (0, 5), (0, 6)]);
-    world.ask(Request::Appended(Vec::new(), vec![(3, 1)]));
-    world.change_leader();
-    let next = outgoing(&mut world);
-    assert_eq!(numbers(&next), [(1, 0), (1, 1), (1, 2), (1, 3)]);
-    assert_eq!(next[0].id, ids[3]);
-    world.ask(Request::Appended(next.iter().map(|one| one.id.xid).collect(), Vec::new()));
-    assert!(outgoing(&mut world).is_empty() && world.lease("q", 1).is_empty());
+    assert_eq!(world.ask(purge(cursor)), Answer::Swept(5, None));
 }

@@ -3,7 +3,7 @@
 use crate::api::queue::*;
 use crate::model::{Offset, Timestamp};
 use crate::services::fold::{Change, LiveRecords, Moment, Service, Step, Ticket};
-use crate::services::queue::{Answer, Leased, Request, Shard};
+use crate::services::queue::{Answer, Leased, Request, Shard, SweepCursor};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -129,7 +129,7 @@ impl World {
         verdict: Verdict,
     ) -> bool {
         match self.ask(Request::Settle(vec![Settle { id, attempt, verdict, produce: None }])) {
-            Answer::Settled(done) => done[0],
+            Answer::Settled(done) => done.unwrap()[0],
             other => panic!("{other:?}"),
         }
     }
@@ -142,10 +142,14 @@ impl World {
     }
 
     pub fn sweep(&mut self, queue: &str, sweep: Sweep) -> usize {
-        match self.ask(Request::Sweep(queue.into(), sweep)) {
-            Answer::Swept(count) => count,
-            other => panic!("{other:?}"),
+        let (mut swept, mut next) = (0, Some(SweepCursor::default()));
+        while let Some(cursor) = next {
+            match self.ask(Request::Sweep(queue.into(), sweep, cursor)) {
+                Answer::Swept(count, rest) => (swept, next) = (swept + count, rest),
+                other => panic!("{other:?}"),
+            }
         }
+        swept
     }
 
     /// Lets time pass, and what is due happen.

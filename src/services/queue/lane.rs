@@ -1,0 +1,93 @@
+//! The lanes of a queue, one for each fairness key, and whose turn it is.
+
+use super::state::Message;
+use slab::Slab;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::iter::from_fn;
+
+/// The messages of one queue and fairness key.
+#[derive(Debug)]
+pub(super) struct Lane {
+    pub queue: u32,
+    pub key: Box<str>,
+    pub messages: usize,
+    /// By rank. An entry whose message has another rank or state by now does not count.
+    pub ready: BinaryHeap<Reverse<Ranked>>,
+    /// Its position in [`Turns`], if it is listed there.
+    position: Option<u64>,
+}
+
+/// An entry of a lane's heap, in 12 bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(C, packed(4))]
+pub(super) struct Ranked {
+    pub rank: i64,
+    pub at: u32,
+}
+
+impl Lane {
+    pub fn new(queue: u32, key: &str) -> Self {
+        Self { queue, key: key.into(), messages: 0, ready: BinaryHeap::new(), position: None }
+    }
+
+    /// Takes the next entry that counts out of the heap. `number` is the lane's own.
+    pub fn pop(&mut self, number: u32, messages: &Slab<Message>, now: i64) -> Option<Ranked> {
+        let next = from_fn(|| self.ready.pop()).map(|Reverse(next)| next).find(|next| {
+            let message = messages.get(next.at as usize);
+            message.is_some_and(|message| {
+                message.is_ready(number, next.rank) && message.expires() > now
+            })
+        })?;
+        // A message that was read from the log twice has two entries.
+        while self.ready.peek() == Some(&Reverse(next)) {
+            self.ready.pop();
+        }
+        Some(next)
+    }
+}
+
+/// The lanes of a queue that may have something to deliver, in the order of their turns.
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    lanes: BTreeMap<u64, u32>,
+    last: u64,
+}
+
+impl Turns {
+    /// The position and the number of the first lane from this position on.
+    pub fn first_from(&self, position: u64) -> Option<(u64, u32)> {
+        self.lanes.range(position..).next().map(|(position, lane)| (*position, *lane))
+    }
+
+    pub fn first(&self) -> Option<u32> {
+        self.lanes.first_key_value().map(|(_, lane)| *lane)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = u32> {
+        self.lanes.values().copied()
+    }
+
+    /// Lists a lane as the last one, unless it is listed.
+    pub fn add(&mut self, number: u32, lane: &mut Lane) {
+        if lane.position.is_none() {
+            self.last += 1;
+            lane.position = Some(self.last);
+            self.lanes.insert(self.last, number);
+        }
+    }
+
+    pub fn remove(&mut self, lane: &mut Lane) {
+        if let Some(position) = lane.position.take() {
+            self.lanes.remove(&position);
+        }
+    }
+
+    /// A lane has had its turn.
+    pub fn move_to_end(&mut self, number: u32, lane: &mut Lane) {
+        if self.lanes.len() > 1 {
+            self.remove(lane);
+            self.add(number, lane);
+        }
+    }
+}

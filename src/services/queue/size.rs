@@ -1,0 +1,37 @@
+//! How much of an answer a message takes, so that a shard leases no more than a worker can receive.
+
+/// What a delivery has beside the stored message: its id as text, its attempt, and framing (unit: bytes).
+const DELIVERY_BYTES: usize = 64;
+
+/// The size of a delivery in one byte: three bits of mantissa and five of exponent, rounded up.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Size(u8);
+
+impl Size {
+    /// For a message whose record has this length.
+    pub fn of(stored_bytes: usize) -> Self {
+        let bytes = stored_bytes + DELIVERY_BYTES;
+        let exponent = bytes.ilog2() as usize - 3;
+        let code = 8 * exponent + bytes.div_ceil(1 << exponent) - 8;
+        Self(u8::try_from(code).unwrap_or(u8::MAX))
+    }
+
+    /// At most an eighth too many.
+    pub fn bytes(self) -> usize {
+        (8 + usize::from(self.0 % 8)) << (self.0 / 8)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn a_size_is_rounded_up_by_an_eighth_at_most(bits in 0..30usize, low: u32) {
+            let stored = low as usize % (1 << bits);
+            let (exact, rounded) = (stored + DELIVERY_BYTES, Size::of(stored).bytes());
+            assert!((exact..=exact + exact / 8).contains(&rounded), "{exact} {rounded}");
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Emptying: purges and redrives a queue in steps, so that other requests do not wait for long, and seals an empty shard.
+
+use super::changes::{note, removal, seal};
+use super::stored::Event;
+use super::{Answer, STEP_MESSAGES_MAX, Shard};
+use crate::api::queue::{DEAD_SUFFIX, Sweep};
+use crate::services::fold::Step;
+
+/// Places that a step looks at: the messages of all queues lie among each other.
+const STEP_PLACES_MAX: usize = 200_000;
+
+/// Where a sweep goes on. The default is the beginning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct SweepCursor {
+    /// Each leader has the messages in other places.
+    leader: [u8; 5],
+    place: usize,
+}
+
+impl Shard {
+    pub(super) fn seal(&mut self, generation: u64, step: &mut Step<Answer>) -> bool {
+        let is_empty = self.messages.len() == 0;
+        if is_empty {
+            // Stored each time: only a commit proves that this replica still leads, and knows all messages.
+            self.sealed = self.sealed.max(generation);
+            step.changes.push(seal(self.sealed));
+        }
+        is_empty
+    }
+
+    /// One step. Answers how many messages it touched, and where to go on.
+    pub(super) fn sweep(
+        &mut self,
+        queue: &str,
+        (sweep, cursor): (Sweep, SweepCursor),
+        now: i64,
+        step: &mut Step<Answer>,
+    ) -> Answer {
+        let from = if cursor.leader == self.own { cursor.place } else { 0 };
+        let (end, mut place) = (self.messages.places(), from + STEP_PLACES_MAX);
+        let waiting = self.messages.waiting(queue, from..place.min(end));
+        let waiting: Vec<u32> = waiting.take(STEP_MESSAGES_MAX).collect();
+        if let Some(last) = waiting.get(STEP_MESSAGES_MAX - 1) {
+            place = *last as usize + 1;
+        }
+        match (sweep, queue.strip_suffix(DEAD_SUFFIX)) {
+            (Sweep::Purge, _) => {
+                let removed = waiting.iter().map(|at| removal(self.messages.remove(*at)));
+                step.changes.extend(removed);
+            }
+            (Sweep::Redrive, None) => return Answer::Swept(0, None),
+            (Sweep::Redrive, Some(source)) => {
+                let first = self.ready_now(now, waiting.len());
+                let ids = waiting.iter().map(|at| self.messages.get(*at).id).collect::<Vec<_>>();
+                note(Event::Redriven, first, ids, source, step);
+                for (at, time) in waiting.iter().zip(first..) {
+                    self.messages.transfer(*at, source, time);
+                }
+                self.serve(source, now, step);
+            }
+        }
+        let has_more = place < end && self.messages.has_queue(queue);
+        Answer::Swept(waiting.len(), has_more.then_some(SweepCursor { leader: self.own, place }))
+    }
+}

@@ -1,0 +1,71 @@
+//! The unique keys of messages. A message keeps its key when it changes queues, so a redrive can bring several messages
+//! with the same key into one queue. The key is then taken until the last of them is gone.
+
+use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A queue and the key that a message has there.
+type Key = Arc<(Box<str>, Box<str>)>;
+
+/// See the module. Messages are named by their place.
+#[derive(Debug, Default)]
+pub(super) struct UniqueKeys {
+    by_message: HashMap<u32, Key>,
+    first: HashMap<Key, u32>,
+    others: BTreeSet<(Key, u32)>,
+}
+
+impl UniqueKeys {
+    /// A message that has this key in this queue.
+    pub fn find(&self, queue: &str, key: &str) -> Option<u32> {
+        if key.is_empty() || self.first.is_empty() {
+            return None;
+        }
+        self.first.get(&(queue.into(), key.into())).copied()
+    }
+
+    /// The key of a message; empty if it has none.
+    pub fn of(&self, at: u32) -> &str {
+        self.by_message.get(&at).map_or("", |key| &key.1)
+    }
+
+    pub fn add(&mut self, at: u32, queue: &str, key: &str) {
+        if key.is_empty() {
+            return;
+        }
+        let key: Key = Arc::new((queue.into(), key.into()));
+        self.by_message.insert(at, Arc::clone(&key));
+        match self.first.entry(Arc::clone(&key)) {
+            Entry::Vacant(free) => drop(free.insert(at)),
+            Entry::Occupied(_) => drop(self.others.insert((key, at))),
+        }
+    }
+
+    pub fn remove(&mut self, at: u32) {
+        if self.by_message.is_empty() {
+            return;
+        }
+        let Some(key) = self.by_message.remove(&at) else { return };
+        if self.others.remove(&(Arc::clone(&key), at)) {
+            return;
+        }
+        let next = self.others.range((Arc::clone(&key), 0)..).next();
+        match next.filter(|(other, _)| *other == key).cloned() {
+            Some(next) => {
+                self.others.remove(&next);
+                self.first.insert(key, next.1);
+            }
+            None => drop(self.first.remove(&key)),
+        }
+    }
+
+    /// A message goes to another queue.
+    pub fn transfer(&mut self, at: u32, queue: &str) {
+        if let Some(key) = self.by_message.get(&at).cloned() {
+            self.remove(at);
+            self.add(at, queue, &key.1);
+        }
+    }
+}
