@@ -46,6 +46,7 @@ pub mod peers;
 mod plugins;
 #[doc(hidden)] // internal: public only for the example in tests/
 pub mod ports;
+mod queue_failures;
 mod queue_readings;
 mod queue_results;
 mod queues;

@@ -6,6 +6,7 @@ use super::group_lag::GroupReadings;
 use super::groups::{GroupSight, name_of};
 use super::partitions::Registry;
 use super::ports::{PortState, Ports};
+use super::queue_failures::ResultFailures;
 use crate::actors::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, PartitionFacts, PortFacts, Subject, explain,
 };
@@ -47,6 +48,7 @@ pub(super) struct NodeExplainer {
     pub partitions: Registry,
     pub groups: GroupSight,
     pub consumer_groups: Arc<GroupReadings>,
+    pub results: Arc<ResultFailures>,
     pub complaints: Arc<Complaints>,
     pub settings: Arc<Settings>,
     pub ports: Ports,
@@ -99,6 +101,7 @@ impl NodeExplainer {
             hidden_kafka: kafka,
             duplicates: view.presence.duplicates(),
             elsewhere: elsewhere.collect(),
+            results: self.results.list(),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Metrics of the shards that this node leads, by namespace. They are gathered now and then, and metrics show the latest.
 
+use super::queue_failures::ResultFailures;
 use crate::api::queue::{DEAD_SUFFIX, QueueApi, QueueStatus};
 use crate::model::TopicName;
 use crate::observe::metrics::Snapshot;
@@ -17,7 +18,11 @@ const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(super) struct QueueReadings(ArcSwap<Vec<Reading>>);
+pub(super) struct QueueReadings {
+    latest: ArcSwap<Vec<Reading>>,
+    /// For `explain`.
+    pub failures: Arc<ResultFailures>,
+}
 
 #[derive(Debug, PartialEq)]
 struct Reading {
@@ -34,7 +39,7 @@ impl QueueReadings {
         loop {
             tokio::time::sleep(GATHER_INTERVAL).await;
             let mut readings = Vec::new();
-            for namespace in queue.namespaces().into_iter().take(NAMESPACES_MAX) {
+            for namespace in queue.namespaces().into_iter().flatten().take(NAMESPACES_MAX) {
                 let shards =
                     (0..namespace.shards.used).map(|shard| queue.queues(&namespace, shard));
                 // An error means that another node leads the shard, or that it is about to start.
@@ -43,13 +48,13 @@ impl QueueReadings {
                     readings.push(Reading::of(namespace.name, &led.concat()));
                 }
             }
-            self.0.store(Arc::new(readings));
+            self.latest.store(Arc::new(readings));
         }
     }
 
     /// Adds the metrics to a snapshot.
     pub fn read(&self, snapshot: &mut Snapshot) {
-        for Reading { namespace, messages, ready_for } in &**self.0.load() {
+        for Reading { namespace, messages, ready_for } in &**self.latest.load() {
             for (state, count) in STATES.iter().zip(messages) {
                 let labels = [namespace.as_str(), state];
                 snapshot.number(&of::QUEUE_MESSAGES, &labels, *count as f64);

@@ -9,14 +9,14 @@ use super::topics::NodeTopics;
 use crate::api::control::ControlError;
 use crate::api::partition::{LeaderHint, PartitionApi};
 use crate::api::queue::{
-    ANSWER_BYTES_MAX, Answering, Delivery, Dequeue, Enqueued, Look, MessageId, Namespace,
-    NewMessage, Offer, QueueApi, QueueError, QueueStatus, Settle, Sweep, Xid,
+    Answering, Delivery, Dequeue, Enqueued, Look, MessageId, Namespace, NewMessage, Offer,
+    QueueApi, QueueError, QueueStatus, Settle, Sweep, Xid,
 };
 use crate::api::topics::TopicsApi;
 use crate::cluster::{Catalogue, Command, OnBehalf, SHARDS_SINCE, Topic};
 use crate::frontends::route::Route;
 use crate::model::{Clock, TopicId, TopicName};
-use crate::services::queue::{Answer, Leased, Recent, Request, Shard};
+use crate::services::queue::{Answer, Leased, Recent, Request, Shard, SweepCursor};
 use crate::supervision::{Place, Supervisor};
 use bytes::Bytes;
 use slog::Logger;
@@ -33,6 +33,8 @@ const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
 const REPLICATION_FACTOR: u32 = 3;
 /// How long a new namespace may take until it can be used.
 const CREATION_MAX: Duration = Duration::from_secs(10);
+/// How long a request waits for this node to catch up with the catalogue.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// Messages read from the log at a time, and about how many bytes of them.
 const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);
 /// A message can be moved within the log while it is read; then it is looked for again, so often.
@@ -73,9 +75,16 @@ impl NodeQueues {
     }
 
     /// What appends the results of finished messages.
-    pub fn results(&self, route: Route<NodeTopics>, logger: Logger) -> QueueResults {
+    pub fn results(
+        &self,
+        route: Route<NodeTopics>,
+        readings: &QueueReadings,
+        clock: Arc<dyn Clock>,
+        logger: Logger,
+    ) -> QueueResults {
         let (hosts, wanted) = (Arc::clone(&self.hosts), Arc::clone(&self.results_wanted));
-        QueueResults { hosts, route, wanted, logger }
+        let failures = Arc::clone(&readings.failures);
+        QueueResults { hosts, route, wanted, failures, clock, logger }
     }
 
     /// Runs the namespaces below `root`. On the shard's thread, a request changes threads on its way only if it
@@ -108,33 +117,30 @@ impl NodeQueues {
         answer.map_err(|_| QueueError::Busy)
     }
 
-    /// The deliveries of messages, up to a size. The others are ready again at once, if they were leased.
+    /// The deliveries of messages. Those that cannot be read now are ready again at once, if they were leased.
     async fn deliveries(
         &self,
         at: ShardAt,
         messages: Vec<Leased>,
         are_leased: bool,
     ) -> Result<Vec<Delivery>, QueueError> {
-        let (mut deliveries, mut undelivered, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut deliveries, mut undelivered) = (Vec::new(), Vec::new());
         for mut message in messages {
             let stored = match message.stored.take() {
-                _ if bytes > ANSWER_BYTES_MAX => None,
                 None => self.stored(at, message.id.xid).await,
                 stored => stored,
             };
             match stored {
-                Some(stored) => {
-                    bytes += stored.len();
-                    // A message that a newer program has stored is left to it: the lease ends by itself.
-                    deliveries.extend(message.delivery(stored));
-                }
+                // A message that a newer program has stored is left to it: the lease ends by itself.
+                Some(stored) => deliveries.extend(message.delivery(stored)),
                 None => undelivered.push(message.id.xid),
             }
         }
-        if are_leased && !undelivered.is_empty() {
+        let is_unread = !undelivered.is_empty();
+        if are_leased && is_unread {
             self.ask(at, Request::Undelivered(undelivered)).await?;
         }
-        Ok(deliveries)
+        if is_unread && deliveries.is_empty() { Err(QueueError::Busy) } else { Ok(deliveries) }
     }
 
     /// Reads a message from the log, with those behind it: as a rule, these are delivered next.
@@ -174,7 +180,7 @@ impl NodeQueues {
         let mut catalogues = control.watch();
         loop {
             let mut is_draining = false;
-            for Namespace { id, shards, .. } in self.namespaces() {
+            for Namespace { id, shards, .. } in all_in(&control.catalogue()) {
                 let Some(shard) = shards.next_to_retire() else { continue };
                 is_draining = true;
                 let (topic, generation) = (TopicId(id), shards.generation);
@@ -244,6 +250,10 @@ fn namespace((name, topic): (&TopicName, &Topic)) -> Option<Namespace> {
     is_one.then(|| Namespace { id: topic.id.0, name: name.clone(), shards: topic.shards() })
 }
 
+fn all_in(catalogue: &Catalogue) -> Vec<Namespace> {
+    catalogue.topics.iter().filter_map(namespace).collect()
+}
+
 fn by_number(catalogue: &Catalogue, number: u32) -> Option<Namespace> {
     catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number).and_then(namespace)
 }
@@ -294,17 +304,31 @@ impl QueueApi for NodeQueues {
         })
     }
 
-    fn namespaces(&self) -> Vec<Namespace> {
-        self.topics.control().catalogue().topics.iter().filter_map(namespace).collect()
+    fn catch_up(&self) -> Answering<()> {
+        let queues = self.clone();
+        Box::pin(async move {
+            let confirming = queues.topics.control().confirm();
+            match tokio::time::timeout(CATCH_UP_MAX, confirming).await {
+                Ok(Ok(())) if queues.hosts.knows_all() => Ok(()),
+                _ => Err(QueueError::NotKnownYet),
+            }
+        })
+    }
+
+    fn namespaces(&self) -> Result<Vec<Namespace>, QueueError> {
+        let all = || all_in(&self.topics.control().catalogue());
+        self.hosts.knows_all().then(all).ok_or(QueueError::NotKnownYet)
     }
 
     fn namespace(&self, asked: &str) -> Result<Namespace, QueueError> {
+        // Asked first: the catalogue may catch up between the two.
+        let knows_all = self.hosts.knows_all();
         let catalogue = self.topics.control().catalogue();
         let named = catalogue.topics.get_key_value(asked).and_then(namespace);
         match named.or_else(|| by_number(&catalogue, asked.parse().ok()?)) {
             Some(namespace) => Ok(namespace),
-            None if self.hosts.knows_all() => Err(QueueError::UnknownNamespace),
-            None => Err(QueueError::Busy),
+            None if knows_all => Err(QueueError::UnknownNamespace),
+            None => Err(QueueError::NotKnownYet),
         }
     }
 
@@ -415,7 +439,7 @@ impl QueueApi for NodeQueues {
                     if has_results {
                         queues.results_wanted.notify_one();
                     }
-                    Ok(settled)
+                    settled
                 }
                 _ => Err(QueueError::Busy),
             }
@@ -441,10 +465,13 @@ impl QueueApi for NodeQueues {
     ) -> Answering<usize> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.ask(at, Request::Sweep(queue, sweep)).await? {
-                Answer::Swept(count) => Ok(count),
-                _ => Err(QueueError::Busy),
+            let (mut swept, mut next) = (0, Some(SweepCursor::default()));
+            while let Some(cursor) = next {
+                let step = queues.ask(at, Request::Sweep(queue.clone(), sweep, cursor)).await?;
+                let Answer::Swept(count, rest) = step else { return Err(QueueError::Busy) };
+                (swept, next) = (swept + count, rest);
             }
+            Ok(swept)
         })
     }
 }

@@ -456,6 +456,7 @@ impl Base {
             partitions: registry.clone(),
             groups,
             consumer_groups: Arc::clone(&readings.groups),
+            results: Arc::clone(&readings.queue.failures),
             complaints: Arc::clone(complaints),
             settings: Arc::clone(&self.settings),
             ports: self.ports.clone(),

@@ -1,12 +1,14 @@
 //! Problems between a node and its cluster: it has not joined, lacks the catalogue or policy, or its ports are full.
 
 use super::rules::said;
-use super::{ElsewhereFacts, Explanation, Facts, PortFacts, Reason};
+use super::{ElsewhereFacts, Explanation, Facts, PortFacts, Reason, ResultFacts};
 use crate::api::control::Joining;
 use crate::api::presence::Duplicate;
 
 /// The actor that brings a node into its cluster, by its path below the node.
 const FORMATION: &str = "/controller/formation";
+/// Partitions that are named because results wait for them.
+const RESULTS_NAMED_MAX: usize = 5;
 
 /// All problems between this node and its cluster, or its clients.
 pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
@@ -61,9 +63,23 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
         ..said(&path("/membership/gossip"), Reason::DuplicateNode)
     }));
     found.extend(facts.ports.iter().filter_map(|port| full(port, facts)));
+    found.extend(cluster.results.iter().take(RESULTS_NAMED_MAX).map(|one| results(one, facts)));
     let leaderless = cluster.elsewhere.iter().filter(|there| there.leader.is_none());
     found.extend(leaderless.map(|there| elsewhere(there, facts)));
     found
+}
+
+fn results(ResultFacts { partition, error, lasts }: &ResultFacts, facts: &Facts) -> Explanation {
+    Explanation {
+        sentence: format!("results of the work queue cannot be appended to {partition}: {error}"),
+        since: Some(*lasts),
+        next:
+            "they wait, and are sent again every second; when too many wait, workers cannot finish \
+               messages with results"
+                .into(),
+        advice: format!("duramen explain partition {partition}"),
+        ..said(&format!("{}/queues", facts.tree.path), Reason::ServiceFailing)
+    }
 }
 
 fn full(port: &PortFacts, facts: &Facts) -> Option<Explanation> {

@@ -54,6 +54,19 @@ pub struct ClusterFacts {
     pub duplicates: Vec<Duplicate>,
     /// Partitions that this node has no replica of.
     pub elsewhere: Vec<ElsewhereFacts>,
+    /// Partitions to which this node keeps failing to append results of the work queue.
+    pub results: Vec<ResultFacts>,
+}
+
+/// A partition to which results of the work queue cannot be appended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ResultFacts {
+    /// Its name, for example `orders/3`.
+    pub partition: String,
+    /// The last error.
+    pub error: String,
+    /// For how long that has been so.
+    pub lasts: Duration,
 }
 
 /// A partition that this node has no replica of.

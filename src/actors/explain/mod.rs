@@ -13,6 +13,7 @@ mod tests;
 pub use crate::api::observe::{Explanation, Reason, Subject};
 pub use facts::{
     ClusterFacts, ElsewhereFacts, Facts, GroupFacts, OverloadFacts, PartitionFacts, PortFacts,
+    ResultFacts,
 };
 pub use group::{GroupTrouble, group_trouble};
 pub use rules::{CLIENT_STUCK, SLOW_FLUSH, explain};

@@ -30,7 +30,7 @@ impl Base {
         let headroom = Headroom::new(&self.partition_context);
         let queues = NodeQueues::new(topics.clone(), headroom, Arc::clone(&self.clock), *seed);
         let (route, actor_logger) = (self.route(topics, access), self.named("node/queues"));
-        let results = queues.results(route, actor_logger);
+        let results = queues.results(route, &readings.queue, Arc::clone(&self.clock), actor_logger);
         queues.below(&self.root, shard.clone(), results, &readings.queue);
         Some(Arc::new(queues))
     }
