@@ -16,7 +16,7 @@ use super::links::NodeLinks;
 use super::refusal::Refusal;
 use crate::access::Action;
 use crate::api::queue::{
-    MESSAGES_MAX, Namespace, QueueApi, REQUEST_BYTES_MAX, Settle, Sweep, ToProduce,
+    MESSAGES_MAX, Namespace, QueueApi, QueueError, REQUEST_BYTES_MAX, Settle, Sweep, ToProduce,
 };
 use crate::model::{Clock, Payload, TopicName};
 use crate::net::authenticator::{AuthContext, StreamPass};
@@ -80,17 +80,29 @@ pub struct QueueRoute {
 
 impl QueueRoute {
     /// Finds a namespace for a client. One without the permission does not learn whether there is one.
-    fn find(
+    async fn find(
         &self,
         asked: &str,
         action: Action,
         client: &mut QueueClient,
     ) -> Result<Scope, Refusal> {
-        let found = self.queue.namespace(asked);
+        let mut found = self.queue.namespace(asked);
         if found.is_err() {
             client.pass.check_for(&client.on_behalf_of, action, asked)?;
+            // It may have been created through another node a moment ago.
+            self.queue.catch_up().await?;
+            found = self.queue.namespace(asked);
         }
         client.scope(action, found?)
+    }
+
+    /// Looks something up in the catalogue. `None` only if it is still missing after this node has caught up.
+    async fn confirmed<T>(&self, find: impl Fn() -> Option<T>) -> Result<Option<T>, QueueError> {
+        if let Some(found) = find() {
+            return Ok(Some(found));
+        }
+        self.queue.catch_up().await?;
+        Ok(find())
     }
 
     /// As `CreateNamespace`.
@@ -122,7 +134,7 @@ impl QueueRoute {
         client: &mut QueueClient,
     ) -> Result<pb::Namespace, Refusal> {
         let Namespace { name, shards, .. } =
-            self.find(&request.name, Action::Alter, client)?.namespace;
+            self.find(&request.name, Action::Alter, client).await?.namespace;
         shards
             .check_resize(&name, shard_count(request.shards)?)
             .map_err(|rejection| Refusal::invalid(rejection.message))?;
@@ -141,7 +153,8 @@ impl QueueRoute {
     ) -> Result<pb::DeleteNamespaceResponse, Refusal> {
         let auth = client.auth();
         auth.check(Action::Delete, &request.name)?;
-        let namespace = self.queue.namespace(&request.name)?;
+        let namespace = self.confirmed(|| self.queue.namespace(&request.name).ok()).await?;
+        let namespace = namespace.ok_or(QueueError::UnknownNamespace)?;
         auth.check(Action::Delete, namespace.name.as_str())?;
         let what = format!("delete the namespace {}", namespace.name);
         let deleted = self.queue.delete_namespace(namespace.name, auth.on_behalf()).await;
@@ -152,12 +165,10 @@ impl QueueRoute {
     }
 
     /// As `ListNamespaces`.
-    pub fn namespaces(&self, client: &QueueClient) -> Vec<pb::Namespace> {
-        let may_use = |namespace: &Namespace| {
-            let may = |action| client.auth().may(action, namespace.name.as_str());
-            may(Action::Produce) || may(Action::Consume)
-        };
-        self.queue.namespaces().into_iter().filter(may_use).map(wire_namespace).collect()
+    pub fn namespaces(&self, client: &QueueClient) -> Result<Vec<pb::Namespace>, Refusal> {
+        let (all, uses) = (self.queue.namespaces()?, [Action::Produce, Action::Consume]);
+        let usable = client.auth().permitted(&uses, all, |namespace| namespace.name.as_str())?;
+        Ok(usable.into_iter().map(wire_namespace).collect())
     }
 
     /// As `Enqueue`.
@@ -166,7 +177,7 @@ impl QueueRoute {
         request: pb::EnqueueRequest,
         client: &mut QueueClient,
     ) -> Result<pb::EnqueueResponse, Refusal> {
-        let scope = self.find(&request.namespace, Action::Produce, client)?;
+        let scope = self.find(&request.namespace, Action::Produce, client).await?;
         let mut messages = request.messages;
         let bytes = checked(&messages)?;
         self.quotas.admit(client.pass.client(), || bytes)?;
@@ -187,7 +198,7 @@ impl QueueRoute {
         request: pb::DequeueRequest,
         client: &mut QueueClient,
     ) -> Result<pb::DequeueResponse, Refusal> {
-        let mut scope = self.find(&request.namespace, Action::Consume, client)?;
+        let mut scope = self.find(&request.namespace, Action::Consume, client).await?;
         self.quotas.admit(client.pass.client(), || 0)?;
         time("lease", request.lease_ms)?;
         let until = self.clock.monotonic() + self.wait(request.wait_ms);
@@ -212,7 +223,7 @@ impl QueueRoute {
         request: pb::GetOfferRequest,
         client: &mut QueueClient,
     ) -> Result<pb::ShardOffer, Refusal> {
-        let scope = self.find(&request.namespace, Action::Consume, client)?;
+        let scope = self.find(&request.namespace, Action::Consume, client).await?;
         self.quotas.admit(client.pass.client(), || 0)?;
         self.offer_at(&scope, scope.forwarded_to.unwrap_or_default(), request).await
     }
@@ -237,11 +248,18 @@ impl QueueRoute {
         let mut settled = vec![false; request.messages.len()];
         let mut by_shard: BTreeMap<u32, (Vec<usize>, Vec<Settle>)> = BTreeMap::new();
         for (place, message) in request.messages.iter().enumerate() {
-            let produce = message.produce.as_ref().map(|produce| self.result(produce, client));
-            let settle = Settle { produce: produce.transpose()?, ..verdict(message)? };
+            let mut settle = verdict(message)?;
+            if let Some(produce) = &message.produce {
+                settle.produce = Some(self.result(produce, client).await?);
+            }
             let (places, messages) = by_shard.entry(settle.id.shard).or_default();
             places.push(place);
             messages.push(settle);
+        }
+        let ids = by_shard.values().map(|(_, messages)| messages[0].id);
+        let is_known = ids.map(|id| self.queue.namespace_of(id)).all(|found| found.is_some());
+        if !is_known {
+            self.queue.catch_up().await?;
         }
         let mut settling = Vec::new();
         for (places, messages) in by_shard.into_values() {
@@ -263,14 +281,14 @@ impl QueueRoute {
     }
 
     /// The result of a message, if the client may append it.
-    fn result(
+    async fn result(
         &self,
         produce: &pb::ProducedResult,
         client: &mut QueueClient,
     ) -> Result<ToProduce, Refusal> {
         let pb::ProducedResult { topic, partition, key, value } = produce;
         let name = client.pass.check_for(&client.on_behalf_of, Action::Produce, topic)?;
-        let target = self.queue.target(topic);
+        let target = self.confirmed(|| self.queue.target(topic)).await?;
         let (number, partitions) = target.ok_or_else(|| {
             Refusal::not_found(format!("there is no topic {topic:?} to append a result to"))
         })?;
@@ -297,7 +315,7 @@ impl QueueRoute {
         request: pb::DescribeQueuesRequest,
         client: &mut QueueClient,
     ) -> Result<pb::DescribeQueuesResponse, Refusal> {
-        let scope = self.find(&request.namespace, Action::Consume, client)?;
+        let scope = self.find(&request.namespace, Action::Consume, client).await?;
         let Some(shard) = scope.only_shard() else { return self.describe_all(&scope).await };
         let queues = self.describe_at(&scope, shard).await?;
         Ok(pb::DescribeQueuesResponse { queues, shards: Vec::new() })
@@ -309,7 +327,7 @@ impl QueueRoute {
         request: pb::PeekQueueRequest,
         client: &mut QueueClient,
     ) -> Result<pb::DequeueResponse, Refusal> {
-        let scope = self.find(&request.namespace, Action::Consume, client)?;
+        let scope = self.find(&request.namespace, Action::Consume, client).await?;
         let messages = match scope.only_shard() {
             Some(shard) => self.peek_at(&scope, shard, request).await?,
             None => self.peek_merged(&scope, &request).await?,
@@ -324,7 +342,7 @@ impl QueueRoute {
         sweep: Sweep,
         client: &mut QueueClient,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
-        let scope = self.find(&request.namespace, Action::Consume, client)?;
+        let scope = self.find(&request.namespace, Action::Consume, client).await?;
         let mut messages = 0;
         for shard in scope.shards() {
             messages += self.sweep_at(&scope, shard, request.clone(), sweep).await?;

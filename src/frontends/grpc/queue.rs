@@ -74,7 +74,7 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<pb::ListNamespacesRequest>,
     ) -> Answer<pb::ListNamespacesResponse> {
         let list = async |_, client: &mut QueueClient| {
-            Ok(pb::ListNamespacesResponse { namespaces: self.0.namespaces(client) })
+            Ok(pb::ListNamespacesResponse { namespaces: self.0.namespaces(client)? })
         };
         self.answer(request, list).await
     }

@@ -5,7 +5,7 @@
 //! one request on each node, however many workers wait.
 
 use super::QueueRoute;
-use super::convert::{limit, millis, size, verdict};
+use super::convert::{limit, millis, verdict};
 use super::order::Order;
 use super::shard::Scope;
 use crate::api::queue::{ANSWER_BYTES_MAX, QueueError};
@@ -15,6 +15,7 @@ use crate::wire::pb::duramen::v1 as pb;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use pb::settled_message::Verdict;
+use prost::Message;
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -97,7 +98,9 @@ impl QueueRoute {
     ) -> Delivered {
         let mut overtaken = 0;
         while overtaken < OVERTAKEN_MAX {
-            let mut order = self.look(&scope, &request.queue, request.limit).await?;
+            let (mut order, away) = self.look(&scope, &request.queue, request.limit).await?;
+            // A worker that waits is only told that nothing came in time. Others would take the queue for empty.
+            away.filter(|_| order.is_empty() && request.wait_ms == 0).map_or(Ok(()), Err)?;
             let left = until.saturating_sub(self.clock.monotonic());
             if order.is_empty() {
                 order = tokio::select! {
@@ -126,7 +129,8 @@ impl QueueRoute {
         scope: &Scope,
         request: &pb::PeekQueueRequest,
     ) -> Delivered {
-        let order = self.look(scope, &request.queue, request.limit).await?;
+        let (order, away) = self.look(scope, &request.queue, request.limit).await?;
+        away.filter(|_| order.is_empty()).map_or(Ok(()), Err)?;
         let peek = |shard, limit| -> BoxFuture<'_, Delivered> {
             Box::pin(self.peek_at(scope, shard, pb::PeekQueueRequest { limit, ..request.clone() }))
         };
@@ -148,8 +152,13 @@ impl QueueRoute {
         Box::pin(async move { (shard, in_time(route.offer_at(&scope, shard, request)).await) })
     }
 
-    /// Which shards have the next messages; an error if none answers.
-    async fn look(&self, scope: &Scope, queue: &str, asked: u32) -> Result<Order, Refusal> {
+    /// Which shards have the next messages, and a refusal if some do not answer; an error if none does.
+    async fn look(
+        &self,
+        scope: &Scope,
+        queue: &str,
+        asked: u32,
+    ) -> Result<(Order, Option<Refusal>), Refusal> {
         let request =
             pb::GetOfferRequest { queue: queue.into(), limit: asked, ..Default::default() };
         let mut missing: Vec<u32> =
@@ -158,10 +167,12 @@ impl QueueRoute {
             missing.iter().map(|shard| self.offer_of(scope, *shard, request.clone())).collect();
         let mut offers = vec![pb::ShardOffer::default(); scope.shards().len()];
         let (mut patience, mut answered) = (ANSWER_MAX, Err(QueueError::Busy.into()));
+        let mut silent: Vec<u32> = scope.shards().collect();
         while let Ok(Some((shard, offer))) = timeout(patience, asking.next()).await {
             missing.retain(|other| *other != shard);
             match offer {
                 Ok(offer) => {
+                    silent.retain(|other| *other != shard);
                     (offers[shard as usize], patience, answered) = (offer, LATE_AFTER, Ok(()))
                 }
                 Err(refusal) => answered = answered.or(Err(refusal)),
@@ -176,7 +187,12 @@ impl QueueRoute {
                 }
             });
         }
-        answered.map(|()| Order::of(&offers, self.merging.draw(offers.len()), limit(asked)))
+        let away = silent.first().map(|shard| {
+            Refusal::unavailable(format!(
+                "shard {shard} does not answer, and the others have no message ready: ask again in a moment"
+            ))
+        });
+        answered.map(|()| (Order::of(&offers, self.merging.draw(offers.len()), limit(asked)), away))
     }
 
     /// Waits until a shard offers something.
@@ -192,7 +208,7 @@ impl QueueRoute {
             self.watch(scope, &request.queue, &line);
             // Without news, too: a shard that does not answer may have another leader by now.
             let _ = timeout(WATCH, line.woken.notified()).await;
-            let order = self.look(scope, &request.queue, request.limit).await?;
+            let (order, _) = self.look(scope, &request.queue, request.limit).await?;
             if !order.is_empty() {
                 return Ok(order);
             }
@@ -260,12 +276,13 @@ async fn gather<'r>(
     failure.filter(|_| messages.is_empty()).map_or(Ok(messages), Err)
 }
 
-/// How many of the messages fit into one answer.
+/// How many of the messages fit into one answer. The first one always does.
 fn fitting(messages: &[pb::DeliveredMessage]) -> usize {
     let mut bytes = 0;
-    let last = messages.iter().position(|message| {
-        bytes += size(message);
+    let excess = messages.iter().position(|message| {
+        let length = message.encoded_len();
+        bytes += 1 + prost::length_delimiter_len(length) + length;
         bytes > ANSWER_BYTES_MAX
     });
-    last.map_or(messages.len(), |last| last + 1)
+    excess.map_or(messages.len(), |excess| excess.max(1))
 }

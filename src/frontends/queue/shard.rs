@@ -3,9 +3,7 @@
 use super::QueueRoute;
 use super::convert::{delivered, limit, new_message, wire_status};
 use super::links::Link;
-use crate::api::queue::{
-    Delivery, Dequeue, LEASE_DEFAULT, Look, Namespace, Offer, SWEPT_MAX, Settle, Sweep,
-};
+use crate::api::queue::{Delivery, Dequeue, LEASE_DEFAULT, Look, Namespace, Offer, Settle, Sweep};
 use crate::frontends::refusal::Refusal;
 use crate::observe::{Attribute, TraceContext};
 use crate::wire::pb::duramen::v1 as pb;
@@ -189,14 +187,6 @@ impl QueueRoute {
             });
             return Ok(answer.await?.messages);
         }
-        let mut messages = 0;
-        loop {
-            let swept =
-                self.queue.sweep(&scope.namespace, shard, request.queue.clone(), sweep).await?;
-            messages += swept as u64;
-            if swept < SWEPT_MAX {
-                return Ok(messages);
-            }
-        }
+        Ok(self.queue.sweep(&scope.namespace, shard, request.queue, sweep).await? as u64)
     }
 }

@@ -45,7 +45,7 @@ impl QueueRoute {
         let request =
             pb::DequeueRequest { namespace, queue, lease_ms, limit: 0, wait_ms: u64::MAX };
         let (mut watching, mut is_open) = (client.clone(), true);
-        self.find(&request.namespace, Action::Consume, &mut watching)?;
+        self.find(&request.namespace, Action::Consume, &mut watching).await?;
         while is_open || credit > 0 {
             let limit = credit;
             let request = pb::DequeueRequest { limit, ..request.clone() };
@@ -55,7 +55,7 @@ impl QueueRoute {
                 tokio::select! {
                     biased;
                     () = watching.pass.news() => {
-                        self.find(&request.namespace, Action::Consume, &mut watching)?;
+                        self.find(&request.namespace, Action::Consume, &mut watching).await?;
                     }
                     sent = &mut sending, if limit > 0 => break sent?.min(limit),
                     more = requests.message(), if is_open => {

@@ -22,7 +22,9 @@ pub(super) fn as_tables(stats: &pb::DescribeQueuesResponse) -> String {
 
 fn as_table(stats: &pb::DescribeQueuesResponse) -> String {
     if stats.queues.is_empty() {
-        return "all queues are empty\n".into();
+        let is_whole = stats.shards.iter().all(|shard| shard.error.is_empty());
+        let which = if is_whole { "all queues" } else { "the shards that answer" };
+        return format!("{which} are empty\n");
     }
     let names = ["QUEUE", "READY", "DELAYED", "LEASED", "WAITING WORKERS", "READY FOR", "NEXT IN"];
     let mut rows = vec![names.map(String::from).to_vec()];

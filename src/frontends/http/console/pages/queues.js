@@ -41,7 +41,8 @@ function waitsFor({ queue, ready, leased, delayed, ready_for_ms, next_in_ms }) {
 /** Loads a namespace, and returns its view. @param {Namespace} namespace */
 async function namespaceCard({ name: namespace }) {
   try {
-    const { queues } = await call("Queue/DescribeQueues", { namespace });
+    const { queues, shards } = await call("Queue/DescribeQueues", { namespace });
+    const away = shards.filter(({ error }) => error);
     const all = queues.filter(({ queue }) => passes(`${namespace}/${queue}`));
     const rows = all
       .slice(0, QUEUES_MAX)
@@ -58,12 +59,17 @@ async function namespaceCard({ name: namespace }) {
           "#Idle workers": ({ waiting_workers }) => count(waiting_workers),
           "Waits for": waitsFor,
         },
-        { none: empty("All its queues are empty.", `duramen queue enqueue ${namespace}/jobs hello`) },
+        {
+          none: away.length
+            ? empty("The shards that answer are empty.")
+            : empty("All its queues are empty.", `duramen queue enqueue ${namespace}/jobs hello`),
+        },
       );
     return () =>
       card(
         namespace,
         list(),
+        away.map(({ shard, error }) => empty(`Shard ${shard} is not counted: ${error}`)),
         all.length > rows.length && empty(`${count(all.length - rows.length)} more: use the filter.`),
       );
   } catch (error) {
