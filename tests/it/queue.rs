@@ -43,7 +43,7 @@ fn the_calls_of_foqs_work_from_an_empty_directory_and_after_a_crash() {
     let ask = json!({"namespace": id, "topic": "welcome", "limit": 1, "timeoutSeconds": 1});
     let (status, first) = post(&node, "/message/dequeue", &ask);
     let expected = json!({"messages": [{"id": early["msgId"], "topic": "welcome", "namespace": id,
-        "priority": 1, "payload": "early", "metadata": "m"}]});
+        "priority": 1, "payload": "early", "metadata": "m", "attempt": 1}]});
     assert_eq!((status, first), (200, expected));
     let settle = |id: &Value, ack| json!([{"id": id, "ack": ack}]);
     assert_eq!(post(&node, "/message/ack", &settle(&early["msgId"], true)).0, 200);

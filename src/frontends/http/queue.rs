@@ -19,9 +19,10 @@ use axum::extract::{Extension, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use pb::settled_message::Verdict;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Namespaces that `GET /ns` lists.
@@ -30,6 +31,8 @@ const LISTED_MAX: usize = 100;
 const LIMIT_DEFAULT: u32 = 20;
 /// How long to wait for a message, if the client does not say (unit: seconds).
 const WAIT_DEFAULT: f64 = 30.0;
+/// Fields of a delivery that an acknowledgement does not need. Workers may send the delivery back as it is.
+const ECHOED: [&str; 5] = ["topic", "namespace", "priority", "payload", "metadata"];
 
 /// An error in the form of these paths.
 pub struct QueueFailure(HttpError);
@@ -67,6 +70,22 @@ async fn read<T: TopicsApi, Q: DeserializeOwned>(app: &App<T>, body: Body) -> Re
     serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))
 }
 
+/// The fields of a request that have no meaning here. They do not fail it, and its answer names them.
+#[derive(Deserialize, Default)]
+#[serde(transparent)]
+struct Ignored(BTreeMap<String, Option<IgnoredAny>>);
+
+impl Ignored {
+    fn answer(self, status: StatusCode, mut body: Value) -> Response {
+        let names: Vec<String> =
+            self.0.into_iter().filter_map(|(name, value)| value.map(|_| name)).collect();
+        if !names.is_empty() {
+            body["ignored"] = names.into();
+        }
+        (status, Json(body)).into_response()
+    }
+}
+
 /// The number or the name of a namespace.
 #[derive(Deserialize)]
 #[serde(untagged)]
@@ -87,6 +106,8 @@ impl From<NamespaceKey> for String {
 #[derive(Deserialize)]
 pub struct NewNamespace {
     name: String,
+    #[serde(flatten)]
+    ignored: Ignored,
 }
 
 /// `POST /ns`.
@@ -96,11 +117,11 @@ pub async fn create_namespace<T: TopicsApi>(
     call: Extension<Call>,
     body: Body,
 ) -> Answer {
-    let NewNamespace { name } = read(&app, body).await?;
+    let NewNamespace { name, ignored } = read(&app, body).await?;
     let request = pb::CreateNamespaceRequest { name, shards: 1 };
     let pb::Namespace { id, name, .. } =
         app.queue()?.create_namespace(request, &client(auth, call)).await?;
-    Ok(Json(json!({ "id": id, "name": name })).into_response())
+    Ok(ignored.answer(StatusCode::OK, json!({ "id": id, "name": name })))
 }
 
 /// `GET /ns`.
@@ -109,7 +130,7 @@ pub async fn namespaces<T: TopicsApi>(
     auth: Auth,
     call: Extension<Call>,
 ) -> Answer {
-    let all = app.queue()?.namespaces(&client(auth, call)).into_iter().take(LISTED_MAX);
+    let all = app.queue()?.namespaces(&client(auth, call))?.into_iter().take(LISTED_MAX);
     let all = all.map(|known| json!({ "namespace": known.id, "name": known.name }));
     Ok(Json(json!({ "namespaces": all.collect::<Vec<_>>() })).into_response())
 }
@@ -119,12 +140,13 @@ pub async fn namespaces<T: TopicsApi>(
 pub struct Enqueue {
     namespace: NamespaceKey,
     topic: String,
-    #[serde(default)]
-    priority: i32,
+    priority: Option<i32>,
     payload: Option<Text>,
     metadata: Option<Text>,
     deliver_after_seconds: Option<f64>,
     ttl_seconds: Option<f64>,
+    #[serde(flatten)]
+    ignored: Ignored,
 }
 
 /// A time in milliseconds; 0 if there is none.
@@ -146,7 +168,7 @@ pub async fn enqueue<T: TopicsApi>(
     let bytes = |text: Option<Text>| text.map(|text| text.0.0).unwrap_or_default();
     let message = pb::QueueMessage {
         queue: asked.topic,
-        priority: asked.priority,
+        priority: asked.priority.unwrap_or_default(),
         payload: bytes(asked.payload),
         metadata: bytes(asked.metadata),
         delay_ms: millis(asked.deliver_after_seconds)?,
@@ -156,7 +178,7 @@ pub async fn enqueue<T: TopicsApi>(
     let request = pb::EnqueueRequest { namespace: asked.namespace.into(), messages: vec![message] };
     let enqueued = app.queue()?.enqueue(request, &mut client(auth, call)).await?;
     let id = enqueued.messages.into_iter().next().map(|message| message.id);
-    Ok((StatusCode::CREATED, Json(json!({ "status": "created", "msgId": id }))).into_response())
+    Ok(asked.ignored.answer(StatusCode::CREATED, json!({ "status": "created", "msgId": id })))
 }
 
 #[derive(Deserialize)]
@@ -167,6 +189,8 @@ pub struct Dequeue {
     limit: Option<u32>,
     timeout_seconds: Option<f64>,
     lease_seconds: Option<f64>,
+    #[serde(flatten)]
+    ignored: Ignored,
 }
 
 #[derive(Serialize)]
@@ -177,6 +201,7 @@ struct Delivered {
     priority: i32,
     payload: Text,
     metadata: Text,
+    attempt: u32,
 }
 
 /// `POST /message/dequeue`.
@@ -205,17 +230,21 @@ pub async fn dequeue<T: TopicsApi>(
             priority: message.priority,
             payload: Text(Payload(message.payload)),
             metadata: Text(Payload(message.metadata)),
+            attempt: delivered.attempt,
         })
     });
     let messages: Vec<Delivered> = messages.collect();
     let status = if messages.is_empty() { StatusCode::NOT_FOUND } else { StatusCode::OK };
-    Ok((status, Json(json!({ "messages": messages }))).into_response())
+    Ok(asked.ignored.answer(status, json!({ "messages": messages })))
 }
 
 #[derive(Deserialize)]
 pub struct Ack {
     id: String,
     ack: bool,
+    attempt: Option<u32>,
+    #[serde(flatten)]
+    ignored: Ignored,
 }
 
 /// `POST /message/ack`.
@@ -226,13 +255,26 @@ pub async fn ack<T: TopicsApi>(
     body: Body,
 ) -> Answer {
     let asked: Vec<Ack> = read(&app, body).await?;
-    let messages = asked.into_iter().map(|Ack { id, ack }| {
-        let verdict = if ack { Verdict::Done(true) } else { Verdict::ReturnAfterMs(0) };
-        pb::SettledMessage { id, attempt: 0, verdict: Some(verdict), produce: None }
-    });
-    let request = pb::SettleRequest { messages: messages.collect() };
-    app.queue()?.settle(request, &mut client(auth, call)).await?;
-    Ok(Json(json!({ "status": "ok" })).into_response())
+    let (mut messages, mut ids, mut all_ignored) = (Vec::new(), Vec::new(), Ignored::default());
+    for Ack { id, ack, attempt, ignored } in asked {
+        let verdict = Some(if ack { Verdict::Done(true) } else { Verdict::ReturnAfterMs(0) });
+        let attempt = attempt.unwrap_or_default();
+        ids.push(id.clone());
+        messages.push(pb::SettledMessage { id, attempt, verdict, produce: None });
+        let ignored = ignored.0.into_iter();
+        all_ignored.0.extend(
+            ignored.filter(|(name, value)| value.is_some() && !ECHOED.contains(&name.as_str())),
+        );
+    }
+    let request = pb::SettleRequest { messages };
+    let settled = app.queue()?.settle(request, &mut client(auth, call)).await?.settled;
+    let without_effect = ids.into_iter().zip(settled).filter(|(_, settled)| !settled);
+    let without_effect: Vec<String> = without_effect.map(|(id, _)| id).collect();
+    let mut answer = json!({ "status": "ok" });
+    if !without_effect.is_empty() {
+        answer["withoutEffect"] = without_effect.into();
+    }
+    Ok(all_ignored.answer(StatusCode::OK, answer))
 }
 
 impl<T> App<T> {
