@@ -61,13 +61,18 @@ impl About {
             let cluster = self.cluster.connect(None).await?;
             question(&cluster).await.map_err(failed)
         };
-        tokio::time::timeout(ANSWER_MAX, asked).await.unwrap_or_else(|_| {
-            let error = format!("no answer within {} s", ANSWER_MAX.as_secs());
-            Err(Failure::new(Class::Temporary, error)
-                .cause("it is not known whether the request was carried out")
-                .advice("`duramen cluster health` lists the problems"))
-        })
+        in_time(asked).await
     }
+}
+
+/// Limits the wait for an answer.
+async fn in_time<T>(asked: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    tokio::time::timeout(ANSWER_MAX, asked).await.unwrap_or_else(|_| {
+        let error = format!("no answer within {} s", ANSWER_MAX.as_secs());
+        Err(Failure::new(Class::Temporary, error)
+            .cause("it is not known whether the request was carried out")
+            .advice("`duramen cluster health` lists the problems"))
+    })
 }
 
 /// Converts an error. The advice differs from that of the commands that move records.

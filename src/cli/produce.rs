@@ -5,6 +5,8 @@ mod ledger;
 mod lines;
 mod send;
 
+pub(super) use lines::LineSplitter;
+
 use super::path::path_text;
 use super::progress::Progress;
 use super::traced::Traced;

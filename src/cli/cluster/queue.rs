@@ -1,28 +1,30 @@
 //! `duramen queue`: the work queue from a shell.
 
+mod lines;
 mod namespace;
 mod status;
 
 pub use status::explained;
 
-use super::{About, Class, Consent, Failure, block_on};
+use super::{About, Class, Consent, Failure, block_on, failed, in_time};
 use crate::cli::duration::duration;
-use crate::wire::client::{ClientError, Queue};
+use crate::cli::shape::json_line;
+use crate::cli::stdout;
+use crate::model::escape;
+use crate::wire::client::{ClientError, ClusterClient, Queue};
 use crate::wire::pb::duramen::v1 as pb;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use pb::settled_message::Verdict;
 use serde::Serialize;
-use std::io::BufRead;
+use std::io::Write;
 use std::time::Duration;
 
 /// How long to look for a node that answers.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The longest wait of one request; a longer one is made of several.
 const WAIT_AT_ONCE: Duration = Duration::from_secs(10);
-/// Lines that are sent at a time.
-const LINES_AT_ONCE: usize = 1_000;
-/// Bytes that are sent at a time, but for a longer line.
-const BYTES_AT_ONCE: usize = 1 << 20;
 
 /// Arguments of `duramen queue`.
 #[derive(Debug, Args)]
@@ -136,6 +138,9 @@ struct Nack {
     /// Deliver them again only after this time.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "0s")]
     delay: Duration,
+    /// The attempt that dequeue printed: a message that was delivered again since is left to its new worker.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    attempt: Option<u32>,
     #[command(flatten)]
     about: About,
 }
@@ -188,6 +193,9 @@ struct Printed {
     attempt: u32,
     priority: i32,
     payload: String,
+    /// The exact bytes, if they are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_base64: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -201,14 +209,14 @@ pub fn run(args: QueueArgs) -> Result<(), Failure> {
         Act::Namespace(args) => namespace::run(args),
         Act::Enqueue(enqueue) => self::enqueue(enqueue),
         Act::Dequeue(dequeue) => self::dequeue(dequeue),
-        Act::Ack(Ack { ids, about }) => settle(&about, ids, Verdict::Done(true)),
-        Act::Nack(Nack { ids, delay, about }) => {
-            settle(&about, ids, Verdict::ReturnAfterMs(millis(delay)))
+        Act::Ack(Ack { ids, about }) => settle(&about, ids, 0, Verdict::Done(true)),
+        Act::Nack(Nack { ids, delay, attempt, about }) => {
+            settle(&about, ids, attempt.unwrap_or_default(), Verdict::ReturnAfterMs(millis(delay)))
         }
         Act::Peek(Peek { queue: Place { namespace, queue }, limit, about }) => {
             let request = pb::PeekQueueRequest { namespace, queue, limit };
             let peeked = ask(&about, async |queue| queue.peek_queue(request.clone()).await)?;
-            print(&about, peeked.messages)
+            print(&about, &peeked.messages).map(drop)
         }
         Act::Stats(Stats { namespace, about }) => {
             let request = pb::DescribeQueuesRequest { namespace };
@@ -243,10 +251,15 @@ fn ask<T>(
     about: &About,
     question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> Result<T, Failure> {
-    let asked = about.asked_of_cluster(async |cluster| {
-        cluster.ask_any(PATIENCE, async |client| question(&mut client.queue()).await).await
-    });
-    block_on(asked).map_err(|failure| {
+    block_on(in_time(async { ask_cluster(&about.cluster.connect(None).await?, question).await }))
+}
+
+async fn ask_cluster<T>(
+    cluster: &ClusterClient,
+    question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
+) -> Result<T, Failure> {
+    let asked = cluster.ask_any(PATIENCE, async |client| question(&mut client.queue()).await);
+    in_time(async { asked.await.map_err(failed) }).await.map_err(|failure| {
         let cause = failure.cause.as_deref().unwrap_or_default();
         let is_unknown = cause.contains("no such namespace");
         if is_unknown {
@@ -263,48 +276,27 @@ fn counted(about: &About, messages: u64, done: &str) -> Result<(), Failure> {
 
 fn enqueue(args: Enqueue) -> Result<(), Failure> {
     let Place { namespace, queue } = args.to;
-    let message = |payload: Vec<u8>| pb::QueueMessage {
-        queue: queue.clone(),
+    let message = pb::QueueMessage {
+        queue,
         priority: args.priority,
-        payload: payload.into(),
         delay_ms: args.delay.map_or(0, millis),
         lifetime_ms: args.ttl.map_or(0, millis),
         attempts_max: args.attempts.into(),
-        unique_key: args.unique.clone(),
-        fairness_key: args.fairness.clone(),
+        unique_key: args.unique,
+        fairness_key: args.fairness,
         ..pb::QueueMessage::default()
     };
-    let send = |messages: Vec<pb::QueueMessage>| {
-        let request = pb::EnqueueRequest { namespace: namespace.clone(), messages };
-        ask(&args.about, async |queue| queue.enqueue(request.clone()).await)
-    };
-    if let Some(text) = &args.text {
-        let done = send(vec![message(text.as_bytes().to_vec())])?;
-        return args.about.shape.print(&done, |done| {
-            let ids = done.messages.iter().map(|message| match message.existed {
-                true => format!("{} (it was there already)\n", message.id),
-                false => format!("{}\n", message.id),
-            });
-            ids.collect()
+    let Some(text) = args.text else { return lines::enqueue(&args.about, namespace, message) };
+    let messages = vec![pb::QueueMessage { payload: text.into(), ..message }];
+    let request = pb::EnqueueRequest { namespace, messages };
+    let done = ask(&args.about, async |queue| queue.enqueue(request.clone()).await)?;
+    args.about.shape.print(&done, |done| {
+        let ids = done.messages.iter().map(|message| match message.existed {
+            true => format!("{} (it was there already)\n", message.id),
+            false => format!("{}\n", message.id),
         });
-    }
-    let (mut count, mut lines) = (0, std::io::stdin().lock().split(b'\n'));
-    loop {
-        let (mut messages, mut bytes) = (Vec::new(), 0);
-        while messages.len() < LINES_AT_ONCE && bytes < BYTES_AT_ONCE {
-            let Some(line) = lines.next() else { break };
-            let mut line =
-                line.map_err(|error| Failure::io("cannot read standard input", &error))?;
-            line.pop_if(|last| *last == b'\r');
-            bytes += line.len();
-            messages.push(message(line));
-        }
-        if messages.is_empty() {
-            return counted(&args.about, count, "enqueued");
-        }
-        let done = send(messages)?;
-        count += done.messages.iter().filter(|message| !message.existed).count() as u64;
-    }
+        ids.collect()
+    })
 }
 
 fn dequeue(args: Dequeue) -> Result<(), Failure> {
@@ -321,43 +313,57 @@ fn dequeue(args: Dequeue) -> Result<(), Failure> {
             break answer.messages;
         }
     };
-    let ids: Vec<String> = messages.iter().map(|message| message.id.clone()).collect();
-    print(&about, messages)?;
-    if ids.is_empty() {
+    if messages.is_empty() {
         return Err(Failure::new(Class::Temporary, "no message is ready")
             .advice("give --wait; `duramen queue stats NAMESPACE` shows what there is"));
     }
-    if ack { settle_quietly(&about, ids, Verdict::Done(true)).map(drop) } else { Ok(()) }
-}
-
-/// Prints each message on a line.
-fn print(about: &About, messages: Vec<pb::DeliveredMessage>) -> Result<(), Failure> {
-    for pb::DeliveredMessage { id, attempt, message, .. } in messages {
-        let message = message.unwrap_or_default();
-        let payload = String::from_utf8_lossy(&message.payload).into_owned();
-        let message = Printed { id, attempt, priority: message.priority, payload };
-        about.shape.print(&message, |message| format!("{} {}\n", message.id, message.payload))?;
-    }
-    Ok(())
-}
-
-fn settle_quietly(about: &About, ids: Vec<String>, verdict: Verdict) -> Result<Vec<bool>, Failure> {
-    let messages = ids.into_iter();
-    let messages = messages.map(|id| pb::SettledMessage {
-        id,
-        attempt: 0,
-        verdict: Some(verdict),
-        produce: None,
+    let printed = print(&about, &messages)?;
+    // Messages that nobody has read go back.
+    let settled = messages.into_iter().enumerate().filter_map(|(number, message)| {
+        let is_printed = number < printed;
+        let verdict = if is_printed { Verdict::Done(true) } else { Verdict::Release(true) };
+        (ack || !is_printed).then(|| settled(message.id, message.attempt, verdict))
     });
-    let request = pb::SettleRequest { messages: messages.collect() };
-    Ok(ask(about, async |queue| queue.settle(request.clone()).await)?.settled)
+    let request = pb::SettleRequest { messages: settled.collect() };
+    if request.messages.is_empty() {
+        return Ok(());
+    }
+    ask(&about, async |queue| queue.settle(request.clone()).await).map(drop)
 }
 
-fn settle(about: &About, ids: Vec<String>, verdict: Verdict) -> Result<(), Failure> {
-    let settled = settle_quietly(about, ids.clone(), verdict)?;
+/// Prints each message on a line. Returns how many were written before the reader of the output went away.
+fn print(about: &About, messages: &[pb::DeliveredMessage]) -> Result<usize, Failure> {
+    let mut output = stdout::buffered()?;
+    for (number, delivered) in messages.iter().enumerate() {
+        let pb::DeliveredMessage { id, attempt, message, .. } = delivered.clone();
+        let pb::QueueMessage { priority, payload, .. } = message.unwrap_or_default();
+        let payload_base64 = str::from_utf8(&payload).is_err().then(|| STANDARD.encode(&payload));
+        let payload = String::from_utf8_lossy(&payload).into_owned();
+        let line = match payload_base64 {
+            _ if about.shape.is_json() => {
+                json_line(&Printed { id, attempt, priority, payload, payload_base64 })
+            }
+            Some(encoded) => format!("{id} {{\"base64\":\"{encoded}\"}}\n"),
+            None => format!("{id} {}\n", escape::lines(&payload)),
+        };
+        if !stdout::settle(output.write_all(line.as_bytes()).and_then(|()| output.flush()))? {
+            return Ok(number);
+        }
+    }
+    Ok(messages.len())
+}
+
+fn settled(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMessage {
+    pb::SettledMessage { id, attempt, verdict: Some(verdict), produce: None }
+}
+
+fn settle(about: &About, ids: Vec<String>, attempt: u32, verdict: Verdict) -> Result<(), Failure> {
+    let messages = ids.iter().map(|id| settled(id.clone(), attempt, verdict)).collect();
+    let request = pb::SettleRequest { messages };
+    let settled = ask(about, async |queue| queue.settle(request.clone()).await)?.settled;
     let without_effect = ids.iter().zip(&settled).filter(|(_, settled)| !**settled);
     for (id, _) in without_effect {
-        eprintln!("note: {id} is no leased message any more");
+        eprintln!("note: no effect on {id}: it is done, or its lease has ended");
     }
     let count = settled.iter().filter(|settled| **settled).count() as u64;
     counted(about, count, "settled")
