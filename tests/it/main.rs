@@ -31,6 +31,7 @@ mod partitions;
 mod plugins;
 mod producers;
 mod queue;
+mod queue_answers;
 mod queue_faults;
 mod queue_shards;
 mod queue_workers;
