@@ -2,7 +2,7 @@
 //! or `[::]`. It is taken from the machine's routes; nothing is sent to find out.
 
 use super::membership::told_rpc;
-use crate::frontends::kafka::KAFKA_LABEL;
+use crate::frontends::kafka::{self, KAFKA_ADVERTISED_LABEL, KAFKA_LABEL};
 use crate::ops::settings::{HostPort, Settings};
 use slog::{Logger, info, warn};
 use std::borrow::Cow;
@@ -42,7 +42,9 @@ pub(super) fn settled(
     let mut settled = settled.into_owned();
     if let Some(listens) = kafka_addr {
         let kafka = kafka_address(&settled, listens, &Machine);
-        if is_loopback(&kafka) && !is_loopback(&told_rpc(&settled, rpc_addr)) {
+        if settled.kafka.advertised_addr.is_some() && kafka::is_loopback(&kafka) {
+            settled.node.labels.0.insert(KAFKA_ADVERTISED_LABEL.into(), "true".into());
+        } else if is_loopback(&kafka) && !is_loopback(&told_rpc(&settled, rpc_addr)) {
             info!(logger, "Kafka's clients on other machines cannot reach this node";
                 "kafka" => &kafka, "advice" => "set kafka.addr to an address that they reach");
         }

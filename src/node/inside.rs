@@ -13,7 +13,7 @@ use crate::actors::explain::{
 use crate::api::observe::{Explainer, LogLevelControl};
 use crate::cluster::{INTERNAL, NodeState};
 use crate::frontends::cluster::progress;
-use crate::frontends::kafka::KAFKA_LABEL;
+use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL};
 use crate::model::GroupId;
 use crate::observe::{Complaints, Hub};
 use crate::ops::logger::{LevelSpec, LogControl};
@@ -87,6 +87,7 @@ impl NodeExplainer {
             })
         });
         let own = me.and_then(|me| catalogue.nodes.get(&me));
+        let own = own.filter(|own| !own.labels.contains_key(KAFKA_ADVERTISED_LABEL));
         let kafka = own.and_then(|own| {
             let address = own.labels.get(KAFKA_LABEL)?;
             (is_loopback(address) && !is_loopback(&own.rpc_addr)).then(|| address.clone())

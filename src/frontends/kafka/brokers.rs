@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 
 /// The label with which nodes announce where they serve Kafka's clients.
 pub const KAFKA_LABEL: &str = "kafka";
+/// Set if that is a loopback address which an operator has advertised, as for a container's published port.
+pub const KAFKA_ADVERTISED_LABEL: &str = "kafka_advertised";
 const RACK_LABEL: &str = "rack";
 
 /// A node that serves Kafka's clients.
@@ -38,6 +40,7 @@ impl<T: TopicsApi> Session<T> {
             let label = |name| Some(catalogue.nodes.get(&node.id)?.labels.get(name)?.clone());
             let address = match Some(node.id) == me {
                 true => Some(self.own_address()),
+                false if label(KAFKA_ADVERTISED_LABEL).is_some() => label(KAFKA_LABEL),
                 false => label(KAFKA_LABEL).filter(|address| self.reaches(address, &node)),
             };
             let (host, port) = split(&address?)?;
@@ -51,7 +54,7 @@ impl<T: TopicsApi> Session<T> {
         advertised.as_ref().map_or_else(|| self.local.to_string(), ToString::to_string)
     }
 
-    /// Whether another node's address leads there. A loopback address does so only on that node's machine.
+    /// Whether the address on which another node listens leads there. A loopback address does so only on that node's machine.
     fn reaches(&self, address: &str, node: &NodeAt) -> bool {
         !is_loopback(address) || self.is_here() && is_loopback(&node.rpc_addr)
     }
@@ -63,7 +66,8 @@ fn split(address: &str) -> Option<(String, i32)> {
     Some((host.to_owned(), port.parse::<u16>().ok()?.into()))
 }
 
-fn is_loopback(address: &str) -> bool {
+/// Whether an address names the machine of whoever uses it.
+pub fn is_loopback(address: &str) -> bool {
     let parsed = address.parse::<SocketAddr>();
     parsed.map_or(address.starts_with("localhost:"), |address| address.ip().is_loopback())
 }

@@ -36,7 +36,7 @@ mod table;
 mod topics;
 mod versions;
 
-pub use brokers::KAFKA_LABEL;
+pub use brokers::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, is_loopback};
 pub use configs::TopicDefaults;
 pub use serve::KafkaFrontend;
 pub use session::KafkaLimits;
