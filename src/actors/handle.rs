@@ -3,6 +3,7 @@
 
 mod check;
 mod decode;
+mod rules;
 
 pub(super) use check::invalid;
 
@@ -16,6 +17,7 @@ use crate::api::partition::{
     ProduceError, ReadError,
 };
 use crate::api::readers::Reader;
+use crate::cluster::RecordRules;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
 use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
 use crate::model::{
@@ -29,7 +31,7 @@ use check::{check_batches, check_records, check_request};
 use decode::decode;
 use slog::{Logger, warn};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -59,6 +61,9 @@ struct Inner {
     logger: Logger,
     instruments: Instruments,
     plugins: OnceLock<Arc<PluginQueue>>,
+    /// Set only if the topic has any.
+    rules: OnceLock<RecordRules>,
+    expires_by_age: AtomicBool,
 }
 
 /// The latest refusals for load, and how many of them were not logged yet.
@@ -97,6 +102,8 @@ impl PartitionHandle {
                 logger,
                 instruments,
                 plugins: OnceLock::new(),
+                rules: OnceLock::new(),
+                expires_by_age: AtomicBool::new(false),
             }),
             None,
         )
@@ -178,6 +185,7 @@ impl PartitionHandle {
                 Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER })
             });
         }
+        let body = self.by_rules(body)?;
         let permit = self.admit(bytes)?;
         let (answer, pending) = PendingAck::channel();
         self.tell(Propose { body, bytes, answer, permit })?;
@@ -196,8 +204,8 @@ impl PartitionHandle {
                 check_request(&self.0.limits, all.len_bytes()).map(|()| all.len_bytes())
             }
         };
-        match bytes.and_then(|bytes| Ok((bytes, self.admit(bytes)?))) {
-            Ok((bytes, permit)) => self.tell(Propose { body, bytes, answer, permit }),
+        match bytes.and_then(|bytes| Ok((self.by_rules(body)?, bytes, self.admit(bytes)?))) {
+            Ok((body, bytes, permit)) => self.tell(Propose { body, bytes, answer, permit }),
             Err(error) => {
                 answer.send(Err(error.clone()));
                 Err(error)
@@ -300,6 +308,7 @@ impl PartitionHandle {
             in_flight_max: raft.admission().messages_max,
             overload: overload.lock().unwrap_or_else(PoisonError::into_inner).streak,
             plugins: self.0.plugins.get().and_then(|plugins| plugins.chain.trouble()),
+            future_timestamp: self.future_timestamp(),
             in_flight_bytes: raft.in_flight_bytes(),
             in_flight_bytes_max: raft.admission().bytes_max,
         }
@@ -476,6 +485,10 @@ impl PartitionApi for PartitionHandle {
 
     fn is_follower(&self) -> bool {
         self.0.published.is_follower()
+    }
+
+    fn sets_timestamps(&self) -> bool {
+        self.0.rules.get().is_some_and(|rules| rules.is_append_time)
     }
 
     fn leads(&self) -> Option<Term> {

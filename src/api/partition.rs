@@ -97,6 +97,11 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         false
     }
 
+    /// Whether records get the time of their append, in place of their producer's.
+    fn sets_timestamps(&self) -> bool {
+        false
+    }
+
     /// The term in which this replica leads; `None` while it does not. Cheap.
     fn leads(&self) -> Option<Term>;
 
@@ -403,7 +408,20 @@ pub enum SequenceFault {
     Forgotten,
 }
 
+/// How the message for a rejected timestamp begins. A variant of its own would break programs that match all of them.
+const INVALID_TIMESTAMP: &str = "a record's timestamp is out of range: ";
+
 impl ProduceError {
+    /// A record's timestamp is outside the limits of its topic.
+    pub(crate) fn invalid_timestamp(why: &str) -> Self {
+        Self::Invalid { message: format!("{INVALID_TIMESTAMP}{why}") }
+    }
+
+    /// Whether this is such an error.
+    pub(crate) fn is_invalid_timestamp(&self) -> bool {
+        matches!(self, Self::Invalid { message } if message.starts_with(INVALID_TIMESTAMP))
+    }
+
     /// True when nothing of the request was or will be stored.
     #[must_use]
     pub fn is_definite(&self) -> bool {

@@ -203,7 +203,7 @@ impl Catalogue {
         let topic = Topic {
             id,
             replication_factor,
-            settings: settings.clone(),
+            settings: TopicSettings::default().changed(settings, self.protocol),
             partitions: Vec::new(),
             resized: None,
         };
@@ -235,13 +235,7 @@ impl Catalogue {
         check::settings(settings, true, self.protocol)?;
         let mut topic = topic.clone();
         topic.replication_factor = replication_factor.unwrap_or(topic.replication_factor);
-        for (key, value) in &settings.0 {
-            if value.is_empty() {
-                topic.settings.0.remove(key);
-            } else {
-                topic.settings.0.insert(key.clone(), value.clone());
-            }
-        }
+        topic.settings = topic.settings.changed(settings, self.protocol);
         if wanted > has {
             self.check_room(wanted - has)?;
             let placed = self.place(&topic, wanted - has, absent)?;

@@ -107,7 +107,7 @@ impl Topic {
     }
 }
 
-/// Settings of a topic by key, as in section `log` of a node's configuration.
+/// Settings of a topic by key, as in section `log` of a node's configuration, and those that only topics have.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TopicSettings(pub BTreeMap<String, String>);

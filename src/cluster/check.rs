@@ -4,6 +4,7 @@
 use super::catalogue::{INTERNAL, INTERNAL_SINCE, TopicSettings};
 use super::command::{NodeSelf, Rejection, RejectionKind};
 use super::record::{PROTOCOL, PROTOCOL_MIN};
+use super::topic_settings::{CLEANUP, CLEANUP_SINCE, WITH_EFFECT, kind_of};
 use crate::model::Durability;
 use std::time::Duration;
 
@@ -17,19 +18,29 @@ pub const REPLICAS_MAX: usize = 16;
 pub const NODES_MAX: usize = 10_000;
 const LABELS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 255;
+const REPLICA_LIST_BYTES_MAX: usize = 4096;
 
 /// The type of a topic's setting.
 #[derive(Clone, Copy)]
-enum Kind {
+pub(super) enum Kind {
     Size,
     Age,
     Durability,
     Service,
     Plugins,
-    RejectOrSkip,
+    OneOf(&'static [&'static str]),
+    Integer,
+    /// An integer that is not negative.
+    Count,
+    Ratio,
+    /// A version of Kafka.
+    Version,
+    /// Kafka's list of pairs of partition and broker.
+    Replicas,
 }
 
-/// The settings that a topic may have, each with the first protocol that accepts it.
+/// The settings of section `log` that a topic may have, each with the first protocol that accepts it. The others are
+/// in [`super::topic_settings`].
 ///
 /// Rejected commands stay in the controller's log and are checked again at every start. If a newer version
 /// accepted one of them, later topics would get other numbers. A new setting therefore needs the next protocol.
@@ -42,7 +53,7 @@ const SETTINGS: [(&str, Kind, u32); 9] = [
     (INTERNAL, Kind::Service, INTERNAL_SINCE),
     ("plugins", Kind::Plugins, 6),
     ("plugin_deadline", Kind::Age, 6),
-    ("plugin_unavailable", Kind::RejectOrSkip, 6),
+    ("plugin_unavailable", Kind::OneOf(&["reject", "skip"]), 6),
 ];
 
 /// How a topic says that its retention has no limit: with the largest values that a node accepts.
@@ -139,6 +150,9 @@ pub fn protocol(node: &NodeSelf, cluster: u32) -> Result<(), Rejection> {
 }
 
 /// Checks a replication factor.
+///
+/// # Errors
+/// It is 0, or too large.
 pub fn replication(factor: u32) -> Result<(), Rejection> {
     if (1..=REPLICATION_MAX).contains(&factor) {
         return Ok(());
@@ -148,7 +162,7 @@ pub fn replication(factor: u32) -> Result<(), Rejection> {
     )))
 }
 
-/// The settings that users may give a topic. Each has the name of a node's setting in section `log`.
+/// The settings of a node's section `log` that users may give a topic.
 pub fn topic_setting_names() -> Vec<&'static str> {
     SETTINGS.iter().map(|(name, ..)| *name).filter(|name| *name != INTERNAL).collect()
 }
@@ -172,20 +186,26 @@ impl TopicSettings {
 
 /// Checks the settings of a topic in a cluster that speaks
 /// `protocol`. With `may_remove` an empty value removes a key.
+///
+/// # Errors
+/// The first setting that is not known, not valid, or too new.
 pub fn settings(
     settings: &TopicSettings,
     may_remove: bool,
     protocol: u32,
 ) -> Result<(), Rejection> {
     for (key, value) in &settings.0 {
-        let Some((key, kind, since)) = SETTINGS.iter().find(|(known, ..)| known == key) else {
-            let known = topic_setting_names().join(", ");
+        let of_log = SETTINGS.iter().find(|(known, ..)| known == key);
+        let of_log = of_log.map(|(_, kind, since)| (*kind, *since));
+        let Some((kind, since)) = of_log.or_else(|| Some((kind_of(key)?, CLEANUP_SINCE))) else {
+            let known =
+                [topic_setting_names(), vec![CLEANUP], WITH_EFFECT.into()].concat().join(", ");
             let shown: String = key.chars().filter(|c| !c.is_control()).take(40).collect();
             return Err(Rejection::invalid(format!(
                 "a topic has no setting {shown:?}; there are {known}"
             )));
         };
-        if protocol < *since {
+        if protocol < since {
             return Err(Rejection::invalid(format!(
                 "the setting {key} needs protocol {since}, and the cluster speaks {protocol}: upgrade \
                  all nodes, then type `duramen cluster finish-upgrade`"
@@ -194,27 +214,46 @@ pub fn settings(
         if value.is_empty() && may_remove {
             continue;
         }
-        let (is_sound, expected) = match kind {
-            Kind::Size => (quantity(value, &SIZE_UNITS).is_some(), "a size, as 64MiB"),
-            Kind::Age => (quantity(value, &AGE_UNITS).is_some(), "a time, as 7d or 12h"),
-            Kind::Durability => {
-                let levels = [Durability::Fsync, Durability::Interval, Durability::Os];
-                (levels.iter().any(|level| level.name() == value), "fsync, interval or os")
-            }
-            Kind::Service => (is_name(value), "the name of a service"),
-            Kind::Plugins => {
-                let are_names = value.split(',').all(|name| is_name(name.trim()));
-                (is_text(value) && are_names, "names of plugins, as schema,redact")
-            }
-            Kind::RejectOrSkip => (matches!(&**value, "reject" | "skip"), "reject or skip"),
-        };
-        if !is_sound {
+        if let Some(expected) = expected_instead(kind, value) {
             return Err(Rejection::invalid(format!(
                 "the value of {key} is not valid: give {expected}"
             )));
         }
     }
     Ok(())
+}
+
+/// What a value of this kind looks like, if `value` is none.
+fn expected_instead(kind: Kind, value: &str) -> Option<String> {
+    let integer = value.parse::<i64>().ok().filter(|_| is_text(value));
+    let (is_sound, expected) = match kind {
+        Kind::Size => (quantity(value, &SIZE_UNITS).is_some(), "a size, as 64MiB"),
+        Kind::Age => (quantity(value, &AGE_UNITS).is_some(), "a time, as 7d or 12h"),
+        Kind::Durability => {
+            let levels = [Durability::Fsync, Durability::Interval, Durability::Os];
+            (levels.iter().any(|level| level.name() == value), "fsync, interval or os")
+        }
+        Kind::Service => (is_name(value), "the name of a service"),
+        Kind::Plugins => {
+            let are_names = value.split(',').all(|name| is_name(name.trim()));
+            (is_text(value) && are_names, "names of plugins, as schema,redact")
+        }
+        Kind::OneOf(choices) => return (!choices.contains(&value)).then(|| choices.join(" or ")),
+        Kind::Integer => (integer.is_some(), "a whole number"),
+        Kind::Count => (integer.is_some() && !value.starts_with('-'), "a whole number from 0"),
+        Kind::Ratio => {
+            let is_ratio = value.parse::<f64>().is_ok_and(|ratio| (0.0..=1.0).contains(&ratio));
+            (is_text(value) && is_ratio, "a number from 0 to 1")
+        }
+        Kind::Version => (is_name(value), "a version, as 3.0-IV1"),
+        Kind::Replicas => {
+            let is_list =
+                value.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b':' | b',' | b'*'));
+            let fits = (1..=REPLICA_LIST_BYTES_MAX).contains(&value.len());
+            (is_list && fits, "*, or up to 4096 bytes of PARTITION:BROKER with commas between")
+        }
+    };
+    (!is_sound).then(|| expected.into())
 }
 
 /// Reads a number, with or without a decimal point, and a unit. `None` also for

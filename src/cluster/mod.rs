@@ -10,18 +10,26 @@ mod placement;
 mod record;
 mod replay;
 mod shards;
+mod topic_settings;
 
 pub use access::{Access, AccessChange, NOT_HELD, OnBehalf};
 pub use catalogue::{
     Catalogue, GroupMembers, Hosted, INTERNAL, INTERNAL_SINCE, Node, NodeState, Placement, Replica,
     ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,
 };
-pub use check::{UNLIMITED, is_storable, topic_setting_names};
+pub use check::{
+    UNLIMITED, is_storable, replication as check_replication, settings as check_settings,
+    topic_setting_names,
+};
 pub use command::{Command, GroupNews, NodeSelf, Outcome, Rejection, RejectionKind};
 pub use placement::{Sight, controller_group, lost_without, next_step, plan};
 pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
 pub use replay::{Folded, Replay, ReplayError};
 pub use shards::{SHARDS_SINCE, Shards};
+pub use topic_settings::{
+    CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
+    has_no_effect, is_topic_only, kafka_settings, renamed,
+};
 
 #[cfg(test)]
 mod tests;

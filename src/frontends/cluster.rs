@@ -7,7 +7,7 @@ use crate::api::presence::{Connections, PresenceBoard, Seen};
 use crate::api::topics::CATALOGUE_RETRY_AFTER;
 use crate::api::topics::LocalReplicas;
 use crate::cluster::{
-    Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic, controller_group,
+    Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic, controller_group, renamed,
 };
 use crate::model::{GroupId, NodeId, TopicName};
 use crate::wire::pb::duramen::v1 as pb;
@@ -133,7 +133,10 @@ impl ClusterView {
             id: topic.id.0,
             replication_factor: topic.replication_factor,
             settings: Some(pb::TopicSettings {
-                values: topic.settings.0.clone().into_iter().collect(),
+                // Kafka's second names only serve to give its clients their own numbers back.
+                values: (topic.settings.0.clone().into_iter())
+                    .filter(|(key, _)| renamed(key).is_none())
+                    .collect(),
             }),
             partitions: partitions.collect(),
         }

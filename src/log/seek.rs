@@ -10,6 +10,7 @@ use super::stable;
 use super::time_index::TimeIndex;
 use super::view::LogView;
 use crate::model::{Offset, Timestamp};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
@@ -43,6 +44,20 @@ impl LogView {
             }
         }
         Ok(until)
+    }
+
+    /// The first segment that ends after `from` and has a record newer than `at`: its offsets, and its newest
+    /// timestamp. Looks only at time indexes in memory; retention loads that of the segment at which it stops.
+    pub(crate) fn first_segment_after(
+        &self,
+        at: Timestamp,
+        from: Offset,
+    ) -> Option<(Range<Offset>, Timestamp)> {
+        let segments = self.segments.load();
+        segments.iter().find_map(|segment| {
+            let (newest, end) = (segment.times()?.newest()?, segment.extent().next);
+            (newest > at && end > from).then_some((segment.base..end, newest))
+        })
     }
 
     /// Checks each batch's newest timestamp, and decodes only the batches that qualify.

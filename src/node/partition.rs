@@ -200,6 +200,7 @@ impl Partition {
             partition_logger,
             instruments.clone(),
         );
+        handle.enforce(wanted.settings.record_rules(), log_settings.retention_age.is_some());
         plugins::guard(&handle, &supervisor, context, wanted, &log_settings, limits)?;
         Ok(Self { path, handle, log, plan, metrics })
     }

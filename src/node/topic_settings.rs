@@ -2,7 +2,9 @@
 //! that declaration: once before a client's values are proposed, and again when a replica starts.
 
 use super::partition::log_options;
-use crate::cluster::{INTERNAL, TopicSettings, UNLIMITED, is_storable, topic_setting_names};
+use crate::cluster::{
+    INTERNAL, TopicSettings, UNLIMITED, is_storable, is_topic_only, renamed, topic_setting_names,
+};
 use crate::ops::settings::fields::{self, Field};
 use crate::ops::settings::{LogSettings, Settings};
 use slog::{Logger, warn};
@@ -21,6 +23,9 @@ fn declaration(name: &str) -> Option<&'static Field> {
 /// # Errors
 /// The value is not of the setting's type or not within its limits; the text says which values are.
 pub(super) fn to_store(name: &str, value: &str) -> Result<String, String> {
+    if let Some(ours) = renamed(name) {
+        return Err(format!("{name} is Kafka's name: set {ours}, with a unit"));
+    }
     let Some(field) = declaration(name).filter(|_| !value.is_empty()) else {
         return Ok(value.into());
     };
@@ -47,11 +52,16 @@ pub(super) fn overridden(own: &Settings, topic: &TopicSettings, logger: &Logger)
         return own.log.clone();
     }
     let mut settings = own.clone();
-    for (name, value) in topic.0.iter().filter(|(name, _)| *name != INTERNAL) {
+    for (name, value) in
+        topic.0.iter().filter(|(name, _)| *name != INTERNAL && !is_topic_only(name))
+    {
         if !declaration(name).is_some_and(|field| (field.set)(&mut settings, value)) {
             warn!(logger, "this node cannot read a setting of the topic and uses its own value";
                 "key" => name, "bytes" => value.len());
         }
+    }
+    if !topic.has_retention() {
+        (settings.log.retention_age, settings.log.retention_bytes) = (None, None);
     }
     settings.log
 }

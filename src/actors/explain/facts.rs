@@ -4,10 +4,11 @@ use crate::api::control::Joining;
 use crate::api::partition::PartitionStatus;
 use crate::api::presence::Duplicate;
 use crate::api::readers::ReaderStatus;
-use crate::model::{NodeId, Timestamp};
+use crate::model::{NodeId, Offset, Timestamp};
 use crate::observe::{Complaint, Reading, Wait};
 use crate::supervision::{Load, TreeStatus};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 /// All that is known at a moment.
@@ -133,6 +134,8 @@ pub struct PartitionFacts {
     pub overload: Option<OverloadFacts>,
     /// What happens to records, and why, if a plugin of the topic has failed lately.
     pub plugins: Option<String>,
+    /// The offsets of a segment that cannot expire, and its timestamp in the future.
+    pub future_timestamp: Option<(Range<Offset>, Timestamp)>,
 }
 
 /// A series of requests that were refused for load, shortly one after another.

@@ -6,6 +6,7 @@
 mod cluster;
 mod facts;
 mod group;
+mod retention;
 mod rules;
 #[cfg(test)]
 mod tests;

@@ -135,6 +135,7 @@ fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
     if found.iter().all(|other| other.reason != Reason::NoMajority) {
         found.extend(spare_replicas(known, facts));
     }
+    found.extend(super::retention::held_back(known));
     if found.is_empty() {
         let mut working = working(known, facts);
         if let Some(lag) = known.status.lag() {

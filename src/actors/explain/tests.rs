@@ -80,6 +80,7 @@ fn calm() -> Facts {
             in_flight_bytes_max: 1 << 20,
             overload: None,
             plugins: None,
+            future_timestamp: None,
         }],
         joining: None,
         cluster: ClusterFacts::default(),

@@ -77,7 +77,7 @@ pub(in crate::actors) fn invalid(error: BatchError) -> ProduceError {
 }
 
 /// The most that a record can take in a batch: its bytes and the widest framing of each part.
-fn encoded_bytes_max(record: &Record) -> usize {
+pub(super) fn encoded_bytes_max(record: &Record) -> usize {
     const FRAMING: usize = 48;
     const PART: usize = 10;
     let part = |payload: &Option<crate::model::Payload>| payload.as_deref().map_or(0, <[u8]>::len);

@@ -1,11 +1,12 @@
 //! `duramen cluster`: the state of a cluster, once or whenever it changes.
 
-use super::topic::as_table as topics_table;
+use super::topic::{as_table as topics_table, compact_note};
 use super::{About, Class, Failure, align, block_on, node_name, stdout};
 use crate::cli::shape::json_line;
 use crate::model::escape::one_line;
 use crate::wire::pb::duramen::v1::{
-    ClusterStatus, ClusterStatusRequest, FinishUpgradeRequest, ListTopicsResponse, NodeStatus,
+    ClusterStatus, ClusterStatusRequest, FinishUpgradeRequest, ListTopicsRequest,
+    ListTopicsResponse, NodeStatus,
 };
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
@@ -69,9 +70,14 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
         Act::FinishUpgrade(Status { about }) => {
             let request = FinishUpgradeRequest {};
             let done = about.ask(async |admin| admin.finish_upgrade(request).await)?;
-            about
-                .shape
-                .print(&done, |done| format!("the cluster now uses protocol {}\n", done.protocol))
+            about.shape.print(&done, |done| {
+                format!("the cluster now uses protocol {}\n", done.protocol)
+            })?;
+            if about.shape.is_json() {
+                return Ok(());
+            }
+            let listed = about.ask(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
+            stdout::write_text(&listed.topics.iter().filter_map(compact_note).collect::<String>())
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `duramen topic`: creates, lists, describes, alters and deletes topics, and transfers leadership.
 
 use super::{About, Class, Consent, Failure, align, dash, node_name, stdout};
+use crate::cluster::{self, has_no_effect};
 use crate::wire::pb::duramen::v1::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, DescribeTopicRequest,
     ListTopicsRequest, ListTopicsResponse, PartitionPlacement, TopicDescription, TopicSettings,
@@ -225,15 +226,33 @@ pub(super) fn as_text(topic: &TopicDescription) -> String {
         if partitions == 1 { "" } else { "s" },
         topic.replication_factor
     );
-    let settings = topic.settings.iter().flat_map(|settings| &settings.values);
-    let mut settings: Vec<_> = settings.collect();
-    settings.sort();
-    for (key, value) in settings {
-        writeln!(text, "  {key} = {value}").expect("a string accepts any text");
+    let settings = settings_of(topic);
+    for (key, value) in &settings.0 {
+        let is_idle =
+            has_no_effect(key) || key.starts_with("retention_") && !settings.has_retention();
+        let note = if is_idle { " (no effect)" } else { "" };
+        writeln!(text, "  {key} = {value}{note}").expect("a string accepts any text");
     }
+    text += &compact_note(topic).unwrap_or_default();
     let mut rows = vec![["PARTITION", "LEADER", "TERM", "REPLICAS"].map(String::from).to_vec()];
     rows.extend(topic.partitions.iter().map(row));
     format!("{text}\n{}", align(&rows))
+}
+
+fn settings_of(topic: &TopicDescription) -> cluster::TopicSettings {
+    let values = topic.settings.iter().flat_map(|settings| settings.values.clone());
+    cluster::TopicSettings(values.collect())
+}
+
+/// A line about a topic of which it is not known whether it was meant to be compacted.
+pub(super) fn compact_note(topic: &TopicDescription) -> Option<String> {
+    let name = &topic.name;
+    settings_of(topic).only_reports_compact().then(|| {
+        format!(
+            "{name} keeps all records, and Kafka's clients see it as compact; if that is meant: \
+             duramen topic alter {name} --set cleanup=compact\n"
+        )
+    })
 }
 
 /// Replicas that are not plain members are shown with their state.

@@ -1,12 +1,13 @@
 //! Requests that create, delete and enlarge topics. Any node accepts them.
 
-use super::configs;
+use super::configs::{Edit, TopicConfigs};
 use super::errors::{Code, OK, of_control, of_denied};
 use super::session::Session;
 use crate::access::Action;
 use crate::api::control::ControlError;
 use crate::api::topics::TopicsApi;
-use crate::cluster::{Command, TopicSettings};
+use crate::cluster::{Command, TopicSettings, check_replication};
+use crate::frontends::cluster::wait_until;
 use crate::model::{Proof, TopicName};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -60,15 +61,19 @@ impl<T: TopicsApi> Session<T> {
         TopicName::new(topic).map_err(|error| (Code::InvalidTopicException, error.to_string()))
     }
 
+    /// Waits a moment for a node that has just started. What it knows until then may be of any age.
+    pub async fn until_current(&self) -> Result<(), Refusal> {
+        let control = &self.app.control;
+        if wait_until(|| control.is_current() && control.catalogue().is_founded()).await {
+            return Ok(());
+        }
+        let message = "this node does not know all topics yet: ask again, or ask another node";
+        Err((Code::NotController, message.into()))
+    }
+
     async fn create_one(&self, asked: &CreatableTopic, is_trial: bool) -> Result<(), Refusal> {
         let name = self.may_change(Action::Create, &asked.name)?;
-        let mut settings = TopicSettings::default();
-        for config in &asked.configs {
-            let (value, defaults) = (config.value.as_deref(), &self.app.limits.defaults);
-            let set = configs::set(&mut settings, &config.name, value, defaults);
-            set.map_err(|message| (Code::InvalidConfig, message))?;
-        }
-        settings.0.retain(|_, value| !value.is_empty());
+        self.until_current().await?;
         // Where the client names brokers, only their number counts: replicas are placed here.
         let first = asked.assignments.first().map(|first| first.broker_ids.len() as u32);
         let partitions = match (u32::try_from(asked.num_partitions), first) {
@@ -81,9 +86,17 @@ impl<T: TopicsApi> Session<T> {
         if partitions == 0 {
             return Err((Code::InvalidPartitions, "a topic has at least one partition".into()));
         }
+        let wrong_replicas = match first {
+            Some(_) if asked.replication_factor < 0 => Code::InvalidReplicaAssignment,
+            _ => Code::InvalidReplicationFactor,
+        };
+        check_replication(replicas).map_err(|no| (wrong_replicas, no.message))?;
         if self.app.topics.topic(&asked.name).is_some() {
             return Err((Code::TopicAlreadyExists, format!("the topic {name} exists already")));
         }
+        let settings = self.settings_of_new(asked, replicas)?;
+        let room = self.app.control.catalogue().check_room(partitions);
+        room.map_err(|error| refused(&error.into()))?;
         if is_trial {
             return Ok(());
         }
@@ -91,6 +104,22 @@ impl<T: TopicsApi> Session<T> {
         created.map_err(|error| refused(&error))?;
         self.until_usable(&asked.name).await;
         Ok(())
+    }
+
+    fn settings_of_new(
+        &self,
+        asked: &CreatableTopic,
+        replicas: u32,
+    ) -> Result<TopicSettings, Refusal> {
+        let catalogue = self.app.control.catalogue();
+        let new = TopicConfigs {
+            stored: &TopicSettings::default(),
+            replicas: replicas as usize,
+            defaults: &self.app.limits.defaults,
+            protocol: catalogue.protocol,
+        };
+        let edits = asked.configs.iter().map(|c| (&*c.name, Edit::Set(c.value.as_deref())));
+        new.create(&edits.collect::<Vec<_>>())
     }
 
     fn configs_of_new(&self, topic: &str) -> Vec<CreatableTopicConfigs> {
@@ -124,6 +153,7 @@ impl<T: TopicsApi> Session<T> {
 
     async fn enlarge(&self, asked: &CreatePartitionsTopic, is_trial: bool) -> Result<(), Refusal> {
         let name = self.may_change(Action::Alter, &asked.name)?;
+        self.until_current().await?;
         let unknown = (Code::UnknownTopicOrPartition, format!("there is no topic {name}"));
         let has = self.app.topics.topic(&asked.name).ok_or(unknown)?.partitions.len() as u32;
         let more = u32::try_from(asked.count).ok().and_then(|count| count.checked_sub(has));

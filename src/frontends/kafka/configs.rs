@@ -1,9 +1,25 @@
-//! Kafka's names for the settings of a topic, and ours. A setting that has no counterpart here is accepted if Kafka has
-//! it, so that programs that set it can create their topics; `docs/kafka.md` lists what each of them does.
+//! A topic's settings as Kafka's clients see and change them. They read back what they set, and the order of their
+//! changes does not matter. `docs/kafka.md` lists what each setting does.
 
-use crate::cluster::{TopicSettings, UNLIMITED};
+mod numbers;
+#[cfg(test)]
+mod tests;
+
+use super::admin::Refusal;
+use super::errors::Code;
+use crate::cluster::{
+    CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
+    TopicSettings, UNLIMITED, check_settings, is_topic_only, kafka_settings, renamed,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+const CLEANUP_POLICY: &str = "cleanup.policy";
+const COMPACT: &str = "compact";
+const DELETE: &str = "delete";
+const DURABILITY: &str = "durability";
+/// The size of [`UNLIMITED`] in another unit. With it, a topic without limits does not look compacted, in any version.
+const UNLIMITED_BYTES: (&str, &str) = ("retention_bytes", "1073741824GiB");
 
 /// What holds for topics that do not set it.
 #[derive(Debug, Clone, Default)]
@@ -29,7 +45,7 @@ pub struct Config {
     pub value: String,
     /// Set for this topic.
     pub is_own: bool,
-    /// Cannot be changed for a topic.
+    /// Cannot be changed by a client.
     pub is_fixed: bool,
 }
 
@@ -40,171 +56,186 @@ impl Config {
     }
 }
 
-const CLEANUP_POLICY: &str = "cleanup.policy";
-const COMPACT: &str = "compact";
-/// Units, the largest first, and how many milliseconds or bytes each has.
-type Units = [(&'static str, u64); 5];
-/// Kafka's names, ours, and the units that ours may have.
-const MAPPED: [(&str, &str, &Units); 4] = [
-    ("retention.ms", "retention_age", &AGES),
-    ("retention.bytes", "retention_bytes", &SIZES),
-    ("segment.ms", "segment_age_max", &AGES),
-    ("segment.bytes", "segment_bytes_max", &SIZES),
-];
-const AGES: Units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
-const SIZES: Units =
-    [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
-/// Settings of Kafka that have no effect here.
-const WITHOUT_EFFECT: [&str; 26] = [
-    "compression.type",
-    "compression.gzip.level",
-    "compression.lz4.level",
-    "compression.zstd.level",
-    "delete.retention.ms",
-    "file.delete.delay.ms",
-    "flush.messages",
-    "flush.ms",
-    "follower.replication.throttled.replicas",
-    "index.interval.bytes",
-    "leader.replication.throttled.replicas",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.downconversion.enable",
-    "message.format.version",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.difference.max.ms",
-    "message.timestamp.type",
-    "min.cleanable.dirty.ratio",
-    "min.compaction.lag.ms",
-    "min.insync.replicas",
-    "preallocate",
-    "segment.index.bytes",
-    "segment.jitter.ms",
-    "unclean.leader.election.enable",
-];
+/// A change of one setting.
+#[derive(Debug, Clone, Copy)]
+pub enum Edit<'v> {
+    /// Gives it a value; `None` returns it to its default.
+    Set(Option<&'v str>),
+    /// Adds items to a list.
+    Append(&'v str),
+    /// Removes items from a list.
+    Subtract(&'v str),
+}
 
-/// Changes ours for one of Kafka's. Without a value it goes back to the default, for which ours is empty.
-///
-/// # Errors
-/// There is no such setting, or the value is none; the text says which would be.
-pub fn set(
-    settings: &mut TopicSettings,
-    name: &str,
-    value: Option<&str>,
-    defaults: &TopicDefaults,
-) -> Result<(), String> {
-    let settings = &mut settings.0;
-    if let Some((_, ours, units)) = MAPPED.iter().find(|(theirs, ..)| *theirs == name) {
-        let value = value.map(|value| {
-            let number: i64 = value.trim().parse().map_err(|_| format!("{name} is a number"))?;
-            Ok::<_, String>(match u64::try_from(number) {
-                Ok(number) if name == "segment.bytes" => {
-                    quantity(number.max(defaults.segment_bytes_min()), units)
-                }
-                Ok(number) => quantity(number, units),
-                Err(_) => {
-                    let unlimited = UNLIMITED.iter().find(|(of, _)| of == ours);
-                    unlimited.map_or_else(String::new, |(_, value)| (*value).to_owned())
-                }
-            })
+/// Changes, each with the name of its setting.
+pub type Edits<'v> = [(&'v str, Edit<'v>)];
+/// Values by Kafka's names.
+type Values = BTreeMap<&'static str, String>;
+
+/// The settings of one topic, and what their meaning depends on.
+#[derive(Debug, Clone, Copy)]
+pub struct TopicConfigs<'t> {
+    /// As the catalogue has them.
+    pub stored: &'t TopicSettings,
+    /// The replicas of one of its partitions.
+    pub replicas: usize,
+    pub defaults: &'t TopicDefaults,
+    /// The cluster's protocol.
+    pub protocol: u32,
+}
+
+impl TopicConfigs<'_> {
+    /// All settings.
+    pub fn describe(&self) -> Vec<Config> {
+        let own = self.own();
+        let configs = names().filter_map(|name| {
+            let value = own.get(name).cloned().or_else(|| self.default_of(name))?;
+            Some(Config { name, value, is_own: own.contains_key(name), is_fixed: false })
         });
-        settings.insert((*ours).to_owned(), value.transpose()?.unwrap_or_default());
-        return Ok(());
+        configs.collect()
     }
-    match (name, value) {
-        // A topic that keeps everything also keeps the last record of each key.
-        (CLEANUP_POLICY, Some(policy)) if policy.contains(COMPACT) => {
-            settings.extend(UNLIMITED.map(|(key, value)| (key.to_owned(), value.to_owned())));
-        }
-        (CLEANUP_POLICY, None | Some("delete")) if is_compacted(settings) => {
-            settings.extend(UNLIMITED.map(|(key, _)| (key.to_owned(), String::new())));
-        }
-        (CLEANUP_POLICY, None | Some("delete")) => {}
-        ("durability", value) => {
-            settings.insert(name.to_owned(), value.unwrap_or_default().to_owned());
-        }
-        (name, _) if WITHOUT_EFFECT.contains(&name) => {}
-        _ => {
-            let mapped = MAPPED.map(|(name, ..)| name).join(", ");
-            return Err(format!(
-                "a topic has no setting {name:?} with this value; there are {mapped}, {CLEANUP_POLICY} \
-                 (delete or compact) and durability"
-            ));
-        }
+
+    /// The settings to store for a new topic. While an upgrade is not finished, values that cannot be stored are left
+    /// out if the topic behaves the same without them: applications create their topics when they start.
+    pub fn create(&self, edits: &Edits<'_>) -> Result<TopicSettings, Refusal> {
+        self.store(&self.edit(Values::new(), edits)?)
     }
-    Ok(())
-}
 
-/// Returns the settings that Kafka's clients see to their defaults. Others, such as plugins, stay.
-pub fn reset(settings: &mut TopicSettings) {
-    for ours in MAPPED.map(|(_, ours, _)| ours).into_iter().chain(["durability"]) {
-        settings.0.entry(ours.to_owned()).and_modify(String::clear);
+    /// The changes for the catalogue. With `is_whole`, settings that are not named return to their defaults; those that
+    /// Kafka's clients do not see, such as plugins, stay.
+    pub fn alter(&self, edits: &Edits<'_>, is_whole: bool) -> Result<TopicSettings, Refusal> {
+        let wanted = self.edit(if is_whole { Values::new() } else { self.own() }, edits)?;
+        let after = self.store(&wanted)?;
+        let is_named = |name: &str| edits.iter().any(|(named, _)| *named == name);
+        let shown = TopicConfigs { stored: &after, ..*self }.describe();
+        let is_shown = |name: &str, value: &str| {
+            shown.iter().any(|config| config.name == name && config.value == value)
+        };
+        let lost = wanted.iter().find(|(name, value)| is_named(name) && !is_shown(name, value));
+        if let Some((name, value)) = lost {
+            return Err(self.needs_upgrade(&format!("{name}={value}")));
+        }
+        let before = &self.stored.0;
+        let removed = before.keys().filter(|key| !after.0.contains_key(*key));
+        let mut changes: BTreeMap<_, _> = removed.map(|key| (key.clone(), String::new())).collect();
+        // A named setting is sent even if it seems unchanged, because this node's catalogue may be behind.
+        let is_sent = |key: &str| edits.iter().any(|(name, _)| key_of(name) == key);
+        let set = after.0.into_iter();
+        changes.extend(set.filter(|(key, value)| before.get(key) != Some(value) || is_sent(key)));
+        Ok(TopicSettings(changes))
     }
-}
 
-fn is_compacted(settings: &BTreeMap<String, String>) -> bool {
-    UNLIMITED.iter().all(|(key, value)| settings.get(*key).is_some_and(|own| own == value))
-}
+    /// What is set for this topic.
+    fn own(&self) -> Values {
+        let value_of = |name: &'static str| match name {
+            CLEANUP_POLICY if self.stored.only_reports_compact() => Some(COMPACT.to_owned()),
+            CLEANUP_POLICY => Some(self.stored.0.get(CLEANUP)?.replace(CLEANUP_NONE, "")),
+            _ if renamed(name).is_some() => numbers::read(self.stored, name, self.defaults),
+            _ => self.stored.0.get(name).cloned(),
+        };
+        names().filter_map(|name| Some((name, value_of(name)?))).collect()
+    }
 
-/// All settings of a topic whose partitions have so many replicas.
-pub fn describe(topic: &TopicSettings, replicas: usize, defaults: &TopicDefaults) -> Vec<Config> {
-    let settings = &topic.0;
-    let millis = |age: Option<Duration>| age.map(|age| age.as_millis() as u64);
-    let inherited = [
-        millis(defaults.retention_age),
-        defaults.retention_bytes,
-        millis(defaults.segment_age),
-        Some(defaults.segment_bytes),
-    ];
-    let mapped = MAPPED.iter().zip(inherited).map(|((name, ours, _), inherited)| {
-        let own = settings.get(*ours);
-        let is_unlimited = own.is_some_and(|own| UNLIMITED.contains(&(ours, own)));
-        let value = topic.bytes(ours).or(millis(topic.duration(ours)));
-        let value = value.or(inherited).filter(|_| !is_unlimited);
-        let value = value.map_or_else(|| "-1".to_owned(), |value| value.to_string());
-        Config { name, value, is_own: own.is_some(), is_fixed: false }
-    });
-    let is_kept = is_compacted(settings);
-    let durability = settings.get("durability");
-    let fixed = |name, value: String| Config { name, value, is_own: false, is_fixed: true };
-    mapped
-        .chain([
-            Config {
-                name: CLEANUP_POLICY,
-                value: if is_kept { COMPACT } else { "delete" }.into(),
-                is_own: is_kept,
-                is_fixed: false,
-            },
-            Config {
-                name: "durability",
-                value: durability.unwrap_or(&defaults.durability).clone(),
-                is_own: durability.is_some(),
-                is_fixed: false,
-            },
-            fixed("compression.type", "producer".into()),
-            fixed("max.message.bytes", defaults.batch_bytes_max.to_string()),
-            fixed("message.timestamp.type", "CreateTime".into()),
+    fn default_of(&self, name: &str) -> Option<String> {
+        match name {
+            CLEANUP_POLICY => Some(DELETE.into()),
+            DURABILITY => Some(self.defaults.durability.clone()),
+            MESSAGE_BYTES_MAX => Some(self.defaults.batch_bytes_max.to_string()),
             // A record is stored once a majority has it. Kafka's tools compare this with the replicas that are there.
-            fixed("min.insync.replicas", (replicas / 2 + 1).to_string()),
-        ])
-        .collect()
-}
-
-impl TopicDefaults {
-    /// A segment must hold the largest batch, and a little more.
-    fn segment_bytes_min(&self) -> u64 {
-        self.batch_bytes_max + (64 << 10)
+            "min.insync.replicas" => Some((self.replicas / 2 + 1).to_string()),
+            _ if renamed(name).is_some() => Some(numbers::inherited(name, self.defaults)),
+            _ => kafka_settings().find(|(known, _)| *known == name)?.1.map(String::from),
+        }
     }
-}
 
-/// A number with the largest unit that keeps it whole and small enough for the catalogue; rounded up if none does.
-fn quantity(number: u64, units: &Units) -> String {
-    let fits = |unit: u64| number.div_ceil(unit) <= u64::from(u32::MAX);
-    let whole = units.iter().find(|(_, unit)| number.is_multiple_of(*unit) && fits(*unit));
-    let (name, unit) =
-        whole.or_else(|| units.iter().rev().find(|(_, unit)| fits(*unit))).unwrap_or(&units[0]);
-    format!("{}{name}", number.div_ceil(*unit).min(u64::from(u32::MAX)))
+    fn edit(&self, mut values: Values, edits: &Edits<'_>) -> Result<Values, Refusal> {
+        for (name, edit) in edits {
+            let Some(name) = names().find(|known| known == name) else {
+                let name: String = name.chars().take(80).collect();
+                return Err(invalid(format!(
+                    "a topic has no setting {name:?}; there are those of Kafka 4.3, such as \
+                     retention.ms and {CLEANUP_POLICY}, and {DURABILITY}"
+                )));
+            };
+            let is_list = name == CLEANUP_POLICY || name.ends_with(".throttled.replicas");
+            let now = values.remove(name).or_else(|| self.default_of(name)).unwrap_or_default();
+            let value = match *edit {
+                Edit::Set(None) => continue,
+                Edit::Set(Some(value)) if is_list => list(value, ""),
+                Edit::Set(Some(value)) => scalar(value),
+                Edit::Append(more) if is_list => list(&format!("{now},{more}"), ""),
+                Edit::Subtract(less) if is_list => list(&now, less),
+                _ => return Err(invalid(format!("{name} is not a list: set its value"))),
+            };
+            if name == CLEANUP_POLICY {
+                if !items(&value).all(|policy| [COMPACT, DELETE].contains(&policy)) {
+                    return Err(invalid(format!("{name} is {DELETE}, {COMPACT} or both")));
+                }
+            } else if value.is_empty() && (is_list || name == DURABILITY) {
+                continue;
+            } else {
+                let one = TopicSettings([(name.into(), value.clone())].into());
+                check_settings(&one, false, CLEANUP_SINCE).map_err(|no| invalid(no.message))?;
+            }
+            values.insert(name, value);
+        }
+        Ok(values)
+    }
+
+    /// The stored settings with which clients read `wanted`. A value that they read already is left as it is stored.
+    fn store(&self, wanted: &Values) -> Result<TopicSettings, Refusal> {
+        let (own, mut after) = (self.own(), self.stored.clone());
+        for name in names().filter(|name| own.get(name) != wanted.get(name)) {
+            after.0.retain(|key, _| key != name && key != key_of(name));
+            let Some(value) = wanted.get(name) else { continue };
+            if renamed(name).is_some() {
+                numbers::write(&mut after, name, value, self.defaults);
+            } else {
+                let value = if value.is_empty() { CLEANUP_NONE } else { value };
+                after.0.insert(key_of(name).into(), value.into());
+            }
+        }
+        let policy = wanted.get(CLEANUP_POLICY);
+        if policy.is_some() && !after.looks_compacted() {
+            after.0.entry(CLEANUP.into()).or_insert_with(|| CLEANUP_KEEP.into());
+        }
+        let keeps_all = policy.is_some_and(|policy| !policy.contains(DELETE));
+        if self.protocol < CLEANUP_SINCE {
+            self.for_old_nodes(&mut after, keeps_all)?;
+        }
+        if !keeps_all && after.looks_compacted() {
+            after.0.insert(UNLIMITED_BYTES.0.into(), UNLIMITED_BYTES.1.into());
+        }
+        let checked = check_settings(&after, false, self.protocol);
+        checked.map_err(|no| (Code::PolicyViolation, no.message))?;
+        Ok(after)
+    }
+
+    /// Leaves only settings that nodes of older versions know, with the same effect.
+    fn for_old_nodes(&self, settings: &mut TopicSettings, keeps_all: bool) -> Result<(), Refusal> {
+        let rules = settings.record_rules();
+        let bytes_max = rules.bytes_max.filter(|max| *max < self.defaults.batch_bytes_max);
+        if bytes_max.is_some() {
+            return Err(self.needs_upgrade(MESSAGE_BYTES_MAX));
+        }
+        if (RecordRules { bytes_max, ..rules }) != RecordRules::default() {
+            return Err(self.needs_upgrade("message.timestamp.*"));
+        }
+        settings.0.retain(|key, _| !is_topic_only(key));
+        if keeps_all {
+            settings.0.extend(UNLIMITED.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        }
+        Ok(())
+    }
+
+    fn needs_upgrade(&self, what: &str) -> Refusal {
+        let message = format!(
+            "{what} needs protocol {CLEANUP_SINCE} for this topic, and the cluster speaks {}: \
+             upgrade all nodes, then type `duramen cluster finish-upgrade`",
+            self.protocol
+        );
+        (Code::PolicyViolation, message)
+    }
 }
 
 /// What Kafka's tools ask of a whole node.
@@ -217,83 +248,35 @@ pub fn of_node(defaults: &TopicDefaults, creates_topics: bool) -> Vec<Config> {
     ]
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The names of all settings that Kafka's clients see.
+fn names() -> impl Iterator<Item = &'static str> {
+    let renamed = RENAMED.into_iter().map(|(name, _)| name);
+    renamed.chain([CLEANUP_POLICY, DURABILITY]).chain(kafka_settings().map(|(name, _)| name))
+}
 
-    fn defaults() -> TopicDefaults {
-        let (segment_bytes, batch_bytes_max) = (256 << 20, 16 << 20);
-        TopicDefaults { segment_bytes, batch_bytes_max, ..TopicDefaults::default() }
-    }
+/// The catalogue's key for a setting.
+fn key_of(name: &str) -> &str {
+    if name == CLEANUP_POLICY { CLEANUP } else { renamed(name).unwrap_or(name) }
+}
 
-    fn stored(name: &str, value: &str) -> BTreeMap<String, String> {
-        let mut settings = TopicSettings::default();
-        set(&mut settings, name, Some(value), &defaults()).unwrap();
-        settings.0
-    }
+fn invalid(message: String) -> Refusal {
+    (Code::InvalidConfig, message)
+}
 
-    fn shown(settings: BTreeMap<String, String>, name: &str) -> (String, bool) {
-        let all = describe(&TopicSettings(settings), 3, &defaults());
-        let found = all.into_iter().find(|config| config.name == name).unwrap();
-        (found.value, found.is_own)
-    }
+/// A single value as Kafka shows it.
+fn scalar(value: &str) -> String {
+    let value = value.trim();
+    let flag = ["true", "false"].into_iter().find(|flag| flag.eq_ignore_ascii_case(value));
+    let number = value.parse::<i64>();
+    number.map_or_else(|_| flag.unwrap_or(value).into(), |number| number.to_string())
+}
 
-    #[test]
-    fn a_reset_keeps_the_settings_that_clients_do_not_see() {
-        let all = [("durability", "os"), ("plugins", "schema"), ("retention_age", "1d")];
-        let mut settings = TopicSettings(all.map(|(key, value)| (key.into(), value.into())).into());
-        reset(&mut settings);
-        assert_eq!(settings.0.into_values().collect::<Vec<_>>(), ["", "schema", ""]);
-    }
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
 
-    #[test]
-    fn what_a_client_sets_it_reads_back() {
-        for (name, value, ours) in [
-            ("retention.ms", "604800000", "7d"),
-            ("retention.ms", "1500", "1500ms"),
-            ("retention.ms", "7776000000", "90d"),
-            ("retention.ms", "-1", "36500d"),
-            ("retention.bytes", "1073741824", "1GiB"),
-            ("retention.bytes", "5000000000", "4882813KiB"),
-            ("retention.bytes", "-1", "1048576TiB"),
-            ("segment.bytes", "1073741824", "1GiB"),
-        ] {
-            let settings = stored(name, value);
-            assert_eq!(settings.values().next().unwrap(), ours, "{name}={value}");
-            if value != "5000000000" {
-                assert_eq!(shown(settings, name), (value.into(), true));
-            }
-        }
-        assert_eq!(stored("segment.bytes", "1024")["segment_bytes_max"], "16448KiB");
-        assert_eq!(shown(BTreeMap::new(), "retention.ms"), ("-1".into(), false));
-        assert_eq!(shown(BTreeMap::new(), "segment.bytes"), ("268435456".into(), false));
-        assert_eq!(shown(BTreeMap::new(), "min.insync.replicas"), ("2".into(), false));
-    }
-
-    #[test]
-    fn a_value_in_any_unit_of_the_catalogue_is_shown_as_its_number() {
-        let own = |name: &str, value: &str| BTreeMap::from([(name.into(), value.into())]);
-        assert_eq!(shown(own("retention_bytes", "10GB"), "retention.bytes").0, "10000000000");
-        assert_eq!(shown(own("retention_age", "1.5h"), "retention.ms").0, "5400000");
-    }
-
-    #[test]
-    fn a_compacted_topic_keeps_everything_and_says_that_it_is_compacted() {
-        let settings = stored(CLEANUP_POLICY, "compact");
-        assert_eq!(shown(settings.clone(), "retention.ms").0, "-1");
-        assert_eq!(shown(settings.clone(), CLEANUP_POLICY), ("compact".into(), true));
-        let mut settings = TopicSettings(settings);
-        set(&mut settings, CLEANUP_POLICY, Some("delete"), &defaults()).unwrap();
-        assert!(settings.0.values().all(String::is_empty), "{settings:?}");
-        assert_eq!(shown(BTreeMap::new(), CLEANUP_POLICY), ("delete".into(), false));
-    }
-
-    #[test]
-    fn settings_without_a_counterpart_are_taken_and_unknown_ones_are_not() {
-        assert!(stored("min.insync.replicas", "2").is_empty());
-        let mut settings = TopicSettings::default();
-        let refused = set(&mut settings, "retention.hours", Some("1"), &defaults()).unwrap_err();
-        assert!(refused.contains("retention.ms"), "{refused}");
-        assert!(set(&mut settings, "retention.ms", Some("soon"), &defaults()).is_err());
-    }
+/// The items of `all` that are not in `without`, each once.
+fn list(all: &str, without: &str) -> String {
+    let mut seen: std::collections::BTreeSet<&str> = items(without).collect();
+    items(all).filter(|item| seen.insert(*item)).collect::<Vec<_>>().join(",")
 }

@@ -6,7 +6,7 @@ use super::errors::{Code, of_control, of_denied};
 use super::session::Session;
 use crate::access::{ANYONE, Action, Denied};
 use crate::api::topics::TopicsApi;
-use crate::cluster::{Command, TopicSettings};
+use crate::cluster::Command;
 use crate::model::TopicName;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_configs_response::{
@@ -26,23 +26,30 @@ const NODE: i8 = 4;
 /// Changes of a single setting.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
 /// The endpoints that are asked for: nodes that serve clients.
 const BROKERS: i8 = 1;
 
 impl<T: TopicsApi> Session<T> {
-    /// The settings that a topic has of its own.
-    pub fn settings_of(&self, topic: &str) -> Result<TopicSettings, Refusal> {
+    /// Looks at the settings of a topic.
+    fn with_configs<R>(
+        &self,
+        topic: &str,
+        look: impl FnOnce(TopicConfigs<'_>) -> R,
+    ) -> Result<R, Refusal> {
         let catalogue = self.app.control.catalogue();
-        let found = catalogue.topics.get(topic).map(|topic| topic.settings.clone());
-        found.ok_or_else(|| (Code::UnknownTopicOrPartition, format!("there is no topic {topic:?}")))
+        let unknown = || (Code::UnknownTopicOrPartition, format!("there is no topic {topic:?}"));
+        let stored = &catalogue.topics.get(topic).ok_or_else(unknown)?.settings;
+        let partitions = self.app.topics.topic(topic).map(|topic| topic.partitions);
+        let replicas = partitions.iter().flatten().next().map_or(1, |first| first.replicas.len());
+        let (defaults, protocol) = (&self.app.limits.defaults, catalogue.protocol);
+        Ok(look(TopicConfigs { stored, replicas, defaults, protocol }))
     }
 
     /// All settings of a topic.
     pub fn configs_of(&self, topic: &str) -> Result<Vec<Config>, Refusal> {
-        let settings = self.settings_of(topic)?;
-        let partitions = self.app.topics.topic(topic).map(|topic| topic.partitions);
-        let replicas = partitions.iter().flatten().next().map_or(1, |first| first.replicas.len());
-        Ok(configs::describe(&settings, replicas, &self.app.limits.defaults))
+        self.with_configs(topic, |configs| configs.describe())
     }
 
     fn configs(&self, kind: i8, name: &str) -> Result<Vec<Config>, Refusal> {
@@ -63,12 +70,12 @@ impl<T: TopicsApi> Session<T> {
         }
     }
 
-    /// Changes settings of a topic. Values are `None` where a setting goes back to its default.
-    async fn alter<'c>(
+    /// Changes settings of a topic.
+    async fn alter(
         &self,
         kind: i8,
         name: &str,
-        changes: impl Iterator<Item = (&'c str, Option<&'c str>)>,
+        edits: &Edits<'_>,
         (is_whole, is_trial): (bool, bool),
     ) -> Result<(), Refusal> {
         if kind != TOPIC {
@@ -76,19 +83,11 @@ impl<T: TopicsApi> Session<T> {
             return Err((Code::InvalidRequest, message.into()));
         }
         let topic: TopicName = self.may_change(Action::Alter, name)?;
-        let before = self.settings_of(name)?;
-        let mut settings = before.clone();
-        if is_whole {
-            configs::reset(&mut settings);
-        }
-        for (name, value) in changes {
-            let set = configs::set(&mut settings, name, value, &self.app.limits.defaults);
-            set.map_err(|message| (Code::InvalidConfig, message))?;
-        }
+        self.until_current().await?;
+        let settings = self.with_configs(name, |configs| configs.alter(edits, is_whole))??;
         if is_trial {
             return Ok(());
         }
-        settings.0.retain(|key, value| before.0.get(key) != Some(value));
         let (partitions, replication_factor) = (None, None);
         let command = Command::AlterTopic { name: topic, partitions, replication_factor, settings };
         let changed = self.change(command).await;
@@ -101,8 +100,16 @@ pub async fn describe_configs<T: TopicsApi>(
     session: &mut Session<T>,
     asked: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
+    let current = session.until_current().await;
     let results = asked.resources.into_iter().map(|resource| {
         let found = session.configs(resource.resource_type, &resource.resource_name);
+        let found = found.map_err(|refusal| match (refusal.0, &current) {
+            // Programs that manage topics would take it for a deleted one.
+            (Code::UnknownTopicOrPartition, Err((_, why))) => {
+                (Code::NotLeaderOrFollower, why.clone())
+            }
+            _ => refusal,
+        });
         let (code, message) = code_and_text(&found);
         let wanted = resource.configuration_keys.filter(|keys| !keys.is_empty());
         let is_wanted = |config: &Config| {
@@ -133,14 +140,20 @@ pub async fn incremental_alter_configs<T: TopicsApi>(
     let mut responses = Vec::with_capacity(asked.resources.len());
     for resource in asked.resources {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
-        let is_list = resource.configs.iter().any(|c| ![SET, DELETE].contains(&c.config_operation));
-        let changes = resource.configs.iter().map(|config| {
-            let value = config.value.as_deref().filter(|_| config.config_operation == SET);
-            (&*config.name, value)
+        let edits = resource.configs.iter().map(|config| {
+            let edit = match (config.config_operation, config.value.as_deref()) {
+                (SET, value) => Edit::Set(value),
+                (DELETE, _) => Edit::Set(None),
+                (APPEND, Some(items)) => Edit::Append(items),
+                (SUBTRACT, Some(items)) => Edit::Subtract(items),
+                _ => return None,
+            };
+            Some((&*config.name, edit))
         });
-        let altered = match is_list {
-            true => Err((Code::InvalidConfig, "no setting of a topic is a list".into())),
-            false => session.alter(kind, name, changes, (false, asked.validate_only)).await,
+        let edits: Option<Vec<_>> = edits.collect();
+        let altered = match edits {
+            Some(edits) => session.alter(kind, name, &edits, (false, asked.validate_only)).await,
+            None => Err((Code::InvalidRequest, "an operation is unknown, or has no value".into())),
         };
         let (code, message) = code_and_text(&altered);
         responses.push(
@@ -162,8 +175,9 @@ pub async fn alter_configs<T: TopicsApi>(
     let mut responses = Vec::with_capacity(asked.resources.len());
     for resource in asked.resources {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
-        let changes = resource.configs.iter().map(|c| (&*c.name, c.value.as_deref()));
-        let altered = session.alter(kind, name, changes, (true, asked.validate_only)).await;
+        let edits = resource.configs.iter().map(|c| (&*c.name, Edit::Set(c.value.as_deref())));
+        let edits: Vec<_> = edits.collect();
+        let altered = session.alter(kind, name, &edits, (true, asked.validate_only)).await;
         let (code, message) = code_and_text(&altered);
         responses.push(
             alter_configs_response::AlterConfigsResourceResponse::default()

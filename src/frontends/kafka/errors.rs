@@ -42,6 +42,7 @@ pub fn of_topic(error: &TopicError) -> Code {
 /// Why records were not acknowledged. Clients send them again, unless that could not help.
 pub fn of_produce(error: &ProduceError) -> Code {
     match error {
+        ProduceError::Invalid { .. } if error.is_invalid_timestamp() => Code::InvalidTimestamp,
         ProduceError::Invalid { .. } => Code::InvalidRecord,
         // Clients split the batch.
         ProduceError::TooLarge { .. } => Code::MessageTooLarge,

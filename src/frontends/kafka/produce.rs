@@ -41,6 +41,8 @@ struct Asked {
 struct Part {
     index: i32,
     start: i64,
+    /// Whether the records get the time of their append.
+    sets_timestamps: bool,
     proposed: Result<PendingAck, Refusal>,
     /// Set for an idempotent batch.
     numbered: Option<Unanswered>,
@@ -143,7 +145,7 @@ impl<T: TopicsApi> Session<T> {
         batches: &Bytes,
         until: Instant,
     ) -> Part {
-        let mut start = -1;
+        let (mut start, mut sets_timestamps) = (-1, false);
         // As the request names it: a node that has yet to learn of an id has no name for it.
         let name: &[u8] = match topic {
             Topic::Named(name) => name.as_bytes(),
@@ -152,12 +154,13 @@ impl<T: TopicsApi> Session<T> {
         let numbered = self.pipelines.begin(name, index, batches, Instant::now());
         let may_resume = numbered.as_ref().is_some_and(|batch| batch.may_resume);
         loop {
-            let proposed = self.try_propose(topic, index, batches.clone(), may_resume, &mut start);
+            let facts = (&mut start, &mut sets_timestamps);
+            let proposed = self.try_propose(topic, index, batches.clone(), may_resume, facts);
             match proposed.as_ref().err().and_then(|refusal| refusal.room_after) {
                 Some(pause) if Instant::now() + pause < until && !self.app.drain.has_begun() => {
                     tokio::time::sleep(pause).await;
                 }
-                _ => return Part { index, start, proposed, numbered },
+                _ => return Part { index, start, sets_timestamps, proposed, numbered },
             }
         }
     }
@@ -168,7 +171,7 @@ impl<T: TopicsApi> Session<T> {
         index: i32,
         batches: Bytes,
         may_resume: bool,
-        start: &mut i64,
+        (start, sets_timestamps): (&mut i64, &mut bool),
     ) -> Result<PendingAck, Refusal> {
         let refusal = |code: Code, message: String| Refusal { code, message, room_after: None };
         let name = topic.name().map_err(|code| refusal(code, code.to_string()))?;
@@ -183,6 +186,7 @@ impl<T: TopicsApi> Session<T> {
         match found.map_err(|error| refusal(of_topic(&error), error.to_string()))? {
             Found::Here(here) => {
                 *start = here.start_offset().0 as i64;
+                *sets_timestamps = here.sets_timestamps();
                 match may_resume {
                     true => Ok(here.propose_resumed(batches)?),
                     false => Ok(here.propose_batches(batches)?),
@@ -246,7 +250,7 @@ async fn answer(
     for (topic, parts) in topics {
         topic.write(&mut answer);
         answer.list(Some(parts.len()));
-        for Part { index, start, proposed, numbered } in parts {
+        for Part { index, start, sets_timestamps, proposed, numbered } in parts {
             let stored = stored(proposed, numbered, until).await;
             let (code, message, offset) = match &stored {
                 Ok(ack) => (OK, None, ack.base_offset.0 as i64),
@@ -258,8 +262,8 @@ async fn answer(
             answer.i32(index);
             answer.i16(code);
             answer.i64(offset);
-            // Records keep the times that their producers gave them.
-            answer.i64(-1);
+            let appended = stored.as_ref().ok().filter(|_| sets_timestamps);
+            answer.i64(appended.map_or(-1, |ack| ack.timestamp.0));
             if request.version >= 5 {
                 answer.i64(start);
             }

@@ -95,6 +95,9 @@ impl BatchHeader {
     /// The latest timestamp in the header. Older versions stored batches as clients
     /// sent them, and some clients never set the maximum: then the base counts.
     pub fn newest(&self) -> Timestamp {
+        if self.is_log_append_time() {
+            return self.max_timestamp;
+        }
         self.max_timestamp.max(self.base_timestamp)
     }
 
@@ -108,10 +111,9 @@ impl BatchHeader {
         self.attributes & LOG_APPEND_TIME_BIT != 0
     }
 
-    /// True when a bit is set that clients may not set: control, transactional, delete
-    /// horizon, broker's timestamp, or undefined.
+    /// True when a bit is set that no stored batch has: control, transactional, delete horizon, or undefined.
     pub(super) const fn has_special_attributes(&self) -> bool {
-        self.attributes & !COMPRESSION_BITS != 0
+        self.attributes & !(COMPRESSION_BITS | LOG_APPEND_TIME_BIT) != 0
     }
 
     /// Writes all fields. The CRC also covers the records: [`seal`] sets it afterwards.
@@ -148,6 +150,12 @@ pub fn stamp(prefix: &mut [u8], base: Offset, epoch: u32) {
 pub(super) fn set_max_timestamp(batch: &mut [u8], newest: Timestamp) {
     batch[35..43].copy_from_slice(&newest.0.to_be_bytes());
     seal(batch);
+}
+
+/// Gives all records of a whole batch one timestamp, without touching them.
+pub(super) fn set_append_time(batch: &mut [u8], now: Timestamp) {
+    batch[22] |= LOG_APPEND_TIME_BIT as u8;
+    set_max_timestamp(batch, now);
 }
 
 /// Checks the first batch in `batch` against its own CRC: for bytes read back from disk

@@ -2,7 +2,7 @@
 
 use super::compression::{Plain, too_large};
 use super::cursor::Cursor;
-use super::header::set_max_timestamp;
+use super::header::{set_append_time, set_max_timestamp};
 use super::{
     BatchError, BatchFacts, BatchHeader, BatchLimits, HEADER_BYTES, batches, producers_of, stamp,
     verify_crc,
@@ -46,6 +46,9 @@ pub fn validate(bytes: Bytes, limits: &BatchLimits) -> Result<ValidBatches, Batc
     let (mut at, mut wrong) = (0, Vec::new());
     let mut valid = take_over(bytes, |header, batch| {
         check_whole(header, batch, limits)?;
+        if header.is_log_append_time() {
+            return Err(BatchError::UnsupportedAttributes { attributes: header.attributes });
+        }
         let newest = check_records(header, batch, limits, &mut decompressed_bytes_left)?;
         if newest != header.max_timestamp {
             wrong.push((at..at + batch.len(), newest));
@@ -162,6 +165,19 @@ impl ValidBatches {
         }
         assert_eq!(next, base.plus(u64::from(self.record_count)), "offsets are dense");
         Self { bytes: bytes.freeze(), ..self }
+    }
+
+    /// Gives all records the time of their append, as Kafka's `LogAppendTime` does. Works in place, or on a copy if
+    /// the bytes are shared.
+    pub(crate) fn with_append_time(self, now: Timestamp) -> Self {
+        let mut bytes = BytesMut::from(self.bytes);
+        let mut at = 0;
+        while at < bytes.len() {
+            let header = BatchHeader::parse(&bytes[at..]).expect("the batches were parsed before");
+            set_append_time(&mut bytes[at..at + header.length_bytes], now);
+            at += header.length_bytes;
+        }
+        Self { bytes: bytes.freeze(), max_timestamp: now, ..self }
     }
 
     /// Concatenates the batches of several requests; no copy when there is only one.

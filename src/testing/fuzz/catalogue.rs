@@ -151,6 +151,16 @@ fn founded() -> Catalogue {
     catalogue
 }
 
+fn alterations() -> TopicSettings {
+    let pairs = [
+        ("retention_age", "12h"),
+        ("cleanup", "compact"),
+        ("max.message.bytes", "1000"),
+        ("min.cleanable.dirty.ratio", "0.1"),
+    ];
+    TopicSettings(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into())
+}
+
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let topic = |name: &str| TopicName::new(name).expect("a name");
     let settings =
@@ -178,7 +188,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
                 name: topic("orders"),
                 partitions: Some(5),
                 replication_factor: None,
-                settings: settings("retention_age", "12h"),
+                settings: alterations(),
             },
             Command::Leave { node: NodeId(2) },
             Command::Remove { node: NodeId(2) },

@@ -18,6 +18,7 @@ pub mod kafka;
 mod kafka_admin;
 pub mod kafka_groups;
 mod kafka_producers;
+pub mod kafka_settings;
 pub mod memory;
 mod peer_nodes;
 mod peers;

@@ -1,0 +1,125 @@
+//! Applies a topic's own rules to the records of a request, after its plugins.
+
+use super::PartitionHandle;
+use super::check::{encoded_bytes_max, invalid};
+use crate::actors::raft::Body;
+use crate::api::partition::ProduceError;
+use crate::cluster::RecordRules;
+use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
+use crate::model::{Offset, Record, Timestamp};
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+/// What Kafka's clients write for a record without a timestamp.
+const NO_TIMESTAMP: Timestamp = Timestamp(-1);
+/// A timestamp that is further ahead is reported, if it holds retention back.
+const AHEAD_MS_MAX: i64 = 3_600_000;
+
+impl PartitionHandle {
+    /// Sets the topic's rules for records, and whether records expire by age. Called once, before the first append.
+    pub(crate) fn enforce(&self, rules: RecordRules, expires_by_age: bool) {
+        if rules != RecordRules::default() {
+            self.0.rules.get_or_init(|| rules);
+        }
+        self.0.expires_by_age.store(expires_by_age, Ordering::Relaxed);
+    }
+
+    pub(super) fn by_rules(&self, body: Body) -> Result<Body, ProduceError> {
+        let Some(rules) = self.0.rules.get() else { return Ok(body) };
+        apply(rules, body, self.0.limits, self.0.clock.wall())
+    }
+
+    /// The segment that a timestamp keeps from expiring, if there is one.
+    pub(super) fn future_timestamp(&self) -> Option<(Range<Offset>, Timestamp)> {
+        let view = self.view().ok().filter(|_| self.0.expires_by_age.load(Ordering::Relaxed))?;
+        let ahead = Timestamp(self.0.clock.wall().0.saturating_add(AHEAD_MS_MAX));
+        view.first_segment_after(ahead, self.start_in(&view))
+    }
+}
+
+/// What to store for a request that arrives at `now`.
+fn apply(
+    rules: &RecordRules,
+    body: Body,
+    limits: BatchLimits,
+    now: Timestamp,
+) -> Result<Body, ProduceError> {
+    match body {
+        Body::Records(records) => {
+            check_size(rules, records.iter().map(encoded_bytes_max))?;
+            if rules.is_append_time {
+                let batches = into_batches(records, limits, now).map_err(invalid)?;
+                return Ok(Body::Batches(batches.with_append_time(now)));
+            }
+            records.iter().try_for_each(|record| check_time(rules, record.timestamp, now))?;
+            Ok(Body::Records(records))
+        }
+        Body::Batches(batches) => to_batches(rules, batches, limits, now).map(Body::Batches),
+        Body::Resumed(batches) => to_batches(rules, batches, limits, now).map(Body::Resumed),
+        copied @ Body::Copied(_) => Ok(copied),
+    }
+}
+
+fn to_batches(
+    rules: &RecordRules,
+    batches: ValidBatches,
+    limits: BatchLimits,
+    now: Timestamp,
+) -> Result<ValidBatches, ProduceError> {
+    check_size(rules, batches.batches().map(|(header, _)| header.length_bytes))?;
+    if rules.is_append_time {
+        return Ok(batches.with_append_time(now));
+    }
+    check_time(rules, batches.max_timestamp(), now)?;
+    // No header has the oldest timestamp.
+    if rules.before_ms_max.is_some() {
+        for decoded in batch::records(batches.bytes().clone(), limits) {
+            check_time(rules, decoded.map_err(invalid)?.1.timestamp, now)?;
+        }
+    }
+    Ok(batches)
+}
+
+fn check_size(
+    rules: &RecordRules,
+    mut sizes: impl Iterator<Item = usize>,
+) -> Result<(), ProduceError> {
+    let Some(max) = rules.bytes_max else { return Ok(()) };
+    let Some(bytes) = sizes.find(|bytes| *bytes as u64 > max) else { return Ok(()) };
+    let message = format!(
+        "a batch of {bytes} bytes is too large for this topic, whose max.message.bytes is {max}; \
+         send smaller batches"
+    );
+    Err(ProduceError::TooLarge { message })
+}
+
+fn check_time(rules: &RecordRules, time: Timestamp, now: Timestamp) -> Result<(), ProduceError> {
+    let (side, max) =
+        if time < now { ("before", rules.before_ms_max) } else { ("after", rules.after_ms_max) };
+    match max {
+        Some(max) if time != NO_TIMESTAMP && time.0.abs_diff(now.0) > max => {
+            Err(ProduceError::invalid_timestamp(&format!(
+                "{time} is more than {max} ms {side} the node's time {now} (the topic's \
+                 message.timestamp.{side}.max.ms); give milliseconds since 1970, and check the clocks"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn into_batches(
+    records: Vec<Record>,
+    limits: BatchLimits,
+    timestamp: Timestamp,
+) -> Result<ValidBatches, BatchError> {
+    let (mut builder, mut batches) = (BatchBuilder::new().with_limits(limits), Vec::new());
+    for record in records {
+        let record = Record { timestamp, ..record };
+        if builder.push(&record).is_err() {
+            batches.extend(builder.finish());
+            builder.push(&record)?;
+        }
+    }
+    batches.extend(builder.finish());
+    ValidBatches::join(batches).ok_or(BatchError::Empty)
+}

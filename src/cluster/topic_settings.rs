@@ -1,0 +1,168 @@
+//! The settings that only topics have: `cleanup`, and those that keep Kafka's names. They are stored as clients gave
+//! them, and their effect is derived here.
+
+use super::catalogue::TopicSettings;
+use super::check::{Kind, UNLIMITED};
+
+/// The first protocol with these settings.
+pub const CLEANUP_SINCE: u32 = 7;
+/// How old records are removed: Kafka's `cleanup.policy`.
+pub const CLEANUP: &str = "cleanup";
+/// The value of [`CLEANUP`] for Kafka's empty list of policies.
+pub const CLEANUP_NONE: &str = "none";
+/// The value of [`CLEANUP`] for a topic that [looked compacted](TopicSettings::looks_compacted) when its retention was
+/// changed. It keeps all records, and Kafka's clients still read `compact`.
+pub const CLEANUP_KEEP: &str = "keep";
+pub(super) const CLEANUP_DELETE: &str = "delete";
+pub(super) const CLEANUPS: &[&str] =
+    &[CLEANUP_DELETE, "compact", "compact,delete", "delete,compact", CLEANUP_NONE, CLEANUP_KEEP];
+
+/// Kafka's names for settings of section `log`, and ours. Ours has the effect. Kafka's is stored too if ours cannot
+/// hold the client's number, so that the client reads back what it gave.
+pub const RENAMED: [(&str, &str); 4] = [
+    ("retention.ms", "retention_age"),
+    ("retention.bytes", "retention_bytes"),
+    ("segment.ms", "segment_age_max"),
+    ("segment.bytes", "segment_bytes_max"),
+];
+
+/// The largest batch that producers may send.
+pub const MESSAGE_BYTES_MAX: &str = "max.message.bytes";
+const TIMESTAMP_TYPE: &str = "message.timestamp.type";
+const APPEND_TIME: &str = "LogAppendTime";
+const BEFORE_MAX: &str = "message.timestamp.before.max.ms";
+const AFTER_MAX: &str = "message.timestamp.after.max.ms";
+/// Before Kafka 4, the default of the two limits above.
+const DIFFERENCE_MAX: &str = "message.timestamp.difference.max.ms";
+/// The settings from which [`RecordRules`] follow.
+pub(super) const WITH_EFFECT: [&str; 5] =
+    [MESSAGE_BYTES_MAX, TIMESTAMP_TYPE, BEFORE_MAX, AFTER_MAX, DIFFERENCE_MAX];
+
+const LONG_MAX: Option<&str> = Some("9223372036854775807");
+const FALSE: Option<&str> = Some("false");
+const FLAG: Kind = Kind::OneOf(&["true", "false"]);
+const CODECS: Kind = Kind::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
+
+/// The other settings of a topic in Kafka 4.3, and three of earlier versions, with their defaults. Those without a
+/// default depend on the node, or are shown only where they are set.
+const KAFKA: [(&str, Kind, Option<&str>); 33] = [
+    ("compression.gzip.level", Kind::Integer, Some("-1")),
+    ("compression.lz4.level", Kind::Integer, Some("9")),
+    ("compression.type", CODECS, Some("producer")),
+    ("compression.zstd.level", Kind::Integer, Some("3")),
+    ("delete.retention.ms", Kind::Integer, Some("86400000")),
+    ("file.delete.delay.ms", Kind::Integer, Some("60000")),
+    ("flush.messages", Kind::Integer, LONG_MAX),
+    ("flush.ms", Kind::Integer, LONG_MAX),
+    ("follower.replication.throttled.replicas", Kind::Replicas, Some("")),
+    ("index.interval.bytes", Kind::Integer, Some("4096")),
+    ("internal.segment.bytes", Kind::Integer, None),
+    ("leader.replication.throttled.replicas", Kind::Replicas, Some("")),
+    ("local.retention.bytes", Kind::Integer, Some("-2")),
+    ("local.retention.ms", Kind::Integer, Some("-2")),
+    ("max.compaction.lag.ms", Kind::Integer, LONG_MAX),
+    ("max.decompressed.message.bytes", Kind::Integer, Some("2147483639")),
+    (MESSAGE_BYTES_MAX, Kind::Count, None),
+    ("message.downconversion.enable", FLAG, None),
+    ("message.format.version", Kind::Version, None),
+    (AFTER_MAX, Kind::Count, LONG_MAX),
+    (BEFORE_MAX, Kind::Count, LONG_MAX),
+    (DIFFERENCE_MAX, Kind::Count, None),
+    (TIMESTAMP_TYPE, Kind::OneOf(&["CreateTime", APPEND_TIME]), Some("CreateTime")),
+    ("min.cleanable.dirty.ratio", Kind::Ratio, Some("0.5")),
+    ("min.compaction.lag.ms", Kind::Integer, Some("0")),
+    ("min.insync.replicas", Kind::Integer, None),
+    ("preallocate", FLAG, FALSE),
+    ("remote.log.copy.disable", FLAG, FALSE),
+    ("remote.log.delete.on.disable", FLAG, FALSE),
+    ("remote.storage.enable", FLAG, FALSE),
+    ("segment.index.bytes", Kind::Integer, Some("10485760")),
+    ("segment.jitter.ms", Kind::Integer, Some("0")),
+    ("unclean.leader.election.enable", FLAG, FALSE),
+];
+
+/// What a topic demands of new records, beyond the node's limits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RecordRules {
+    /// The largest batch.
+    pub bytes_max: Option<u64>,
+    /// Whether the leader's clock replaces the producer's timestamps. Then the next two do not apply.
+    pub is_append_time: bool,
+    /// How far a timestamp may lie before the leader's clock.
+    pub before_ms_max: Option<u64>,
+    /// How far a timestamp may lie after it.
+    pub after_ms_max: Option<u64>,
+}
+
+/// The settings that are stored under Kafka's names alone, with their defaults.
+pub fn kafka_settings() -> impl Iterator<Item = (&'static str, Option<&'static str>)> {
+    KAFKA.iter().map(|(name, _, default)| (*name, *default))
+}
+
+/// Our name of a setting that Kafka calls `name`, if it has one in section `log`.
+pub fn renamed(name: &str) -> Option<&'static str> {
+    RENAMED.iter().find(|(kafka, _)| *kafka == name).map(|(_, ours)| *ours)
+}
+
+/// Whether this is one of Kafka's settings that is only stored.
+pub fn has_no_effect(name: &str) -> bool {
+    kafka_settings().any(|(known, _)| known == name) && !WITH_EFFECT.contains(&name)
+}
+
+/// Whether this is one of the settings of this module.
+pub fn is_topic_only(name: &str) -> bool {
+    kind_of(name).is_some()
+}
+
+pub(super) fn kind_of(name: &str) -> Option<Kind> {
+    match name {
+        CLEANUP => Some(Kind::OneOf(CLEANUPS)),
+        _ if renamed(name).is_some() => Some(Kind::Integer),
+        _ => KAFKA.iter().find(|(known, ..)| *known == name).map(|(_, kind, _)| *kind),
+    }
+}
+
+impl TopicSettings {
+    /// Whether retention removes records of this topic.
+    pub fn has_retention(&self) -> bool {
+        self.0.get(CLEANUP).is_none_or(|cleanup| cleanup.contains(CLEANUP_DELETE))
+    }
+
+    /// Whether the topic is stored as `compact` was before [`CLEANUP_SINCE`]: with two unlimited retentions. Its
+    /// owner may have meant just those, so it must never be compacted.
+    pub fn looks_compacted(&self) -> bool {
+        let is_set = |(key, value): &(&str, &str)| self.0.get(*key).is_some_and(|own| own == value);
+        !self.0.contains_key(CLEANUP) && UNLIMITED.iter().all(is_set)
+    }
+
+    /// Whether Kafka's clients read `compact`, although nobody is known to have asked for that.
+    pub fn only_reports_compact(&self) -> bool {
+        self.looks_compacted() || self.0.get(CLEANUP).is_some_and(|own| own == CLEANUP_KEEP)
+    }
+
+    /// What the topic demands of new records.
+    pub fn record_rules(&self) -> RecordRules {
+        let number = |name: &str| self.0.get(name)?.parse::<u64>().ok();
+        let limit = |name: &str| {
+            number(name).or(number(DIFFERENCE_MAX)).filter(|ms| *ms < i64::MAX.cast_unsigned())
+        };
+        RecordRules {
+            bytes_max: number(MESSAGE_BYTES_MAX),
+            is_append_time: self.0.get(TIMESTAMP_TYPE).is_some_and(|own| own == APPEND_TIME),
+            before_ms_max: limit(BEFORE_MAX),
+            after_ms_max: limit(AFTER_MAX),
+        }
+    }
+
+    /// These settings after a command's changes, in which an empty value removes a key. From [`CLEANUP_SINCE`] on, no
+    /// topic begins to look compacted.
+    pub(super) fn changed(&self, changes: &Self, protocol: u32) -> Self {
+        let mut after = self.clone();
+        after.0.extend(changes.0.clone());
+        after.0.retain(|_, value| !value.is_empty());
+        if protocol >= CLEANUP_SINCE && after.looks_compacted() && !self.looks_compacted() {
+            after.0.insert(CLEANUP.into(), CLEANUP_DELETE.into());
+        }
+        after
+    }
+}
