@@ -1,6 +1,8 @@
 // Data of earlier releases opens completely, and programs written against them still work. The
 // fixtures hold data directories of those releases, and what their own `consume` read there.
 
+mod kafka;
+mod library;
 mod writer;
 
 use crate::harness::binary::{Binary, run};
@@ -159,12 +161,10 @@ fn assert_whole_but_for_new_topics(node: &Binary, fixture: &Path) {
     }
 }
 
-#[test]
-fn a_cluster_of_the_first_release_opens_whole_on_every_node() {
-    let fixture = fixture("0.1.0/cluster");
+fn start_cluster(fixture: &Path) -> (Subnet, Vec<Binary>) {
     let network = Subnet::allocate();
     let gossip = |n: usize| format!("{}:8401", network.host(n + 1));
-    let directory = |n: usize| -> PathBuf { fixture.path().join(format!("n{n}")) };
+    let directory = |n: usize| -> PathBuf { fixture.join(format!("n{n}")) };
     let first = gossip(0);
     // All at once: no node is ready before there is a majority.
     let nodes: Vec<Binary> = std::thread::scope(|scope| {
@@ -178,6 +178,13 @@ fn a_cluster_of_the_first_release_opens_whole_on_every_node() {
         });
         started.into_iter().map(|node| node.join().unwrap()).collect()
     });
+    (network, nodes)
+}
+
+#[test]
+fn a_cluster_of_the_first_release_opens_whole_on_every_node() {
+    let fixture = fixture("0.1.0/cluster");
+    let (_network, nodes) = start_cluster(fixture.path());
     for node in &nodes {
         until_healthy(node);
         assert_whole(node, fixture.path());
