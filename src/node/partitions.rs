@@ -9,9 +9,9 @@ use super::task::blocking;
 use super::{readers, supervisor};
 use crate::actors::absent::{self, AbsentActor};
 use crate::actors::handle::PartitionHandle;
-use crate::cluster::{Catalogue, Hosted, Placement, ReplicaState, TopicSettings};
+use crate::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement, ReplicaState, TopicSettings};
 use crate::model::{Disposition, FIRST_TOPIC, GroupId, NodeId, ReplicaId, TopicName};
-use crate::ops::data_dir::{DataDir, DataDirError, ReplicaRecord, Replicas};
+use crate::ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord, Replicas};
 use crate::supervision::{
     ActorPath, Exhausted, Order, Place, Strategy, Supervisor, SupervisorSpec, TreeError, TreeHandle,
 };
@@ -197,6 +197,10 @@ impl Partitions {
             }
         }
         let dropped = self.drop_replicas(&mut record, unlisted, &placements).await;
+        // After dropping, which makes room on a full disk, and before a setting is recorded that older programs ignore.
+        if catalogue.protocol >= CLEANUP_SINCE {
+            self.0.data_dir.raise_format(FORMAT_VERSION)?;
+        }
         let resettled = self.resettle(&mut record, changed).await;
         let mut failed = dropped.and(resettled);
         let is_new =

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! LOCK           locked while a node runs (flock); holds `pid host` of the last one; never removed
-//! VERSION        the format version, in decimal; written after NODE, and again before CLUSTER
+//! VERSION        the format version, in decimal; written after NODE; raised before CLUSTER, and by an upgrade
 //! NODE           the node's id, written once
 //! CLUSTER        the node's cluster and its number there, written once
 //! MIRROR         what a mirror copies, written once; a mirror has no CLUSTER
@@ -32,13 +32,14 @@ use std::io::{self, Read, Seek, Write};
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// The newest format that this build reads, and the one that it writes.
-///
-/// A directory of version 1 belongs to no cluster. It becomes version 2 before it joins
-/// one: a program that knows only version 1 would ignore the cluster and run alone.
-pub const FORMAT_VERSION: u32 = 2;
+/// The newest format that this build reads. A directory gets it with cluster protocol 7: an older program would reject
+/// that protocol's commands when it replays them, and then delete the replicas and records that they protect.
+pub const FORMAT_VERSION: u32 = 3;
+/// The format of a new directory. One of version 1 belongs to no cluster, and gets this version before it joins one: a
+/// program that knows only version 1 would ignore the cluster and run alone.
+const MEMBER_VERSION: u32 = 2;
 
 const LOCK: &str = "LOCK";
 const VERSION: &str = "VERSION";
@@ -58,6 +59,8 @@ pub struct DataDir {
     /// Held while `replicas.json` is written. Joining a cluster
     /// rewrites the file unchanged, while replicas may be added to it.
     recording: Mutex<()>,
+    /// `VERSION` is known to be at least this. Held while that file is written.
+    version: Mutex<u32>,
     /// Holds the lock. The system releases it however the process ends.
     _lock: File,
 }
@@ -84,7 +87,7 @@ impl DataDir {
         let known = if known { true } else { check(path)? };
         let node_id = node_id(path)?;
         if !known {
-            write_version(path)?;
+            write_version(path, MEMBER_VERSION)?;
         }
         let cluster = cluster::stored(path)?.map_or_else(OnceLock::new, OnceLock::from);
         let data_dir = Self {
@@ -92,6 +95,7 @@ impl DataDir {
             node_id,
             cluster,
             recording: Mutex::default(),
+            version: Mutex::default(),
             _lock: lock,
         };
         // A node that was killed leaves the file behind, and the ports in it are not ours.
@@ -107,6 +111,20 @@ impl DataDir {
     /// The node's id, the same for as long as the directory exists.
     pub fn node_id(&self) -> &str {
         &self.node_id
+    }
+
+    /// Keeps programs out that do not read this format. Never lowers it. Blocks, but only the first time.
+    pub(crate) fn raise_format(&self, wanted: u32) -> Result<(), DataDirError> {
+        let mut known = self.version.lock().unwrap_or_else(PoisonError::into_inner);
+        if *known < wanted {
+            let file = self.path.join(VERSION);
+            let text = read_small(&file).map_err(|source| DataDirError::at(file, source))?;
+            if text.and_then(|text| text.trim().parse::<u32>().ok()) < Some(wanted) {
+                write_version(&self.path, wanted)?;
+            }
+            *known = wanted;
+        }
+        Ok(())
     }
 
     /// As [`DataDir::write_addresses`], for these two ports alone.
@@ -180,8 +198,8 @@ pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
     Ok(known)
 }
 
-fn write_version(path: &Path) -> Result<(), DataDirError> {
-    let text = format!("{FORMAT_VERSION}\n");
+fn write_version(path: &Path, version: u32) -> Result<(), DataDirError> {
+    let text = format!("{version}\n");
     write_whole(path, VERSION, text.as_bytes())
         .map_err(|source| DataDirError::at(path.join(VERSION), source))
 }

@@ -1,7 +1,7 @@
 //! The cluster that a data directory belongs to, and the replicas assigned to its node. A
 //! node needs them before it reaches any other node, and to notice that files were lost.
 
-use super::{DataDir, DataDirError, read_small, sync_directory, write_version, write_whole};
+use super::{DataDir, DataDirError, MEMBER_VERSION, read_small, sync_directory, write_whole};
 use crate::model::{GroupId, NodeId, ReplicaId, TopicName};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -147,7 +147,7 @@ impl DataDir {
         let recording = self.recording.lock().unwrap_or_else(PoisonError::into_inner);
         self.write_replicas(&self.replicas()?)?;
         drop(recording);
-        write_version(self.path())?;
+        self.raise_format(MEMBER_VERSION)?;
         let text = serde_json::to_vec(cluster).expect("names and numbers");
         write_whole(self.path(), CLUSTER, &text)
             .map_err(|source| DataDirError::at(self.path().join(CLUSTER), source))?;

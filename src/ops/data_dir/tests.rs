@@ -93,12 +93,12 @@ fn a_link_in_the_directory_is_refused_and_what_it_points_to_stays() {
 #[test]
 fn a_newer_format_is_refused_untouched() {
     let base = temporary();
-    fs::write(base.path().join("VERSION"), "3\n").unwrap();
+    fs::write(base.path().join("VERSION"), "4\n").unwrap();
     fs::write(base.path().join("something-new"), "x").unwrap();
     let before = contents(base.path());
     let refused = DataDir::open(base.path()).unwrap_err();
-    assert!(matches!(refused, DataDirError::TooNew { version: 3, readable: 2, .. }), "{refused}");
-    assert!(refused.advice().contains("format version 3"), "{}", refused.advice());
+    assert!(matches!(refused, DataDirError::TooNew { version: 4, readable: 3, .. }), "{refused}");
+    assert!(refused.advice().contains("format version 4"), "{}", refused.advice());
     assert_eq!(contents(base.path()), before);
 }
 
@@ -234,6 +234,14 @@ fn a_directory_of_format_1_keeps_it_until_it_joins_a_cluster() {
     assert_eq!(version(), "1\n", "a program of then can still open it");
     data_dir.set_cluster(&member("c1", 1)).unwrap();
     assert_eq!(version(), "2\n", "now it would go on alone with what is shared");
+}
+
+#[test]
+fn the_format_is_never_lowered() {
+    let base = temporary();
+    DataDir::open(base.path()).unwrap().raise_format(FORMAT_VERSION).unwrap();
+    DataDir::open(base.path()).unwrap().set_cluster(&member("c1", 1)).unwrap();
+    assert_eq!(fs::read_to_string(base.path().join("VERSION")).unwrap(), "3\n");
 }
 
 #[test]
