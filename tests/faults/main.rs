@@ -137,7 +137,7 @@ fn main() -> ExitCode {
         let count = wishes.episodes.unwrap_or(if wishes.full { rung.full } else { rung.gate });
         let is_gate = !wishes.full;
         let play = move || play_clients(rung, count, seed, is_gate);
-        let is_wanted = is_named(rung.name) || wishes.rungs.is_empty() && wishes.full;
+        let is_wanted = is_named(rung.name) || wishes.rungs.is_empty() && !is_short;
         if is_wanted && !std::thread::spawn(play).join().unwrap_or(false) {
             failed.push(rung.name);
         }

@@ -157,7 +157,8 @@ fn a_round_that_keeps_failing_is_reported_until_one_is_stored() {
     });
     assert!(series.reason.contains("log.record_bytes_max"), "{series:?}");
     let rpc = node.rpc_addr().to_string();
-    let explained = crate::harness::binary::run(&["explain", "node", "--json", "--addr", &rpc], b"");
+    let explained =
+        crate::harness::binary::run(&["explain", "node", "--json", "--addr", &rpc], b"");
     assert!(
         String::from_utf8_lossy(&explained.stdout).contains("service_failing"),
         "{explained:?}"

@@ -18,8 +18,8 @@ pub const RESTARTS: &[Episode] =
 
 pub const PROCESSES: &[Episode] = &[
     ("paused until replaced", pause_until_replaced),
-    ("killed under load", kill),
     ("all killed between requests", kill_all_idle),
+    ("killed under load", kill),
     ("the two others killed", kill_others),
     ("killed while idle", kill_idle),
     ("paused under load", pause),

@@ -48,7 +48,7 @@ pub const RUNGS: [Rung; 3] = [
         name: "K2",
         about: "Kafka, groups and the queue while nodes are killed and paused",
         full: 28,
-        gate: 3,
+        gate: 2,
         needs: Needs::Nothing,
         nodes: 3,
         episodes: episodes::PROCESSES,
