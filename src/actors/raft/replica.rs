@@ -301,6 +301,8 @@ impl RaftActor {
         let Some(raft) = &self.raft else { return };
         let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
         let is_idle = raft.is_idle_without(is_away)
+            // Only a leader that ticks steps down.
+            && raft.membership().has_majority(|replica| replica == self.plan.me || !is_away(replica))
             && self.proposals.is_idle()
             && self.reads.is_empty()
             && self.heir.is_none()
