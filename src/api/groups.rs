@@ -61,6 +61,15 @@ pub type Asker = Option<Arc<dyn Permissions>>;
 
 /// What a client may do. The coordinator checks it for every request that changes a group, whichever port it came by.
 pub trait Permissions: Send + Sync + fmt::Debug {
+    /// The name that it has proved.
+    fn name(&self) -> &str;
+
+    /// Whether it may consume this topic. A "no" is not audited.
+    ///
+    /// # Errors
+    /// The node cannot decide.
+    fn may_consume(&self, topic: &TopicName) -> Result<bool, GroupError>;
+
     /// Checks that the client may consume this topic; with `None`, any topic.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use crate::api::groups::{
 };
 use crate::api::topics::TopicsApi;
 use crate::cluster::{Catalogue, INTERNAL_SINCE, Topic};
-use crate::model::{Clock, GroupId, NodeId, TopicId, TopicName, with_causes};
+use crate::model::{Clock, GroupId, NodeId, Term, TopicId, TopicName, with_causes};
 use crate::services::groups::{Answer, Groups, Options, Request, Topics, TopicsVersion};
 use crate::services::host::NotServed;
 use crate::supervision::Supervisor;
@@ -39,7 +39,7 @@ const NUMBERED_SINCE: u32 = 7;
 const LOADING_MAX: Duration = Duration::from_secs(1);
 /// … and how often it asks them meanwhile.
 const LOADING_LOOK: Duration = Duration::from_millis(50);
-/// How long a consumer that asks for its positions waits for the newest catalogue.
+/// How long to wait for the controller to confirm the catalogue.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
 /// See the module. Cheap to clone.
@@ -97,26 +97,53 @@ impl NodeGroups {
         });
     }
 
-    /// Creates the internal topic when it is needed, and has the coordinators clean up when topics are deleted.
+    /// Creates the internal topic when it is needed. Has the coordinators clean up when they begin to lead, and when
+    /// topics are deleted.
     async fn run(self) {
         let Inner { topics, wanted, .. } = &*self.0;
         let mut catalogues = topics.control().watch();
-        let mut known = None;
+        let mut leaders = topics.groups.view.leadership.changes();
+        let mut cleaned = None;
         loop {
             let catalogue = catalogues.borrow_and_update().clone();
+            leaders.mark_unchanged();
             let TopicsVersion { deleted, stores_numbers, .. } = topics.version();
-            // Right after a start the catalogue can be an old one, in which topics are missing.
-            let now = (deleted, stores_numbers);
-            if self.0.hosts.knows_all() && known.replace(now) != Some(now) {
-                // A coordinator that misses this cleans up when it begins to lead.
-                let coordinators = self.0.hosts.all();
-                join_all(coordinators.iter().map(|one| one.ask(Request::CleanUp))).await;
-            }
+            let now = (self.led_here(&catalogue), deleted, stores_numbers);
+            let is_clean = cleaned.as_ref() == Some(&now) || self.clean_up(&now.0).await;
+            cleaned = is_clean.then_some(now);
             tokio::select! {
                 changed = catalogues.changed() => if changed.is_err() { return },
+                changed = leaders.changed() => if changed.is_err() { return },
                 () = wanted.notified() => self.create_topic(&catalogue).await,
+                () = sleep(CONFIRM_MAX), if !is_clean => {}
             }
         }
+    }
+
+    /// The partitions of the internal topic that this node leads, with the terms.
+    fn led_here(&self, catalogue: &Catalogue) -> Vec<(TopicId, u32, Term)> {
+        let Some((_, topic)) = self.topic(catalogue) else { return Vec::new() };
+        let leadership = &self.0.topics.groups.view.leadership;
+        let led = (0..topic.partitions.len() as u32).filter_map(|partition| {
+            let known = leadership.of(GroupId::partition_of(topic.id, partition))?;
+            known.led_here.is_some().then_some((topic.id, partition, known.term))
+        });
+        led.collect()
+    }
+
+    /// Has the catalogue confirmed, and these coordinators compare their groups with it. Returns whether all do.
+    async fn clean_up(&self, led: &[(TopicId, u32, Term)]) -> bool {
+        let Inner { topics, hosts, .. } = &*self.0;
+        if led.is_empty() {
+            return true;
+        }
+        if !matches!(timeout(CONFIRM_MAX, topics.control().confirm()).await, Ok(Ok(()))) {
+            return false;
+        }
+        let asked = led.iter().map(|&(topic, partition, _)| async move {
+            hosts.get(topic, partition)?.ask(Request::CleanUp).await.ok()
+        });
+        join_all(asked).await.iter().all(Option::is_some)
     }
 
     async fn create_topic(&self, catalogue: &Catalogue) {

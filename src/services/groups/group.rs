@@ -33,8 +33,8 @@ pub(super) struct Group {
     /// The newest record of all the above.
     pub record: Option<Bytes>,
     pub positions: BTreeMap<TopicPartition, Committed>,
-    /// The state of the catalogue that the positions were last compared with.
-    pub reconciled: Option<TopicsVersion>,
+    /// The state of the catalogue that the positions were last compared with, and whether it was confirmed.
+    pub reconciled: Option<(TopicsVersion, bool)>,
     pub phase: Phase,
     /// Ids that were given to members that have yet to join, and how long they are kept (monotonic).
     pub promised: BTreeMap<String, Duration>,

@@ -112,8 +112,10 @@ impl Group {
             return None;
         }
         let may_skip_assignment = join.may_skip_assignment;
-        let mut member =
-            Member { assignment: earlier.assignment.clone(), ..Member::new(join.clone()) };
+        let mut member = Member {
+            assignment: earlier.assignment.clone(),
+            ..Member::new(join.clone(), turn.joiner.clone())
+        };
         member.has_synced = true;
         member.renew(turn.now.monotonic);
         self.members.insert(id.clone(), member);
@@ -147,7 +149,7 @@ impl Group {
         let what = if is_new { "joined" } else { "joined again" };
         let cause = because(format!("member {id} {what}"), join.reason.as_deref());
         self.protocol_type.clone_from(&join.protocol_type);
-        let mut member = Member::new(join);
+        let mut member = Member::new(join, turn.joiner.clone());
         if let Some(earlier) = earlier {
             member.assignment = earlier.assignment;
             if let Some(waits) = earlier.waits {

@@ -1,6 +1,7 @@
 //! A member of a group: what it said of itself, what it was assigned, and what it waits for.
 
 use super::super::fold::Ticket;
+use super::permission::Owner;
 use crate::api::groups::{
     GROUP_BYTES_MAX, GroupError, JoinGroup, MEMBER_TEXT_BYTES_MAX, PROTOCOLS_MAX, Protocol,
     SESSION_TIMEOUT_MAX, SESSION_TIMEOUT_MIN, consumer,
@@ -19,6 +20,8 @@ pub(super) struct Member {
     pub protocols: Vec<Protocol>,
     /// What `protocols` say, if the group is one of consumers.
     pub subscription: Subscription,
+    /// `None` if it joined at an earlier coordinator, or without access control.
+    pub owner: Option<Owner>,
     pub assignment: Payload,
     /// When its session ends, unless it shows life before (monotonic).
     pub expires: Duration,
@@ -67,8 +70,9 @@ impl Waits {
 }
 
 impl Member {
-    pub fn new(join: JoinGroup) -> Self {
+    pub fn new(join: JoinGroup, owner: Option<Owner>) -> Self {
         Self {
+            owner,
             instance: join.instance,
             client: join.client,
             host: join.host,

@@ -60,7 +60,7 @@ pub enum Request {
     },
     /// For all groups of this partition.
     List,
-    /// The topics have changed: all groups are compared with them now, not only at their next request.
+    /// The controller has just confirmed this node's catalogue: all groups are compared with it now.
     CleanUp,
 }
 
@@ -80,6 +80,8 @@ pub enum Answer {
 pub struct Groups {
     options: Options,
     topics: Arc<dyn Topics>,
+    /// Whether [`Request::CleanUp`] has come since this replica began to lead.
+    are_topics_confirmed: bool,
     chance: Chance,
     groups: BTreeMap<Arc<str>, Group>,
     /// When each group has something to do.
@@ -103,6 +105,7 @@ impl Groups {
         Self {
             options,
             topics,
+            are_topics_confirmed: false,
             chance: Chance::new(seed),
             groups: BTreeMap::new(),
             timers: BTreeSet::new(),
@@ -115,7 +118,16 @@ impl Groups {
     fn turn(&mut self, now: Moment) -> Turn {
         let fresh = u128::from(self.chance.next_u64()) << 64 | u128::from(self.chance.next_u64());
         let topics = Arc::clone(&self.topics);
-        Turn { now, options: self.options, topics, fresh, generations: 0, step: Step::default() }
+        Turn {
+            now,
+            options: self.options,
+            topics,
+            are_topics_confirmed: self.are_topics_confirmed,
+            joiner: None,
+            fresh,
+            generations: 0,
+            step: Step::default(),
+        }
     }
 
     fn finish(&self, turn: Turn) -> Step<Answer> {
@@ -189,7 +201,7 @@ fn ask(
     }
     group.reconcile(turn);
     if let Some(client) = by {
-        group.authorize(&request, &**client)?;
+        turn.joiner = group.authorize(&request, &**client)?;
     }
     match request {
         GroupRequest::Join(join) => return group.join(ticket, *join, turn),
@@ -263,6 +275,7 @@ impl Service for Groups {
     fn lead(&mut self, now: Moment) {
         let now = now.monotonic;
         self.timers.clear();
+        self.are_topics_confirmed = false;
         self.cleanup = Cleanup::from(now);
         for (id, group) in &mut self.groups {
             if group.restore(now).is_err() {
@@ -292,6 +305,7 @@ impl Service for Groups {
                 turn.step.answers.push((ticket, Answer::Groups(listed)));
             }
             Request::CleanUp => {
+                self.are_topics_confirmed = true;
                 self.cleanup.due = now.monotonic;
                 turn.step.answers.push((ticket, Answer::CleaningUp));
             }

@@ -189,6 +189,7 @@ impl Reader {
             host,
             session_timeout,
             rebalance_timeout,
+            owner: None,
             subscription: Subscription::of(&protocols),
             protocols,
             assignment,

@@ -30,11 +30,12 @@ pub struct TopicsVersion {
 
 impl Group {
     /// Removes the positions of deleted topics. One that was stored without a number is taken to belong to the topic
-    /// that has its name now.
+    /// that has its name, once the catalogue is confirmed: an older one may lack that topic.
     pub fn reconcile(&mut self, turn: &mut Turn) {
         let topics = Arc::clone(&turn.topics);
         let version = topics.version();
-        if self.reconciled.replace(version) == Some(version) {
+        let is_confirmed = turn.are_topics_confirmed;
+        if self.reconciled.replace((version, is_confirmed)) == Some((version, is_confirmed)) {
             return;
         }
         self.remove_positions(
@@ -42,11 +43,11 @@ impl Group {
             |at, committed| match (committed.topic, topics.number(&at.topic)) {
                 (Some(own), Some(now)) => own < now,
                 (Some(own), None) => own <= version.newest,
-                (None, now) => now.is_none(),
+                (None, now) => is_confirmed && now.is_none(),
             },
             turn,
         );
-        for (at, committed) in &mut self.positions {
+        for (at, committed) in self.positions.iter_mut().filter(|_| is_confirmed) {
             committed.topic = committed.topic.or_else(|| topics.number(&at.topic));
         }
     }

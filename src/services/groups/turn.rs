@@ -1,5 +1,6 @@
 //! The handling of one request or timer: what it may use, and what it leads to.
 
+use super::permission::Owner;
 use super::{Answer, Topics};
 use crate::api::groups::{GroupAnswer, GroupError};
 use crate::services::fold::{Change, Moment, Step, Ticket};
@@ -32,6 +33,10 @@ pub(super) struct Turn {
     pub now: Moment,
     pub options: Options,
     pub topics: Arc<dyn Topics>,
+    /// Whether these include all topics that earlier coordinators knew.
+    pub are_topics_confirmed: bool,
+    /// The client that asks to join.
+    pub joiner: Option<Owner>,
     /// Random: for the id of a new member.
     pub fresh: u128,
     /// How many generations began.

@@ -55,8 +55,8 @@ fn lacking(path: &str) -> String {
         ("duramen.v1.Log", "Produce" | "ProduceOnce") => of("produce", "other"),
         ("duramen.v1.Log", "Describe") => of("describe", "other"),
         ("duramen.v1.Groups", "DeleteGroup") => {
-            "canary not permitted to use this group: that needs consume on all its topics, or on any \
-             topic if it has none; `duramen audit tail` names the topic"
+            "canary not permitted to consume a topic that this request to the group concerns; \
+             `duramen audit tail` names it"
                 .into()
         }
         ("duramen.v1.Log" | "duramen.v1.Groups", _) => of("consume", "other"),

@@ -82,7 +82,7 @@ fn a_member_whose_right_is_taken_has_to_leave() {
     assert_eq!(code(&ended), Some(Code::PermissionDenied), "{ended:?}");
 }
 
-/// Subjects, and whether they may use a group that reads `log` for the topic `other` too.
+/// Subjects, and whether they may consume both `log` and `other`.
 const SUBJECTS: [(&str, bool); 5] =
     [("nobody", false), ("alice", false), ("bob", false), ("denied", false), ("both", true)];
 
@@ -157,7 +157,8 @@ fn the_kafka_port_and_grpc_let_the_same_clients_change_a_group() {
             code(&block_on(groups.commit(&group(), vec![at]))),
             code(&block_on(groups.delete(&group()))),
         ];
-        let expected = [may, may, may || subject == "alice"];
+        let reads_other = may || ["bob", "denied"].contains(&subject);
+        let expected = [reads_other, reads_other, may || subject == "alice"];
         assert_eq!(by_kafka.map(is_permitted_by_kafka), expected, "{subject}");
         assert_eq!(by_grpc.map(is_permitted_by_grpc), expected, "{subject}");
     }
@@ -172,6 +173,8 @@ fn both_show_the_same_of_a_member_and_its_id_does_not_help_to_remove_it() {
         join(&issuer, &node, "bob", (GROUP, &member.member_id)),
         Some(Code::PermissionDenied)
     );
+    let joined = block_on(signed_in(&issuer, &node, "bob").ask(3, &kafka::join(GROUP, "other")));
+    assert!(!is_permitted_by_kafka(joined.error_code));
     for (subject, may) in SUBJECTS {
         let by_grpc = block_on(issuer.client(node.rpc_addr(), subject).groups().describe(GROUP));
         let by_grpc = by_grpc.unwrap();

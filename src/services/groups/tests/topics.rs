@@ -69,7 +69,14 @@ fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade()
         let key = [&b"\x02\x01g"[..], &partition.to_be_bytes(), b"t"].concat().into();
         world.log.push(Change { key, value: Some(value[..].into()) });
     }
+    let whole = world.catalogue.lock().unwrap().clone();
+    world.catalogue.lock().unwrap().delete("t");
     world.load();
+    world.pass(seconds(1));
+    assert_eq!(world.positions().len(), 2_500, "the catalogue may be behind");
+    *world.catalogue.lock().unwrap() = whole;
+    world.load();
+    world.send(Request::CleanUp);
     world.ask(commit(None, "u", 1)).unwrap();
     world.pass(seconds(1));
     let versions = |log: &[Change], version| {
@@ -90,4 +97,16 @@ fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade()
     recreate(&world, "t");
     world.load();
     assert_eq!(world.ask(GroupRequest::Describe), Err(GroupError::UnknownGroup));
+}
+
+#[test]
+fn a_position_without_a_number_is_removed_once_the_catalogue_is_confirmed() {
+    let mut world = World::new(1);
+    world.catalogue.lock().unwrap().stores_numbers = false;
+    world.ask(commit(None, "t", 1)).unwrap();
+    world.catalogue.lock().unwrap().delete("t");
+    world.load();
+    assert_eq!(world.positions().len(), 1);
+    world.send(Request::CleanUp);
+    assert_eq!(world.positions(), []);
 }
