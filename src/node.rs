@@ -39,6 +39,7 @@ mod inside;
 mod instruments;
 mod membership;
 mod mirror;
+pub(crate) mod offline;
 mod open_files;
 mod partition;
 mod partitions;

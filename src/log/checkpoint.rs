@@ -56,6 +56,12 @@ impl Checkpoint {
         directory.join("checkpoint")
     }
 
+    /// Whether a segment belongs to the log. One that retention removed and a crash brought back does not:
+    /// the start never goes back. After an interrupted reset none does, not even a new one.
+    pub fn keeps(&self, base: Offset) -> bool {
+        base >= self.log_start && !self.begins_anew
+    }
+
     fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(FIXED_BYTES + self.times.len());
         let fields = [

@@ -5,10 +5,11 @@ use super::checkpoint::Checkpoint;
 use super::disk::{Disk, DiskFile};
 use super::error::LogError;
 use super::frame::{self, FrameHeader, HEADER_BYTES};
-use super::options::INDEX_ENTRY_BYTES;
+use super::options::{INDEX_ENTRY_BYTES, LogOptions};
 use super::scan::{self, Scan};
 use super::segment::Part;
-use crate::model::{Offset, RaftIndex, Term};
+use super::survey::Surveyor;
+use crate::model::{Offset, RaftIndex, Term, Timestamp};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -44,18 +45,28 @@ pub struct StoreReport {
 
 /// Checks every frame and batch of a store file, or of all stores in a log's directory, in
 /// order of their offsets. In a directory it also compares the files: with the checkpoint, and
-/// each store with the next. Only the last store may have a torn end. Blocks; changes nothing.
+/// each store with the next. Only the last store may have a torn end. What recovery would refuse
+/// is corrupt, and stores that it would remove are left out. Blocks; changes nothing.
 ///
 /// # Errors
 /// [`LogError::ReadFailed`], [`LogError::FileMissing`]; [`LogError::FileDamaged`] for the
 /// checkpoint. Damage in stores is reported, not returned as an error.
 pub fn verify(disk: &dyn Disk, path: &Path) -> Result<Vec<StoreReport>, LogError> {
     let mut reports: Vec<StoreReport> = Vec::new();
-    let stores = stores(disk, path)?;
+    let mut stores = match stores(disk, path) {
+        Err(LogError::FileMissing { .. })
+            if disk.exists(&Checkpoint::path(path)).unwrap_or(false) =>
+        {
+            Vec::new()
+        }
+        found => found?,
+    };
     let is_file = stores.first().is_some_and(|(_, store)| store == path);
     let checkpoint = if is_file { None } else { Checkpoint::read(disk, path)? };
-    // After an interrupted reset the old stores are obsolete: check each by itself.
-    let mark = checkpoint.filter(|found| !found.begins_anew).map(|found| found.mark);
+    if let Some(checkpoint) = &checkpoint {
+        stores.retain(|(base, _)| checkpoint.keeps(*base));
+    }
+    let mark = checkpoint.map(|found| found.mark);
     for (place, (base, store)) in stores.iter().enumerate() {
         let before = reports.last().and_then(|report| report.entries);
         let durable = mark.filter(|mark| mark.base == *base).map(|mark| mark.index);
@@ -82,7 +93,57 @@ pub fn verify(disk: &dyn Disk, path: &Path) -> Result<Vec<StoreReport>, LogError
         }
         reports.push(report);
     }
+    let is_sound = |report: &StoreReport| matches!(report.tail, Tail::End | Tail::Torn { .. });
+    if !is_file && reports.iter().all(is_sound) {
+        add_refusal(disk, path, &mut reports)?;
+    }
     Ok(reports)
+}
+
+/// Marks the store for which recovery would refuse the log, if any. One that is missing gets an empty report.
+fn add_refusal(
+    disk: &dyn Disk,
+    directory: &Path,
+    reports: &mut Vec<StoreReport>,
+) -> Result<(), LogError> {
+    let surveyor = Surveyor {
+        disk,
+        directory,
+        segment_bytes: LogOptions::default().segment_bytes_max,
+        now: Timestamp(0),
+        progress: &mut |_, _| {},
+        scanned_bytes: 0,
+        identity: None,
+    };
+    let (file, position_bytes, reason) = match surveyor.survey() {
+        Err(LogError::Corrupt { file, position_bytes, reason }) => (file, position_bytes, reason),
+        surveyed => return surveyed.map(drop),
+    };
+    let path = PathBuf::from(&file);
+    let Some((_, base)) = path.file_name().and_then(|name| Part::parse(name.to_str()?)) else {
+        return Err(LogError::Corrupt { file, position_bytes, reason });
+    };
+    let tail = Tail::Corrupt { reason };
+    match reports.binary_search_by_key(&base, |report| report.base) {
+        Ok(place) => reports[place].tail = tail,
+        Err(place) => reports.insert(
+            place,
+            StoreReport {
+                path,
+                base,
+                file_bytes: 0,
+                end_bytes: 0,
+                frames: 0,
+                batches: 0,
+                records: 0,
+                entries: None,
+                next: base,
+                tail,
+                index_is_right: false,
+            },
+        ),
+    }
+    Ok(())
 }
 
 /// One frame as found on disk.

@@ -134,10 +134,8 @@ impl Surveyor<'_> {
         let stores = parts.iter().filter(|(part, _)| *part == Part::Store);
         let mut bases: Vec<Offset> = stores.map(|(_, base)| *base).collect();
         bases.sort_unstable();
-        // Leave out segments that retention removed and a crash brought back: the start never
-        // goes back. After an interrupted reset no segment is valid, not even a new one.
         if let Some(checkpoint) = checkpoint {
-            bases.retain(|base| *base >= checkpoint.log_start && !checkpoint.begins_anew);
+            bases.retain(|base| checkpoint.keeps(*base));
         }
         let mut leftovers: Vec<PathBuf> = parts
             .iter()

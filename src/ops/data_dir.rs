@@ -198,6 +198,13 @@ pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
     Ok(known)
 }
 
+/// The cluster and the replicas that a directory records, whether a node runs on it or not. Blocks.
+pub(crate) fn recorded(path: &Path) -> Result<(Option<Cluster>, Replicas), DataDirError> {
+    let known = cluster::stored(path)?;
+    let replicas = cluster::given(path, known.as_ref())?;
+    Ok((known, replicas))
+}
+
 fn write_version(path: &Path, version: u32) -> Result<(), DataDirError> {
     let text = format!("{version}\n");
     write_whole(path, VERSION, text.as_bytes())

@@ -45,4 +45,5 @@ mod tidy;
 mod tls;
 mod typed;
 mod upgrade;
+mod verify;
 mod wildcard;

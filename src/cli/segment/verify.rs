@@ -1,47 +1,66 @@
 //! `duramen segment verify`: checks a store file, a log, or all logs of a data directory.
 
 use super::{file_name, unreadable};
+use crate::cli::serve::raise_open_files;
 use crate::cli::stdout;
 use crate::cli::{Class, Failure};
-use crate::log::disk::{Disk, RealDisk};
+use crate::log::disk::RealDisk;
 use crate::log::inspect::{self, StoreReport, Tail};
 use crate::log::{LogError, producers};
 use crate::model::{RaftIndex, with_causes};
+use crate::node::offline::{CONTROLLER, PARTITIONS, check_vote, expected_logs};
 use serde_json::json;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// Where a data directory keeps the log of the catalogue …
-const CONTROLLER: &str = "controller";
-/// … and those of the topics, each in `TOPIC/NUMBER`.
-const PARTITIONS: &str = "partitions";
+/// A data directory has at least one of these, whatever it has lost.
+const OF_DATA_DIR: [&str; 3] = [CONTROLLER, PARTITIONS, "replicas.json"];
 const ADVICE_DAMAGED: &str =
     "copy the directory before anything else; `duramen segment dump` prints the undamaged part";
 const ADVICE_NEWER: &str = "a newer version of duramen wrote it: use that version";
 
 /// Prints a line for each store file. Blocks.
 pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
-    if [CONTROLLER, PARTITIONS].iter().any(|name| path.join(name).is_dir()) {
+    // Like a node, this has all segments of a log open at once.
+    raise_open_files(&slog::Logger::root(slog::Discard, slog::o!()));
+    if OF_DATA_DIR.iter().any(|name| path.join(name).exists()) {
         return all_logs(path, as_json);
     }
     let reports = inspect::verify(&RealDisk, path).map_err(|error| unreadable(&error))?;
     print(&reports, as_json, file_name)?;
-    verdict(&reports)
+    verdict(&reports)?;
+    if path.is_dir() {
+        check_small_files(path).map_err(|error| {
+            let (class, reason) = refusal(&error);
+            let advice = if class == Class::Config { ADVICE_NEWER } else { ADVICE_DAMAGED };
+            Failure::new(class, reason).advice(advice)
+        })?;
+    }
+    Ok(())
+}
+
+/// The class of a failure, and its reason.
+fn refusal(error: &LogError) -> (Class, String) {
+    let is_newer = matches!(error, LogError::UnknownVersion { .. });
+    (if is_newer { Class::Config } else { Class::Io }, with_causes(error))
 }
 
 /// Goes on after a damaged log, and names all of them at the end.
 fn all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
     let name = |path: &Path| path.strip_prefix(data_dir).unwrap_or(path).display().to_string();
-    let logs = logs_in(data_dir)?;
+    let logs = expected_logs(data_dir, logs_in(data_dir)?)?;
     let mut failed = Vec::new();
-    for log in &logs {
-        let checked = match check(log) {
+    for (log, lack) in &logs {
+        let found = match lack {
+            Some(reason) => Err((Class::Io, reason.clone())),
+            None => check(log).map_err(|error| refusal(&error)),
+        };
+        let checked = match found {
             Ok(reports) => {
                 print(&reports, as_json, name)?;
                 verdict(&reports)
             }
-            Err(error) => {
-                let reason = with_causes(&error);
+            Err((class, reason)) => {
                 let file = log.display().to_string();
                 let line = match as_json {
                     true => {
@@ -50,8 +69,6 @@ fn all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
                     false => format!("{} corrupt: {reason}", name(log)),
                 };
                 stdout::write_text(&format!("{line}\n"))?;
-                let is_newer = matches!(error, LogError::UnknownVersion { .. });
-                let class = if is_newer { Class::Config } else { Class::Io };
                 Err(Failure::new(class, file).cause(reason))
             }
         };
@@ -97,15 +114,21 @@ fn directories_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(found)
 }
 
-/// Checks the stores of a log, and its table of producers.
+/// Checks all files of a log in a data directory.
 fn check(log: &Path) -> Result<Vec<StoreReport>, LogError> {
-    // A node that stops while it creates or removes a log leaves an empty directory.
-    if RealDisk.list(log).is_ok_and(|names| names.is_empty()) {
-        return Ok(Vec::new());
-    }
-    let reports = inspect::verify(&RealDisk, log)?;
-    producers::load(&RealDisk, log, RaftIndex(0), RaftIndex(0))?;
+    let reports = match inspect::verify(&RealDisk, log) {
+        // Neither a store nor a checkpoint: the node stopped before it first opened the log.
+        Err(LogError::FileMissing { .. }) => Vec::new(),
+        verified => verified?,
+    };
+    check_small_files(log)?;
     Ok(reports)
+}
+
+/// Checks the vote of a log, and its table of producers.
+fn check_small_files(log: &Path) -> Result<(), LogError> {
+    check_vote(log)?;
+    producers::load(&RealDisk, log, RaftIndex(0), RaftIndex(0)).map(drop)
 }
 
 fn print(

@@ -129,6 +129,23 @@ fn opens_whole(name: &str) {
 }
 
 #[test]
+fn verify_finds_the_directories_of_all_releases_whole() {
+    for (name, nodes) in [
+        ("0.1.0/stopped", 1),
+        ("0.1.0/killed", 1),
+        ("0.1.0/cluster", 3),
+        ("0.2.0/services", 1),
+        ("3a22a1c/alone", 1),
+        ("3a22a1c/cluster", 3),
+    ] {
+        let fixture = fixture(name);
+        for node in 0..nodes {
+            crate::verify::assert_whole(&fixture.path().join(format!("n{node}")));
+        }
+    }
+}
+
+#[test]
 fn a_directory_of_the_first_release_that_was_stopped_opens_whole() {
     opens_whole("0.1.0/stopped");
 }
