@@ -10,7 +10,9 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::io::AsyncRead;
+use tokio::time::{Instant, Sleep};
 use tokio_util::io::poll_read_buf;
 
 /// The length before a request.
@@ -23,6 +25,10 @@ const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 const READ_BYTES: usize = 4 << 10;
 /// What is reserved at most for bytes that are only announced.
 const RESERVED_BYTES_MAX: usize = 256 << 10;
+/// How long a client may send nothing of a request whose memory others wait for.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// After that time, how often it is checked whether others wait.
+const SILENCE_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Why nothing more is read from a connection.
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +65,8 @@ pub struct Frames<S> {
     reserving: Option<Reserving>,
     /// The memory of the request that is arriving.
     reservation: Option<Reservation>,
+    /// Runs while nothing arrives of a request that has its memory.
+    silence: Option<Pin<Box<Sleep>>>,
     bytes_max: usize,
 }
 
@@ -74,6 +82,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
             memory,
             reserving,
             reservation,
+            silence: None,
             bytes_max,
         }
     }
@@ -113,9 +122,13 @@ impl<S: AsyncRead + Unpin> Frames<S> {
             {
                 Poll::Ready(Ok(0)) if self.buffer.is_empty() => return Poll::Ready(Ok(None)),
                 Poll::Ready(Ok(0)) => return Poll::Ready(Err(cut_off(wanted, self.buffer.len()))),
-                Poll::Ready(read) => drop(read?),
+                Poll::Ready(read) => {
+                    read?;
+                    self.silence = None;
+                }
                 Poll::Pending if self.buffer.is_empty() => return Poll::Pending,
                 Poll::Pending => {
+                    self.check_silence(wanted - PREFIX_BYTES, cx)?;
                     let counted = if self.is_stranger { self.buffer.len() } else { 0 };
                     return Poll::Ready(Err(ready!(self.arriving.poll(counted, cx)).into()));
                 }
@@ -134,6 +147,24 @@ impl<S: AsyncRead + Unpin> Frames<S> {
             self.reserving = None;
         }
         Poll::Ready(())
+    }
+
+    /// Gives up a request of `bytes` that has stopped arriving while others wait for its memory.
+    fn check_silence(&mut self, bytes: usize, cx: &mut Context<'_>) -> Result<(), Unanswerable> {
+        if self.reservation.is_none() {
+            return Ok(());
+        }
+        let silence = self.silence.get_or_insert_with(|| Box::pin(tokio::time::sleep(SILENCE_MAX)));
+        while silence.as_mut().poll(cx).is_ready() {
+            if self.memory.is_awaited(bytes) {
+                return Err(Unanswerable(format!(
+                    "it sent nothing for {SILENCE_MAX:?} within a request of {bytes} bytes, while others waited \
+                     for that memory; send the request again"
+                )));
+            }
+            silence.as_mut().reset(Instant::now() + SILENCE_LOOK_INTERVAL);
+        }
+        Ok(())
     }
 
     /// How many bytes the next request has, with its length; only the length, if that is not there yet.
@@ -285,7 +316,6 @@ mod tests {
     use crate::frontends::kafka::PROTOCOL;
     use crate::net::request_body::RequestBudget;
     use futures_util::FutureExt;
-    use std::time::Duration;
     use tokio::io::{AsyncWriteExt, duplex};
 
     const LONG: Duration = Duration::from_secs(600);
@@ -332,7 +362,7 @@ mod tests {
     #[tokio::test]
     async fn a_large_request_waits_for_memory_and_small_ones_do_not() {
         let memory = RequestMemory::new(32 << 20);
-        let (small, large) = (frame(100), frame(2 << 20));
+        let (small, large) = (frame(100), frame(3 << 20));
         let frames = |sent| {
             let arriving = RequestBudget::new(1 << 20).of_frames(&PROTOCOL, LONG);
             Frames::<&[u8]>::new(sent, arriving, memory.clone(), 32 << 20)
@@ -350,8 +380,39 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_ordinary_request_does_not_wait_behind_the_largest() {
+        let memory = RequestMemory::new(100 << 20);
+        let _all = memory.reserve(200 << 20).await;
+        assert!(memory.reserve(2 << 20).now_or_never().is_some());
+        assert!(memory.reserve((2 << 20) + 1).now_or_never().is_none());
+        assert!(!memory.is_awaited(3 << 20), "who gives up waits no longer");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_client_loses_its_memory_only_while_others_wait_for_it() {
+        let memory = RequestMemory::new(64 << 20);
+        let (mut client, server) = duplex(1 << 16);
+        let arriving = RequestBudget::default().of_frames(&PROTOCOL, LONG);
+        let mut frames = Frames::new(server, arriving, memory.clone(), 64 << 20);
+        client.write_u32(64 << 20).await.unwrap();
+        let alone = tokio::time::timeout(5 * SILENCE_MAX, frames.next()).await;
+        assert!(alone.is_err(), "nobody waits");
+        let mut other = memory.reserve(65 << 20);
+        assert!(other.as_mut().now_or_never().is_none());
+        for _ in 0..5 {
+            client.write_u8(0).await.unwrap();
+            let slow = tokio::time::timeout(SILENCE_MAX / 2, frames.next()).await;
+            assert!(slow.is_err(), "it is slow, not silent");
+        }
+        let error = frames.next().await.unwrap_err().to_string();
+        assert!(error.contains("sent nothing for 3s"), "{error}");
+        drop(frames);
+        drop(other.await);
+    }
+
+    #[tokio::test]
     async fn a_stranger_reserves_nothing_and_is_held_to_the_budget_of_incomplete_requests() {
-        let (large, memory) = (frame(2 << 20), RequestMemory::new(32 << 20));
+        let (large, memory) = (frame(3 << 20), RequestMemory::new(32 << 20));
         let _all = memory.reserve(64 << 20).await;
         let arriving = RequestBudget::new(1 << 20).of_frames(&PROTOCOL, LONG);
         let mut frames = Frames::new(&large[..], arriving, memory, 32 << 20);
