@@ -2,7 +2,8 @@
 //!
 //! All of a request is proposed as soon as it is read, so that the requests of a connection share flushes. The
 //! answer follows when all its records are as safe as their topics say, whatever `acks` the client asked for.
-//! While a partition has too many requests in progress, its batches wait and the connection is not read.
+//! While a partition has too many requests in progress, its batches wait and the connection is not read. The
+//! batches for the other partitions of the request do not wait for it.
 
 use super::errors::{Code, OK, of_denied, of_produce, of_topic, outcome_of};
 use super::fields::{Unanswerable, Writer};
@@ -17,6 +18,7 @@ use crate::api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
 use crate::api::topics::{Found, TopicsApi};
 use crate::observe::metrics::Outcome;
 use bytes::Bytes;
+use std::collections::HashMap;
 use std::future::ready;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -43,17 +45,26 @@ struct Part {
     start: i64,
     /// Whether the records get the time of their append.
     sets_timestamps: bool,
+    /// The batches, while they are still to be proposed.
+    unsent: Option<Bytes>,
     proposed: Result<PendingAck, Refusal>,
     /// Set for an idempotent batch.
     numbered: Option<Unanswered>,
 }
 
 /// Why nothing was stored.
+#[derive(Clone)]
 struct Refusal {
     code: Code,
     message: String,
     /// Set if the partition only has no room at present: when to look again.
     room_after: Option<Duration>,
+}
+
+impl Refusal {
+    /// The state of batches before their first attempt.
+    const UNTRIED: Self =
+        Self { code: Code::RequestTimedOut, message: String::new(), room_after: None };
 }
 
 impl From<ProduceError> for Refusal {
@@ -88,16 +99,16 @@ async fn propose_all<T: TopicsApi>(
     let mut throttle_ms = session.throttle(|| bytes);
     let mut topics = Vec::with_capacity(asked.len());
     for (topic, partitions) in asked {
-        let mut parts = Vec::with_capacity(partitions.len());
-        for (index, batches) in partitions {
-            let part = session.propose(&topic, index, &batches, until).await;
-            if let (Ok(name), Ok(_)) = (topic.name(), &part.proposed) {
-                let flood_ms = session.throttle_flood(name, index.cast_unsigned(), batches.len());
-                throttle_ms = throttle_ms.max(flood_ms);
-            }
-            parts.push(part);
-        }
+        let parts =
+            partitions.into_iter().map(|(index, batches)| session.part(&topic, index, batches));
+        let parts: Vec<Part> = parts.collect();
         topics.push((topic, parts));
+    }
+    while let Some(pause) = session.propose_unsent(&mut topics, &mut throttle_ms)
+        && Instant::now() + pause < until
+        && !session.app.drain.has_begun()
+    {
+        tokio::time::sleep(pause).await;
     }
     match acks {
         ACKS_NONE => Box::pin(no_answer(topics, bytes > UNRESERVED_BYTES_MAX, until)),
@@ -136,33 +147,56 @@ fn read<T: TopicsApi>(
     Ok(Asked { acks, time, topics })
 }
 
+/// A topic as the request names it: a node that has yet to learn of an id has no name for it.
+fn as_named(topic: &Topic) -> &[u8] {
+    match topic {
+        Topic::Named(name) => name.as_bytes(),
+        Topic::Identified(id, _) => id,
+    }
+}
+
 impl<T: TopicsApi> Session<T> {
-    /// Proposes the batches for one partition, and waits for room in it at most `until` then.
-    async fn propose(
+    /// Notes the batches for one partition, which are yet to be proposed.
+    fn part(&self, topic: &Topic, index: i32, batches: Bytes) -> Part {
+        let numbered = self.pipelines.begin(as_named(topic), index, &batches, Instant::now());
+        let (unsent, proposed) = (Some(batches), Err(Refusal::UNTRIED));
+        Part { index, start: -1, sets_timestamps: false, unsent, proposed, numbered }
+    }
+
+    /// Tries all unsent batches once. If partitions had no room, returns when to try theirs again.
+    fn propose_unsent(
         &mut self,
-        topic: &Topic,
-        index: i32,
-        batches: &Bytes,
-        until: Instant,
-    ) -> Part {
-        let (mut start, mut sets_timestamps) = (-1, false);
-        // As the request names it: a node that has yet to learn of an id has no name for it.
-        let name: &[u8] = match topic {
-            Topic::Named(name) => name.as_bytes(),
-            Topic::Identified(id, _) => id,
-        };
-        let numbered = self.pipelines.begin(name, index, batches, Instant::now());
-        let may_resume = numbered.as_ref().is_some_and(|batch| batch.may_resume);
-        loop {
-            let facts = (&mut start, &mut sets_timestamps);
-            let proposed = self.try_propose(topic, index, batches.clone(), may_resume, facts);
-            match proposed.as_ref().err().and_then(|refusal| refusal.room_after) {
-                Some(pause) if Instant::now() + pause < until && !self.app.drain.has_begun() => {
-                    tokio::time::sleep(pause).await;
+        topics: &mut [(Topic, Vec<Part>)],
+        throttle_ms: &mut i32,
+    ) -> Option<Duration> {
+        let mut overloaded: HashMap<(&[u8], i32), Refusal> = HashMap::new();
+        for (topic, parts) in topics {
+            let topic: &Topic = topic;
+            for part in parts {
+                let Some(batches) = part.unsent.take() else { continue };
+                let (index, place) = (part.index, (as_named(topic), part.index));
+                let may_resume = part.numbered.as_ref().is_some_and(|batch| batch.may_resume);
+                let facts = (&mut part.start, &mut part.sets_timestamps);
+                part.proposed = match overloaded.get(&place) {
+                    // A partition that is named twice keeps the order of its batches.
+                    Some(refusal) => Err(refusal.clone()),
+                    None => self.try_propose(topic, index, batches.clone(), may_resume, facts),
+                };
+                match (&part.proposed, topic.name()) {
+                    (Err(refusal), _) if refusal.room_after.is_some() => {
+                        overloaded.entry(place).or_insert_with(|| refusal.clone());
+                        part.unsent = Some(batches);
+                    }
+                    (Ok(_), Ok(name)) => {
+                        let flood_ms =
+                            self.throttle_flood(name, index.cast_unsigned(), batches.len());
+                        *throttle_ms = flood_ms.max(*throttle_ms);
+                    }
+                    _ => {}
                 }
-                _ => return Part { index, start, sets_timestamps, proposed, numbered },
             }
         }
+        overloaded.values().filter_map(|refusal| refusal.room_after).min()
     }
 
     fn try_propose(
@@ -250,7 +284,7 @@ async fn answer(
     for (topic, parts) in topics {
         topic.write(&mut answer);
         answer.list(Some(parts.len()));
-        for Part { index, start, sets_timestamps, proposed, numbered } in parts {
+        for Part { index, start, sets_timestamps, proposed, numbered, .. } in parts {
             let stored = stored(proposed, numbered, until).await;
             let (code, message, offset) = match &stored {
                 Ok(ack) => (OK, None, ack.base_offset.0 as i64),

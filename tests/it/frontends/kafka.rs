@@ -4,6 +4,7 @@
 use super::memory::{MemoryPartition, fake_batch};
 use super::peer_nodes::{Controller, N1};
 use super::server::until;
+use super::topics::MemoryTopics;
 use bytes::{Bytes, BytesMut};
 use duramen::api::groups::{
     Answering, Asker, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
@@ -55,6 +56,7 @@ impl GroupsApi for NoGroups {
 
 struct Server {
     partition: MemoryPartition,
+    topics: MemoryTopics,
     address: SocketAddr,
     complaints: Arc<Complaints>,
     drain: DrainSwitch,
@@ -70,7 +72,7 @@ impl Server {
             (MemoryPartition::new(), TcpListener::bind("127.0.0.1:0").unwrap());
         let address = socket.local_addr().unwrap();
         let backend = super::server::backend(&partition, address);
-        let complaints = Arc::clone(&backend.complaints);
+        let (complaints, topics) = (Arc::clone(&backend.complaints), backend.topics.clone());
         let frontend = KafkaFrontend {
             backend: Backend { quotas, ..backend },
             control: Arc::new(Controller::of_nodes(&[N1])),
@@ -79,7 +81,7 @@ impl Server {
         };
         let (switch, drain) = Drain::channel();
         tokio::spawn(frontend.serve(socket, drain));
-        Self { partition, address, complaints, drain: switch }
+        Self { partition, topics, address, complaints, drain: switch }
     }
 
     async fn client(&self) -> Client {
@@ -463,4 +465,23 @@ async fn a_request_that_cannot_be_read_ends_its_connection_alone() {
 
 fn framed(request: Vec<u8>) -> Vec<u8> {
     [(request.len() as u32).to_be_bytes().to_vec(), request].concat()
+}
+
+#[tokio::test]
+async fn an_overloaded_partition_holds_back_its_own_batches_and_no_others() {
+    let server = Server::start();
+    // Both partitions write to one log, whose offsets so show the order of all proposals.
+    server.topics.put("log", 1, Some(&server.partition));
+    let (message, retry_after) = ("no room".to_owned(), Duration::from_millis(1));
+    server.partition.refuse_next(ProduceError::Overloaded { message, retry_after });
+    let topics = [(0, "first"), (0, "second"), (1, "other")].map(|(index, value)| {
+        let mut topic = produce(-1, value).topic_data.remove(0);
+        topic.partition_data[0].index = index;
+        topic
+    });
+    let request = produce(-1, "").with_topic_data(topics.into());
+    let answer = server.client().await.ask(9, &request).await;
+    let parts = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let parts: Vec<_> = parts.map(|part| (part.index, part.error_code, part.base_offset)).collect();
+    assert_eq!(parts, [(0, 0, 1), (0, 0, 2), (1, 0, 0)]);
 }
