@@ -61,9 +61,9 @@ impl<T: TopicsApi> Backend<T> {
     }
 
     /// New connections to other nodes, which may take `answer_max` to answer.
-    pub(super) fn links(&self, answer_max: Duration) -> NodeLinks {
+    pub(super) fn links(&self, answer_max: Duration, streams_max: u32) -> NodeLinks {
         let tls = self.tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node));
-        NodeLinks::new(tls, self.authenticator.proof().clone(), answer_max)
+        NodeLinks::new(tls, self.authenticator.proof().clone(), answer_max, streams_max)
     }
 
     /// The way to the work queue. If `forward` is set, requests go on to leaders on other nodes.
@@ -72,9 +72,10 @@ impl<T: TopicsApi> Backend<T> {
         queue: Arc<dyn QueueApi>,
         forward: bool,
         wait_max: Duration,
+        streams_max: u32,
         drain: &Drain,
     ) -> QueueRoute {
-        let links = forward.then(|| self.links(2 * wait_max));
+        let links = forward.then(|| self.links(2 * wait_max, streams_max));
         let (quotas, drain) = (self.quotas.clone(), drain.clone());
         let (tracer, clock) = (Arc::clone(&self.instruments.tracer), Arc::clone(&self.clock));
         QueueRoute { queue, links, quotas, wait_max, drain, tracer, clock, merging: Arc::default() }

@@ -18,9 +18,8 @@ use tonic::transport::{Channel, Endpoint};
 /// The key of the name of the client that a node asks for.
 pub(super) const ON_BEHALF_OF: &str = "duramen-on-behalf-of-bin";
 
-/// Calls on one connection: half of the default of `rpc.streams_max`, because the other node counts a cancelled call
-/// a little longer.
-const CALLS_PER_CONNECTION: usize = 64;
+/// The most calls on one connection: half of the default of `rpc.streams_max`, which the other node may have.
+const CALLS_PER_CONNECTION_MAX: u32 = 64;
 
 /// A connection, opened by its first call. Each open call holds a reference, and so does the list.
 type Connection = Arc<OnceCell<Channel>>;
@@ -50,6 +49,7 @@ struct Inner {
     proof: PeerProof,
     /// How long a node may take to answer.
     answer_max: Duration,
+    calls_per_connection: usize,
 }
 
 /// The client on whose behalf another node asks; empty for requests of clients.
@@ -60,9 +60,22 @@ pub fn on_behalf_of(headers: &tonic::metadata::MetadataMap) -> String {
 
 impl NodeLinks {
     /// Connects over TLS if `tls` is given. The other nodes trust the names in requests because of this node's
-    /// certificate or `proof`.
-    pub fn new(tls: Option<ClientTls>, proof: PeerProof, answer_max: Duration) -> Self {
-        Self(Arc::new(Inner { channels: Mutex::default(), tls, proof, answer_max }))
+    /// certificate or `proof`. They are taken to serve `streams_max` calls on a connection, as this node does.
+    pub fn new(
+        tls: Option<ClientTls>,
+        proof: PeerProof,
+        answer_max: Duration,
+        streams_max: u32,
+    ) -> Self {
+        // Half, because the other node counts a cancelled call a little longer.
+        let calls_per_connection = (streams_max / 2).clamp(1, CALLS_PER_CONNECTION_MAX) as usize;
+        Self(Arc::new(Inner {
+            channels: Mutex::default(),
+            tls,
+            proof,
+            answer_max,
+            calls_per_connection,
+        }))
     }
 
     /// Room on a connection to a node, and the request marked as forwarded for a client.
@@ -96,7 +109,8 @@ impl NodeLinks {
 
     fn connection_with_room(&self, address: &str) -> Connection {
         let mut channels = self.0.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_room = |known: &&Connection| Arc::strong_count(known) <= CALLS_PER_CONNECTION;
+        let has_room =
+            |known: &&Connection| Arc::strong_count(known) <= self.0.calls_per_connection;
         if let Some(known) = channels.get(address).and_then(|all| all.iter().find(has_room)) {
             return Arc::clone(known);
         }

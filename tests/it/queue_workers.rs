@@ -8,10 +8,11 @@ use pb::queue_client::QueueClient;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
-/// More than one connection between nodes carries.
-const WORKERS: usize = 140;
+/// Workers on one connection of the test.
+const WORKERS_PER_CONNECTION: usize = 10;
 /// More than the HTTP port has connections for other clients.
 const HTTP_WORKERS: usize = 300;
 
@@ -28,56 +29,80 @@ fn enqueue(client: &mut QueueClient<Channel>, count: usize, delay_ms: u64) -> bo
 
 fn create_queue(client: &mut QueueClient<Channel>) {
     let request = pb::CreateNamespaceRequest { name: "work".into(), shards: 1 };
-    until("it is created", || block_on(client.create_namespace(request.clone())).is_ok());
-    until("it has a message", || enqueue(client, 1, 3_600_000));
+    until("the queue has a message", || {
+        // An attempt that timed out may have created it.
+        let _ = block_on(client.create_namespace(request.clone()));
+        enqueue(client, 1, 3_600_000)
+    });
 }
 
-fn until_waiting(client: &mut QueueClient<Channel>, workers: usize) {
+/// How many workers wait at the leader; `None` while it does not answer.
+fn waiting(client: &mut QueueClient<Channel>) -> Option<usize> {
     let request = pb::DescribeQueuesRequest { namespace: "work".into() };
+    let described = block_on(client.describe_queues(request)).ok()?;
+    Some(described.get_ref().queues.first()?.waiting_workers as usize)
+}
+
+/// Asks for a message once, and tells whether it got one.
+fn dequeue(mut client: QueueClient<Channel>) -> JoinHandle<bool> {
+    let (namespace, queue) = ("work".into(), "q".into());
+    let request = pb::DequeueRequest { namespace, queue, limit: 1, wait_ms: 600_000, lease_ms: 0 };
+    runtime().spawn(async move {
+        client.dequeue(request).await.is_ok_and(|answer| !answer.get_ref().messages.is_empty())
+    })
+}
+
+/// Workers at the node that forwards all wait at the leader, beyond its limit of calls, and each gets a message.
+fn forwarded_workers_are_served(count: usize, streams_max: u32) {
+    let cluster = Cluster::start_with(2, move |settings| {
+        settings.rpc.calls_max = 20;
+        settings.rpc.streams_max = streams_max;
+        // Elections end all waits, so they should be rare.
+        settings.cluster.election_ticks = 60;
+        settings.rpc.request_deadline = Duration::from_secs(600);
+    });
+    let addresses = [1, 2].map(|number| cluster.node(number).rpc_addr());
+    let mut client = connect(addresses[0]);
+    create_queue(&mut client);
+    let connections: Vec<_> =
+        (0..count.div_ceil(WORKERS_PER_CONNECTION)).map(|_| addresses.map(connect)).collect();
+    let mut workers: Vec<(usize, Option<JoinHandle<bool>>)> =
+        (0..count).map(|number| (number, None)).collect();
+    // Lets each worker without a message ask, again if its wait has ended. Returns how many these are.
+    let mut unserved = || {
+        let follower = 2 - cluster.leader_of("work", 0);
+        workers.retain_mut(|(number, call)| {
+            if call.take_if(|call| call.is_finished()).is_some_and(|call| block_on(call).unwrap()) {
+                return false;
+            }
+            let connection = &connections[*number / WORKERS_PER_CONNECTION][follower];
+            call.get_or_insert_with(|| dequeue(connection.clone()));
+            true
+        });
+        workers.len()
+    };
     until("all workers wait", || {
-        let described = block_on(client.describe_queues(request.clone()));
-        described.is_ok_and(|all| all.get_ref().queues[0].waiting_workers as usize >= workers)
+        waiting(&mut client).is_some_and(|waiting| unserved() == count && waiting >= count)
+    });
+    until("each worker has a message", || {
+        // As many as wait, each time: an election may lose a message's answer.
+        waiting(&mut client).is_some_and(|waiting| {
+            if waiting > 0 {
+                enqueue(&mut client, waiting, 0);
+            }
+            unserved() == 0
+        })
     });
 }
 
 #[test]
-fn workers_at_a_node_that_forwards_all_wait_at_the_leader_beyond_its_limit_of_calls() {
-    let cluster = Cluster::start_with(2, |settings| {
-        settings.rpc.calls_max = 20;
-        // An election would end all waits.
-        settings.cluster.election_ticks = 60;
-        settings.rpc.request_deadline = Duration::from_secs(600);
-    });
-    create_queue(&mut connect(cluster.node(1).rpc_addr()));
-    cluster.until_healthy();
-    let follower = cluster.node(3 - cluster.leader_of("work", 0)).rpc_addr();
-    let mut client = connect(follower);
-    until_waiting(&mut client, 0);
-    let channels = [(); 2].map(|()| connect(follower));
-    let workers: Vec<_> = (0..WORKERS)
-        .map(|number| {
-            let mut worker = channels[number % channels.len()].clone();
-            let (namespace, queue) = ("work".into(), "q".into());
-            let request =
-                pb::DequeueRequest { namespace, queue, limit: 1, wait_ms: 600_000, lease_ms: 0 };
-            runtime().spawn(async move {
-                // A change of the leader ends a wait.
-                loop {
-                    match worker.dequeue(request.clone()).await {
-                        Ok(answer) if !answer.get_ref().messages.is_empty() => return,
-                        Ok(_) => {}
-                        Err(status) => assert_eq!(status.code(), tonic::Code::Unavailable),
-                    }
-                    tokio::time::sleep(Duration::from_millis(200)).await;
-                }
-            })
-        })
-        .collect();
-    until_waiting(&mut client, WORKERS);
-    until("they are enqueued", || enqueue(&mut client, WORKERS, 0));
-    for worker in workers {
-        block_on(worker).unwrap();
-    }
+fn more_workers_than_one_connection_between_nodes_carries_wait_at_the_leader() {
+    forwarded_workers_are_served(140, 128);
+}
+
+#[test]
+fn a_node_that_forwards_keeps_to_a_low_limit_of_streams() {
+    forwarded_workers_are_served(40, 16);
 }
 
 /// Workers that all connect before the first one sends its request.
@@ -113,7 +138,7 @@ fn http_workers_wait_up_to_their_limit_and_leave_room_for_producers_and_probes()
     let mut client = connect(node.rpc.parse().unwrap());
     create_queue(&mut client);
     let mut workers = http_workers(&node, HTTP_WORKERS);
-    until_waiting(&mut client, HTTP_WORKERS);
+    until("all workers wait", || waiting(&mut client) >= Some(HTTP_WORKERS));
     assert_eq!(status(&mut http_workers(&node, 1)[0]), "429");
     assert_eq!(http(&node.http, "GET", "/livez", "").0, 200);
     let message = r#"{"namespace": "work", "topic": "q"}"#;

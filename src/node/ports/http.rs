@@ -30,6 +30,7 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend<Nod
         body_bytes_max: http.body_bytes_max.len(),
         request_deadline: context.settings.rpc.request_deadline,
         forward: context.settings.rpc.forward,
+        streams_max: context.settings.rpc.streams_max,
         rotation_grace: context.settings.tls.rotation_grace,
         grace: context.settings.shutdown.grace,
         host_names: host_names(context),
