@@ -15,6 +15,7 @@ use crate::services::host::ServiceHandle;
 use crate::services::queue::{Answer, Cause, Outgoing, Progress, Refused, Request, Shard, Target};
 use futures_util::future::join_all;
 use slog::{Logger, warn};
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -72,10 +73,15 @@ enum NotAppended {
 }
 
 impl NotAppended {
+    fn is_invalid_timestamp(&self) -> bool {
+        matches!(self, Self::NotTaken(NotTaken::Produce(error)) if error.is_invalid_timestamp())
+    }
+
     /// `None`: the same result may be accepted later.
     fn cause(&self) -> Option<Cause> {
         use ProduceError::{Denied, Invalid, Sequence, TooLarge};
         match self {
+            _ if self.is_invalid_timestamp() => None,
             Self::Deleted | Self::TooLarge => Some(Cause::Rejected),
             Self::NotTaken(NotTaken::Produce(error)) => match error {
                 Denied { .. } | Invalid { .. } | TooLarge { .. } => Some(Cause::Rejected),
@@ -186,7 +192,16 @@ impl Appender {
     /// Appends results, and returns how many of the first ones are stored. The error is that of the very first: the
     /// others may be stored or fail because of it, and are judged when it is their turn.
     async fn append_some(&self, next: &[Outgoing]) -> Result<usize, NotAppended> {
-        match self.append_together(next).await {
+        let (mut outcome, mut next) = (self.append_together(next).await, Cow::Borrowed(next));
+        // They have waited longer than the topic permits. By its number, one that is stored already is still recognised.
+        if outcome.as_ref().is_err_and(NotAppended::is_invalid_timestamp) {
+            let now = self.results.clock.wall();
+            for outgoing in next.to_mut() {
+                outgoing.at = now;
+            }
+            outcome = self.append_together(&next).await;
+        }
+        match outcome {
             // A rejection may be meant for another result in the same write.
             Err(error) if next.len() > 1 && error.cause() == Some(Cause::Rejected) => {
                 self.append_together(&next[..1]).await

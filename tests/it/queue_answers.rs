@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
 /// A node with the namespace `work`.
@@ -312,4 +313,18 @@ fn lines_from_a_pipe_are_enqueued_at_once_and_a_signal_says_where_to_go_on() {
     let error = String::from_utf8(output.stderr).unwrap();
     assert!(error.contains("line 3 has more than"), "{error}");
     assert_eq!((output.status.code(), ready()), (Some(64), Some(4)));
+}
+
+#[test]
+fn results_that_have_become_too_old_for_their_topic_arrive_with_the_present_time() {
+    let directory = tempfile::tempdir().unwrap();
+    let site = Site::start(directory.path(), 1);
+    site.command("topic create out --set message.timestamp.before.max.ms=500", b"");
+    site.command("actor quarantine out/0 --reason test", b"");
+    let values: Vec<String> = (0..12).map(|number| number.to_string()).collect();
+    site.finish("out", values.clone());
+    let finished = Instant::now();
+    until("the results are too old", || finished.elapsed() > Duration::from_millis(600));
+    site.command("actor release out/0", b"");
+    assert_eq!(site.records("out", 12), values);
 }
