@@ -82,7 +82,8 @@ impl NotAppended {
         use ProduceError::{Denied, Invalid, Sequence, TooLarge};
         match self {
             _ if self.is_invalid_timestamp() => None,
-            Self::Deleted | Self::TooLarge => Some(Cause::Rejected),
+            Self::Deleted => Some(Cause::Deleted),
+            Self::TooLarge => Some(Cause::Rejected),
             Self::NotTaken(NotTaken::Produce(error)) => match error {
                 Denied { .. } | Invalid { .. } | TooLarge { .. } => Some(Cause::Rejected),
                 Sequence { fault: SequenceFault::Fenced, .. } => Some(Cause::Fenced),
@@ -155,6 +156,10 @@ impl Appender {
             if cause == Some(Cause::Rejected) {
                 warn!(logger, "the result of a message is dropped";
                     "partition" => self.partition(), "message" => %first.id, "error" => error);
+                series = None;
+            } else if cause == Some(Cause::Deleted) {
+                warn!(logger, "the results that wait for a partition are dropped";
+                    "partition" => self.partition(), "first" => %first.id, "error" => error);
                 series = None;
             } else if !renumbers || is_renumbered {
                 if renumbers && !self.is_upgraded() {

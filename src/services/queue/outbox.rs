@@ -21,6 +21,8 @@ use std::ops::Bound;
 
 /// Results for a partition that are under way at a time: so many batches of a producer are remembered.
 const UNDER_WAY_MAX: usize = 5;
+/// Results for a deleted topic that are removed in one step.
+const DROPPED_MAX: usize = 1_000;
 /// What the key of a partition's numbers begins with. No message has such an id before the year 2106.
 const NUMBERS: [u8; 4] = [0xff; 4];
 /// After the largest sequence number comes 0.
@@ -86,6 +88,8 @@ pub struct Refused {
 pub enum Cause {
     /// It will never be accepted, and is dropped.
     Rejected,
+    /// Its topic was deleted: it is dropped, and so are those behind it.
+    Deleted,
     /// The partition expects another sequence number.
     OutOfSequence,
     /// The partition knows a later epoch of the producer.
@@ -214,6 +218,7 @@ impl Outbox {
             changes.push(removal(id));
         }
         let last = match cause {
+            Cause::Deleted => return self.drop_some(target, changes),
             _ if !progress.is_upgraded => return self.rewrite(target, changes),
             // Those behind it may be stored already. If they are not, the next one is out of sequence.
             Cause::Rejected => return,
@@ -222,6 +227,15 @@ impl Outbox {
         };
         let numbers = StoredNumbers { epoch: last.wrapping_add(1), first, ..numbers };
         self.set_numbers(target, numbers, changes);
+    }
+
+    /// Removes the first results of a partition that is gone. The others need no new numbers: they are never sent.
+    fn drop_some(&mut self, target: Target, changes: &mut Vec<Change>) {
+        let ids: Vec<Xid> = self.waiting(target).take(DROPPED_MAX).map(|(id, _)| *id).collect();
+        for id in ids {
+            self.remove(id);
+            changes.push(removal(id));
+        }
     }
 
     /// Begins a new epoch as cluster protocol 6 needs it: all results of the partition are stored again, numbered from 0.

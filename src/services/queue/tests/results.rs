@@ -136,3 +136,19 @@ fn a_full_backlog_refuses_results_and_nothing_else() {
     assert_eq!(world.ask(request), Answer::Settled(Ok(vec![true])));
     assert_eq!(world.ask(Request::Targets), Answer::Targets(NUMBER, vec![TARGET, (4, 0)]));
 }
+
+#[test]
+fn results_for_a_deleted_topic_are_removed_in_batches_and_never_stored_again() {
+    for is_upgraded in [false, true] {
+        let (mut world, ids) = with_results(1_002, 1);
+        let other = world.add(message("q", "a"));
+        world.ask(Request::Settle(vec![result(other, (4, 0), &payload(1))]));
+        let first = appended(&mut world, &[]);
+        let next = refused(&mut world, &first[0], Cause::Deleted, is_upgraded);
+        assert_eq!((next[0].id, numbers(&next)), (ids[1_000], vec![(0, 1_000), (0, 1_001)]));
+        world.change_leader();
+        assert_eq!(appended(&mut world, &[]), next);
+        assert!(refused(&mut world, &next[0], Cause::Deleted, is_upgraded).is_empty());
+        assert_eq!(world.ask(Request::Targets), Answer::Targets(NUMBER, vec![(4, 0)]));
+    }
+}
