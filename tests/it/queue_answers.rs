@@ -328,3 +328,32 @@ fn results_that_have_become_too_old_for_their_topic_arrive_with_the_present_time
     site.command("actor release out/0", b"");
     assert_eq!(site.records("out", 12), values);
 }
+
+#[test]
+fn http_does_not_decode_what_it_ignores_and_names_no_field_that_it_knows() {
+    let directory = tempfile::tempdir().unwrap();
+    let site = Site::start(directory.path(), 1);
+    let post = |path: &str, body: &Value, expected: u16| {
+        let body = body.to_string().replacen('{', r#"{"x":"\ud83d","y":1e999,"#, 1);
+        let (status, answer) = site.node.http("POST", path, &body);
+        let answer: Value = serde_json::from_str(&answer).unwrap();
+        assert_eq!(
+            (status, &answer["ignored"]),
+            (expected, &json!(["x", "y"])),
+            "{path}: {answer}"
+        );
+        answer
+    };
+    post("/ns", &json!({"name": "work"}), 200);
+    let message = json!({
+        "namespace": "work", "topic": "q", "priority": 1, "payload": "p", "metadata": "m",
+        "deliverAfterSeconds": 0, "ttlSeconds": 600,
+    });
+    post("/message/enqueue", &message, 201);
+    let request = json!({
+        "namespace": "work", "topic": "q", "limit": 1, "timeoutSeconds": 15, "leaseSeconds": 600,
+    });
+    let mut delivered = post("/message/dequeue", &request, 200)["messages"].take();
+    delivered[0]["ack"] = true.into();
+    post("/message/ack", &delivered, 200);
+}

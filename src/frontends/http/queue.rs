@@ -22,7 +22,7 @@ use pb::settled_message::Verdict;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Namespaces that `GET /ns` lists.
@@ -65,20 +65,32 @@ fn client(auth: Auth, Extension(call): Extension<Call>) -> QueueClient {
     QueueClient { pass: auth.pass(false), forwarded_to, on_behalf_of, trace: call.trace }
 }
 
-async fn read<T: TopicsApi, Q: DeserializeOwned>(app: &App<T>, body: Body) -> Result<Q, HttpError> {
+/// Reads a request, and in a second pass the names of its fields. `serde(flatten)` would decode the values of unknown
+/// fields, and fail on some.
+async fn read<Q: DeserializeOwned, N: DeserializeOwned + Default>(
+    app: &App<impl TopicsApi>,
+    body: Body,
+) -> Result<(Q, N), HttpError> {
     let body = body::read(body, &app.limits).await?;
-    serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))
+    let request = serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
+    // A request may be an array of its values, which has no names.
+    Ok((request, serde_json::from_slice(&body).unwrap_or_default()))
 }
 
+/// The fields of an object, with `None` for `null`.
+type Fields = BTreeMap<String, Option<IgnoredAny>>;
+
 /// The fields of a request that have no meaning here. They do not fail it, and its answer names them.
-#[derive(Deserialize, Default)]
-#[serde(transparent)]
-struct Ignored(BTreeMap<String, Option<IgnoredAny>>);
+struct Ignored(BTreeSet<String>);
 
 impl Ignored {
+    fn among(fields: impl IntoIterator<Item = Fields>, known: &[&str]) -> Self {
+        let given = fields.into_iter().flatten().filter_map(|(name, value)| value.map(|_| name));
+        Self(given.filter(|name| !known.contains(&name.as_str())).collect())
+    }
+
     fn answer(self, status: StatusCode, mut body: Value) -> Response {
-        let names: Vec<String> =
-            self.0.into_iter().filter_map(|(name, value)| value.map(|_| name)).collect();
+        let names: Vec<String> = self.0.into_iter().collect();
         if !names.is_empty() {
             body["ignored"] = names.into();
         }
@@ -106,8 +118,6 @@ impl From<NamespaceKey> for String {
 #[derive(Deserialize)]
 pub struct NewNamespace {
     name: String,
-    #[serde(flatten)]
-    ignored: Ignored,
 }
 
 /// `POST /ns`.
@@ -117,7 +127,8 @@ pub async fn create_namespace<T: TopicsApi>(
     call: Extension<Call>,
     body: Body,
 ) -> Answer {
-    let NewNamespace { name, ignored } = read(&app, body).await?;
+    let (NewNamespace { name }, fields): (_, Fields) = read(&app, body).await?;
+    let ignored = Ignored::among([fields], &["name"]);
     let request = pb::CreateNamespaceRequest { name, shards: 1 };
     let pb::Namespace { id, name, .. } =
         app.queue()?.create_namespace(request, &client(auth, call)).await?;
@@ -145,9 +156,10 @@ pub struct Enqueue {
     metadata: Option<Text>,
     deliver_after_seconds: Option<f64>,
     ttl_seconds: Option<f64>,
-    #[serde(flatten)]
-    ignored: Ignored,
 }
+
+const ENQUEUE_FIELDS: [&str; 7] =
+    ["namespace", "topic", "priority", "payload", "metadata", "deliverAfterSeconds", "ttlSeconds"];
 
 /// A time in milliseconds; 0 if there is none.
 fn millis(seconds: Option<f64>) -> Result<u64, HttpError> {
@@ -164,7 +176,8 @@ pub async fn enqueue<T: TopicsApi>(
     call: Extension<Call>,
     body: Body,
 ) -> Answer {
-    let asked: Enqueue = read(&app, body).await?;
+    let (asked, fields): (Enqueue, Fields) = read(&app, body).await?;
+    let ignored = Ignored::among([fields], &ENQUEUE_FIELDS);
     let bytes = |text: Option<Text>| text.map(|text| text.0.0).unwrap_or_default();
     let message = pb::QueueMessage {
         queue: asked.topic,
@@ -178,7 +191,7 @@ pub async fn enqueue<T: TopicsApi>(
     let request = pb::EnqueueRequest { namespace: asked.namespace.into(), messages: vec![message] };
     let enqueued = app.queue()?.enqueue(request, &mut client(auth, call)).await?;
     let id = enqueued.messages.into_iter().next().map(|message| message.id);
-    Ok(asked.ignored.answer(StatusCode::CREATED, json!({ "status": "created", "msgId": id })))
+    Ok(ignored.answer(StatusCode::CREATED, json!({ "status": "created", "msgId": id })))
 }
 
 #[derive(Deserialize)]
@@ -189,9 +202,9 @@ pub struct Dequeue {
     limit: Option<u32>,
     timeout_seconds: Option<f64>,
     lease_seconds: Option<f64>,
-    #[serde(flatten)]
-    ignored: Ignored,
 }
+
+const DEQUEUE_FIELDS: [&str; 5] = ["namespace", "topic", "limit", "timeoutSeconds", "leaseSeconds"];
 
 #[derive(Serialize)]
 struct Delivered {
@@ -211,7 +224,8 @@ pub async fn dequeue<T: TopicsApi>(
     call: Extension<Call>,
     body: Body,
 ) -> Answer {
-    let asked: Dequeue = read(&app, body).await?;
+    let (asked, fields): (Dequeue, Fields) = read(&app, body).await?;
+    let ignored = Ignored::among([fields], &DEQUEUE_FIELDS);
     let request = pb::DequeueRequest {
         namespace: asked.namespace.into(),
         queue: asked.topic,
@@ -235,7 +249,7 @@ pub async fn dequeue<T: TopicsApi>(
     });
     let messages: Vec<Delivered> = messages.collect();
     let status = if messages.is_empty() { StatusCode::NOT_FOUND } else { StatusCode::OK };
-    Ok(asked.ignored.answer(status, json!({ "messages": messages })))
+    Ok(ignored.answer(status, json!({ "messages": messages })))
 }
 
 #[derive(Deserialize)]
@@ -243,9 +257,9 @@ pub struct Ack {
     id: String,
     ack: bool,
     attempt: Option<u32>,
-    #[serde(flatten)]
-    ignored: Ignored,
 }
+
+const ACK_FIELDS: [&str; 3] = ["id", "ack", "attempt"];
 
 /// `POST /message/ack`.
 pub async fn ack<T: TopicsApi>(
@@ -254,17 +268,14 @@ pub async fn ack<T: TopicsApi>(
     call: Extension<Call>,
     body: Body,
 ) -> Answer {
-    let asked: Vec<Ack> = read(&app, body).await?;
-    let (mut messages, mut ids, mut all_ignored) = (Vec::new(), Vec::new(), Ignored::default());
-    for Ack { id, ack, attempt, ignored } in asked {
+    let (asked, fields): (Vec<Ack>, Vec<Fields>) = read(&app, body).await?;
+    let ignored = Ignored::among(fields, &[&ACK_FIELDS[..], &ECHOED[..]].concat());
+    let (mut messages, mut ids) = (Vec::new(), Vec::new());
+    for Ack { id, ack, attempt } in asked {
         let verdict = Some(if ack { Verdict::Done(true) } else { Verdict::ReturnAfterMs(0) });
         let attempt = attempt.unwrap_or_default();
         ids.push(id.clone());
         messages.push(pb::SettledMessage { id, attempt, verdict, produce: None });
-        let ignored = ignored.0.into_iter();
-        all_ignored.0.extend(
-            ignored.filter(|(name, value)| value.is_some() && !ECHOED.contains(&name.as_str())),
-        );
     }
     let request = pb::SettleRequest { messages };
     let settled = app.queue()?.settle(request, &mut client(auth, call)).await?.settled;
@@ -274,7 +285,7 @@ pub async fn ack<T: TopicsApi>(
     if !without_effect.is_empty() {
         answer["withoutEffect"] = without_effect.into();
     }
-    Ok(all_ignored.answer(StatusCode::OK, answer))
+    Ok(ignored.answer(StatusCode::OK, answer))
 }
 
 impl<T> App<T> {
