@@ -1,13 +1,14 @@
 // What the work queue confirms, it has done; what it does not know or cannot do, it says.
 
 use crate::harness::binary::{Binary, EXE, run, signal_to};
+use crate::harness::free_addr;
 use duramen::testing::{Cluster, until};
 use duramen::wire::client::{Client, ClientError, ClientOptions, Queue};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::settled_message::Verdict;
 use prost::Message;
 use serde_json::{Value, json};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -356,4 +357,21 @@ fn http_does_not_decode_what_it_ignores_and_names_no_field_that_it_knows() {
     let mut delivered = post("/message/dequeue", &request, 200)["messages"].take();
     delivered[0]["ack"] = true.into();
     post("/message/ack", &delivered, 200);
+}
+
+#[test]
+fn without_a_node_empty_input_succeeds_and_other_input_stays_in_its_pipe() {
+    let arguments = ["queue", "enqueue", "work/q", "--addr", &free_addr()];
+    let with = |input: Stdio| Command::new(EXE).args(arguments).stdin(input).output().unwrap();
+    for output in [with(Stdio::null()), run(&arguments, b"")] {
+        assert_eq!(output.status.code(), Some(0));
+        assert_eq!(output.stdout, b"{\"messages\":0}\n");
+    }
+    let (mut reader, mut writer) = std::io::pipe().unwrap();
+    writer.write_all(b"one\n").unwrap();
+    drop(writer);
+    assert_eq!(with(reader.try_clone().unwrap().into()).status.code(), Some(69));
+    let mut left = String::new();
+    reader.read_to_string(&mut left).unwrap();
+    assert_eq!(left, "one\n");
 }

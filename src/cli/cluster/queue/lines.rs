@@ -8,8 +8,12 @@ use crate::ops::signals::StopSignal;
 use crate::wire::client::ClusterClient;
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
-use std::io::{self, Read};
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::pin::pin;
+use tokio::net::unix::pipe;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 
@@ -31,6 +35,9 @@ pub(super) fn enqueue(
     template: pb::QueueMessage,
 ) -> Result<(), Failure> {
     let added = block_on(async {
+        if is_input_empty().await {
+            return Ok(0);
+        }
         // Connect before reading: without a node, nothing must be taken out of a pipe.
         let cluster = about.cluster.connect(None).await?;
         let mut sender =
@@ -160,6 +167,17 @@ impl Sender {
         let advice = failure.advice.map_or(next.clone(), |advice| format!("{advice}\nthen {next}"));
         Failure { cause: Some(cause), advice: Some(advice), ..failure }
     }
+}
+
+/// Waits until standard input has bytes or ends, and takes nothing out of it. False if that cannot be told.
+async fn is_input_empty() -> bool {
+    let Ok(input) = io::stdin().as_fd().try_clone_to_owned().map(File::from) else { return false };
+    if let Ok(read) = (&input).stream_position().and_then(|at| input.read_at(&mut [0], at)) {
+        return read == 0;
+    }
+    // A pipe, a socket or a terminal. It may stay in blocking mode, as nothing is read here.
+    let Ok(input) = pipe::Receiver::from_file_unchecked(input) else { return false };
+    input.readable().await.is_ok() && matches!(rustix::io::ioctl_fionread(&input), Ok(0))
 }
 
 /// Starts a thread that reads standard input. If that fails, the error comes last.
