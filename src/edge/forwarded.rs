@@ -65,6 +65,11 @@ impl PublicName {
 /// Adds `Via` and the `X-Forwarded-` headers to the request of the client at `peer`. A host and a protocol that are
 /// there already stay: the edge has no TLS, so often a proxy in front of it knows them.
 pub fn add_forwarding_headers(asked: &mut Parts, peer: IpAddr) {
+    let misspelled: Vec<_> =
+        asked.headers.keys().filter(|name| is_misspelled(name)).cloned().collect();
+    for name in misspelled {
+        asked.headers.remove(name);
+    }
     let via = if asked.version == Version::HTTP_10 { "1.0 duramen" } else { "1.1 duramen" };
     append(&mut asked.headers, VIA, via);
     append(&mut asked.headers, X_FORWARDED_FOR, &peer.to_canonical().to_string());
@@ -111,6 +116,16 @@ fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Optio
     };
     let public = [first(X_FORWARDED_PROTO)?, &b"://"[..], first(X_FORWARDED_HOST)?, path];
     HeaderValue::from_bytes(&public.concat()).ok()
+}
+
+/// Whether it is no forwarding header, but an origin may take it for one: CGI and WSGI do not tell `_` from `-`, and PHP
+/// does not tell `.` from these.
+fn is_misspelled(name: &HeaderName) -> bool {
+    const LIKE_A_HYPHEN: [char; 2] = ['_', '.'];
+    name.as_str().contains(LIKE_A_HYPHEN) && {
+        let read = name.as_str().replace(LIKE_A_HYPHEN, "-");
+        OF_THE_NAME.contains(&read.as_str()) || read == X_FORWARDED_FOR.as_str()
+    }
 }
 
 /// Whether a part of `Forwarded` only names a client or a proxy, however leniently the origin reads it.

@@ -79,3 +79,15 @@ fn the_chunked_body_of_a_get_reaches_the_origin() {
     let body = "1\r\nq\r\n0\r\n\r\n";
     assert_eq!(Edge::alone(&origin).send(head, body).body, body);
 }
+
+#[test]
+fn other_spellings_of_forwarding_headers_do_not_reach_the_origin() {
+    let origin = Origin::answering(|request, _| reply(200, "", &request.head));
+    let edge = Edge::alone(&origin);
+    let lines = "X_Forwarded_Host: junk\r\nx-forwarded_prefix: junk\r\nx_forwarded_for: junk\r\n\
+                 x.forwarded.proto: junk\r\nx_other: kept\r\n";
+    for method in ["GET", "DELETE"] {
+        let seen = edge.ask(method, "/", lines).body;
+        assert!(!seen.contains("junk") && seen.contains("x_other: kept"), "{seen}");
+    }
+}
