@@ -83,7 +83,8 @@ impl Edge {
         self.find(asked).await?.serve(asked, reuse, self.now())
     }
 
-    /// Asks the origin. Unless it fails, its answer replaces the stored one, even if it cannot be stored itself.
+    /// Asks the origin. Unless it fails, its answer replaces the stored one, even if it cannot be stored itself. If
+    /// only the request is the reason for that, the stored one stays: else any client could remove it.
     /// Returns the answer, and whether it may be stored.
     async fn ask(&self, asked: &Asked) -> Result<(Response<Body>, bool), OriginError> {
         let (purges, sent) = (self.purges_of(&asked.url).load(Ordering::SeqCst), self.now());
@@ -100,11 +101,18 @@ impl Edge {
             }
             return Ok((Source::Miss.mark(passed(head, body.boxed_unsync())), false));
         }
+        if is_about_the_request(head.status) {
+            return Ok((Source::Miss.mark(passed(head, body.boxed_unsync())), false));
+        }
         let confirmed = known.filter(|_| head.status == StatusCode::NOT_MODIFIED);
         let confirmed = confirmed.map(|known| (known.complete(&mut head), known.hits()));
         let admitted = Stored::admit(asked, &head, sent, received);
-        // A success whose body breaks off is a failure, for which the old answer stays.
-        if admitted.is_none() || !head.status.is_success() {
+        let is_outdated = match admitted {
+            // A success whose body breaks off is a failure, for which the old answer stays.
+            Some(_) => !head.status.is_success(),
+            None => Stored::admit(&asked.plain(), &head, sent, received).is_none(),
+        };
+        if is_outdated {
             self.remove(asked).await;
         }
         let (source, body, hits) = match confirmed {
@@ -115,7 +123,9 @@ impl Edge {
         let body = match body {
             Ok(whole) => whole,
             Err(stream) => {
-                self.remove(asked).await;
+                if admitted.is_some() {
+                    self.remove(asked).await;
+                }
                 return Ok((source.mark(passed(head, stream)), false));
             }
         };
@@ -195,4 +205,9 @@ impl Edge {
 /// The errors for which `stale-if-error` is meant (RFC 5861).
 fn is_failure(status: StatusCode) -> bool {
     matches!(status.as_u16(), 500 | 502..=504)
+}
+
+/// The errors that any client can cause, and that say nothing about the URL.
+fn is_about_the_request(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 400 | 429 | 431)
 }

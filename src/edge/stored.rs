@@ -78,6 +78,15 @@ impl Asked {
         let url = head.uri.path_and_query().map_or_else(|| "/".into(), ToString::to_string);
         Self { url, name: PublicName::of(&head.headers), head }
     }
+
+    /// The same request without the headers that can keep an answer from being stored.
+    pub fn plain(&self) -> Self {
+        let mut head = self.head.clone();
+        for name in [AUTHORIZATION, CACHE_CONTROL, COOKIE] {
+            head.headers.remove(name);
+        }
+        Self::new(head)
+    }
 }
 
 impl Stored {

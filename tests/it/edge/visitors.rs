@@ -70,6 +70,26 @@ fn no_stale_copy_is_given_after_the_origin_refused() {
     }
 }
 
+#[test]
+fn a_request_whose_answer_is_not_stored_leaves_the_stored_one() {
+    for (status, lines) in [
+        (200, "cache-control: no-store\r\n"),
+        (200, "authorization: a\r\n"),
+        (400, ""),
+        (429, ""),
+        (431, ""),
+    ] {
+        let origin = Origin::answering(move |_, number| match number {
+            1 => reply(200, "cache-control: max-age=600\r\n", "old"),
+            _ => reply(status, "cache-control: max-age=600\r\n", "new"),
+        });
+        let edge = Edge::alone(&origin);
+        assert_eq!(edge.get("/"), pair("miss", "old"));
+        assert_eq!(edge.ask("GET", "/", &format!("pragma: no-cache\r\n{lines}")).body, "new");
+        assert_eq!(edge.get("/"), pair("hit", "old"), "{status} {lines}");
+    }
+}
+
 const PAGES: usize = 200;
 const REQUESTS_PER_PAGE: usize = 8;
 const VISITORS: [&str; 7] = [
