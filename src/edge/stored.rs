@@ -250,7 +250,8 @@ impl Stored {
         let stale_time = |permission| {
             let forbidding = ["no-cache", "must-revalidate", "proxy-revalidate"];
             let forbids = forbidding.iter().any(|name| directive(&self.headers, name).is_some());
-            directive_time(&self.headers, permission).filter(|time| !forbids && !time.is_zero())
+            let is_shared = !forbids && !self.may_be_personal;
+            directive_time(&self.headers, permission).filter(|time| is_shared && !time.is_zero())
         };
         let beyond_lifetime = match reuse {
             Reuse::Fresh => Some(Duration::ZERO),

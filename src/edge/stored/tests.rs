@@ -51,6 +51,20 @@ fn an_answer_is_fresh_for_its_time_and_then_given_only_with_permission() {
 }
 
 #[test]
+fn what_may_be_personal_is_never_given_stale() {
+    let policy = "cache-control: s-maxage=0, stale-if-error=600, stale-while-revalidate=600";
+    for visitor in ["authorization: alice", "cookie: alice"] {
+        assert!(admit(&[visitor], &[policy]).is_none());
+        let personal = admit(&[visitor], &[policy, "etag: 1"]).unwrap();
+        let public = admit(&[visitor], &[policy, "cache-control: public"]).unwrap();
+        for reuse in [Reuse::IfError, Reuse::WhileRevalidating] {
+            assert!(!personal.permits(&asked(&[]), reuse, at(1)), "{visitor} {reuse:?}");
+            assert!(public.permits(&asked(&[]), reuse, at(1)), "{visitor} {reuse:?}");
+        }
+    }
+}
+
+#[test]
 fn a_request_can_only_restrict_what_the_origin_permits() {
     let stored = admit(&[], &["cache-control: max-age=60"]).unwrap();
     for (line, now, is_given) in [

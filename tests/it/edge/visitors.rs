@@ -112,7 +112,7 @@ const WISHES: [&str; 8] = [
     "connection: cookie, authorization\r\n",
 ];
 /// Each with its chance in percent. No time lies between 0 and what the test can take.
-const DIRECTIVES: [(&str, u64); 12] = [
+const DIRECTIVES: [(&str, u64); 13] = [
     ("public", 25),
     ("private", 8),
     ("no-store", 8),
@@ -120,6 +120,7 @@ const DIRECTIVES: [(&str, u64); 12] = [
     ("max-age=6000", 40),
     ("max-age=0", 20),
     ("s-maxage=6000", 10),
+    ("s-maxage=0", 15),
     ("immutable", 20),
     ("must-revalidate", 10),
     ("proxy-revalidate", 10),
@@ -226,22 +227,30 @@ impl Page {
         !self.says(&["private", "no-store"])
             && given.request.header("cache-control").as_deref() != Some("no-store")
             && (!given.sets_cookie || self.says(&["public"]))
-            && (!has_login || self.says(&["public", "s-maxage=6000", "must-revalidate"]))
+            && (!has_login
+                || self.says(&["public", "s-maxage=6000", "s-maxage=0", "must-revalidate"]))
     }
 
-    /// Whether `Last-Modified` can stand for an answer: if it was made for nobody in particular, or is declared shared.
-    fn dates_count(&self, given: &Given) -> bool {
+    fn has_lifetime(&self) -> bool {
+        self.says(&["s-maxage=6000"]) || self.says(&["max-age=6000"]) && !self.says(&["s-maxage=0"])
+    }
+
+    /// Whether an answer was made for nobody in particular, or is declared shared. Only then can `Last-Modified` stand
+    /// for it, and only then may it be given stale.
+    fn is_shared(&self, given: &Given) -> bool {
         let is_anonymous = |name| given.request.header(name).is_none() || self.vary.contains(&name);
         ["cookie", "authorization"].into_iter().all(is_anonymous)
-            || self.says(&["public", "max-age=6000", "s-maxage=6000"])
+            || self.says(&["public"])
+            || self.has_lifetime()
     }
 
     /// Whether an answer permits giving its body without asking the origin.
     fn may_reuse(&self, given: &Given) -> bool {
-        let is_fresh = self.says(&["max-age=6000", "s-maxage=6000"])
-            || self.has_last_modified && !self.says(&["max-age=0"]) && self.dates_count(given);
+        let is_fresh = self.has_lifetime()
+            || self.has_last_modified && !self.says(&["max-age=0"]) && self.is_shared(given);
         let may_be_stale = self.says(&["stale-while-revalidate=6000", "stale-if-error=6000"])
-            && !self.says(&["must-revalidate", "proxy-revalidate"]);
+            && !self.says(&["must-revalidate", "proxy-revalidate"])
+            && self.is_shared(given);
         let is_forbidden = given.is_old || self.says(&["no-cache"]);
         self.may_store(given) && !is_forbidden && (is_fresh || may_be_stale)
     }
@@ -251,7 +260,7 @@ impl Page {
         let first = &self.given[body];
         let is_for_it = |given: &Given| agree(&given.request, request, &["x-step"]);
         let confirms = |given: &Given| {
-            let by_date = || self.given[body..].iter().any(|given| self.dates_count(given));
+            let by_date = || self.given[body..].iter().any(|given| self.is_shared(given));
             given.status == 304 && given.confirms.map_or_else(by_date, |tag| tag == body)
         };
         let later = self.given.iter().enumerate().skip(since.max(body));
