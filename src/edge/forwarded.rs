@@ -97,10 +97,17 @@ fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Optio
     let host_bytes = location[slashes..].iter().take_while(|byte| !b"/?#".contains(byte)).count();
     let (server, path) = location.split_at(slashes + host_bytes);
     let server = Uri::try_from(server).ok()?;
-    let port = |uri: &Uri| {
-        uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 })
+    // In a list, the first entry is from the proxy nearest to the client.
+    let first = |name: &str| {
+        let list = asked.headers.get(name)?.as_bytes();
+        list.split(|byte| *byte == b',').next().map(<[u8]>::trim_ascii)
     };
-    let is_origin = server.scheme() == origin.scheme()
+    let protocol = first(X_FORWARDED_PROTO)?;
+    // An origin may join the public protocol with its own `Host`, which leaves out the usual port of its own protocol.
+    let usual_port = if origin.scheme_str() == Some("https") { 443 } else { 80 };
+    let port = |uri: &Uri| uri.port_u16().unwrap_or(usual_port);
+    let is_origin = (server.scheme() == origin.scheme()
+        || server.scheme_str()?.as_bytes().eq_ignore_ascii_case(protocol))
         && server.host()?.eq_ignore_ascii_case(origin.host()?)
         && port(&server) == port(origin);
     // Such a redirect is about the name itself. Rewritten, it would be a loop.
@@ -109,12 +116,7 @@ fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Optio
     if !is_origin || is_same_url {
         return None;
     }
-    // In a list, the first entry is from the proxy nearest to the client.
-    let first = |name: &str| {
-        let list = asked.headers.get(name)?.as_bytes();
-        list.split(|byte| *byte == b',').next().map(<[u8]>::trim_ascii)
-    };
-    let public = [first(X_FORWARDED_PROTO)?, &b"://"[..], first(X_FORWARDED_HOST)?, path];
+    let public = [protocol, &b"://"[..], first(X_FORWARDED_HOST)?, path];
     HeaderValue::from_bytes(&public.concat()).ok()
 }
 

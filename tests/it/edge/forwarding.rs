@@ -91,3 +91,15 @@ fn other_spellings_of_forwarding_headers_do_not_reach_the_origin() {
         assert!(!seen.contains("junk") && seen.contains("x_other: kept"), "{seen}");
     }
 }
+
+#[test]
+fn a_redirect_with_the_public_protocol_and_the_origins_host_is_rewritten() {
+    let origin = Origin::answering(|request, _| {
+        let host = request.header("host").unwrap_or_default();
+        reply(302, &format!("location: https://{host}/login\r\n"), "")
+    });
+    let edge = Edge::alone(&origin);
+    let location = |lines| edge.ask("GET", "/", lines).header("location").unwrap();
+    assert_eq!(location("x-forwarded-proto: https\r\n"), "https://edge/login");
+    assert_eq!(location(""), format!("https://{}/login", origin.address));
+}
