@@ -151,6 +151,7 @@ impl Edge {
         let variants = self.stored.get(&asked.url).await.unwrap_or_default();
         // The answer may be older than a purge.
         let variants = variants.replaced(asked, new.filter(|_| before == purges));
+        let variants = variants.limited(self.url_bytes_max, self.now());
         let is_empty = variants.all().next().is_none();
         self.stored.insert(&asked.url, Arc::new(variants)).await;
         // The insertion may have brought back what was purged meanwhile.

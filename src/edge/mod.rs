@@ -30,7 +30,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use stored::KEPT_MAX;
 use tokio::sync::Semaphore;
-use variants::Variants;
+use variants::{CAPACITY_DIVISOR, Variants};
 
 pub use answer::LIST_PATH;
 
@@ -49,6 +49,8 @@ const LISTED_MAX: usize = 10_000;
 pub struct Edge {
     origin: Origin,
     stored: Cache<Arc<Variants>>,
+    /// The memory for the answers of one URL (unit: bytes).
+    url_bytes_max: u64,
     /// Lets one request for each URL ask the origin, unless it is known that the answer will not be for others. Its
     /// values are empty: the answers are in `stored`.
     asking: Cache<()>,
@@ -101,6 +103,7 @@ impl Edge {
         Self {
             origin,
             stored: Cache::new(capacity_bytes, KEPT_MAX, |variants| variants.len_bytes()),
+            url_bytes_max: capacity_bytes / CAPACITY_DIVISOR,
             asking: Cache::new(UNSTORABLE_BYTES_MAX, UNSTORABLE_FOR, |()| 0),
             purges: std::array::from_fn(|_| AtomicU64::new(0)),
             hasher: RandomState::new(),

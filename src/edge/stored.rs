@@ -133,9 +133,7 @@ impl Stored {
             hits: AtomicU64::default(),
             is_refreshing: AtomicBool::default(),
         };
-        let reuses = [Reuse::Fresh, Reuse::WhileRevalidating, Reuse::IfError];
-        let is_useful = stored.conditions().next().is_some()
-            || reuses.into_iter().any(|reuse| stored.origin_permits(reuse, received));
+        let is_useful = stored.conditions().next().is_some() || stored.is_reusable(received);
         is_useful.then_some(stored)
     }
 
@@ -173,6 +171,12 @@ impl Stored {
             Reuse::IfError => true,
         };
         self.matches(asked) && self.origin_permits(reuse, now) && client_accepts
+    }
+
+    /// Whether any client could still get it without a word of the origin.
+    pub fn is_reusable(&self, now: SystemTime) -> bool {
+        let reuses = [Reuse::Fresh, Reuse::WhileRevalidating, Reuse::IfError];
+        reuses.into_iter().any(|reuse| self.origin_permits(reuse, now))
     }
 
     /// As a response, if [`Stored::permits`] that.

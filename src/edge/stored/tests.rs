@@ -139,7 +139,7 @@ fn a_confirmation_changes_headers_but_not_the_body() {
 fn each_variant_has_one_answer_and_their_number_is_limited() {
     let add = |variants: &mut Variants, request: &[&str]| {
         let new = admit(request, &["cache-control: max-age=60", "vary: accept-language, cookie"]);
-        *variants = variants.replaced(&asked(request), new);
+        *variants = variants.replaced(&asked(request), new).limited(u64::MAX, at(0));
         assert!(variants.find(&asked(request)).is_some());
         variants.all().count()
     };
@@ -156,4 +156,23 @@ fn each_variant_has_one_answer_and_their_number_is_limited() {
         add(&mut variants, &[&format!("x-forwarded-host: {number}")]);
     }
     assert_eq!(variants.all().count(), ANSWERS_MAX);
+}
+
+#[test]
+fn the_bytes_of_a_url_are_limited_and_answers_with_hits_stay() {
+    let add = |variants: Variants, host: &str, hits, bytes_max, now| {
+        let request = asked(&[&format!("x-forwarded-host: {host}")]);
+        let new = Stored::admit(&request, &answer(&["cache-control: max-age=60"]), now, now);
+        let new = new.map(|new| new.with(vec![0; 100_000].into(), hits));
+        variants.replaced(&request, new).limited(bytes_max, now)
+    };
+    let hosts = |all: &Variants| all.all().map(|one| one.name().host()).collect::<Vec<_>>();
+    let mut variants = Variants::default();
+    for (host, hits) in [("liked", 5), ("a", 0), ("b", 0), ("c", 0)] {
+        variants = add(variants, host, hits, 350_000, at(0));
+    }
+    assert_eq!(hosts(&variants), ["c", "b", "liked"]);
+    variants = add(variants, "d", 0, 1, at(0));
+    assert_eq!(hosts(&variants), ["liked"], "one stays, however large");
+    assert_eq!(hosts(&add(variants, "e", 0, 1, at(60))), ["e"], "but not once it has expired");
 }
