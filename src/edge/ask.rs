@@ -14,6 +14,7 @@ use http::{Method, Request, Response, StatusCode, response};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::{Body as _, Frame, Incoming};
 use slog::warn;
+use std::hash::BuildHasher;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -29,19 +30,20 @@ impl Edge {
         self.stored.get(&asked.url).await?.find(asked).cloned()
     }
 
-    /// Asks the origin, or waits for another request that asks it for the same URL.
+    /// Asks the origin, or waits for another request that asks it for the same URL under the same public name.
     pub(super) async fn ask_once(&self, asked: &Asked) -> Response<Body> {
+        let key = format!("{} {:x}", asked.url, self.hasher.hash_one(&asked.name));
         let mut own = None;
         let asking = async {
             let (response, is_stored) = self.ask(asked).await?;
             own = Some(response);
             Ok(is_stored.then_some(()))
         };
-        let asking = self.asking.get_or_fetch(&asked.url, asking).await;
+        let asking = self.asking.get_or_fetch(&key, asking).await;
         if let Some(response) = own {
             if let Ok(Some(())) = asking {
                 // The next one is found in `stored`, or asks again.
-                self.asking.delete(&asked.url).await;
+                self.asking.delete(&key).await;
             }
             return response;
         }

@@ -22,7 +22,7 @@ const OF_THE_NAME: [&str; 8] = [
 ];
 
 /// All that a request tells the origin about the public address. Requests share answers only if it is equal.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 pub struct PublicName(Vec<u8>);
 
 impl PublicName {

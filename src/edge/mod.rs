@@ -51,8 +51,8 @@ pub struct Edge {
     stored: Cache<Arc<Variants>>,
     /// The memory for the answers of one URL (unit: bytes).
     url_bytes_max: u64,
-    /// Lets one request for each URL ask the origin, unless it is known that the answer will not be for others. Its
-    /// values are empty: the answers are in `stored`.
+    /// Lets one request for each URL and public name ask the origin, unless it is known that the answer will not be for
+    /// others. Its values are empty: the answers are in `stored`.
     asking: Cache<()>,
     purges: [AtomicU64; PURGE_COUNTERS],
     hasher: RandomState,
