@@ -27,7 +27,8 @@ const BLOCK: &str = "BLOCK";
 const TTL_MAX: u32 = i32::MAX.unsigned_abs();
 
 /// The entries of a text, each with the number of its first line. Comments are left out: from `;` anywhere or `#`
-/// at the beginning of a word, unless they are quoted. Lines in parentheses are joined.
+/// at the beginning of a word, unless they are quoted. Lines in parentheses are joined; `(` opens them only at the
+/// beginning of a word.
 pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordError> {
     let (mut entries, mut entry) = (Vec::new(), String::new());
     let (mut first, mut is_open) = (1, false);
@@ -44,7 +45,8 @@ pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordError> {
                 _ if is_quoted => {}
                 ';' => break,
                 '#' if before.is_whitespace() => break,
-                '(' | ')' if is_open == (c == ')') => (is_open, kept) = (!is_open, ' '),
+                '(' if !is_open && before.is_whitespace() => (is_open, kept) = (true, ' '),
+                ')' if is_open => (is_open, kept) = (false, ' '),
                 _ => {}
             }
             entry.push(kept);
@@ -89,6 +91,11 @@ impl Reader {
         let (name, mut rest) = match &self.last_name {
             Some(last) if is_indented && follows_a_name(first, rest) => {
                 (last.clone(), entry.trim())
+            }
+            Some(_) if is_indented && type_named(first).is_some() => {
+                let right = "write a type in capitals, and do not indent a name";
+                self.warnings.push(format!("{} is read as a name: {right}", shown(first)));
+                (self.name(first)?, rest)
             }
             _ => (self.name(first)?, rest),
         };
@@ -157,8 +164,7 @@ impl Reader {
                 )),
             };
         }
-        let is_it = |(kind, _): &(RecordType, _)| kind.to_string().eq_ignore_ascii_case(first);
-        let Some((kind, words)) = TYPES.into_iter().find(is_it) else {
+        let Some((kind, words)) = type_named(first) else {
             let known = TYPES.map(|(kind, _)| kind.to_string()).join(", ");
             return Err(format!("{} is none of the types {known}", shown(first)));
         };
@@ -201,6 +207,11 @@ fn follows_a_name(first: &str, rest: &str) -> bool {
     let has_more = !word(rest).1.is_empty();
     let is_type = TYPES.iter().any(|(kind, _)| kind.to_string() == first);
     is_type || has_more && (is_time(first) || first.eq_ignore_ascii_case("IN"))
+}
+
+/// The entry of [`TYPES`] for a word, in capitals or not.
+fn type_named(word: &str) -> Option<(RecordType, Option<usize>)> {
+    TYPES.into_iter().find(|(kind, _)| kind.to_string().eq_ignore_ascii_case(word))
 }
 
 fn is_time(word: &str) -> bool {

@@ -122,3 +122,19 @@ fn a_line_that_is_used_in_part_or_literally_gets_a_warning() {
     assert_eq!((first.line, second.line), (3, 4));
     assert!(first.cause.contains("is no wildcard"), "{first}");
 }
+
+#[test]
+fn an_indented_name_that_looks_like_a_type_gets_a_warning() {
+    let text = "a. 10.0.0.7\n  aaaa 2001:db8::2\n  db 10.0.0.8\nmx 10.0.0.9\n";
+    let records = Records::parse(text).unwrap();
+    assert_eq!(shown_records(&records, "aaaa.").unwrap(), ["AAAA 2001:db8::2"]);
+    let [warning] = records.warnings() else { panic!("{records:?}") };
+    assert!(warning.to_string().starts_with("line 2: \"aaaa\" is read as a name"), "{warning}");
+}
+
+#[test]
+fn a_parenthesis_within_a_word_is_text() {
+    let records = Records::parse("a.test. TXT smile :(\nb.test. 10.0.0.7\n").unwrap();
+    assert_eq!(shown_records(&records, "a.test.").unwrap(), ["TXT smile:("]);
+    assert_eq!(shown_records(&records, "b.test.").unwrap(), ["A 10.0.0.7"]);
+}
