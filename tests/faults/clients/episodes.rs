@@ -1,4 +1,4 @@
-//! The faults. An episode begins and ends with all nodes up and connected, and with the writers running.
+//! The faults. An episode begins and ends with all nodes started and no link cut, and with the writers running.
 
 use super::scene::{Scene, Waited};
 use duramen::testing::Chance;
@@ -112,7 +112,9 @@ fn kill(scene: &mut Scene, node: usize, chance: &mut Chance) -> Waited {
     scene.stage.cluster.kill(node);
     scene.until_served()?;
     prolong(scene, chance);
+    scene.start_auditors();
     scene.stage.cluster.start_node(node);
+    scene.until_asked(node)?;
     recover(scene)
 }
 

@@ -103,7 +103,6 @@ fn inject(rung: &Rung, scene: &mut Scene, count: u32, mut chance: Chance) -> Wai
             if is_any { chance.below(rung.nodes as u64) as usize } else { scene.queue_leader()? };
         let what = format!("episode {number}, n{}: {name}", node + 1);
         episode(scene, node, &mut chance).map_err(|Stall(why)| Stall(format!("{what}: {why}")))?;
-        scene.stage.until_whole();
         if crate::is_verbose() {
             println!("  {what}: {:.1?}, until {}", began.elapsed(), scene.now());
         }

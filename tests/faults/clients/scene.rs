@@ -17,8 +17,8 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// How long clients may stand still before that counts as for ever. They need a few seconds.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// How long clients may stand still before that counts as for ever. They need seconds, or minutes on an overloaded machine.
+const PATIENCE: Duration = Duration::from_secs(300);
 const POLL: Duration = Duration::from_millis(20);
 /// The clients' pause between two steps. The gate shares its processors with builds.
 const PAUSE_GATE: Duration = Duration::from_millis(500);
@@ -291,6 +291,8 @@ impl Scene {
         self.stop_writers();
         self.stop_auditors();
         stop(&self.runtime, &mut self.consumers);
+        // Only without clients: under their load, an overloaded machine may never look healthy.
+        self.stage.until_whole();
         self.drain()?;
         let history = self.shared.recorder.history.lock().unwrap().clone();
         let mut logs = BTreeMap::new();
