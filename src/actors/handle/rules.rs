@@ -88,7 +88,7 @@ fn check_size(
     let Some(bytes) = sizes.find(|bytes| *bytes as u64 > max) else { return Ok(()) };
     let message = format!(
         "a batch of {bytes} bytes is too large for this topic, whose max.message.bytes is {max}; \
-         send smaller batches"
+         send smaller batches (`duramen produce --batch-bytes`)"
     );
     Err(ProduceError::TooLarge { message })
 }

@@ -149,6 +149,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             about.shape.print(&topic, as_text)
         }
         Act::Alter(Alter { name, partitions, replication_factor, settings, about }) => {
+            let ends_compact = would_end_compact(&about, &name, &settings);
             let request = AlterTopicRequest {
                 name,
                 partitions: partitions.unwrap_or(0),
@@ -156,6 +157,13 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
                 settings: Some(TopicSettings { values: settings.into_iter().collect() }),
             };
             let topic = about.ask(async |admin| admin.alter_topic(request).await)?;
+            if ends_compact && !settings_of(&topic).only_reports_compact() {
+                eprintln!(
+                    "warning: Kafka's clients saw {0} as compact, and now retention removes its \
+                     records; to keep them: duramen topic alter {0} --set cleanup=compact",
+                    topic.name
+                );
+            }
             about.shape.print(&topic, as_text)
         }
         Act::Delete(Delete { name, yes, about }) => {
@@ -242,6 +250,18 @@ pub(super) fn as_text(topic: &TopicDescription) -> String {
 fn settings_of(topic: &TopicDescription) -> cluster::TopicSettings {
     let values = topic.settings.iter().flat_map(|settings| settings.values.clone());
     cluster::TopicSettings(values.collect())
+}
+
+/// Whether these changes alter the retention of a topic that is `compact` only by its unlimited retentions.
+fn would_end_compact(about: &About, name: &str, changes: &[(String, String)]) -> bool {
+    let sets = |prefix: &str| changes.iter().any(|(key, _)| key.starts_with(prefix));
+    if !sets("retention_") || sets(cluster::CLEANUP) {
+        return false;
+    }
+    // A client may be permitted to alter a topic that it may not describe.
+    let request = DescribeTopicRequest { name: name.into() };
+    let before = about.ask(async |admin| admin.describe_topic(request).await);
+    before.is_ok_and(|topic| settings_of(&topic).looks_compacted())
 }
 
 /// A line about a topic of which it is not known whether it was meant to be compacted.

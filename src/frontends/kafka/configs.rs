@@ -9,7 +9,8 @@ use super::admin::Refusal;
 use super::errors::Code;
 use crate::cluster::{
     CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
-    TopicSettings, UNLIMITED, check_settings, is_topic_only, kafka_settings, renamed,
+    TopicSettings, UNLIMITED, check_settings, has_no_effect, is_topic_only, kafka_settings,
+    renamed,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -111,7 +112,9 @@ impl TopicConfigs<'_> {
         let is_shown = |name: &str, value: &str| {
             shown.iter().any(|config| config.name == name && config.value == value)
         };
-        let lost = wanted.iter().find(|(name, value)| is_named(name) && !is_shown(name, value));
+        // Applications that set one without effect when they start must go on working during an upgrade.
+        let mut needed = wanted.iter().filter(|(name, _)| is_named(name) && !has_no_effect(name));
+        let lost = needed.find(|(name, value)| !is_shown(name, value));
         if let Some((name, value)) = lost {
             return Err(self.needs_upgrade(&format!("{name}={value}")));
         }

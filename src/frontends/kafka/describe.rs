@@ -142,7 +142,7 @@ pub async fn incremental_alter_configs<T: TopicsApi>(
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let edits = resource.configs.iter().map(|config| {
             let edit = match (config.config_operation, config.value.as_deref()) {
-                (SET, value) => Edit::Set(value),
+                (SET, value @ Some(_)) => Edit::Set(value),
                 (DELETE, _) => Edit::Set(None),
                 (APPEND, Some(items)) => Edit::Append(items),
                 (SUBTRACT, Some(items)) => Edit::Subtract(items),

@@ -88,6 +88,10 @@ async fn topics_are_created_changed_and_deleted_by_every_version_of_the_requests
         let resource = resource.with_resource_name("t3".into()).with_configs(vec![config]);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         assert_eq!(client.ask(version, &request).await.responses[0].error_code, 0);
+        let mut null = request;
+        null.resources[0].configs[0].value = None;
+        let refused = client.ask(version, &null).await.responses[0].error_code;
+        assert_eq!(refused, Code::InvalidRequest.code(), "null does not remove a setting");
         assert_eq!(retention(&mut client, "t3", 1).await, format!("{}000", version + 1));
     }
     for version in range(&told, ApiKey::AlterConfigs) {

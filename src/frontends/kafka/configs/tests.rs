@@ -245,9 +245,10 @@ fn before_the_upgrade_is_finished_a_new_topic_behaves_as_asked_or_is_rejected() 
 #[test]
 fn before_the_upgrade_is_finished_a_change_reads_back_or_is_rejected() {
     let mut topic = Subject::create(OLD, "cleanup.policy=compact").unwrap();
-    for text in ["retention.ms=1000", "flush.ms=5", "cleanup.policy+delete"] {
+    for text in ["retention.ms=1000", "cleanup.policy+delete"] {
         assert_eq!(topic.alter(text, false), Err(Code::PolicyViolation), "{text}");
     }
+    topic.alter("min.insync.replicas=3", false).expect("it has no effect");
     topic.alter("cleanup.policy=delete", false).unwrap();
     assert_eq!(topic.own(), "retention.bytes=-1 retention.ms=-1");
     topic.alter("retention.ms=1000", false).unwrap();
