@@ -225,7 +225,7 @@ impl NodeQueues {
             NotCreated::TooEarly => {
                 QueueError::NotNow(format!("the work queue cannot be used yet: {error}"))
             }
-            NotCreated::Refused(error) => QueueError::NotNow(error.to_string()),
+            NotCreated::Refused(error) => not_changed(error),
         })?;
         self.started(&name).await
     }
@@ -241,6 +241,15 @@ impl NodeQueues {
             }
         }
         Ok(namespace)
+    }
+}
+
+/// Why a namespace was not created, resized or deleted.
+fn not_changed(error: ControlError) -> QueueError {
+    match error {
+        // Asking again does no harm.
+        ControlError::Unavailable { .. } | ControlError::Unknown { .. } => QueueError::Busy,
+        error => QueueError::NotNow(error.to_string()),
     }
 }
 
@@ -281,14 +290,7 @@ impl QueueApi for NodeQueues {
         let queues = self.clone();
         Box::pin(async move {
             let command = Command::ResizeNamespace { name: name.clone(), shards };
-            match queues.topics.control().change_for(by, command).await {
-                Ok(_) => {}
-                // Asking again does no harm.
-                Err(ControlError::Unavailable { .. } | ControlError::Unknown { .. }) => {
-                    return Err(QueueError::Busy);
-                }
-                Err(error) => return Err(QueueError::NotNow(error.to_string())),
-            }
+            queues.topics.control().change_for(by, command).await.map_err(not_changed)?;
             let started = tokio::time::timeout(CREATION_MAX, queues.started(&name)).await;
             started.unwrap_or_else(|_| queues.namespace(name.as_str()))
         })
@@ -299,8 +301,7 @@ impl QueueApi for NodeQueues {
         Box::pin(async move {
             queues.namespace(name.as_str())?;
             let changing = queues.topics.control().change_for(by, Command::DeleteTopic { name });
-            let changed = changing.await.map(drop);
-            changed.map_err(|error| QueueError::NotNow(error.to_string()))
+            changing.await.map(drop).map_err(not_changed)
         })
     }
 
