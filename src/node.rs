@@ -39,6 +39,7 @@ mod inside;
 mod instruments;
 mod membership;
 mod mirror;
+pub(crate) mod offline;
 mod open_files;
 mod partition;
 mod partitions;
@@ -46,6 +47,7 @@ pub mod peers;
 mod plugins;
 #[doc(hidden)] // internal: public only for the example in tests/
 pub mod ports;
+mod queue_failures;
 mod queue_readings;
 mod queue_results;
 mod queues;

@@ -3,6 +3,7 @@
 
 mod check;
 mod decode;
+mod rules;
 
 pub(super) use check::invalid;
 
@@ -10,12 +11,14 @@ use super::explain::{GroupFacts, OverloadFacts, PartitionFacts};
 use super::plugins::PluginQueue;
 use super::published::{Phase, Published};
 use super::raft::{Body, Propose, RaftActor, ReadIndex};
+use super::service_failures::ServiceFailures;
 use crate::api::partition::{
     AckSender, Chunk, LeaderHint, PartitionApi, PartitionState, PartitionStatus, PendingAck,
     ProduceError, ReadError,
 };
 use crate::api::readers::Reader;
-use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression};
+use crate::cluster::RecordRules;
+use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
 use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
 use crate::model::{
     Clock, Durability, Offset, Record, ReplicaId, Seldom, Term, Timestamp, with_causes,
@@ -24,11 +27,11 @@ use crate::observe::Instruments;
 use crate::observe::metrics::RefusedFor;
 use crate::supervision::{ActorRef, Load, Permit, Refused, State};
 use bytes::Bytes;
-use check::{check_records, check_request};
+use check::{check_batches, check_records, check_request};
 use decode::decode;
 use slog::{Logger, warn};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -53,10 +56,14 @@ struct Inner {
     durability: Durability,
     cold_reads: Semaphore,
     refused: AtomicU64,
+    service_failures: ServiceFailures,
     overload: Mutex<Overload>,
     logger: Logger,
     instruments: Instruments,
     plugins: OnceLock<Arc<PluginQueue>>,
+    /// Set only if the topic has any.
+    rules: OnceLock<RecordRules>,
+    expires_by_age: AtomicBool,
 }
 
 /// The latest refusals for load, and how many of them were not logged yet.
@@ -90,10 +97,13 @@ impl PartitionHandle {
                 durability,
                 cold_reads,
                 refused,
+                service_failures: ServiceFailures::default(),
                 overload,
                 logger,
                 instruments,
                 plugins: OnceLock::new(),
+                rules: OnceLock::new(),
+                expires_by_age: AtomicBool::new(false),
             }),
             None,
         )
@@ -150,6 +160,15 @@ impl PartitionHandle {
         &self.0.published
     }
 
+    fn propose_raw(
+        &self,
+        raw: Bytes,
+        as_body: fn(ValidBatches) -> Body,
+    ) -> Result<PendingAck, ProduceError> {
+        let bytes = raw.len();
+        self.propose(as_body(check_batches(&self.0.limits, raw)?), bytes)
+    }
+
     fn propose(&self, body: Body, bytes: usize) -> Result<PendingAck, ProduceError> {
         let inner = &*self.0;
         if let Some(reason) = &self.1 {
@@ -166,6 +185,7 @@ impl PartitionHandle {
                 Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER })
             });
         }
+        let body = self.by_rules(body)?;
         let permit = self.admit(bytes)?;
         let (answer, pending) = PendingAck::channel();
         self.tell(Propose { body, bytes, answer, permit })?;
@@ -180,12 +200,12 @@ impl PartitionHandle {
     ) -> Result<(), ProduceError> {
         let bytes = match &body {
             Body::Records(records) => check_records(&self.0.limits, records),
-            Body::Batches(all) | Body::Copied(all) => {
+            Body::Batches(all) | Body::Resumed(all) | Body::Copied(all) => {
                 check_request(&self.0.limits, all.len_bytes()).map(|()| all.len_bytes())
             }
         };
-        match bytes.and_then(|bytes| Ok((bytes, self.admit(bytes)?))) {
-            Ok((bytes, permit)) => self.tell(Propose { body, bytes, answer, permit }),
+        match bytes.and_then(|bytes| Ok((self.by_rules(body)?, bytes, self.admit(bytes)?))) {
+            Ok((body, bytes, permit)) => self.tell(Propose { body, bytes, answer, permit }),
             Err(error) => {
                 answer.send(Err(error.clone()));
                 Err(error)
@@ -283,10 +303,12 @@ impl PartitionHandle {
             flush: published.flush_wait().get(),
             entry: published.raft_wait().get(),
             readers: published.readers().list(),
+            service_failures: self.0.service_failures.current(self.0.clock.monotonic()),
             in_flight: raft.in_flight(),
             in_flight_max: raft.admission().messages_max,
             overload: overload.lock().unwrap_or_else(PoisonError::into_inner).streak,
             plugins: self.0.plugins.get().and_then(|plugins| plugins.chain.trouble()),
+            future_timestamp: self.future_timestamp(),
             in_flight_bytes: raft.in_flight_bytes(),
             in_flight_bytes_max: raft.admission().bytes_max,
         }
@@ -370,18 +392,11 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
-        let bytes = raw.len();
-        check_request(&self.0.limits, bytes)?;
-        let whole = batch::validate(raw, &self.0.limits).map_err(invalid)?;
-        if whole.batch_count() > 1 && whole.producers().next().is_some() {
-            return Err(ProduceError::Invalid {
-                message:
-                    "a batch with a producer id goes alone in its request: send one request for \
-                    each"
-                        .into(),
-            });
-        }
-        self.propose(Body::Batches(whole), bytes)
+        self.propose_raw(raw, Body::Batches)
+    }
+
+    fn propose_resumed(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
+        self.propose_raw(raw, Body::Resumed)
     }
 
     fn readable(&self) -> Result<(), ReadError> {
@@ -405,6 +420,10 @@ impl PartitionApi for PartitionHandle {
     }
 
     async fn read_batches(&self, from: Offset, max_bytes: usize) -> Result<Chunk, ReadError> {
+        if from > self.high_watermark() {
+            // "Out of range" makes readers start over, and this replica may only be behind.
+            self.read_index().await?;
+        }
         let view = self.view()?;
         let until = self.high_watermark();
         self.check_range(&view, from, until)?;
@@ -450,6 +469,9 @@ impl PartitionApi for PartitionHandle {
 
     async fn read_index(&self) -> Result<Offset, ReadError> {
         self.readable()?;
+        if self.0.published.leads_alone() {
+            return Ok(self.high_watermark());
+        }
         let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
         let (answer, answered) = oneshot::channel();
         self.0
@@ -465,9 +487,21 @@ impl PartitionApi for PartitionHandle {
         self.0.published.is_follower()
     }
 
+    fn sets_timestamps(&self) -> bool {
+        self.0.rules.get().is_some_and(|rules| rules.is_append_time)
+    }
+
     fn leads(&self) -> Option<Term> {
         // What an actor published outlives it.
         self.0.published.leads().filter(|_| self.0.raft.state() == State::Running)
+    }
+
+    fn service_failed(&self, reason: Option<&str>) {
+        let Inner { service_failures, clock, logger, .. } = &*self.0;
+        match reason {
+            Some(reason) => service_failures.add(reason, clock.monotonic(), logger),
+            None => service_failures.clear(),
+        }
     }
 
     fn release_before(&self, offset: Offset) {

@@ -32,6 +32,16 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// As above.
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError>;
 
+    /// As [`PartitionApi::propose_batches`], but an idempotent producer that the partition does not know goes on at
+    /// the sequence of this batch. The caller makes sure that no earlier batch of it is missing. If the producer was
+    /// forgotten, a batch that is sent again is stored twice.
+    ///
+    /// # Errors
+    /// As above.
+    fn propose_resumed(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
+        self.propose_batches(raw)
+    }
+
     /// Whether the log can be read yet. Until then its bounds are
     /// unknown, and the methods below return those of an empty log.
     ///
@@ -87,12 +97,20 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         false
     }
 
+    /// Whether records get the time of their append, in place of their producer's.
+    fn sets_timestamps(&self) -> bool {
+        false
+    }
+
     /// The term in which this replica leads; `None` while it does not. Cheap.
     fn leads(&self) -> Option<Term>;
 
     /// Allows the log to be shortened up to this committed offset, because nothing before it
     /// is read any more. Only for a log without retention of its own.
     fn release_before(&self, _offset: Offset) {}
+
+    /// Reports why the service on this partition could not read or store its state; `None`: it can again.
+    fn service_failed(&self, _reason: Option<&str>) {}
 
     /// Lists a reader of the partition for as long as the returned value lives. `None` if readers are not listed.
     fn reader(&self, _peer: Option<SocketAddr>, _next: Offset) -> Option<Reader> {
@@ -390,7 +408,20 @@ pub enum SequenceFault {
     Forgotten,
 }
 
+/// How the message for a rejected timestamp begins. A variant of its own would break programs that match all of them.
+const INVALID_TIMESTAMP: &str = "a record's timestamp is out of range: ";
+
 impl ProduceError {
+    /// A record's timestamp is outside the limits of its topic.
+    pub(crate) fn invalid_timestamp(why: &str) -> Self {
+        Self::Invalid { message: format!("{INVALID_TIMESTAMP}{why}") }
+    }
+
+    /// Whether this is such an error.
+    pub(crate) fn is_invalid_timestamp(&self) -> bool {
+        matches!(self, Self::Invalid { message } if message.starts_with(INVALID_TIMESTAMP))
+    }
+
     /// True when nothing of the request was or will be stored.
     #[must_use]
     pub fn is_definite(&self) -> bool {

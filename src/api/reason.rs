@@ -3,6 +3,8 @@
 /// Why a part of a node is in its present state. Ordered by severity, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
+    /// A node runs twice, once on a copy of its data directory.
+    DuplicateNode,
     /// It is out of service until an operator releases it.
     Quarantined,
     /// It has been handling one message for too long.
@@ -29,6 +31,8 @@ pub enum Reason {
     SlowReplica,
     /// A plugin of its topic does not answer.
     PluginUnavailable,
+    /// The service on it, such as a queue, keeps failing to read or store its state.
+    ServiceFailing,
     /// It rejects requests until some of those in progress are answered.
     Overloaded,
     /// A thread from before its restart still uses the disk.
@@ -73,7 +77,8 @@ pub enum Reason {
 
 impl Reason {
     /// All reasons, the worst first.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 35] = [
+        Self::DuplicateNode,
         Self::Quarantined,
         Self::Hung,
         Self::NoMajority,
@@ -87,6 +92,7 @@ impl Reason {
         Self::SlowFlush,
         Self::SlowReplica,
         Self::PluginUnavailable,
+        Self::ServiceFailing,
         Self::Overloaded,
         Self::Fenced,
         Self::Recovering,
@@ -112,6 +118,7 @@ impl Reason {
     /// The code by which programs identify it.
     pub const fn code(self) -> &'static str {
         match self {
+            Self::DuplicateNode => "duplicate_node",
             Self::Quarantined => "quarantined",
             Self::Hung => "hung",
             Self::NoMajority => "no_majority",
@@ -125,6 +132,7 @@ impl Reason {
             Self::SlowFlush => "slow_flush",
             Self::SlowReplica => "slow_replica",
             Self::PluginUnavailable => "plugin_unavailable",
+            Self::ServiceFailing => "service_failing",
             Self::Overloaded => "overloaded",
             Self::Fenced => "fenced",
             Self::Recovering => "recovering",

@@ -7,7 +7,7 @@ use crate::api::presence::{Connections, PresenceBoard, Seen};
 use crate::api::topics::CATALOGUE_RETRY_AFTER;
 use crate::api::topics::LocalReplicas;
 use crate::cluster::{
-    Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic, controller_group,
+    Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic, controller_group, renamed,
 };
 use crate::model::{GroupId, NodeId, TopicName};
 use crate::wire::pb::duramen::v1 as pb;
@@ -23,6 +23,10 @@ const CATALOGUE_WAIT: Duration = Duration::from_secs(1);
 const CATALOGUE_LOOK: Duration = Duration::from_millis(2);
 /// Names listed in one sentence.
 const NAMED_MAX: usize = 5;
+
+/// Why a node does not answer a request that needs the whole catalogue.
+pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes of its cluster yet: ask \
+    again in a moment, or ask another node; `duramen explain node` shows more";
 
 /// Gives a node that has just started a moment to read its catalogue. Returns whether it has.
 pub async fn wait_until(is_known: impl Fn() -> bool) -> bool {
@@ -129,7 +133,10 @@ impl ClusterView {
             id: topic.id.0,
             replication_factor: topic.replication_factor,
             settings: Some(pb::TopicSettings {
-                values: topic.settings.0.clone().into_iter().collect(),
+                // Kafka's second names only serve to give its clients their own numbers back.
+                values: (topic.settings.0.clone().into_iter())
+                    .filter(|(key, _)| renamed(key).is_none())
+                    .collect(),
             }),
             partitions: partitions.collect(),
         }

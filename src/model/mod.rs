@@ -23,7 +23,7 @@ pub use membership::Membership;
 pub use peer::{PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot};
 pub use record::{Header, Payload, Record};
 pub use seldom::Seldom;
-pub use text::{text_of, unmarked};
+pub use text::{lines_of, text_of, unmarked};
 pub use topic::{FIRST_TOPIC, TopicName, TopicNameError};
 pub use unsyncable::offers_no_directory_sync;
 
@@ -31,7 +31,7 @@ use std::fmt;
 
 /// The newest protocol that this program speaks with other nodes. It covers
 /// the catalogue's records and the messages between replicas.
-pub const PROTOCOL: u32 = 6;
+pub const PROTOCOL: u32 = 7;
 /// The oldest that it still speaks.
 pub const PROTOCOL_MIN: u32 = 1;
 

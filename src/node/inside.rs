@@ -6,13 +6,14 @@ use super::group_lag::GroupReadings;
 use super::groups::{GroupSight, name_of};
 use super::partitions::Registry;
 use super::ports::{PortState, Ports};
+use super::queue_failures::ResultFailures;
 use crate::actors::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, PartitionFacts, PortFacts, Subject, explain,
 };
 use crate::api::observe::{Explainer, LogLevelControl};
 use crate::cluster::{INTERNAL, NodeState};
 use crate::frontends::cluster::progress;
-use crate::frontends::kafka::KAFKA_LABEL;
+use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL};
 use crate::model::GroupId;
 use crate::observe::{Complaints, Hub};
 use crate::ops::logger::{LevelSpec, LogControl};
@@ -47,6 +48,7 @@ pub(super) struct NodeExplainer {
     pub partitions: Registry,
     pub groups: GroupSight,
     pub consumer_groups: Arc<GroupReadings>,
+    pub results: Arc<ResultFailures>,
     pub complaints: Arc<Complaints>,
     pub settings: Arc<Settings>,
     pub ports: Ports,
@@ -85,6 +87,7 @@ impl NodeExplainer {
             })
         });
         let own = me.and_then(|me| catalogue.nodes.get(&me));
+        let own = own.filter(|own| !own.labels.contains_key(KAFKA_ADVERTISED_LABEL));
         let kafka = own.and_then(|own| {
             let address = own.labels.get(KAFKA_LABEL)?;
             (is_loopback(address) && !is_loopback(&own.rpc_addr)).then(|| address.clone())
@@ -97,7 +100,9 @@ impl NodeExplainer {
             leaving: leaves.map(|me| progress(&catalogue, me)),
             policy: view.gate.rejects_all(),
             hidden_kafka: kafka,
+            duplicates: view.presence.duplicates(),
             elsewhere: elsewhere.collect(),
+            results: self.results.list(),
         }
     }
 }
@@ -108,7 +113,8 @@ impl Explainer for NodeExplainer {
         let readings =
             recorders.iter().map(|known| (known.path_text().to_string(), known.reading()));
         let ports = self.ports.0.iter().filter_map(|PortState { port, counters, .. }| {
-            let connections_max = (port.connections_max)(&self.settings)? as usize;
+            let connections_max =
+                (port.connections_max)(&self.settings)? as usize + counters.extra();
             Some(PortFacts { name: port.section, connections: counters.open(), connections_max })
         });
         let clock = &self.groups.clock;

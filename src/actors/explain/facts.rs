@@ -2,11 +2,13 @@
 
 use crate::api::control::Joining;
 use crate::api::partition::PartitionStatus;
+use crate::api::presence::Duplicate;
 use crate::api::readers::ReaderStatus;
-use crate::model::{NodeId, Timestamp};
+use crate::model::{NodeId, Offset, Timestamp};
 use crate::observe::{Complaint, Reading, Wait};
 use crate::supervision::{Load, TreeStatus};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 /// All that is known at a moment.
@@ -49,8 +51,23 @@ pub struct ClusterFacts {
     pub policy: Option<String>,
     /// Where Kafka's clients reach this node, if only those on its own machine do and others reach its gRPC port.
     pub hidden_kafka: Option<String>,
+    /// The nodes that run twice.
+    pub duplicates: Vec<Duplicate>,
     /// Partitions that this node has no replica of.
     pub elsewhere: Vec<ElsewhereFacts>,
+    /// Partitions to which this node keeps failing to append results of the work queue.
+    pub results: Vec<ResultFacts>,
+}
+
+/// A partition to which results of the work queue cannot be appended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ResultFacts {
+    /// Its name, for example `orders/3`.
+    pub partition: String,
+    /// The last error.
+    pub error: String,
+    /// For how long that has been so.
+    pub lasts: Duration,
 }
 
 /// A partition that this node has no replica of.
@@ -103,6 +120,8 @@ pub struct PartitionFacts {
     pub entry: (Wait, Duration),
     /// Its readers, those that have waited longest first.
     pub readers: Vec<ReaderStatus>,
+    /// Set while the service on it keeps failing.
+    pub service_failures: Option<crate::actors::service_failures::FailureSeries>,
     /// Requests in progress.
     pub in_flight: usize,
     /// The limit of requests in progress.
@@ -115,6 +134,8 @@ pub struct PartitionFacts {
     pub overload: Option<OverloadFacts>,
     /// What happens to records, and why, if a plugin of the topic has failed lately.
     pub plugins: Option<String>,
+    /// The offsets of a segment that cannot expire, and its timestamp in the future.
+    pub future_timestamp: Option<(Range<Offset>, Timestamp)>,
 }
 
 /// A series of requests that were refused for load, shortly one after another.

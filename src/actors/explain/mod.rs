@@ -6,6 +6,7 @@
 mod cluster;
 mod facts;
 mod group;
+mod retention;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ mod tests;
 pub use crate::api::observe::{Explanation, Reason, Subject};
 pub use facts::{
     ClusterFacts, ElsewhereFacts, Facts, GroupFacts, OverloadFacts, PartitionFacts, PortFacts,
+    ResultFacts,
 };
 pub use group::{GroupTrouble, group_trouble};
 pub use rules::{CLIENT_STUCK, SLOW_FLUSH, explain};

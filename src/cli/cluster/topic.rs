@@ -1,6 +1,7 @@
 //! `duramen topic`: creates, lists, describes, alters and deletes topics, and transfers leadership.
 
 use super::{About, Class, Consent, Failure, align, dash, node_name, stdout};
+use crate::cluster::{self, has_no_effect};
 use crate::wire::pb::duramen::v1::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, DescribeTopicRequest,
     ListTopicsRequest, ListTopicsResponse, PartitionPlacement, TopicDescription, TopicSettings,
@@ -148,6 +149,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             about.shape.print(&topic, as_text)
         }
         Act::Alter(Alter { name, partitions, replication_factor, settings, about }) => {
+            let ends_compact = would_end_compact(&about, &name, &settings);
             let request = AlterTopicRequest {
                 name,
                 partitions: partitions.unwrap_or(0),
@@ -155,6 +157,13 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
                 settings: Some(TopicSettings { values: settings.into_iter().collect() }),
             };
             let topic = about.ask(async |admin| admin.alter_topic(request).await)?;
+            if ends_compact && !settings_of(&topic).only_reports_compact() {
+                eprintln!(
+                    "warning: Kafka's clients saw {0} as compact, and now retention removes its \
+                     records; to keep them: duramen topic alter {0} --set cleanup=compact",
+                    topic.name
+                );
+            }
             about.shape.print(&topic, as_text)
         }
         Act::Delete(Delete { name, yes, about }) => {
@@ -225,15 +234,45 @@ pub(super) fn as_text(topic: &TopicDescription) -> String {
         if partitions == 1 { "" } else { "s" },
         topic.replication_factor
     );
-    let settings = topic.settings.iter().flat_map(|settings| &settings.values);
-    let mut settings: Vec<_> = settings.collect();
-    settings.sort();
-    for (key, value) in settings {
-        writeln!(text, "  {key} = {value}").expect("a string accepts any text");
+    let settings = settings_of(topic);
+    for (key, value) in &settings.0 {
+        let is_idle =
+            has_no_effect(key) || key.starts_with("retention_") && !settings.has_retention();
+        let note = if is_idle { " (no effect)" } else { "" };
+        writeln!(text, "  {key} = {value}{note}").expect("a string accepts any text");
     }
+    text += &compact_note(topic).unwrap_or_default();
     let mut rows = vec![["PARTITION", "LEADER", "TERM", "REPLICAS"].map(String::from).to_vec()];
     rows.extend(topic.partitions.iter().map(row));
     format!("{text}\n{}", align(&rows))
+}
+
+fn settings_of(topic: &TopicDescription) -> cluster::TopicSettings {
+    let values = topic.settings.iter().flat_map(|settings| settings.values.clone());
+    cluster::TopicSettings(values.collect())
+}
+
+/// Whether these changes alter the retention of a topic that is `compact` only by its unlimited retentions.
+fn would_end_compact(about: &About, name: &str, changes: &[(String, String)]) -> bool {
+    let sets = |prefix: &str| changes.iter().any(|(key, _)| key.starts_with(prefix));
+    if !sets("retention_") || sets(cluster::CLEANUP) {
+        return false;
+    }
+    // A client may be permitted to alter a topic that it may not describe.
+    let request = DescribeTopicRequest { name: name.into() };
+    let before = about.ask(async |admin| admin.describe_topic(request).await);
+    before.is_ok_and(|topic| settings_of(&topic).looks_compacted())
+}
+
+/// A line about a topic of which it is not known whether it was meant to be compacted.
+pub(super) fn compact_note(topic: &TopicDescription) -> Option<String> {
+    let name = &topic.name;
+    settings_of(topic).only_reports_compact().then(|| {
+        format!(
+            "{name} keeps all records, and Kafka's clients see it as compact; if that is meant: \
+             duramen topic alter {name} --set cleanup=compact\n"
+        )
+    })
 }
 
 /// Replicas that are not plain members are shown with their state.

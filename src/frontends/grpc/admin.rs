@@ -12,6 +12,7 @@ use crate::cluster::{
     TopicSettings, lost_without,
 };
 use crate::frontends::cluster::{ClusterView, named};
+use crate::frontends::directory as services;
 use crate::frontends::refusal::Refusal;
 use crate::model::{GroupId, NodeId, NodeNotFound, ReplicaId, TopicName};
 use crate::net::authenticator::AuthContext;
@@ -288,7 +289,7 @@ impl pb::admin_server::Admin for AdminService {
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
         let given = |asked: u32| (asked != 0).then_some(asked);
-        let catalogue = self.view.control.catalogue();
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         not_internal(&catalogue, &name)?;
         let has = catalogue.topics.get(&name).map(|topic| topic.partitions.len() as u32);
         if let Some(more) =
@@ -313,7 +314,8 @@ impl pb::admin_server::Admin for AdminService {
         let (by, asked) = self.acting(request)?;
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
-        not_internal(&self.view.control.catalogue(), &name)?;
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        not_internal(&catalogue, &name)?;
         self.change(&by, Command::DeleteTopic { name }).await?;
         Ok(Response::new(pb::DeleteTopicResponse {}))
     }
@@ -334,9 +336,12 @@ impl pb::admin_server::Admin for AdminService {
     ) -> Answer<pb::ListTopicsResponse> {
         let auth = AuthContext::of(request.extensions());
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
-        let shown = catalogue.topics.iter();
-        let shown = shown.filter(|(name, _)| auth.may(Action::Describe, name.as_str()));
-        let topics = shown.map(|(name, topic)| self.view.topic(name, topic));
+        let shown =
+            auth.permitted(&[Action::Describe], &catalogue.topics, |(name, _)| name.as_str());
+        let topics = shown
+            .map_err(Refusal::from)?
+            .into_iter()
+            .map(|(name, topic)| self.view.topic(name, topic));
         Ok(Response::new(pb::ListTopicsResponse { topics: topics.collect() }))
     }
 
@@ -498,7 +503,9 @@ impl pb::admin_server::Admin for AdminService {
     }
 
     async fn get_access(&self, request: Request<pb::GetAccessRequest>) -> Answer<pb::AccessState> {
-        Ok(Response::new(self.access(&AuthContext::of(request.extensions()))))
+        let auth = AuthContext::of(request.extensions());
+        self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        Ok(Response::new(self.access(&auth)))
     }
 
     async fn change_access(
@@ -537,10 +544,15 @@ impl pb::admin_server::Admin for AdminService {
             Refusal::invalid(format!("there is no such action; there are {known}"))
         })?;
         let object = if object.is_empty() { ANYONE.to_owned() } else { checked(object, "object")? };
-        let catalogue = self.view.control.catalogue();
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         let speaking = catalogue.access.policy.speaking(&subject, action, &object);
         let is_taken = speaking.iter().any(|rule| rule.effect == Effect::Deny);
-        let judged = by.auth.would(&subject, action, &object);
+        let judged = match by.auth.would(&subject, action, &object) {
+            Err(denied @ crate::access::Denied::NotKnownYet { .. }) => {
+                return Err(Refusal::from(denied).into());
+            }
+            judged => judged,
+        };
         Ok(Response::new(pb::TestAccessResponse {
             permitted: !speaking.is_empty() && !is_taken,
             passes: judged.is_ok(),
@@ -555,9 +567,26 @@ impl pb::admin_server::Admin for AdminService {
         request: Request<pb::RegisterServiceRequest>,
     ) -> Answer<pb::RegisterServiceResponse> {
         let (By { auth, metadata }, asked) = self.acting(request)?;
-        let directory = self.directory.as_deref();
-        let registering = directory::register(directory, (&auth, &metadata), self.wait_max, asked);
-        Ok(Response::new(registering.await?))
+        let answer = services::register(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+    }
+
+    async fn deregister_service(
+        &self,
+        request: Request<pb::DeregisterServiceRequest>,
+    ) -> Answer<pb::ServiceRegistrations> {
+        let (By { auth, metadata }, asked) = self.acting(request)?;
+        let answer = services::deregister(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+    }
+
+    async fn list_services(
+        &self,
+        request: Request<pb::ListServicesRequest>,
+    ) -> Answer<pb::ServiceRegistrations> {
+        let (By { auth, metadata }, asked) = self.acting(request)?;
+        let answer = services::list(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Describe, self.wait_max, answer).await
     }
 }
 

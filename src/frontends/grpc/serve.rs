@@ -87,6 +87,8 @@ pub struct RpcLimits {
     pub cancelled_max: usize,
     /// Calls of clients open at once on all connections.
     pub calls: CallLimit,
+    /// Calls of the queue's workers that may be open beside those.
+    pub workers_max: usize,
     /// Whether to forward appends to leaders on other nodes.
     pub forward: bool,
     /// The memory that clients' incomplete requests share.
@@ -124,6 +126,7 @@ impl RpcLimits {
             bytes_max: MessageMax::Set(self.message_bytes_max),
             calls: self.calls.clone(),
             calls_of_nodes: CallLimit::new(CALLS_OF_NODES_MAX),
+            calls_of_workers: CallLimit::strict(self.workers_max),
         }
     }
 }
@@ -135,6 +138,7 @@ impl Default for RpcLimits {
             streams_max: 128,
             cancelled_max: 1024,
             calls: CallLimit::default(),
+            workers_max: 0,
             forward: true,
             request_budget: RequestBudget::default(),
             message_bytes_max: 17 << 20,
@@ -217,7 +221,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
         GrpcWeb::new(move || {
             let relay = self.admin.as_ref().map(|admin| Relay {
                 control: Arc::clone(&admin.view.control),
-                links: self.backend.links(Relay::ANSWER_MAX),
+                links: self.backend.links(Relay::ANSWER_MAX, self.limits.streams_max),
             });
             self.for_clients(&drain).relaying(relay)
         })
@@ -283,7 +287,13 @@ impl<T: TopicsApi> GrpcFrontend<T> {
             drain: drain.clone(),
         });
         let queue = self.queue.clone().map(|queue| {
-            let queue = backend.queue(queue, limits.forward, limits.request_deadline, drain);
+            let queue = backend.queue(
+                queue,
+                limits.forward,
+                limits.request_deadline,
+                limits.streams_max,
+                drain,
+            );
             QueueServer::new(QueueService(queue))
                 .max_decoding_message_size(limits.message_bytes_max)
         });

@@ -5,6 +5,7 @@ mod admit;
 mod body;
 mod book;
 mod console;
+mod crowding;
 mod directory;
 mod error;
 mod health;
@@ -19,5 +20,6 @@ mod reports;
 mod serve;
 
 pub use measured::PROTOCOL;
+pub use origin::HostNames;
 pub use reports::{Report, Reports};
 pub use serve::{HttpFrontend, HttpLimits};

@@ -1,7 +1,9 @@
 //! Serves the HTTP port on the current thread's runtime, until its last connection is closed.
 
+use super::crowding::{Crowding, PROBE_CONNECTIONS, closing};
 use super::error::Mistake;
 use super::measured::PROTOCOL;
+use super::origin::HostNames;
 use super::reports::{self, Reports};
 use super::{admit, book, directory, error, health, measured, observe, origin, queue, records};
 use crate::api::directory::DirectoryApi;
@@ -12,12 +14,11 @@ use crate::frontends::calls::Calls;
 use crate::frontends::grpc::{Client, GrpcFrontend, GrpcWeb};
 use crate::frontends::queue::QueueRoute;
 use crate::frontends::route::Route;
-use crate::model::Proof;
 use crate::net::authenticator::Authenticator;
 use crate::net::connections::ConnectionSlot;
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
-use crate::net::listener::Admitted;
+use crate::net::listener::{Admitted, Listener};
 use crate::net::request_body::RequestBudget;
 use crate::net::stream::Stream;
 use crate::net::unread::ReadOn;
@@ -47,12 +48,16 @@ const READ_BYTES: usize = 64 << 10;
 pub struct HttpLimits {
     /// Connections open at once. At the limit an idle one is closed for a new one, or the new one is refused.
     pub connections_max: usize,
+    /// Workers of the queue that may wait on further connections.
+    pub workers_max: usize,
     /// The memory that incomplete requests share.
     pub request_budget: RequestBudget,
     /// The largest request body.
     pub body_bytes_max: usize,
     /// Whether to forward appends to leaders on other nodes.
     pub forward: bool,
+    /// Calls that those nodes serve on one connection.
+    pub streams_max: u32,
     /// How long a client may take to send a request's head; also how long it may stay silent
     /// between two requests.
     pub header_read_max: Duration,
@@ -72,15 +77,19 @@ pub struct HttpLimits {
     pub answer_bytes_max: usize,
     /// How long open requests may take to finish after the drain began.
     pub grace: Duration,
+    /// The names that browsers may use without TLS and access control.
+    pub host_names: HostNames,
 }
 
 impl Default for HttpLimits {
     fn default() -> Self {
         Self {
             connections_max: 1024,
+            workers_max: 0,
             request_budget: RequestBudget::default(),
             body_bytes_max: 16 << 20,
             forward: true,
+            streams_max: 128,
             header_read_max: Duration::from_secs(30),
             handshake_max: Duration::from_secs(10),
             rotation_grace: Duration::from_secs(30),
@@ -90,6 +99,7 @@ impl Default for HttpLimits {
             answer_bytes_default: 1 << 20,
             answer_bytes_max: 2 << 20,
             grace: Duration::from_secs(10),
+            host_names: HostNames::default(),
         }
     }
 }
@@ -135,17 +145,23 @@ impl<T: TopicsApi> HttpFrontend<T> {
     pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
         let Self { backend, limits, measure, queue, directory, grpc, reports } = self;
         let secured = backend.secured("http/1.1", limits.handshake_max, limits.rotation_grace);
-        let listener =
-            backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
+        let listener = Listener {
+            kept: PROBE_CONNECTIONS,
+            ..backend.listener(socket, secured, limits.connections_max, &drain, limits.grace)
+        };
         let header_read_max = limits.header_read_max;
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let (logger, complaints) = (backend.logger.clone(), Arc::clone(&backend.complaints));
         let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, 2 * limits.body_bytes_max);
         let wait_max = limits.request_deadline;
-        let queue = queue.map(|queue| backend.queue(queue, limits.forward, wait_max, &drain));
+        let queue = queue.map(|queue| {
+            backend.queue(queue, limits.forward, wait_max, limits.streams_max, &drain)
+        });
         let port = Arc::new(Port {
             authenticator: Arc::clone(&backend.authenticator),
+            host_names: backend.tls.is_none().then(|| limits.host_names.clone()),
+            crowding: Crowding::new(&limits, Arc::clone(&backend.counters)),
             web: grpc.map(|grpc| grpc.web(drain.clone())),
             router: router(App {
                 backend,
@@ -160,12 +176,13 @@ impl<T: TopicsApi> HttpFrontend<T> {
             }),
         });
         listener
-            .run(|Admitted { stream, peer, caller, drain, slot, .. }| {
+            .run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
                 let stream = Accepted { stream, metrics: Arc::clone(&metrics), slot: slot.clone() };
                 let client = Client { peer, caller, slot, complaints: Arc::clone(&complaints) };
                 let port = Arc::clone(&port);
-                let router =
-                    service_fn(move |asked| Arc::clone(&port).answer(client.clone(), asked));
+                let router = service_fn(move |asked| {
+                    Arc::clone(&port).admit(client.clone(), is_kept, asked)
+                });
                 let logger = logger.clone();
                 let complaints = Arc::clone(&complaints);
                 async move {
@@ -198,7 +215,7 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
         .route("/metrics", get(measured::metrics::<T>))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz::<T>))
-        .route("/v1/services", post(directory::register::<T>))
+        .route("/v1/services", post(directory::register::<T>).delete(directory::deregister::<T>))
         .route("/ns", get(queue::namespaces::<T>).post(queue::create_namespace::<T>))
         .route("/message/enqueue", post(queue::enqueue::<T>))
         .route("/message/dequeue", post(queue::dequeue::<T>))
@@ -220,22 +237,37 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
 /// What answers the requests of all connections.
 struct Port<T: TopicsApi> {
     authenticator: Arc<Authenticator>,
+    /// `None` with TLS.
+    host_names: Option<HostNames>,
+    crowding: Crowding,
     web: Option<GrpcWeb<T>>,
     router: Router,
 }
 
 impl<T: TopicsApi> Port<T> {
+    /// Answers a request if the port has room for it. `is_kept`: its connection is beyond the limit.
+    async fn admit(
+        self: Arc<Self>,
+        client: Client,
+        is_kept: bool,
+        request: http::Request<Incoming>,
+    ) -> Result<Response, Infallible> {
+        let _waiting = match self.crowding.admit(request.uri().path(), is_kept) {
+            Ok(permit) => permit,
+            Err(crowded) => return Ok(crowded.answer(request.map(ReadOn::new).uri().path())),
+        };
+        let reply = self.answer(client, request).await?;
+        Ok(if is_kept { closing(reply) } else { reply })
+    }
+
     /// Passes a request and its client's identity to the handler, and notes the client's mistakes.
     async fn answer(
-        self: Arc<Self>,
+        &self,
         client: Client,
         mut request: http::Request<Incoming>,
     ) -> Result<Response, Infallible> {
-        let trusts_machine = || {
-            let is_local = client.peer.ip().to_canonical().is_loopback();
-            is_local && client.caller.proof == Proof::None && self.authenticator.is_open()
-        };
-        let reply = if let Err(foreign) = origin::check(request.headers(), trusts_machine) {
+        let names = self.host_names.as_ref().filter(|_| self.authenticator.is_open());
+        let reply = if let Err(foreign) = origin::check(request.headers(), names) {
             foreign.into_response()
         } else if let Some(web) = self.web.as_ref().filter(|web| web.serves(&request)) {
             return Ok(web.call(client, request).await.into_response());

@@ -32,19 +32,21 @@ pub fn outcome_of(code: i16) -> Outcome {
 pub fn of_topic(error: &TopicError) -> Code {
     match error {
         TopicError::Name(_) => Code::InvalidTopicException,
-        TopicError::NotKnownYet { .. }
-        | TopicError::UnknownTopic { .. }
-        | TopicError::UnknownPartition { .. } => Code::UnknownTopicOrPartition,
+        TopicError::NotKnownYet { .. } => Code::NotLeaderOrFollower,
+        TopicError::UnknownTopic { .. } | TopicError::UnknownPartition { .. } => {
+            Code::UnknownTopicOrPartition
+        }
     }
 }
 
 /// Why records were not acknowledged. Clients send them again, unless that could not help.
 pub fn of_produce(error: &ProduceError) -> Code {
     match error {
+        ProduceError::Invalid { .. } if error.is_invalid_timestamp() => Code::InvalidTimestamp,
         ProduceError::Invalid { .. } => Code::InvalidRecord,
         // Clients split the batch.
         ProduceError::TooLarge { .. } => Code::MessageTooLarge,
-        // Sent again after a pause, without asking for the leader: the node is the right one.
+        // There was no room until the request's timeout. Sent again, without asking for the leader.
         ProduceError::Overloaded { .. } => Code::NotEnoughReplicas,
         ProduceError::Restarting { .. } | ProduceError::Stopped { .. } => Code::LeaderNotAvailable,
         ProduceError::Quarantined { .. } | ProduceError::DiskFull { .. } => Code::KafkaStorageError,
@@ -52,10 +54,9 @@ pub fn of_produce(error: &ProduceError) -> Code {
         ProduceError::ReadOnly { .. } => Code::PolicyViolation,
         ProduceError::Denied { .. } => Code::TopicAuthorizationFailed,
         ProduceError::Sequence { fault, .. } => match fault {
-            SequenceFault::Gap => Code::OutOfOrderSequenceNumber,
+            // An unknown producer is rejected only while an earlier batch of its connection is missing.
+            SequenceFault::Gap | SequenceFault::Forgotten => Code::OutOfOrderSequenceNumber,
             SequenceFault::Fenced => Code::InvalidProducerEpoch,
-            // Clients go on under a new producer id.
-            SequenceFault::Forgotten => Code::UnknownProducerId,
         },
         // The records may be stored; only idempotent producers can send them again without harm.
         ProduceError::Unknown { .. } | ProduceError::Deadline => Code::RequestTimedOut,

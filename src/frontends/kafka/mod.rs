@@ -3,6 +3,7 @@
 //! ```text
 //! serve.rs        a connection: requests in, answers out in their order
 //! ├─ frame.rs     length and header of requests and answers
+//! ├─ memory.rs    when a large request may be read
 //! ├─ table.rs     one row for each request that is answered
 //! └─ produce.rs, fetch.rs, metadata.rs, …   one file for each of them
 //! ```
@@ -20,8 +21,11 @@ mod fields;
 mod frame;
 mod groups;
 pub(crate) mod hostile;
+mod leader;
+mod memory;
 mod metadata;
 mod offsets;
+mod pipelines;
 mod produce;
 mod producer_id;
 mod sasl;
@@ -32,7 +36,7 @@ mod table;
 mod topics;
 mod versions;
 
-pub use brokers::KAFKA_LABEL;
+pub use brokers::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, is_loopback};
 pub use configs::TopicDefaults;
 pub use serve::KafkaFrontend;
 pub use session::KafkaLimits;

@@ -67,6 +67,9 @@ settings! {
         /// HTTP connections that may be open at once. At the limit a new one closes an idle one; if none is idle, the
         /// new one is refused.
         connections_max: u32 = 256, in 1..=65_536;
+        /// Further names by which browsers may reach this node while it has neither TLS nor access control, such as
+        /// that of a proxy. Addresses, names without a dot, node.name and advertised names always work.
+        host_names: Vec<String> = Vec::new();
     }
 
     /// The port for Kafka's clients.
@@ -82,6 +85,9 @@ settings! {
         connections_max: u32 = 1024, in 1..=65_536;
         /// Creates a topic when a Kafka client first produces to it. auto: only if kafka.addr is a loopback address.
         auto_create_topics: Option<bool> = None;
+        /// Largest request of a Kafka client. All requests together take at most twice as much memory, or 64MiB;
+        /// further ones wait. While this has its default, a larger rpc.message_bytes_max raises it.
+        request_bytes_max: ByteSize = mib(100), in kib(64)..=gib(1);
     }
 
     /// The DNS front end.
@@ -293,6 +299,9 @@ settings! {
         /// Bytes of incomplete requests of all clients together. Above the limit the oldest is rejected. Must be at
         /// least 64KiB larger than rpc.message_bytes_max and http.body_bytes_max.
         incoming_bytes_max: ByteSize = mib(18), in mib(1)..=gib(64);
+        /// Workers of the queue that may wait at the gRPC port, and as many at the HTTP port. Once a namespace exists,
+        /// their connections and calls come on top of connections_max and rpc.calls_max.
+        workers_max: u32 = 4096, in 0..=65_536;
     }
 
     /// What each client can append and read at this node in a second.

@@ -1,9 +1,11 @@
 //! The handling of one request or timer: what it may use, and what it leads to.
 
-use super::Answer;
+use super::permission::Owner;
+use super::{Answer, Topics};
 use crate::api::groups::{GroupAnswer, GroupError};
 use crate::services::fold::{Change, Moment, Step, Ticket};
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How a coordinator of groups behaves.
@@ -12,7 +14,7 @@ pub struct Options {
     /// A group that was empty waits for further members until none has come for so long. It spares the
     /// first ones a rebalance each.
     pub gather: Duration,
-    /// A group without members keeps its positions for so long.
+    /// Positions that no member reads are kept for so long.
     pub retention: Duration,
 }
 
@@ -30,6 +32,11 @@ impl Default for Options {
 pub(super) struct Turn {
     pub now: Moment,
     pub options: Options,
+    pub topics: Arc<dyn Topics>,
+    /// Whether these include all topics that earlier coordinators knew.
+    pub are_topics_confirmed: bool,
+    /// The client that asks to join.
+    pub joiner: Option<Owner>,
     /// Random: for the id of a new member.
     pub fresh: u128,
     /// How many generations began.

@@ -54,7 +54,11 @@ fn lacking(path: &str) -> String {
         ("log.v1.Log", _) => of("consume", "*"),
         ("duramen.v1.Log", "Produce" | "ProduceOnce") => of("produce", "other"),
         ("duramen.v1.Log", "Describe") => of("describe", "other"),
-        ("duramen.v1.Groups", "DeleteGroup") => of("consume", "log"),
+        ("duramen.v1.Groups", "DeleteGroup") => {
+            "canary not permitted to consume a topic that this request to the group concerns; \
+             `duramen audit tail` names it"
+                .into()
+        }
         ("duramen.v1.Log" | "duramen.v1.Groups", _) => of("consume", "other"),
         ("duramen.v1.Queue", "CreateNamespace") => of("create", "other"),
         ("duramen.v1.Queue", "DeleteNamespace") => of("delete", "other"),
@@ -62,7 +66,8 @@ fn lacking(path: &str) -> String {
         ("duramen.v1.Queue", "Enqueue") => of("produce", "other"),
         ("duramen.v1.Queue", _) => of("consume", "other"),
         ("duramen.v1.Admin", "ClusterStatus") => of("describe", "*"),
-        ("duramen.v1.Admin", "RegisterService") => of("produce", "_services"),
+        ("duramen.v1.Admin", "RegisterService" | "DeregisterService") => of("produce", "_services"),
+        ("duramen.v1.Admin", "ListServices") => of("describe", "_services"),
         ("duramen.v1.Admin", method) => match method.strip_suffix("Topic") {
             Some(action) => of(&action.to_lowercase(), "other"),
             None => of("admin", "*"),

@@ -1,13 +1,16 @@
 // Several nodes as one: what a cluster promises to clients and operators.
 
+mod deposed;
 mod failover;
 mod formation;
 mod groups;
 mod identity;
+mod minority;
 mod orchestrated;
 mod order;
 mod routing;
 mod shortened;
+mod small_segments;
 mod told;
 
 use duramen::api::partition::PartitionApi;

@@ -4,9 +4,10 @@
 use super::memory::{MemoryPartition, fake_batch};
 use super::peer_nodes::{Controller, N1};
 use super::server::until;
+use super::topics::MemoryTopics;
 use bytes::{Bytes, BytesMut};
 use duramen::api::groups::{
-    Answering, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
+    Answering, Asker, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
 };
 use duramen::api::partition::{PartitionApi, ProduceError, SequenceFault};
 use duramen::frontends::backend::Backend;
@@ -32,6 +33,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -39,7 +41,7 @@ use tokio::net::TcpStream;
 struct NoGroups;
 
 impl GroupsApi for NoGroups {
-    fn ask(&self, _: &str, _: GroupRequest) -> Answering<GroupAnswer> {
+    fn ask(&self, _: &str, _: GroupRequest, _: Asker) -> Answering<GroupAnswer> {
         Box::pin(std::future::ready(Err(GroupError::NotCoordinator)))
     }
 
@@ -54,6 +56,7 @@ impl GroupsApi for NoGroups {
 
 struct Server {
     partition: MemoryPartition,
+    topics: MemoryTopics,
     address: SocketAddr,
     complaints: Arc<Complaints>,
     drain: DrainSwitch,
@@ -69,7 +72,7 @@ impl Server {
             (MemoryPartition::new(), TcpListener::bind("127.0.0.1:0").unwrap());
         let address = socket.local_addr().unwrap();
         let backend = super::server::backend(&partition, address);
-        let complaints = Arc::clone(&backend.complaints);
+        let (complaints, topics) = (Arc::clone(&backend.complaints), backend.topics.clone());
         let frontend = KafkaFrontend {
             backend: Backend { quotas, ..backend },
             control: Arc::new(Controller::of_nodes(&[N1])),
@@ -78,7 +81,7 @@ impl Server {
         };
         let (switch, drain) = Drain::channel();
         tokio::spawn(frontend.serve(socket, drain));
-        Self { partition, address, complaints, drain: switch }
+        Self { partition, topics, address, complaints, drain: switch }
     }
 
     async fn client(&self) -> Client {
@@ -107,7 +110,7 @@ impl Client {
     }
 
     /// The next answer, which must be to the request of this number.
-    async fn answer<Q: Request>(&mut self, version: i16, number: i32) -> Q::Response {
+    pub async fn answer<Q: Request>(&mut self, version: i16, number: i32) -> Q::Response {
         let length = self.0.read_u32().await;
         let length = length.unwrap_or_else(|error| panic!("answer {number}: {error}"));
         let mut bytes = vec![0; length as usize];
@@ -142,7 +145,7 @@ fn produce(acks: i16, value: &'static str) -> ProduceRequest {
     ProduceRequest::default().with_acks(acks).with_timeout_ms(20_000).with_topic_data(vec![topic])
 }
 
-fn fetch(offset: i64, wait_ms: i32) -> FetchRequest {
+pub fn fetch(offset: i64, wait_ms: i32) -> FetchRequest {
     let partition = FetchPartition::default().with_fetch_offset(offset);
     let partition = partition.with_partition_max_bytes(1 << 20);
     let topic = FetchTopic::default().with_topic(log()).with_partitions(vec![partition]);
@@ -156,7 +159,7 @@ fn produced(answer: &ProduceResponse) -> (i16, i64) {
 }
 
 /// The code, the high watermark and how many bytes there are.
-fn fetched(answer: &FetchResponse) -> (i16, i64, usize) {
+pub fn fetched(answer: &FetchResponse) -> (i16, i64, usize) {
     let partition = &answer.responses[0].partitions[0];
     let bytes = partition.records.as_ref().map_or(0, Bytes::len);
     (partition.error_code, partition.high_watermark, bytes)
@@ -290,6 +293,36 @@ async fn a_client_without_acks_gets_no_answer_and_learns_of_a_refusal_by_the_end
 }
 
 #[tokio::test]
+async fn a_producer_waits_for_an_overloaded_partition_and_its_records_stay_in_order() {
+    let server = Server::start();
+    let mut client = server.client().await;
+    let overloaded = |retry_after| ProduceError::Overloaded { message: "full".into(), retry_after };
+    (0..3).for_each(|_| server.partition.refuse_next(overloaded(Duration::from_millis(1))));
+    for number in 0..2 {
+        client.send(9, number, &produce(-1, "x")).await;
+    }
+    for number in 0..2 {
+        assert_eq!(produced(&client.answer::<ProduceRequest>(9, number).await), (0, number.into()));
+    }
+    server.partition.refuse_next(overloaded(Duration::from_secs(3600)));
+    let late = client.ask(9, &produce(-1, "x")).await;
+    assert_eq!(produced(&late).0, Code::NotEnoughReplicas.code(), "not beyond its timeout");
+}
+
+#[tokio::test]
+async fn the_timeout_of_a_producer_counts_only_if_it_asks_for_all_replicas() {
+    let server = Server::start();
+    let (mut one, mut all) = (server.client().await, server.client().await);
+    server.partition.hold();
+    one.send(9, 1, &produce(1, "x").with_timeout_ms(0)).await;
+    until("it is proposed", || server.partition.proposals() == 1).await;
+    let late = all.ask(9, &produce(-1, "x").with_timeout_ms(5)).await;
+    assert_eq!(produced(&late).0, Code::RequestTimedOut.code());
+    assert!(server.partition.release());
+    assert_eq!(produced(&one.answer::<ProduceRequest>(9, 1).await), (0, 0));
+}
+
+#[tokio::test]
 async fn a_refusal_has_the_code_that_makes_clients_do_the_right_thing() {
     let server = Server::start();
     let mut client = server.client().await;
@@ -299,7 +332,7 @@ async fn a_refusal_has_the_code_that_makes_clients_do_the_right_thing() {
         (ProduceError::NotLeader { message: message(), leader: None }, Code::NotLeaderOrFollower),
         (ProduceError::TooLarge { message: message() }, Code::MessageTooLarge),
         (sequence(SequenceFault::Gap), Code::OutOfOrderSequenceNumber),
-        (sequence(SequenceFault::Forgotten), Code::UnknownProducerId),
+        (sequence(SequenceFault::Forgotten), Code::OutOfOrderSequenceNumber),
     ] {
         server.partition.refuse_next(error);
         let answer = client.ask(9, &produce(-1, "x")).await;
@@ -327,6 +360,44 @@ async fn a_fetch_waits_for_the_next_record_and_no_longer_than_its_client_or_the_
     server.drain.begin();
     assert_eq!(fetched(&client.answer::<FetchRequest>(11, 2).await), (0, 1, 0));
     assert!(client.is_closed().await);
+}
+
+#[tokio::test]
+async fn a_fetch_does_not_wait_for_its_minimum_behind_a_backlog() {
+    let server = Server::start();
+    for value in ["a", "b", "c"] {
+        server.partition.fill(&[value]);
+    }
+    let mut request = fetch(0, i32::MAX).with_min_bytes(100);
+    request.topics[0].partitions[0].partition_max_bytes = 63;
+    let mut client = server.client().await;
+    let soon = KafkaLimits::default().request_deadline / 2;
+    let answer = tokio::time::timeout(soon, client.ask(11, &request)).await.unwrap();
+    assert!(matches!(fetched(&answer), (0, 3, 1..100)), "{:?}", fetched(&answer));
+}
+
+#[tokio::test]
+async fn consumers_are_checked_against_the_leader_epoch_that_they_know() {
+    let server = Server::start();
+    let mut client = server.client().await;
+    server.partition.leads_again();
+    let now = server.partition.leads().unwrap().0 as i32;
+    let (fenced, unknown) = (Code::FencedLeaderEpoch.code(), Code::UnknownLeaderEpoch.code());
+    for (epoch, code) in [(-1, 0), (now - 1, fenced), (now, 0), (now + 1, unknown)] {
+        let mut request = fetch(0, 0);
+        request.topics[0].partitions[0].current_leader_epoch = epoch;
+        assert_eq!(fetched(&client.ask(11, &request).await).0, code, "fetch in {epoch}");
+        let partition = ListOffsetsPartition::default().with_current_leader_epoch(epoch);
+        let topic = ListOffsetsTopic::default().with_name(log()).with_partitions(vec![partition]);
+        let listed = client.ask(5, &ListOffsetsRequest::default().with_topics(vec![topic])).await;
+        assert_eq!(listed.topics[0].partitions[0].error_code, code, "offsets in {epoch}");
+        let partition = OffsetForLeaderPartition::default().with_current_leader_epoch(epoch);
+        let topic =
+            OffsetForLeaderTopic::default().with_topic(log()).with_partitions(vec![partition]);
+        let ends =
+            client.ask(3, &OffsetForLeaderEpochRequest::default().with_topics(vec![topic])).await;
+        assert_eq!(ends.topics[0].partitions[0].error_code, code, "end in {epoch}");
+    }
 }
 
 #[tokio::test]
@@ -394,4 +465,23 @@ async fn a_request_that_cannot_be_read_ends_its_connection_alone() {
 
 fn framed(request: Vec<u8>) -> Vec<u8> {
     [(request.len() as u32).to_be_bytes().to_vec(), request].concat()
+}
+
+#[tokio::test]
+async fn an_overloaded_partition_holds_back_its_own_batches_and_no_others() {
+    let server = Server::start();
+    // Both partitions write to one log, whose offsets so show the order of all proposals.
+    server.topics.put("log", 1, Some(&server.partition));
+    let (message, retry_after) = ("no room".to_owned(), Duration::from_millis(1));
+    server.partition.refuse_next(ProduceError::Overloaded { message, retry_after });
+    let topics = [(0, "first"), (0, "second"), (1, "other")].map(|(index, value)| {
+        let mut topic = produce(-1, value).topic_data.remove(0);
+        topic.partition_data[0].index = index;
+        topic
+    });
+    let request = produce(-1, "").with_topic_data(topics.into());
+    let answer = server.client().await.ask(9, &request).await;
+    let parts = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let parts: Vec<_> = parts.map(|part| (part.index, part.error_code, part.base_offset)).collect();
+    assert_eq!(parts, [(0, 0, 1), (0, 0, 2), (1, 0, 0)]);
 }

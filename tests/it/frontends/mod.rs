@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
 
+mod browsers;
 mod echo;
 mod forwarding;
 mod grpc_book;
@@ -15,6 +16,9 @@ mod http_records;
 mod http_server;
 pub mod kafka;
 mod kafka_admin;
+pub mod kafka_groups;
+mod kafka_producers;
+pub mod kafka_settings;
 pub mod memory;
 mod peer_nodes;
 mod peers;

@@ -1,9 +1,12 @@
 // Data of earlier releases opens completely, and programs written against them still work. The
 // fixtures hold data directories of those releases, and what their own `consume` read there.
 
+mod kafka;
+mod library;
 mod writer;
 
 use crate::harness::binary::{Binary, run};
+use crate::harness::port::Subnet;
 use duramen::cluster::PROTOCOL;
 use duramen::guards::tls::{Tls, TlsFiles};
 use duramen::ops::data_dir::DataDir;
@@ -126,6 +129,23 @@ fn opens_whole(name: &str) {
 }
 
 #[test]
+fn verify_finds_the_directories_of_all_releases_whole() {
+    for (name, nodes) in [
+        ("0.1.0/stopped", 1),
+        ("0.1.0/killed", 1),
+        ("0.1.0/cluster", 3),
+        ("0.2.0/services", 1),
+        ("3a22a1c/alone", 1),
+        ("3a22a1c/cluster", 3),
+    ] {
+        let fixture = fixture(name);
+        for node in 0..nodes {
+            crate::verify::assert_whole(&fixture.path().join(format!("n{node}")));
+        }
+    }
+}
+
+#[test]
 fn a_directory_of_the_first_release_that_was_stopped_opens_whole() {
     opens_whole("0.1.0/stopped");
 }
@@ -158,12 +178,10 @@ fn assert_whole_but_for_new_topics(node: &Binary, fixture: &Path) {
     }
 }
 
-#[test]
-fn a_cluster_of_the_first_release_opens_whole_on_every_node() {
-    let fixture = fixture("0.1.0/cluster");
-    let network = std::process::id().to_le_bytes();
-    let gossip = |n: usize| format!("127.{}.{}.{}:8401", network[0] | 1, network[1], n + 100);
-    let directory = |n: usize| -> PathBuf { fixture.path().join(format!("n{n}")) };
+fn start_cluster(fixture: &Path) -> (Subnet, Vec<Binary>) {
+    let network = Subnet::allocate();
+    let gossip = |n: usize| format!("{}:8401", network.host(n + 1));
+    let directory = |n: usize| -> PathBuf { fixture.join(format!("n{n}")) };
     let first = gossip(0);
     // All at once: no node is ready before there is a majority.
     let nodes: Vec<Binary> = std::thread::scope(|scope| {
@@ -177,6 +195,13 @@ fn a_cluster_of_the_first_release_opens_whole_on_every_node() {
         });
         started.into_iter().map(|node| node.join().unwrap()).collect()
     });
+    (network, nodes)
+}
+
+#[test]
+fn a_cluster_of_the_first_release_opens_whole_on_every_node() {
+    let fixture = fixture("0.1.0/cluster");
+    let (_network, nodes) = start_cluster(fixture.path());
     for node in &nodes {
         until_healthy(node);
         assert_whole(node, fixture.path());
