@@ -4,7 +4,7 @@ use crate::harness::binary::{Binary, run};
 use crate::harness::free_addr;
 use duramen::log::disk::sim::SimDisk;
 use duramen::ops::settings::ByteSize;
-use duramen::testing::{Cluster, TestNode};
+use duramen::testing::{Cluster, TestNode, until};
 use duramen::wire::client::{ClientError, ClusterClient, ClusterOptions, JobResult, Queue};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::settled_message::Verdict;
@@ -40,6 +40,11 @@ fn the_calls_of_foqs_work_from_an_empty_directory_and_after_a_crash() {
 
     node.kill();
     let node = Binary::start(directory.path());
+    // A node is ready a moment before its shards serve, and answers 503 until then.
+    let stats = ["queue", "stats", "mail", "--addr", &node.rpc];
+    until("the shard serves", || {
+        String::from_utf8_lossy(&run(&stats, b"").stdout).contains("welcome")
+    });
     let ask = json!({"namespace": id, "topic": "welcome", "limit": 1, "timeoutSeconds": 1});
     let (status, first) = post(&node, "/message/dequeue", &ask);
     let expected = json!({"messages": [{"id": early["msgId"], "topic": "welcome", "namespace": id,

@@ -65,6 +65,7 @@ fn an_unknown_producer_goes_on_at_its_sequence_and_is_known_from_then_on() {
     });
     assert_eq!(codes, [0, 0, 0, 0, Code::OutOfOrderSequenceNumber.code()]);
     let node = node.crash().start();
+    node.ready();
     let again = block_on(async {
         pipeline(&mut Client::connect(node.kafka_addr()).await, &[42, 43].map(numbered)).await
     });
