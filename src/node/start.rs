@@ -202,7 +202,8 @@ impl Base {
         let filter = log_control.clone().map(|control| Arc::new(control) as Arc<dyn MessageFilter>);
         let hub = Hub::new(logger.clone(), filter, hub_limits(&settings));
         let crashes = CrashStore::new(&settings, logger.clone());
-        let seed = seed.unwrap_or_else(|| clock.wall().0.unsigned_abs());
+        // Not the time itself: services combine the seed with the time, and the two would cancel out.
+        let seed = seed.unwrap_or_else(|| crate::guards::chance_of_machine().next_u64());
         let root = Supervisor::new(
             supervisor("node", Strategy::OneForOne, Exhausted::Escalate, &settings),
             Environment {
