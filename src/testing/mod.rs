@@ -60,4 +60,4 @@ pub use leaks::Leak;
 pub use load::{Ledger, Load, LoadPlan, Violation};
 pub use node::TestNode;
 pub use stopped::Stopped;
-pub use wait::{block_on, runtime, until};
+pub use wait::{PATIENCE, block_on, runtime, until, until_async, until_ok, until_ok_async};

@@ -1,6 +1,7 @@
 //! Waits in tests for conditions and futures, never for a fixed time.
 
 use crate::model::{Clock, SystemClock};
+use std::fmt::Debug;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::{Arc, LazyLock};
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 /// How long a condition may take to come true before a test gives up. Not a promise of speed:
 /// machines that run tests are slow at times.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub const PATIENCE: Duration = Duration::from_secs(30);
 /// Time between two looks.
 const LOOK: Duration = Duration::from_millis(1);
 
@@ -20,6 +21,63 @@ const LOOK: Duration = Duration::from_millis(1);
 /// After half a minute; the message contains `what`.
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     until_or(PATIENCE, || holds().then_some(()), || what.to_owned());
+}
+
+/// Repeats `attempt` until it succeeds, and returns its value. Blocks.
+///
+/// # Panics
+/// As [`until`]; the message also contains the last error.
+pub fn until_ok<T, E: Debug>(what: &str, mut attempt: impl FnMut() -> Result<T, E>) -> T {
+    let deadline = Deadline::after(PATIENCE);
+    loop {
+        match attempt() {
+            Ok(found) => return found,
+            Err(error) => deadline.assert_not_passed(what, &error),
+        }
+        std::thread::sleep(LOOK);
+    }
+}
+
+/// As [`until`], on a tokio runtime, whose other tasks go on meanwhile.
+pub async fn until_async(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    until_ok_async(what, async || holds().await.then_some(()).ok_or(false)).await;
+}
+
+/// As [`until_ok`], on a tokio runtime, whose other tasks go on meanwhile.
+pub async fn until_ok_async<T, E: Debug>(
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> Result<T, E>,
+) -> T {
+    let deadline = Deadline::after(PATIENCE);
+    loop {
+        match attempt().await {
+            Ok(found) => return found,
+            Err(error) => deadline.assert_not_passed(what, &error),
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+struct Deadline {
+    clock: SystemClock,
+    begun: Duration,
+    patience: Duration,
+}
+
+impl Deadline {
+    fn after(patience: Duration) -> Self {
+        let clock = SystemClock::new();
+        Self { begun: clock.monotonic(), clock, patience }
+    }
+
+    fn has_passed(&self) -> bool {
+        self.clock.monotonic() - self.begun >= self.patience
+    }
+
+    fn assert_not_passed(&self, what: &str, last: &dyn Debug) {
+        let patience = self.patience;
+        assert!(!self.has_passed(), "waited for {patience:?} in vain: {what}; last: {last:?}");
+    }
 }
 
 /// As [`until`], for a value; `seen` describes what was there instead.
@@ -36,13 +94,12 @@ pub(super) fn until_or<T>(
 
 /// Looks until there is something, or the time is over.
 pub(super) fn eventually<T>(patience: Duration, mut find: impl FnMut() -> Option<T>) -> Option<T> {
-    let clock = SystemClock::new();
-    let begun = clock.monotonic();
+    let deadline = Deadline::after(patience);
     loop {
         if let Some(found) = find() {
             return Some(found);
         }
-        if clock.monotonic() - begun >= patience {
+        if deadline.has_passed() {
             return None;
         }
         std::thread::sleep(LOOK);
