@@ -1,46 +1,40 @@
 //! duramen: a commit log of supervised actors, for a single node or a cluster.
 //!
-//! The modules, lowest first. Each may use only modules above it in this
-//! list (`tests/it/tidy.rs` enforces it, `ARCHITECTURE.md` explains it):
+//! These modules, and the types that they name, stay compatible from release to release:
 //!
-//! - [`model`]: offsets, terms, records, time. Uses no other.
-//! - [`observe`]: message metadata, flight recorders, taps, reasons to wait.
-//! - [`log`]: the commit log library: batch, store, index, segment, recovery, retention, disks.
-//! - [`raft`]: one partition's Raft state machine: events in, effects out.
-//! - [`access`]: access control: policies, decisions, tokens, the hash chain of the audit log.
-//! - [`cluster`]: the catalogue of nodes and topics, and the placement of replicas; a pure state machine.
-//! - [`guards`]: TLS certificates, rate limiters, circuit breaker, retries.
-//! - [`wire`]: generated protobuf, conversions, the client library.
-//! - [`cache`]: values in memory, up to a size and for a limited time.
-//! - [`ops`]: settings, logger, audit files, crash reports, telemetry, data directory.
-//! - [`supervision`]: the supervisor tree, restart policy, references that survive restarts.
-//! - [`api`]: what a front end or a service may ask of a node.
-//! - [`net`]: what all protocols share: listeners, TLS handshakes, authentication.
-//! - [`services`]: replicated services: state folded from the records of a partition.
-//! - [`frontends`]: the protocols: gRPC and HTTP. They ask the node through [`api`] alone.
-//! - [`actors`]: one file or folder per actor: messages, handlers, restart policy.
-//! - [`edge`]: an HTTP cache in front of another server.
 //! - [`node`]: builds a node from its settings; also the in-process API.
+//! - [`wire::client`]: the client. A program that needs nothing else should depend on the crate `duramen-client`.
+//! - [`log`]: the commit log as a plain library.
+//! - [`guards`]: TLS certificates, rate limiters, circuit breaker, retries.
 //! - [`testing`]: nodes in the process of a test: faults, waits, checks.
-//! - [`cli`]: the subcommands of the one binary.
+//!
+//! `ARCHITECTURE.md` explains the crates and their modules.
 
-pub mod access;
-pub mod actors;
-pub mod api;
-pub mod cache;
-pub mod cli;
-pub mod cluster;
-pub mod edge;
-pub mod frontends;
-pub mod guards;
+#![warn(missing_docs)]
+
 pub mod log;
-pub mod model;
-pub mod net;
 pub mod node;
-pub mod observe;
-pub mod ops;
-pub mod raft;
-pub mod services;
-pub mod supervision;
 pub mod testing;
-pub mod wire;
+
+pub use duramen_guards as guards;
+pub use duramen_model as model;
+pub use duramen_observe as observe;
+pub use duramen_ops as ops;
+pub use duramen_state::{api, cluster};
+pub use duramen_supervision as supervision;
+
+/// The client, and the protocol that it speaks.
+pub mod wire {
+    pub use duramen_client as client;
+    pub use duramen_client::wire::*;
+}
+
+// Internal: public for the binary and the integration tests.
+#[doc(hidden)]
+pub mod actors;
+#[doc(hidden)]
+pub mod raft;
+#[doc(hidden)]
+pub use duramen_frontends::{self as frontends, edge, net};
+#[doc(hidden)]
+pub use duramen_state::{access, services};

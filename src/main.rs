@@ -1,12 +1,9 @@
 //! The `duramen` binary: see `duramen --help`.
 
+mod cli;
+
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // `deploy/release` compiles only this file for static linking, so the library cannot tell.
-    if cfg!(target_feature = "crt-static") {
-        duramen::cli::run_static()
-    } else {
-        duramen::cli::run()
-    }
+    if cfg!(target_feature = "crt-static") { cli::run_static() } else { cli::run() }
 }

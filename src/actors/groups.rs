@@ -6,8 +6,9 @@ use super::raft::{Carried, Desire, RaftActor};
 use crate::model::{GroupId, PeerMessage, ReplicaId};
 use crate::supervision::ActorRef;
 use arc_swap::ArcSwap;
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// See the module. Shared; callable from any thread.
 #[derive(Debug, Default)]
@@ -42,22 +43,22 @@ impl Here {
 impl Groups {
     /// Adds a replica, or replaces the one of the same group.
     pub fn add(&self, group: GroupId, here: Here) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).insert(group, here);
+        self.0.write().insert(group, here);
     }
 
     /// Removes a replica.
     pub fn remove(&self, group: GroupId) {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).remove(&group);
+        self.0.write().remove(&group);
     }
 
     /// A group's replica on this node.
     pub fn get(&self, group: GroupId) -> Option<Here> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
+        self.0.read().get(&group).cloned()
     }
 
     /// All replicas.
     pub fn all(&self) -> Vec<(GroupId, Here)> {
-        let table = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.0.read();
         table.iter().map(|(group, here)| (*group, here.clone())).collect()
     }
 

@@ -8,8 +8,9 @@ use crate::model::{Offset, ReplicaId, Term};
 use crate::observe::WaitCell;
 use crate::raft::Membership;
 use arc_swap::ArcSwapOption;
+use parking_lot::RwLock;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
 
 /// What a partition is doing, as far as its own actors know.
@@ -123,7 +124,7 @@ impl Published {
 
     /// What the partition is doing.
     pub fn phase(&self) -> Arc<Phase> {
-        Arc::clone(&self.phase.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.phase.read())
     }
 
     /// Whether the log is not open yet because the process has too many files open.
@@ -138,7 +139,7 @@ impl Published {
 
     /// The state of the replica in its group.
     pub fn replica(&self) -> Arc<ReplicaView> {
-        Arc::clone(&self.replica.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.replica.read())
     }
 
     /// Whether the replica is known not to accept appends.
@@ -154,7 +155,7 @@ impl Published {
 
     /// Whether the replica leads a group that has no other member.
     pub fn leads_alone(&self) -> bool {
-        let replica = self.replica.read().unwrap_or_else(PoisonError::into_inner);
+        let replica = self.replica.read();
         replica.role == ReplicaRole::Leader
             && replica.leader.is_some_and(|me| replica.members.is_alone(me))
     }
@@ -206,7 +207,7 @@ impl Published {
     }
 
     pub(super) fn enter(&self, phase: Phase) {
-        *self.phase.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(phase);
+        *self.phase.write() = Arc::new(phase);
     }
 
     pub(super) fn not_serving(&self, reason: &str) {
@@ -216,7 +217,7 @@ impl Published {
     /// Publishes the state of the replica, and its term.
     pub(super) fn replica_is(&self, term: Term, view: ReplicaView) {
         self.term.store(term.0, Ordering::Relaxed);
-        *self.replica.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(view);
+        *self.replica.write() = Arc::new(view);
     }
 
     /// Moves the high watermark. It never goes back: what was committed stays committed, also

@@ -1,8 +1,8 @@
 //! The latest series of failures of the service on a partition, for the log and for `explain`.
 
 use crate::model::Seldom;
+use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, warn};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Fewer failures in a row are ordinary, as at a change of leaders.
@@ -30,7 +30,7 @@ pub(super) struct ServiceFailures(Mutex<(Option<FailureSeries>, Seldom)>);
 
 impl ServiceFailures {
     fn lock(&self) -> MutexGuard<'_, (Option<FailureSeries>, Seldom)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn add(&self, reason: &str, now: Duration, logger: &Logger) {

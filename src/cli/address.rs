@@ -1,9 +1,9 @@
 //! Finds the node, the cluster or the data directory that a command is about.
 
 use super::{Class, Failure, misdirected, path, secure};
-use crate::ops::settings::{CLIENTS_VARIABLE, SERVERS_VARIABLE, Sources};
-use crate::wire::client::{Client, ClusterClient, ClusterOptions, Observer, WayTold};
 use clap::Args;
+use duramen::ops::settings::{CLIENTS_VARIABLE, SERVERS_VARIABLE, Sources};
+use duramen::wire::client::{Client, ClusterClient, ClusterOptions, Observer, WayTold};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;

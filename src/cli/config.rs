@@ -2,10 +2,10 @@
 
 use super::path::path;
 use super::{Failure, stdout};
-use crate::model::escape::one_line;
-use crate::ops::settings::fields::{self, FIELDS};
-use crate::ops::settings::{CLIENTS_VARIABLE, Loaded, SERVERS_VARIABLE, Sources, sample_file};
 use clap::{Args, Subcommand};
+use duramen::model::escape::one_line;
+use duramen::ops::settings::fields::{self, FIELDS};
+use duramen::ops::settings::{CLIENTS_VARIABLE, Loaded, SERVERS_VARIABLE, Sources, sample_file};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 

@@ -1,10 +1,10 @@
 //! `duramen describe`: the state of a log on a running node, as a table or as JSON.
 
 use super::{ClusterAddress, Failure, block_on, stdout};
-use crate::ops::settings::ByteSize;
-use crate::wire::convert::durability_from_wire;
-use crate::wire::pb::duramen::v1::{DescribeResponse, Partition, ReplicaProgress};
 use clap::Args;
+use duramen::ops::settings::ByteSize;
+use duramen::wire::convert::durability_from_wire;
+use duramen::wire::pb::duramen::v1::{DescribeResponse, Partition, ReplicaProgress};
 use serde_json::json;
 use std::fmt::Write;
 

@@ -1,6 +1,6 @@
 //! Times as arguments.
 
-use crate::ops::settings::parse_duration;
+use duramen::ops::settings::parse_duration;
 use std::time::Duration;
 
 /// Reads a time with its unit.

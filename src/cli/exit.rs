@@ -2,13 +2,13 @@
 
 use super::bench::BenchError;
 use super::misdirected;
-use crate::guards::tls::TlsError;
-use crate::model::escape;
-use crate::node::NodeError;
-use crate::ops::data_dir::DataDirError;
-use crate::ops::settings::{Fault, SettingsError};
-use crate::ops::signals::StopSignal;
-use crate::wire::client::{ClientError, Refusal, TurnedAway};
+use duramen::guards::tls::TlsError;
+use duramen::model::escape;
+use duramen::node::NodeError;
+use duramen::ops::data_dir::DataDirError;
+use duramen::ops::settings::{Fault, SettingsError};
+use duramen::ops::signals::StopSignal;
+use duramen::wire::client::{ClientError, Refusal, TurnedAway};
 use std::error::Error;
 use std::fmt;
 use std::io;
@@ -412,7 +412,7 @@ mod tests {
 
     #[test]
     fn whom_a_rule_would_help_is_told_of_rules_and_nobody_else() {
-        use crate::access::{Action, Denied};
+        use duramen::access::{Action, Denied};
         let advice = |reason: Option<&str>| {
             let denied = Denied::Forbidden {
                 subject: "ada".into(),
@@ -431,7 +431,7 @@ mod tests {
 
     #[test]
     fn whoever_has_shown_a_token_is_not_told_to_show_one() {
-        use crate::access::TokenError;
+        use duramen::access::TokenError;
         let advice = |message: String| {
             let (code, retry_after, definite, leader) = (Code::Unauthenticated, None, true, None);
             let refused = Refusal { code, message, retry_after, definite, leader };
@@ -466,7 +466,7 @@ mod tests {
             let refused = Refusal { code, message, retry_after, definite, leader };
             Failure::from(ClientError::Refused(refused)).advice.unwrap()
         };
-        use crate::api::topics::TopicError;
+        use duramen::api::topics::TopicError;
         let topic = TopicError::unknown_topic("orders", std::iter::once("log")).to_string();
         assert!(of(&topic).contains("duramen topic create"), "{topic}");
         let partition =

@@ -4,9 +4,9 @@ use super::Failure;
 use super::path::path;
 use super::secure::TokenArgs;
 use super::serve::{self, ServeArgs};
-use crate::model::TopicName;
-use crate::node::MirrorPlan;
 use clap::Args;
+use duramen::model::TopicName;
+use duramen::node::MirrorPlan;
 use std::path::PathBuf;
 
 /// Arguments of `duramen mirror`.

@@ -2,8 +2,8 @@
 //! for HTTP. If an address does not work, this module finds out what answers there.
 
 use super::{Class, Failure};
-use crate::ops::settings::HostPort;
-use crate::wire::client::{ClientError, TurnedAway};
+use duramen::ops::settings::HostPort;
+use duramen::wire::client::{ClientError, TurnedAway};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

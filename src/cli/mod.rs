@@ -6,7 +6,7 @@
 mod address;
 mod allocator;
 mod audit;
-pub mod bench;
+mod bench;
 mod cluster;
 mod config;
 mod consume;
@@ -37,12 +37,13 @@ mod version;
 
 pub use exit::{Class, Failure};
 
-use crate::model::escape;
 use address::{ClusterAddress, NodeAddress, NodeDirectory, RPC_ADDR_DEFAULT};
 use clap::{CommandFactory, Parser, Subcommand};
+use duramen::model::escape;
 use std::borrow::Cow;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::process::ExitCode;
 
 /// A durable commit log in one binary.
@@ -51,7 +52,7 @@ use std::process::ExitCode;
 /// 127.0.0.1:8080, Kafka's protocol on 127.0.0.1:9092. Every acknowledged record is on stable
 /// storage.
 #[derive(Debug, Parser)]
-#[command(name = "duramen", version = version::SHORT)]
+#[command(name = "duramen", version = duramen::ops::build_info::VERSION_AND_COMMIT)]
 #[command(args_conflicts_with_subcommands = true, args_override_self = true)]
 #[command(
     after_help = "Exit codes: 0 ok, 1 failed while running, 2 wrong usage, 64 bad input, 69 node \
@@ -268,7 +269,8 @@ fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Fail
         .enable_all()
         .build()
         .map_err(|error| Failure::io("cannot start the runtime", &error))?;
-    let outcome = runtime.block_on(work);
+    // Boxed, so that the commands share the machine code of `block_on`.
+    let outcome = runtime.block_on(Box::pin(work) as Pin<Box<dyn Future<Output = _>>>);
     // A blocking read of standard input may still be in progress; do not wait for it.
     runtime.shutdown_background();
     outcome

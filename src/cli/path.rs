@@ -1,8 +1,8 @@
 //! Parses paths in arguments and environment variables. A leading `~` means the home
 //! directory, as in shells; these leave it alone in `--data-dir=~/x` and in quotes.
 
-use crate::ops::settings::home;
 use clap::builder::{OsStringValueParser, PathBufValueParser, TypedValueParser};
+use duramen::ops::settings::home;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 

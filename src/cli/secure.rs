@@ -2,10 +2,10 @@
 
 use super::path::{of_home, path};
 use super::{Class, Failure};
-use crate::guards::tls::{ClientTls, TlsFiles};
-use crate::model::text_of;
-use crate::wire::client::{Bearer, ClientOptions};
 use clap::Args;
+use duramen::guards::tls::{ClientTls, TlsFiles};
+use duramen::model::text_of;
+use duramen::wire::client::{Bearer, ClientOptions};
 use std::ffi::OsString;
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
 //! Fast standard output: no lock and no flush for each line. It is no error when the reader goes away.
 
 use super::{Class, Failure};
-use crate::model::escape;
+use duramen::model::escape;
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::os::fd::AsFd;

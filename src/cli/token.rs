@@ -2,10 +2,10 @@
 
 use super::path::path;
 use super::{Class, Failure, stdout};
-use crate::access::{KeyKind, Secret, TokenTerms, new_token};
-use crate::model::{Clock, SystemClock, text_of};
-use crate::ops::settings::parse_duration;
 use clap::{Args, Subcommand, ValueEnum};
+use duramen::access::{KeyKind, Secret, TokenTerms, new_token};
+use duramen::model::{Clock, SystemClock, text_of};
+use duramen::ops::settings::parse_duration;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

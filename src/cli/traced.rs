@@ -2,10 +2,10 @@
 //! collector: the root of the spans of its requests on nodes.
 
 use crate::cli::Failure;
-use crate::model::Clock;
-use crate::observe::metrics::Metrics;
-use crate::observe::{Attribute, TraceContext, Tracer};
-use crate::ops::telemetry::{Telemetry, TelemetryOptions};
+use duramen::model::Clock;
+use duramen::observe::metrics::Metrics;
+use duramen::observe::{Attribute, TraceContext, Tracer};
+use duramen::ops::telemetry::{Telemetry, TelemetryOptions};
 use slog::{Logger, o};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,15 +1,10 @@
 //! `duramen version`: what this binary is and which formats it reads.
 
 use super::{Failure, stdout};
-use crate::ops::data_dir::FORMAT_VERSION;
 use clap::Args;
+use duramen::ops::build_info::{COMMIT, RUSTC, TARGET, VERSION};
+use duramen::ops::data_dir::FORMAT_VERSION;
 use serde::Serialize;
-
-/// The version and the commit.
-pub const SHORT: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILT_FROM_COMMIT"), ")");
-
-/// The commit it was built from; `unknown` unless the build had `DURAMEN_COMMIT`, as that of a release has.
-pub const COMMIT: &str = env!("BUILT_FROM_COMMIT");
 
 /// Arguments of `duramen version`.
 #[derive(Debug, Args)]
@@ -31,10 +26,10 @@ struct Version {
 /// Prints the version.
 pub fn run(args: &VersionArgs) -> Result<(), Failure> {
     let version = Version {
-        version: env!("CARGO_PKG_VERSION"),
+        version: VERSION,
         commit: COMMIT,
-        target: env!("BUILT_FOR_TARGET"),
-        rustc: env!("BUILT_BY_RUSTC"),
+        target: TARGET,
+        rustc: RUSTC,
         disk_format: FORMAT_VERSION,
     };
     let text = if args.json {

@@ -34,7 +34,6 @@
 //! view.size_bytes() -> u64   view.segments() -> usize
 //! ```
 
-pub mod batch;
 pub mod disk;
 pub mod frame;
 pub mod inspect;
@@ -67,6 +66,7 @@ mod view;
 mod zeros;
 
 pub use commit_log::Log;
+pub use duramen_model::batch;
 pub use entry::{
     Appended, Chunk, Entry, EntryPayload, Placed, ReadMode, ReadOutcome, Recovered, Removed,
     ResetTo, StoredEntry, Synced, Written,

@@ -26,9 +26,10 @@ use crate::wire::client::ClientError;
 use crate::wire::pb::duramen::v1 as pb;
 use crate::wire::peer::{Denial, PeerClient, PeerProof};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use slog::{o, warn};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// How long a call to another node may take, its connection included.
@@ -183,7 +184,7 @@ impl std::fmt::Debug for ClusterHome {
 impl ClusterHome {
     /// The replica of the controller's group, where there is one.
     pub fn group(&self) -> Option<Partition> {
-        self.group.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.group.lock().clone()
     }
 
     /// Sets the node's identity and starts its replicators: once, and not before the node is a member.
@@ -249,7 +250,7 @@ impl Home for ClusterHome {
     }
 
     fn plant(&self, me: ReplicaId, birth: Formation) -> PartitionHandle {
-        let mut group = self.group.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut group = self.group.lock();
         if let Some(planted) = &*group {
             return planted.handle.clone();
         }

@@ -11,8 +11,9 @@ use crate::log::batch::BatchLimits;
 use crate::ops::settings::{LogSettings, Settings, WhenUnavailable};
 use crate::supervision::{Exhausted, Order, Place, Strategy, Supervisor, TreeError};
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use slog::{Logger, o};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// Adds the plugins below `root`. Added before the partitions and the front ends, they stop after them.
 pub(super) fn below(root: &Supervisor, settings: &Settings, logger: &Logger) -> Arc<Plugins> {

@@ -3,9 +3,10 @@
 use crate::actors::explain::ResultFacts;
 use crate::model::Seldom;
 use crate::services::queue::Target;
+use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, warn};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Shorter failures are ordinary, as at a change of leaders.
@@ -22,7 +23,7 @@ pub(super) struct ResultFailures(Mutex<BTreeMap<Key, ResultFacts>>);
 
 impl ResultFailures {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, ResultFacts>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The series that are reported now.

@@ -19,9 +19,10 @@ use crate::model::{Clock, TopicId, TopicName};
 use crate::services::queue::{Answer, Leased, Recent, Request, Shard, SweepCursor};
 use crate::supervision::{Place, Supervisor};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use slog::Logger;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -145,7 +146,7 @@ impl NodeQueues {
 
     /// Reads a message from the log, with those behind it: as a rule, these are delivered next.
     async fn stored(&self, at: ShardAt, id: Xid) -> Option<Bytes> {
-        let ahead = || self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
+        let ahead = || self.ahead.lock();
         let found = ahead().take(id);
         if found.is_some() {
             return found;

@@ -2,6 +2,7 @@
 //! This module encodes it; the caller writes the file (magic, version, checksum, rename).
 
 use super::bytes::{Reader, put_u32, put_u64};
+use super::membership::RaftMembership;
 use super::membership::{Membership, MembershipChange};
 use super::term_runs::TermRuns;
 use crate::model::{Disposition, RaftIndex, ReplicaId, Term};

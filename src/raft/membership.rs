@@ -55,14 +55,32 @@ pub enum ChangeError {
     TooLarge,
 }
 
-impl Membership {
+/// What only this module does with a [`Membership`], which the crate `duramen-model` defines.
+pub(super) trait RaftMembership: Sized {
     /// The membership that a change leads to.
     ///
     /// # Errors
     /// [`ChangeError`] when the change does not fit; every replica then ignores it.
-    pub fn after(&self, change: &MembershipChange) -> Result<Self, ChangeError> {
+    fn after(&self, change: &MembershipChange) -> Result<Self, ChangeError>;
+
+    /// Whether the engine accepts these members.
+    fn is_sound(&self) -> bool;
+
+    /// Flags, then the four sets, each sorted and preceded by its count; big-endian.
+    fn encode(&self, bytes: &mut Vec<u8>);
+
+    /// Reads what [`Self::encode`] wrote; `None` for anything else.
+    fn decode(reader: &mut Reader<'_>) -> Option<Self>;
+
+    fn to_engine(&self) -> ConfState;
+
+    fn of_engine(state: &ConfState) -> Self;
+}
+
+impl RaftMembership for Membership {
+    fn after(&self, change: &MembershipChange) -> Result<Self, ChangeError> {
         if change.steps.is_empty() {
-            return if self.is_joint() { Ok(self.left()) } else { Err(ChangeError::Empty) };
+            return if self.is_joint() { Ok(after_joint(self)) } else { Err(ChangeError::Empty) };
         }
         if self.is_joint() {
             return Err(ChangeError::Joint);
@@ -101,16 +119,7 @@ impl Membership {
         if fits { Ok(after) } else { Err(ChangeError::TooLarge) }
     }
 
-    fn left(&self) -> Self {
-        let mut after = self.clone();
-        after.learners.append(&mut after.learners_next);
-        after.outgoing.clear();
-        after.auto_leave = false;
-        after
-    }
-
-    /// Whether the engine accepts these members.
-    pub(super) fn is_sound(&self) -> bool {
+    fn is_sound(&self) -> bool {
         let votes = |replica: &ReplicaId| self.is_voter(*replica);
         let shape = if self.is_joint() {
             self.learners_next.is_subset(&self.outgoing)
@@ -121,8 +130,7 @@ impl Membership {
         shape && !self.voters.is_empty() && !self.learners.iter().any(votes)
     }
 
-    /// Flags, then the four sets, each sorted and preceded by its count; big-endian.
-    pub(super) fn encode(&self, bytes: &mut Vec<u8>) {
+    fn encode(&self, bytes: &mut Vec<u8>) {
         bytes.push(u8::from(self.auto_leave));
         for set in [&self.voters, &self.outgoing, &self.learners, &self.learners_next] {
             put_u32(bytes, set.len());
@@ -132,8 +140,7 @@ impl Membership {
         }
     }
 
-    /// Reads what [`Membership::encode`] wrote; `None` for anything else.
-    pub(super) fn decode(reader: &mut Reader<'_>) -> Option<Self> {
+    fn decode(reader: &mut Reader<'_>) -> Option<Self> {
         let auto_leave = match reader.u8()? {
             0 => false,
             1 => true,
@@ -154,7 +161,7 @@ impl Membership {
         (read.is_sound() || read == Self::default()).then_some(read)
     }
 
-    pub(super) fn to_engine(&self) -> ConfState {
+    fn to_engine(&self) -> ConfState {
         let raw = |set: &BTreeSet<ReplicaId>| set.iter().map(|r| r.raw()).collect::<Vec<u64>>();
         let mut state = ConfState::from((raw(&self.voters), raw(&self.learners)));
         state.set_voters_outgoing(raw(&self.outgoing));
@@ -163,7 +170,7 @@ impl Membership {
         state
     }
 
-    pub(super) fn of_engine(state: &ConfState) -> Self {
+    fn of_engine(state: &ConfState) -> Self {
         let ids = |raw: &[u64]| raw.iter().filter_map(|id| ReplicaId::from_raw(*id)).collect();
         Self {
             voters: ids(state.get_voters()),
@@ -173,6 +180,14 @@ impl Membership {
             auto_leave: state.get_auto_leave(),
         }
     }
+}
+
+fn after_joint(joint: &Membership) -> Membership {
+    let mut after = joint.clone();
+    after.learners.append(&mut after.learners_next);
+    after.outgoing.clear();
+    after.auto_leave = false;
+    after
 }
 
 impl MembershipChange {

@@ -2,6 +2,7 @@
 //! some invalid messages. Everything from a peer is therefore checked here first: no peer can crash a replica.
 
 use super::effects::{Content, Handle};
+use super::membership::RaftMembership;
 use super::membership::{Membership, MembershipChange, decode_with_index, encode_with_index};
 use crate::model::{
     GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot, RaftIndex, ReplicaId,

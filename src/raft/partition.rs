@@ -13,6 +13,7 @@
 
 use super::effects::{EntrySizes, Handle, RaftConfig, RaftError, Recovered, Role};
 use super::hard_state::HardState;
+use super::membership::RaftMembership;
 use super::membership::{ChangeError, MemberStep, Membership, MembershipChange};
 use super::messages::{self, PeerFault, View};
 use super::outbox::Outbox;

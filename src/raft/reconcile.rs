@@ -2,6 +2,7 @@
 //! computes each step anew from the current state, so a change of leader loses nothing.
 
 use super::effects::ReplicaProgress;
+use super::membership::RaftMembership;
 use super::membership::{MemberStep, Membership, MembershipChange};
 use crate::model::{RaftIndex, ReplicaId};
 use std::collections::BTreeSet;

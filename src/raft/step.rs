@@ -2,6 +2,7 @@
 
 use super::effects::{Content, Effects, LogStart, NewEntry, ReadReady, Role};
 use super::hard_state::PendingChange;
+use super::membership::RaftMembership;
 use super::membership::{Membership, MembershipChange};
 use super::messages;
 use super::partition::PartitionRaft;

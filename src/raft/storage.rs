@@ -4,6 +4,7 @@
 
 use super::effects::EntrySizes;
 use super::hard_state::HardState;
+use super::membership::RaftMembership;
 use super::membership::encode_with_index;
 use super::term_runs::TermRuns;
 use crate::model::{RaftIndex, ReplicaId, Term};

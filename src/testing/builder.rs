@@ -24,6 +24,7 @@ pub struct TestNodeBuilder {
     logger: Logger,
     seed: u64,
     patience: Duration,
+    settles: bool,
 }
 
 impl TestNodeBuilder {
@@ -40,6 +41,7 @@ impl TestNodeBuilder {
             logger: Logger::root(slog::Discard, o!()),
             seed: seed(),
             patience: PATIENCE,
+            settles: true,
         }
     }
 
@@ -74,7 +76,14 @@ impl TestNodeBuilder {
         Self { patience, ..self }
     }
 
-    /// Starts the node and waits until recovery is over, however that ended.
+    /// Makes the start return as soon as recovery is over, for a test of a node's first moments.
+    #[must_use]
+    pub fn unsettled(self) -> Self {
+        Self { settles: false, ..self }
+    }
+
+    /// Starts the node, and waits until recovery is over, however that ended. Then calls
+    /// [`TestNode::until_settled`].
     ///
     /// # Panics
     /// When it does not start.
@@ -87,12 +96,14 @@ impl TestNodeBuilder {
     /// # Errors
     /// Why the node does not start.
     pub fn try_start(self) -> Result<TestNode, NodeError> {
-        let Self { mut settings, sim_disk, logger, seed, patience } = self;
+        let Self { mut settings, sim_disk, logger, seed, patience, settles } = self;
         let directory = TempDir::with_prefix("duramen-test-")
             .expect("a test needs a directory for temporary files");
         settings.data_dir = directory.path().join("data");
         let story = Story::begin(seed);
-        Kept { _directory: directory, settings, sim_disk, logger, seed, patience, story }.start()
+        let is_alone = !settings.gossip.joins();
+        Kept { _directory: directory, settings, sim_disk, logger, seed, patience, story, is_alone }
+            .start(settles)
     }
 }
 
@@ -106,10 +117,12 @@ pub(super) struct Kept {
     pub(super) seed: u64,
     pub(super) patience: Duration,
     pub(super) story: Arc<Story>,
+    /// Whether the node needs no other: it joins none, and its cluster had no other member at any stop.
+    pub(super) is_alone: bool,
 }
 
 impl Kept {
-    pub(super) fn start(self) -> Result<TestNode, NodeError> {
+    pub(super) fn start(self, settles: bool) -> Result<TestNode, NodeError> {
         let disk: Arc<dyn Disk> = match &self.sim_disk {
             Some(disk) => Arc::new(disk.clone()),
             None => Arc::new(RealDisk),
@@ -131,6 +144,9 @@ impl Kept {
             (!is_under_way).then_some(())
         };
         until_or(PATIENCE, is_over, || format!("recovery is over\n{}", node.sight()));
+        if settles {
+            node.until_settled();
+        }
         Ok(node)
     }
 }

@@ -4,12 +4,15 @@
 use super::builder::TestNodeBuilder;
 use super::load::{Aim, Load, LoadPlan};
 use super::node::TestNode;
+use super::settle;
 use super::stopped::Stopped;
 use super::wait::{PATIENCE, block_on, until_or};
 use crate::model::{GroupId, NodeId, TopicName};
 use crate::ops::settings::{HostPort, Settings};
 use crate::wire::client::{Admin, Client, ClientOptions};
 use crate::wire::pb::duramen::v1 as pb;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -26,6 +29,8 @@ pub struct Cluster {
     network: [u8; 2],
     aims: Arc<RwLock<Vec<String>>>,
     settings: Box<dyn Fn(&mut Settings)>,
+    /// The pairs of nodes whose link is cut, the lower number first.
+    cuts: RefCell<BTreeSet<(usize, usize)>>,
 }
 
 enum Member {
@@ -35,7 +40,7 @@ enum Member {
 }
 
 impl Cluster {
-    /// This many nodes with default settings; returns when the cluster is healthy.
+    /// This many nodes with default settings; returns when the cluster is healthy and settled.
     ///
     /// # Panics
     /// When they do not form a cluster in time.
@@ -54,11 +59,13 @@ impl Cluster {
             network: [chance[0], chance[1]],
             aims: Arc::default(),
             settings: Box::new(settings),
+            cuts: RefCell::default(),
         };
         for _ in 0..nodes {
             cluster.add();
         }
         cluster.until_healthy();
+        cluster.until_settled();
         cluster
     }
 
@@ -76,7 +83,7 @@ impl Cluster {
         })
     }
 
-    /// Starts a further node and waits until it is a member. Returns its number.
+    /// Starts a further node and waits until it is a member and settled. Returns its number.
     ///
     /// # Panics
     /// When it does not become one in time.
@@ -93,6 +100,7 @@ impl Cluster {
         node.until("it is a member of the cluster", |node| node.cluster().control.node().is_some());
         self.members.push(Member::Up(Box::new(node)));
         self.aim();
+        self.until_settled();
         self.members.len()
     }
 
@@ -161,6 +169,16 @@ impl Cluster {
                     && catalogue.active_nodes().count() == count
             })
         });
+    }
+
+    /// As [`TestNode::until_settled`], for all running nodes. Every start and restart calls it. It does not wait
+    /// for a partition without a majority of running replicas, and not at all while a link is cut or at most half
+    /// of the nodes run.
+    pub fn until_settled(&self) {
+        let running: Vec<_> = self.nodes().map(|(_, node)| node).collect();
+        if self.cuts.borrow().is_empty() && 2 * running.len() > self.members.len() {
+            settle::until_settled(&running);
+        }
     }
 
     /// The group of a partition, once some node knows it.
@@ -246,6 +264,7 @@ impl Cluster {
             })
         });
         self.until_healthy();
+        self.until_settled();
     }
 
     /// Begins to produce to and consume from partition 0 of a topic, through the nodes in turn.
@@ -280,12 +299,22 @@ impl Cluster {
         self.members[number - 1] = Member::Down(Box::new(stopped));
     }
 
-    /// Starts a crashed or stopped node again from its stored data, on other ports.
+    /// Starts a crashed or stopped node again from its stored data, on other ports. Then calls
+    /// [`Cluster::until_settled`].
     ///
     /// # Panics
     /// When it runs, or does not start.
     pub fn restart(&mut self, number: usize) {
-        let node = self.stopped(number).start();
+        self.restart_unsettled(number);
+        self.until_settled();
+    }
+
+    /// As [`Cluster::restart`], but returns as soon as recovery is over, for a test of a node's first moments.
+    ///
+    /// # Panics
+    /// As [`Cluster::restart`].
+    pub fn restart_unsettled(&mut self, number: usize) {
+        let node = self.stopped(number).start_unsettled();
         self.members[number - 1] = Member::Up(Box::new(node));
         self.aim();
     }
@@ -340,6 +369,12 @@ impl Cluster {
     }
 
     fn link(&self, one: usize, other: usize, is_cut: bool) {
+        let pair = (one.min(other), one.max(other));
+        if is_cut {
+            self.cuts.borrow_mut().insert(pair);
+        } else {
+            self.cuts.borrow_mut().remove(&pair);
+        }
         self.node(one).peers().cut(id(self.node(other)), is_cut);
         self.node(other).peers().cut(id(self.node(one)), is_cut);
     }

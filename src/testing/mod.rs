@@ -33,12 +33,15 @@ mod builder;
 mod chance;
 mod cluster;
 mod control;
+#[cfg(any(debug_assertions, fuzzing))]
+#[doc(hidden)]
 pub mod fuzz;
 mod history;
 mod leaks;
 mod load;
 mod machine;
 mod node;
+mod settle;
 mod stopped;
 mod story;
 mod wait;
@@ -60,4 +63,6 @@ pub use leaks::Leak;
 pub use load::{Ledger, Load, LoadPlan, Violation};
 pub use node::TestNode;
 pub use stopped::Stopped;
-pub use wait::{PATIENCE, block_on, runtime, until, until_async, until_ok, until_ok_async};
+pub use wait::{
+    PATIENCE, block_on, eventually, runtime, until, until_async, until_ok, until_ok_async,
+};

@@ -6,6 +6,7 @@ use super::history::{Line, Mark, What};
 use super::leaks::Remains;
 use super::load::{Aim, Load, LoadPlan};
 use super::machine::Machine;
+use super::settle;
 use super::stopped::Stopped;
 use super::story;
 use super::wait::{block_on, until_or};
@@ -156,6 +157,16 @@ impl TestNode {
     pub fn until_some<T>(&self, what: &str, mut find: impl FnMut(&Self) -> Option<T>) -> T {
         let patience = self.kept().patience;
         until_or(patience, || find(self), || format!("{what}\n{}", self.sight()))
+    }
+
+    /// Waits until the catalogue is read and has the node's version, all replicas run and have leaders, and queue
+    /// shards and group coordinators serve. Every start calls it. It does not wait for what a full or damaged disk
+    /// prevents, and never fails. For a node that needs others it returns at once: see
+    /// [`Cluster::until_settled`](super::Cluster::until_settled).
+    pub fn until_settled(&self) {
+        if self.kept().is_alone {
+            settle::until_settled(&[self]);
+        }
     }
 
     /// Waits until the partition accepts writes and reads.
@@ -480,8 +491,9 @@ impl TestNode {
     fn end(&mut self, grace: Option<Duration>) -> Stopped {
         let remains = self.remains();
         let life = self.live.take().expect("a node ends once");
-        let kept = self.kept.take().expect("taken together");
+        let mut kept = self.kept.take().expect("taken together");
         let Life { thread, handles, machine: _ } = life;
+        kept.is_alone &= handles.view.control.catalogue().nodes.len() <= 1;
         let patience = kept.patience + 2 * grace.unwrap_or_default();
         let is_over = thread.end(grace, patience);
         kept.story.ends();
@@ -524,7 +536,7 @@ impl fmt::Debug for TestNode {
     }
 }
 
-fn places(status: &TreeStatus) -> Vec<&TreeStatus> {
+pub(super) fn places(status: &TreeStatus) -> Vec<&TreeStatus> {
     let mut all = vec![status];
     let mut next = 0;
     while let Some(place) = all.get(next).copied() {

@@ -58,7 +58,7 @@ impl Stopped {
         }
     }
 
-    /// Starts it again from its stored data, on other ports.
+    /// Starts it again from its stored data, on other ports, and calls [`TestNode::until_settled`].
     ///
     /// # Panics
     /// When it does not start.
@@ -71,7 +71,16 @@ impl Stopped {
     /// # Errors
     /// Why it does not start.
     pub fn try_start(mut self) -> Result<TestNode, NodeError> {
-        self.kept.take().expect("started once").start()
+        self.kept.take().expect("started once").start(true)
+    }
+
+    /// As [`Stopped::start`], but returns as soon as recovery is over, for a test of a node's first moments.
+    ///
+    /// # Panics
+    /// When it does not start.
+    pub fn start_unsettled(mut self) -> TestNode {
+        let started = self.kept.take().expect("started once").start(false);
+        started.unwrap_or_else(|error| panic!("the node does not start: {error}"))
     }
 
     fn kept(&self) -> &Kept {

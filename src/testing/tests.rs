@@ -18,7 +18,6 @@ fn small() -> LoadPlan {
 #[test]
 fn a_node_that_stopped_in_order_left_nothing_behind_and_starts_again() {
     let node = TestNode::start();
-    node.ready();
     let load = node.load(small());
     load.await_acknowledged(50);
     load.finish().assert_kept();
@@ -31,7 +30,7 @@ fn a_node_that_stopped_in_order_left_nothing_behind_and_starts_again() {
 }
 
 #[test]
-fn whatever_is_kept_of_a_node_is_found() {
+fn handles_and_files_of_a_stopped_node_are_reported_as_leaks() {
     let node = TestNode::builder().patience(Duration::from_millis(1500)).start();
     node.append("one").unwrap();
     let handle = node.log().clone();
@@ -105,6 +104,24 @@ fn was_closed(stopped: &Stopped) -> bool {
 }
 
 #[test]
+fn queue_shards_and_group_coordinators_answer_the_first_request_after_a_restart() {
+    use crate::wire::pb::duramen::v1 as pb;
+    let mut cluster = Cluster::start(1);
+    let namespace = pb::CreateNamespaceRequest { name: "jobs".into(), shards: 2 };
+    block_on(cluster.client(1).queue().create_namespace(namespace)).unwrap();
+    let position = pb::PartitionPosition { topic: "log".into(), partition: 0, offset: Some(0) };
+    let mut groups = cluster.client(1).groups();
+    until_ok("the group exists", || block_on(groups.commit("billing", vec![position.clone()])));
+    cluster.crash(1);
+    cluster.restart(1);
+    let client = cluster.client(1);
+    let request = pb::DescribeQueuesRequest { namespace: "jobs".into() };
+    let shards = block_on(client.queue().describe_queues(request)).unwrap().shards;
+    assert!(shards.len() == 2 && shards.iter().all(|shard| shard.error.is_empty()), "{shards:?}");
+    block_on(client.groups().describe("billing")).unwrap();
+}
+
+#[test]
 fn a_power_cut_leaves_what_was_acknowledged() {
     for (seed, mode) in [(1, CrashMode::Lost), (2, CrashMode::Torn)] {
         let disk = SimDisk::new();
@@ -120,9 +137,8 @@ fn a_power_cut_leaves_what_was_acknowledged() {
 }
 
 #[test]
-fn the_nth_message_of_a_type_meets_its_fate_and_the_record_tells() {
+fn a_fault_hits_the_nth_message_of_a_type_and_is_recorded() {
     let node = TestNode::start();
-    node.ready();
     node.append("first").unwrap();
     node.on_message(RAFT, "Propose", 2, Mishap::Panic("planned".into()));
     node.append("second").unwrap();
@@ -164,7 +180,6 @@ fn an_order_of_events_that_did_not_happen_is_refused() {
 #[test]
 fn a_full_actor_refuses_with_nothing_done_and_takes_requests_again_afterwards() {
     let node = TestNode::start();
-    node.ready();
     for what in [Bound::Messages, Bound::Bytes] {
         // The limit on bytes counts only while a request is in progress.
         node.inject(RAFT, Fault::Fill { what, time: Duration::from_secs(1) });
@@ -186,11 +201,10 @@ fn a_full_actor_refuses_with_nothing_done_and_takes_requests_again_afterwards() 
 #[test]
 fn a_hang_is_found_and_its_thread_replaced() {
     let settings = |settings: &mut crate::ops::settings::Settings| {
-        settings.supervision.hang_after = Duration::from_millis(200);
+        settings.supervision.hang_after = Duration::from_secs(1);
     };
     let node = TestNode::builder().settings(settings).start();
-    node.ready();
-    let mark = node.inject(RAFT, Fault::Hang(Duration::from_secs(3)));
+    let mark = node.inject(RAFT, Fault::Hang(Duration::from_secs(4)));
     node.await_event_after(mark, RAFT, What::Abandoned);
     node.until("the partition serves on another thread", |node| node.append("x").is_ok());
     assert_eq!(node.place(RAFT).state, State::Running);
@@ -204,7 +218,6 @@ fn a_hang_is_found_and_its_thread_replaced() {
 fn a_crash_returns_when_the_threads_of_the_node_are_gone() {
     const FLUSH: &str = "log/0/log/flush";
     let node = TestNode::start();
-    node.ready();
     node.append("kept").unwrap();
     node.on_message(FLUSH, "Write", 1, Mishap::Delay(Duration::from_millis(500)));
     let record = Record::of_value("in hand", Timestamp(0));
@@ -214,12 +227,11 @@ fn a_crash_returns_when_the_threads_of_the_node_are_gone() {
     let stopped = node.crash();
     assert_eq!(stopped.remains.threads(), []);
     let node = stopped.start();
-    node.ready();
     assert_eq!(node.values().unwrap()[0], b"kept");
 }
 
 #[test]
-fn a_failing_disk_is_told_by_the_node() {
+fn a_failing_disk_quarantines_the_partition() {
     let disk = SimDisk::new();
     let node = TestNode::builder().sim_disk(&disk).start();
     node.append("safe").unwrap();
@@ -231,7 +243,7 @@ fn a_failing_disk_is_told_by_the_node() {
 }
 
 #[test]
-fn a_failure_tells_the_seed_and_the_messages_of_all_nodes_in_the_order_of_sending() {
+fn a_failure_prints_the_seed_and_the_messages_of_all_nodes_in_the_order_of_sending() {
     let first = TestNode::builder().seed(41).start();
     let second = TestNode::builder().seed(42).start();
     for value in ["a", "b", "c"] {

@@ -12,8 +12,10 @@ use std::time::Duration;
 /// How long a condition may take to come true before a test gives up. Not a promise of speed:
 /// machines that run tests are slow at times.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// Time between two looks.
-const LOOK: Duration = Duration::from_millis(1);
+/// The pause between two checks is an eighth of the time waited so far, within these limits. A short wait ends
+/// promptly, and a long one leaves the processor to the nodes, even if each check starts a process.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// Looks again and again until the condition holds. Blocks.
 ///
@@ -34,7 +36,7 @@ pub fn until_ok<T, E: Debug>(what: &str, mut attempt: impl FnMut() -> Result<T, 
             Ok(found) => return found,
             Err(error) => deadline.assert_not_passed(what, &error),
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(deadline.pause());
     }
 }
 
@@ -54,7 +56,7 @@ pub async fn until_ok_async<T, E: Debug>(
             Ok(found) => return found,
             Err(error) => deadline.assert_not_passed(what, &error),
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(deadline.pause()).await;
     }
 }
 
@@ -68,6 +70,10 @@ impl Deadline {
     fn after(patience: Duration) -> Self {
         let clock = SystemClock::new();
         Self { begun: clock.monotonic(), clock, patience }
+    }
+
+    fn pause(&self) -> Duration {
+        ((self.clock.monotonic() - self.begun) / 8).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 
     fn has_passed(&self) -> bool {
@@ -92,8 +98,8 @@ pub(super) fn until_or<T>(
     }
 }
 
-/// Looks until there is something, or the time is over.
-pub(super) fn eventually<T>(patience: Duration, mut find: impl FnMut() -> Option<T>) -> Option<T> {
+/// As [`until`], for a value and with another time limit. Returns `None` when the time is over.
+pub fn eventually<T>(patience: Duration, mut find: impl FnMut() -> Option<T>) -> Option<T> {
     let deadline = Deadline::after(patience);
     loop {
         if let Some(found) = find() {
@@ -102,7 +108,7 @@ pub(super) fn eventually<T>(patience: Duration, mut find: impl FnMut() -> Option
         if deadline.has_passed() {
             return None;
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(deadline.pause());
     }
 }
 

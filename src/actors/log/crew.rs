@@ -5,10 +5,11 @@ use super::flush::FlushThread;
 use super::jobs::Queue;
 use super::opening::Opening;
 use crate::guards::OpenFiles;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How many logs are worked on at a time.
@@ -111,7 +112,7 @@ impl Crew {
     }
 
     fn left(&self) -> MutexGuard<'_, Left> {
-        self.left.lock().unwrap_or_else(PoisonError::into_inner)
+        self.left.lock()
     }
 
     /// Queues an errand. Each log has one at most, which bounds the queue.
@@ -163,9 +164,7 @@ impl Crew {
                 return Some(errand);
             }
             left.idle += 1;
-            let waited = self.changed.wait_timeout(left, LINGER);
-            let (woken, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
-            left = woken;
+            let timeout = self.changed.wait_for(&mut left, LINGER);
             left.idle -= 1;
             if timeout.timed_out() && left.errands.len() == 0 {
                 if left.short.is_empty() {

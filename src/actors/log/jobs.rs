@@ -11,9 +11,10 @@ use crate::model::{Disposition, RaftIndex};
 use crate::observe::{Handled, Mail, MailLoad, Mailbox, Mishap, Posted, Recorder, Stamp};
 use crate::supervision::mail;
 use actix::Message;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// What the thread is asked to do.
@@ -192,14 +193,14 @@ pub(super) fn line(recorder: &Arc<Recorder>, plan: &LogPlan) -> (Jobs, Arc<Queue
 
 impl Queue {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits for the next job, for at most `wait`.
     pub fn next(&self, wait: Duration) -> Result<Sent, NoJob> {
         let is_empty = |state: &mut State| state.jobs.is_empty() && !state.is_over;
-        let waited = self.changed.wait_timeout_while(self.state(), wait, is_empty);
-        let mut state = waited.unwrap_or_else(PoisonError::into_inner).0;
+        let mut state = self.state();
+        self.changed.wait_while_for(&mut state, is_empty, wait);
         match state.jobs.pop_front() {
             Some(sent) => Ok(sent),
             None if state.is_over => Err(NoJob::Over),
@@ -273,7 +274,7 @@ impl Jobs {
         drop(state);
         match parked {
             Some(parked) => flush::resume(parked, Arc::clone(&self.queue)),
-            None => self.queue.changed.notify_one(),
+            None => _ = self.queue.changed.notify_one(),
         }
     }
 }

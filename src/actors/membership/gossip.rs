@@ -17,12 +17,13 @@ use memberlist::delegate::{
     VoidDelegate,
 };
 use memberlist::proto::{MaybeResolvedAddress, Meta as MetaBytes, NodeState, SecretKey};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 const KEEP_THE_DEAD: Duration = Duration::from_secs(24 * 3600);
@@ -95,7 +96,7 @@ impl ConflictDelegate for Ears {
     async fn notify_conflict(&self, known: Arc<Node>, other: Arc<Node>) {
         let mut gossip_addrs = [*known.address(), *other.address()];
         gossip_addrs.sort_unstable();
-        let mut conflicts = self.0.conflicts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut conflicts = self.0.conflicts.lock();
         if conflicts.len() < CONFLICTS_MAX {
             conflicts.insert(Conflict { uuid: known.id().to_string(), gossip_addrs });
         }
@@ -121,7 +122,7 @@ impl EventDelegate for Ears {
 
 impl NodeDelegate for Ears {
     async fn node_meta(&self, _: usize) -> MetaBytes {
-        let meta = self.0.meta.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let meta = self.0.meta.lock().clone();
         MetaBytes::try_from(meta).expect("it was bounded when it was made")
     }
 }
@@ -204,7 +205,7 @@ impl Gossip {
 
     /// The nodes that were reported at a second address since the last call.
     pub fn take_conflicts(&self) -> BTreeSet<Conflict> {
-        std::mem::take(&mut self.shared.conflicts.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.shared.conflicts.lock())
     }
 
     /// Whether this node, and no other one, answers a probe at this address.
@@ -247,7 +248,7 @@ impl Gossip {
 
     /// Sends this node's new report about itself to others.
     pub async fn tell(&self, meta: Vec<u8>) -> Result<(), String> {
-        *self.shared.meta.lock().unwrap_or_else(PoisonError::into_inner) = meta;
+        *self.shared.meta.lock() = meta;
         self.list.update_node(SEND_WITHIN).await.map_err(|error| error.to_string())
     }
 

@@ -8,10 +8,10 @@ use crate::observe::{Hub, HubLimits};
 use crate::supervision::{
     Environment, Exhausted, Intensity, Place, Strategy, Supervisor, SupervisorSpec,
 };
+use parking_lot::Mutex;
 use slog::{Drain, Logger, OwnedKVList, Record, o};
 use std::collections::BTreeMap;
 use std::net::{TcpListener, UdpSocket};
-use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 use std::thread::JoinHandle;
 use tokio::sync::oneshot;
@@ -21,22 +21,21 @@ const DEADLINE: Duration = Duration::from_secs(90);
 
 /// The log messages of a node, without their fields.
 #[derive(Clone, Default)]
-struct Lines(Arc<Mutex<Vec<String>>>);
+struct Lines(Arc<std::panic::AssertUnwindSafe<Mutex<Vec<String>>>>);
 
 impl Drain for Lines {
     type Ok = ();
     type Err = slog::Never;
 
     fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), slog::Never> {
-        self.0.lock().unwrap().push(record.msg().to_string());
+        self.0.lock().push(record.msg().to_string());
         Ok(())
     }
 }
 
 impl Lines {
     async fn logged(&self, line: &str) {
-        until(&format!("the line {line:?}"), || self.0.lock().unwrap().iter().any(|l| l == line))
-            .await;
+        until(&format!("the line {line:?}"), || self.0.lock().iter().any(|l| l == line)).await;
     }
 }
 
@@ -245,7 +244,7 @@ async fn a_node_is_a_duplicate_only_while_it_answers_at_two_addresses() {
     let new = moved.addr().await;
     until("it is seen there", || seed.board.now()["b"].gossip_addr == new).await;
     for node in [&seed, &moved] {
-        assert!(!node.lines.0.lock().unwrap().iter().any(|line| line.contains("runs twice")));
+        assert!(!node.lines.0.lock().iter().any(|line| line.contains("runs twice")));
     }
 
     let copy = start(plan("b", &join));

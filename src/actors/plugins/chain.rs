@@ -8,8 +8,9 @@ use crate::api::plugins::PluginError;
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
 use crate::model::{Record, TopicName};
 use crate::wire::plugin::{PluginConnection, Verdict};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -145,7 +146,7 @@ impl Chain {
     }
 
     fn failures(&self) -> MutexGuard<'_, BTreeMap<String, Failure>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failures.lock()
     }
 }
 

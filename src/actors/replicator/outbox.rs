@@ -4,8 +4,9 @@ use super::super::peers::Outgoing;
 use crate::model::PeerKind;
 use crate::observe::metrics::Counter;
 use crate::wire::peer::wire_bytes;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// How much may wait for one peer.
@@ -104,7 +105,7 @@ impl Outbox {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Reserves room for messages. If there is too little, the oldest heartbeats

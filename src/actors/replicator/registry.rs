@@ -11,9 +11,10 @@ use crate::model::NodeId;
 use crate::observe::metrics::Snapshot;
 use crate::observe::metrics::catalogue as of;
 use crate::supervision::{ActorRef, Place, Supervisor, TreeError};
+use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// Is notified when a peer cannot be reached, so that messages to it may be lost, and when it can be again.
 pub trait PeerEvents: Send + Sync {
@@ -59,13 +60,13 @@ struct Way {
 
 impl Peers {
     fn of(&self, node: NodeId) -> Option<Way> {
-        self.ways.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+        self.ways.read().get(&node).cloned()
     }
 
     /// For tests: drops all messages to a node from now on without
     /// an error for the sender, like a faulty network. `false` ends it.
     pub fn cut(&self, node: NodeId, is_cut: bool) {
-        let mut cut = self.cut.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cut = self.cut.write();
         if is_cut {
             cut.insert(node)
         } else {
@@ -75,7 +76,7 @@ impl Peers {
 
     /// The nodes that have a replicator.
     pub fn nodes(&self) -> BTreeSet<NodeId> {
-        self.ways.read().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
+        self.ways.read().keys().copied().collect()
     }
 
     /// See [`Connections::reaches`].
@@ -108,7 +109,7 @@ impl Peers {
         let known = self.nodes();
         let mut outcome = Ok(());
         for gone in known.difference(nodes) {
-            let way = self.ways.write().unwrap_or_else(PoisonError::into_inner).remove(gone);
+            let way = self.ways.write().remove(gone);
             if let Some(way) = way {
                 way.outbox.close();
                 outcome = outcome.and(above.handle().remove(way.actor.path()).await);
@@ -135,13 +136,13 @@ impl Peers {
             ReplicatorActor::new(seat, node, Arc::clone(&parts), Arc::clone(&to_actor))
         })?;
         let way = Way { actor, outbox };
-        self.ways.write().unwrap_or_else(PoisonError::into_inner).insert(node, way);
+        self.ways.write().insert(node, way);
         Ok(())
     }
 
     /// Adds the metrics of each peer to a snapshot.
     pub fn read(&self, snapshot: &mut Snapshot) {
-        let ways = self.ways.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let ways = self.ways.read().clone();
         for (node, Way { outbox, .. }) in ways {
             let node = node.label();
             let label = [node.as_str()];
@@ -160,7 +161,7 @@ impl Peers {
 
 impl PeerPost for Peers {
     fn post(&self, to: NodeId, messages: Vec<Outgoing>) -> bool {
-        if self.cut.read().unwrap_or_else(PoisonError::into_inner).contains(&to) {
+        if self.cut.read().contains(&to) {
             return true;
         }
         let Some(way) = self.of(to) else { return false };

@@ -2,11 +2,11 @@
 //! and checks that each node's lines form one chain without gaps.
 
 use super::CUT_OFF;
-use crate::access::{AUDIT_TOPIC, AuditEntry, verify_line};
 use crate::cli::{Class, ClusterAddress, Failure};
-use crate::log::batch::{BatchLimits, batches, records, verify_crc};
-use crate::model::{Offset, Payload, escape};
-use crate::wire::client::{Chunk, Consistency, FetchOptions, Position, Target};
+use duramen::access::{AUDIT_TOPIC, AuditEntry, verify_line};
+use duramen::log::batch::{BatchLimits, batches, records, verify_crc};
+use duramen::model::{Offset, Payload, escape};
+use duramen::wire::client::{Chunk, Consistency, FetchOptions, Position, Target};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
@@ -245,7 +245,7 @@ impl Copies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::Chain;
+    use duramen::access::Chain;
 
     fn entry(what: &str) -> AuditEntry {
         AuditEntry {

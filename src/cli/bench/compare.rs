@@ -7,7 +7,7 @@ use super::disk_floor::{self, DiskFloor, Place};
 use super::guarded::{Guard, Guarded};
 use super::load::{self, Sample, Until, Window};
 use super::process::{LogGrpc, Reach, Target};
-use crate::wire::pb::duramen::v1 as pb;
+use duramen::wire::pb::duramen::v1 as pb;
 use pb::fetch_request::Position;
 use std::path::PathBuf;
 

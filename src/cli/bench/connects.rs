@@ -4,9 +4,9 @@
 use super::BenchError;
 use super::load::{self, Sample, Window};
 use super::process::{Reach, connect};
-use crate::model::{Clock, SystemClock};
-use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
+use duramen::model::{Clock, SystemClock};
+use duramen::wire::pb::duramen::v1 as pb;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //! the same windows) and no log. It answers a produce at once and a fetch from memory.
 
 use super::BenchError;
-use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
+use duramen::wire::pb::duramen::v1 as pb;
 use pb::fetch_request::Position;
 use pb::log_server::{Log, LogServer};
 use std::io::Write;

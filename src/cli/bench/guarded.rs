@@ -3,13 +3,13 @@
 
 use super::BenchError;
 use super::process::{Extra, READY_MAX, Reach, Target, connect, empty_home};
-use crate::access::{
+use duramen::access::{
     Effect, KeyKind, Membership, Policy, RULES_MAX, Rule, Secret, TokenTerms, new_token,
 };
-use crate::guards::tls::{Authority, ClientTls, Host, TlsFiles, Wanted};
-use crate::model::{Clock, SystemClock};
-use crate::wire::client::{Bearer, Client, ClientError, ClientOptions};
-use crate::wire::pb::duramen::v1 as pb;
+use duramen::guards::tls::{Authority, ClientTls, Host, TlsFiles, Wanted};
+use duramen::model::{Clock, SystemClock};
+use duramen::wire::client::{Bearer, Client, ClientError, ClientOptions};
+use duramen::wire::pb::duramen::v1 as pb;
 use pb::change_access_request::Change;
 use std::ffi::OsString;
 use std::os::unix::fs::OpenOptionsExt;
@@ -201,7 +201,7 @@ async fn ask(reach: &Reach, change: Change) -> Result<(), ClientError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::{Action, Judge};
+    use duramen::access::{Action, Judge};
 
     #[test]
     fn the_policy_is_as_large_as_one_may_be_and_lets_the_benchmark_in_by_a_prefix() {

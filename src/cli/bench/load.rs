@@ -3,10 +3,10 @@
 
 use super::BenchError;
 use super::process::{LogGrpc, Reach, connect};
-use crate::log::batch::BatchBuilder;
-use crate::model::{Clock, Record, SystemClock, Timestamp};
-use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
+use duramen::log::batch::BatchBuilder;
+use duramen::model::{Clock, Record, SystemClock, Timestamp};
+use duramen::wire::pb::duramen::v1 as pb;
 use hdrhistogram::Histogram;
 use std::time::Duration;
 use tokio::sync::mpsc;

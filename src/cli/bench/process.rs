@@ -1,11 +1,11 @@
 //! The processes that are measured: started or attached to, watched through `/proc`, killed.
 
 use super::BenchError;
-use crate::guards::tls::ClientTls;
-use crate::model::{Clock, SystemClock};
-use crate::wire::client::{Bearer, roomy};
-use crate::wire::dial;
-use crate::wire::pb::duramen::v1 as pb;
+use duramen::guards::tls::ClientTls;
+use duramen::model::{Clock, SystemClock};
+use duramen::wire::client::{Bearer, roomy};
+use duramen::wire::dial;
+use duramen::wire::pb::duramen::v1 as pb;
 use pb::log_client::LogClient;
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader};

@@ -4,10 +4,10 @@
 use super::process::Target;
 use super::{BenchError, seconds};
 use crate::cli::path::path;
-use crate::model::{Clock, SystemClock};
-use crate::wire::client::{Client, ClientError, ClientOptions, Queue};
-use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
+use duramen::model::{Clock, SystemClock};
+use duramen::wire::client::{Client, ClientError, ClientOptions, Queue};
+use duramen::wire::pb::duramen::v1 as pb;
 use futures_util::future::try_join_all;
 use pb::settled_message::Verdict;
 use serde_json::json;

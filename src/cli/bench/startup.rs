@@ -4,8 +4,8 @@
 use super::BenchError;
 use super::process::Target;
 use super::report::Spread;
-use crate::model::{Clock, SystemClock};
-use crate::wire::pb::duramen::v1 as pb;
+use duramen::model::{Clock, SystemClock};
+use duramen::wire::pb::duramen::v1 as pb;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;

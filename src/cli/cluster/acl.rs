@@ -1,13 +1,13 @@
 //! `duramen acl`: who may do what in a cluster, over `duramen.v1.Admin`.
 
 use super::{About, Class, Failure};
-use crate::access::{Action, Effect, Membership, Policy, ROLE_PREFIX, Rule};
-use crate::cluster::NOT_HELD;
-use crate::wire::pb::duramen::v1::change_access_request::Change;
-use crate::wire::pb::duramen::v1::{
+use clap::{Args, Subcommand};
+use duramen::access::{Action, Effect, Membership, Policy, ROLE_PREFIX, Rule};
+use duramen::cluster::NOT_HELD;
+use duramen::wire::pb::duramen::v1::change_access_request::Change;
+use duramen::wire::pb::duramen::v1::{
     AccessState, ChangeAccessRequest, GetAccessRequest, TestAccessRequest, TestAccessResponse,
 };
-use clap::{Args, Subcommand};
 use std::fmt::Write;
 use std::path::PathBuf;
 
@@ -172,7 +172,7 @@ fn load(file: &std::path::Path, about: &About) -> Result<(), Failure> {
     let what = || format!("cannot read the policy from {}", file.display());
     let advice = "write the lines of a policy as `duramen acl list --table` prints them";
     let text = std::fs::read(file)
-        .and_then(crate::model::text_of)
+        .and_then(duramen::model::text_of)
         .map_err(|error| Failure::io(what(), &error).advice(advice))?;
     // Check here, with the line number, before a request is sent.
     let read = text.parse().and_then(|policy: Policy| policy.check_applies().map(|()| policy));

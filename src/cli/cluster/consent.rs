@@ -1,7 +1,7 @@
 //! Asks before something that cannot be undone.
 
 use super::{Class, Failure};
-use crate::model::escape::one_line;
+use duramen::model::escape::one_line;
 use std::io::{IsTerminal, Write};
 
 /// Whether a person has agreed.
@@ -35,7 +35,11 @@ impl Consent {
 
     /// Asks the person at the terminal to type the name of what will be removed.
     pub fn ask(what: &str, name: &str) -> Result<Self, Failure> {
-        eprint!("{}\ntype \"{}\" to continue: ", crate::model::escape::lines(what), one_line(name));
+        eprint!(
+            "{}\ntype \"{}\" to continue: ",
+            duramen::model::escape::lines(what),
+            one_line(name)
+        );
         let mut typed = String::new();
         let read = std::io::stderr().flush().and_then(|()| std::io::stdin().read_line(&mut typed));
         read.map_err(|error| Failure::io("cannot read the answer", &error))?;

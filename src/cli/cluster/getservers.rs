@@ -1,9 +1,9 @@
 //! `duramen getservers`: the servers of a cluster, printed as in the book *Distributed Services with Go*.
 
 use super::{ClusterAddress, Failure, block_on, stdout};
-use crate::model::escape::one_line;
-use crate::wire::pb::log::v1::Server;
 use clap::Args;
+use duramen::model::escape::one_line;
+use duramen::wire::pb::log::v1::Server;
 
 /// Arguments of `duramen getservers`.
 #[derive(Debug, Args)]

@@ -2,13 +2,13 @@
 
 use super::{About, Class, Consent, Failure, align, block_on, dash, node_name, stdout};
 use crate::cli::consume::{NotAPosition, now, parse_position};
-use crate::model::{Offset, SystemClock};
-use crate::wire::client::{ClientError, ClusterClient, GroupList, Position, Target};
-use crate::wire::pb::duramen::v1::{
+use clap::{Args, Subcommand};
+use duramen::model::{Offset, SystemClock};
+use duramen::wire::client::{ClientError, ClusterClient, GroupList, Position, Target};
+use duramen::wire::pb::duramen::v1::{
     Explanation, GroupDescription, GroupMember, GroupPartition, ListGroupsResponse,
     PartitionPosition,
 };
-use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write;

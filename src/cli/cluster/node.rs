@@ -2,13 +2,13 @@
 
 use super::status::nodes_table;
 use super::{About, Class, Consent, Failure};
-use crate::model::escape::one_line;
-use crate::model::{NodeId, NodeNames, NodeNotFound, find_node};
-use crate::wire::pb::duramen::v1::{
+use clap::{Args, Subcommand};
+use duramen::model::escape::one_line;
+use duramen::model::{NodeId, NodeNames, NodeNotFound, find_node};
+use duramen::wire::pb::duramen::v1::{
     ClusterStatus, ClusterStatusRequest, LeaveNodeRequest, ListTopicsRequest, NodeActionResponse,
     NodeStatus, RemoveNodeRequest, ReplaceNodeRequest,
 };
-use clap::{Args, Subcommand};
 use std::time::Duration;
 
 /// How often the cluster is asked whether nodes have left.

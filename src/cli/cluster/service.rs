@@ -3,13 +3,13 @@
 use super::{About, Class, Failure, align, block_on};
 use crate::cli::duration::duration;
 use crate::cli::observe::table::time_ms;
-use crate::model::escape::one_line;
-use crate::wire::client::Client;
-use crate::wire::pb::duramen::v1::{
+use clap::{Args, Subcommand, ValueEnum};
+use duramen::model::escape::one_line;
+use duramen::wire::client::Client;
+use duramen::wire::pb::duramen::v1::{
     DeregisterServiceRequest, ListServicesRequest, RegisterServiceRequest, RegisterServiceResponse,
     ServiceRegistration, ServiceRegistrations,
 };
-use clap::{Args, Subcommand, ValueEnum};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;

@@ -3,12 +3,12 @@
 use super::topic::{as_table as topics_table, compact_note};
 use super::{About, Class, Failure, align, block_on, node_name, stdout};
 use crate::cli::shape::json_line;
-use crate::model::escape::one_line;
-use crate::wire::pb::duramen::v1::{
+use clap::{Args, Subcommand};
+use duramen::model::escape::one_line;
+use duramen::wire::pb::duramen::v1::{
     ClusterStatus, ClusterStatusRequest, FinishUpgradeRequest, ListTopicsRequest,
     ListTopicsResponse, NodeStatus,
 };
-use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use serde_json::json;
 use std::fmt::Write;

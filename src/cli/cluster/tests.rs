@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::cli::Cli;
-use crate::wire::client::Refusal;
-use crate::wire::pb::duramen::v1::*;
 use clap::Parser;
+use duramen::wire::client::Refusal;
+use duramen::wire::pb::duramen::v1::*;
 
 fn topic() -> TopicDescription {
     let replica =
@@ -73,7 +73,7 @@ fn a_cluster_is_told_with_what_is_not_well_and_moves_no_cursor() {
 
 #[test]
 fn servers_are_printed_as_the_book_prints_them() {
-    use crate::wire::pb::log::v1::Server;
+    use duramen::wire::pb::log::v1::Server;
     let server = |id: &str, is_leader| Server { id: id.into(), rpc_addr: "h:1".into(), is_leader };
     let text = getservers::as_text(&[server("0", true), server("1", false)]);
     assert_eq!(

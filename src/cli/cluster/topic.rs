@@ -1,13 +1,13 @@
 //! `duramen topic`: creates, lists, describes, alters and deletes topics, and transfers leadership.
 
 use super::{About, Class, Consent, Failure, align, dash, node_name, stdout};
-use crate::cluster::{self, has_no_effect};
-use crate::wire::pb::duramen::v1::{
+use clap::{Args, Subcommand};
+use duramen::cluster::{self, has_no_effect};
+use duramen::wire::pb::duramen::v1::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, DescribeTopicRequest,
     ListTopicsRequest, ListTopicsResponse, PartitionPlacement, TopicDescription, TopicSettings,
     TransferLeaderRequest,
 };
-use clap::{Args, Subcommand};
 use std::fmt::Write;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Formats records for standard output. Pure.
 
-use crate::model::{Offset, Payload, Record};
-use crate::ops::logger::rfc3339;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use duramen::model::{Offset, Payload, Record};
+use duramen::ops::logger::rfc3339;
 use serde::Serialize;
 use std::io::Write;
 use std::str::FromStr;
@@ -307,7 +307,7 @@ impl<'r> Line<'r> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Header, Timestamp};
+    use duramen::model::{Header, Timestamp};
 
     fn record() -> Record {
         Record {

@@ -4,9 +4,11 @@
 use super::print::{Piece, Printed};
 use super::read::{FOLLOWED_BY_CONNECTION, Part, Reading};
 use crate::cli::Failure;
-use crate::model::Offset;
-use crate::ops::signals::StopSignal;
-use crate::wire::client::{ClientError, ClusterClient, GroupEvent, GroupMember, Position, Target};
+use duramen::model::Offset;
+use duramen::ops::signals::StopSignal;
+use duramen::wire::client::{
+    ClientError, ClusterClient, GroupEvent, GroupMember, Position, Target,
+};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! Parses the position to read from. Pure: the time is passed in.
 
 use super::time;
-use crate::model::Offset;
-use crate::wire::client::Position;
+use duramen::model::Offset;
+use duramen::wire::client::Position;
 use jiff::Zoned;
 
 /// Why a position is invalid.
@@ -42,7 +42,7 @@ pub fn parse(text: &str, now: &Zoned) -> Result<Position, NotAPosition> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Timestamp;
+    use duramen::model::Timestamp;
     use jiff::tz::TimeZone;
     use proptest::prelude::*;
 

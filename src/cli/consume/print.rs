@@ -5,9 +5,9 @@ use super::format::{Format, Place};
 use crate::cli::progress::Progress;
 use crate::cli::stdout::settle;
 use crate::cli::{Class, Failure};
-use crate::log::batch::{BatchLimits, batches, records, verify_crc};
-use crate::model::Offset;
-use crate::wire::client::Chunk;
+use duramen::log::batch::{BatchLimits, batches, records, verify_crc};
+use duramen::model::Offset;
+use duramen::wire::client::Chunk;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::sync::Arc;
@@ -164,9 +164,9 @@ fn damaged(offset: Offset, what: String) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::batch::BatchBuilder;
-    use crate::model::{Record, Timestamp};
     use bytes::{Bytes, BytesMut};
+    use duramen::log::batch::BatchBuilder;
+    use duramen::model::{Record, Timestamp};
     use std::ops::Range;
 
     /// A batch of records "base", "base + 1", … whose timestamps are ten times their offsets.

@@ -3,8 +3,8 @@
 use super::print::Piece;
 use super::{ConsumeArgs, Partition};
 use crate::cli::{Class, ClusterAddress, Failure};
-use crate::model::{Offset, Timestamp};
-use crate::wire::client::{
+use duramen::model::{Offset, Timestamp};
+use duramen::wire::client::{
     ClientError, ClusterClient, Consistency, FetchOptions, Position, Target,
 };
 use futures_util::stream::{self, FuturesUnordered};

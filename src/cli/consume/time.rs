@@ -1,7 +1,7 @@
 //! Times as people write them. Pure: the present time, in its zone, is passed in.
 
-use crate::model::Timestamp;
-use crate::ops::settings::parse_duration;
+use duramen::model::Timestamp;
+use duramen::ops::settings::parse_duration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::{Span, ToSpan, Zoned};
 

@@ -1,16 +1,16 @@
 //! Purges are records of a topic. Each edge follows it from the moment before its first answer.
 
 use crate::cli::{Class, ClusterAddress, Failure, stdout};
-use crate::edge::Edge;
-use crate::log::batch::{BatchBuilder, BatchLimits, records};
-use crate::model::{Clock, Offset, Record, SystemClock, TopicName};
-use crate::wire::client::{
+use bytes::Bytes;
+use clap::Args;
+use duramen::edge::Edge;
+use duramen::log::batch::{BatchBuilder, BatchLimits, records};
+use duramen::model::{Clock, Offset, Record, SystemClock, TopicName};
+use duramen::wire::client::{
     ClusterChunks, ClusterClient, Consistency, FetchOptions, Place, Position, ProducerOptions,
     Target,
 };
-use crate::wire::pb::duramen::v1::{CreateTopicRequest, TopicSettings};
-use bytes::Bytes;
-use clap::Args;
+use duramen::wire::pb::duramen::v1::{CreateTopicRequest, TopicSettings};
 use http::Uri;
 use slog::{Logger, info, warn};
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 
 use super::table::align;
 use super::{Common, Failure, asked, block_on, connect};
-use crate::model::escape::one_line;
-use crate::wire::pb::duramen::v1::{Action, CommandResponse};
 use clap::{Args, Subcommand};
+use duramen::model::escape::one_line;
+use duramen::wire::pb::duramen::v1::{Action, CommandResponse};
 
 /// Arguments of `duramen actor`.
 #[derive(Debug, Args)]

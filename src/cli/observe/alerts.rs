@@ -1,9 +1,9 @@
 //! `duramen alerts`: what is unusual at a running node.
 
 use super::{Common, Failure, asked, block_on, connect};
-use crate::model::Timestamp;
-use crate::wire::pb::duramen::v1::{Alert, AlertsResponse};
 use clap::Args;
+use duramen::model::Timestamp;
+use duramen::wire::pb::duramen::v1::{Alert, AlertsResponse};
 
 /// Arguments of `duramen alerts`.
 #[derive(Debug, Args)]

@@ -3,8 +3,8 @@
 use super::table::align;
 use super::{Class, Common, Failure, asked, block_on, connect};
 use crate::cli::duration::duration;
-use crate::wire::pb::duramen::v1::{DnsFault, DnsFaults};
 use clap::{Args, Subcommand};
+use duramen::wire::pb::duramen::v1::{DnsFault, DnsFaults};
 use std::time::Duration;
 
 /// Arguments of `duramen dns`.

@@ -5,10 +5,10 @@ use super::{Common, Failure, asked, block_on, connect};
 use crate::cli::cluster::About;
 use crate::cli::cluster::group::explained as explained_group;
 use crate::cli::cluster::queue::explained as explained_queue;
-use crate::model::escape::one_line;
-use crate::wire::pb::duramen::v1::Explanation;
-use crate::wire::pb::duramen::v1::explain_request::Subject;
 use clap::{Args, Subcommand};
+use duramen::model::escape::one_line;
+use duramen::wire::pb::duramen::v1::Explanation;
+use duramen::wire::pb::duramen::v1::explain_request::Subject;
 
 /// Arguments of `duramen explain`.
 #[derive(Debug, Args)]

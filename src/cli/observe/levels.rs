@@ -1,9 +1,9 @@
 //! `duramen log`: shows or changes what a running node logs.
 
 use super::{Common, Failure, asked, block_on, connect};
-use crate::ops::logger::LevelSpec;
-use crate::wire::pb::duramen::v1::LogLevels;
 use clap::{Args, Subcommand};
+use duramen::ops::logger::LevelSpec;
+use duramen::wire::pb::duramen::v1::LogLevels;
 
 /// Arguments of `duramen log`.
 #[derive(Debug, Args)]

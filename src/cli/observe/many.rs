@@ -3,11 +3,11 @@
 use super::merge::{HOLD_BACK, Merge, RECEIVED};
 use super::tap::{TapArgs, as_text};
 use super::{Class, Failure, block_on, failed, json_line, stdout};
-use crate::model::escape::one_line;
-use crate::model::{Clock, SystemClock};
-use crate::observe::Pattern;
-use crate::wire::client::{Client, ClientError, ClientOptions, Tapped};
-use crate::wire::pb::duramen::v1::{ClusterStatusRequest, Envelope, TapRequest, TapResponse};
+use duramen::model::escape::one_line;
+use duramen::model::{Clock, SystemClock};
+use duramen::observe::Pattern;
+use duramen::wire::client::{Client, ClientError, ClientOptions, Tapped};
+use duramen::wire::pb::duramen::v1::{ClusterStatusRequest, Envelope, TapRequest, TapResponse};
 use serde_json::Value;
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};

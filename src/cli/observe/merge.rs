@@ -1,7 +1,7 @@
 //! Merges messages of several nodes by time, but shows the sending
 //! of a message before its receipt, however far the clocks differ. Pure.
 
-use crate::wire::pb::duramen::v1::Envelope;
+use duramen::wire::pb::duramen::v1::Envelope;
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 

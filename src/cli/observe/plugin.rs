@@ -2,9 +2,9 @@
 
 use super::table::{align, dash};
 use super::{Class, Common, Failure, NodeAddress, asked, block_on, connect, explained, stdout};
-use crate::wire::client::{ClientError, Observer};
-use crate::wire::pb::duramen::v1::{ListPluginsResponse, PluginText};
 use clap::{Args, Subcommand};
+use duramen::wire::client::{ClientError, Observer};
+use duramen::wire::pb::duramen::v1::{ListPluginsResponse, PluginText};
 use tonic::Code;
 
 /// Arguments of `duramen plugin`.

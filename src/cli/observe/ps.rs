@@ -2,11 +2,11 @@
 
 use super::table::{align, dash, time, time_ms};
 use super::{Failure, NodeAddress, Shape, asked, block_on, connect};
-use crate::model::Timestamp;
-use crate::model::escape::one_line;
-use crate::ops::logger::rfc3339;
-use crate::wire::pb::duramen::v1::{Place, TreeResponse};
 use clap::Args;
+use duramen::model::Timestamp;
+use duramen::model::escape::one_line;
+use duramen::ops::logger::rfc3339;
+use duramen::wire::pb::duramen::v1::{Place, TreeResponse};
 use std::fmt::Write;
 
 /// The exit of an actor that stopped in order.
@@ -147,7 +147,7 @@ pub fn remarks(text: &mut String, places: &[Place]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::pb::duramen::v1::SlowestMessage;
+    use duramen::wire::pb::duramen::v1::SlowestMessage;
 
     fn place(path: &str) -> Place {
         Place { path: path.into(), state: "running".into(), ..Default::default() }

@@ -5,7 +5,7 @@
 //! gave the answer, along the causes, to the first message handled after the request arrived.
 
 use crate::cli::observe::table::time;
-use crate::wire::pb::duramen::v1::Envelope;
+use duramen::wire::pb::duramen::v1::Envelope;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Columns and units for people.
 
-use crate::model::escape::one_line;
+use duramen::model::escape::one_line;
 use std::fmt::Write;
 
 /// Aligns rows, with control characters escaped; the last cell of a row is not padded.

@@ -4,8 +4,8 @@
 //! without a gap. So their number is the line after which to continue.
 
 use super::encode::{Encoded, Largest};
-use crate::model::{Durability, Offset};
-use crate::wire::client::{ClientError, Delivered};
+use duramen::model::{Durability, Offset};
+use duramen::wire::client::{ClientError, Delivered};
 
 /// What was acknowledged so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -128,9 +128,9 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Timestamp;
-    use crate::wire::client::Ack;
     use bytes::Bytes;
+    use duramen::model::Timestamp;
+    use duramen::wire::client::Ack;
     use std::time::Duration;
 
     fn batch(records: u64) -> Encoded {

@@ -4,11 +4,11 @@ use super::{file_name, unreadable};
 use crate::cli::serve::raise_open_files;
 use crate::cli::stdout;
 use crate::cli::{Class, Failure};
-use crate::log::disk::RealDisk;
-use crate::log::inspect::{self, StoreReport, Tail};
-use crate::log::{LogError, producers};
-use crate::model::{RaftIndex, with_causes};
-use crate::node::offline::{CONTROLLER, PARTITIONS, check_vote, expected_logs};
+use duramen::log::disk::RealDisk;
+use duramen::log::inspect::{self, StoreReport, Tail};
+use duramen::log::{LogError, producers};
+use duramen::model::{RaftIndex, with_causes};
+use duramen::node::offline::{CONTROLLER, PARTITIONS, check_vote, expected_logs};
 use serde_json::json;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -216,7 +216,7 @@ fn verdict(reports: &[StoreReport]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Offset;
+    use duramen::model::Offset;
 
     fn report(tail: Tail) -> StoreReport {
         StoreReport {

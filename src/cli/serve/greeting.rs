@@ -1,7 +1,7 @@
 //! The greeting for a user who starts a node on a terminal: its addresses, and what to type next.
 
-use crate::node::Node;
-use crate::ops::settings::{KafkaAddr, Settings};
+use duramen::node::Node;
+use duramen::ops::settings::{KafkaAddr, Settings};
 use std::io::{self, IsTerminal, Write};
 use std::net::{IpAddr, SocketAddr};
 

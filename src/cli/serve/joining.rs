@@ -1,8 +1,8 @@
 //! Detects a node that would wait for ever to join, because nobody gossips at the given ports.
 
 use crate::cli::{Failure, misdirected};
-use crate::node::Node;
-use crate::ops::settings::GossipSettings;
+use duramen::node::Node;
+use duramen::ops::settings::GossipSettings;
 use std::time::Duration;
 
 /// How long a node tries to join before the ports are checked; doubles with each check.

@@ -1,8 +1,8 @@
 //! Handles SIGHUP: reads the configuration again, applies what can change while the node runs, and names the rest.
 
-use crate::ops::logger::LoggerHandle;
-use crate::ops::settings::fields::{self, Applies};
-use crate::ops::settings::{Flag, Loaded, Settings, SettingsError, Sources};
+use duramen::ops::logger::LoggerHandle;
+use duramen::ops::settings::fields::{self, Applies};
+use duramen::ops::settings::{Flag, Loaded, Settings, SettingsError, Sources};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 
@@ -66,9 +66,9 @@ impl Reloader {
 #[allow(clippy::disallowed_methods, reason = "tests write the configuration file")]
 mod tests {
     use super::*;
-    use crate::model::{ManualClock, Timestamp};
-    use crate::ops::logger;
-    use crate::ops::settings::LogFormat;
+    use duramen::model::{ManualClock, Timestamp};
+    use duramen::ops::logger;
+    use duramen::ops::settings::LogFormat;
     use std::sync::Arc;
 
     #[test]

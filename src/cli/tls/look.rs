@@ -3,10 +3,10 @@
 use super::{Class, Failure, ShowArgs, VerifyArgs};
 use crate::cli::observe::table::align;
 use crate::cli::stdout;
-use crate::guards::tls::{
+use duramen::guards::tls::{
     Credentials, Described, RevokedList, Side, TlsFiles, certificates_in, describe, lists_in, unfit,
 };
-use crate::model::{Clock, SystemClock, Timestamp};
+use duramen::model::{Clock, SystemClock, Timestamp};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 

@@ -3,8 +3,8 @@
 
 use super::{Class, ClientArgs, Failure, InitArgs, NodeArgs, RevokeArgs};
 use crate::cli::stdout;
-use crate::guards::tls::{Authority, Host, IssueError, Issued, TlsError, Wanted, is_name};
-use crate::model::{Clock, SystemClock, Timestamp};
+use duramen::guards::tls::{Authority, Host, IssueError, Issued, TlsError, Wanted, is_name};
+use duramen::model::{Clock, SystemClock, Timestamp};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};

@@ -7,9 +7,10 @@ use crate::log::disk::sim::DiskCall;
 use crate::log::disk::sim::{CrashMode, Errno, Fault};
 use crate::log::disk::{Disk, DiskFile, Map, SimDisk, write_all};
 use crate::model::Chance;
+use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// What happens to the rest after a short write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +88,7 @@ impl StutteringFile {
     /// As `pwritev`: returns how many bytes it took, or that it was interrupted before the first.
     fn take(&self, parts: &[IoSlice<'_>], position_bytes: u64) -> io::Result<usize> {
         let bytes: Vec<u8> = parts.iter().flat_map(|part| part.to_vec()).collect();
-        let mut dice = self.dice.lock().unwrap();
+        let mut dice = self.dice.lock();
         let count = match dice.below(4) {
             0 => return Err(io::ErrorKind::Interrupted.into()),
             1 => bytes.len(),

@@ -1,6 +1,7 @@
 //! Turns any group into any other, step by step, and never through one without an active majority.
 
 use super::*;
+use crate::raft::membership::RaftMembership;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 

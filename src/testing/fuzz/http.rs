@@ -1,6 +1,6 @@
 //! Bodies and queries of the HTTP port.
 
-use crate::frontends::http::hostile::{book, queries, records, shown};
+use crate::frontends::http::fuzz::{book, queries, records, shown};
 use crate::model::{Offset, Timestamp};
 use ::http::Uri;
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use crate::api::topics::{
     ClusterView, Found, NodeAt, PartitionView, TopicError, TopicView, TopicsApi,
 };
 use crate::cluster::{Catalogue, Command, OnBehalf, Outcome};
-use crate::frontends::kafka::hostile::converse;
+use crate::frontends::kafka::fuzz::converse;
 use crate::model::{Durability, NodeId, Offset, Record, Term, Timestamp};
 use bytes::Bytes;
 use std::sync::Arc;

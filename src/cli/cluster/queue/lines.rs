@@ -2,12 +2,12 @@
 //! pauses, and after a signal those that were read are still sent.
 
 use super::{About, Class, Failure, ask_cluster, block_on, counted};
-use crate::api::queue::REQUEST_BYTES_MAX;
 use crate::cli::produce::LineSplitter;
-use crate::ops::signals::StopSignal;
-use crate::wire::client::ClusterClient;
-use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
+use duramen::api::queue::REQUEST_BYTES_MAX;
+use duramen::ops::signals::StopSignal;
+use duramen::wire::client::ClusterClient;
+use duramen::wire::pb::duramen::v1 as pb;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::fd::AsFd;

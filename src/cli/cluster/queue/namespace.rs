@@ -2,8 +2,8 @@
 
 use super::ask;
 use crate::cli::cluster::{About, Consent, Failure, align};
-use crate::wire::pb::duramen::v1 as pb;
 use clap::{Args, Subcommand};
+use duramen::wire::pb::duramen::v1 as pb;
 use serde::Serialize;
 
 #[derive(Debug, Args)]

@@ -2,7 +2,7 @@
 
 use super::{Place, ask};
 use crate::cli::cluster::{About, Class, Failure, align, dash};
-use crate::wire::pb::duramen::v1 as pb;
+use duramen::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 
 pub(super) fn as_tables(stats: &pb::DescribeQueuesResponse) -> String {

@@ -1,7 +1,7 @@
 //! Tests of how lines and values are encoded.
 
 use super::*;
-use crate::log::batch::{BatchLimits, records};
+use duramen::log::batch::{BatchLimits, records};
 use std::collections::VecDeque;
 
 fn options() -> EncodeOptions {

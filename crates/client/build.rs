@@ -1,0 +1,93 @@
+//! Compiles the protobuf files with `protox`, so that a build needs no `protoc`. `proto` is a link to the
+//! folder at the top of the repository; `cargo package` copies the files.
+
+use std::error::Error;
+use std::path::PathBuf;
+
+const FILES: [&str; 8] = [
+    "proto/log/v1/log.proto",
+    "proto/duramen/v1/log.proto",
+    "proto/duramen/v1/observe.proto",
+    "proto/duramen/v1/admin.proto",
+    "proto/duramen/v1/groups.proto",
+    "proto/duramen/v1/queue.proto",
+    "proto/duramen/v1/peer.proto",
+    "proto/duramen/plugin/v1/plugin.proto",
+];
+
+/// Messages that are also shown as JSON, by their field names.
+const SHOWN_AS_JSON: &[&str] = &[
+    "TreeResponse",
+    "Place",
+    "SlowestMessage",
+    "MessageInHand",
+    "Envelope",
+    "Explanation",
+    "CommandResponse",
+    "AffectedPlace",
+    "LogLevels",
+    "AlertsResponse",
+    "Alert",
+    "ListPluginsResponse",
+    "PluginStatus",
+    "DnsFaults",
+    "RegisterServiceResponse",
+    "ServiceRegistrations",
+    "ServiceRegistration",
+    "DnsFault",
+    "ClusterStatus",
+    "NodeStatus",
+    "TopicDescription",
+    "TopicSettings",
+    "PartitionPlacement",
+    "ReplicaPlacement",
+    "ListTopicsResponse",
+    "NodeActionResponse",
+    "AccessState",
+    "TestAccessResponse",
+    "FinishUpgradeResponse",
+    "ListGroupsResponse",
+    "GroupSummary",
+    "GroupDescription",
+    "GroupMember",
+    "GroupPartition",
+    "GroupTrouble",
+    "Namespace",
+    "ListNamespacesResponse",
+    "EnqueueResponse",
+    "EnqueuedMessage",
+    "DescribeQueuesResponse",
+    "QueueStatus",
+    "ShardStatus",
+];
+
+#[allow(clippy::disallowed_methods, reason = "a build script writes where Cargo tells it")]
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo:rerun-if-changed=proto");
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    let descriptors = protox::compile(FILES, ["proto"])?;
+    let mut served = descriptors.clone();
+    served.file.retain(|file| !file.name().ends_with("/plugin.proto"));
+    std::fs::write(out.join("descriptors.bin"), prost::Message::encode_to_vec(&served))?;
+    // Nodes check messages from other nodes before they decode them, so these have their own codec.
+    let is_peer = |name: &str| name.ends_with("/peer.proto");
+    let mut rest = descriptors;
+    let mut peer = rest.clone();
+    peer.file.retain(|file| is_peer(file.name()));
+    rest.file.retain(|file| !is_peer(file.name()));
+    let apart = out.join("peer");
+    std::fs::create_dir_all(&apart)?;
+    tonic_prost_build::configure()
+        .bytes(".")
+        .codec_path("crate::wire::peer::PeerCodec")
+        .out_dir(apart)
+        .compile_fds(peer)?;
+    let mut builder =
+        tonic_prost_build::configure().bytes(".").codec_path("crate::wire::codec::LeanCodec");
+    for message in SHOWN_AS_JSON {
+        let path = format!(".duramen.v1.{message}");
+        builder = builder.message_attribute(path, "#[derive(serde::Serialize)]");
+    }
+    builder.compile_fds(rest)?;
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! Finds the node that coordinates a group, and asks it.
+
+use super::super::groups::Groups;
+use super::{Client, ClientError, ClusterClient};
+use crate::wire::pb::duramen::v1 as pb;
+use duramen_guards::{Classify, ErrorClass};
+use std::time::Duration;
+
+/// How long a list waits for coordinators that are loading or being elected.
+const LOADING_MAX: Duration = Duration::from_secs(5);
+
+/// The groups of a cluster.
+#[derive(Debug, Default)]
+pub struct GroupList {
+    /// The groups, in order of their names.
+    pub groups: Vec<pb::GroupSummary>,
+    /// The nodes that did not answer, or did not know their groups yet. Groups that they coordinate are missing.
+    pub missing: Vec<String>,
+}
+
+impl ClusterClient {
+    /// Asks all nodes for their groups.
+    ///
+    /// # Errors
+    /// No node answers.
+    pub async fn groups(&self) -> Result<GroupList, ClientError> {
+        let since = self.now();
+        loop {
+            let (listed, retry_after) = self.groups_now().await;
+            match retry_after.filter(|_| self.now().saturating_sub(since) < LOADING_MAX) {
+                // All nodes again: the groups may have gone to one that has answered already.
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => return listed,
+            }
+        }
+    }
+
+    /// Asks each node once. Also returns when to ask again, if a node has said so.
+    async fn groups_now(&self) -> (Result<GroupList, ClientError>, Option<Duration>) {
+        self.refresh().await;
+        let mut addresses = self.routes().addresses();
+        if addresses.is_empty() {
+            match self.any().await {
+                Ok(client) => addresses.push(client.address().to_owned()),
+                Err(error) => return (Err(error), None),
+            }
+        }
+        let (mut list, mut failed, mut retry_after) = (GroupList::default(), None, None);
+        for address in &addresses {
+            let listed = async { self.node(address).await?.groups().list().await };
+            match listed.await {
+                Ok(groups) => list.groups.extend(groups),
+                Err(error) => {
+                    list.missing.push(address.clone());
+                    retry_after = retry_after.or(error.retry_after());
+                    failed = Some(error);
+                }
+            }
+        }
+        match failed {
+            Some(error) if list.missing.len() == addresses.len() => {
+                return (Err(error), retry_after);
+            }
+            _ => {}
+        }
+        list.groups.sort_by(|a, b| a.group.cmp(&b.group));
+        // A group that moved meanwhile was listed by two nodes.
+        list.groups.dedup_by(|a, b| a.group == b.group);
+        (Ok(list), retry_after)
+    }
+
+    /// Asks the node that coordinates a group.
+    ///
+    /// # Errors
+    /// The request was refused permanently, or no coordinator answered within `patience`.
+    pub async fn ask_group<T>(
+        &self,
+        patience: Duration,
+        question: impl AsyncFn(&mut Groups) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.ask_any(patience, async |client| question(&mut client.groups()).await).await
+    }
+
+    /// Asks any node; if that names another one in its refusal, that one.
+    ///
+    /// # Errors
+    /// The request was refused permanently, or no node answered within `patience`.
+    pub async fn ask_any<T>(
+        &self,
+        patience: Duration,
+        question: impl AsyncFn(&Client) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let question = &question;
+        let asked = |client| async move { question(&client).await };
+        WayToNode::new(self.clone(), patience).ask(asked).await
+    }
+}
+
+/// The way to the node that answers, such as the coordinator of a group.
+#[derive(Debug, Clone)]
+pub(super) struct WayToNode {
+    cluster: ClusterClient,
+    patience: Duration,
+    /// The right node, if another one has named it.
+    address: Option<String>,
+    /// Failures since the last success, and when the first of them was.
+    failures: u32,
+    since: Duration,
+}
+
+impl WayToNode {
+    pub fn new(cluster: ClusterClient, patience: Duration) -> Self {
+        Self { cluster, patience, address: None, failures: 0, since: Duration::ZERO }
+    }
+
+    /// Asks until a node answers.
+    ///
+    /// # Errors
+    /// As [`WayToNode::stumble`].
+    pub async fn ask<T, F: Future<Output = Result<T, ClientError>>>(
+        &mut self,
+        question: impl Fn(Client) -> F,
+    ) -> Result<T, ClientError> {
+        loop {
+            match async { question(self.client().await?).await }.await {
+                Ok(answer) => {
+                    self.found();
+                    return Ok(answer);
+                }
+                Err(error) => self.stumble(error).await?,
+            }
+        }
+    }
+
+    /// The connection to the right node; to any node while that is not known.
+    pub async fn client(&self) -> Result<Client, ClientError> {
+        match &self.address {
+            Some(address) => self.cluster.node(address).await,
+            None => self.cluster.any_from(self.failures as usize).await,
+        }
+    }
+
+    /// The right node has answered.
+    pub fn found(&mut self) {
+        self.failures = 0;
+    }
+
+    /// After a failure: where to ask next, after a pause.
+    ///
+    /// # Errors
+    /// The failure, if it will not pass or has lasted too long.
+    pub async fn stumble(&mut self, error: ClientError) -> Result<(), ClientError> {
+        let now = self.cluster.now();
+        if self.failures == 0 {
+            self.since = now;
+        }
+        let (failures, waited) = (self.failures, now.saturating_sub(self.since));
+        self.failures = failures.saturating_add(1);
+        if let Some(error) = self.cluster.ends_with(&error, false) {
+            return Err(error);
+        }
+        let hint = match &error {
+            ClientError::Refused(refusal) => refusal.leader.clone(),
+            ClientError::Lost { address, .. } => {
+                self.cluster.lost(address);
+                None
+            }
+            _ => None,
+        };
+        if error.class() != ErrorClass::Retryable || waited >= self.patience {
+            return Err(error);
+        }
+        let is_first_hint = hint.is_some() && failures == 0;
+        self.address = hint.map(|hint| hint.address);
+        if !is_first_hint {
+            let pause = self.cluster.0.options.pauses.pause(failures, 1.0);
+            let pause = pause.max(error.retry_after().unwrap_or_default());
+            tokio::time::sleep(pause.min(self.patience.saturating_sub(waited))).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,364 @@
+//! Sends the batches of one partition over a stream to its leader. When the stream ends, it opens
+//! another one, to the next leader. [`Window`] decides about the batches; this module does the I/O.
+
+use super::producer::{Delivered, ProducerOptions};
+use super::window::Window;
+use super::{ClusterClient, Way};
+use crate::{Acks, Answer, ClientError, ProducerSink, Refusal, Target};
+use bytes::Bytes;
+use duramen_guards::{Classify, ErrorClass, chance_of_machine};
+use duramen_model::Chance;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tonic::Code;
+
+/// Leaders followed in a row without a pause. If there are more, the nodes disagree.
+const HINTS_MAX: u32 = 3;
+
+type Reply = oneshot::Sender<Result<Delivered, ClientError>>;
+
+/// A batch submitted to a lane.
+#[derive(Debug)]
+pub struct Submitted {
+    /// One whole batch.
+    pub batch: Bytes,
+    /// How many records it holds.
+    pub records: u32,
+    /// Receives the outcome.
+    pub reply: Reply,
+}
+
+/// How a stream ended.
+enum End {
+    /// It ended without an error.
+    Answered,
+    /// It broke, could not be opened, or was too slow.
+    Broken(ClientError),
+    /// The deadline of the oldest batch passed.
+    Expired,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Lane {
+    cluster: ClusterClient,
+    target: Target,
+    options: ProducerOptions,
+    incoming: mpsc::Receiver<Submitted>,
+    window: Window<Reply>,
+    chance: Chance,
+    /// No more batches will be submitted.
+    is_closed: bool,
+    /// A batch failed, and later ones must not be stored.
+    is_stopped: bool,
+    /// On the current stream, a batch was stored although an older one was refused.
+    is_overtaken: bool,
+    /// Streams in a row on which nothing was stored.
+    fruitless: u32,
+    last_error: Option<String>,
+}
+
+impl Lane {
+    pub fn new(
+        cluster: ClusterClient,
+        target: Target,
+        options: ProducerOptions,
+        incoming: mpsc::Receiver<Submitted>,
+    ) -> Self {
+        let mut chance = chance_of_machine();
+        let window = Window::new(options.idempotent.then(|| producer_id(&mut chance)));
+        Self {
+            cluster,
+            target,
+            options,
+            incoming,
+            window,
+            chance,
+            is_closed: false,
+            is_stopped: false,
+            is_overtaken: false,
+            fruitless: 0,
+            last_error: None,
+        }
+    }
+
+    /// Sends batches until no more are submitted and the outcome of each is reported.
+    pub async fn run(mut self) {
+        loop {
+            if self.window.is_empty() {
+                match self.incoming.recv().await {
+                    Some(submitted) => self.accept(submitted),
+                    None => return,
+                }
+                continue;
+            }
+            self.window.begin();
+            self.is_overtaken = false;
+            let way = match self.options.follow_leader {
+                true => self.in_time(self.cluster.clone().way_to(&self.target.clone())).await,
+                false => self.in_time(self.cluster.clone().only_way()).await,
+            };
+            let (asked, end) = match way {
+                Some(Ok(way)) => {
+                    let asked = way.client.address().to_owned();
+                    let end = self.stream(way).await;
+                    if self.fruitless == 0 || self.window.refusal().is_some() {
+                        self.cluster.let_in(&asked);
+                    }
+                    (asked, end)
+                }
+                Some(Err(error)) => (String::new(), End::Broken(error)),
+                None => (String::new(), End::Expired),
+            };
+            let pause = self.judge(&asked, end);
+            if !self.window.is_empty() {
+                let left = self.left().unwrap_or_default();
+                tokio::time::sleep(pause.min(left)).await;
+            }
+        }
+    }
+
+    fn accept(&mut self, submitted: Submitted) {
+        let Submitted { batch, records, reply } = submitted;
+        if self.is_stopped {
+            respond(reply, Err(stopped()));
+        } else {
+            let deadline = self.cluster.now() + self.options.deadline;
+            self.window.push(batch, records, deadline, reply);
+        }
+    }
+
+    /// The time left for the oldest batch.
+    fn left(&self) -> Option<Duration> {
+        Some(self.window.deadline()?.saturating_sub(self.cluster.now()))
+    }
+
+    /// The result of `work`; `None` if the deadline of the oldest batch passes first.
+    async fn in_time<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let left = self.left().unwrap_or(self.options.deadline);
+        tokio::time::timeout(left, work).await.ok()
+    }
+
+    async fn stream(&mut self, way: Way) -> End {
+        let Way { mut client, no_forward } = way;
+        let opening = client.produce_stream(self.target.clone(), self.options.outstanding_max);
+        let opened =
+            match self.in_time(tokio::time::timeout(self.options.answer_max, opening)).await {
+                None => return End::Expired,
+                Some(Err(_)) => return End::Broken(silent()),
+                Some(Ok(Err(error))) => return End::Broken(error),
+                Some(Ok(Ok(opened))) => opened,
+            };
+        let (sink, acks) = opened;
+        self.converse(sink.no_forward(no_forward), acks).await
+    }
+
+    /// Sends batches and reads answers until the stream ends or nothing is left. After a refusal it only reads.
+    async fn converse(&mut self, sink: ProducerSink, mut acks: Acks) -> End {
+        let mut sink = Some(sink);
+        let mut heard = self.cluster.now();
+        loop {
+            while let Some(open) = &mut sink
+                && let Some(batch) = self.window.send()
+            {
+                if open.send(batch).await.is_err() {
+                    // The answers report the reason.
+                    sink = None;
+                }
+            }
+            if self.is_closed && self.window.is_empty() {
+                return End::Answered;
+            }
+            let now = self.cluster.now();
+            if !self.window.is_waiting() {
+                heard = now;
+            }
+            let mut patience = self.left();
+            if self.options.idempotent && self.window.is_waiting() {
+                let quiet = (heard + self.options.answer_max).saturating_sub(now);
+                patience = patience.map(|left| left.min(quiet));
+            }
+            let has_room = sink.is_some() && !self.is_closed;
+            let has_room = has_room && self.window.len() < self.options.outstanding_max;
+            tokio::select! {
+                biased;
+                answer = acks.next() => {
+                    heard = self.cluster.now();
+                    match answer {
+                        Ok(Some(Answer::Ack(ack))) => {
+                            self.fruitless = 0;
+                            self.is_overtaken |= self.window.refusal().is_some();
+                            if let Some(reply) = self.window.stored() {
+                                let partition = self.target.partition;
+                                respond(reply, Ok(Delivered { partition, ack }));
+                            }
+                        }
+                        Ok(Some(Answer::Refused { refusal, .. })) => {
+                            self.window.refused(refusal);
+                            // No later batch may overtake the refused one:
+                            // read the remaining answers, then send all again.
+                            sink = None;
+                        }
+                        Ok(None) => return End::Answered,
+                        Err(error) => return End::Broken(error),
+                    }
+                }
+                submitted = self.incoming.recv(), if has_room => match submitted {
+                    Some(submitted) => self.accept(submitted),
+                    None => self.is_closed = true,
+                },
+                () = sleep(patience) => {
+                    return if self.left().is_some_and(|left| left.is_zero()) {
+                        End::Expired
+                    } else {
+                        End::Broken(silent())
+                    };
+                }
+            }
+        }
+    }
+
+    /// Decides about the oldest batch after a stream has ended. Returns how long to pause.
+    fn judge(&mut self, asked: &str, end: End) -> Duration {
+        self.fruitless = self.fruitless.saturating_add(1);
+        let pause = self.cluster.0.options.pauses;
+        let pause = pause.pause(self.fruitless - 1, self.chance.fraction());
+        if self.window.is_empty() {
+            return Duration::ZERO;
+        }
+        let error = match (self.window.refusal().cloned(), end) {
+            (_, End::Expired) => {
+                let after = self.options.deadline;
+                let definite = !self.window.is_unknown();
+                let source = self.last_error.take().map(Into::into);
+                self.cluster.lost(asked);
+                self.give_up(ClientError::Deadline { after, definite, source });
+                return Duration::ZERO;
+            }
+            (Some(refusal), _) => ClientError::Refused(refusal),
+            (None, End::Broken(error)) => error,
+            (None, End::Answered) => {
+                let source = "it ended before everything was answered".into();
+                ClientError::Lost { address: asked.into(), source }
+            }
+        };
+        if let Some(error) = self.cluster.ends_with(&error, self.window.is_unknown()) {
+            self.give_up(error);
+            return Duration::ZERO;
+        }
+        if !self.may_go_again(&error) {
+            self.give_up(error);
+            return Duration::ZERO;
+        }
+        self.last_error = Some(duramen_model::with_causes(&error));
+        if self.left().is_some_and(|left| left.is_zero()) {
+            // If every try fails at once, the deadline never passes during a wait, so check it here.
+            return self.judge(asked, End::Expired);
+        }
+        match &error {
+            ClientError::Refused(Refusal { leader: Some(leader), .. })
+                if leader.address != asked =>
+            {
+                let is_news = self.cluster.follow(&self.target, leader);
+                if is_news && self.fruitless <= HINTS_MAX { Duration::ZERO } else { pause }
+            }
+            ClientError::Refused(refusal) => {
+                // The node refused although it names itself as the leader: other nodes may know better.
+                if refusal.code == Code::Unavailable || refusal.leader.is_some() {
+                    self.cluster.leaderless(&self.target);
+                }
+                refusal.retry_after.map_or(pause, |after| after.max(pause))
+            }
+            _ => {
+                self.cluster.lost(asked);
+                self.cluster.leaderless(&self.target);
+                pause
+            }
+        }
+    }
+
+    /// Whether to send the oldest batch again after this error.
+    fn may_go_again(&self, error: &ClientError) -> bool {
+        let is_safe = self.options.idempotent || !self.window.is_unknown() && !self.is_overtaken;
+        let may_pass = match error {
+            ClientError::Refused(refusal) if refusal.leader.is_some() => self.options.follow_leader,
+            // A node that refuses without a time to retry may be replaced by another one.
+            ClientError::Refused(refusal) if refusal.retry_after.is_none() && refusal.definite => {
+                refusal.code == Code::Unavailable
+                    && self.options.follow_leader
+                    && self.cluster.routes().replicas(&self.target).len() > 1
+            }
+            ClientError::Refused(refusal) if !refusal.definite => true,
+            // Other nodes may accept this client.
+            error if error.turned_away().is_some() => self.options.follow_leader,
+            error => error.class() == ErrorClass::Retryable,
+        };
+        is_safe && may_pass
+    }
+
+    fn give_up(&mut self, error: ClientError) {
+        let after = self.options.deadline;
+        let mut error = Some(match error {
+            ClientError::Refused(refusal) => {
+                let definite = refusal.definite && !self.window.is_unknown();
+                let mut message = refusal.message;
+                if self.is_overtaken {
+                    message += " (and a batch behind it is stored)";
+                }
+                ClientError::Refused(Refusal { definite, message, ..refusal })
+            }
+            error => error,
+        });
+        for given_up in self.window.give_up(producer_id(&mut self.chance)) {
+            let source = Some("a batch before it failed".into());
+            let behind = ClientError::Deadline { after, definite: !given_up.is_unknown, source };
+            respond(given_up.reply, Err(error.take().unwrap_or(behind)));
+        }
+        self.fruitless = 0;
+        if self.options.stop_at_failure {
+            self.is_stopped = true;
+            while !self.window.is_empty() {
+                for given_up in self.window.give_up(0) {
+                    respond(given_up.reply, Err(stopped()));
+                }
+            }
+        }
+    }
+}
+
+fn respond(reply: Reply, fate: Result<Delivered, ClientError>) {
+    // Fails if the receipt was dropped: then the outcome is not wanted.
+    let _unwanted = reply.send(fate);
+}
+
+async fn sleep(time: Option<Duration>) {
+    match time {
+        Some(time) => tokio::time::sleep(time).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// 63 random bits: two producers with the same id are not expected in the life of a cluster.
+fn producer_id(chance: &mut Chance) -> i64 {
+    (chance.next_u64() >> 1) as i64
+}
+
+/// The node is connected, but does not answer.
+fn silent() -> ClientError {
+    ClientError::Lost { address: String::new(), source: "the node does not answer".into() }
+}
+
+fn stopped() -> ClientError {
+    ClientError::Refused(Refusal {
+        code: Code::Aborted,
+        message: "not sent, for a batch before it failed".into(),
+        retry_after: None,
+        definite: true,
+        leader: None,
+    })
+}
+
+/// The error if the runtime of a producer has ended.
+pub fn ended() -> ClientError {
+    ClientError::Lost { address: String::new(), source: "the producer has ended".into() }
+}

@@ -1,0 +1,484 @@
+//! A client of a whole cluster. From any address it learns the nodes and the leaders of partitions.
+//! It keeps a connection to each node that it needs, and follows leaders as they change.
+
+mod fetch;
+mod groups;
+mod key;
+mod lane;
+mod member;
+mod partitions;
+mod producer;
+mod routes;
+mod stamp;
+mod window;
+mod worker;
+
+#[cfg(test)]
+mod tests;
+
+pub use fetch::ClusterChunks;
+pub use groups::GroupList;
+pub use key::partition_of_key;
+pub use member::{GroupEvent, GroupMember};
+pub use producer::{ClusterProducer, Delivered, Place, ProducerOptions, Receipt};
+pub use worker::{Job, JobResult, Worker};
+
+use super::{Admin, Client, ClientError, ClientOptions, LeaderHint, Target, TurnedAway};
+use crate::wire::pb::duramen::v1::DescribeResponse;
+use duramen_guards::{Breaker, BreakerOptions, BreakerState, RetryPolicy};
+use duramen_model::{Clock, Offset, SystemClock};
+use parking_lot::{Mutex, MutexGuard};
+use routes::Routes;
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// Nodes remembered. At this limit, all are forgotten but the one that is needed next.
+const CONNECTIONS_MAX: usize = 1024;
+/// How long a node may take to send the cluster's metadata.
+const METADATA_MAX: Duration = Duration::from_secs(2);
+
+/// Options for a client of a cluster.
+#[derive(Debug, Clone)]
+pub struct ClusterOptions {
+    /// How to connect to each node.
+    pub client: ClientOptions,
+    /// When to stop trying a node that cannot be reached, and for how long. The pause is shorter
+    /// than a breaker's default: a node that comes back may be the only one that can answer.
+    pub breaker: BreakerOptions,
+    /// The pauses between retries. Deadlines limit their number; `retries_max` is ignored.
+    pub pauses: RetryPolicy,
+    /// Called when a node's circuit breaker changes its state. Default: no callback.
+    pub told: Option<WayTold>,
+}
+
+/// A callback for a node's circuit breaker: it gets the node's address, the old state and the new one.
+#[derive(Clone)]
+pub struct WayTold(Arc<OnBreakerChange>);
+
+type OnBreakerChange = dyn Fn(&str, BreakerState, BreakerState) + Send + Sync;
+
+impl WayTold {
+    /// Wraps a function.
+    pub fn by(listener: impl Fn(&str, BreakerState, BreakerState) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(listener))
+    }
+}
+
+impl fmt::Debug for WayTold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("WayTold")
+    }
+}
+
+impl Default for ClusterOptions {
+    fn default() -> Self {
+        let millis = Duration::from_millis;
+        Self {
+            client: ClientOptions { connect_timeout: millis(1000), ..ClientOptions::default() },
+            breaker: BreakerOptions { open_for: millis(500), ..BreakerOptions::default() },
+            pauses: RetryPolicy {
+                initial: millis(25),
+                // Pauses grow slowly, so that a new leader is found soon even after a long election.
+                factor: 1.5,
+                pause_max: millis(250),
+                ..RetryPolicy::default()
+            },
+            told: None,
+        }
+    }
+}
+
+/// A client of a cluster. Clones share its connections and what it learned.
+#[derive(Debug, Clone)]
+pub struct ClusterClient(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    seeds: Vec<String>,
+    options: ClusterOptions,
+    clock: Arc<dyn Clock>,
+    traceparent: Option<String>,
+    routes: Mutex<Routes>,
+    nodes: Mutex<HashMap<String, Node>>,
+    /// Counts up, to take turns among replicas.
+    turn: AtomicUsize,
+    /// The same among the nodes that are asked for metadata.
+    refreshes: AtomicUsize,
+}
+
+#[derive(Debug)]
+struct Node {
+    breaker: Breaker,
+    client: Option<Client>,
+    /// The permanent TLS failure in which the last contact with the node ended, if it did.
+    turned_away: Option<TurnedAway>,
+}
+
+/// A node to send appends to.
+#[derive(Debug)]
+struct Way {
+    client: Client,
+    /// Asks the node to refuse requests if it does not lead, so that this client learns the leader.
+    no_forward: bool,
+}
+
+impl ClusterClient {
+    /// Connects to the first of `addresses` (each `host:port`) that answers, and asks it
+    /// for the other nodes. `traceparent` is sent with each request (W3C Trace Context).
+    ///
+    /// # Errors
+    /// The last error, if no node answers or none accepts this client.
+    pub async fn connect(
+        addresses: &[String],
+        options: ClusterOptions,
+        traceparent: Option<String>,
+    ) -> Result<Self, ClientError> {
+        let cluster = Self(Arc::new(Shared {
+            seeds: addresses.to_vec(),
+            options,
+            clock: Arc::new(SystemClock::new()),
+            traceparent,
+            routes: Mutex::default(),
+            nodes: Mutex::default(),
+            turn: AtomicUsize::new(0),
+            refreshes: AtomicUsize::new(0),
+        }));
+        cluster.any().await?;
+        cluster.refresh().await;
+        match cluster.turned_away(false) {
+            Some(error) => Err(error),
+            None => Ok(cluster),
+        }
+    }
+
+    /// A producer for a topic.
+    pub fn producer(&self, topic: &str, options: ProducerOptions) -> ClusterProducer {
+        ClusterProducer::new(self.clone(), topic, options)
+    }
+
+    /// Reads whole batches, from the followers in turn if there are any.
+    ///
+    /// # Errors
+    /// The read was refused permanently, or no node answered within `patience`.
+    pub async fn fetch(
+        &self,
+        target: &Target,
+        options: super::FetchOptions,
+        patience: Duration,
+    ) -> Result<ClusterChunks, ClientError> {
+        ClusterChunks::open(self.clone(), target, options, patience).await
+    }
+
+    /// Resolves a position to an offset, counting all records acknowledged before
+    /// this call. If no leader can be asked, it counts the records of one replica.
+    ///
+    /// # Errors
+    /// As [`ClusterClient::fetch`].
+    pub async fn offset_of(
+        &self,
+        target: &Target,
+        position: super::Position,
+        patience: Duration,
+    ) -> Result<Offset, ClientError> {
+        ClusterChunks::offset_of(self.clone(), target, position, patience).await
+    }
+
+    /// Whether no node has answered yet, not even with a refusal: the addresses may not be those of nodes.
+    #[doc(hidden)]
+    pub fn knows_no_node(&self) -> bool {
+        let is_connected = self.nodes().values().any(|node| node.client.is_some());
+        !is_connected && self.routes().addresses().is_empty()
+    }
+
+    /// A connection to any node, for calls that all nodes take.
+    ///
+    /// # Errors
+    /// The last error, if no node can be reached.
+    pub async fn any(&self) -> Result<Client, ClientError> {
+        self.any_from(0).await
+    }
+
+    /// As [`ClusterClient::any`]; `turn` selects among the nodes that are already connected.
+    async fn any_from(&self, turn: usize) -> Result<Client, ClientError> {
+        let mut addresses = self.addresses();
+        {
+            // Connected nodes come first, as they answer at once; a lost node may cost a timeout.
+            // Nodes that reject this client come last: they accept connections, but do not answer.
+            let nodes = self.nodes();
+            let is_connected =
+                |address: &String| nodes.get(address).is_some_and(|node| node.client.is_some());
+            addresses.sort_by_key(|address| {
+                let turns_away = nodes.get(address).is_some_and(|node| node.turned_away.is_some());
+                (turns_away, !is_connected(address))
+            });
+            let connected = addresses.iter().filter(|address| is_connected(address)).count();
+            addresses[..connected].rotate_left(turn % connected.max(1));
+        }
+        let mut failed = None;
+        for address in &addresses {
+            match self.node(address).await {
+                Ok(client) => return Ok(client),
+                Err(error) => failed = Some(error),
+            }
+        }
+        Err(failed.unwrap_or(ClientError::Address { address: String::new() }))
+    }
+
+    /// A client for administration, connected to any node.
+    ///
+    /// # Errors
+    /// As [`ClusterClient::any`].
+    pub async fn admin(&self) -> Result<Admin, ClientError> {
+        Ok(self.any().await?.admin())
+    }
+
+    /// The state of a topic's partitions. Each is described by its leader if that can be asked, else by any node.
+    ///
+    /// # Errors
+    /// The topic does not exist, or no node can be reached.
+    pub async fn describe(&self, topic: &str) -> Result<DescribeResponse, ClientError> {
+        self.refresh().await;
+        let leaders = self.routes().leaders(topic);
+        let mut merged: Option<DescribeResponse> = None;
+        let mut add = |described: DescribeResponse, leader: Option<&str>| {
+            let merged = merged.get_or_insert_with(|| DescribeResponse {
+                partitions: Vec::new(),
+                ..described.clone()
+            });
+            for partition in described.partitions {
+                let leads = leaders.get(partition.id as usize).map(String::as_str);
+                let known = merged.partitions.iter().position(|known| known.id == partition.id);
+                match known {
+                    None => merged.partitions.push(partition),
+                    Some(at) if leads == leader => merged.partitions[at] = partition,
+                    Some(_) => {}
+                }
+            }
+        };
+        let first = self.any().await?;
+        add(first.clone().describe(topic).await?, Some(first.address()));
+        let mut others: Vec<&String> = leaders
+            .iter()
+            .filter(|leader| !leader.is_empty() && leader.as_str() != first.address())
+            .collect();
+        others.sort();
+        others.dedup();
+        for address in others {
+            // If a leader cannot be asked, the first node's description of its partitions stays.
+            if let Ok(mut client) = self.node(address).await
+                && let Ok(described) = client.describe(topic).await
+            {
+                add(described, Some(address));
+            }
+        }
+        let mut described = merged.expect("the first answer is in it");
+        described.partitions.sort_by_key(|partition| partition.id);
+        Ok(described)
+    }
+
+    /// Asks a node for the cluster's metadata, another one each time: a node that is cut
+    /// off does not know the current leaders. If none answers, the known metadata stays.
+    async fn refresh(&self) {
+        let _ = self.try_refresh().await;
+    }
+
+    /// The same. Returns whether the node knew all topics.
+    async fn try_refresh(&self) -> Result<bool, ClientError> {
+        let turn = self.0.refreshes.fetch_add(1, Ordering::Relaxed);
+        let mut client = self.any_from(turn).await?;
+        let address = client.address().to_owned();
+        match tokio::time::timeout(METADATA_MAX, client.metadata(Vec::new())).await {
+            Ok(Ok(mut metadata)) => {
+                self.let_in(&address);
+                if let [alone] = &mut metadata.nodes[..] {
+                    // Behind a forwarded port, the node's own address may be unreachable from here.
+                    alone.rpc_addr = address;
+                }
+                let is_whole = !metadata.incomplete;
+                self.routes().learn(metadata);
+                Ok(is_whole)
+            }
+            Ok(Err(error @ ClientError::Refused(_))) => {
+                self.let_in(&address);
+                Err(error)
+            }
+            Ok(Err(error)) => {
+                self.met(&error);
+                self.lost(&address);
+                Err(error)
+            }
+            Err(_) => {
+                self.lost(&address);
+                Ok(false)
+            }
+        }
+    }
+
+    /// The known addresses of nodes, those given by the caller first.
+    fn addresses(&self) -> Vec<String> {
+        let mut learned = self.routes().addresses();
+        learned.retain(|address| !self.0.seeds.contains(address));
+        [self.0.seeds.clone(), learned].concat()
+    }
+
+    /// Remembers a permanent TLS failure, if the error is one.
+    fn met(&self, error: &ClientError) {
+        if let ClientError::Unavailable { address, .. } | ClientError::Lost { address, .. } = error
+            && let Some(turned_away) = error.turned_away()
+            && let Some(node) = self.nodes().get_mut(address)
+        {
+            node.turned_away = Some(turned_away);
+        }
+    }
+
+    /// Remembers that a node accepted this client.
+    fn let_in(&self, address: &str) {
+        if let Some(node) = self.nodes().get_mut(address) {
+            node.turned_away = None;
+        }
+    }
+
+    /// Remembers a permanent TLS failure, then returns the error of [`ClusterClient::turned_away`],
+    /// if any. A refusal returns `None`: its node accepted this client.
+    fn ends_with(&self, error: &ClientError, is_unknown: bool) -> Option<ClientError> {
+        if matches!(error, ClientError::Refused(_)) {
+            return None;
+        }
+        self.met(error);
+        self.turned_away(is_unknown)
+    }
+
+    /// The error to end with if this client has permanent TLS failures with all known
+    /// nodes, as retries would not help. `is_unknown`: a request was sent and not answered.
+    fn turned_away(&self, is_unknown: bool) -> Option<ClientError> {
+        let addresses = self.addresses();
+        let nodes = self.nodes();
+        let turned_away = |address: &String| nodes.get(address)?.turned_away.clone();
+        let reasons: Option<Vec<TurnedAway>> = addresses.iter().map(turned_away).collect();
+        let (address, source) = (addresses.first()?.clone(), Box::new(reasons?.swap_remove(0)));
+        Some(match is_unknown {
+            true => ClientError::Lost { address, source },
+            false => ClientError::Unavailable { address, source },
+        })
+    }
+
+    /// Where to send appends: to the leader if it is known, else
+    /// to any node, which may know the leader or forward them.
+    async fn way_to(&self, target: &Target) -> Result<Way, ClientError> {
+        let mut unreachable = None;
+        for is_fresh in [false, true] {
+            if is_fresh {
+                self.refresh().await;
+            }
+            let leader = self.routes().leader(target);
+            if let Some(leader) = leader.filter(|leader| unreachable.as_ref() != Some(leader)) {
+                match self.node(&leader).await {
+                    Ok(client) => return Ok(Way { client, no_forward: true }),
+                    Err(_) => unreachable = Some(leader),
+                }
+            }
+        }
+        let client = self.next_of(target).await?;
+        Ok(Way { client, no_forward: unreachable.is_none() })
+    }
+
+    /// Where to send appends without following leaders: to the first address, which refuses them if it does not lead.
+    async fn only_way(&self) -> Result<Way, ClientError> {
+        let address = self.0.seeds.first().cloned().unwrap_or_default();
+        Ok(Way { client: self.node(&address).await?, no_forward: true })
+    }
+
+    /// Connects to the replicas of a partition in turn, or to any node if none is known.
+    async fn next_of(&self, target: &Target) -> Result<Client, ClientError> {
+        let replicas = self.routes().replicas(target);
+        let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
+        for step in 0..replicas.len() {
+            if let Ok(client) = self.node(&replicas[(turn + step) % replicas.len()]).await {
+                return Ok(client);
+            }
+        }
+        self.any().await
+    }
+
+    /// The connection to a node, or a new one if the node's circuit breaker allows it.
+    async fn node(&self, address: &str) -> Result<Client, ClientError> {
+        let (breaker, client) = {
+            let mut nodes = self.nodes();
+            if nodes.len() >= CONNECTIONS_MAX {
+                nodes.retain(|known, _| known == address);
+            }
+            let node = nodes.entry(address.into()).or_insert_with(|| Node {
+                breaker: self.breaker(address),
+                client: None,
+                turned_away: None,
+            });
+            (node.breaker.clone(), node.client.clone())
+        };
+        if let Some(client) = client {
+            return Ok(client);
+        }
+        let permit = breaker.enter().map_err(|open| ClientError::Unavailable {
+            address: address.into(),
+            source: Box::new(open),
+        })?;
+        match Client::connect(address, self.0.options.client.clone()).await {
+            Ok(client) => {
+                permit.succeeded();
+                let client = match &self.0.traceparent {
+                    Some(traceparent) => client.traced(traceparent),
+                    None => client,
+                };
+                if let Some(node) = self.nodes().get_mut(address) {
+                    node.client = Some(client.clone());
+                }
+                Ok(client)
+            }
+            Err(error) => {
+                permit.failed();
+                self.met(&error);
+                Err(error)
+            }
+        }
+    }
+
+    fn breaker(&self, address: &str) -> Breaker {
+        let (options, clock) = (self.0.options.breaker, self.0.clock.clone());
+        let Some(WayTold(listener)) = self.0.options.told.clone() else {
+            return Breaker::new(options, clock);
+        };
+        let address = address.to_owned();
+        Breaker::on_change(options, clock, move |from, to| listener(&address, from, to))
+    }
+
+    /// Forgets a connection that broke, or on which the node does not answer.
+    fn lost(&self, address: &str) {
+        if let Some(node) = self.nodes().get_mut(address) {
+            node.client = None;
+        }
+    }
+
+    /// Forgets the leader of a partition.
+    fn leaderless(&self, target: &Target) {
+        self.routes().leaderless(target);
+    }
+
+    /// Remembers the leader of a partition. Returns whether that is news.
+    fn follow(&self, target: &Target, leader: &LeaderHint) -> bool {
+        self.routes().follow(target, leader)
+    }
+
+    fn routes(&self) -> MutexGuard<'_, Routes> {
+        self.0.routes.lock()
+    }
+
+    fn nodes(&self) -> MutexGuard<'_, HashMap<String, Node>> {
+        self.0.nodes.lock()
+    }
+
+    fn now(&self) -> Duration {
+        self.0.clock.monotonic()
+    }
+}

@@ -1,0 +1,72 @@
+//! Finds out how many partitions a topic has.
+
+use super::{ClientError, ClusterClient};
+use crate::Refusal;
+use duramen_guards::{Classify, ErrorClass};
+use std::time::Duration;
+use tonic::Code;
+
+impl ClusterClient {
+    /// How many partitions a topic has; `None` if no node knows.
+    pub async fn partitions(&self, topic: &str) -> Option<u32> {
+        if let Some(count) = self.routes().partitions(topic) {
+            return Some(count);
+        }
+        self.refresh().await;
+        self.routes().partitions(topic)
+    }
+
+    /// As [`ClusterClient::partitions`], but always asks a node: partitions can be added to a topic.
+    pub async fn partitions_now(&self, topic: &str) -> Option<u32> {
+        self.refresh().await;
+        self.routes().partitions(topic)
+    }
+
+    /// As [`ClusterClient::partitions`], but asks until a node knows. `None`: this client has no such topic, and a
+    /// request for its first partition gets the reason.
+    ///
+    /// # Errors
+    /// No node knew within `patience`.
+    #[doc(hidden)]
+    pub async fn partitions_within(
+        &self,
+        topic: &str,
+        patience: Duration,
+    ) -> Result<Option<u32>, ClientError> {
+        if let Some(count) = self.routes().partitions(topic) {
+            return Ok(Some(count));
+        }
+        let (since, mut failures) = (self.now(), 0_u32);
+        loop {
+            let refreshed = self.try_refresh().await;
+            let count = self.routes().partitions(topic);
+            let error = match refreshed {
+                Ok(false) if count.is_none() => not_known(topic),
+                Err(error) if count.is_none() && error.class() == ErrorClass::Retryable => error,
+                _ => return Ok(count),
+            };
+            let left = patience.saturating_sub(self.now().saturating_sub(since));
+            if left.is_zero() {
+                return Err(match error {
+                    // Only the question was lost: nothing was changed.
+                    ClientError::Lost { address, source } => {
+                        ClientError::Unavailable { address, source }
+                    }
+                    error => error,
+                });
+            }
+            tokio::time::sleep(self.0.options.pauses.pause(failures, 1.0).min(left)).await;
+            failures = failures.saturating_add(1);
+        }
+    }
+}
+
+fn not_known(topic: &str) -> ClientError {
+    ClientError::Refused(Refusal {
+        code: Code::Unavailable,
+        message: format!("no node knows yet how many partitions {topic} has: retry a little later"),
+        retry_after: None,
+        definite: true,
+        leader: None,
+    })
+}

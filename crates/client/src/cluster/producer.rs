@@ -1,0 +1,160 @@
+//! Appends to the partitions of a topic. Each batch is stored once and in order, even if leaders change.
+
+use super::lane::{self, Lane, Submitted};
+use super::stamp::sequences;
+use super::{ClusterClient, key};
+use crate::{Ack, ClientError, Refusal, Target};
+use bytes::Bytes;
+use duramen_guards::Limiter;
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tonic::Code;
+
+/// How many batches a server remembers of each producer.
+const OUTSTANDING_NUMBERED_MAX: usize = 5;
+
+/// Options for appends.
+#[derive(Debug, Clone)]
+pub struct ProducerOptions {
+    /// Numbers the batches, so that those without an answer can be sent again and are still
+    /// stored once. Without it, the caller must find out what happened to them. Default: true.
+    pub idempotent: bool,
+    /// Batches of one partition that may be unanswered; at most 5 if they are numbered.
+    pub outstanding_max: usize,
+    /// How long to try to store a batch. Default: 30 s.
+    pub deadline: Duration,
+    /// How long a numbered batch may be unanswered before another node is tried. Default: 5 s.
+    pub answer_max: Duration,
+    /// Sends to the leader. Otherwise, sends only to the first
+    /// address, which refuses what it does not lead. Default: true.
+    pub follow_leader: bool,
+    /// After a failed batch, those behind it fail too, so that the stored order has no gap. Default: false.
+    pub stop_at_failure: bool,
+    /// Limits the rate of batches. Default: no limit.
+    pub limiter: Option<Limiter>,
+}
+
+impl Default for ProducerOptions {
+    fn default() -> Self {
+        Self {
+            idempotent: true,
+            outstanding_max: OUTSTANDING_NUMBERED_MAX,
+            deadline: Duration::from_secs(30),
+            answer_max: Duration::from_secs(5),
+            follow_leader: true,
+            stop_at_failure: false,
+            limiter: None,
+        }
+    }
+}
+
+/// Which partition a batch goes to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place<'k> {
+    /// The partition with this number.
+    Partition(u32),
+    /// The partition of this key, as Kafka's Java client chooses it.
+    Key(&'k [u8]),
+    /// The partitions in turn.
+    Any,
+}
+
+/// Where a batch is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Delivered {
+    /// The partition.
+    pub partition: u32,
+    /// Its offset there, and how safe it is.
+    pub ack: Ack,
+}
+
+/// Resolves to the outcome of a batch. Dropping it does not cancel the batch.
+#[derive(Debug)]
+pub struct Receipt(oneshot::Receiver<Result<Delivered, ClientError>>);
+
+impl Future for Receipt {
+    type Output = Result<Delivered, ClientError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(cx).map(|outcome| outcome.unwrap_or_else(|_| Err(lane::ended())))
+    }
+}
+
+/// See the module. Submitted batches are still sent after it is dropped, as long as the runtime lives.
+#[derive(Debug)]
+pub struct ClusterProducer {
+    cluster: ClusterClient,
+    topic: String,
+    options: ProducerOptions,
+    lanes: HashMap<u32, mpsc::Sender<Submitted>>,
+    turn: u32,
+}
+
+impl ClusterProducer {
+    pub(super) fn new(cluster: ClusterClient, topic: &str, options: ProducerOptions) -> Self {
+        Self { cluster, topic: topic.into(), options, lanes: HashMap::new(), turn: 0 }
+    }
+
+    /// Submits one encoded batch, once there is room for it. Batches
+    /// of one partition are stored in the order of these calls.
+    ///
+    /// # Errors
+    /// The bytes are not one batch. All other errors come with the receipt.
+    pub async fn send(&mut self, place: Place<'_>, batch: Bytes) -> Result<Receipt, ClientError> {
+        let records = sequences(&batch).map_err(|error| {
+            ClientError::Refused(Refusal {
+                code: Code::InvalidArgument,
+                message: error.to_string(),
+                retry_after: None,
+                definite: true,
+                leader: None,
+            })
+        })?;
+        if let Some(limiter) = &self.options.limiter {
+            limiter.wait().await;
+        }
+        let (reply, receipt) = oneshot::channel();
+        let partition = match place {
+            Place::Partition(partition) => partition,
+            // A guess would put the key into another partition than its earlier records.
+            Place::Key(bytes) => {
+                match self.cluster.partitions_within(&self.topic, self.options.deadline).await {
+                    Ok(count) => key::partition_of_key(bytes, count.unwrap_or(1).max(1)),
+                    Err(error) => {
+                        // The receipt is held here.
+                        let _ = reply.send(Err(error));
+                        return Ok(Receipt(receipt));
+                    }
+                }
+            }
+            Place::Any => {
+                self.turn = self.turn.wrapping_add(1);
+                self.turn % self.partitions().await
+            }
+        };
+        // A lane ends only with its runtime, and the receipt reports that.
+        let _ended = self.lane(partition).send(Submitted { batch, records, reply }).await;
+        Ok(Receipt(receipt))
+    }
+
+    /// The number of partitions to choose from.
+    async fn partitions(&self) -> u32 {
+        self.cluster.partitions(&self.topic).await.unwrap_or(1).max(1)
+    }
+
+    fn lane(&mut self, partition: u32) -> &mpsc::Sender<Submitted> {
+        self.lanes.entry(partition).or_insert_with(|| {
+            let (sender, incoming) = mpsc::channel(1);
+            let mut options = self.options.clone();
+            if options.idempotent {
+                options.outstanding_max = options.outstanding_max.min(OUTSTANDING_NUMBERED_MAX);
+            }
+            let target = Target { topic: self.topic.clone(), partition };
+            tokio::spawn(Lane::new(self.cluster.clone(), target, options, incoming).run());
+            sender
+        })
+    }
+}

@@ -1,0 +1,235 @@
+//! What can go wrong between a client and its node.
+
+use crate::wire::convert::leader_keys;
+use crate::wire::pb::duramen::v1 as pb;
+use crate::wire::turned_away::TurnedAway;
+use duramen_guards::{Classify, ErrorClass};
+use duramen_model::Disposition;
+use std::error::Error;
+use std::fmt;
+use std::time::Duration;
+use tonic::{Code, Status};
+use tonic_types::StatusExt;
+
+/// What can go wrong between a client and its node.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// The address is invalid.
+    #[error("\"{address}\" is not an address; expected host:port")]
+    Address {
+        /// The given address.
+        address: String,
+    },
+    /// No connection could be made.
+    #[error("cannot reach a duramen node at {address}")]
+    Unavailable {
+        /// The address.
+        address: String,
+        /// The cause.
+        source: Box<dyn Error + Send + Sync>,
+    },
+    /// The connection broke. The outcome of unanswered requests is unknown.
+    #[error("the connection to {address} was lost")]
+    Lost {
+        /// The node's address.
+        address: String,
+        /// The cause.
+        source: Box<dyn Error + Send + Sync>,
+    },
+    /// The node refused the request.
+    #[error("{0}")]
+    Refused(Refusal),
+    /// The deadline passed without an acknowledgement.
+    #[error(
+        "no acknowledgement within {after:?}{}",
+        if *.definite { "" } else { "; whether it is stored is unknown" }
+    )]
+    Deadline {
+        /// The time allowed.
+        after: Duration,
+        /// True: nothing was stored. False: the outcome is unknown.
+        definite: bool,
+        /// The last error before the deadline, if known.
+        source: Option<Box<dyn Error + Send + Sync>>,
+    },
+    /// The node violated the protocol.
+    #[error("the node does not keep to the protocol: {what}")]
+    Protocol {
+        /// The violation.
+        what: String,
+    },
+}
+
+/// A node's refusal, with its reason.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    /// A canonical gRPC status code.
+    pub code: Code,
+    /// The reason, for people.
+    pub message: String,
+    /// How long to wait before the same request may succeed, if it may.
+    pub retry_after: Option<Duration>,
+    /// True: nothing of the request was or will be stored. False: the outcome is unknown.
+    pub definite: bool,
+    /// The leader, if the request must go to another node.
+    pub leader: Option<LeaderHint>,
+}
+
+/// The leader of a partition, as another node names it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LeaderHint {
+    /// The node's number.
+    pub node: u32,
+    /// Its address.
+    pub address: String,
+    /// The term in which it leads.
+    pub term: u64,
+}
+
+impl LeaderHint {
+    /// Reads the leader in a response; `None` if none is known.
+    pub(super) fn read(leader: Option<pb::Leader>) -> Option<Self> {
+        let pb::Leader { node, rpc_addr, term } = leader?;
+        (node != 0 && !rpc_addr.is_empty()).then_some(Self { node, address: rpc_addr, term })
+    }
+}
+
+impl Refusal {
+    /// Whether the node itself does not know if the request took effect.
+    #[doc(hidden)]
+    pub fn is_outcome_unknown(&self) -> bool {
+        !self.definite && matches!(self.code, Code::Unknown | Code::DeadlineExceeded)
+    }
+
+    /// Whether the node may have begun the request. Messages do not call that "refused".
+    #[doc(hidden)]
+    pub fn may_be_interrupted(&self) -> bool {
+        !self.definite && self.code == Code::Unavailable
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let outcome = match self {
+            _ if self.is_outcome_unknown() => "outcome unknown",
+            _ if self.may_be_interrupted() => "failed",
+            _ => "refused",
+        };
+        write!(f, "{outcome}: {} ({:?})", self.message, self.code)
+    }
+}
+
+impl ClientError {
+    /// Converts a call's status. The node sent it, or the transport made it up because the connection broke.
+    pub(crate) fn of(status: Status, address: &str) -> Self {
+        if let Some(source) = status.source() {
+            if let Some(turned_away) = TurnedAway::found_in(source) {
+                return Self::Lost { address: address.into(), source: Box::new(turned_away) };
+            }
+            // The errors around it say the same in more words.
+            let mut innermost = source;
+            while let Some(below) = innermost.source() {
+                innermost = below;
+            }
+            return Self::Lost { address: address.into(), source: innermost.to_string().into() };
+        }
+        let details = status.get_error_details();
+        let retry_after = details.retry_info().and_then(|info| info.retry_delay);
+        let word = |key| details.error_info().and_then(|info| info.metadata.get(key));
+        let said = word("definite");
+        let number = |key| word(key).and_then(|text: &String| text.parse().ok()).unwrap_or(0);
+        let leader = word(leader_keys::RPC_ADDR).map(|address| LeaderHint {
+            node: u32::try_from(number(leader_keys::NODE)).unwrap_or(0),
+            address: address.clone(),
+            term: number(leader_keys::TERM),
+        });
+        // Unless the node says so itself, only refusals that precede any append are definite.
+        let definite = said.map_or(
+            matches!(
+                status.code(),
+                Code::InvalidArgument | Code::NotFound | Code::OutOfRange | Code::Unimplemented
+            ),
+            |said| said == "true",
+        );
+        let message = status.message().to_owned();
+        Self::Refused(Refusal { code: status.code(), message, retry_after, definite, leader })
+    }
+
+    /// The permanent TLS failure that caused this error; `None` if it has another cause.
+    pub fn turned_away(&self) -> Option<TurnedAway> {
+        match self {
+            Self::Unavailable { source, .. } | Self::Lost { source, .. } => {
+                TurnedAway::found_in(source.as_ref())
+            }
+            _ => None,
+        }
+    }
+
+    /// The status code, if the node refused the request.
+    pub fn code(&self) -> Option<Code> {
+        match self {
+            Self::Refused(refusal) => Some(refusal.code),
+            _ => None,
+        }
+    }
+
+    /// Whether it is certain that nothing of the request was or will be stored.
+    pub fn is_definite(&self) -> bool {
+        match self {
+            Self::Address { .. } | Self::Unavailable { .. } => true,
+            Self::Lost { .. } | Self::Protocol { .. } => false,
+            Self::Refused(refusal) => refusal.definite,
+            Self::Deadline { definite, .. } => *definite,
+        }
+    }
+
+    /// Whether the requested offset does not exist.
+    pub fn is_out_of_range(&self) -> bool {
+        matches!(self, Self::Refused(Refusal { code: Code::OutOfRange, .. }))
+    }
+
+    /// Who must act: always the caller.
+    pub fn disposition(&self) -> Disposition {
+        match self {
+            Self::Address { .. }
+            | Self::Unavailable { .. }
+            | Self::Lost { .. }
+            | Self::Refused(_)
+            | Self::Deadline { .. }
+            | Self::Protocol { .. } => Disposition::TellCaller,
+        }
+    }
+}
+
+/// For calls that change nothing, and for appends that are stored once, however often they are sent.
+impl Classify for ClientError {
+    fn class(&self) -> ErrorClass {
+        match self {
+            _ if self.turned_away().is_some() => ErrorClass::Permanent,
+            Self::Unavailable { .. } | Self::Lost { .. } => ErrorClass::Retryable,
+            Self::Refused(refusal) => refusal.class(),
+            Self::Address { .. } | Self::Deadline { .. } | Self::Protocol { .. } => {
+                ErrorClass::Permanent
+            }
+        }
+    }
+
+    fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::Refused(refusal) => refusal.retry_after,
+            _ => None,
+        }
+    }
+}
+
+impl Classify for Refusal {
+    fn class(&self) -> ErrorClass {
+        let may_pass =
+            self.retry_after.is_some() || self.leader.is_some() || self.code == Code::Unavailable;
+        if may_pass { ErrorClass::Retryable } else { ErrorClass::Permanent }
+    }
+
+    fn retry_after(&self) -> Option<Duration> {
+        self.retry_after
+    }
+}

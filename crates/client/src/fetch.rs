@@ -1,0 +1,197 @@
+//! A stream of reads: stored batches, checked to be contiguous.
+
+use super::{Client, ClientError, Target};
+use crate::wire::convert::MESSAGE_BYTES_MAX_KEY;
+use crate::wire::pb::duramen::v1 as pb;
+use bytes::Bytes;
+use duramen_model::{Offset, Timestamp};
+use pb::fetch_request::Position as WirePosition;
+use tonic::{Request, Streaming};
+
+/// Where a read begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Position {
+    /// The oldest record.
+    Start,
+    /// Behind the newest record.
+    End,
+    /// This offset.
+    Offset(Offset),
+    /// This many records before the end, or the start if there are fewer.
+    BeforeEnd(u64),
+    /// The first record at or after this time.
+    Time(Timestamp),
+}
+
+/// What to read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FetchOptions {
+    /// Where to begin; the first batch may contain earlier records.
+    pub position: Position,
+    /// Largest chunk (unit: bytes); 0: the node's default.
+    pub chunk_bytes_max: u32,
+    /// End after this many records, or a few more, as batches are returned whole; `None`: no limit.
+    pub records_max: Option<u64>,
+    /// At the log's end, wait for more records.
+    pub follow: bool,
+    /// Which records the read is guaranteed to see.
+    pub consistency: Consistency,
+}
+
+/// Which records a read is guaranteed to see.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Consistency {
+    /// Those that the answering replica knows to be committed; a follower may lag a moment behind.
+    #[default]
+    Committed,
+    /// All that were acknowledged before the request.
+    Linearizable,
+}
+
+/// Whole record batches as stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Chunk {
+    /// The offset of the first record in it.
+    pub base: Offset,
+    /// Where the next chunk begins.
+    pub next: Offset,
+    /// One past the newest committed record.
+    pub high_watermark: Offset,
+    /// The batches, one after another. The caller must verify their checksums.
+    pub batches: Bytes,
+}
+
+/// Chunks in the order of the log.
+#[derive(Debug)]
+pub struct Chunks {
+    address: String,
+    responses: Streaming<pb::FetchResponse>,
+    next: Option<Offset>,
+    topic_id: u32,
+}
+
+/// A resolved position: the offset and the topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Located {
+    pub offset: Offset,
+    /// The topic's number; 0 if the node is too old to send it.
+    pub topic_id: u32,
+}
+
+impl From<Position> for WirePosition {
+    fn from(position: Position) -> Self {
+        match position {
+            Position::Start => Self::Start(true),
+            Position::End => Self::End(true),
+            Position::Offset(offset) => Self::Offset(offset.0),
+            Position::BeforeEnd(count) => Self::BeforeEnd(count),
+            Position::Time(at) => Self::TimestampMs(at.0),
+        }
+    }
+}
+
+impl From<Consistency> for pb::Consistency {
+    fn from(consistency: Consistency) -> Self {
+        match consistency {
+            Consistency::Committed => Self::Committed,
+            Consistency::Linearizable => Self::Linearizable,
+        }
+    }
+}
+
+/// A request that states the largest message that this client accepts.
+fn request(client: &Client, message: pb::FetchRequest) -> Request<pb::FetchRequest> {
+    let mut request = client.request(message);
+    let bytes_max = client.message_bytes_max as u64;
+    request.metadata_mut().insert(MESSAGE_BYTES_MAX_KEY, bytes_max.into());
+    request
+}
+
+/// `topic_id`: the topic of the earlier read that this one continues,
+/// so that a new topic of the same name is not read; else 0.
+pub(super) async fn open(
+    client: &mut Client,
+    target: &Target,
+    options: FetchOptions,
+    topic_id: u32,
+) -> Result<Chunks, ClientError> {
+    let message = pb::FetchRequest {
+        topic: target.topic.clone(),
+        partition: target.partition,
+        consistency: pb::Consistency::from(options.consistency).into(),
+        position: Some(options.position.into()),
+        max_bytes: options.chunk_bytes_max,
+        max_records: options.records_max.unwrap_or(0),
+        follow: options.follow,
+        format: pb::FetchFormat::Batches.into(),
+        topic_id,
+    };
+    let address = client.address.clone();
+    let opened = client.grpc.fetch(request(client, message)).await;
+    let responses = opened.map_err(|status| ClientError::of(status, &address))?.into_inner();
+    Ok(Chunks { address, responses, next: None, topic_id })
+}
+
+/// Resolves a position to its current offset. Never waits for records.
+pub(super) async fn locate(
+    client: &mut Client,
+    target: &Target,
+    position: Position,
+    consistency: Consistency,
+) -> Result<Located, ClientError> {
+    let message = pb::FetchRequest {
+        topic: target.topic.clone(),
+        partition: target.partition,
+        consistency: pb::Consistency::from(consistency).into(),
+        position: Some(position.into()),
+        max_bytes: 1,
+        max_records: 1,
+        format: pb::FetchFormat::Records.into(),
+        ..Default::default()
+    };
+    let answered = client.grpc.fetch_once(request(client, message)).await;
+    let response = answered.map_err(|status| ClientError::of(status, &client.address))?;
+    let response = response.into_inner();
+    Ok(Located { offset: Offset(response.base_offset), topic_id: response.topic_id })
+}
+
+impl Chunks {
+    /// The number of the topic; 0 until a node has sent it.
+    pub(super) fn topic_id(&self) -> u32 {
+        self.topic_id
+    }
+
+    /// The next chunk; `None` at the end of a read that does not follow.
+    ///
+    /// # Errors
+    /// The read was refused or interrupted, or the chunks are not contiguous.
+    pub async fn next(&mut self) -> Result<Option<Chunk>, ClientError> {
+        loop {
+            let received = self.responses.message().await;
+            let response = received.map_err(|status| ClientError::of(status, &self.address))?;
+            let Some(response) = response else { return Ok(None) };
+            if response.topic_id != 0 {
+                self.topic_id = response.topic_id;
+            }
+            if response.batches.is_empty() {
+                continue;
+            }
+            let chunk = Chunk {
+                base: Offset(response.base_offset),
+                next: Offset(response.next_offset),
+                high_watermark: Offset(response.high_watermark),
+                batches: response.batches,
+            };
+            let joins = self.next.is_none_or(|next| next == chunk.base);
+            if !joins || chunk.next <= chunk.base {
+                let what = format!(
+                    "records {}..{} came where {:?} was due",
+                    chunk.base, chunk.next, self.next
+                );
+                return Err(ClientError::Protocol { what });
+            }
+            self.next = Some(chunk.next);
+            return Ok(Some(chunk));
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! The client library for `duramen.v1`, used by the command line, the benchmark and other programs.
+//!
+//! It sends and returns whole encoded record batches (Kafka's layout, magic 2).
+//! Callers encode and decode them, so that bytes are copied as rarely as possible.
+
+#![warn(missing_docs)]
+
+mod admin;
+mod bearer;
+mod cluster;
+mod error;
+mod fetch;
+mod groups;
+mod observe;
+mod produce;
+mod queue;
+pub mod wire;
+
+#[cfg(test)]
+mod tests;
+
+pub use admin::Admin;
+pub use bearer::Bearer;
+pub use cluster::{
+    ClusterChunks, ClusterClient, ClusterOptions, ClusterProducer, Delivered, GroupEvent,
+    GroupList, GroupMember, Job, JobResult, Place, ProducerOptions, Receipt, WayTold, Worker,
+    partition_of_key,
+};
+pub use duramen_guards as guards;
+pub use duramen_model::{self as model, batch};
+pub use error::{ClientError, LeaderHint, Refusal};
+pub use fetch::{Chunk, Chunks, Consistency, FetchOptions, Position};
+pub use groups::Groups;
+pub use observe::{Observer, Tapped};
+pub use produce::{Ack, Acks, Answer, ProducerSink};
+pub use queue::{DequeueStream, Queue};
+
+use bearer::Bearing;
+use bytes::Bytes;
+use duramen_guards::tls::ClientTls;
+use duramen_model::Offset;
+use std::time::Duration;
+use tonic::Request;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Endpoint;
+use wire::dial;
+use wire::pb::duramen::v1::log_client::LogClient;
+use wire::pb::duramen::v1::{
+    DescribeRequest, DescribeResponse, MetadataRequest, MetadataResponse, ProduceRequest,
+};
+pub use wire::turned_away::TurnedAway;
+
+/// HTTP/2 flow-control window of a stream (unit: bytes).
+const STREAM_WINDOW: u32 = 4 << 20;
+/// HTTP/2 flow-control window of a connection (unit: bytes).
+const CONNECTION_WINDOW: u32 = 16 << 20;
+/// Largest HTTP/2 frame read (unit: bytes).
+const FRAME_BYTES_MAX: u32 = 256 << 10;
+/// A connection with calls under way ends if the node is silent for so long, pings included. Over a slow link, an
+/// answer may wait behind megabytes of records.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+/// How a client connects.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ClientOptions {
+    /// How long connecting may take.
+    pub connect_timeout: Duration,
+    /// Largest message read or sent (unit: bytes); at least as large as what the server sends.
+    pub message_bytes_max: usize,
+    /// TLS for the connections; `None`: plain text.
+    pub tls: Option<ClientTls>,
+    /// The token sent with each call.
+    pub token: Bearer,
+}
+
+impl Default for ClientOptions {
+    fn default() -> Self {
+        Self {
+            connect_timeout: Duration::from_secs(5),
+            message_bytes_max: 64 << 20,
+            tls: None,
+            token: Bearer::default(),
+        }
+    }
+}
+
+/// The partition that a request is for.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Target {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's number.
+    pub partition: u32,
+}
+
+impl Target {
+    /// Partition 0 of a topic.
+    pub fn topic(name: impl Into<String>) -> Self {
+        Self { topic: name.into(), partition: 0 }
+    }
+}
+
+/// A connection to a node. Clones share it.
+#[derive(Debug, Clone)]
+pub struct Client {
+    address: String,
+    channel: Bearing,
+    message_bytes_max: usize,
+    grpc: LogClient<Bearing>,
+    /// The trace context sent with each request.
+    traceparent: Option<AsciiMetadataValue>,
+}
+
+/// Sets flow-control windows that have room for large messages to this client.
+#[doc(hidden)]
+pub fn roomy(endpoint: Endpoint) -> Endpoint {
+    endpoint
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_frame_size(FRAME_BYTES_MAX)
+        .tcp_nodelay(true)
+}
+
+impl Client {
+    /// Connects to `address`, `host:port`.
+    ///
+    /// # Errors
+    /// [`ClientError::Address`], or [`ClientError::Unavailable`] if the connection fails.
+    pub async fn connect(address: &str, options: ClientOptions) -> Result<Self, ClientError> {
+        Self::connect_watched(address, options, SILENCE_MAX).await
+    }
+
+    async fn connect_watched(
+        address: &str,
+        options: ClientOptions,
+        silence_max: Duration,
+    ) -> Result<Self, ClientError> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .map_err(|_| ClientError::Address { address: address.into() })?
+            .connect_timeout(options.connect_timeout)
+            .http2_keep_alive_interval(silence_max / 4)
+            .keep_alive_timeout(silence_max * 3 / 4);
+        let channel = dial::connect(roomy(endpoint), address, options.tls.as_ref()).await;
+        let channel = channel
+            .map_err(|source| ClientError::Unavailable { address: address.into(), source })?;
+        let channel = InterceptedService::new(channel, options.token);
+        let grpc = LogClient::new(channel.clone())
+            .max_decoding_message_size(options.message_bytes_max)
+            .max_encoding_message_size(options.message_bytes_max);
+        let message_bytes_max = options.message_bytes_max;
+        Ok(Self { address: address.into(), channel, message_bytes_max, grpc, traceparent: None })
+    }
+
+    /// Makes further requests part of a trace (W3C Trace Context,
+    /// `traceparent`). Text that is not a valid header value is ignored.
+    #[must_use]
+    pub fn traced(mut self, traceparent: &str) -> Self {
+        self.traceparent = traceparent.parse().ok();
+        self
+    }
+
+    /// Makes a request with the trace context.
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(traceparent) = &self.traceparent {
+            request.metadata_mut().insert("traceparent", traceparent.clone());
+        }
+        request
+    }
+
+    /// The node's address.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Opens a stream of appends with at most `outstanding_max` unanswered requests.
+    /// Both halves must be driven: if the answers are not read, the sink waits for ever.
+    ///
+    /// # Errors
+    /// The stream could not be opened.
+    pub async fn produce_stream(
+        &mut self,
+        target: Target,
+        outstanding_max: usize,
+    ) -> Result<(ProducerSink, Acks), ClientError> {
+        produce::open(self, target, outstanding_max).await
+    }
+
+    /// Appends whole encoded batches in one call.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`]: nothing was stored, or it is unknown how much
+    /// (see [`Refusal::definite`]). [`ClientError::Lost`]: the outcome is unknown.
+    pub async fn produce_once(
+        &mut self,
+        target: &Target,
+        batches: Bytes,
+    ) -> Result<Ack, ClientError> {
+        let request = ProduceRequest {
+            topic: target.topic.clone(),
+            partition: target.partition,
+            correlation_id: 1,
+            records: Vec::new(),
+            batch: batches,
+            no_forward: false,
+            on_behalf_of: String::new(),
+        };
+        let request = self.request(request);
+        let answered = self.grpc.produce_once(request).await;
+        let response = answered.map_err(|status| ClientError::of(status, &self.address))?;
+        match Answer::read(response.into_inner())? {
+            Answer::Ack(ack) => Ok(ack),
+            Answer::Refused { refusal, .. } => Err(ClientError::Refused(refusal)),
+        }
+    }
+
+    /// Reads whole batches.
+    ///
+    /// # Errors
+    /// The read was refused, for example because the offset does not exist, or the node cannot be reached.
+    pub async fn fetch(
+        &mut self,
+        target: &Target,
+        options: FetchOptions,
+    ) -> Result<Chunks, ClientError> {
+        fetch::open(self, target, options, 0).await
+    }
+
+    /// Resolves a position to its current offset. The end, a time and "so many before the
+    /// end" may mean another offset later: resolve them first if the read must be resumable.
+    ///
+    /// # Errors
+    /// As [`Client::fetch`].
+    pub async fn offset_of(
+        &mut self,
+        target: &Target,
+        position: Position,
+        consistency: Consistency,
+    ) -> Result<Offset, ClientError> {
+        Ok(fetch::locate(self, target, position, consistency).await?.offset)
+    }
+
+    /// Asks for topics and their leaders; an empty list means all topics.
+    ///
+    /// # Errors
+    /// The node cannot answer now, or cannot be reached.
+    pub async fn metadata(&mut self, topics: Vec<String>) -> Result<MetadataResponse, ClientError> {
+        let request = self.request(MetadataRequest { topics });
+        let answered = self.grpc.metadata(request).await;
+        let response = answered.map_err(|status| ClientError::of(status, &self.address))?;
+        Ok(response.into_inner())
+    }
+
+    /// Asks for the state of a topic's partitions.
+    ///
+    /// # Errors
+    /// The topic does not exist, or the node cannot be reached.
+    pub async fn describe(&mut self, topic: &str) -> Result<DescribeResponse, ClientError> {
+        let request = self.request(DescribeRequest { topic: topic.into() });
+        let answered = self.grpc.describe(request).await;
+        let response = answered.map_err(|status| ClientError::of(status, &self.address))?;
+        Ok(response.into_inner())
+    }
+}

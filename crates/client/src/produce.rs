@@ -1,0 +1,180 @@
+//! A stream of appends: requests are sent without waiting for answers, up to a limit.
+
+use super::{Client, ClientError, LeaderHint, Refusal, Target};
+use crate::wire::convert::durability_from_wire;
+use crate::wire::pb::duramen::v1 as pb;
+use bytes::Bytes;
+use duramen_model::{Durability, Offset, Timestamp};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Streaming};
+
+/// The acknowledgement of an append.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ack {
+    /// The request's correlation id.
+    pub correlation_id: u64,
+    /// The offset of its first record.
+    pub base_offset: Offset,
+    /// How many records it held.
+    pub record_count: u32,
+    /// The largest timestamp among them, as stored.
+    pub timestamp: Timestamp,
+    /// How safe the records were when the node answered.
+    pub durability: Durability,
+}
+
+/// The node's answer to one request of a stream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// The records are stored.
+    Ack(Ack),
+    /// The records are not stored, or that is unknown. The stream continues.
+    Refused {
+        /// The request's correlation id.
+        correlation_id: u64,
+        /// The reason, and whether the outcome is certain.
+        refusal: Refusal,
+    },
+}
+
+impl Answer {
+    pub(super) fn read(response: pb::ProduceResponse) -> Result<Self, ClientError> {
+        let correlation_id = response.correlation_id;
+        if let Some(error) = response.error {
+            let retry_after = u64::from(error.retry_after_ms);
+            let refusal = Refusal {
+                code: Code::from(error.code),
+                message: error.message,
+                retry_after: (retry_after > 0).then(|| Duration::from_millis(retry_after)),
+                definite: error.definite,
+                leader: LeaderHint::read(error.leader),
+            };
+            return Ok(Self::Refused { correlation_id, refusal });
+        }
+        let durability = durability_from_wire(response.durability).ok_or_else(|| {
+            let what = format!("an acknowledgement of durability {}", response.durability);
+            ClientError::Protocol { what }
+        })?;
+        Ok(Self::Ack(Ack {
+            correlation_id,
+            base_offset: Offset(response.base_offset),
+            record_count: response.record_count,
+            timestamp: Timestamp(response.timestamp_ms),
+            durability,
+        }))
+    }
+}
+
+/// The half of a stream that sends appends.
+#[derive(Debug)]
+pub struct ProducerSink {
+    target: Target,
+    address: String,
+    requests: mpsc::Sender<pb::ProduceRequest>,
+    room: Arc<Semaphore>,
+    next_id: u64,
+    no_forward: bool,
+}
+
+/// The half of a stream that receives answers, in the order of the requests.
+#[derive(Debug)]
+pub struct Acks {
+    address: String,
+    responses: Streaming<pb::ProduceResponse>,
+    room: Arc<Semaphore>,
+    next_id: u64,
+}
+
+pub(super) async fn open(
+    client: &mut Client,
+    target: Target,
+    outstanding_max: usize,
+) -> Result<(ProducerSink, Acks), ClientError> {
+    assert!(outstanding_max > 0, "a stream without room carries nothing");
+    // As large as the limit, so that a sink with room never waits for the network.
+    let (requests, outgoing) = mpsc::channel(outstanding_max);
+    let address = client.address.clone();
+    let outgoing = client.request(ReceiverStream::new(outgoing));
+    let opened = client.grpc.produce(outgoing).await;
+    let responses = opened.map_err(|status| ClientError::of(status, &address))?.into_inner();
+    let room = Arc::new(Semaphore::new(outstanding_max));
+    let sink = ProducerSink {
+        target,
+        address: address.clone(),
+        requests,
+        room: room.clone(),
+        next_id: 0,
+        no_forward: false,
+    };
+    Ok((sink, Acks { address, responses, room, next_id: 0 }))
+}
+
+impl ProducerSink {
+    /// If true, a node that does not lead refuses requests instead of forwarding them.
+    #[must_use]
+    pub fn no_forward(self, no_forward: bool) -> Self {
+        Self { no_forward, ..self }
+    }
+
+    /// Sends whole encoded batches as one request, once there is room for it. Returns its
+    /// correlation id: 0, 1, 2 … If the future is dropped before it ends, nothing is sent.
+    ///
+    /// # Errors
+    /// [`ClientError::Lost`]: the stream has ended; [`Acks::next`] reports the reason.
+    pub async fn send(&mut self, batches: Bytes) -> Result<u64, ClientError> {
+        let permit = self.room.acquire().await.map_err(|_| self.over())?;
+        let request = pb::ProduceRequest {
+            topic: self.target.topic.clone(),
+            partition: self.target.partition,
+            correlation_id: self.next_id,
+            records: Vec::new(),
+            batch: batches,
+            no_forward: self.no_forward,
+            on_behalf_of: String::new(),
+        };
+        self.requests.send(request).await.map_err(|_| self.over())?;
+        // Released when the answer arrives.
+        permit.forget();
+        self.next_id += 1;
+        Ok(self.next_id - 1)
+    }
+
+    fn over(&self) -> ClientError {
+        let source = "the stream of appends has ended".into();
+        ClientError::Lost { address: self.address.clone(), source }
+    }
+}
+
+impl Acks {
+    /// The next answer; `None` when the sink is dropped and every request is answered.
+    ///
+    /// # Errors
+    /// The stream has ended. The outcome of unanswered requests is unknown.
+    pub async fn next(&mut self) -> Result<Option<Answer>, ClientError> {
+        let answer = self.read().await;
+        match &answer {
+            Ok(Some(_)) => self.room.add_permits(1),
+            // Otherwise, a sink that waits for room would wait for ever.
+            Ok(None) | Err(_) => self.room.close(),
+        }
+        answer
+    }
+
+    async fn read(&mut self) -> Result<Option<Answer>, ClientError> {
+        let received = self.responses.message().await;
+        let response = received.map_err(|status| ClientError::of(status, &self.address))?;
+        let Some(response) = response else { return Ok(None) };
+        if response.correlation_id != self.next_id {
+            let what = format!(
+                "request {} was answered in place of {}",
+                response.correlation_id, self.next_id
+            );
+            return Err(ClientError::Protocol { what });
+        }
+        self.next_id += 1;
+        Answer::read(response).map(Some)
+    }
+}

@@ -1,0 +1,205 @@
+//! The client of `duramen.v1.Peer`: a node's connection to another node.
+
+use super::convert::FRAME_BYTES_MAX;
+use super::proof::PeerProof;
+use crate::wire::dial;
+use crate::wire::pb::duramen::v1 as pb;
+use crate::{ClientError, Refusal};
+use duramen_guards::tls::ClientTls;
+use pb::peer_client::PeerClient as Grpc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Request, Status, Streaming};
+
+/// HTTP/2 flow-control window of a stream (unit: bytes).
+const STREAM_WINDOW: u32 = 4 << 20;
+/// HTTP/2 flow-control window of a connection (unit: bytes).
+const CONNECTION_WINDOW: u32 = 16 << 20;
+/// Largest HTTP/2 frame read (unit: bytes).
+const HTTP_FRAME_BYTES_MAX: u32 = 256 << 10;
+
+/// How often the transport pings the other node, and how long the answer may take. A
+/// link that breaks silently is noticed within the sum of both, even without traffic.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(400);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(600);
+
+/// A connection to another node.
+#[derive(Debug, Clone)]
+pub struct PeerClient {
+    address: String,
+    timeout: Duration,
+    grpc: Grpc<Channel>,
+    proof: PeerProof,
+}
+
+/// The notices that a node sends back while it receives frames.
+#[derive(Debug)]
+pub struct Notices {
+    address: String,
+    notices: Streaming<pb::PeerNotice>,
+}
+
+/// Why a node refused [`PeerClient::join`] or [`PeerClient::change`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Denial {
+    /// The subject exists already.
+    Exists,
+    /// The subject does not exist.
+    NotFound,
+    /// The request is invalid.
+    Invalid,
+    /// The state of the cluster does not allow it.
+    NotNow,
+    /// It belongs to another cluster, another directory or another protocol.
+    Foreign,
+    /// No node can answer now; nothing was changed.
+    Unavailable,
+    /// It is not known whether anything was changed.
+    Unknown,
+}
+
+impl Denial {
+    /// The reason of a refusal, by its status code.
+    pub fn of(refusal: &Refusal) -> Self {
+        match refusal.code {
+            Code::AlreadyExists => Self::Exists,
+            Code::NotFound => Self::NotFound,
+            Code::InvalidArgument => Self::Invalid,
+            Code::FailedPrecondition => Self::NotNow,
+            Code::PermissionDenied => Self::Foreign,
+            Code::Unavailable | Code::Unimplemented => Self::Unavailable,
+            _ => Self::Unknown,
+        }
+    }
+}
+
+impl PeerClient {
+    /// Connects to `address` (`host:port`). With `tls`, the connection is encrypted and the other node
+    /// must be the expected one. `timeout` limits connecting, and each call until it is answered.
+    ///
+    /// # Errors
+    /// [`ClientError::Address`], or [`ClientError::Unavailable`] when nothing answers there in time.
+    pub async fn connect(
+        address: &str,
+        timeout: Duration,
+        tls: Option<&ClientTls>,
+    ) -> Result<Self, ClientError> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .map_err(|_| ClientError::Address { address: address.into() })?
+            .connect_timeout(timeout)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_frame_size(HTTP_FRAME_BYTES_MAX)
+            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+            .tcp_nodelay(true);
+        let unavailable = |source| ClientError::Unavailable { address: address.into(), source };
+        // The endpoint's timeout does not cover the lookup of names.
+        let connecting = dial::connect(endpoint, address, tls);
+        let channel = match tokio::time::timeout(timeout, connecting).await {
+            Ok(connected) => connected.map_err(unavailable)?,
+            Err(_) => return Err(unavailable(format!("no answer within {timeout:?}").into())),
+        };
+        let grpc = Grpc::new(channel)
+            .max_decoding_message_size(FRAME_BYTES_MAX)
+            .max_encoding_message_size(FRAME_BYTES_MAX);
+        Ok(Self { address: address.into(), timeout, grpc, proof: PeerProof::default() })
+    }
+
+    /// Sends `proof` with each call, to show that this is a node.
+    #[must_use]
+    pub fn proving(self, proof: &PeerProof) -> Self {
+        Self { proof: proof.clone(), ..self }
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        self.proof.show(&mut request);
+        request
+    }
+
+    /// The node's address.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Asks to join the cluster.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`]: see [`Denial`]. [`ClientError::Lost`]: the outcome is unknown.
+    pub async fn join(&mut self, asked: pb::JoinRequest) -> Result<pb::JoinResponse, ClientError> {
+        let call = self.request(asked);
+        let call = self.grpc.join(call);
+        Ok(answered(self.timeout, &self.address, call).await?.into_inner())
+    }
+
+    /// Forwards a command for the catalogue.
+    ///
+    /// # Errors
+    /// As [`PeerClient::join`].
+    pub async fn change(
+        &mut self,
+        asked: pb::ChangeRequest,
+    ) -> Result<pb::ChangeResponse, ClientError> {
+        let call = self.request(asked);
+        let call = self.grpc.change(call);
+        Ok(answered(self.timeout, &self.address, call).await?.into_inner())
+    }
+
+    /// Asks where partitions end that the node leads.
+    ///
+    /// # Errors
+    /// As [`PeerClient::join`].
+    pub async fn ends(&mut self, asked: pb::EndsRequest) -> Result<pb::EndsResponse, ClientError> {
+        let call = self.request(asked);
+        let call = self.grpc.ends(call);
+        Ok(answered(self.timeout, &self.address, call).await?.into_inner())
+    }
+
+    /// Introduces this node, then sends `frames` as they come. Resolves once the
+    /// other node has accepted the introduction. The exchange ends with `frames`.
+    ///
+    /// # Errors
+    /// The other node rejects this one, with the reason, or does not answer.
+    pub async fn exchange(
+        &mut self,
+        introduction: pb::Introduction,
+        frames: mpsc::Receiver<pb::PeerFrame>,
+    ) -> Result<Notices, ClientError> {
+        let first = pb::PeerFrame { introduction: Some(introduction), ..Default::default() };
+        let frames = tokio_stream::once(first).chain(ReceiverStream::new(frames));
+        let call = self.request(frames);
+        let call = self.grpc.exchange(call);
+        let notices = answered(self.timeout, &self.address, call).await?.into_inner();
+        Ok(Notices { address: self.address.clone(), notices })
+    }
+}
+
+async fn answered<T>(
+    timeout: Duration,
+    address: &str,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, ClientError> {
+    match tokio::time::timeout(timeout, call).await {
+        Ok(outcome) => outcome.map_err(|status| ClientError::of(status, address)),
+        Err(_) => {
+            let source = format!("no answer within {timeout:?}").into();
+            Err(ClientError::Lost { address: address.into(), source })
+        }
+    }
+}
+
+impl Notices {
+    /// How many frames the other node has received; `None` if it ended the exchange without an error.
+    ///
+    /// # Errors
+    /// The connection broke, or the other node ended the exchange with a reason.
+    pub async fn next(&mut self) -> Result<Option<u64>, ClientError> {
+        let notice = self.notices.message().await;
+        let notice = notice.map_err(|status| ClientError::of(status, &self.address))?;
+        Ok(notice.map(|notice| notice.frames))
+    }
+}

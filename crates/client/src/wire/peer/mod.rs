@@ -1,0 +1,17 @@
+//! The protocol between the nodes of a cluster: conversions of its messages, and the client side of its calls.
+
+mod bounded;
+mod connection;
+mod convert;
+mod proof;
+
+pub use bounded::{Bounded, BoundedDecoder, ENDS_MAX, PeerCodec, Unbounded};
+pub use connection::{Denial, Notices, PeerClient};
+pub use convert::{
+    ENTRIES_MAX, FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, PeerWireError, message_from_pb, message_to_pb,
+    wire_bytes,
+};
+
+pub use proof::PeerProof;
+
+pub use duramen_model::{PROTOCOL as PROTOCOL_MAX, PROTOCOL_MIN};

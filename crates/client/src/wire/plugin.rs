@@ -1,0 +1,114 @@
+//! The connection of a node to a plugin: `duramen.plugin.v1.Plugin` in types of the model.
+
+use super::pb::duramen::plugin::v1 as pb;
+use duramen_model::{Header, Payload, Record, with_causes};
+use pb::plugin_client::PluginClient;
+use std::error::Error;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
+
+/// Longer reasons and error messages of a plugin are cut.
+const MESSAGE_BYTES_MAX: usize = 1024;
+
+/// Connects at the first call, and again after the connection was lost. Cheap to clone. Its errors are sentences
+/// for people.
+#[derive(Debug, Clone)]
+pub struct PluginConnection(PluginClient<Channel>);
+
+/// What a plugin has decided about the records of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// Store them as they are.
+    Accepted,
+    /// Store these instead: as many, and with the same timestamps.
+    Changed(Vec<Record>),
+    /// Store none, for this reason.
+    Rejected(String),
+}
+
+impl PluginConnection {
+    /// Must be called on a runtime, which then carries the connection.
+    ///
+    /// # Errors
+    /// `address` is not `host:port`.
+    pub fn to(address: &str, answer_bytes_max: usize) -> Result<Self, String> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"));
+        let channel = endpoint.map_err(|error| with_causes(&error))?.connect_lazy();
+        Ok(Self(PluginClient::new(channel).max_decoding_message_size(answer_bytes_max)))
+    }
+
+    /// Calls `Do`.
+    ///
+    /// # Errors
+    /// The plugin cannot be reached, or answers with an error.
+    pub async fn call(mut self, arguments: Vec<String>) -> Result<String, String> {
+        let answer = self.0.r#do(pb::DoRequest { arguments }).await;
+        Ok(answer.map_err(|status| failure("Do", &status))?.into_inner().text)
+    }
+
+    /// Calls `Docs`.
+    ///
+    /// # Errors
+    /// As [`PluginConnection::call`].
+    pub async fn docs(mut self) -> Result<String, String> {
+        let answer = self.0.docs(pb::DocsRequest {}).await;
+        Ok(answer.map_err(|status| failure("Docs", &status))?.into_inner().text)
+    }
+
+    /// Calls `Transform`.
+    ///
+    /// # Errors
+    /// As [`PluginConnection::call`], or the answer has another number of records.
+    pub async fn transform(
+        mut self,
+        topic: &str,
+        partition: u32,
+        given: &[Record],
+    ) -> Result<Verdict, String> {
+        let records = given.iter().cloned().map(to_plugin).collect();
+        let request = pb::TransformRequest { topic: topic.into(), partition, records };
+        let answer = self.0.transform(request).await;
+        let pb::TransformResponse { rejection, records } =
+            answer.map_err(|status| failure("Transform", &status))?.into_inner();
+        match (rejection, records.len()) {
+            (Some(reason), _) => Ok(Verdict::Rejected(shortened(&reason))),
+            (None, 0) => Ok(Verdict::Accepted),
+            (None, count) if count == given.len() => {
+                Ok(Verdict::Changed(records.into_iter().zip(given).map(from_plugin).collect()))
+            }
+            (None, count) => Err(format!("it returned {count} records for {}", given.len())),
+        }
+    }
+}
+
+fn to_plugin(Record { key, value, headers, timestamp }: Record) -> pb::Record {
+    let bytes = |payload: Option<Payload>| payload.map(|payload| payload.0);
+    let header = |Header { key, value }| pb::Header { key, value: bytes(value) };
+    let headers = headers.into_iter().map(header).collect();
+    pb::Record { key: bytes(key), value: bytes(value), headers, timestamp_ms: timestamp.0 }
+}
+
+fn from_plugin((changed, given): (pb::Record, &Record)) -> Record {
+    let header = |pb::Header { key, value }| Header { key, value: value.map(Payload) };
+    Record {
+        key: changed.key.map(Payload),
+        value: changed.value.map(Payload),
+        headers: changed.headers.into_iter().map(header).collect(),
+        timestamp: given.timestamp,
+    }
+}
+
+fn failure(method: &str, status: &Status) -> String {
+    match std::iter::successors(status.source(), |cause| (*cause).source()).last() {
+        Some(cause) => format!("the connection failed: {cause}"),
+        None if status.code() == Code::Unimplemented => format!("it does not implement {method}"),
+        None => shortened(status.message()),
+    }
+}
+
+fn shortened(text: &str) -> String {
+    match text.split_at(text.floor_char_boundary(MESSAGE_BYTES_MAX)) {
+        (whole, "") => whole.into(),
+        (start, _) => format!("{start}…"),
+    }
+}

@@ -1,0 +1,118 @@
+//! The node as its front ends see it: what each protocol is served from.
+
+use super::forward::Forwarder;
+use super::links::NodeLinks;
+use super::queue::QueueRoute;
+use super::route::Route;
+use crate::net::authenticator::Authenticator;
+use crate::net::drain::Drain;
+use crate::net::handshake::Secured;
+use crate::net::listener::{ConnectionCounters, Listener};
+use crate::net::quota::Quotas;
+use duramen_guards::tls::{ExpectedServer, Tls};
+use duramen_model::Clock;
+use duramen_observe::{Complaints, Instruments};
+use duramen_state::api::observe::ObserveApi;
+use duramen_state::api::queue::QueueApi;
+use duramen_state::api::readiness::{NodeInfo, Readiness};
+use duramen_state::api::topics::TopicsApi;
+use slog::Logger;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// See the module. Cheap to clone.
+#[derive(Clone)]
+pub struct Backend<T> {
+    /// Finds the partitions that requests name.
+    pub topics: T,
+    /// The node's identity, address and version.
+    pub node: Arc<NodeInfo>,
+    /// The condition of the node's parts.
+    pub readiness: Arc<dyn Readiness>,
+    /// Gives a time to records without one.
+    pub clock: Arc<dyn Clock>,
+    /// Counts the connections of the port.
+    pub counters: Arc<ConnectionCounters>,
+    /// Where clients' mistakes are noted.
+    pub complaints: Arc<Complaints>,
+    /// Shows the inside of the node; `None`: the port does not show it.
+    pub observer: Option<Arc<dyn ObserveApi>>,
+    /// Authenticates and authorizes requests.
+    pub authenticator: Arc<Authenticator>,
+    /// Limits what each client appends and reads.
+    pub quotas: Quotas,
+    /// Counts requests and traces them.
+    pub instruments: Instruments,
+    /// The certificates for TLS; `None`: nothing is encrypted, and clients show no certificate.
+    pub tls: Option<Arc<Tls>>,
+    /// Where diagnostics are written.
+    pub logger: Logger,
+}
+
+impl<T: TopicsApi> Backend<T> {
+    /// The way to partitions. If `forward` is set, appends of at most `bytes_max` go on to leaders on other nodes.
+    pub(super) fn route(&self, forward: bool, bytes_max: usize) -> Route<T> {
+        let forwarder = forward.then(|| {
+            let tls = self.tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node));
+            Forwarder::new(bytes_max, tls, self.authenticator.proof().clone())
+        });
+        Route { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
+    }
+
+    /// New connections to other nodes, which may take `answer_max` to answer.
+    pub(super) fn links(&self, answer_max: Duration, streams_max: u32) -> NodeLinks {
+        let tls = self.tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node));
+        NodeLinks::new(tls, self.authenticator.proof().clone(), answer_max, streams_max)
+    }
+
+    /// The way to the work queue. If `forward` is set, requests go on to leaders on other nodes.
+    pub(super) fn queue(
+        &self,
+        queue: Arc<dyn QueueApi>,
+        forward: bool,
+        wait_max: Duration,
+        streams_max: u32,
+        drain: &Drain,
+    ) -> QueueRoute {
+        let links = forward.then(|| self.links(2 * wait_max, streams_max));
+        let (quotas, drain) = (self.quotas.clone(), drain.clone());
+        let (tracer, clock) = (Arc::clone(&self.instruments.tracer), Arc::clone(&self.clock));
+        QueueRoute { queue, links, quotas, wait_max, drain, tracer, clock, merging: Arc::default() }
+    }
+
+    /// Accepts the connections of the port on `socket`, with TLS if it is [`secured`](Self::secured).
+    pub fn listener(
+        &self,
+        socket: TcpListener,
+        secured: Option<Arc<Secured>>,
+        connections_max: usize,
+        drain: &Drain,
+        grace: Duration,
+    ) -> Listener {
+        let (counters, clock) = (Arc::clone(&self.counters), Arc::clone(&self.clock));
+        let (logger, drain) = (self.logger.clone(), drain.clone());
+        Listener {
+            socket,
+            connections_max,
+            kept: 0,
+            grace,
+            counters,
+            clock,
+            logger,
+            drain,
+            secured,
+        }
+    }
+
+    /// How connections are secured; `None` without TLS. `alpn` names the protocol in the handshake.
+    pub fn secured(
+        &self,
+        alpn: &'static str,
+        handshake_max: Duration,
+        rotation_grace: Duration,
+    ) -> Option<Arc<Secured>> {
+        let (tls, clock) = (self.tls.clone()?, Arc::clone(&self.clock));
+        Some(Arc::new(Secured { tls, alpn, handshake_max, rotation_grace, clock }))
+    }
+}

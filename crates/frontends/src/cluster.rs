@@ -1,0 +1,384 @@
+//! Describes the cluster for `duramen.v1.Admin`: topics, nodes and problems.
+
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{GroupId, NodeId, TopicName};
+use duramen_state::access::Gate;
+use duramen_state::api::control::{ControlApi, ControlError};
+use duramen_state::api::leadership::Leadership;
+use duramen_state::api::presence::{Connections, PresenceBoard, Seen};
+use duramen_state::api::topics::CATALOGUE_RETRY_AFTER;
+use duramen_state::api::topics::LocalReplicas;
+use duramen_state::cluster::{
+    Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic, controller_group, renamed,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Problems listed in a status; further ones are only counted.
+const TROUBLES_MAX: usize = 100;
+/// How long a request waits for a node that is still reading its catalogue. A single node takes milliseconds.
+const CATALOGUE_WAIT: Duration = Duration::from_secs(1);
+/// How often the catalogue is checked meanwhile.
+const CATALOGUE_LOOK: Duration = Duration::from_millis(2);
+/// Names listed in one sentence.
+const NAMED_MAX: usize = 5;
+
+/// Why a node does not answer a request that needs the whole catalogue.
+pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes of its cluster yet: ask \
+    again in a moment, or ask another node; `duramen explain node` shows more";
+
+/// Gives a node that has just started a moment to read its catalogue. Returns whether it has.
+pub async fn wait_until(is_known: impl Fn() -> bool) -> bool {
+    let known = async {
+        while !is_known() {
+            tokio::time::sleep(CATALOGUE_LOOK).await;
+        }
+    };
+    tokio::time::timeout(CATALOGUE_WAIT, known).await.is_ok()
+}
+
+/// The cluster, as this node knows it.
+#[derive(Debug, Clone)]
+pub struct ClusterView {
+    /// The catalogue, and the way to change it.
+    pub control: Arc<dyn ControlApi>,
+    /// The leader of each group.
+    pub leadership: Arc<Leadership>,
+    /// The nodes that gossip sees.
+    pub presence: PresenceBoard,
+    /// The connections to other nodes: they show a lost node before gossip does.
+    pub peers: Arc<dyn Connections>,
+    /// Access control of this node.
+    pub gate: Gate,
+}
+
+impl ClusterView {
+    /// How gossip sees a member; `None`: not at all, which means nothing while gossip sees no other node.
+    fn seen(&self, node: NodeId) -> Option<Seen> {
+        if self.control.node() == Some(node) {
+            return Some(Seen::Alive);
+        }
+        self.presence.of(node).map(|present| present.seen)
+    }
+
+    fn gossips(&self) -> bool {
+        let me = self.control.node();
+        self.presence.now().values().any(|present| present.node.is_some() && present.node != me)
+    }
+
+    /// The members that gossip sees as alive or suspect; all members, while gossip sees no other node.
+    pub fn alive(&self, catalogue: &Catalogue) -> BTreeSet<NodeId> {
+        let gossips = self.gossips();
+        let is_there = |node: &NodeId| {
+            let seen = self.seen(*node);
+            !gossips || matches!(seen, Some(Seen::Alive | Seen::Suspect))
+        };
+        let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
+        members.map(|(id, _)| *id).filter(is_there).collect()
+    }
+
+    /// Whether a node is reachable: gossip sees it as alive, and the connection to it is not lost.
+    pub fn is_there(&self, node: NodeId) -> bool {
+        if self.control.node() == Some(node) {
+            return true;
+        }
+        let is_seen = self.seen(node).map_or(!self.gossips(), |seen| seen == Seen::Alive);
+        is_seen && !self.peers.misses(node)
+    }
+
+    /// The leader of a group, and its term. A leader without a connection to this node counts as none.
+    pub fn leader(&self, group: GroupId) -> (Option<NodeId>, u64) {
+        let Some(known) = self.leadership.of(group) else { return (None, 0) };
+        let leader = known.leader.map(|leader| leader.node());
+        (leader.filter(|node| !self.peers.misses(*node)), known.term.0)
+    }
+
+    /// The complete catalogue. A node that has just started knows none
+    /// of it or only the beginning, so this waits a moment for the rest.
+    ///
+    /// # Errors
+    /// The catalogue is not complete yet: retry a little later.
+    pub async fn whole_catalogue(&self) -> Result<Arc<Catalogue>, ControlError> {
+        let control = &self.control;
+        if wait_until(|| control.is_current() && control.catalogue().is_founded()).await {
+            return Ok(control.catalogue());
+        }
+        let why = match self.control.leader() {
+            _ if self.control.joining().is_some() => "it waits to join",
+            None => "the controller has no leader that is known here",
+            Some(_) => "it reads them since it started",
+        };
+        let message = format!(
+            "this node does not know all topics and nodes of its cluster yet ({why}): ask again in \
+             a moment, or ask another node; `duramen explain node` shows more"
+        );
+        Err(ControlError::Unavailable { message, retry_after: CATALOGUE_RETRY_AFTER })
+    }
+
+    /// Describes a topic.
+    pub fn topic(&self, name: &TopicName, topic: &Topic) -> pb::TopicDescription {
+        let partitions = (0u32..).zip(&topic.partitions);
+        let partitions = partitions.map(|(partition, placement)| {
+            let (leader, term) = self.leader(GroupId::partition_of(topic.id, partition));
+            pb::PartitionPlacement {
+                partition,
+                leader: leader.map_or(0, |node| node.0),
+                term,
+                replicas: placement.replicas.iter().map(replica).collect(),
+            }
+        });
+        pb::TopicDescription {
+            name: name.to_string(),
+            id: topic.id.0,
+            replication_factor: topic.replication_factor,
+            settings: Some(pb::TopicSettings {
+                // Kafka's second names only serve to give its clients their own numbers back.
+                values: (topic.settings.0.clone().into_iter())
+                    .filter(|(key, _)| renamed(key).is_none())
+                    .collect(),
+            }),
+            partitions: partitions.collect(),
+        }
+    }
+
+    /// The status of the whole cluster.
+    pub fn status(&self) -> pb::ClusterStatus {
+        let catalogue = self.control.catalogue();
+        let (controller_leader, controller_term) = self.leader(GroupId::CONTROLLER);
+        let mut leaders: BTreeMap<NodeId, u32> = BTreeMap::new();
+        for (group, ..) in catalogue.partitions() {
+            if let (Some(node), _) = self.leader(group) {
+                *leaders.entry(node).or_default() += 1;
+            }
+        }
+        let nodes = catalogue.nodes.iter().map(|(id, node)| {
+            let leads = leaders.get(id).copied().unwrap_or_default();
+            self.node(&catalogue, *id, node, leads)
+        });
+        let troubles = self.troubles(&catalogue);
+        pb::ClusterStatus {
+            cluster_id: catalogue.cluster_id.clone(),
+            node: self.control.node().map_or(0, |node| node.0),
+            controller_leader: controller_leader.map_or(0, |node| node.0),
+            controller_term,
+            protocol: catalogue.protocol,
+            nodes: nodes.collect(),
+            topics: catalogue.topics.iter().map(|(name, topic)| self.topic(name, topic)).collect(),
+            healthy: troubles.is_empty(),
+            troubles,
+            protocol_available: catalogue.protocol_to_raise().unwrap_or(catalogue.protocol),
+        }
+    }
+
+    /// As [`ClusterView::status`], with the replicas that are out of service here. Other nodes do not know of them.
+    pub fn status_with(&self, replicas: &dyn LocalReplicas) -> pb::ClusterStatus {
+        let (mut status, quarantined) = (self.status(), replicas.quarantined());
+        if !quarantined.is_empty() {
+            status.healthy = false;
+            status.troubles.push(format!(
+                "node {} has quarantined replicas ({}): `duramen explain node` at that node says why",
+                status.node,
+                named(&quarantined)
+            ));
+        }
+        status
+    }
+
+    fn node(&self, catalogue: &Catalogue, id: NodeId, node: &Node, leaders: u32) -> pb::NodeStatus {
+        let presence = match self.seen(id) {
+            _ if node.state == NodeState::Removed => "unknown",
+            Some(seen) => seen_name(seen),
+            None => "unknown",
+        };
+        let state = match node.state {
+            NodeState::Active => "active",
+            NodeState::Leaving => "leaving",
+            NodeState::Removed => "removed",
+        };
+        // A port that the system chose is not in the catalogue.
+        let chosen = self.presence.of(id).filter(|_| node.gossip_addr.ends_with(":0"));
+        let gossip_addr = chosen.map_or_else(|| node.gossip_addr.clone(), |seen| seen.gossip_addr);
+        let is_leaving = node.state == NodeState::Leaving;
+        pb::NodeStatus {
+            id: id.0,
+            uuid: node.uuid.clone(),
+            name: node.name.clone(),
+            rpc_addr: node.rpc_addr.clone(),
+            gossip_addr,
+            version: node.version.clone(),
+            labels: node.labels.clone().into_iter().collect(),
+            state: state.into(),
+            presence: presence.into(),
+            controller_voter: votes(catalogue, id),
+            replicas: catalogue.hosted_by(id).count() as u32,
+            leaders,
+            progress: if is_leaving { progress(catalogue, id) } else { String::new() },
+        }
+    }
+
+    /// The cluster's problems, one sentence each.
+    fn troubles(&self, catalogue: &Catalogue) -> Vec<String> {
+        if !catalogue.is_founded() {
+            return vec![
+                "this node is not a member of a cluster yet: `duramen explain node` or its log \
+                 shows what it waits for"
+                    .into(),
+            ];
+        }
+        let me = self.control.node().and_then(|me| catalogue.nodes.get(&me));
+        if me.is_some_and(|me| me.state == NodeState::Removed) {
+            return vec![
+                "this node was removed from its cluster, and what it shows is old: ask another \
+                 one; stop this one, or start it with an empty --data-dir to join as a new one"
+                    .into(),
+            ];
+        }
+        let mut troubles = Vec::new();
+        if !self.control.is_current() {
+            troubles.push(
+                "this node has not read all of its cluster's catalogue since it started: what it \
+                 shows may be old"
+                    .into(),
+            );
+        }
+        if let Some(reason) = self.gate.waits_for() {
+            troubles.push(format!("this node does not know the access policy yet: {reason}"));
+        }
+        self.troubles_of_nodes(catalogue, &mut troubles);
+        self.troubles_of_groups(catalogue, &mut troubles);
+        if troubles.len() > TROUBLES_MAX {
+            let more = troubles.len() - TROUBLES_MAX;
+            troubles.truncate(TROUBLES_MAX);
+            troubles.push(format!("and {more} more like these"));
+        }
+        troubles
+    }
+
+    /// Members that are not there, and those of different versions.
+    fn troubles_of_nodes(&self, catalogue: &Catalogue, troubles: &mut Vec<String>) {
+        let gossips = self.gossips();
+        let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
+        let mut versions = BTreeSet::new();
+        for (id, Node { name, rpc_addr, version, .. }) in members {
+            versions.insert(version.as_str());
+            let seen = match self.seen(*id) {
+                Some(Seen::Alive) => None,
+                Some(seen) => Some(seen_name(seen)),
+                None => gossips.then_some("unknown"),
+            };
+            let sign = match seen {
+                Some(seen) => format!("gossip sees it as {seen}"),
+                None if self.peers.misses(*id) => "there is no connection to it".into(),
+                None => continue,
+            };
+            troubles.push(format!("node {id} ({name}, {rpc_addr}) is not there: {sign}"));
+        }
+        if versions.len() > 1 {
+            let mix: Vec<_> = versions.into_iter().take(NAMED_MAX).collect();
+            troubles.push(format!("the nodes run different versions: {}", mix.join(", ")));
+        }
+    }
+
+    /// The controller and the partitions that take no writes, and partitions that lack replicas.
+    fn troubles_of_groups(&self, catalogue: &Catalogue, troubles: &mut Vec<String>) {
+        let voters = catalogue.controller.voters.iter().map(|voter| voter.node());
+        if let Some(why) = self.stands_still(GroupId::CONTROLLER, voters.collect()) {
+            troubles.push(format!(
+                "the controller has {why}: topics, nodes and access cannot be changed"
+            ));
+        }
+        let active = catalogue.active_nodes().count();
+        for (group, name, topic, placement) in catalogue.partitions() {
+            let number = group.partition().map_or(0, |(_, number)| number);
+            let replicas = placement.replicas.iter();
+            let voters = replicas.filter(|replica| replica.state != ReplicaState::Joining);
+            let voters = voters.map(|replica| replica.id.node());
+            if let Some(why) = self.stands_still(group, voters.collect()) {
+                troubles.push(format!("partition {name}/{number} has {why}"));
+            }
+            let goal = (topic.replication_factor as usize).min(active);
+            let has = members_there(catalogue, placement);
+            if has < goal {
+                troubles.push(format!("partition {name}/{number} has {has} of {goal} replicas"));
+            }
+        }
+    }
+
+    /// Why a group cannot accept writes. An idle leader may not notice by itself that it lost its majority.
+    fn stands_still(&self, group: GroupId, voters: BTreeSet<NodeId>) -> Option<String> {
+        let is_lost = |node: &&NodeId| {
+            let is_gone = matches!(self.seen(**node), Some(Seen::Dead | Seen::Left));
+            is_gone || self.peers.misses(**node)
+        };
+        let (all, lost) = (voters.len(), voters.iter().filter(is_lost).count());
+        if all > 0 && all - lost <= all / 2 {
+            let there = all - lost;
+            return Some(format!(
+                "no leader that can act: {there} of its {all} replicas are there"
+            ));
+        }
+        self.leader(group).0.is_none().then(|| "no leader that is known here".into())
+    }
+}
+
+/// How many replicas are members and on active nodes.
+fn members_there(catalogue: &Catalogue, placement: &Placement) -> usize {
+    let counts = |replica: &&Replica| {
+        let node = catalogue.nodes.get(&replica.id.node());
+        replica.state == ReplicaState::Member
+            && node.is_some_and(|node| node.state == NodeState::Active)
+    };
+    placement.replicas.iter().filter(counts).count()
+}
+
+fn votes(catalogue: &Catalogue, node: NodeId) -> bool {
+    catalogue.controller.voters.iter().any(|voter| voter.node() == node)
+}
+
+/// What a node that leaves the cluster still has to hand over.
+pub fn progress(catalogue: &Catalogue, node: NodeId) -> String {
+    let left: Vec<_> = catalogue
+        .hosted_by(node)
+        .map(|here| format!("{}/{}", here.topic, here.partition))
+        .collect();
+    if !left.is_empty() {
+        return format!("{} replicas to hand over: {}", left.len(), named(&left));
+    }
+    if votes(catalogue, node) {
+        let others = controller_group(catalogue).len();
+        return format!("it still votes in the controller's group, which goes on with {others}");
+    }
+    "everything is handed over: it is being taken out".into()
+}
+
+/// The first few of many names.
+pub fn named(names: &[String]) -> String {
+    let shown = names.iter().take(NAMED_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+fn replica(replica: &Replica) -> pb::ReplicaPlacement {
+    let state = match replica.state {
+        ReplicaState::Joining => "joining",
+        ReplicaState::Member => "member",
+        ReplicaState::Leaving => "leaving",
+    };
+    pb::ReplicaPlacement {
+        node: replica.id.node().0,
+        incarnation: replica.id.incarnation(),
+        state: state.into(),
+    }
+}
+
+const fn seen_name(seen: Seen) -> &'static str {
+    match seen {
+        Seen::Alive => "alive",
+        Seen::Suspect => "suspect",
+        Seen::Dead => "dead",
+        Seen::Left => "left",
+    }
+}

@@ -1,0 +1,454 @@
+//! Answers one query, from the first of these that knows the name: the record file, the cluster, another server.
+
+use super::PROTOCOL;
+use super::faults::{DnsFaults, FaultKind};
+use super::machine::MachineResolver;
+use super::members::{self, Asked, Members, soa};
+use super::records::{self, Records};
+use super::upstream::{UDP_BYTES_MAX, Upstream};
+use crate::calls::{CallHead, Calls};
+use crate::net::authenticator::{Authenticator, Credentials};
+use crate::net::quota::{QuotaClient, QuotaUsage};
+use arc_swap::ArcSwap;
+use duramen_model::{Caller, Chance, Clock, Seldom};
+use duramen_observe::metrics::Outcome;
+use duramen_state::access::{ANYONE, Action};
+use duramen_state::api::topics::TopicsApi;
+use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
+use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
+use parking_lot::Mutex;
+use slog::{Logger, warn};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// How many aliases (CNAME) one answer follows.
+const ALIASES_MAX: usize = 8;
+/// How often it is logged that names cannot be resolved elsewhere.
+const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
+
+/// How a query came.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Transport {
+    Udp,
+    Tcp,
+}
+
+/// See the module.
+pub struct Resolver<T> {
+    pub records: Arc<ArcSwap<Records>>,
+    pub members: Members<T>,
+    /// `None`: all other names are refused.
+    pub upstream: Option<Upstream>,
+    pub machine: MachineResolver,
+    /// Whether clients on other machines can have the other server asked for any name too.
+    pub open_recursion: bool,
+    /// Counts answers, to vary the order of their records.
+    pub answered: AtomicU64,
+    pub faults: DnsFaults,
+    /// The queries of each other machine.
+    pub usage: Mutex<QuotaUsage>,
+    pub authenticator: Arc<Authenticator>,
+    pub calls: Arc<Calls>,
+    pub clock: Arc<dyn Clock>,
+    /// When it was last logged that a name cannot be resolved elsewhere.
+    pub complained: Mutex<Seldom>,
+    pub logger: Logger,
+}
+
+/// What this node knows of a name.
+enum Known {
+    Records(Vec<Record>),
+    /// It would know the name if there was one.
+    Absent,
+    /// It may not tell the client.
+    Refused,
+    /// It does not know all names of the cluster: another node may know this one.
+    Unsure,
+    /// Only another server may know it.
+    Elsewhere,
+}
+
+impl<T: TopicsApi> Resolver<T> {
+    /// The answer to a packet; `None`: it gets none.
+    pub async fn answer(
+        &self,
+        packet: &[u8],
+        client: SocketAddr,
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
+        if !self.admits(client.ip()) {
+            return None;
+        }
+        let Ok(query) = Message::from_vec(packet) else { return malformed(packet) };
+        if query.metadata.message_type != MessageType::Query {
+            // Two servers could answer each other for ever.
+            return None;
+        }
+        let name = query.queries.first().map(|question| question.name.clone()).unwrap_or_default();
+        let call = self.calls.open(CallHead { method: self.method(&name), trace: None });
+        let mut answer = self.answer_to(&query, client).await;
+        match self.faults.draw(&name) {
+            Some(FaultKind::Delay(time)) => tokio::time::sleep(time).await,
+            Some(FaultKind::Drop) => return None,
+            Some(FaultKind::Truncate) if transport == Transport::Udp => answer = answer.truncate(),
+            Some(FaultKind::Fail) => {
+                answer.take_all_sections().for_each(drop);
+                answer.metadata.response_code = ResponseCode::ServFail;
+            }
+            Some(FaultKind::Truncate) | None => {}
+        }
+        let outcome = match answer.metadata.response_code {
+            ResponseCode::NoError | ResponseCode::NXDomain => Outcome::Ok,
+            ResponseCode::Refused => Outcome::Refused,
+            ResponseCode::ServFail => Outcome::Failed,
+            _ => Outcome::Invalid,
+        };
+        let bytes_max = match transport {
+            Transport::Udp => query.max_payload().min(UDP_BYTES_MAX).into(),
+            Transport::Tcp => u16::MAX.into(),
+        };
+        let packet = fitted(answer, bytes_max);
+        call.finish(outcome, || "see the answer's code".into());
+        packet
+    }
+
+    /// Whether a client may ask now. Programs on this machine always may.
+    fn admits(&self, client: IpAddr) -> bool {
+        if client.to_canonical().is_loopback() {
+            return true;
+        }
+        let now = self.clock.monotonic();
+        let mut usage = self.usage.lock();
+        usage.admit(QuotaClient::at(client), 0, now).is_ok()
+    }
+
+    /// How queries for this name are counted.
+    fn method(&self, name: &Name) -> usize {
+        PROTOCOL.method(match Asked::of(name) {
+            _ if self.records.load().of(name).is_some() => "record",
+            Some(_) => "member",
+            None => "forward",
+        })
+    }
+
+    async fn answer_to(&self, query: &Message, client: SocketAddr) -> Message {
+        let asked = &query.metadata;
+        let mut answer = Message::response(asked.id, asked.op_code);
+        answer.queries.clone_from(&query.queries);
+        answer.metadata.recursion_desired = asked.recursion_desired;
+        answer.metadata.recursion_available = self.upstream_for(client.ip()).is_some();
+        if query.edns.is_some() {
+            let mut edns = Edns::new();
+            edns.set_max_payload(UDP_BYTES_MAX);
+            answer.set_edns(edns);
+        }
+        answer.metadata.response_code = match &query.queries[..] {
+            _ if asked.op_code != OpCode::Query => ResponseCode::NotImp,
+            _ if query.version() > 0 => ResponseCode::BADVERS,
+            [question] if question.query_class != DNSClass::IN => ResponseCode::Refused,
+            [question] => {
+                let code = self.resolve(question, client, &mut answer).await;
+                without_alias_of_node(&mut answer, question.query_type, code)
+            }
+            _ => ResponseCode::FormErr,
+        };
+        // Not in turn: a client that asks for A and AAAA each time would only see every other order.
+        let turn = Chance::new(self.answered.fetch_add(1, Ordering::Relaxed)).next_u64();
+        rotate(&mut answer.answers, turn);
+        answer
+    }
+
+    /// Adds the records of a name to the answer, and those of the names that it is an alias of.
+    async fn resolve(
+        &self,
+        question: &Query,
+        client: SocketAddr,
+        answer: &mut Message,
+    ) -> ResponseCode {
+        let (mut name, kind) = (question.name.clone(), question.query_type);
+        for _ in 0..ALIASES_MAX {
+            let records = match self.known(&name, client) {
+                Known::Records(records) => records,
+                Known::Absent => {
+                    answer.metadata.authoritative = true;
+                    answer.add_authority(self.absence(&name));
+                    return ResponseCode::NXDomain;
+                }
+                Known::Refused => return ResponseCode::Refused,
+                Known::Unsure => return ResponseCode::ServFail,
+                Known::Elsewhere => return self.forward(&name, kind, client, answer).await,
+            };
+            answer.metadata.authoritative = true;
+            let alias = records.iter().find_map(|record| match &record.data {
+                RData::CNAME(target) if kind != RecordType::CNAME => Some(target.0.clone()),
+                _ => None,
+            });
+            let is_wanted = |record: &Record| {
+                [kind, RecordType::CNAME].contains(&record.record_type()) || kind == RecordType::ANY
+            };
+            let aliases = answer.answers.len();
+            answer.answers.extend(records.into_iter().filter(is_wanted));
+            let Some(target) = alias else {
+                if answer.answers.len() == aliases {
+                    answer.add_authority(self.absence(&name));
+                }
+                self.add_addresses(client, answer);
+                return ResponseCode::NoError;
+            };
+            name = target;
+        }
+        ResponseCode::ServFail
+    }
+
+    fn known(&self, name: &Name, client: SocketAddr) -> Known {
+        let file = self.records.load();
+        if let Some(records) = file.of(name) {
+            // Those of a wildcard have its name.
+            let named = |one: &Record| Record::from_rdata(name.clone(), one.ttl, one.data.clone());
+            return Known::Records(records.iter().map(named).collect());
+        }
+        let Some(asked) = Asked::of(name) else {
+            return if file.zone_above(name).is_some() { Known::Absent } else { Known::Elsewhere };
+        };
+        if !self.may(client, &asked) {
+            return Known::Refused;
+        }
+        match self.members.records(name, &asked) {
+            Some(records) => Known::Records(records),
+            None if !self.members.is_complete(&asked) => Known::Unsure,
+            None if file.is_branch(name) || self.members.is_branch(&asked) => {
+                Known::Records(Vec::new())
+            }
+            None => Known::Absent,
+        }
+    }
+
+    /// The SOA record for an answer that a name, or its record of a type, does not exist (RFC 2308, section 3).
+    fn absence(&self, name: &Name) -> Record {
+        let file = self.records.load();
+        match file.soa(name) {
+            Some(record @ Record { data: RData::SOA(soa), .. }) => {
+                let ttl = record.ttl.min(soa.minimum);
+                Record::from_rdata(record.name.clone(), ttl, record.data.clone())
+            }
+            _ if Asked::of(name).is_some() => soa(name.trim_to(1), members::TTL),
+            _ => soa(file.zone_above(name).unwrap_or_else(|| name.clone()), records::TTL),
+        }
+    }
+
+    /// Whether a client may know this. DNS has no way to show who asks, so that nobody may while access control is
+    /// on. This is neither counted nor audited, as everyone can forge the address of a query.
+    fn may(&self, client: SocketAddr, asked: &Asked) -> bool {
+        let nobody = Caller::nobody();
+        let call = (&PROTOCOL, "DNS");
+        let auth = self.authenticator.ask(Credentials::default(), &nobody, client, call);
+        let object = if let Asked::Topic(topic) = asked { topic } else { ANYONE };
+        auth.is_ok_and(|auth| auth.may(Action::Describe, object))
+    }
+
+    /// Adds the addresses of the services in the answer, which their clients would ask for next.
+    fn add_addresses(&self, client: SocketAddr, answer: &mut Message) {
+        let services = answer.answers.iter().filter_map(|record| match &record.data {
+            RData::SRV(service) => Some(&service.target),
+            _ => None,
+        });
+        let found = services.filter_map(|target| match self.known(target, client) {
+            Known::Records(records) => Some(records),
+            _ => None,
+        });
+        let is_address = |record: &Record| record.data.ip_addr().is_some();
+        answer.additionals = found.flatten().filter(is_address).collect();
+    }
+
+    fn upstream_for(&self, client: IpAddr) -> Option<&Upstream> {
+        let is_served = self.open_recursion || client.to_canonical().is_loopback();
+        self.upstream.as_ref().filter(|_| is_served)
+    }
+
+    /// Adds the records of a name that is neither the file's nor the cluster's. The resolvers of glibc and Go do not
+    /// follow an alias themselves, so its target is resolved for every client: an operator has chosen it.
+    async fn forward(
+        &self,
+        name: &Name,
+        kind: RecordType,
+        client: SocketAddr,
+        answer: &mut Message,
+    ) -> ResponseCode {
+        let has_alias = !answer.answers.is_empty();
+        let is_of_node = answer.answers.last().is_some_and(|alias| is_node(&alias.name));
+        let is_wanted = answer.metadata.recursion_desired || is_of_node;
+        let upstream =
+            if has_alias { self.upstream.as_ref() } else { self.upstream_for(client.ip()) };
+        // Nodes find each other by the machine's resolver, so that has the right address of a node.
+        let asks_machine = is_of_node || has_alias && is_wanted && upstream.is_none();
+        if asks_machine && kind.is_ip_addr() {
+            // Many machines know their own name by a loopback address, which is useless on others.
+            let is_for_others = is_of_node && !client.ip().to_canonical().is_loopback();
+            match self.ask_machine(name, kind, is_for_others, answer).await {
+                Ok(()) => return ResponseCode::NoError,
+                Err(_) if upstream.is_some() => {}
+                Err(error) if self.may_complain() => {
+                    warn!(self.logger, "the target of an alias has no address on this machine";
+                        "name" => %name, "error" => error,
+                        "advice" => "add it to the file dns.records, or set dns.upstream");
+                }
+                Err(_) => {}
+            }
+        }
+        let Some(upstream) = upstream.filter(|_| is_wanted) else {
+            // A resolver that got an alias can ask another server for its target.
+            return if has_alias { ResponseCode::NoError } else { ResponseCode::Refused };
+        };
+        match upstream.ask(name, kind).await {
+            Ok(found) => {
+                answer.answers.extend(found.answers);
+                answer.authorities = found.authorities;
+                found.metadata.response_code
+            }
+            Err(error) => {
+                if self.may_complain() {
+                    warn!(self.logger, "the DNS server for all other names does not answer";
+                        "error" => %error, "advice" => "check the setting dns.upstream");
+                }
+                ResponseCode::ServFail
+            }
+        }
+    }
+
+    /// Adds the addresses of one type that the machine's resolver has for a name.
+    async fn ask_machine(
+        &self,
+        name: &Name,
+        kind: RecordType,
+        is_for_others: bool,
+        answer: &mut Message,
+    ) -> Result<(), String> {
+        let mut addresses = self.machine.addresses(name).await?;
+        addresses.retain(|address| !(is_for_others && address.is_loopback()));
+        if addresses.is_empty() {
+            return Err("it has only loopback addresses".into());
+        }
+        let record =
+            |address: IpAddr| Record::from_rdata(name.clone(), members::TTL, address.into());
+        let records = addresses.into_iter().map(record);
+        let wanted: Vec<Record> =
+            records.filter(|one: &Record| one.record_type() == kind).collect();
+        if wanted.is_empty() {
+            answer.add_authority(soa(name.clone(), members::TTL));
+        }
+        answer.answers.extend(wanted);
+        Ok(())
+    }
+
+    fn may_complain(&self) -> bool {
+        let mut complained = self.complained.lock();
+        complained.take(self.clock.monotonic(), COMPLAIN_EVERY)
+    }
+}
+
+fn is_node(name: &Name) -> bool {
+    matches!(Asked::of(name), Some(Asked::Node(_) | Asked::Broker(_)))
+}
+
+/// Gives a node that advertises a host name the addresses of that host in place of the alias: the target of an SRV
+/// record must not be an alias (RFC 2782), and other resolvers may not know the host. If the host was not found, the
+/// alias stays.
+fn without_alias_of_node(
+    answer: &mut Message,
+    kind: RecordType,
+    code: ResponseCode,
+) -> ResponseCode {
+    let is_alias = |record: &Record| record.record_type() == RecordType::CNAME;
+    let Some(at) = answer.answers.iter().position(|one| is_alias(one) && is_node(&one.name)) else {
+        return code;
+    };
+    let is_found = code == ResponseCode::NoError
+        && !(answer.authorities.is_empty() && answer.answers.iter().all(is_alias));
+    if [RecordType::CNAME, RecordType::ANY].contains(&kind) || kind.is_ip_addr() && !is_found {
+        return code;
+    }
+    let of_host = answer.answers.split_off(at);
+    let node = &of_host[0].name;
+    let addresses = of_host.iter().filter_map(|record| record.data.ip_addr());
+    let record = |address: IpAddr| Record::from_rdata(node.clone(), members::TTL, address.into());
+    answer.answers.extend(addresses.map(record));
+    answer.authorities.clear();
+    if answer.answers.len() == at {
+        answer.add_authority(soa(node.trim_to(1), members::TTL));
+    }
+    ResponseCode::NoError
+}
+
+/// Changes which of several addresses or services comes first, as most clients take the first one.
+fn rotate(records: &mut [Record], turn: u64) {
+    let is_same_set =
+        |a: &Record, b: &Record| a.record_type() == b.record_type() && a.name == b.name;
+    for set in records.chunk_by_mut(is_same_set) {
+        if matches!(set[0].data, RData::A(_) | RData::AAAA(_) | RData::SRV(_)) {
+            set.rotate_left((turn % set.len() as u64) as usize);
+        }
+    }
+}
+
+/// The answer to a packet that is no message, if it has at least the head of a query.
+fn malformed(packet: &[u8]) -> Option<Vec<u8>> {
+    let header = Header::read(&mut BinDecoder::new(packet)).ok()?.metadata;
+    let is_query = header.message_type == MessageType::Query;
+    let answer = Message::error_msg(header.id, header.op_code, ResponseCode::FormErr);
+    answer.to_vec().ok().filter(|_| is_query)
+}
+
+/// The packet of an answer. If it is too large, only the truncated answer is sent, and the client asks by TCP.
+fn fitted(mut answer: Message, bytes_max: usize) -> Option<Vec<u8>> {
+    let packet = answer.to_vec().ok().filter(|packet| packet.len() <= bytes_max);
+    if packet.is_some() {
+        return packet;
+    }
+    // Clients can do without these.
+    answer.additionals.clear();
+    let packet = answer.to_vec().ok().filter(|packet| packet.len() <= bytes_max);
+    packet.or_else(|| answer.truncate().to_vec().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::Ipv4Addr;
+
+    fn answer(addresses: u32) -> Message {
+        let mut answer = Message::response(7, OpCode::Query);
+        for at in 0..addresses {
+            let data = RData::A(Ipv4Addr::from_bits(at).into());
+            answer.add_answer(Record::from_rdata(Name::root(), 5, data));
+        }
+        answer
+    }
+
+    #[test]
+    fn an_answer_that_is_too_large_first_loses_what_clients_can_do_without() {
+        let mut large = answer(20);
+        large.additionals = answer(20).answers;
+        let sent = |bytes_max| {
+            let packet = fitted(large.clone(), bytes_max).unwrap();
+            assert!(packet.len() <= bytes_max);
+            let sent = Message::from_vec(&packet).unwrap();
+            (sent.answers.len(), sent.additionals.len(), sent.metadata.truncation)
+        };
+        assert_eq!(sent(1232), (20, 20, false));
+        assert_eq!(sent(512), (20, 0, false));
+        assert_eq!(sent(200), (0, 0, true));
+    }
+
+    #[test]
+    fn a_malformed_query_gets_an_error_and_anything_else_gets_nothing() {
+        let mut packet = Message::query().to_vec().unwrap();
+        packet[5] = 1; // It says that it has a question.
+        let error = Message::from_vec(&malformed(&packet).unwrap()).unwrap();
+        assert_eq!(error.metadata.response_code, ResponseCode::FormErr);
+        packet[2] |= 0x80; // An answer.
+        assert_eq!((malformed(&packet), malformed(&packet[..11])), (None, None));
+    }
+}

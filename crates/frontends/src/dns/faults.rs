@@ -1,0 +1,117 @@
+//! Rules that spoil a share of the answers, so that people can test what their clients do then.
+
+use arc_swap::ArcSwap;
+use duramen_model::Chance;
+use hickory_proto::rr::Name;
+use parking_lot::Mutex;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How many rules there can be.
+pub const FAULTS_MAX: usize = 64;
+
+/// The longest delay of an answer.
+pub const DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// What happens to an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FaultKind {
+    /// It is sent later.
+    Delay(Duration),
+    /// It is not sent.
+    Drop,
+    /// By UDP it is sent without its records, so that the client asks again by TCP.
+    Truncate,
+    /// It says that the server failed.
+    Fail,
+}
+
+/// A rule.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Fault {
+    /// For this name, and all names below it.
+    pub name: Name,
+    /// What happens.
+    pub kind: FaultKind,
+    /// To which share of the answers, from 0 to 1.
+    pub share: f64,
+}
+
+/// There are [`FAULTS_MAX`] rules already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("there are {FAULTS_MAX} rules already: delete them with `duramen dns fault clear`")]
+pub struct TooManyFaults;
+
+/// The rules in force. Clones share them.
+#[derive(Clone)]
+pub struct DnsFaults(Arc<(ArcSwap<Vec<Fault>>, Mutex<Chance>)>);
+
+impl fmt::Debug for DnsFaults {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.list().fmt(f)
+    }
+}
+
+impl DnsFaults {
+    /// No rules. `seed` decides which answers later ones spoil.
+    pub fn new(seed: u64) -> Self {
+        Self(Arc::new((ArcSwap::default(), Mutex::new(Chance::new(seed)))))
+    }
+
+    /// All rules, in the order in which they were added.
+    pub fn list(&self) -> Arc<Vec<Fault>> {
+        self.0.0.load_full()
+    }
+
+    /// Adds a rule.
+    ///
+    /// # Errors
+    /// [`TooManyFaults`].
+    pub fn add(&self, fault: &Fault) -> Result<(), TooManyFaults> {
+        let before = self.0.0.rcu(|faults| {
+            let has_room = faults.len() < FAULTS_MAX;
+            faults.iter().chain(has_room.then_some(fault)).cloned().collect::<Vec<_>>()
+        });
+        if before.len() < FAULTS_MAX { Ok(()) } else { Err(TooManyFaults) }
+    }
+
+    /// Deletes all rules.
+    pub fn clear(&self) {
+        self.0.0.store(Arc::default());
+    }
+
+    /// What happens to the next answer for this name: the first rule decides whose share it falls into.
+    pub(super) fn draw(&self, name: &Name) -> Option<FaultKind> {
+        let faults = self.0.0.load();
+        let mut concerned = faults.iter().filter(|fault| fault.name.zone_of(name)).peekable();
+        concerned.peek()?;
+        let mut chance = self.0.1.lock();
+        concerned.find(|fault| chance.fraction() < fault.share).map(|fault| fault.kind)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_concerns_its_share_of_the_names_below_it_until_it_is_deleted() {
+        let faults = DnsFaults::new(7);
+        let name = |text: &str| Name::from_ascii(text).unwrap();
+        let fault = |text, kind, share| Fault { name: name(text), kind, share };
+        faults.add(&fault("example.", FaultKind::Drop, 0.3)).unwrap();
+        faults.add(&fault("db.example.", FaultKind::Fail, 1.0)).unwrap();
+        let drawn: Vec<_> = (0..1000).map(|_| faults.draw(&name("DB.example."))).collect();
+        let dropped = drawn.iter().filter(|kind| **kind == Some(FaultKind::Drop)).count();
+        assert!((200..400).contains(&dropped), "{dropped}");
+        assert!(drawn.iter().all(Option::is_some), "the second rule takes the rest");
+        assert_eq!(faults.draw(&name("example.net.")), None);
+        for _ in 2..FAULTS_MAX {
+            faults.add(&fault(".", FaultKind::Truncate, 1.0)).unwrap();
+        }
+        assert_eq!(faults.add(&fault(".", FaultKind::Drop, 1.0)), Err(TooManyFaults));
+        faults.clear();
+        assert_eq!((faults.list().len(), faults.draw(&name("db.example."))), (0, None));
+    }
+}

@@ -1,0 +1,237 @@
+//! The names of the cluster itself: `n1.node.duramen.`, `orders.topic.duramen.` and `_kafka._tcp.duramen.`. Only
+//! nodes that answer are named.
+
+use crate::kafka::KAFKA_LABEL;
+use duramen_state::api::control::ControlApi;
+use duramen_state::api::directory::DirectoryApi;
+use duramen_state::api::topics::{NodeAt, TopicsApi};
+use hickory_proto::rr::rdata::{CNAME, SOA, SRV};
+use hickory_proto::rr::{Name, RData, Record};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+/// How long clients may keep these records, which change when a node fails (unit: seconds).
+pub const TTL: u32 = 5;
+const ZONE: &str = "duramen";
+
+/// What a name in the zone means.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Asked {
+    /// `NAME.node.duramen.`: where the node serves gRPC.
+    Node(String),
+    /// `NAME.kafka.duramen.`: where it serves Kafka's clients.
+    Broker(String),
+    /// `NAME.topic.duramen.`: the leaders of the topic's partitions.
+    Topic(String),
+    /// `NAME.service.duramen.`: the addresses that are registered for a service.
+    Service(String),
+    /// `10-0-0-7.host.duramen.`: this address. Services are at addresses, and SRV records need names.
+    Host(IpAddr),
+    /// `_kafka._tcp.duramen.`: all nodes that serve Kafka's clients.
+    Brokers,
+    /// `duramen.` itself.
+    Apex,
+    /// There are names below this one.
+    Branch,
+    /// Nothing.
+    Unknown,
+}
+
+impl Asked {
+    /// `None`: the name is outside of the zone.
+    pub fn of(name: &Name) -> Option<Self> {
+        let labels: Vec<_> = name.iter().map(String::from_utf8_lossy).collect();
+        let (_, below) = labels.split_last().filter(|(zone, _)| zone.eq_ignore_ascii_case(ZONE))?;
+        let Some((kind, of)) = below.split_last() else { return Some(Self::Apex) };
+        let of = of.join(".");
+        Some(match kind.to_ascii_lowercase().as_str() {
+            "node" | "kafka" | "topic" | "service" | "host" | "_tcp" if of.is_empty() => {
+                Self::Branch
+            }
+            "node" => Self::Node(of),
+            "kafka" => Self::Broker(of),
+            "topic" => Self::Topic(of),
+            "service" => Self::Service(of.to_ascii_lowercase()),
+            "host" => address_in(&of).map_or(Self::Unknown, Self::Host),
+            "_tcp" if of.eq_ignore_ascii_case("_kafka") => Self::Brokers,
+            _ => Self::Unknown,
+        })
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Members<T> {
+    pub topics: T,
+    pub control: Arc<dyn ControlApi>,
+    /// `None`: there are no services.
+    pub directory: Option<Arc<dyn DirectoryApi>>,
+}
+
+impl<T: TopicsApi> Members<T> {
+    /// The records of a name; `None` if there is no such node or topic.
+    pub fn records(&self, name: &Name, asked: &Asked) -> Option<Vec<Record>> {
+        let data: Vec<RData> = match asked {
+            Asked::Apex => return Some(vec![soa(name.clone(), TTL)]),
+            Asked::Branch => return Some(Vec::new()),
+            Asked::Unknown => return None,
+            Asked::Node(node) => self.named(node).filter_map(|node| host(&node.rpc_addr)).collect(),
+            Asked::Broker(node) => {
+                self.named(node).filter_map(|node| host(&self.kafka_addr(&node)?)).collect()
+            }
+            Asked::Topic(topic) => self.leaders(topic)?,
+            Asked::Host(ip) => vec![(*ip).into()],
+            Asked::Service(name) => {
+                let found = self.directory.as_ref()?.find(name)?;
+                // Several ports of one host have the same address record.
+                let distinct: BTreeSet<_> = found.iter().map(SocketAddr::ip).collect();
+                let hosts = distinct.into_iter().map(RData::from);
+                found.into_iter().filter_map(of_service).chain(hosts).collect()
+            }
+            Asked::Brokers => {
+                let nodes = self.nodes();
+                nodes.filter_map(|node| service(&node, "kafka", &self.kafka_addr(&node)?)).collect()
+            }
+        };
+        let is_list = matches!(asked, Asked::Topic(_) | Asked::Brokers);
+        let records = data.into_iter().map(|data| Record::from_rdata(name.clone(), TTL, data));
+        (is_list || records.len() > 0).then(|| records.collect())
+    }
+
+    /// Whether there are names below this one, as `orders.v2.topic.duramen.` is below `v2.topic.duramen.`
+    pub fn is_branch(&self, asked: &Asked) -> bool {
+        let is_below = |name: &str, branch: &str| {
+            let mut ends = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
+            ends.any(|end| end.eq_ignore_ascii_case(branch))
+        };
+        match asked {
+            Asked::Node(branch) | Asked::Broker(branch) => {
+                self.nodes().any(|node| is_below(&node.name, branch))
+            }
+            Asked::Topic(branch) => {
+                self.control.catalogue().topics.keys().any(|name| is_below(name.as_str(), branch))
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether this node knows all names of this kind. It learns them after its start.
+    pub fn is_complete(&self, asked: &Asked) -> bool {
+        let is_known = match (asked, &self.directory) {
+            (Asked::Service(name), Some(directory)) => directory.find(name).is_some(),
+            _ => true,
+        };
+        is_known && self.control.is_current() && self.control.catalogue().is_founded()
+    }
+
+    fn nodes(&self) -> impl Iterator<Item = NodeAt> {
+        self.topics.nodes().into_iter().filter(|node| node.is_there)
+    }
+
+    fn named(&self, name: &str) -> impl Iterator<Item = NodeAt> {
+        self.nodes().filter(move |node| node.name.eq_ignore_ascii_case(name))
+    }
+
+    fn kafka_addr(&self, node: &NodeAt) -> Option<String> {
+        self.control.catalogue().nodes.get(&node.id)?.labels.get(KAFKA_LABEL).cloned()
+    }
+
+    /// Each node that leads a partition of the topic. Resolvers may change the case of letters in a name.
+    fn leaders(&self, topic: &str) -> Option<Vec<RData>> {
+        let view = self.topics.topic(topic).or_else(|| {
+            let catalogue = self.control.catalogue();
+            let mut names = catalogue.topics.keys();
+            self.topics
+                .topic(names.find(|name| name.as_str().eq_ignore_ascii_case(topic))?.as_str())
+        })?;
+        let leaders: BTreeSet<_> =
+            view.partitions.iter().filter_map(|found| found.leader).collect();
+        let nodes = self.nodes().filter(|node| leaders.contains(&node.id));
+        Some(nodes.filter_map(|node| service(&node, "node", &node.rpc_addr)).collect())
+    }
+}
+
+/// Whether this is `duramen.`
+pub fn is_apex(name: &Name) -> bool {
+    name.iter().len() == 1 && name.iter().all(|label| label.eq_ignore_ascii_case(ZONE.as_bytes()))
+}
+
+/// A SOA record that says for how long clients may remember that a record does not exist. Its other numbers are
+/// for zone transfers, of which there are none.
+pub fn soa(zone: Name, ttl: u32) -> Record {
+    let contact = zone.prepend_label("hostmaster").unwrap_or_else(|_| zone.clone());
+    let data = SOA::new(zone.clone(), contact, 1, 3600, 600, 86_400, ttl);
+    Record::from_rdata(zone, ttl, RData::SOA(data))
+}
+
+/// The address of a host, or its name.
+fn host(address: &str) -> Option<RData> {
+    let (host, _) = split(address)?;
+    match host.parse::<IpAddr>() {
+        Ok(ip) => Some(ip.into()),
+        Err(_) => {
+            let mut name = Name::from_ascii(host).ok()?;
+            name.set_fqdn(true);
+            Some(RData::CNAME(CNAME(name)))
+        }
+    }
+}
+
+/// The port of a registered address.
+fn of_service(address: SocketAddr) -> Option<RData> {
+    let label = match address.ip() {
+        IpAddr::V4(ip) => ip.octets().map(|part| part.to_string()).join("-"),
+        IpAddr::V6(ip) => ip.segments().map(|part| format!("{part:x}")).join("-"),
+    };
+    let target = Name::from_labels([label.as_bytes(), b"host", ZONE.as_bytes()]).ok();
+    target.map(|target| RData::SRV(SRV::new(0, 0, address.port(), target)))
+}
+
+/// The address that a name such as `10-0-0-7` stands for.
+fn address_in(label: &str) -> Option<IpAddr> {
+    let v6 = || label.replace('-', ":").parse().ok();
+    label.replace('-', ".").parse().ok().or_else(v6)
+}
+
+/// A port of a node, whose address is a record of `NAME.KIND.duramen.`
+fn service(node: &NodeAt, kind: &str, address: &str) -> Option<RData> {
+    let (_, port) = split(address)?;
+    let labels = node.name.split('.').chain([kind, ZONE]);
+    let target = Name::from_labels(labels.map(str::as_bytes)).ok()?;
+    Some(RData::SRV(SRV::new(0, 0, port, target)))
+}
+
+fn split(address: &str) -> Option<(&str, u16)> {
+    let (host, port) = address.rsplit_once(':')?;
+    Some((host.trim_start_matches('[').trim_end_matches(']'), port.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_the_zone_are_understood_in_any_case_and_others_are_not_its_affair() {
+        let of = |name: &str| Asked::of(&Name::from_ascii(name).unwrap());
+        assert_eq!(of("N1.example.Node.DURAMEN."), Some(Asked::Node("N1.example".into())));
+        assert_eq!(of("orders.v2.topic.duramen."), Some(Asked::Topic("orders.v2".into())));
+        assert_eq!(of("_Kafka._tcp.duramen."), Some(Asked::Brokers));
+        assert_eq!(of("Duramen."), Some(Asked::Apex));
+        for branch in ["node.duramen.", "_tcp.duramen."] {
+            assert_eq!(of(branch), Some(Asked::Branch), "{branch}");
+        }
+        assert_eq!(of("_http._tcp.duramen."), Some(Asked::Unknown));
+        assert_eq!((of("."), of("duramen.example."), of("node.")), (None, None, None));
+    }
+
+    #[test]
+    fn the_port_of_a_service_is_at_a_name_for_its_address() {
+        for address in ["10.0.0.7:80", "[2001:db8::7]:80"] {
+            let address: SocketAddr = address.parse().unwrap();
+            let Some(RData::SRV(service)) = of_service(address) else { panic!("{address}") };
+            assert_eq!(Asked::of(&service.target), Some(Asked::Host(address.ip())));
+            assert_eq!(service.port, 80);
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! DNS: where the cluster's nodes and topics are, records of a file, and the answers of another server.
+//! `docs/dns.md` says what is answered.
+//!
+//! ```text
+//! serve.rs          packets and connections
+//! └─ answer.rs      one query: who may ask, its records, the size of the answer
+//!    ├─ records.rs  the record file
+//!    ├─ members.rs  the names of nodes and topics
+//!    ├─ upstream.rs all other names: another server, and a cache
+//!    ├─ machine.rs  the targets of aliases, by this machine's own resolver
+//!    └─ faults.rs   rules that spoil answers, for tests of clients
+//! ```
+
+mod answer;
+mod faults;
+mod machine;
+mod members;
+mod records;
+mod serve;
+mod upstream;
+
+pub use faults::{DELAY_MAX, DnsFaults, FAULTS_MAX, Fault, FaultKind, TooManyFaults};
+pub use records::{RecordError, Records};
+pub use serve::{DnsFrontend, DnsLimits};
+
+use duramen_observe::metrics::Protocol;
+
+/// DNS over UDP and TCP. A query is counted by where the first name that it asks for is looked up.
+pub static PROTOCOL: Protocol = Protocol {
+    name: "dns",
+    methods: &[
+        ("record", "dns/record"),
+        ("member", "dns/member"),
+        ("forward", "dns/forward"),
+        ("other", "other"),
+    ],
+};

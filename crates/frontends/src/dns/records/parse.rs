@@ -1,0 +1,230 @@
+//! Reads the lines of the record file: `NAME [TTL] [IN] TYPE VALUE` as in zone files (RFC 1035, section 5),
+//! `NAME [TTL] ADDRESS` and `NAME BLOCK`.
+
+use super::{RecordError, TTL};
+use duramen_model::{escape, lines_of};
+use hickory_proto::ProtoError;
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+use hickory_proto::serialize::txt::{Parser, parse_ttl};
+use std::net::IpAddr;
+
+/// The types that a line can name, with the number of words in their values where that is fixed.
+const TYPES: [(RecordType, Option<usize>); 10] = [
+    (RecordType::A, Some(1)),
+    (RecordType::AAAA, Some(1)),
+    (RecordType::CAA, None),
+    (RecordType::CNAME, Some(1)),
+    (RecordType::MX, Some(2)),
+    (RecordType::NS, Some(1)),
+    (RecordType::PTR, Some(1)),
+    (RecordType::SOA, Some(7)),
+    (RecordType::SRV, Some(4)),
+    (RecordType::TXT, None),
+];
+/// Instead of an address: the name exists and has no records.
+const BLOCK: &str = "BLOCK";
+/// Clients take a longer time for zero (RFC 2181, section 8; unit: seconds).
+const TTL_MAX: u32 = i32::MAX.unsigned_abs();
+
+/// The entries of a text, each with the number of its first line. Comments are left out: from `;` anywhere or `#`
+/// at the beginning of a word, unless they are quoted. Lines in parentheses are joined; `(` opens them only at the
+/// beginning of a word.
+pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordError> {
+    let (mut entries, mut entry) = (Vec::new(), String::new());
+    let (mut first, mut is_open) = (1, false);
+    for (number, line) in (1..).zip(lines_of(text)) {
+        if !is_open {
+            first = number;
+        }
+        let (mut is_quoted, mut before) = (false, ' ');
+        for c in line.chars() {
+            let mut kept = c;
+            match c {
+                _ if before == '\\' => {}
+                '"' => is_quoted = !is_quoted,
+                _ if is_quoted => {}
+                ';' => break,
+                '#' if before.is_whitespace() => break,
+                '(' if !is_open && before.is_whitespace() => (is_open, kept) = (true, ' '),
+                ')' if is_open => (is_open, kept) = (false, ' '),
+                _ => {}
+            }
+            entry.push(kept);
+            before = if before == '\\' { ' ' } else { c };
+        }
+        if is_open {
+            entry.push(' ');
+        } else {
+            entries.push((first, std::mem::take(&mut entry)));
+        }
+    }
+    if is_open {
+        return Err(RecordError { line: first, cause: "its ( has no )".into() });
+    }
+    Ok(entries)
+}
+
+/// What earlier lines have set for the following ones.
+#[derive(Debug, Default)]
+pub struct Reader {
+    origin: Option<Name>,
+    ttl: Option<u32>,
+    last_name: Option<Name>,
+    /// About entries that are used, but probably not as they were meant.
+    pub warnings: Vec<String>,
+}
+
+impl Reader {
+    /// The name of an entry, and its record unless it is blocked; `None`: it is empty or a directive.
+    pub fn read(&mut self, entry: &str) -> Result<Option<(Name, Option<Record>)>, String> {
+        let (first, rest) = word(entry);
+        if first.is_empty() {
+            return Ok(None);
+        }
+        if first.starts_with('$') {
+            return self.directive(first, rest).map(|()| None);
+        }
+        if first.parse::<IpAddr>().is_ok() {
+            return Err(format!("the name comes first, as in \"db.example.net. {first}\""));
+        }
+        let is_indented = entry.starts_with(char::is_whitespace);
+        let (name, mut rest) = match &self.last_name {
+            Some(last) if is_indented && follows_a_name(first, rest) => {
+                (last.clone(), entry.trim())
+            }
+            Some(_) if is_indented && type_named(first).is_some() => {
+                let right = "write a type in capitals, and do not indent a name";
+                self.warnings.push(format!("{} is read as a name: {right}", shown(first)));
+                (self.name(first)?, rest)
+            }
+            _ => (self.name(first)?, rest),
+        };
+        self.last_name = Some(name.clone());
+        let (mut ttl, mut has_class) = (None, false);
+        while let (next, behind) = word(rest)
+            && !behind.is_empty()
+        {
+            if !has_class && next.eq_ignore_ascii_case("IN") {
+                has_class = true;
+            } else if ttl.is_none() && is_time(next) {
+                ttl = Some(time(next)?);
+            } else {
+                break;
+            }
+            rest = behind;
+        }
+        let ttl = ttl.or(self.ttl).unwrap_or(TTL);
+        let record = self.value(rest)?.map(|data| Record::from_rdata(name.clone(), ttl, data));
+        Ok(Some((name, record)))
+    }
+
+    fn directive(&mut self, directive: &str, value: &str) -> Result<(), String> {
+        match directive.to_ascii_uppercase().as_str() {
+            "$ORIGIN" if !value.is_empty() => self.origin = Some(self.name(value)?),
+            "$TTL" => self.ttl = Some(time(value)?),
+            _ => {
+                let known = "the file can have \"$ORIGIN NAME\" and \"$TTL TIME\"";
+                return Err(format!("{} is not supported here: {known}", shown(directive)));
+            }
+        }
+        Ok(())
+    }
+
+    /// A name without a final dot is below the origin, if there is one.
+    fn name(&mut self, text: &str) -> Result<Name, String> {
+        if text == "@" {
+            let missing = || "@ needs a line such as \"$ORIGIN example.net.\" above it".to_owned();
+            return self.origin.clone().ok_or_else(missing);
+        }
+        let odd = |error: ProtoError| {
+            format!("{} is no name: {}", shown(text), escape::one_line(&error.to_string()))
+        };
+        let mut name = Name::from_str_relaxed(text).map_err(odd)?;
+        if let Some(origin) = self.origin.as_ref().filter(|_| !name.is_fqdn()) {
+            name = name.append_domain(origin).map_err(odd)?;
+        }
+        name.set_fqdn(true);
+        if name.iter().skip(name.is_wildcard().into()).any(|label| label.contains(&b'*')) {
+            let right = "* can only be the whole first part, as in *.example.net.";
+            self.warnings.push(format!("{} is no wildcard: {right}", shown(text)));
+        }
+        Ok(name)
+    }
+
+    /// An address, a type and its value, or `BLOCK`, which is no record.
+    fn value(&mut self, text: &str) -> Result<Option<RData>, String> {
+        let (first, rest) = word(text);
+        if rest.is_empty() {
+            return match text.parse::<IpAddr>() {
+                Ok(address) => Ok(Some(address.into())),
+                Err(_) if text.eq_ignore_ascii_case(BLOCK) => Ok(None),
+                Err(_) => Err(format!(
+                    "expected an address, a type with its value or BLOCK behind the name, not {}",
+                    shown(text)
+                )),
+            };
+        }
+        let Some((kind, words)) = type_named(first) else {
+            let known = TYPES.map(|(kind, _)| kind.to_string()).join(", ");
+            return Err(format!("{} is none of the types {known}", shown(first)));
+        };
+        let odd = |why: String| format!("{} is no value of type {kind}: {why}", shown(rest));
+        let value = match words {
+            Some(words) => self.words(rest, words).map_err(odd)?,
+            None => rest.to_owned(),
+        };
+        // The parser reads whole zones. The name is not the user's, as some begin commands of zone files.
+        let origin = self.origin.clone().unwrap_or_else(Name::root);
+        let zone = Parser::new(format!("@ {TTL} IN {kind} {value}\n"), None, Some(origin)).parse();
+        let (_, sets) = zone.map_err(|error| odd(escape::one_line(&error.to_string()).into()))?;
+        let data = sets.values().flat_map(|set| set.records_without_rrsigs()).next();
+        data.map(|record| Some(record.data.clone())).ok_or_else(|| format!("{kind} needs a value"))
+    }
+
+    /// A value of so many words, with the origin in place of `@`.
+    fn words(&mut self, value: &str, wanted: usize) -> Result<String, String> {
+        let spelled = |word: &str| match word {
+            "@" => self.name(word).map(|origin| origin.to_ascii()),
+            _ => Ok(word.to_owned()),
+        };
+        let mut words = value.split_whitespace().map(spelled).collect::<Result<Vec<_>, _>>()?;
+        if words.len() > wanted {
+            let rest = shown(&words.split_off(wanted).join(" "));
+            self.warnings.push(format!("{rest} is not used: write one record a line"));
+        }
+        Ok(words.join(" "))
+    }
+}
+
+/// The first word, and the text after it.
+fn word(text: &str) -> (&str, &str) {
+    let text = text.trim();
+    text.split_once(char::is_whitespace).map_or((text, ""), |(word, rest)| (word, rest.trim()))
+}
+
+/// Whether an indented line leaves out its name, as zone files do. `mx 10.0.0.7` has one.
+fn follows_a_name(first: &str, rest: &str) -> bool {
+    let has_more = !word(rest).1.is_empty();
+    let is_type = TYPES.iter().any(|(kind, _)| kind.to_string() == first);
+    is_type || has_more && (is_time(first) || first.eq_ignore_ascii_case("IN"))
+}
+
+/// The entry of [`TYPES`] for a word, in capitals or not.
+fn type_named(word: &str) -> Option<(RecordType, Option<usize>)> {
+    TYPES.into_iter().find(|(kind, _)| kind.to_string().eq_ignore_ascii_case(word))
+}
+
+fn is_time(word: &str) -> bool {
+    let is_part = |c: char| c.is_ascii_digit() || "smhdw".contains(c.to_ascii_lowercase());
+    word.starts_with(|c: char| c.is_ascii_digit()) && word.chars().all(is_part)
+}
+
+fn time(text: &str) -> Result<u32, String> {
+    parse_ttl(text).ok().filter(|ttl| *ttl <= TTL_MAX).ok_or_else(|| {
+        format!("{} is no time to live: give up to {TTL_MAX} seconds, or 5m or 1h", shown(text))
+    })
+}
+
+fn shown(text: &str) -> String {
+    format!("\"{}\"", escape::one_line(text))
+}

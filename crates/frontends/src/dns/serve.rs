@@ -1,0 +1,213 @@
+//! Serves the DNS port by UDP and TCP.
+
+use super::PROTOCOL;
+use super::answer::{Resolver, Transport};
+use super::faults::DnsFaults;
+use super::machine::MachineResolver;
+use super::members::Members;
+use super::records::Records;
+use super::upstream::{Upstream, read_packet, write_packet};
+use crate::backend::Backend;
+use crate::calls::Calls;
+use crate::net::counted::counted;
+use crate::net::drain::Drain;
+use crate::net::listener::Admitted;
+use crate::net::quota::{QuotaLimits, QuotaUsage};
+use arc_swap::ArcSwap;
+use duramen_observe::metrics::ProtocolMetrics;
+use duramen_state::api::control::ControlApi;
+use duramen_state::api::directory::DirectoryApi;
+use duramen_state::api::topics::TopicsApi;
+use parking_lot::Mutex;
+use slog::{Logger, debug};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::net::UdpSocket;
+use tokio::task::JoinSet;
+
+/// The largest packet taken from a client by UDP (unit: bytes). Queries have at most 300.
+const QUERY_BYTES_MAX: usize = 4096;
+/// How long reading packets pauses after an error of the socket.
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
+
+/// Limits of the DNS port.
+#[derive(Debug, Clone)]
+pub struct DnsLimits {
+    /// TCP connections open at once.
+    pub connections_max: usize,
+    /// How long a TCP connection may be without a query.
+    pub idle_max: Duration,
+    /// Queries by UDP that may wait at once, for another server or a rule. Further ones get no answer.
+    pub waiting_max: usize,
+    /// Queries of each other machine in a second. Further ones get no answer.
+    pub queries_per_second: u32,
+    /// How long open connections may take to finish after the drain began.
+    pub grace: Duration,
+}
+
+impl Default for DnsLimits {
+    fn default() -> Self {
+        Self {
+            connections_max: 256,
+            idle_max: Duration::from_secs(10),
+            waiting_max: 1024,
+            queries_per_second: 1000,
+            grace: Duration::from_secs(10),
+        }
+    }
+}
+
+/// The DNS front end of a node.
+#[derive(Clone)]
+pub struct DnsFrontend<T> {
+    /// The node.
+    pub backend: Backend<T>,
+    /// The catalogue.
+    pub control: Arc<dyn ControlApi>,
+    /// The services of users; `None`: the node has none.
+    pub directory: Option<Arc<dyn DirectoryApi>>,
+    /// The records of the node's own file.
+    pub records: Arc<ArcSwap<Records>>,
+    /// The server for all other names; `None`: they are refused.
+    pub upstream: Option<SocketAddr>,
+    /// Whether that server is asked for clients on other machines too.
+    pub open_recursion: bool,
+    /// The rules that spoil answers.
+    pub faults: DnsFaults,
+    /// The limits for clients.
+    pub limits: DnsLimits,
+}
+
+impl<T: TopicsApi> DnsFrontend<T> {
+    /// Answers queries on both sockets until the drain begins. Then TCP connections may finish within the grace
+    /// time.
+    ///
+    /// # Errors
+    /// When a socket cannot be used with the runtime.
+    pub async fn serve(
+        self,
+        tcp: std::net::TcpListener,
+        udp: std::net::UdpSocket,
+        drain: Drain,
+    ) -> io::Result<()> {
+        udp.set_nonblocking(true)?;
+        let udp = Arc::new(UdpSocket::from_std(udp)?);
+        let metrics = self.backend.instruments.metrics.protocol(&PROTOCOL);
+        let (limits, logger) = (self.limits.clone(), self.backend.logger.clone());
+        let listener =
+            self.backend.listener(tcp, None, limits.connections_max, &drain, limits.grace);
+        let resolver = Arc::new(self.resolver());
+        let connections = listener.run(|admitted| {
+            let (resolver, metrics) = (Arc::clone(&resolver), Arc::clone(&metrics));
+            let logger = logger.clone();
+            async move {
+                let peer = admitted.peer;
+                if let Err(error) = converse(&resolver, admitted, metrics, limits.idle_max).await {
+                    debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
+                }
+            }
+        });
+        let packets =
+            Packets { resolver: Arc::clone(&resolver), socket: udp, metrics: Arc::clone(&metrics) };
+        let packets = async {
+            tokio::select! {
+                () = packets.answer(limits.waiting_max, &logger) => {}
+                () = drain.begun() => {}
+            }
+        };
+        tokio::join!(connections, packets).0
+    }
+
+    fn resolver(self) -> Resolver<T> {
+        let Backend { topics, authenticator, instruments, clock, logger, .. } = self.backend;
+        let requests = Some(self.limits.queries_per_second);
+        Resolver {
+            records: self.records,
+            members: Members { topics, control: self.control, directory: self.directory },
+            upstream: self.upstream.map(|addr| Upstream::new(addr, Arc::clone(&clock))),
+            machine: MachineResolver::default(),
+            open_recursion: self.open_recursion,
+            answered: AtomicU64::new(0),
+            faults: self.faults,
+            usage: Mutex::new(QuotaUsage::new(QuotaLimits { requests, bytes: None })),
+            authenticator,
+            calls: Arc::new(Calls::new(instruments, &PROTOCOL)),
+            clock,
+            complained: Mutex::default(),
+            logger,
+        }
+    }
+}
+
+/// Answers the queries on a connection, one after the other.
+async fn converse<T: TopicsApi>(
+    resolver: &Resolver<T>,
+    Admitted { stream, peer, drain, slot, .. }: Admitted,
+    metrics: Arc<ProtocolMetrics>,
+    idle_max: Duration,
+) -> io::Result<()> {
+    let mut stream = counted(stream, metrics, slot.clone());
+    let mut drained = std::pin::pin!(drain.begun());
+    loop {
+        let packet = tokio::select! {
+            packet = tokio::time::timeout(idle_max, read_packet(&mut stream)) => packet??,
+            () = &mut drained => return Ok(()),
+        };
+        let _call = slot.call().authorized();
+        if let Some(answer) = resolver.answer(&packet, peer, Transport::Tcp).await {
+            tokio::time::timeout(idle_max, write_packet(&mut stream, &answer)).await??;
+        }
+    }
+}
+
+/// The UDP half of the port.
+struct Packets<T> {
+    resolver: Arc<Resolver<T>>,
+    socket: Arc<UdpSocket>,
+    metrics: Arc<ProtocolMetrics>,
+}
+
+impl<T: TopicsApi> Packets<T> {
+    /// Answers at once what this node knows. Only queries that wait for something get a task.
+    async fn answer(&self, waiting_max: usize, logger: &Logger) {
+        let mut waiting = JoinSet::new();
+        let mut buffer = vec![0; QUERY_BYTES_MAX];
+        loop {
+            let received = tokio::select! {
+                Some(_) = waiting.join_next() => continue,
+                received = self.socket.recv_from(&mut buffer) => received,
+            };
+            let (len, client) = match received {
+                Ok(received) => received,
+                Err(error) => {
+                    debug!(logger, "no packet received"; "error" => %error);
+                    tokio::time::sleep(ERROR_PAUSE).await;
+                    continue;
+                }
+            };
+            self.metrics.received.add(len as u64);
+            let (resolver, packet) = (Arc::clone(&self.resolver), buffer[..len].to_vec());
+            let answer = async move { resolver.answer(&packet, client, Transport::Udp).await };
+            let mut answer = Box::pin(answer);
+            let (socket, metrics) = (Arc::clone(&self.socket), Arc::clone(&self.metrics));
+            let send = async move |answer: Option<Vec<u8>>| {
+                let Some(answer) = answer else { return };
+                // If the client cannot be reached, it asks again.
+                if let Ok(len) = socket.send_to(&answer, client).await {
+                    metrics.sent.add(len as u64);
+                }
+            };
+            match futures_util::poll!(answer.as_mut()) {
+                Poll::Ready(answer) => send(answer).await,
+                Poll::Pending if waiting.len() < waiting_max => {
+                    waiting.spawn(async move { send(answer.await).await });
+                }
+                Poll::Pending => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Answers one request: from memory, from the origin, or with what the origin says to a request that is passed on.
+
+use super::Edge;
+use super::forwarded::{X_FORWARDED_FOR, add_forwarding_headers};
+use super::headers::{Conditions, normalise, remove_hop_by_hop};
+use super::stored::{Asked, Reuse};
+use crate::edge::origin::Body;
+use crate::net::browser::uses_foreign_name;
+use bytes::Bytes;
+use http::header::{
+    CONTENT_LENGTH, CONTENT_TYPE, FORWARDED, HeaderMap, HeaderName, HeaderValue, IF_MATCH,
+    IF_UNMODIFIED_SINCE, RANGE, VIA,
+};
+use http::{Method, Request, Response, StatusCode, response};
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body as _, Incoming};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Where clients on the same machine get the list of what is stored.
+pub const LIST_PATH: &str = "/.duramen/edge";
+/// How long the origin may take to begin an answer, or be silent within one that is collected.
+pub const ANSWER_MAX: Duration = Duration::from_secs(30);
+/// How long it may take if the request has a body, which it may read to the end first.
+const UPLOAD_MAX: Duration = Duration::from_secs(3600);
+const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
+/// Where one of these is, a proxy on this machine speaks for somebody else.
+const OF_PROXIES: [HeaderName; 3] = [FORWARDED, VIA, X_FORWARDED_FOR];
+/// A GET with one of these is not for a cache.
+const OF_THE_ORIGIN: [HeaderName; 3] = [RANGE, IF_MATCH, IF_UNMODIFIED_SINCE];
+
+/// Where an answer comes from, as the header `X-Cache` says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// From memory.
+    Hit,
+    /// From the origin.
+    Miss,
+    /// From memory, although it is stale.
+    Stale,
+    /// From memory, after the origin said that it still holds.
+    Revalidated,
+    /// From the origin, to a request that is not for a cache.
+    Bypass,
+}
+
+impl Source {
+    /// Adds the header.
+    pub fn mark(self, mut response: Response<Body>) -> Response<Body> {
+        let name = match self {
+            Self::Hit => "hit",
+            Self::Miss => "miss",
+            Self::Stale => "stale",
+            Self::Revalidated => "revalidated",
+            Self::Bypass => "bypass",
+        };
+        response.headers_mut().insert(X_CACHE, HeaderValue::from_static(name));
+        response
+    }
+}
+
+impl Edge {
+    /// Answers a request of the client at `peer`.
+    pub(super) async fn answer(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        peer: SocketAddr,
+    ) -> Response<Body> {
+        let (mut head, body) = request.into_parts();
+        let has = |names: &[HeaderName], headers: &HeaderMap| {
+            names.iter().any(|name| headers.contains_key(name))
+        };
+        let is_local = peer.ip().to_canonical().is_loopback() && !has(&OF_PROXIES, &head.headers);
+        if head.uri.path() == LIST_PATH && is_local {
+            if uses_foreign_name(&head.headers, |_| false) {
+                return sentence(StatusCode::FORBIDDEN, "use localhost or an IP address");
+            }
+            let listing = serde_json::to_vec(&self.listing()).expect("it has text and numbers");
+            return own("application/json", listing.into());
+        }
+        if head.method == Method::CONNECT {
+            return sentence(StatusCode::NOT_IMPLEMENTED, "this server opens no tunnels");
+        }
+        remove_hop_by_hop(&mut head.headers);
+        normalise(&mut head.headers);
+        add_forwarding_headers(&mut head, peer.ip());
+        // A body could change the answer, and stored answers are found without it.
+        let is_for_the_cache = matches!(head.method, Method::GET | Method::HEAD)
+            && !has(&OF_THE_ORIGIN, &head.headers)
+            && body.is_end_stream();
+        if !is_for_the_cache {
+            return Source::Bypass.mark(self.pass(&Asked::new(head), body).await);
+        }
+        let conditions = Conditions::take(&mut head.headers);
+        let is_head = std::mem::replace(&mut head.method, Method::GET) == Method::HEAD;
+        let mut response = self.get(Asked::new(head)).await;
+        let is_known = response.status() == StatusCode::OK && conditions.has(response.headers());
+        if is_known {
+            *response.status_mut() = StatusCode::NOT_MODIFIED;
+            response.headers_mut().remove(CONTENT_LENGTH);
+        }
+        if is_head || is_known { response.map(|_| full(Bytes::new())) } else { response }
+    }
+
+    /// Passes a request on. If it changed something, the stored answers of its URL are no longer valid.
+    async fn pass(&self, asked: &Asked, body: Incoming) -> Response<Body> {
+        let answer_max = if body.is_end_stream() { ANSWER_MAX } else { UPLOAD_MAX };
+        let request = Request::from_parts(asked.head.clone(), body.boxed_unsync());
+        let (head, body) = match self.exchange(asked, request, answer_max).await {
+            Ok(answer) => answer,
+            Err(error) => return self.failed(&error, None),
+        };
+        let is_done = head.status.is_success() || head.status.is_redirection();
+        if is_done && !asked.head.method.is_safe() {
+            self.forget(&asked.url).await;
+        }
+        passed(head, body.boxed_unsync())
+    }
+
+    async fn get(self: &Arc<Self>, asked: Asked) -> Response<Body> {
+        let Some(stored) = self.find(&asked).await else { return self.ask_once(&asked).await };
+        let now = self.now();
+        if let Some(fresh) = stored.serve(&asked, Reuse::Fresh, now) {
+            return fresh;
+        }
+        let Some(stale) = stored.serve(&asked, Reuse::WhileRevalidating, now) else {
+            return self.ask_once(&asked).await;
+        };
+        if !stored.is_refreshing.swap(true, Ordering::Relaxed) {
+            let edge = Arc::clone(self);
+            tokio::spawn(async move {
+                edge.ask_once(&asked).await;
+                stored.is_refreshing.store(false, Ordering::Relaxed);
+            });
+        }
+        stale
+    }
+}
+
+/// A body that is there as a whole.
+pub fn full(body: Bytes) -> Body {
+    Full::new(body).map_err(|never| match never {}).boxed_unsync()
+}
+
+/// The origin's answer as it came.
+pub fn passed(head: response::Parts, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    *response.status_mut() = head.status;
+    *response.headers_mut() = head.headers;
+    response
+}
+
+/// An answer of the edge itself: one sentence.
+pub fn sentence(status: StatusCode, text: &str) -> Response<Body> {
+    let mut response = own("text/plain; charset=utf-8", format!("{text}\n").into());
+    *response.status_mut() = status;
+    response
+}
+
+fn own(kind: &'static str, body: Bytes) -> Response<Body> {
+    let length = body.len();
+    let mut response = Response::new(full(body));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response.headers_mut().insert(CONTENT_LENGTH, length.into());
+    response
+}

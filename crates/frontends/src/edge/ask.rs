@@ -1,0 +1,216 @@
+//! Asks the origin: one request for all clients that wait for the same URL.
+
+use super::Edge;
+use super::answer::{ANSWER_MAX, Source, full, passed, sentence};
+use super::forwarded::rewrite_location;
+use super::headers::remove_hop_by_hop;
+use super::stored::{Asked, Reuse, Stored};
+use crate::edge::origin::{Body, OriginError};
+use bytes::Bytes;
+use duramen_model::with_causes;
+use futures_util::{StreamExt, stream};
+use http::header::CONTENT_LENGTH;
+use http::{Method, Request, Response, StatusCode, response};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
+use hyper::body::{Body as _, Frame, Incoming};
+use slog::warn;
+use std::hash::BuildHasher;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The largest body that is stored (unit: bytes).
+const BODY_BYTES_MAX: u64 = 16 << 20;
+/// How often failures of the origin are logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+impl Edge {
+    /// What is stored for a request, fresh or not.
+    pub(super) async fn find(&self, asked: &Asked) -> Option<Arc<Stored>> {
+        self.stored.get(&asked.url).await?.find(asked).cloned()
+    }
+
+    /// Asks the origin, or waits for another request that asks it for the same URL under the same public name.
+    pub(super) async fn ask_once(&self, asked: &Asked) -> Response<Body> {
+        let key = format!("{} {:x}", asked.url, self.hasher.hash_one(&asked.name));
+        let mut own = None;
+        let asking = async {
+            let (response, is_stored) = self.ask(asked).await?;
+            own = Some(response);
+            Ok(is_stored.then_some(()))
+        };
+        let asking = self.asking.get_or_fetch(&key, asking).await;
+        if let Some(response) = own {
+            if let Ok(Some(())) = asking {
+                // The next one is found in `stored`, or asks again.
+                self.asking.delete(&key).await;
+            }
+            return response;
+        }
+        if let Some(fresh) = self.reuse(asked, Reuse::Fresh).await {
+            return fresh;
+        }
+        let error = match asking {
+            Err(error) => error,
+            // The answer to the other request is not for this one.
+            Ok(_) => match self.ask(asked).await {
+                Ok((response, _)) => return response,
+                Err(error) => Arc::new(error),
+            },
+        };
+        let stale = self.reuse(asked, Reuse::IfError).await;
+        self.failed(&error, stale)
+    }
+
+    /// Sends a request to the origin. Every request goes this way, also one that is not for the cache.
+    pub(super) async fn exchange(
+        &self,
+        asked: &Asked,
+        request: Request<Body>,
+        answer_max: Duration,
+    ) -> Result<(response::Parts, Incoming), OriginError> {
+        let (mut head, body) = self.origin.ask(request, answer_max).await?.into_parts();
+        remove_hop_by_hop(&mut head.headers);
+        rewrite_location(&mut head.headers, &asked.head, self.origin.address());
+        let is_refused = matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        if is_refused && matches!(asked.head.method, Method::GET | Method::HEAD) {
+            // Like a purge, this also counts for answers that are on their way.
+            self.purges_of(&asked.url).fetch_add(1, Ordering::SeqCst);
+            self.remove(asked).await;
+        }
+        Ok((head, body))
+    }
+
+    async fn reuse(&self, asked: &Asked, reuse: Reuse) -> Option<Response<Body>> {
+        self.find(asked).await?.serve(asked, reuse, self.now())
+    }
+
+    /// Asks the origin. Unless it fails, its answer replaces the stored one, even if it cannot be stored itself. If
+    /// only the request is the reason for that, the stored one stays: else any client could remove it.
+    /// Returns the answer, and whether it may be stored.
+    async fn ask(&self, asked: &Asked) -> Result<(Response<Body>, bool), OriginError> {
+        let (purges, sent) = (self.purges_of(&asked.url).load(Ordering::SeqCst), self.now());
+        let known = self.find(asked).await;
+        let mut request = Request::from_parts(asked.head.clone(), full(Bytes::new()));
+        if let Some(known) = &known {
+            request.headers_mut().extend(known.conditions());
+        }
+        let (mut head, body) = self.exchange(asked, request, ANSWER_MAX).await?;
+        let received = self.now();
+        if is_failure(head.status) {
+            if known.is_some_and(|known| known.permits(asked, Reuse::IfError, received)) {
+                return Err(OriginError::Failed(head.status));
+            }
+            return Ok((Source::Miss.mark(passed(head, body.boxed_unsync())), false));
+        }
+        if is_about_the_request(head.status) {
+            return Ok((Source::Miss.mark(passed(head, body.boxed_unsync())), false));
+        }
+        let confirmed = known.filter(|_| head.status == StatusCode::NOT_MODIFIED);
+        let confirmed = confirmed.map(|known| (known.complete(&mut head), known.hits()));
+        let admitted = Stored::admit(asked, &head, sent, received);
+        let is_outdated = match admitted {
+            // A success whose body breaks off is a failure, for which the old answer stays.
+            Some(_) => !head.status.is_success(),
+            None => Stored::admit(&asked.plain(), &head, sent, received).is_none(),
+        };
+        if is_outdated {
+            self.remove(asked).await;
+        }
+        let (source, body, hits) = match confirmed {
+            Some((body, hits)) => (Source::Revalidated, Ok(body), hits),
+            None if admitted.is_some() => (Source::Miss, self.collect(body).await?, 0),
+            None => (Source::Miss, Err(body.boxed_unsync()), 0),
+        };
+        let body = match body {
+            Ok(whole) => whole,
+            Err(stream) => {
+                if admitted.is_some() {
+                    self.remove(asked).await;
+                }
+                return Ok((source.mark(passed(head, stream)), false));
+            }
+        };
+        let is_admitted = admitted.is_some();
+        if let Some(admitted) = admitted {
+            self.replace(asked, Some(admitted.with(body.clone(), hits)), purges).await;
+        }
+        head.headers.insert(CONTENT_LENGTH, body.len().into());
+        Ok((source.mark(passed(head, full(body))), is_admitted))
+    }
+
+    /// Removes the stored answers to a request.
+    async fn remove(&self, asked: &Asked) {
+        if self.find(asked).await.is_some() {
+            self.replace(asked, None, self.purges_of(&asked.url).load(Ordering::SeqCst)).await;
+        }
+    }
+
+    /// Replaces the stored answers to a request. `purges` is the URL's counter from before `new` was requested.
+    async fn replace(&self, asked: &Asked, new: Option<Stored>, purges: u64) {
+        let purges_now = || self.purges_of(&asked.url).load(Ordering::SeqCst);
+        let before = purges_now();
+        let variants = self.stored.get(&asked.url).await.unwrap_or_default();
+        // The answer may be older than a purge.
+        let variants = variants.replaced(asked, new.filter(|_| before == purges));
+        let variants = variants.limited(self.url_bytes_max, self.now());
+        let is_empty = variants.all().next().is_none();
+        self.stored.insert(&asked.url, Arc::new(variants)).await;
+        // The insertion may have brought back what was purged meanwhile.
+        if is_empty || purges_now() != before {
+            self.stored.delete(&asked.url).await;
+        }
+    }
+
+    /// Reads a body that is to be stored. Returns it as a stream if it is too large, or if too many others arrive.
+    async fn collect(&self, mut body: Incoming) -> Result<Result<Bytes, Body>, OriginError> {
+        let (mut bytes, mut room) = (Vec::new(), self.room.try_acquire_many(0).ok());
+        while room.is_some() && bytes.len() as u64 + body.size_hint().lower() <= BODY_BYTES_MAX {
+            let frame = tokio::time::timeout(ANSWER_MAX, body.frame()).await;
+            let frame = frame.map_err(|_| OriginError::Silent { after: ANSWER_MAX })?;
+            let Some(frame) = frame.transpose().map_err(OriginError::Broken)? else {
+                return Ok(Ok(bytes.into_boxed_slice().into()));
+            };
+            let Ok(data) = frame.into_data() else { continue };
+            bytes.extend_from_slice(&data);
+            let more = self.room.try_acquire_many(u32::try_from(data.len()).unwrap_or(u32::MAX));
+            room = room.zip(more.ok()).map(|(mut room, more)| {
+                room.merge(more);
+                room
+            });
+        }
+        let begun = stream::iter([Ok(Frame::data(Bytes::from(bytes)))]);
+        Ok(Err(StreamBody::new(begun.chain(BodyStream::new(body))).boxed_unsync()))
+    }
+
+    /// The answer if the origin gives none: a stale one if that is permitted, else a sentence.
+    pub(super) fn failed(
+        &self,
+        error: &OriginError,
+        stale: Option<Response<Body>>,
+    ) -> Response<Body> {
+        let mut logged = self.logged.lock();
+        if logged.take(self.clock.monotonic(), LOG_INTERVAL) {
+            warn!(self.logger, "no answer from the origin"; "error" => with_causes(error));
+        }
+        drop(logged);
+        if let Some(stale) = stale {
+            return stale;
+        }
+        let status = match error {
+            OriginError::Silent { .. } => StatusCode::GATEWAY_TIMEOUT,
+            _ => StatusCode::BAD_GATEWAY,
+        };
+        Source::Miss.mark(sentence(status, &format!("{error}; try again later")))
+    }
+}
+
+/// The errors for which `stale-if-error` is meant (RFC 5861).
+fn is_failure(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 500 | 502..=504)
+}
+
+/// The errors that any client can cause, and that say nothing about the URL.
+fn is_about_the_request(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 400 | 429 | 431)
+}

@@ -1,0 +1,225 @@
+//! Turns a stream of requests into a stream of acknowledgements, pipelined and in order.
+//!
+//! The hottest code of the front end: it adds no task, channel, timer, lock or box per request. It is
+//! one stream that reads requests, hands them to the partition, and waits for the oldest answer. Its
+//! queue is bounded: when it is full, reading stops, and HTTP/2 flow control holds the client back.
+
+use super::pauses::{Pauses, TooMany};
+use crate::calls::{CallHead, Calls};
+use crate::net::drain::{Drain, DrainPoller};
+use crate::refusal::Refusal;
+use duramen_observe::Begun;
+use duramen_observe::metrics::Outcome;
+use duramen_state::api::partition::{Ack, PendingAck, ProduceError};
+use std::collections::VecDeque;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::time::Instant;
+use tokio_stream::Stream;
+use tonic::{Request, Status, Streaming};
+
+/// What differs between the two interfaces' produce streams.
+pub trait Dialect: Send + Unpin + 'static {
+    /// What the client sends.
+    type Request: Send + 'static;
+    /// What the client gets for each request.
+    type Response: Send + 'static;
+    /// What must be kept of a request until it is answered.
+    type Tag: Copy + Send + Unpin;
+
+    /// What is kept of a request.
+    fn tag(&self, request: &Self::Request) -> Self::Tag;
+
+    /// The lane of a request. Requests in one lane must not overtake one another: those to one partition
+    /// share a lane. Two partitions may share one by chance, which costs a needless refusal now and then.
+    fn lane(&self, request: &Self::Request) -> u64;
+
+    /// Proposes a request to its partition.
+    fn propose(&mut self, request: Self::Request) -> Result<PendingAck, Refusal>;
+
+    /// The refusal for a request that was not acknowledged.
+    fn refused(&self, error: ProduceError) -> Refusal;
+
+    /// Makes the answer. An error ends the stream.
+    fn answer(
+        &self,
+        tag: Self::Tag,
+        outcome: Result<Ack, Refusal>,
+    ) -> Result<Self::Response, Status>;
+}
+
+enum Waiting {
+    Ack(PendingAck),
+    Done(Option<Result<Ack, Refusal>>),
+}
+
+enum Input {
+    Open,
+    /// Nothing more is read. After the outstanding answers, the stream ends with this status.
+    Ended(Option<Status>),
+}
+
+/// The stream of answers to a stream of requests.
+pub struct AckStream<D: Dialect> {
+    dialect: D,
+    requests: Streaming<D::Request>,
+    input: Input,
+    outstanding: VecDeque<(D::Tag, u64, Begun, Waiting)>,
+    outstanding_max: usize,
+    pauses: Pauses,
+    drain: DrainPoller,
+    calls: Arc<Calls>,
+    /// How each request is counted and traced.
+    head: CallHead,
+}
+
+impl<D: Dialect> AckStream<D> {
+    /// Answers the requests of a call, with at most `outstanding_max` of them waiting at any time.
+    pub fn new(
+        dialect: D,
+        call: Request<Streaming<D::Request>>,
+        outstanding_max: usize,
+        drain: &Drain,
+        calls: &Arc<Calls>,
+    ) -> Self {
+        let head = call.extensions().get().copied().unwrap_or_default();
+        Self {
+            dialect,
+            requests: call.into_inner(),
+            input: Input::Open,
+            outstanding: VecDeque::new(),
+            outstanding_max: outstanding_max.max(1),
+            pauses: Pauses::default(),
+            drain: drain.clone().poller(),
+            calls: Arc::clone(calls),
+            head,
+        }
+    }
+
+    /// Reads requests until none is ready or the queue is full.
+    fn read(&mut self, cx: &mut Context<'_>) {
+        while matches!(self.input, Input::Open) && self.outstanding.len() < self.outstanding_max {
+            if self.drain.poll_begun(cx) {
+                self.input = Input::Ended(Some(Refusal::draining().into()));
+                return;
+            }
+            match Pin::new(&mut self.requests).poll_next(cx) {
+                Poll::Pending => return,
+                Poll::Ready(None) => self.input = Input::Ended(None),
+                Poll::Ready(Some(Err(status))) => self.input = Input::Ended(Some(status)),
+                Poll::Ready(Some(Ok(request))) => {
+                    let (tag, lane) = (self.dialect.tag(&request), self.dialect.lane(&request));
+                    let begun = self.calls.begin(self.head);
+                    self.look_at_newest(lane, cx);
+                    let waiting = match self.propose(request, lane, &begun) {
+                        Ok(ack) => Waiting::Ack(ack),
+                        Err(refusal) => Waiting::Done(Some(Err(refusal))),
+                    };
+                    self.outstanding.push_back((tag, lane, begun, waiting));
+                }
+            }
+        }
+    }
+
+    /// Pauses a lane whose newest request was refused, by a plugin for example, while older ones are not answered yet.
+    fn look_at_newest(&mut self, lane: u64, cx: &mut Context<'_>) {
+        if let Some((.., waiting)) = self.outstanding.iter_mut().rfind(|(_, of, ..)| *of == lane)
+            && let Waiting::Ack(ack) = waiting
+            && let Poll::Ready(outcome) = Pin::new(ack).poll(cx)
+        {
+            let outcome = outcome.map_err(|error| self.dialect.refused(error));
+            let paused = match &outcome {
+                Ok(_) => Ok(()),
+                Err(refusal) => self.pauses.begin(lane, refusal, Instant::now()),
+            };
+            *waiting = Waiting::Done(Some(outcome));
+            self.end_unless(paused);
+        }
+    }
+
+    /// Proposes a request, unless it would overtake one that was refused for now.
+    fn propose(
+        &mut self,
+        request: D::Request,
+        lane: u64,
+        begun: &Begun,
+    ) -> Result<PendingAck, Refusal> {
+        if !self.pauses.is_empty()
+            && let Some(refusal) = self.pauses.refusal(lane, Instant::now())
+        {
+            return Err(refusal);
+        }
+        let proposed = {
+            let _for_it = self.calls.enter(begun.call);
+            self.dialect.propose(request)
+        };
+        if let Err(refusal) = &proposed {
+            let paused = self.pauses.begin(lane, refusal, Instant::now());
+            self.end_unless(paused);
+        }
+        proposed
+    }
+
+    /// Drops the outstanding requests, and counts them as cancelled.
+    fn give_up(&mut self) {
+        for (_, _, begun, _) in self.outstanding.drain(..) {
+            self.calls.cancel(&begun);
+        }
+    }
+
+    /// Ends the stream if its requests can no longer be kept in order.
+    fn end_unless(&mut self, paused: Result<(), TooMany>) {
+        if let Err(too_many) = paused {
+            self.input = Input::Ended(Some(Refusal::from(too_many).into()));
+        }
+    }
+}
+
+impl<D: Dialect> Drop for AckStream<D> {
+    fn drop(&mut self) {
+        self.give_up();
+    }
+}
+
+impl<D: Dialect> Stream for AckStream<D> {
+    type Item = Result<D::Response, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = &mut *self;
+        this.read(cx);
+        let Some((tag, lane, begun, waiting)) = this.outstanding.front_mut() else {
+            return match &mut this.input {
+                Input::Open => Poll::Pending,
+                Input::Ended(status) => Poll::Ready(status.take().map(Err)),
+            };
+        };
+        let outcome = match waiting {
+            Waiting::Ack(ack) => match Pin::new(ack).poll(cx) {
+                Poll::Pending => return Poll::Pending,
+                Poll::Ready(outcome) => outcome.map_err(|error| this.dialect.refused(error)),
+            },
+            Waiting::Done(outcome) => {
+                outcome.take().expect("an outcome is taken once, then leaves the queue")
+            }
+        };
+        let (tag, lane, begun) = (*tag, *lane, *begun);
+        this.outstanding.pop_front();
+        let calls = &this.calls;
+        match &outcome {
+            Ok(_) => calls.finish(&begun, Outcome::Ok, String::new),
+            Err(refusal) => {
+                calls.finish(&begun, refusal.outcome(), || refusal.message().to_owned());
+                let paused = this.pauses.note(lane, refusal, Instant::now());
+                this.end_unless(paused);
+            }
+        }
+        let answer = this.dialect.answer(tag, outcome);
+        if answer.is_err() {
+            this.input = Input::Ended(None);
+            this.give_up();
+        }
+        Poll::Ready(Some(answer))
+    }
+}

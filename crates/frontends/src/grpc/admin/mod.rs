@@ -1,0 +1,594 @@
+//! `duramen.v1.Admin`: administers a cluster. Any node accepts these calls; the controller's leader makes the changes.
+
+use super::observe::{checked, from_this_machine};
+use super::{Answer, deadline, directory};
+use crate::cluster::{ClusterView, named};
+use crate::directory as services;
+use crate::net::authenticator::AuthContext;
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{GroupId, NodeId, NodeNotFound, ReplicaId, TopicName};
+use duramen_state::access::{ANYONE, Action, Effect, Policy, PolicyError};
+use duramen_state::api::control::ControlError;
+use duramen_state::api::directory::DirectoryApi;
+use duramen_state::api::replicas::GroupActs;
+use duramen_state::api::topics::LocalReplicas;
+use duramen_state::cluster::{
+    AccessChange, Catalogue, Command, INTERNAL, NodeState, Outcome, PROTOCOL, ReplicaState, Topic,
+    TopicSettings, lost_without,
+};
+use futures_util::FutureExt;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response};
+
+/// How long an answer waits until a change of access control is in force on this node.
+const IN_FORCE_MAX: Duration = Duration::from_secs(2);
+/// Settings that one request may name.
+const SETTINGS_MAX: usize = 64;
+
+type SettingToStore = fn(&str, &str) -> Result<String, String>;
+
+/// Serves `duramen.v1.Admin`.
+#[derive(Debug, Clone)]
+pub struct AdminService {
+    /// What is known of the cluster.
+    pub view: ClusterView,
+    /// The replicas of this node.
+    pub replicas: Arc<dyn LocalReplicas>,
+    /// Acts on the groups that have a replica on this node.
+    pub acts: Arc<dyn GroupActs>,
+    /// Whether clients on other machines may make changes without authentication (the setting `insecure_listen`).
+    pub anyone_may_act: bool,
+    /// How long a call waits for its change.
+    pub wait_max: Duration,
+    /// The replication factor of a new topic, if the client does not say.
+    pub replication_default: u32,
+    /// Checks the name and value of a topic's setting, and returns the value as it is stored.
+    pub setting_to_store: SettingToStore,
+    /// Registers services; `None`: the node does not.
+    pub directory: Option<Arc<dyn DirectoryApi>>,
+}
+
+fn topic_name(name: &str) -> Result<TopicName, Refusal> {
+    TopicName::new(name).map_err(|error| Refusal::invalid(error.to_string()))
+}
+
+fn settings(
+    settings: Option<pb::TopicSettings>,
+    to_store: SettingToStore,
+) -> Result<TopicSettings, Refusal> {
+    let values = settings.unwrap_or_default().values;
+    if values.contains_key(INTERNAL) {
+        return Err(Refusal::invalid("only the node itself makes a topic internal"));
+    }
+    if values.len() > SETTINGS_MAX {
+        return Err(Refusal::invalid(format!("at most {SETTINGS_MAX} settings are accepted")));
+    }
+    let values = values.into_iter().map(|(key, value)| {
+        let (key, value) = (checked(key, "key")?, checked(value, "value")?);
+        let value = to_store(&key, &value).map_err(Refusal::invalid)?;
+        Ok((key, value))
+    });
+    values.collect::<Result<_, Refusal>>().map(TopicSettings)
+}
+
+/// Checks that users may change a topic: an internal one belongs to a service of the nodes.
+fn not_internal(catalogue: &Catalogue, name: &TopicName) -> Result<(), Refusal> {
+    match catalogue.topics.get(name).and_then(Topic::internal) {
+        Some(service) => Err(Refusal::invalid(format!(
+            "{name} is an internal topic, in which the nodes keep the state of their {service}"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn find_topic<'c>(catalogue: &'c Catalogue, name: &TopicName) -> Result<&'c Topic, Refusal> {
+    catalogue.topics.get(name).ok_or_else(|| {
+        let known: Vec<_> = catalogue.topics.keys().map(ToString::to_string).collect();
+        Refusal::not_found(format!(
+            "there is no topic {name}; there are: {}",
+            if known.is_empty() { "none".into() } else { named(&known) }
+        ))
+    })
+}
+
+/// The client of a request, and the metadata with its deadline.
+struct By {
+    auth: AuthContext,
+    metadata: MetadataMap,
+}
+
+/// Splits a request into its client and its message.
+fn parts<T>(request: Request<T>) -> (By, T) {
+    let (metadata, extensions, asked) = request.into_parts();
+    (By { auth: AuthContext::of(&extensions), metadata }, asked)
+}
+
+fn policy(text: &str) -> Result<Policy, Refusal> {
+    text.parse().map_err(|error: PolicyError| Refusal::invalid(error.to_string()))
+}
+
+/// A policy from a client. A rule that could never apply is an error, as the client can still correct it.
+fn new_policy(text: &str) -> Result<Policy, Refusal> {
+    let policy = policy(text)?;
+    policy.check_applies().map_err(|error| Refusal::invalid(error.to_string()))?;
+    Ok(policy)
+}
+
+/// Refuses to turn on a policy that would lock out the client that asks
+/// for it. The catalogue itself refuses a policy that gives nobody admin.
+fn check_stays_in(auth: &AuthContext, policy: &Policy) -> Result<(), Refusal> {
+    let Some(by) = auth.on_behalf().filter(|_| policy.has_admin()) else { return Ok(()) };
+    match by.subject.as_deref() {
+        Some(subject) if policy.permits(subject, Action::Admin, ANYONE) => Ok(()),
+        Some(_) => Err(Refusal::not_now(format!(
+            "{} would be locked out: the policy does not give that name admin; give it first, as \
+             in `duramen acl add NAME '*' admin`, or ask as a user who has it; a deny rule takes \
+             precedence",
+            auth.caller()
+        ))),
+        None => Err(Refusal::not_now(
+            "this would lock you out: your connection proves no name, and neither does a token \
+             that the node rejects; use the certificate (--tls-dir) or the token (--token-file) of \
+             a user with admin",
+        )),
+    }
+}
+
+impl AdminService {
+    /// The client and the message of a request for a change, if this client may make any.
+    fn acting<T>(&self, request: Request<T>) -> Result<(By, T), Refusal> {
+        if !self.anyone_may_act {
+            from_this_machine(request.extensions())?;
+        }
+        Ok(parts(request))
+    }
+
+    /// Changes the catalogue, and notes the caller in the audit log.
+    async fn change(&self, by: &By, command: Command) -> Result<Outcome, Refusal> {
+        let time = deadline::at_most(self.wait_max, &by.metadata);
+        let what = serde_json::to_string(&command).expect("plain values whose keys are texts");
+        let changing = self.view.control.change_for(by.auth.on_behalf(), command);
+        let changing = changing.map(|changed| changed.map_err(Refusal::from));
+        let changed = deadline::within(time, changing, Refusal::action_deadline).await;
+        match &changed {
+            Ok(_) => by.auth.acted(what, "done".into()),
+            Err(no) if no.is_denied() => by.auth.was_denied(what, no.message().to_owned()),
+            Err(no) => by.auth.acted(what, no.message().to_owned()),
+        }
+        changed
+    }
+
+    /// Refuses too many partitions before the command becomes a record of the controller's log.
+    fn check_room(&self, more: u32) -> Result<(), Refusal> {
+        let checked = self.view.control.catalogue().check_room(more);
+        checked.map_err(|rejection| ControlError::Rejected(rejection).into())
+    }
+
+    /// The state of access control.
+    fn access(&self, auth: &AuthContext) -> pb::AccessState {
+        let catalogue = self.view.control.catalogue();
+        let access = &catalogue.access;
+        let (on, generation) = (access.is_on, access.generation);
+        let here = auth.basis(on, generation);
+        pb::AccessState { on, generation, policy: access.policy.to_string(), here }
+    }
+
+    async fn describe(&self, name: &TopicName) -> Result<pb::TopicDescription, Refusal> {
+        let mut catalogue = self.view.control.catalogue();
+        if !catalogue.topics.contains_key(name) {
+            catalogue = self.view.whole_catalogue().await?;
+        }
+        let topic = find_topic(&catalogue, name)?;
+        Ok(self.view.topic(name, topic))
+    }
+
+    /// Finds the node that a client names; `empty` is the one to take if the client names none.
+    async fn member(
+        &self,
+        asked: String,
+        empty: Option<NodeId>,
+    ) -> Result<(NodeId, String), Refusal> {
+        let asked = checked(asked, "node")?;
+        // With an incomplete catalogue, `n3` could be taken for number 3 although a node has that name.
+        let catalogue = self.view.whole_catalogue().await?;
+        let found = match (asked.is_empty(), empty) {
+            (true, Some(node)) => {
+                catalogue.nodes.get(&node).map(|known| (node, known)).ok_or(NodeNotFound::Unknown)
+            }
+            (true, None) => return Err(Refusal::invalid("say which node: its name or number")),
+            (false, _) => catalogue.find_node(&asked),
+        };
+        match found {
+            Ok((id, node)) => Ok((id, node.name.clone())),
+            Err(error @ NodeNotFound::Ambiguous { .. }) => Err(Refusal::invalid(error.to_string())),
+            Err(error @ NodeNotFound::Unknown) => {
+                let members = catalogue.nodes.iter().filter(|(_, n)| n.state != NodeState::Removed);
+                let members: Vec<_> = members.map(|(id, n)| format!("{id} ({})", n.name)).collect();
+                Err(Refusal::not_found(format!("{error}; there are: {}", named(&members))))
+            }
+        }
+    }
+
+    /// The names of the groups that would lose their majority without `node`.
+    fn lost_without(&self, node: NodeId) -> Vec<String> {
+        let catalogue = self.view.control.catalogue();
+        let alive = self.view.alive(&catalogue);
+        let lost = lost_without(&catalogue, node, &alive);
+        lost.into_iter().map(|group| catalogue.name_of(group)).collect()
+    }
+
+    fn is_alive(&self, node: NodeId) -> bool {
+        self.view.alive(&self.view.control.catalogue()).contains(&node)
+    }
+
+    /// Adds a replica on `to` for each partition that has one on `from` and none on `to`.
+    async fn give_all(&self, by: &By, from: NodeId, to: NodeId) -> Result<usize, Refusal> {
+        let catalogue = self.view.control.catalogue();
+        let groups: Vec<_> = catalogue
+            .partitions()
+            .filter(|(.., placement)| placement.on(from).is_some() && placement.on(to).is_none())
+            .map(|(group, ..)| group.raw())
+            .collect();
+        for group in &groups {
+            self.change(by, Command::AddReplica { group: *group, node: to }).await?;
+        }
+        Ok(groups.len())
+    }
+
+    /// The group's member on `node`, which is to lead.
+    fn heir(catalogue: &Catalogue, group: GroupId, node: NodeId) -> Result<ReplicaId, Refusal> {
+        let placement = catalogue.placement(group);
+        let replica = placement
+            .and_then(|placement| placement.on(node))
+            .filter(|replica| replica.state == ReplicaState::Member);
+        replica.map(|replica| replica.id).ok_or_else(|| {
+            let name = catalogue.name_of(group);
+            let members = placement.into_iter().flat_map(|p| p.staying());
+            let members: Vec<_> = members
+                .filter(|replica| replica.state == ReplicaState::Member)
+                .map(|replica| replica.id.node().to_string())
+                .collect();
+            Refusal::not_now(format!(
+                "node {node} is no member of partition {name}: its members are {}",
+                named(&members)
+            ))
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl pb::admin_server::Admin for AdminService {
+    async fn create_topic(
+        &self,
+        request: Request<pb::CreateTopicRequest>,
+    ) -> Answer<pb::TopicDescription> {
+        let (by, asked) = self.acting(request)?;
+        let name = topic_name(&asked.name)?;
+        by.auth.check(Action::Create, name.as_str()).map_err(Refusal::from)?;
+        let or = |asked: u32, default: u32| if asked == 0 { default } else { asked };
+        let partitions = or(asked.partitions, 1);
+        self.check_room(partitions)?;
+        let command = Command::CreateTopic {
+            name: name.clone(),
+            partitions,
+            replication_factor: or(asked.replication_factor, self.replication_default),
+            settings: settings(asked.settings, self.setting_to_store)?,
+        };
+        self.change(&by, command).await?;
+        Ok(Response::new(self.describe(&name).await?))
+    }
+
+    async fn alter_topic(
+        &self,
+        request: Request<pb::AlterTopicRequest>,
+    ) -> Answer<pb::TopicDescription> {
+        let (by, asked) = self.acting(request)?;
+        let name = topic_name(&asked.name)?;
+        by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
+        let given = |asked: u32| (asked != 0).then_some(asked);
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        not_internal(&catalogue, &name)?;
+        let has = catalogue.topics.get(&name).map(|topic| topic.partitions.len() as u32);
+        if let Some(more) =
+            has.and_then(|has| asked.partitions.checked_sub(has)).filter(|more| *more > 0)
+        {
+            self.check_room(more)?;
+        }
+        let command = Command::AlterTopic {
+            name: name.clone(),
+            partitions: given(asked.partitions),
+            replication_factor: given(asked.replication_factor),
+            settings: settings(asked.settings, self.setting_to_store)?,
+        };
+        self.change(&by, command).await?;
+        Ok(Response::new(self.describe(&name).await?))
+    }
+
+    async fn delete_topic(
+        &self,
+        request: Request<pb::DeleteTopicRequest>,
+    ) -> Answer<pb::DeleteTopicResponse> {
+        let (by, asked) = self.acting(request)?;
+        let name = topic_name(&asked.name)?;
+        by.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        not_internal(&catalogue, &name)?;
+        self.change(&by, Command::DeleteTopic { name }).await?;
+        Ok(Response::new(pb::DeleteTopicResponse {}))
+    }
+
+    async fn describe_topic(
+        &self,
+        request: Request<pb::DescribeTopicRequest>,
+    ) -> Answer<pb::TopicDescription> {
+        let (by, asked) = parts(request);
+        let name = topic_name(&asked.name)?;
+        by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
+        Ok(Response::new(self.describe(&name).await?))
+    }
+
+    async fn list_topics(
+        &self,
+        request: Request<pb::ListTopicsRequest>,
+    ) -> Answer<pb::ListTopicsResponse> {
+        let auth = AuthContext::of(request.extensions());
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        let shown =
+            auth.permitted(&[Action::Describe], &catalogue.topics, |(name, _)| name.as_str());
+        let topics = shown
+            .map_err(Refusal::from)?
+            .into_iter()
+            .map(|(name, topic)| self.view.topic(name, topic));
+        Ok(Response::new(pb::ListTopicsResponse { topics: topics.collect() }))
+    }
+
+    async fn cluster_status(
+        &self,
+        _: Request<pb::ClusterStatusRequest>,
+    ) -> Answer<pb::ClusterStatus> {
+        Ok(Response::new(self.view.status_with(&*self.replicas)))
+    }
+
+    async fn leave_node(
+        &self,
+        request: Request<pb::LeaveNodeRequest>,
+    ) -> Answer<pb::NodeActionResponse> {
+        let (by, asked) = self.acting(request)?;
+        let (node, name) = self.member(asked.node, self.view.control.node()).await?;
+        self.change(&by, Command::Leave { node }).await?;
+        let mut warnings = Vec::new();
+        if !self.is_alive(node) {
+            warnings.push(format!(
+                "node {node} is not there: its replicas are given to others where there are any"
+            ));
+        }
+        let message = format!(
+            "node {node} ({name}) hands over what it has and is taken out then: `duramen cluster \
+             status` shows how far it is"
+        );
+        Ok(Response::new(pb::NodeActionResponse { node: node.0, message, warnings }))
+    }
+
+    async fn replace_node(
+        &self,
+        request: Request<pb::ReplaceNodeRequest>,
+    ) -> Answer<pb::NodeActionResponse> {
+        let (by, asked) = self.acting(request)?;
+        let (dead, name) = self.member(asked.dead, None).await?;
+        let replacement = match asked.replacement {
+            none if none.is_empty() => None,
+            asked => Some(self.member(asked, None).await?.0),
+        };
+        if replacement == Some(dead) {
+            return Err(Refusal::invalid("a node cannot be its own replacement").into());
+        }
+        if self.is_alive(dead) && self.view.control.catalogue().nodes.len() > 1 {
+            return Err(Refusal::not_now(format!(
+                "node {dead} ({name}) is there: `duramen node leave {name}` hands over what it has"
+            ))
+            .into());
+        }
+        let lost = self.lost_without(dead);
+        self.change(&by, Command::Leave { node: dead }).await?;
+        let mut warnings = Vec::new();
+        if !lost.is_empty() {
+            warnings.push(format!(
+                "these have no majority now and stay as they are until another member is back: {}",
+                named(&lost)
+            ));
+        }
+        let given = match replacement {
+            Some(to) => {
+                let count = self.give_all(&by, dead, to).await?;
+                format!("{count} of its replicas go to node {to}")
+            }
+            None => "its replicas go to wherever there is room".into(),
+        };
+        let message = format!("node {dead} ({name}) is replaced: {given}; it is taken out then");
+        Ok(Response::new(pb::NodeActionResponse { node: dead.0, message, warnings }))
+    }
+
+    async fn remove_node(
+        &self,
+        request: Request<pb::RemoveNodeRequest>,
+    ) -> Answer<pb::NodeActionResponse> {
+        let (by, asked) = self.acting(request)?;
+        let (node, name) = self.member(asked.node, None).await?;
+        let lost = self.lost_without(node);
+        let mut warnings = Vec::new();
+        if !lost.is_empty() {
+            let which = named(&lost);
+            if !asked.force {
+                return Err(Refusal::not_now(format!(
+                    "without node {node} ({name}) these are left without a majority: {which}; \
+                     bring other members back first, or `duramen node leave {name}`; --force \
+                     removes it all the same"
+                ))
+                .into());
+            }
+            warnings.push(format!(
+                "these are left without a majority, and cannot store anything: \
+                {which}"
+            ));
+        }
+        if self.is_alive(node) {
+            warnings.push(format!("node {node} is there: stop it, it is no member any more"));
+        }
+        self.change(&by, Command::Remove { node }).await?;
+        let message = format!("node {node} ({name}) is no member any more");
+        Ok(Response::new(pb::NodeActionResponse { node: node.0, message, warnings }))
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<pb::TransferLeaderRequest>,
+    ) -> Answer<pb::TransferLeaderResponse> {
+        let (by, asked) = self.acting(request)?;
+        let name = topic_name(&asked.topic)?;
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        let topic = find_topic(&catalogue, &name)?;
+        if asked.partition as usize >= topic.partitions.len() {
+            let message = format!("topic {name} has {} partitions", topic.partitions.len());
+            return Err(Refusal::not_found(message).into());
+        }
+        let group = GroupId::partition_of(topic.id, asked.partition);
+        let (leader, _) = self.view.leader(group);
+        let to = if asked.to.is_empty() {
+            let mut others = topic.partitions[asked.partition as usize].staying().filter(|r| {
+                r.state == ReplicaState::Member
+                    && Some(r.id.node()) != leader
+                    && self.is_alive(r.id.node())
+            });
+            others.next().map(|replica| replica.id).ok_or_else(|| {
+                Refusal::not_now(format!(
+                    "partition {name}/{} has no other member that is there",
+                    asked.partition
+                ))
+            })?
+        } else {
+            let (node, _) = self.member(asked.to, None).await?;
+            Self::heir(&catalogue, group, node)?
+        };
+        // The catalogue must prefer this replica too, or leadership would be handed back.
+        let prefer = Command::PreferLeader { group: group.raw(), replica: to };
+        self.change(&by, prefer).await?;
+        if leader.is_some() && leader == self.view.control.node() {
+            self.acts.transfer(group, Some(to)).map_err(Refusal::not_now)?;
+        }
+        Ok(Response::new(pb::TransferLeaderResponse { leader: to.node().0 }))
+    }
+
+    async fn finish_upgrade(
+        &self,
+        request: Request<pb::FinishUpgradeRequest>,
+    ) -> Answer<pb::FinishUpgradeResponse> {
+        let (by, _) = self.acting(request)?;
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        if let Some(protocol) = catalogue.protocol_to_raise() {
+            self.change(&by, Command::RaiseProtocol { protocol }).await?;
+            return Ok(Response::new(pb::FinishUpgradeResponse { protocol }));
+        }
+        if let Some((id, node)) = catalogue.node_behind(PROTOCOL) {
+            return Err(Refusal::not_now(format!(
+                "node {id} ({}) runs version {}, which speaks no newer protocol than {}: upgrade it \
+                 first",
+                node.name, node.version, node.protocol_max
+            ))
+            .into());
+        }
+        Ok(Response::new(pb::FinishUpgradeResponse { protocol: catalogue.protocol }))
+    }
+
+    async fn get_access(&self, request: Request<pb::GetAccessRequest>) -> Answer<pb::AccessState> {
+        let auth = AuthContext::of(request.extensions());
+        self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        Ok(Response::new(self.access(&auth)))
+    }
+
+    async fn change_access(
+        &self,
+        request: Request<pb::ChangeAccessRequest>,
+    ) -> Answer<pb::AccessState> {
+        use pb::change_access_request::Change;
+        let (by, asked) = self.acting(request)?;
+        let change = match asked.change {
+            Some(Change::Add(text)) => AccessChange::Add(new_policy(&text)?),
+            Some(Change::Remove(text)) => AccessChange::Remove(policy(&text)?),
+            Some(Change::Load(text)) => AccessChange::Load(new_policy(&text)?),
+            Some(Change::Switch(on)) => {
+                if on {
+                    check_stays_in(&by.auth, &self.view.control.catalogue().access.policy)?;
+                }
+                AccessChange::Switch { on }
+            }
+            None => return Err(Refusal::invalid("say what to change").into()),
+        };
+        self.change(&by, Command::Access(change)).await?;
+        // When the client gets its answer, the change should be in force, at least on this node.
+        let generation = self.view.control.catalogue().access.generation;
+        by.auth.until_in_force(generation, IN_FORCE_MAX).await;
+        Ok(Response::new(self.access(&by.auth)))
+    }
+
+    async fn test_access(
+        &self,
+        request: Request<pb::TestAccessRequest>,
+    ) -> Answer<pb::TestAccessResponse> {
+        let (by, pb::TestAccessRequest { subject, action, object }) = parts(request);
+        let subject = checked(subject, "subject")?;
+        let action: Action = action.parse().map_err(|()| {
+            let known = Action::ALL.map(Action::name).join(", ");
+            Refusal::invalid(format!("there is no such action; there are {known}"))
+        })?;
+        let object = if object.is_empty() { ANYONE.to_owned() } else { checked(object, "object")? };
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        let speaking = catalogue.access.policy.speaking(&subject, action, &object);
+        let is_taken = speaking.iter().any(|rule| rule.effect == Effect::Deny);
+        let judged = match by.auth.would(&subject, action, &object) {
+            Err(denied @ duramen_state::access::Denied::NotKnownYet { .. }) => {
+                return Err(Refusal::from(denied).into());
+            }
+            judged => judged,
+        };
+        Ok(Response::new(pb::TestAccessResponse {
+            permitted: !speaking.is_empty() && !is_taken,
+            passes: judged.is_ok(),
+            refusal: judged.err().map_or_else(String::new, |denied| denied.to_string()),
+            rules: speaking.into_iter().map(ToString::to_string).collect(),
+            why: by.auth.ground(&subject, action, &object),
+        }))
+    }
+
+    async fn register_service(
+        &self,
+        request: Request<pb::RegisterServiceRequest>,
+    ) -> Answer<pb::RegisterServiceResponse> {
+        let (By { auth, metadata }, asked) = self.acting(request)?;
+        let answer = services::register(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+    }
+
+    async fn deregister_service(
+        &self,
+        request: Request<pb::DeregisterServiceRequest>,
+    ) -> Answer<pb::ServiceRegistrations> {
+        let (By { auth, metadata }, asked) = self.acting(request)?;
+        let answer = services::deregister(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+    }
+
+    async fn list_services(
+        &self,
+        request: Request<pb::ListServicesRequest>,
+    ) -> Answer<pb::ServiceRegistrations> {
+        let (By { auth, metadata }, asked) = self.acting(request)?;
+        let answer = services::list(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Describe, self.wait_max, answer).await
+    }
+}
+
+#[cfg(test)]
+mod tests;

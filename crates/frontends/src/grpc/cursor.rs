@@ -1,0 +1,104 @@
+//! A client's position in a partition, where it waits for records.
+
+use crate::net::authenticator::StreamPass;
+use crate::net::drain::Drain;
+use crate::net::quota::Quotas;
+use crate::refusal::Refusal;
+use duramen_model::Offset;
+use duramen_state::access::{Action, Denied};
+use duramen_state::api::partition::PartitionApi;
+use duramen_state::api::readers::{Gone, Reader, ReaderWait};
+use std::net::SocketAddr;
+use tokio::sync::watch;
+
+/// See the module.
+pub struct Cursor<P> {
+    pub partition: P,
+    /// The offset that the client gets next.
+    pub next: Offset,
+    pub drain: Drain,
+    topic: String,
+    /// The client's permission, checked before each response.
+    pass: StreamPass,
+    quotas: Quotas,
+    high_watermark: watch::Receiver<Offset>,
+    reader: Option<Reader>,
+}
+
+impl<P: PartitionApi> Cursor<P> {
+    /// For the client at `peer`, which reads a partition of `topic` from `next` on.
+    pub fn new(
+        partition: P,
+        topic: String,
+        next: Offset,
+        peer: Option<SocketAddr>,
+        pass: StreamPass,
+        quotas: Quotas,
+        drain: Drain,
+    ) -> Self {
+        let (reader, high_watermark) = (partition.reader(peer, next), partition.watch());
+        Self { partition, next, drain, topic, pass, quotas, high_watermark, reader }
+    }
+
+    /// Checks that the client may read the topic.
+    pub fn check(&mut self) -> Result<(), Denied> {
+        self.pass.check(Action::Consume, &self.topic)
+    }
+
+    /// Shows operators what the client waits for.
+    pub fn waits(&self, wait: ReaderWait) {
+        if let Some(reader) = &self.reader {
+            reader.waits(wait, self.next);
+        }
+    }
+
+    /// Checks that the partition still exists; if not, no more records will come.
+    ///
+    /// # Errors
+    /// The topic was deleted, or the replica was replaced.
+    pub fn still_there(&self) -> Result<(), Refusal> {
+        match self.reader.as_ref().and_then(Reader::gone) {
+            None => Ok(()),
+            Some(Gone::Deleted) => {
+                Err(Refusal::not_found(format!("the topic {:?} was deleted", self.topic)))
+            }
+            Some(Gone::Replaced) => Err(Refusal::gone()),
+        }
+    }
+
+    /// Counts bytes that were read for the client's quota.
+    pub fn count(&self, bytes: impl FnOnce() -> usize) {
+        self.quotas.throttle(self.pass.client(), 0, bytes);
+    }
+
+    /// Waits while the client is over its quota: an open stream is slowed down, not ended.
+    async fn keep_quota(&self) -> Result<(), Refusal> {
+        let pause = self.quotas.throttle(self.pass.client(), 0, || 0);
+        if pause.is_zero() {
+            return Ok(());
+        }
+        self.waits(ReaderWait::Node);
+        tokio::select! {
+            () = tokio::time::sleep(pause) => Ok(()),
+            () = self.drain.clone().begun() => Err(Refusal::draining()),
+        }
+    }
+
+    /// Waits until there is a record at `next`, and the client may read it by its quota. False: the permission must be checked again before that.
+    ///
+    /// # Errors
+    /// No record will come, or the node stops.
+    pub async fn record(&mut self) -> Result<bool, Refusal> {
+        let (next, reader) = (self.next, self.reader.as_ref());
+        let is_gone = || reader.is_some_and(|reader| reader.gone().is_some());
+        tokio::select! {
+            moved = self.high_watermark.wait_for(|end| *end > next || is_gone()) => {
+                moved.map_err(|_| Refusal::gone())?;
+            }
+            () = self.pass.news() => return Ok(false),
+            () = self.drain.clone().begun() => return Err(Refusal::draining()),
+        }
+        self.keep_quota().await?;
+        self.still_there().map(|()| true)
+    }
+}

@@ -1,0 +1,426 @@
+//! Finds the service that a call's path names. The two log services are reached without a box
+//! or a routing table; the others are not on a hot path.
+
+use super::methods::{self, PROTOCOL};
+use super::relay::{self, Relay};
+use super::reply::{self, ReplyBody, rewritten};
+use super::whole::Whole;
+use crate::calls::{CallHead, Calls, OpenCall, credentials};
+use crate::forward::is_forwarded;
+use crate::net::authenticator::{Authenticator, Needed};
+use crate::net::call_limit::{CallLimit, CallPermit, ConnectionCalls, TooManyCalls};
+use crate::net::connections::{ConnectionCall, ConnectionSlot};
+use crate::net::request_body::{BodyError, MessageMax, RequestBody, RequestBudget};
+use crate::net::unread::ReadOn;
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1::log_server as duramen;
+use duramen_client::wire::pb::log::v1::log_server as book;
+use duramen_observe::Complaints;
+use duramen_observe::metrics::Outcome;
+use duramen_state::access::Denied;
+use http_body_util::BodyExt;
+use http_body_util::combinators::MapErr;
+use hyper::body::Incoming;
+use std::convert::Infallible;
+use std::future::Future;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tonic::Status;
+use tonic::codegen::{BoxFuture, Service, http};
+use tonic::server::NamedService;
+use tower::ServiceExt;
+use tower::util::BoxCloneSyncService;
+
+/// The largest message from a client outside `duramen.v1.Log`: gRPC's default, which the book's clients expect.
+pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// The service that other nodes call.
+const PEER_SERVICE: &str = "duramen.v1.Peer";
+/// The method by which nodes forward appends of their clients.
+const PASSED_ON: [&str; 3] = [
+    "/duramen.v1.Log/Produce",
+    "/duramen.v1.Admin/RegisterService",
+    "/duramen.v1.Admin/DeregisterService",
+];
+/// The methods of the work queue: nodes forward all of them.
+const QUEUE: &str = "/duramen.v1.Queue/";
+/// Those of them in which workers wait.
+const OF_WORKERS: [&str; 3] = ["Dequeue", "DequeueStream", "GetOffer"];
+/// The method that probes call.
+const PROBE: &str = "/grpc.health.v1.Health/Check";
+
+type Body = Whole<MapErr<RequestBody<ReadOn>, fn(BodyError) -> Status>>;
+type Call = http::Request<Body>;
+type Reply = http::Response<tonic::body::Body>;
+type NamedServices = Vec<(&'static str, BoxCloneSyncService<Call, Reply, Infallible>)>;
+
+/// The limits on requests and calls of the port.
+#[derive(Debug, Clone)]
+pub struct Room {
+    /// The memory that clients' incomplete requests share.
+    pub of_clients: RequestBudget,
+    /// The same for other nodes, separate so that clients cannot use it up.
+    pub of_nodes: RequestBudget,
+    /// How long a request may take to arrive.
+    pub time: Duration,
+    /// How large a message of `duramen.v1.Log` may be.
+    pub bytes_max: MessageMax,
+    /// How many calls clients may have open.
+    pub calls: CallLimit,
+    /// The same for other nodes, separate.
+    pub calls_of_nodes: CallLimit,
+    /// How many calls of the queue's workers do not count as those of clients.
+    pub calls_of_workers: CallLimit,
+}
+
+impl Room {
+    /// The call limits of a new connection.
+    fn places(&self) -> [ConnectionCalls; 3] {
+        [&self.calls, &self.calls_of_nodes, &self.calls_of_workers].map(CallLimit::of_connection)
+    }
+}
+
+/// All services of the port, as one service of a connection.
+pub struct Dispatch<B: book::Log, D: duramen::Log> {
+    book: book::LogServer<B>,
+    duramen: duramen::LogServer<D>,
+    others: Arc<NamedServices>,
+    calls: Arc<Calls>,
+    authenticator: Arc<Authenticator>,
+    room: Room,
+    /// The call limits of this connection, for clients, nodes and workers.
+    places: [ConnectionCalls; 3],
+    /// The client of this connection.
+    client: Option<Client>,
+    /// Set on a connection that is reserved for other nodes.
+    kept: Option<KeptForPeers>,
+    /// Set for gRPC-Web, whose calls may name another node.
+    relay: Option<Arc<Relay>>,
+}
+
+/// Marks a connection beyond the limit for clients. It serves other nodes, or one probe, so that clients
+/// cannot lock them out. Becomes true when a call arrives on it that is not for the peer service.
+pub type KeptForPeers = Arc<AtomicBool>;
+
+/// A client, and where its mistakes are noted.
+#[derive(Debug, Clone)]
+pub struct Client {
+    /// Its address.
+    pub peer: SocketAddr,
+    /// Its identity, as far as the connection proves it.
+    pub caller: duramen_model::Caller,
+    /// Where its mistakes are noted.
+    pub complaints: Arc<Complaints>,
+    /// Tracks the calls on its connection.
+    pub slot: ConnectionSlot,
+}
+
+impl Client {
+    /// Whether its certificate proves that it is another node.
+    pub fn is_node(&self) -> bool {
+        self.caller.peer.is_some()
+    }
+}
+
+impl<B: book::Log, D: duramen::Log> Clone for Dispatch<B, D> {
+    fn clone(&self) -> Self {
+        Self {
+            book: self.book.clone(),
+            duramen: self.duramen.clone(),
+            others: Arc::clone(&self.others),
+            client: self.client.clone(),
+            calls: Arc::clone(&self.calls),
+            authenticator: Arc::clone(&self.authenticator),
+            room: self.room.clone(),
+            places: self.places.clone(),
+            kept: self.kept.clone(),
+            relay: self.relay.clone(),
+        }
+    }
+}
+
+impl<B: book::Log, D: duramen::Log> Dispatch<B, D> {
+    /// The two log services.
+    pub fn new(
+        book: book::LogServer<B>,
+        duramen: duramen::LogServer<D>,
+        calls: Arc<Calls>,
+        authenticator: Arc<Authenticator>,
+        room: Room,
+    ) -> Self {
+        let (others, places) = (Arc::default(), room.places());
+        let (client, kept, relay) = (None, None, None);
+        Self { book, duramen, others, calls, authenticator, room, places, client, kept, relay }
+    }
+
+    /// The same services, for calls that may name another node.
+    #[must_use]
+    pub fn relaying(self, relay: Option<Relay>) -> Self {
+        Self { relay: relay.map(Arc::new), ..self }
+    }
+
+    /// The same services for one client, on a connection that may be reserved for other nodes.
+    #[must_use]
+    pub fn of(&self, client: Client, kept: Option<KeptForPeers>) -> Self {
+        Self { client: Some(client), kept, places: self.room.places(), ..self.clone() }
+    }
+
+    /// The names of all services.
+    pub fn services(&self) -> Vec<&'static str> {
+        let logs = [book::LogServer::<B>::NAME, duramen::LogServer::<D>::NAME];
+        self.others.iter().map(|(name, _)| *name).chain(logs).collect()
+    }
+
+    /// Adds a service that is called rarely, if the node has it.
+    #[must_use]
+    pub fn with<S>(mut self, service: Option<S>) -> Self
+    where
+        S: Service<Call, Response = Reply, Error = Infallible> + NamedService,
+        S: Clone + Send + Sync + 'static,
+        S::Future: Send + 'static,
+    {
+        let service = service.map(|service| (S::NAME, BoxCloneSyncService::new(service)));
+        Arc::make_mut(&mut self.others).extend(service);
+        self
+    }
+}
+
+impl<B: book::Log, D: duramen::Log> hyper::service::Service<http::Request<Incoming>>
+    for Dispatch<B, D>
+{
+    type Response = http::Response<ReplyBody>;
+    type Error = Infallible;
+    type Future = Replying;
+
+    fn call(&self, call: http::Request<Incoming>) -> Replying {
+        let needed = methods::needed(call.uri().path());
+        let mut call = self.taken_in(call, needed);
+        if let Some(client) = &self.client {
+            call.extensions_mut().insert(client.caller.clone());
+            call.extensions_mut().insert(client.clone());
+        }
+        let open = self.note(&mut call);
+        let mut replying = Replying {
+            reply: unimplemented(),
+            client: self.client.clone(),
+            open,
+            place: None,
+            used: None,
+        };
+        let uri = call.uri().clone();
+        let service = uri.path().strip_prefix('/').and_then(|path| path.split_once('/'));
+        let name = service.map(|(name, _)| name);
+        if let Some(kept) = &self.kept
+            && name != Some(PEER_SERVICE)
+        {
+            kept.store(true, Ordering::Release);
+            if uri.path() != PROBE {
+                replying.reply = crowded();
+                return replying;
+            }
+        }
+        match self.place(needed, uri.path()) {
+            Ok(place) => replying.place = Some(place),
+            Err(taken) => {
+                replying.reply = refused(taken);
+                return replying;
+            }
+        }
+        let used = self.client.as_ref().map(|client| client.slot.call());
+        if let Err(denied) = self.admit(&mut call, needed) {
+            replying.reply = refused(denied);
+            return replying;
+        }
+        // A health check does not protect its connection at the connection limit.
+        replying.used =
+            if needed == Needed::Nothing { used } else { used.map(ConnectionCall::authorized) };
+        if let Some(relay) = &self.relay
+            && let Some(target) = relay.target(&call)
+        {
+            replying.reply = target.map_or_else(refused, |at| relayed(Arc::clone(relay), at, call));
+            return replying;
+        }
+        match name {
+            Some(<duramen::LogServer<D> as NamedService>::NAME) => {
+                replying.reply = self.duramen.clone().call(call);
+            }
+            Some(<book::LogServer<B> as NamedService>::NAME) => {
+                replying.reply = self.book.clone().call(call);
+            }
+            Some(name) => {
+                if let Some((_, service)) = self.others.iter().find(|(known, _)| *known == name) {
+                    replying.reply = Box::pin(service.clone().oneshot(call));
+                    // Mistakes of operators and probes are not noted as those of a client of the log.
+                    replying.client = None;
+                }
+            }
+            None => {}
+        }
+        replying
+    }
+}
+
+impl<B: book::Log, D: duramen::Log> Dispatch<B, D> {
+    /// Limits the time and memory that a call's request may take.
+    fn taken_in(&self, call: http::Request<Incoming>, needed: Needed) -> Call {
+        let (head, body) = call.into_parts();
+        let (path, room) = (head.uri.path(), &self.room);
+        let (request_budget, bytes_max) = match needed {
+            Needed::Node => (&room.of_nodes, MessageMax::Other),
+            _ if path.starts_with("/duramen.v1.Log/") || path.starts_with(QUEUE) => {
+                (&room.of_clients, room.bytes_max)
+            }
+            _ => (&room.of_clients, MessageMax::Fixed(MESSAGE_BYTES_MAX)),
+        };
+        let is_stream = methods::is_stream(path);
+        let body = ReadOn::new(body).unless(is_stream);
+        let body = request_budget.of_call(&PROTOCOL, body, room.time, bytes_max, is_stream);
+        let status: fn(BodyError) -> Status = |error| match error {
+            BodyError::Broken(error) => Status::from_error(error),
+            other => Refusal::from(other).into(),
+        };
+        http::Request::from_parts(head, Whole::new(body.map_err(status)))
+    }
+
+    /// Counts a call against the limits; fails if too many are open.
+    fn place(&self, needed: Needed, path: &str) -> Result<CallPermit, TooManyCalls> {
+        let [of_clients, of_nodes, of_workers] = &self.places;
+        if needed == Needed::Node {
+            of_nodes.take()
+        } else if path.strip_prefix(QUEUE).is_some_and(|method| OF_WORKERS.contains(&method)) {
+            of_workers.take().or_else(|_| of_clients.take())
+        } else {
+            of_clients.take()
+        }
+    }
+
+    /// Authenticates and authorizes a call. Permissions on a topic are checked by the call's handler.
+    fn admit(&self, call: &mut Call, needed: Needed) -> Result<(), Denied> {
+        // A call without a connection comes from this process.
+        let Some(client) = &self.client else { return Ok(()) };
+        let path = call.uri().path();
+        if needed == Needed::Nothing {
+            return Ok(());
+        }
+        let mut auth = self.authenticator.ask(
+            credentials(call.headers()),
+            &client.caller,
+            client.peer,
+            (&PROTOCOL, path),
+        )?;
+        if let Some(name) = relay::client_of(call) {
+            auth = auth.relayed_for(&name);
+        }
+        if !is_for_nodes(needed, call) {
+            auth.is_client()?;
+        }
+        let is_of_the_book = path.starts_with("/log.v1.");
+        let admitted = auth.has(needed).map_err(|denied| match is_of_the_book {
+            true => denied.of_the_book(),
+            false => denied,
+        });
+        if !methods::is_stream(path) && !matches!(needed, Needed::Topic(_)) {
+            let again = auth.clone();
+            call.body_mut().judge_again(again, needed);
+        }
+        call.extensions_mut().insert(auth);
+        admitted
+    }
+
+    /// Gives a call its number and its place in a trace. In a
+    /// produce stream, each request gets its own when it is read.
+    fn note(&self, call: &mut Call) -> Option<OpenCall> {
+        let path = call.uri().path();
+        let (counts_requests, method) = (methods::counts_requests(path), methods::index(path));
+        let head = CallHead::new(method, call.headers());
+        if counts_requests {
+            call.extensions_mut().insert(head);
+            return None;
+        }
+        let open = self.calls.open(head);
+        call.extensions_mut().insert(open.call());
+        Some(open)
+    }
+}
+
+/// Whether a node may make this call as a node: calls between nodes, and appends that it forwards.
+fn is_for_nodes<B>(needed: Needed, call: &http::Request<B>) -> bool {
+    let path = call.uri().path();
+    let is_passed_on = PASSED_ON.contains(&path) || path.starts_with(QUEUE);
+    needed == Needed::Node || (is_passed_on && is_forwarded(call.headers()))
+}
+
+fn refused(why: impl Into<Refusal>) -> BoxFuture<Reply, Infallible> {
+    Box::pin(std::future::ready(Ok(Status::from(why.into()).into_http())))
+}
+
+fn relayed(relay: Arc<Relay>, address: String, call: Call) -> BoxFuture<Reply, Infallible> {
+    Box::pin(async move {
+        let reply = relay.pass_on(&address, call.map(tonic::body::Body::new)).await;
+        Ok(reply.unwrap_or_else(|refusal| Status::from(refusal).into_http()))
+    })
+}
+
+fn crowded() -> BoxFuture<Reply, Infallible> {
+    let message = "too many connections are open; try another node, or again later";
+    Box::pin(std::future::ready(Ok(Status::resource_exhausted(message).into_http())))
+}
+
+fn unimplemented() -> BoxFuture<Reply, Infallible> {
+    let message = "this port has no such service; ask its reflection service for the list";
+    Box::pin(std::future::ready(Ok(Status::unimplemented(message).into_http())))
+}
+
+/// A reply within [`rewritten`].
+pub struct Replying {
+    reply: BoxFuture<Reply, Infallible>,
+    client: Option<Client>,
+    /// Counts the call when it is answered; `None` for a produce stream, which counts its requests.
+    open: Option<OpenCall>,
+    /// Held until the end of the answer; `None` if the call was refused.
+    place: Option<CallPermit>,
+    used: Option<ConnectionCall>,
+}
+
+impl Future for Replying {
+    type Output = Result<http::Response<ReplyBody>, Infallible>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let Poll::Ready(Ok(reply)) = self.reply.as_mut().poll(cx) else { return Poll::Pending };
+        if let Some(open) = self.open.take() {
+            // A call that is refused at once has its status in the headers.
+            let status = Status::from_header_map(reply.headers());
+            let outcome = status.as_ref().map_or(Outcome::Ok, reply::outcome_of);
+            open.finish(outcome, || {
+                status.map_or_else(String::new, |status| status.message().to_owned())
+            });
+        }
+        let held = (self.place.take(), self.used.take());
+        Poll::Ready(Ok(rewritten(reply, &self.client, held)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_passes_on_appends_and_nothing_else_that_clients_ask_for() {
+        let is_for_nodes = |path: &'static str, forwarded: bool| {
+            let call = http::Request::builder().uri(path);
+            let call = if forwarded { call.header("duramen-forwarded", "1") } else { call };
+            super::is_for_nodes(methods::needed(path), &call.body(()).unwrap())
+        };
+        assert!(is_for_nodes("/duramen.v1.Peer/Exchange", false));
+        assert!(is_for_nodes("/duramen.v1.Log/Produce", true));
+        assert!(!is_for_nodes("/duramen.v1.Log/Produce", false));
+        for path in
+            ["/duramen.v1.Log/Fetch", "/duramen.v1.Admin/DeleteTopic", "/log.v1.Log/Produce"]
+        {
+            assert!(!is_for_nodes(path, true), "{path}");
+        }
+    }
+}

@@ -1,0 +1,392 @@
+//! A client as a member of a group. The node joins, assigns and sends heartbeats in its place, and tells it which
+//! partitions to read. The member leaves when the client's stream ends.
+
+use super::{GroupsService, range};
+use crate::cluster::named;
+use crate::groups::asker;
+use crate::net::authenticator::StreamPass;
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::TopicName;
+use duramen_state::access::{Action, Denied};
+use duramen_state::api::groups::{
+    CommitPositions, GroupAnswer, GroupError, GroupRequest, JoinGroup, Joined, LeavingMember,
+    Membership, Protocol, SyncGroup, TopicPartition, consumer,
+};
+use duramen_state::api::topics::{TopicError, TopicsApi};
+use pb::member_event::{Assigned, Committed, Event, Revoked};
+use pb::member_request::{JoinAs, Request};
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+use tonic::{Status, Streaming};
+
+/// Topics that one member reads.
+const TOPICS_MAX: usize = 1_000;
+/// The session timeout, if the client names none: how long its place is kept when its node fails.
+const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+/// How long the client may take to release its partitions, if it does not say.
+const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
+/// A member learns of a rebalance with its next heartbeat, so they are frequent. They stay within this process.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
+/// How often a leader checks whether its topics have got more partitions.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a member tries to join while its group has no coordinator. The pauses make some seconds.
+const TRIES_MAX: u32 = 50;
+/// Pause before a request that was overtaken by a rebalance is repeated.
+const AGAIN_AFTER: Duration = Duration::from_millis(50);
+
+/// See the module.
+pub struct Member<T> {
+    service: GroupsService<T>,
+    pass: StreamPass,
+    host: String,
+    requests: Streaming<pb::MemberRequest>,
+    events: mpsc::Sender<Result<pb::MemberEvent, Status>>,
+    asked: JoinAs,
+    topics: Vec<TopicName>,
+    /// Its id; empty until the group has given it one.
+    id: String,
+    generation: i32,
+    /// If it leads the group: all topics of the members, with the partitions that it has assigned.
+    counted: Vec<(TopicName, u32)>,
+}
+
+/// Why a client's stream ends.
+#[derive(Debug)]
+enum End {
+    /// The client ended it, or is gone.
+    Left,
+    /// The client has to know this.
+    Refused(Refusal),
+    /// Another node coordinates the group, or will soon. The member keeps its place there.
+    Moved(Refusal),
+}
+
+impl From<Refusal> for End {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<Denied> for End {
+    fn from(denied: Denied) -> Self {
+        match denied {
+            Denied::NotKnownYet { .. } => Self::Moved(denied.into()),
+            denied => Self::Refused(denied.into()),
+        }
+    }
+}
+
+impl<T: TopicsApi> Member<T> {
+    pub fn new(
+        service: GroupsService<T>,
+        pass: StreamPass,
+        host: String,
+        requests: Streaming<pb::MemberRequest>,
+        events: mpsc::Sender<Result<pb::MemberEvent, Status>>,
+    ) -> Self {
+        let (asked, topics, id) = (JoinAs::default(), Vec::new(), String::new());
+        let (generation, counted) = (0, Vec::new());
+        Self { service, pass, host, requests, events, asked, topics, id, generation, counted }
+    }
+
+    /// Takes part until the client's stream ends.
+    pub async fn run(mut self) {
+        let drain = self.service.drain.clone();
+        let end = tokio::select! {
+            end = self.take_part() => match end {
+                Err(end) => end,
+                Ok(never) => match never {},
+            },
+            () = drain.begun() => End::Moved(Refusal::draining()),
+        };
+        if !matches!(end, End::Moved(_)) && !self.id.is_empty() {
+            let (member, reason) = (self.id.clone(), Some("its stream ended".to_owned()));
+            let leave = GroupRequest::Leave(vec![LeavingMember { member, instance: None, reason }]);
+            // A member leaves also if its permission was revoked. Until it has joined, its id is only the client's claim.
+            let by = asker(self.pass.auth()).filter(|_| self.generation == 0);
+            // Without an answer, the group notices the missing heartbeats.
+            let _ = self.service.parts.groups.ask(&self.asked.group, leave, by).await;
+        }
+        if let End::Refused(refusal) | End::Moved(refusal) = end {
+            // An error means that the client is gone.
+            let _ = self.events.send(Err(refusal.into())).await;
+        }
+    }
+
+    async fn take_part(&mut self) -> Result<Infallible, End> {
+        self.begin().await?;
+        let mut tries = 0;
+        loop {
+            let joined = match self.join().await {
+                // The group's coordinator is starting here, or is being elected.
+                Err(End::Moved(no)) if no.retry_after().is_some() && tries < TRIES_MAX => {
+                    tries += 1;
+                    sleep(no.retry_after().unwrap_or_default()).await;
+                    continue;
+                }
+                joined => joined?,
+            };
+            tries = 0;
+            if let Some(partitions) = self.sync(joined).await? {
+                let partitions = self.with_positions(partitions).await?;
+                let (member_id, generation) = (self.id.clone(), self.generation);
+                self.tell(Event::Assigned(Assigned { member_id, generation, partitions })).await?;
+                self.stay().await?;
+            }
+        }
+    }
+
+    /// Reads and checks the first request.
+    async fn begin(&mut self) -> Result<(), End> {
+        let Request::Member(asked) = self.next().await? else {
+            return Err(Refusal::invalid("the first request must have `member` set").into());
+        };
+        if asked.topics.is_empty() || asked.topics.len() > TOPICS_MAX {
+            let message = format!("a member reads 1 to {TOPICS_MAX} topics");
+            return Err(Refusal::invalid(message).into());
+        }
+        let mut deleted = None;
+        for topic in &asked.topics {
+            // First the permission: without it, nobody learns which topics there are.
+            self.pass.check(Action::Consume, topic)?;
+            match self.service.topics.partition(topic, 0) {
+                Ok(_) => self.topics.extend(TopicName::new(topic)),
+                // It existed when the member joined first.
+                Err(error @ TopicError::UnknownTopic { .. }) if !asked.id.is_empty() => {
+                    deleted = Some(error);
+                }
+                Err(error) => return Err(Refusal::from(error).into()),
+            }
+        }
+        if let Some(error) = deleted.filter(|_| self.topics.is_empty()) {
+            return Err(Refusal::from(error).into());
+        }
+        self.id.clone_from(&asked.id);
+        self.asked = asked;
+        Ok(())
+    }
+
+    async fn next(&mut self) -> Result<Request, End> {
+        read(self.requests.message().await)
+    }
+
+    /// Asks the group for what it answers at once.
+    async fn ask(&self, request: GroupRequest) -> Result<Result<GroupAnswer, GroupError>, End> {
+        let by = asker(self.pass.auth());
+        self.unless_moved(self.service.parts.groups.ask(&self.asked.group, request, by).await)
+    }
+
+    /// Asks the group for what depends on other members. The client may leave meanwhile.
+    async fn await_others(
+        &mut self,
+        request: GroupRequest,
+    ) -> Result<Result<GroupAnswer, GroupError>, End> {
+        let by = asker(self.pass.auth());
+        let mut answering = self.service.parts.groups.ask(&self.asked.group, request, by);
+        loop {
+            tokio::select! {
+                answer = &mut answering => return self.unless_moved(answer),
+                request = self.requests.message() => {
+                    if let Request::Commit(_) = read(request)? {
+                        let error = GroupError::RebalanceInProgress.to_string();
+                        self.tell(Event::Committed(Committed { error })).await?;
+                    }
+                }
+            }
+        }
+    }
+
+    fn unless_moved(
+        &self,
+        answer: Result<GroupAnswer, GroupError>,
+    ) -> Result<Result<GroupAnswer, GroupError>, End> {
+        match answer {
+            Err(
+                error @ (GroupError::NotCoordinator
+                | GroupError::Loading
+                | GroupError::PolicyUnknown(_)),
+            ) => Err(End::Moved(self.service.refusal(&self.asked.group, error))),
+            answer => Ok(answer),
+        }
+    }
+
+    async fn tell(&self, event: Event) -> Result<(), End> {
+        let event = pb::MemberEvent { event: Some(event) };
+        self.events.send(Ok(event)).await.map_err(|_| End::Left)
+    }
+
+    /// Checks that the client may still read its topics.
+    fn check_access(&mut self) -> Result<(), End> {
+        for topic in &self.topics {
+            self.pass.check(Action::Consume, topic.as_str())?;
+        }
+        Ok(())
+    }
+
+    /// Takes part in the next generation.
+    async fn join(&mut self) -> Result<Joined, End> {
+        let or = |asked: u32, default| match asked {
+            0 => default,
+            millis => Duration::from_millis(millis.into()),
+        };
+        loop {
+            self.check_access()?;
+            let metadata = consumer::subscription(&self.topics);
+            let join = JoinGroup {
+                member: self.id.clone(),
+                instance: None,
+                client: self.asked.client.clone(),
+                host: self.host.clone(),
+                session_timeout: or(self.asked.session_timeout_ms, SESSION_TIMEOUT_DEFAULT),
+                rebalance_timeout: or(self.asked.rebalance_timeout_ms, REBALANCE_TIMEOUT_DEFAULT),
+                protocol_type: consumer::PROTOCOL_TYPE.into(),
+                protocols: vec![Protocol { name: range::NAME.into(), metadata }],
+                needs_id_first: true,
+                may_skip_assignment: false,
+                reason: None,
+            };
+            match self.await_others(GroupRequest::Join(Box::new(join))).await? {
+                Ok(GroupAnswer::Joined(joined)) => {
+                    self.id.clone_from(&joined.member);
+                    self.generation = joined.generation;
+                    return Ok(joined);
+                }
+                Err(GroupError::MemberIdRequired { member }) => self.id = member,
+                Err(GroupError::UnknownMember) => {
+                    self.id.clear();
+                    sleep(AGAIN_AFTER).await;
+                }
+                Ok(_) | Err(GroupError::RebalanceInProgress) => sleep(AGAIN_AFTER).await,
+                Err(error) => return Err(Refusal::from(error).into()),
+            }
+        }
+    }
+
+    /// Gets the member's partitions, and assigns those of all members if it leads; `None`: it must join again.
+    async fn sync(&mut self, joined: Joined) -> Result<Option<Vec<TopicPartition>>, End> {
+        let is_leader = joined.leader == joined.member;
+        let topics = if is_leader { range::all_topics(&joined.members) } else { Vec::new() };
+        self.counted = self.count(topics.into_iter());
+        let count = |topic: &TopicName| {
+            let counted = self.counted.iter().find(|(known, _)| known == topic);
+            counted.map_or(0, |(_, count)| *count)
+        };
+        let assignments =
+            if is_leader { range::assign(&joined.members, count) } else { Vec::new() };
+        let (protocol_type, protocol) = (Some(joined.protocol_type), Some(joined.protocol));
+        let by = self.membership();
+        let sync = SyncGroup { by, protocol_type, protocol, assignments };
+        match self.await_others(GroupRequest::Sync(sync)).await? {
+            Ok(GroupAnswer::Synced(synced)) => Ok(Some(consumer::partitions(&synced.assignment))),
+            Err(GroupError::InconsistentProtocol) => {
+                Err(Refusal::from(GroupError::InconsistentProtocol).into())
+            }
+            _ => {
+                sleep(AGAIN_AFTER).await;
+                Ok(None)
+            }
+        }
+    }
+
+    /// The topics with the number of their partitions.
+    fn count(&self, topics: impl Iterator<Item = TopicName>) -> Vec<(TopicName, u32)> {
+        let counted = topics.map(|topic| {
+            let known = self.service.topics.topic(topic.as_str());
+            (topic, known.map_or(0, |known| known.partitions.len() as u32))
+        });
+        counted.collect()
+    }
+
+    fn membership(&self) -> Membership {
+        Membership { generation: self.generation, member: self.id.clone(), instance: None }
+    }
+
+    async fn with_positions(
+        &self,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<Vec<pb::PartitionPosition>, End> {
+        let found = match self.ask(GroupRequest::Fetch(Some(partitions))).await? {
+            Ok(GroupAnswer::Positions(found)) => found,
+            answer => {
+                let error = answer.err().unwrap_or(GroupError::Loading);
+                return Err(Refusal::from(error).into());
+            }
+        };
+        let with_positions = found.into_iter().map(|(at, position)| pb::PartitionPosition {
+            topic: at.topic.into(),
+            partition: at.partition,
+            offset: position.and_then(|position| u64::try_from(position.offset).ok()),
+        });
+        Ok(with_positions.collect())
+    }
+
+    /// Sends heartbeats and stores positions, until the group rebalances and the client has released its partitions.
+    async fn stay(&mut self) -> Result<(), End> {
+        let mut is_revoked = false;
+        let (mut heartbeats, mut looks) = (interval(HEARTBEAT_INTERVAL), interval(LOOK_INTERVAL));
+        heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let must_join_again = tokio::select! {
+                _ = heartbeats.tick() => {
+                    let heartbeat = GroupRequest::Heartbeat(self.membership());
+                    self.ask(heartbeat).await?.is_err()
+                }
+                _ = looks.tick() => self.has_more_partitions(),
+                () = self.pass.news() => {
+                    self.check_access()?;
+                    false
+                }
+                request = self.requests.message() => {
+                    match read(request)? {
+                        Request::Commit(positions) => self.commit(positions).await?,
+                        Request::Released(_) if is_revoked => return Ok(()),
+                        Request::Released(_) => {}
+                        Request::Member(_) => {
+                            let message = "`member` belongs in the first request only";
+                            return Err(Refusal::invalid(message).into());
+                        }
+                    }
+                    false
+                }
+            };
+            if must_join_again && !is_revoked {
+                is_revoked = true;
+                self.tell(Event::Revoked(Revoked {})).await?;
+            }
+        }
+    }
+
+    /// Whether this member leads the group, and has yet to assign some partitions.
+    fn has_more_partitions(&self) -> bool {
+        let topics = self.counted.iter().map(|(topic, _)| topic.clone());
+        self.count(topics) != self.counted
+    }
+
+    /// Stores the valid positions, and tells the client of the others: their topics may be deleted.
+    async fn commit(&mut self, commit: pb::Positions) -> Result<(), End> {
+        let (mut positions, mut invalid) = (Vec::new(), Vec::new());
+        for wanted in commit.positions {
+            self.pass.check(Action::Consume, &wanted.topic)?;
+            match self.service.checked(wanted) {
+                Ok(position) => positions.push(position),
+                Err(refusal) => invalid.push(refusal.message().to_owned()),
+            }
+        }
+        let commit = CommitPositions { by: Some(self.membership()), positions };
+        let answer = self.ask(GroupRequest::Commit(commit)).await?;
+        let error = answer.map_or_else(|error| error.to_string(), |_| named(&invalid));
+        self.tell(Event::Committed(Committed { error })).await
+    }
+}
+
+/// The client's request; a stream that has ended or broken means that it left.
+fn read(received: Result<Option<pb::MemberRequest>, Status>) -> Result<Request, End> {
+    match received {
+        Ok(Some(pb::MemberRequest { request: Some(request) })) => Ok(request),
+        Ok(Some(_)) => Err(Refusal::invalid("the request is empty, or of a newer version").into()),
+        Ok(None) | Err(_) => Err(End::Left),
+    }
+}

@@ -1,0 +1,331 @@
+//! `duramen.v1`: batches, keys, headers, streams with flow control.
+
+use super::acks::{AckStream, Dialect};
+use super::dispatch::Client;
+use super::fetch::{Asked, Fetch, FetchLimits};
+use super::message_limit::MessageLimit;
+use super::{Answer, Answers, deadline};
+use crate::calls::Calls;
+use crate::cluster::{CATALOGUE_BEHIND, wait_until};
+use crate::forward::is_forwarded;
+use crate::net::authenticator::{AuthContext, StreamPass};
+use crate::net::drain::Drain;
+use crate::refusal::{self, Refusal};
+use crate::route::{Route, ToAppend, catch_up};
+use duramen_client::wire::convert::record_from_duramen;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::Clock;
+use duramen_state::access::{Action, Denied};
+use duramen_state::api::partition::{
+    Ack, PartitionStatus, PendingAck, ProduceError, ReplicaProgress,
+};
+use duramen_state::api::readiness::NodeInfo;
+use duramen_state::api::topics::{ClusterView, TopicsApi};
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Request, Response, Status, Streaming};
+
+/// Serves `duramen.v1.Log`.
+pub struct DuramenLog<T> {
+    pub proposer: Proposer<T>,
+    pub node: Arc<NodeInfo>,
+    pub outstanding_max: usize,
+    pub fetch_limits: FetchLimits,
+    /// The longest that one unary call may wait for its answer.
+    pub wait_max: Duration,
+    pub drain: Drain,
+    pub calls: Arc<Calls>,
+}
+
+impl<T: TopicsApi> DuramenLog<T> {
+    async fn fetch_from(
+        &self,
+        request: Request<pb::FetchRequest>,
+    ) -> Result<Fetch<T::Partition>, Refusal> {
+        let client = request.extensions().get::<Client>().cloned();
+        let mut pass = AuthContext::of(request.extensions()).pass(false);
+        let message = MessageLimit::of(request.metadata())?;
+        let request = request.into_inner();
+        pass.check(Action::Consume, &request.topic)?;
+        let route = &self.proposer.route;
+        let partition = route.readable(&request.topic, request.partition, pass.auth())?;
+        let topic_id = route.topics.topic_id(&request.topic, request.partition);
+        let is_same = request.topic_id == topic_id || request.topic_id == 0 || topic_id == 0;
+        if !is_same {
+            return Err(Refusal::not_found(format!(
+                "the topic {:?} that was read before was deleted, and another one has its name now",
+                request.topic
+            )));
+        }
+        match pb::Consistency::try_from(request.consistency) {
+            Ok(pb::Consistency::Committed) => {}
+            Ok(pb::Consistency::Linearizable) => catch_up(&partition, self.wait_max).await?,
+            Err(_) => {
+                let message = format!("consistency {} is unknown", request.consistency);
+                return Err(Refusal::invalid(message));
+            }
+        }
+        let drain = self.drain.clone();
+        let quotas = route.quotas.clone();
+        let asked = Asked { client, pass, quotas, topic_id, message };
+        Fetch::begin(partition, request, self.fetch_limits.clone(), drain, asked).await
+    }
+}
+
+#[tonic::async_trait]
+impl<T: TopicsApi> pb::log_server::Log for DuramenLog<T> {
+    type ProduceStream = AckStream<Proposer<T>>;
+
+    async fn produce(
+        &self,
+        request: Request<Streaming<pb::ProduceRequest>>,
+    ) -> Answer<Self::ProduceStream> {
+        let client = request.extensions().get::<Client>().cloned();
+        let is_forwarded = is_forwarded(request.metadata().as_ref());
+        let pass = Some(AuthContext::of(request.extensions()).pass(is_forwarded));
+        let dialect = Proposer { client, is_forwarded, pass, ..self.proposer.clone() };
+        let acks = AckStream::new(dialect, request, self.outstanding_max, &self.drain, &self.calls);
+        Ok(Response::new(acks))
+    }
+
+    async fn produce_once(
+        &self,
+        request: Request<pb::ProduceRequest>,
+    ) -> Answer<pb::ProduceResponse> {
+        let time = deadline::at_most(self.wait_max, request.metadata());
+        let call = request.extensions().get().copied().unwrap_or_default();
+        let is_forwarded = is_forwarded(request.metadata().as_ref());
+        let mut pass = AuthContext::of(request.extensions()).pass(is_forwarded);
+        let request = request.into_inner();
+        let correlation_id = request.correlation_id;
+        let proposed = {
+            let _for_it = self.calls.enter(call);
+            self.proposer.try_propose(request, is_forwarded, &mut pass)?
+        };
+        let ack = deadline::within(time, proposed, || ProduceError::Deadline).await;
+        let ack = ack.map_err(|error| Refusal::from(self.proposer.route.with_address(error)))?;
+        Ok(Response::new(response(correlation_id, ack)))
+    }
+
+    type FetchStream = Answers<pb::FetchResponse>;
+
+    async fn fetch(&self, request: Request<pb::FetchRequest>) -> Answer<Self::FetchStream> {
+        Ok(Response::new(self.fetch_from(request).await?.into_stream()))
+    }
+
+    async fn fetch_once(&self, request: Request<pb::FetchRequest>) -> Answer<pb::FetchResponse> {
+        let time = deadline::at_most(self.wait_max, request.metadata());
+        let mut fetch = self.fetch_from(request).await?;
+        let found = deadline::within(time, fetch.next(), Refusal::read_deadline).await?;
+        Ok(Response::new(found.unwrap_or_else(|| fetch.nothing())))
+    }
+
+    async fn describe(
+        &self,
+        request: Request<pb::DescribeRequest>,
+    ) -> Answer<pb::DescribeResponse> {
+        let auth = AuthContext::of(request.extensions());
+        let topic = request.into_inner().topic;
+        auth.check(Action::Describe, &topic).map_err(Refusal::from)?;
+        let topics = &self.proposer.route.topics;
+        let here = topics.here(&topic).map_err(Refusal::from)?;
+        let partitions = here.into_iter().map(|(id, status)| {
+            let leader = topics.leader(&topic, id).map(refusal::to_pb);
+            partition(id, status, leader)
+        });
+        Ok(Response::new(pb::DescribeResponse {
+            partitions: partitions.collect(),
+            topic,
+            node_id: self.node.node_id.clone(),
+            version: self.node.version.clone(),
+        }))
+    }
+
+    async fn metadata(
+        &self,
+        request: Request<pb::MetadataRequest>,
+    ) -> Answer<pb::MetadataResponse> {
+        let auth = AuthContext::of(request.extensions());
+        let asked = request.into_inner().topics;
+        let topics = &self.proposer.route.topics;
+        // An older catalogue is shown too: its partitions can be read without a majority.
+        let is_current = wait_until(|| topics.is_current()).await;
+        let mut view = topics.cluster();
+        let all = std::mem::take(&mut view.topics);
+        let shown = auth.permitted(&AuthContext::TOPIC_USES, all, |topic| topic.name.as_str());
+        view.topics = shown.map_err(Refusal::from)?;
+        let is_missing = |name: &String| view.topics.iter().all(|topic| topic.name != *name);
+        if !is_current && (view.nodes.is_empty() || asked.iter().any(is_missing)) {
+            return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
+        }
+        Ok(Response::new(pb::MetadataResponse {
+            incomplete: !is_current,
+            ..metadata(view, &asked)
+        }))
+    }
+}
+
+fn partition(id: u32, status: PartitionStatus, leader: Option<pb::Leader>) -> pb::Partition {
+    pb::Partition {
+        id,
+        source_end: status.source_end.map(|end| end.0),
+        state: status.state.name().into(),
+        reason: status.reason,
+        start_offset: status.start.0,
+        high_watermark: status.high_watermark.0,
+        size_bytes: status.size_bytes,
+        segments: status.segments,
+        term: status.term.0,
+        durability: pb::Durability::from(status.durability) as i32,
+        flushes: status.flushes,
+        refused: status.refused,
+        restarts: status.restarts,
+        role: status.role.name().into(),
+        leader,
+        replicas: status.replicas.into_iter().map(progress).collect(),
+    }
+}
+
+fn progress(of: ReplicaProgress) -> pb::ReplicaProgress {
+    pb::ReplicaProgress {
+        node: of.replica.node().0,
+        incarnation: of.replica.incarnation(),
+        role: if of.is_learner { "learner" } else { "voter" }.into(),
+        matched: of.matched.0,
+        lag: of.lag,
+        active: of.is_active,
+    }
+}
+
+/// The nodes, and the leaders and replicas of the topics in `asked`; if that is empty, of all topics.
+fn metadata(view: ClusterView, asked: &[String]) -> pb::MetadataResponse {
+    let ClusterView { cluster_id, nodes, mut topics, controller_leader } = view;
+    topics.retain(|topic| asked.is_empty() || asked.contains(&topic.name));
+    let nodes = nodes.into_iter().map(|node| pb::MetadataNode {
+        id: node.id.0,
+        name: node.name,
+        rpc_addr: node.rpc_addr,
+    });
+    let topics = topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|known| pb::MetadataPartition {
+            partition: known.partition,
+            leader: known.leader.map_or(0, |node| node.0),
+            term: known.term.0,
+            replicas: known.replicas.into_iter().map(|node| node.0).collect(),
+        });
+        pb::MetadataTopic { name: topic.name, id: topic.id, partitions: partitions.collect() }
+    });
+    pb::MetadataResponse {
+        cluster_id,
+        nodes: nodes.collect(),
+        topics: topics.collect(),
+        controller_leader: controller_leader.map_or(0, |node| node.0),
+        incomplete: false,
+    }
+}
+
+/// Turns a produce request into a proposal, and its outcome into a response.
+#[derive(Clone)]
+pub struct Proposer<T> {
+    pub route: Route<T>,
+    pub clock: Arc<dyn Clock>,
+    /// The client of a stream, to note its mistakes: the stream's status does not show them.
+    pub client: Option<Client>,
+    /// Another node forwarded the stream's requests.
+    pub is_forwarded: bool,
+    /// The permissions of the stream's client; `None` outside a stream.
+    pub pass: Option<StreamPass>,
+}
+
+impl<T: TopicsApi> Proposer<T> {
+    fn try_propose(
+        &self,
+        request: pb::ProduceRequest,
+        is_forwarded: bool,
+        pass: &mut StreamPass,
+    ) -> Result<PendingAck, Refusal> {
+        let auth = pass.check_for(&request.on_behalf_of, Action::Produce, &request.topic)?;
+        let (topic, partition) = (request.topic, request.partition);
+        let what = match (request.records.is_empty(), request.batch.is_empty()) {
+            (false, true) => {
+                let arrival = self.clock.wall();
+                let records = request.records.into_iter();
+                let records = records.map(|record| record_from_duramen(record, arrival)).collect();
+                ToAppend::Records(records)
+            }
+            (true, false) => ToAppend::Batches(request.batch),
+            (true, true) => {
+                let message = "the request holds no records: fill either records or batch";
+                return Err(Refusal::invalid(message));
+            }
+            (false, false) => {
+                let message = "the request fills both records and batch: fill one of them";
+                return Err(Refusal::invalid(message));
+            }
+        };
+        let may_forward = !is_forwarded && !request.no_forward;
+        let forward_for = may_forward.then_some(&*auth);
+        Ok(self.route.append(&topic, partition, what, forward_for, pass.client())?)
+    }
+}
+
+impl<T: TopicsApi> Dialect for Proposer<T> {
+    type Request = pb::ProduceRequest;
+    type Response = pb::ProduceResponse;
+    /// The correlation id.
+    type Tag = u64;
+
+    fn tag(&self, request: &pb::ProduceRequest) -> u64 {
+        request.correlation_id
+    }
+
+    fn lane(&self, request: &pb::ProduceRequest) -> u64 {
+        // FNV-1a: names are short, and a client gains nothing from a collision.
+        let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+        let hash = request.topic.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
+        request.partition.to_be_bytes().into_iter().fold(hash, mix)
+    }
+
+    fn propose(&mut self, request: pb::ProduceRequest) -> Result<PendingAck, Refusal> {
+        // Streams always have a pass; without one, everything is denied.
+        let Some(mut pass) = self.pass.take() else {
+            return Err(Denied::nobody().into());
+        };
+        let proposed = self.try_propose(request, self.is_forwarded, &mut pass);
+        self.pass = Some(pass);
+        proposed
+    }
+
+    fn refused(&self, error: ProduceError) -> Refusal {
+        self.route.with_address(error).into()
+    }
+
+    /// A refusal is an answer like any other: the stream continues.
+    fn answer(
+        &self,
+        correlation_id: u64,
+        outcome: Result<Ack, Refusal>,
+    ) -> Result<pb::ProduceResponse, Status> {
+        Ok(match outcome {
+            Ok(ack) => response(correlation_id, ack),
+            Err(refusal) => {
+                if let (Some(client), Some(mistake)) = (&self.client, refusal.mistake()) {
+                    client.complaints.note(client.peer, mistake);
+                }
+                let error = Some(refusal.into_pb());
+                pb::ProduceResponse { correlation_id, error, ..Default::default() }
+            }
+        })
+    }
+}
+
+fn response(correlation_id: u64, ack: Ack) -> pb::ProduceResponse {
+    pb::ProduceResponse {
+        correlation_id,
+        base_offset: ack.base_offset.0,
+        record_count: ack.records,
+        timestamp_ms: ack.timestamp.0,
+        durability: pb::Durability::from(ack.durability) as i32,
+        error: None,
+    }
+}

@@ -1,0 +1,249 @@
+//! `log.v1`: the API of the final program of *Distributed Services with Go*, for the book's unmodified clients.
+
+use super::acks::{AckStream, Dialect};
+use super::cursor::Cursor;
+use super::dispatch::Client;
+use super::message_limit::MessageLimit;
+use super::{Answer, Answers, deadline, reply};
+use crate::calls::Calls;
+use crate::cluster::{CATALOGUE_BEHIND, wait_until};
+use crate::forward::is_forwarded;
+use crate::net::authenticator::{AuthContext, StreamPass};
+use crate::net::drain::Drain;
+use crate::refusal::Refusal;
+use crate::route::{NotTaken, Route, ToAppend};
+use duramen_client::wire::convert::{record_from_book, record_to_book};
+use duramen_client::wire::pb::log::v1 as pb;
+use duramen_model::{Clock, FIRST_TOPIC, Offset, Record};
+use duramen_state::access::{Action, Denied};
+use duramen_state::api::partition::{Ack, PartitionApi, PendingAck, ProduceError, ReadError};
+use duramen_state::api::readers::ReaderWait;
+use duramen_state::api::topics::TopicsApi;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Request, Response, Status, Streaming};
+
+/// A stream reads ahead up to this many records, or this many bytes.
+const READ_AHEAD_RECORDS: usize = 1024;
+const READ_AHEAD_BYTES: usize = 256 << 10;
+
+/// Serves `log.v1.Log` from the first partition of the first topic.
+pub struct LogV1<T> {
+    pub route: Route<T>,
+    pub clock: Arc<dyn Clock>,
+    pub outstanding_max: usize,
+    /// The longest that one unary call may wait for its answer.
+    pub wait_max: Duration,
+    pub drain: Drain,
+    pub calls: Arc<Calls>,
+}
+
+impl<T: TopicsApi> LogV1<T> {
+    fn readable(&self, client: &AuthContext) -> Result<T::Partition, Status> {
+        let partition = self.route.readable(FIRST_TOPIC, 0, client).map_err(Refusal::from)?;
+        partition.readable().map_err(status)?;
+        Ok(partition)
+    }
+}
+
+/// Proposes a record to the leader, on this node or another.
+fn propose<T: TopicsApi>(
+    route: &Route<T>,
+    record: Record,
+    is_forwarded: bool,
+    pass: &mut StreamPass,
+) -> Result<PendingAck, Refusal> {
+    let auth = pass.check_for("", Action::Produce, FIRST_TOPIC).map_err(denied)?;
+    let what = ToAppend::Records(vec![record]);
+    let forward_for = (!is_forwarded).then_some(&*auth);
+    let appended = route.append(FIRST_TOPIC, 0, what, forward_for, pass.client());
+    appended.map_err(|error| match error {
+        NotTaken::Produce(error) => refused(error),
+        other => other.into(),
+    })
+}
+
+/// The book's server knows one log, and calls it `*`.
+fn denied(denied: Denied) -> Refusal {
+    denied.of_the_book().into()
+}
+
+/// The book's server has a single error for all that its followers reject.
+fn refused(error: ProduceError) -> Refusal {
+    match error {
+        ProduceError::NotLeader { .. } => Refusal::book_not_leader(),
+        other => other.into(),
+    }
+}
+
+#[tonic::async_trait]
+impl<T: TopicsApi> pb::log_server::Log for LogV1<T> {
+    async fn produce(&self, request: Request<pb::ProduceRequest>) -> Answer<pb::ProduceResponse> {
+        let time = deadline::at_most(self.wait_max, request.metadata());
+        let call = request.extensions().get().copied().unwrap_or_default();
+        let is_forwarded = is_forwarded(request.metadata().as_ref());
+        let mut pass = AuthContext::of(request.extensions()).pass(false);
+        let record = record_from_book(request.into_inner().record, self.clock.wall());
+        let pending = {
+            let _for_it = self.calls.enter(call);
+            propose(&self.route, record, is_forwarded, &mut pass)?
+        };
+        let ack = deadline::within(time, pending, || ProduceError::Deadline).await;
+        let ack = ack.map_err(refused)?;
+        Ok(Response::new(pb::ProduceResponse { offset: ack.base_offset.0 }))
+    }
+
+    async fn consume(&self, request: Request<pb::ConsumeRequest>) -> Answer<pb::ConsumeResponse> {
+        let auth = AuthContext::of(request.extensions());
+        auth.check(Action::Consume, FIRST_TOPIC).map_err(denied)?;
+        let partition = self.readable(&auth)?;
+        let message = MessageLimit::of(request.metadata())?;
+        let offset = request.into_inner().offset;
+        let read = partition.read_records(Offset(offset), 1, READ_AHEAD_BYTES).await;
+        let Some((offset, record)) = read.map_err(status)?.into_iter().next() else {
+            return Err(reply::book_offset_out_of_range(offset));
+        };
+        self.route.quotas.throttle(Some(&auth), 0, || record.len_bytes());
+        let response = response(offset, record);
+        message.check(offset.0, &response)?;
+        Ok(Response::new(response))
+    }
+
+    type ConsumeStreamStream = Answers<pb::ConsumeResponse>;
+
+    async fn consume_stream(
+        &self,
+        request: Request<pb::ConsumeRequest>,
+    ) -> Answer<Self::ConsumeStreamStream> {
+        let mut pass = AuthContext::of(request.extensions()).pass(false);
+        pass.check(Action::Consume, FIRST_TOPIC).map_err(denied)?;
+        let partition = self.readable(pass.auth())?;
+        let peer = request.extensions().get::<Client>().map(|client| client.peer);
+        let message = MessageLimit::of(request.metadata())?;
+        let next = Offset(request.into_inner().offset);
+        let (topic, drain) = (FIRST_TOPIC.to_owned(), self.drain.clone());
+        let quotas = self.route.quotas.clone();
+        let cursor = Cursor::new(partition, topic, next, peer, pass, quotas, drain);
+        let follower = Follower { cursor, ahead: VecDeque::new(), message };
+        let records = futures_util::stream::try_unfold(follower, |mut follower| async move {
+            let (offset, record) = follower.next().await?;
+            let response = response(offset, record);
+            follower.message.check(offset.0, &response)?;
+            Ok::<_, Status>(Some((response, follower)))
+        });
+        Ok(Response::new(Box::pin(records)))
+    }
+
+    type ProduceStreamStream = AckStream<BookDialect<T>>;
+
+    async fn produce_stream(
+        &self,
+        request: Request<Streaming<pb::ProduceRequest>>,
+    ) -> Answer<Self::ProduceStreamStream> {
+        let (route, clock) = (self.route.clone(), Arc::clone(&self.clock));
+        let is_forwarded = is_forwarded(request.metadata().as_ref());
+        let pass = AuthContext::of(request.extensions()).pass(false);
+        let dialect = BookDialect { route, clock, is_forwarded, pass };
+        let acks = AckStream::new(dialect, request, self.outstanding_max, &self.drain, &self.calls);
+        Ok(Response::new(acks))
+    }
+
+    async fn get_servers(
+        &self,
+        _request: Request<pb::GetServersRequest>,
+    ) -> Answer<pb::GetServersResponse> {
+        let topics = &self.route.topics;
+        if !wait_until(|| !topics.nodes().is_empty()).await {
+            return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
+        }
+        let leader = topics.cluster().leader_of(FIRST_TOPIC, 0);
+        let servers = topics.nodes_for_clients().into_iter().map(|node| pb::Server {
+            is_leader: Some(node.id) == leader,
+            id: node.name,
+            rpc_addr: node.rpc_addr,
+        });
+        let servers = servers.collect();
+        Ok(Response::new(pb::GetServersResponse { servers }))
+    }
+}
+
+fn response(offset: Offset, record: Record) -> pb::ConsumeResponse {
+    pb::ConsumeResponse { record: Some(record_to_book(offset, record)) }
+}
+
+fn status(error: ReadError) -> Status {
+    match error {
+        ReadError::OutOfRange { offset, .. } => reply::book_offset_out_of_range(offset.0),
+        other => Refusal::from(other).into(),
+    }
+}
+
+/// The book's form of a produce stream: a refusal ends it.
+pub struct BookDialect<T> {
+    route: Route<T>,
+    clock: Arc<dyn Clock>,
+    is_forwarded: bool,
+    pass: StreamPass,
+}
+
+impl<T: TopicsApi> Dialect for BookDialect<T> {
+    type Request = pb::ProduceRequest;
+    type Response = pb::ProduceResponse;
+    type Tag = ();
+
+    fn tag(&self, _: &pb::ProduceRequest) {}
+
+    fn lane(&self, _: &pb::ProduceRequest) -> u64 {
+        0
+    }
+
+    fn propose(&mut self, request: pb::ProduceRequest) -> Result<PendingAck, Refusal> {
+        let record = record_from_book(request.record, self.clock.wall());
+        propose(&self.route, record, self.is_forwarded, &mut self.pass)
+    }
+
+    fn refused(&self, error: ProduceError) -> Refusal {
+        refused(error)
+    }
+
+    fn answer(&self, (): (), outcome: Result<Ack, Refusal>) -> Result<pb::ProduceResponse, Status> {
+        Ok(pb::ProduceResponse { offset: outcome?.base_offset.0 })
+    }
+}
+
+/// Reads from an offset onward, without end. Waits for an offset beyond the log's end, as the book does.
+struct Follower<P> {
+    cursor: Cursor<P>,
+    ahead: VecDeque<(Offset, Record)>,
+    /// The largest message that the client accepts.
+    message: MessageLimit,
+}
+
+impl<P: PartitionApi> Follower<P> {
+    async fn next(&mut self) -> Result<(Offset, Record), Status> {
+        let cursor = &mut self.cursor;
+        loop {
+            cursor.check().map_err(denied)?;
+            if let Some(found) = self.ahead.pop_front() {
+                return Ok(found);
+            }
+            cursor.waits(ReaderWait::Records);
+            if !cursor.record().await? {
+                continue;
+            }
+            let (next, records_max) = (cursor.next, READ_AHEAD_RECORDS);
+            let read = cursor.partition.read_records(next, records_max, READ_AHEAD_BYTES);
+            self.ahead = read.await.map_err(status)?.into();
+            cursor.count(|| self.ahead.iter().map(|(_, record)| record.len_bytes()).sum());
+            match self.ahead.back() {
+                Some((last, _)) => {
+                    cursor.next = last.next();
+                    cursor.waits(ReaderWait::Client);
+                }
+                // The watermark promised records that the read did not find: pause, do not spin.
+                None => tokio::time::sleep(super::fetch::EMPTY_READ_PAUSE).await,
+            }
+        }
+    }
+}

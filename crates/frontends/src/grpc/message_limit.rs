@@ -1,0 +1,133 @@
+//! The largest message that a client accepts, if the client says so.
+//!
+//! By default gRPC clients reject messages above 4 MiB, and gRPC does not send
+//! that limit to servers. A client that sends its limit as metadata gets an error that
+//! names the record and where to continue, instead of an error of its own library.
+
+use crate::refusal::Refusal;
+use duramen_client::wire::convert::MESSAGE_BYTES_MAX_KEY;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use prost::Message;
+use tonic::metadata::MetadataMap;
+
+/// See the module.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MessageLimit {
+    bytes_max: usize,
+}
+
+impl MessageLimit {
+    /// Reads the limit from a call's metadata. Without one, messages of any size are sent.
+    ///
+    /// # Errors
+    /// The value is not a number of bytes.
+    pub fn of(metadata: &MetadataMap) -> Result<Self, Refusal> {
+        let Some(value) = metadata.get(MESSAGE_BYTES_MAX_KEY) else {
+            return Ok(Self { bytes_max: usize::MAX });
+        };
+        let bytes_max = value.to_str().ok().and_then(|text| text.parse().ok());
+        let wrong =
+            || Refusal::invalid(format!("{MESSAGE_BYTES_MAX_KEY} is not a number of bytes"));
+        bytes_max.map(|bytes_max| Self { bytes_max }).ok_or_else(wrong)
+    }
+
+    /// Checks a message that holds the record at this offset.
+    ///
+    /// # Errors
+    /// The message is over the client's limit.
+    pub fn check(self, offset: u64, message: &impl Message) -> Result<(), Refusal> {
+        let Self { bytes_max } = self;
+        if bytes_max == usize::MAX {
+            return Ok(());
+        }
+        let bytes = message.encoded_len();
+        if bytes <= bytes_max {
+            return Ok(());
+        }
+        Err(Refusal::message_too_large(format!(
+            "the record at offset {offset} takes a message of {bytes} bytes, and this client \
+             accepts {bytes_max} at most: raise its limit for received messages, or go on at \
+             offset {}",
+            offset + 1
+        )))
+    }
+
+    /// Shortens a response to the client's limit. Stored batches are not shortened.
+    ///
+    /// # Errors
+    /// A single record, or the stored batches, are over the limit.
+    pub fn fit(self, response: &mut pb::FetchResponse) -> Result<(), Refusal> {
+        let Self { bytes_max } = self;
+        if bytes_max == usize::MAX {
+            return Ok(());
+        }
+        while response.records.len() > 1 && response.encoded_len() > bytes_max {
+            response.records.truncate(response.records.len() / 2);
+            if let Some(last) = response.records.last() {
+                response.next_offset = last.offset + 1;
+            }
+        }
+        let bytes = response.encoded_len();
+        if response.batches.is_empty() || bytes <= bytes_max {
+            return self.check(response.base_offset, response);
+        }
+        Err(Refusal::message_too_large(format!(
+            "the stored batches at offset {} take a message of {bytes} bytes, and this client \
+             accepts {bytes_max} at most: raise its limit for received messages, or ask for \
+             decoded records (FETCH_FORMAT_RECORDS), which come in smaller messages",
+            response.base_offset
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use tonic::Code;
+
+    fn limit(value: &str) -> Result<MessageLimit, Refusal> {
+        let mut metadata = MetadataMap::new();
+        metadata.insert(MESSAGE_BYTES_MAX_KEY, value.parse().unwrap());
+        MessageLimit::of(&metadata)
+    }
+
+    fn response(sizes: &[usize]) -> pb::FetchResponse {
+        let records = sizes.iter().zip(5..).map(|(size, offset)| pb::Record {
+            value: Some(Bytes::from(vec![0; *size])),
+            offset,
+            ..Default::default()
+        });
+        let next_offset = 5 + sizes.len() as u64;
+        let records = records.collect();
+        pb::FetchResponse { base_offset: 5, next_offset, records, ..Default::default() }
+    }
+
+    #[test]
+    fn a_client_that_names_no_limit_gets_every_message() {
+        let mut large = response(&[5 << 20]);
+        assert_eq!(MessageLimit::of(&MetadataMap::new()).unwrap().fit(&mut large), Ok(()));
+        assert!(limit("much").is_err() && limit("-1").is_err());
+    }
+
+    #[test]
+    fn a_response_is_shortened_to_what_the_client_takes_and_goes_on_behind_it() {
+        let mut shortened = response(&[100; 100]);
+        limit("1000").unwrap().fit(&mut shortened).unwrap();
+        let left = shortened.records.len() as u64;
+        assert!(left > 1 && shortened.encoded_len() <= 1000);
+        assert_eq!(shortened.next_offset, 5 + left);
+    }
+
+    #[test]
+    fn a_record_that_the_client_cannot_take_is_named_with_the_way_past_it() {
+        let refused = limit("4194304").unwrap().fit(&mut response(&[5 << 20, 1])).unwrap_err();
+        let text = refused.message();
+        assert!(text.contains("offset 5") && text.contains("go on at offset 6"), "{text}");
+        assert_eq!(tonic::Status::from(refused).code(), Code::ResourceExhausted);
+        let batches = Bytes::from(vec![0; 2000]);
+        let mut stored = pb::FetchResponse { batches, ..response(&[]) };
+        let refused = limit("1000").unwrap().fit(&mut stored).unwrap_err();
+        assert!(refused.message().contains("FETCH_FORMAT_RECORDS"), "{}", refused.message());
+    }
+}

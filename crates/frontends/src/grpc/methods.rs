@@ -1,0 +1,243 @@
+//! The methods of the gRPC port: how each is counted, and what it needs. A test checks that
+//! no method is missing from the latter table, as any authenticated client could call it.
+
+use crate::net::authenticator::Needed;
+use duramen_observe::metrics::Protocol;
+use duramen_state::access::Action;
+
+use Action::{Admin, Alter, Consume, Create, Delete, Describe, Observe, Produce};
+use Needed::{Known, Node, Nothing, Topic, Whole};
+
+/// gRPC over HTTP/2. The spans of a method have the name of its path.
+pub static PROTOCOL: Protocol = Protocol {
+    name: "grpc",
+    methods: &[
+        ("produce", "duramen.v1.Log/Produce"),
+        ("produce_once", "duramen.v1.Log/ProduceOnce"),
+        ("fetch", "duramen.v1.Log/Fetch"),
+        ("fetch_once", "duramen.v1.Log/FetchOnce"),
+        ("describe", "duramen.v1.Log/Describe"),
+        ("metadata", "duramen.v1.Log/Metadata"),
+        ("create_topic", "duramen.v1.Admin/CreateTopic"),
+        ("alter_topic", "duramen.v1.Admin/AlterTopic"),
+        ("delete_topic", "duramen.v1.Admin/DeleteTopic"),
+        ("describe_topic", "duramen.v1.Admin/DescribeTopic"),
+        ("list_topics", "duramen.v1.Admin/ListTopics"),
+        ("cluster_status", "duramen.v1.Admin/ClusterStatus"),
+        ("leave_node", "duramen.v1.Admin/LeaveNode"),
+        ("replace_node", "duramen.v1.Admin/ReplaceNode"),
+        ("remove_node", "duramen.v1.Admin/RemoveNode"),
+        ("transfer_leader", "duramen.v1.Admin/TransferLeader"),
+        ("finish_upgrade", "duramen.v1.Admin/FinishUpgrade"),
+        ("get_access", "duramen.v1.Admin/GetAccess"),
+        ("change_access", "duramen.v1.Admin/ChangeAccess"),
+        ("test_access", "duramen.v1.Admin/TestAccess"),
+        ("register_service", "duramen.v1.Admin/RegisterService"),
+        ("deregister_service", "duramen.v1.Admin/DeregisterService"),
+        ("list_services", "duramen.v1.Admin/ListServices"),
+        ("list_groups", "duramen.v1.Groups/ListGroups"),
+        ("describe_group", "duramen.v1.Groups/DescribeGroup"),
+        ("commit_positions", "duramen.v1.Groups/CommitPositions"),
+        ("delete_group", "duramen.v1.Groups/DeleteGroup"),
+        ("join_group", "duramen.v1.Groups/Join"),
+        ("create_namespace", "duramen.v1.Queue/CreateNamespace"),
+        ("delete_namespace", "duramen.v1.Queue/DeleteNamespace"),
+        ("list_namespaces", "duramen.v1.Queue/ListNamespaces"),
+        ("enqueue", "duramen.v1.Queue/Enqueue"),
+        ("dequeue", "duramen.v1.Queue/Dequeue"),
+        ("settle", "duramen.v1.Queue/Settle"),
+        ("describe_queues", "duramen.v1.Queue/DescribeQueues"),
+        ("peek_queue", "duramen.v1.Queue/PeekQueue"),
+        ("purge_queue", "duramen.v1.Queue/PurgeQueue"),
+        ("redrive_queue", "duramen.v1.Queue/RedriveQueue"),
+        ("resize_namespace", "duramen.v1.Queue/ResizeNamespace"),
+        ("dequeue_stream", "duramen.v1.Queue/DequeueStream"),
+        ("get_offer", "duramen.v1.Queue/GetOffer"),
+        ("book_produce", "log.v1.Log/Produce"),
+        ("book_produce_stream", "log.v1.Log/ProduceStream"),
+        ("book_consume", "log.v1.Log/Consume"),
+        ("book_consume_stream", "log.v1.Log/ConsumeStream"),
+        ("book_get_servers", "log.v1.Log/GetServers"),
+        ("other", "other"),
+    ],
+};
+
+/// What each method needs of its caller.
+const TABLE: &[(&str, Needed)] = &[
+    ("/log.v1.Log/Produce", Topic(Produce)),
+    ("/log.v1.Log/Consume", Topic(Consume)),
+    ("/log.v1.Log/ConsumeStream", Topic(Consume)),
+    ("/log.v1.Log/ProduceStream", Topic(Produce)),
+    // As in the book: any authenticated client may list the servers.
+    ("/log.v1.Log/GetServers", Known),
+    ("/duramen.v1.Log/Produce", Topic(Produce)),
+    ("/duramen.v1.Log/ProduceOnce", Topic(Produce)),
+    ("/duramen.v1.Log/Fetch", Topic(Consume)),
+    ("/duramen.v1.Log/FetchOnce", Topic(Consume)),
+    ("/duramen.v1.Log/Describe", Topic(Describe)),
+    // The handler leaves out topics that the client may not use.
+    ("/duramen.v1.Log/Metadata", Known),
+    ("/duramen.v1.Admin/CreateTopic", Topic(Create)),
+    ("/duramen.v1.Admin/AlterTopic", Topic(Alter)),
+    ("/duramen.v1.Admin/DeleteTopic", Topic(Delete)),
+    ("/duramen.v1.Admin/DescribeTopic", Topic(Describe)),
+    ("/duramen.v1.Admin/ListTopics", Known),
+    ("/duramen.v1.Admin/ClusterStatus", Whole(Describe)),
+    ("/duramen.v1.Admin/LeaveNode", Whole(Admin)),
+    ("/duramen.v1.Admin/ReplaceNode", Whole(Admin)),
+    ("/duramen.v1.Admin/RemoveNode", Whole(Admin)),
+    ("/duramen.v1.Admin/TransferLeader", Whole(Admin)),
+    ("/duramen.v1.Admin/FinishUpgrade", Whole(Admin)),
+    ("/duramen.v1.Admin/GetAccess", Whole(Admin)),
+    ("/duramen.v1.Admin/ChangeAccess", Whole(Admin)),
+    ("/duramen.v1.Admin/TestAccess", Whole(Admin)),
+    ("/duramen.v1.Admin/RegisterService", Topic(Produce)),
+    ("/duramen.v1.Admin/DeregisterService", Topic(Produce)),
+    ("/duramen.v1.Admin/ListServices", Topic(Describe)),
+    // As on the Kafka port: positions of a topic need the right to consume it, which the handlers check.
+    ("/duramen.v1.Groups/ListGroups", Known),
+    ("/duramen.v1.Groups/DescribeGroup", Known),
+    ("/duramen.v1.Groups/CommitPositions", Topic(Consume)),
+    ("/duramen.v1.Groups/DeleteGroup", Topic(Consume)),
+    ("/duramen.v1.Groups/Join", Topic(Consume)),
+    ("/duramen.v1.Queue/CreateNamespace", Topic(Create)),
+    ("/duramen.v1.Queue/DeleteNamespace", Topic(Delete)),
+    ("/duramen.v1.Queue/ListNamespaces", Known),
+    ("/duramen.v1.Queue/Enqueue", Topic(Produce)),
+    ("/duramen.v1.Queue/Dequeue", Topic(Consume)),
+    // The ids name the namespaces, which the handler checks.
+    ("/duramen.v1.Queue/Settle", Known),
+    ("/duramen.v1.Queue/DescribeQueues", Topic(Consume)),
+    ("/duramen.v1.Queue/PeekQueue", Topic(Consume)),
+    ("/duramen.v1.Queue/PurgeQueue", Topic(Consume)),
+    ("/duramen.v1.Queue/RedriveQueue", Topic(Consume)),
+    ("/duramen.v1.Queue/ResizeNamespace", Topic(Alter)),
+    ("/duramen.v1.Queue/DequeueStream", Topic(Consume)),
+    ("/duramen.v1.Queue/GetOffer", Topic(Consume)),
+    ("/duramen.v1.Observe/Tree", Whole(Observe)),
+    ("/duramen.v1.Observe/Tap", Whole(Observe)),
+    ("/duramen.v1.Observe/Explain", Whole(Observe)),
+    ("/duramen.v1.Observe/Command", Whole(Admin)),
+    ("/duramen.v1.Observe/GetLogLevels", Whole(Observe)),
+    ("/duramen.v1.Observe/SetLogLevels", Whole(Admin)),
+    ("/duramen.v1.Observe/ListDnsFaults", Whole(Observe)),
+    ("/duramen.v1.Observe/AddDnsFault", Whole(Admin)),
+    ("/duramen.v1.Observe/ClearDnsFaults", Whole(Admin)),
+    ("/duramen.v1.Observe/Alerts", Whole(Observe)),
+    ("/duramen.v1.Observe/ListPlugins", Whole(Observe)),
+    ("/duramen.v1.Observe/CallPlugin", Whole(Admin)),
+    ("/duramen.v1.Observe/PluginDocs", Whole(Observe)),
+    ("/duramen.v1.Peer/Exchange", Node),
+    ("/duramen.v1.Peer/Join", Node),
+    ("/duramen.v1.Peer/Change", Node),
+    ("/duramen.v1.Peer/Ends", Node),
+    ("/grpc.health.v1.Health/Check", Nothing),
+    ("/grpc.health.v1.Health/Watch", Nothing),
+    ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Known),
+    ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", Known),
+];
+
+/// Calls whose clients send any number of messages.
+const STREAMS: [&str; 7] = [
+    "/log.v1.Log/ProduceStream",
+    "/duramen.v1.Log/Produce",
+    "/duramen.v1.Groups/Join",
+    "/duramen.v1.Queue/DequeueStream",
+    "/duramen.v1.Peer/Exchange",
+    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+    "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+];
+
+/// Whether clients of the method at this path may send more than one message, and pause in between.
+pub fn is_stream(path: &str) -> bool {
+    STREAMS.contains(&path)
+}
+
+/// The index in [`PROTOCOL`] of the method at this path.
+pub fn index(path: &str) -> usize {
+    PROTOCOL.index(|(_, span)| path.strip_prefix('/') == Some(span))
+}
+
+/// Whether each request of the call is counted, and not the call.
+pub fn counts_requests(path: &str) -> bool {
+    matches!(path, "/duramen.v1.Log/Produce" | "/log.v1.Log/ProduceStream")
+}
+
+/// What the method at this path needs. For an unknown method, a
+/// client must be authenticated to learn that it does not exist.
+pub fn needed(path: &str) -> Needed {
+    TABLE.iter().find(|(known, _)| *known == path).map_or(Known, |(_, needed)| *needed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_client::wire::pb::DESCRIPTORS;
+    use prost::Message;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn every_method_for_clients_and_operators_is_counted_by_its_name() {
+        let name = |path| PROTOCOL.methods[index(path)].0;
+        assert_eq!(name("/duramen.v1.Log/Produce"), "produce");
+        assert_eq!(name("/log.v1.Log/Produce"), "book_produce");
+        for path in ["", "/", "/duramen.v1.Log/", "/duramen.v1.Log/Producer", "POST /v1", "/other"]
+        {
+            assert_eq!(name(path), "other", "{path}");
+        }
+        for (path, _) in TABLE {
+            let has_name = ["Log/", "Admin/", "Groups/", "Queue/"]
+                .iter()
+                .any(|service| path.contains(service));
+            assert_eq!(name(path) != "other", has_name, "{path}");
+        }
+    }
+
+    #[test]
+    fn streams_are_those_that_the_protos_say() {
+        let set = prost_types::FileDescriptorSet::decode(DESCRIPTORS).unwrap();
+        let mut streams = BTreeSet::new();
+        for file in &set.file {
+            for service in &file.service {
+                for method in service.method.iter().filter(|method| method.client_streaming()) {
+                    let (package, service) = (file.package(), service.name());
+                    streams.insert(format!("/{package}.{service}/{}", method.name()));
+                }
+            }
+        }
+        let listed = STREAMS.iter().filter(|path| !path.contains("reflection"));
+        assert_eq!(streams, listed.map(|path| (*path).to_owned()).collect());
+    }
+
+    #[test]
+    fn every_method_of_the_port_has_a_line_and_no_line_is_of_none() {
+        let set = prost_types::FileDescriptorSet::decode(DESCRIPTORS).unwrap();
+        let health = tonic_health::pb::FILE_DESCRIPTOR_SET;
+        let health = prost_types::FileDescriptorSet::decode(health).unwrap();
+        let methods: BTreeSet<String> = set
+            .file
+            .iter()
+            .chain(&health.file)
+            .flat_map(|file| {
+                file.service.iter().flat_map(move |service| {
+                    let (package, service_name) = (file.package(), service.name());
+                    let of = move |method: &prost_types::MethodDescriptorProto| {
+                        format!("/{package}.{service_name}/{}", method.name())
+                    };
+                    service.method.iter().map(of).collect::<Vec<_>>()
+                })
+            })
+            .collect();
+        assert!(methods.len() > 30);
+        let listed: BTreeSet<String> = TABLE.iter().map(|(path, _)| (*path).to_owned()).collect();
+        assert_eq!(listed.len(), TABLE.len(), "no path twice");
+        let missing: Vec<_> = methods.difference(&listed).collect();
+        assert!(missing.is_empty(), "without a line: {missing:?}");
+        let extra: Vec<_> =
+            listed.difference(&methods).filter(|path| !path.contains("reflection")).collect();
+        assert!(extra.is_empty(), "of no method: {extra:?}");
+        for path in methods.iter().filter(|path| !path.contains("Health")) {
+            assert_ne!(needed(path), Nothing, "{path}");
+        }
+    }
+}

@@ -1,0 +1,452 @@
+//! `duramen.v1.Peer`: accepts messages from other nodes of the cluster.
+//! Checks a node's identity first, then delivers its messages in order.
+//!
+//! A peer's frames are handled one at a time: until one is delivered, no more of its stream is read.
+
+use super::dispatch::Client;
+use super::{Answer, Answers};
+use crate::net::authenticator::{AuthContext, Needed, StreamPass};
+use crate::net::drain::Drain;
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::{FRAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN, message_from_pb};
+use duramen_model::{Caller, Clock, GroupId, NodeId, ReplicaId, Term, TopicName};
+use duramen_state::api::addresses::{AddressChanges, Addresses, LocalIdentity, Standing};
+use duramen_state::api::control::{Answered, ControlApi, ControlError, JoinAsked, Joined};
+use duramen_state::api::ends::EndsApi;
+use duramen_state::api::groups::TopicPartition;
+use duramen_state::api::leadership::Leadership;
+use duramen_state::api::replicas::Inbox;
+use duramen_state::cluster::{NodeSelf, Rejection, RejectionKind};
+use parking_lot::Mutex;
+use pb::peer_server::{Peer, PeerServer};
+use slog::{Logger, debug, info, warn};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+use tonic::{Extensions, Request, Response, Status, Streaming};
+
+/// How long a node may take to send its introduction.
+const INTRODUCTION_MAX: Duration = Duration::from_secs(10);
+/// How often a peer that sends frames is notified that they arrived.
+/// A notice for each frame would double the number of messages.
+const NOTICE_INTERVAL: Duration = Duration::from_millis(250);
+/// How often the log reports the same rejected node.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+/// Rejected nodes remembered for that.
+const STRANGERS_MAX: usize = 64;
+/// The longest text taken from a node: its uuid, name, addresses, a label.
+const TEXT_BYTES_MAX: usize = 1024;
+/// Labels taken from a node.
+const LABELS_MAX: usize = 64;
+/// The longest command taken from a node.
+const COMMAND_BYTES_MAX: usize = 1 << 20;
+
+/// The service. Clones share it.
+#[derive(Clone)]
+pub struct PeerService {
+    parts: Arc<PeerParts>,
+    strangers: Arc<Mutex<Strangers>>,
+}
+
+#[derive(Default)]
+struct Strangers {
+    /// When the log last reported each, by node number.
+    logged: BTreeMap<u32, Duration>,
+    unlogged: u64,
+}
+
+/// What the service is made of.
+pub struct PeerParts {
+    /// This node's identity, set once it is a member.
+    pub me: Arc<OnceLock<LocalIdentity>>,
+    /// Delivers messages to replicas.
+    pub inbox: Arc<dyn Inbox>,
+    /// Learns from peers which replicas lead.
+    pub leadership: Arc<Leadership>,
+    /// The members and their addresses.
+    pub addresses: Arc<Addresses>,
+    /// The catalogue, and the way to change it.
+    pub control: Arc<dyn ControlApi>,
+    /// Where the partitions end that this node leads.
+    pub ends: Arc<dyn EndsApi>,
+    /// Limits how often the log reports rejected nodes.
+    pub clock: Arc<dyn Clock>,
+    /// Where diagnostics are written.
+    pub logger: Logger,
+}
+
+impl PeerService {
+    /// Makes the service from its parts.
+    pub fn new(parts: PeerParts) -> Self {
+        Self { parts: Arc::new(parts), strangers: Arc::default() }
+    }
+
+    /// As a service of the gRPC port, until the drain begins.
+    pub(super) fn serve(self, drain: Drain) -> PeerServer<Serving> {
+        PeerServer::new(Serving { service: self, drain })
+            .max_decoding_message_size(FRAME_BYTES_MAX)
+            .max_encoding_message_size(FRAME_BYTES_MAX)
+    }
+
+    /// This node's identity.
+    fn me(&self) -> Result<&LocalIdentity, Status> {
+        self.parts.me.get().ok_or_else(|| {
+            Status::unavailable("this node is no member of a cluster yet; try again later")
+        })
+    }
+
+    /// Checks an introduction. Returns the number of the node that sent it, and this node's identity.
+    fn admit(&self, said: &pb::Introduction) -> Result<(NodeId, &LocalIdentity), Status> {
+        let me = self.me()?;
+        let node = NodeId(said.node);
+        if said.cluster_id != me.cluster_id {
+            return Err(Status::permission_denied(format!(
+                "node {node} is of another cluster ({}); this is node {} of cluster {}: start it with \
+                 the --join addresses of its own cluster, or on an empty directory to join this one",
+                shown(&said.cluster_id),
+                me.node,
+                me.cluster_id
+            )));
+        }
+        if (said.to, said.to_uuid.as_str()) != (me.node.0, me.uuid.as_str()) {
+            return Err(Status::failed_precondition(format!(
+                "node {node} looks for node {} with the directory {}, and this is node {} with the \
+                 directory {}: an address was given to another node, or a directory was wiped or \
+                 copied; `duramen node list` shows all addresses",
+                NodeId(said.to),
+                shown(&said.to_uuid),
+                me.node,
+                me.uuid
+            )));
+        }
+        let uuid = self.member(node, me)?;
+        if uuid != said.uuid {
+            return Err(Status::permission_denied(format!(
+                "node {node}'s directory is another one than the cluster knows (uuid {}, known is \
+                 {uuid}): a wiped directory must not vote; bring the old directory back, or type \
+                 `duramen node replace`",
+                shown(&said.uuid)
+            )));
+        }
+        self.check_protocol(node, said).map(|()| (node, me))
+    }
+
+    /// The uuid of a node, if it is a member.
+    fn member(&self, node: NodeId, me: &LocalIdentity) -> Result<String, Status> {
+        match self.parts.addresses.standing(node) {
+            Standing::Member { uuid } => Ok(uuid),
+            Standing::Removed => Err(removed(node)),
+            Standing::Unknown => Err(Status::unavailable(format!(
+                "node {} does not know a node {node} yet; try again later",
+                me.node
+            ))),
+        }
+    }
+
+    fn check_protocol(&self, node: NodeId, said: &pb::Introduction) -> Result<(), Status> {
+        let (theirs, spoken) =
+            (said.protocol_min..=said.protocol_max, self.parts.addresses.protocol());
+        let overlap = theirs.start().max(&PROTOCOL_MIN) <= theirs.end().min(&PROTOCOL_MAX);
+        if overlap && spoken.is_none_or(|protocol| theirs.contains(&protocol)) {
+            return Ok(());
+        }
+        let spoken = spoken.map_or(String::new(), |p| format!(", its cluster protocol {p}"));
+        Err(Status::failed_precondition(format!(
+            "node {node} (version {}) speaks protocols {} to {}, this node {PROTOCOL_MIN} to \
+             {PROTOCOL_MAX}{spoken}: upgrade the older one",
+            shown(&said.version),
+            said.protocol_min,
+            said.protocol_max
+        )))
+    }
+
+    /// Reports a rejected node in the log, at most once a second for each node.
+    fn log_stranger(&self, said: &pb::Introduction, from: Option<SocketAddr>, why: &Status) {
+        let now = self.parts.clock.monotonic();
+        let mut strangers = self.strangers.lock();
+        let Strangers { logged, unlogged } = &mut *strangers;
+        let is_recent = |at: &Duration| now.saturating_sub(*at) < LOG_INTERVAL;
+        logged.retain(|_, at| is_recent(at));
+        if logged.contains_key(&said.node) || logged.len() >= STRANGERS_MAX {
+            *unlogged += 1;
+            return;
+        }
+        logged.insert(said.node, now);
+        let unlogged = std::mem::take(unlogged);
+        drop(strangers);
+        warn!(self.parts.logger, "a node was rejected"; "node" => %NodeId(said.node),
+            "from" => from.map(|from| from.to_string()), "reason" => why.message(),
+            "untold_before" => unlogged);
+    }
+
+    /// Delivers what a frame holds.
+    fn take(&self, from: NodeId, me: NodeId, frame: pb::PeerFrame) -> Result<(), Status> {
+        let wrong = |what: String| Status::invalid_argument(format!("node {from} sent {what}"));
+        for leads in frame.leads {
+            let group = GroupId::from_raw(leads.group);
+            let replica = ReplicaId::from_raw(leads.replica).filter(|r| r.node() == from);
+            let (Some(group), Some(replica)) = (group, replica) else {
+                return Err(wrong("news of a leader that is no replica of its own".into()));
+            };
+            self.parts.leadership.learn(group, Term(leads.term), Some(replica));
+        }
+        for message in frame.messages {
+            let message = message_from_pb(message).map_err(|error| wrong(error.to_string()))?;
+            if (message.from.node(), message.to.node()) != (from, me) {
+                return Err(wrong(format!("a message from {} to {}", message.from, message.to)));
+            }
+            let (group, to) = (message.group, message.to);
+            if let Err(why) = self.parts.inbox.deliver(message) {
+                debug!(self.parts.logger, "a peer's message was not delivered"; "peer" => %from,
+                    "group" => %group, "to" => %to, "why" => ?why);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// If the client's certificate names a node, checks that it is the node `name`.
+/// Whether a certificate must name one is checked by the authenticator.
+fn check_name(extensions: &Extensions, name: Option<&str>) -> Result<(), Status> {
+    let proved = extensions.get::<Caller>().and_then(|caller| caller.peer.as_deref());
+    match proved.zip(name) {
+        Some((proved, name)) if name != proved => Err(Status::permission_denied(format!(
+            "the certificate is that of the node {}, but the caller is {}: a node's name is in its \
+             certificate, and stays (duramen tls node {}, or --node-name)",
+            shown(proved),
+            shown(name),
+            shown(name)
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// An exchange ends with this code for no other reason: the other node takes it as its removal from the cluster.
+fn removed(node: NodeId) -> Status {
+    Status::not_found(format!(
+        "node {node} was removed from the cluster: start it on an empty directory to join again"
+    ))
+}
+
+/// Text from an unknown node, cut to what is safe to repeat in a message.
+fn shown(text: &str) -> String {
+    let short: String = text.chars().filter(|c| c.is_ascii_graphic()).take(64).collect();
+    if short.is_empty() { "none".into() } else { short }
+}
+
+/// The service on a port.
+pub(super) struct Serving {
+    service: PeerService,
+    drain: Drain,
+}
+
+/// A peer's stream of frames.
+struct Exchange {
+    service: PeerService,
+    drain: Drain,
+    /// The peer's permission, checked again when the policy changes.
+    pass: StreamPass,
+    frames: Streaming<pb::PeerFrame>,
+    changes: AddressChanges,
+    from: NodeId,
+    me: NodeId,
+    taken: u64,
+    /// The count in the last notice, and when the next one is due.
+    acknowledged: u64,
+    due: Instant,
+}
+
+impl Exchange {
+    /// Takes frames until a notice is due; `None` when the peer ended the exchange.
+    async fn next(&mut self) -> Result<Option<pb::PeerNotice>, Status> {
+        loop {
+            // A removed node gets no more records of the catalogue: it learns of its removal from this error.
+            if self.service.parts.addresses.standing(self.from) == Standing::Removed {
+                return Err(removed(self.from));
+            }
+            let frame = tokio::select! {
+                biased;
+                () = self.pass.news() => {
+                    self.pass.has(Needed::Node).map_err(Refusal::from)?;
+                    continue;
+                }
+                () = sleep_until(self.due), if self.acknowledged < self.taken => {
+                    self.acknowledged = self.taken;
+                    self.due = Instant::now() + NOTICE_INTERVAL;
+                    return Ok(Some(pb::PeerNotice { frames: self.taken }));
+                }
+                () = self.changes.next() => continue,
+                () = self.drain.clone().begun() => return Err(stopping()),
+                frame = self.frames.message() => frame?,
+            };
+            let Some(frame) = frame else { return Ok(None) };
+            self.service.take(self.from, self.me, frame)?;
+            self.taken += 1;
+        }
+    }
+
+    fn into_stream(self) -> Answers<pb::PeerNotice> {
+        Box::pin(futures_util::stream::try_unfold(self, |mut exchange| async move {
+            Ok(exchange.next().await?.map(|notice| (notice, exchange)))
+        }))
+    }
+}
+
+fn stopping() -> Status {
+    Status::unavailable("the node is stopping; try again later")
+}
+
+#[tonic::async_trait]
+impl Peer for Serving {
+    type ExchangeStream = Answers<pb::PeerNotice>;
+
+    async fn exchange(
+        &self,
+        request: Request<Streaming<pb::PeerFrame>>,
+    ) -> Answer<Self::ExchangeStream> {
+        let peer = request.extensions().get::<Client>().map(|client| client.peer);
+        let extensions = request.extensions().clone();
+        let pass = AuthContext::of(&extensions).pass(false);
+        // Checked after subscribing to changes of the policy, so that none is missed.
+        pass.has(Needed::Node).map_err(Refusal::from)?;
+        let mut frames = request.into_inner();
+        let first = tokio::select! {
+            first = tokio::time::timeout(INTRODUCTION_MAX, frames.message()) => first,
+            () = self.drain.clone().begun() => return Err(stopping()),
+        };
+        let first =
+            first.map_err(|_| Status::deadline_exceeded("the caller sent no introduction"))??;
+        let said = first.and_then(|frame| frame.introduction);
+        let said = said.ok_or_else(|| {
+            Status::invalid_argument("the first frame must introduce the node that sends it")
+        })?;
+        let (from, me) = self
+            .service
+            .admit(&said)
+            .and_then(|admitted| {
+                let name = self.service.parts.addresses.name_of(admitted.0);
+                check_name(&extensions, name.as_deref()).map(|()| admitted)
+            })
+            .inspect_err(|why| self.service.log_stranger(&said, peer, why))?;
+        info!(self.service.parts.logger, "a peer connected"; "peer" => %from,
+            "from" => peer.map(|peer| peer.to_string()), "version" => shown(&said.version));
+        let (service, me) = (self.service.clone(), me.node);
+        let drain = self.drain.clone();
+        let changes = service.parts.addresses.changes();
+        let due = Instant::now();
+        let exchange = Exchange {
+            service,
+            drain,
+            pass,
+            frames,
+            changes,
+            from,
+            me,
+            taken: 0,
+            acknowledged: 0,
+            due,
+        };
+        Ok(Response::new(exchange.into_stream()))
+    }
+
+    async fn join(&self, request: Request<pb::JoinRequest>) -> Answer<pb::JoinResponse> {
+        let extensions = request.extensions().clone();
+        let asked = join_asked(request.into_inner())?;
+        check_name(&extensions, Some(&asked.node.name))?;
+        let answer = self.service.parts.control.join_here(asked).await.map_err(Refusal::from)?;
+        Ok(Response::new(match answer {
+            Answered::AskAt(ask_addr) => pb::JoinResponse { ask_addr, ..Default::default() },
+            Answered::Here(Joined { cluster_id, node, members }) => pb::JoinResponse {
+                ask_addr: String::new(),
+                cluster_id,
+                node: node.0,
+                members: members
+                    .into_iter()
+                    .map(|(node, uuid, rpc_addr)| pb::Member { node: node.0, uuid, rpc_addr })
+                    .collect(),
+            },
+        }))
+    }
+
+    async fn change(&self, request: Request<pb::ChangeRequest>) -> Answer<pb::ChangeResponse> {
+        let extensions = request.extensions().clone();
+        let pb::ChangeRequest { cluster_id, from, command } = request.into_inner();
+        let from = NodeId(from);
+        check_name(&extensions, self.service.parts.addresses.name_of(from).as_deref())?;
+        let me = self.service.me()?;
+        if cluster_id != me.cluster_id {
+            let message = format!(
+                "node {from} of another cluster ({}) may not change cluster {}",
+                shown(&cluster_id),
+                me.cluster_id
+            );
+            let rejection = Rejection { kind: RejectionKind::Foreign, message };
+            return Err(Refusal::from(ControlError::from(rejection)).into());
+        }
+        // Only a member may change the catalogue.
+        self.service.member(from, me)?;
+        if command.len() > COMMAND_BYTES_MAX {
+            return Err(Status::invalid_argument(format!(
+                "a command of {} bytes; at most {COMMAND_BYTES_MAX} are accepted",
+                command.len()
+            )));
+        }
+        let answer =
+            self.service.parts.control.change_here(command).await.map_err(Refusal::from)?;
+        Ok(Response::new(match answer {
+            Answered::AskAt(ask_addr) => pb::ChangeResponse { ask_addr, ..Default::default() },
+            Answered::Here(outcome) => pb::ChangeResponse { ask_addr: String::new(), outcome },
+        }))
+    }
+
+    async fn ends(&self, request: Request<pb::EndsRequest>) -> Answer<pb::EndsResponse> {
+        let asked = request.into_inner();
+        if asked.cluster_id != self.service.me()?.cluster_id {
+            return Err(Status::permission_denied("this node belongs to another cluster"));
+        }
+        let partitions = asked.partitions.into_iter().map(|named| {
+            let topic = TopicName::new(&named.topic);
+            let topic = topic.map_err(|error| Status::invalid_argument(error.to_string()))?;
+            Ok(TopicPartition { topic, partition: named.partition })
+        });
+        let partitions = partitions.collect::<Result<Vec<_>, Status>>()?;
+        let ends = self.service.parts.ends.here(&partitions).into_iter();
+        let ends = ends.map(|end| end.and_then(|end| i64::try_from(end.0).ok()).unwrap_or(-1));
+        Ok(Response::new(pb::EndsResponse { ends: ends.collect() }))
+    }
+}
+
+fn join_asked(asked: pb::JoinRequest) -> Result<JoinAsked, Status> {
+    let pb::JoinRequest { uuid, name, rpc_addr, gossip_addr, version, .. } = asked;
+    let texts = [&uuid, &name, &rpc_addr, &gossip_addr, &version, &asked.cluster_id];
+    let labels = asked.labels.iter().flat_map(|(key, value)| [key, value]);
+    if asked.labels.len() > LABELS_MAX {
+        let message = format!("a node has at most {LABELS_MAX} labels");
+        return Err(Status::invalid_argument(message));
+    }
+    if texts.into_iter().chain(labels).any(|text| text.len() > TEXT_BYTES_MAX) {
+        let message = format!("a node's names and addresses have at most {TEXT_BYTES_MAX} bytes");
+        return Err(Status::invalid_argument(message));
+    }
+    let node = NodeSelf {
+        uuid,
+        name,
+        rpc_addr,
+        gossip_addr,
+        version,
+        protocol_min: asked.protocol_min,
+        protocol_max: asked.protocol_max,
+        labels: asked.labels.into_iter().collect(),
+    };
+    Ok(JoinAsked { node, cluster_id: asked.cluster_id })
+}
+
+impl fmt::Debug for PeerService {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("PeerService").field(&self.parts.me.get()).finish()
+    }
+}

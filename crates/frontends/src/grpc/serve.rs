@@ -1,0 +1,441 @@
+//! Serves the gRPC port on the current thread's runtime, until its last connection is closed.
+
+use super::admin::AdminService;
+use super::dispatch::{Client, Dispatch, KeptForPeers, MESSAGE_BYTES_MAX, Room};
+use super::fetch::FetchLimits;
+use super::groups::{GroupParts, GroupsService};
+use super::health::HealthSwitch;
+use super::idle::{Idle, Over};
+use super::log::{DuramenLog, Proposer};
+use super::log_v1::LogV1;
+use super::methods::PROTOCOL;
+use super::observe::ObserveService;
+use super::peer::PeerService;
+use super::queue::QueueService;
+use super::relay::Relay;
+use super::web::GrpcWeb;
+use crate::backend::Backend;
+use crate::calls::Calls;
+use crate::dns::DnsFaults;
+use crate::net::call_limit::CallLimit;
+use crate::net::counted::counted;
+use crate::net::drain::Drain;
+use crate::net::listener::{Admitted, Listener};
+use crate::net::request_body::{MessageMax, RequestBudget};
+use crate::net::stream::Stream;
+use duramen_client::wire::pb;
+use duramen_client::wire::pb::duramen::v1::admin_server::AdminServer;
+use duramen_client::wire::pb::duramen::v1::groups_server::GroupsServer;
+use duramen_client::wire::pb::duramen::v1::observe_server::ObserveServer;
+use duramen_client::wire::pb::duramen::v1::queue_server::QueueServer;
+use duramen_client::wire::peer::FRAME_BYTES_MAX;
+use duramen_observe::metrics::ProtocolMetrics;
+use duramen_state::api::queue::QueueApi;
+use duramen_state::api::topics::TopicsApi;
+use hyper::server::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rustix::net::sockopt;
+use slog::debug;
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+/// What every HTTP/2 connection begins with.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// The answer to a client that speaks HTTP/1 to this port.
+const WRONG_PORT: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\n\
+    content-length: 76\r\nconnection: close\r\n\r\n\
+    this port speaks gRPC over HTTP/2; the HTTP port is another, see ports.json\n";
+
+/// The pause between two probes of a silent connection.
+const KEEPALIVE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Connections beyond the limit that are reserved for other nodes, if the node has peers: each peer has one.
+const PEER_CONNECTIONS: usize = 64;
+
+/// Open calls of other nodes: each node has a few for each of its threads.
+const CALLS_OF_NODES_MAX: usize = 1024;
+
+/// What all clients together may send before the node reads it (unit: bytes). Each
+/// connection gets an equal share, but at least 256 KiB and at most 1 MiB.
+const WINDOWS_IN_ALL: usize = 4 << 30;
+const CONNECTION_WINDOW: std::ops::RangeInclusive<usize> = 256 << 10..=1 << 20;
+/// The windows of a call and a connection of other nodes (unit: bytes): entries are large, nodes may be far apart.
+const WINDOWS_OF_NODES: [u32; 2] = [4 << 20, 16 << 20];
+/// The largest frame of HTTP/2 that is accepted (unit: bytes). Batches arrive in few frames, which saves a
+/// sixth of the CPU of pipelined batches of 64 KiB, measured against frames of 16 KiB.
+const HTTP2_FRAME_BYTES_MAX: u32 = 256 << 10;
+/// What the node keeps of a call's answers until the client reads them, beside two whole answers (unit: bytes).
+const SEND_BUFFER_BYTES: usize = 64 << 10;
+
+/// Limits of the gRPC port.
+#[derive(Debug, Clone)]
+pub struct RpcLimits {
+    /// Connections open at once. At the limit an idle one is closed for a new one, or the new one is refused.
+    pub connections_max: usize,
+    /// Calls open at once on one connection.
+    pub streams_max: u32,
+    /// Calls of a connection that its client cancelled before the node handled them; with more, the connection
+    /// is closed. A client may cancel all its calls at once, and begin others while the node is busy.
+    pub cancelled_max: usize,
+    /// Calls of clients open at once on all connections.
+    pub calls: CallLimit,
+    /// Calls of the queue's workers that may be open beside those.
+    pub workers_max: usize,
+    /// Whether to forward appends to leaders on other nodes.
+    pub forward: bool,
+    /// The memory that clients' incomplete requests share.
+    pub request_budget: RequestBudget,
+    /// The largest message of `duramen.v1` taken from a client.
+    pub message_bytes_max: usize,
+    /// Requests of one produce stream that may wait for their acknowledgement.
+    pub outstanding_batches_max: usize,
+    /// Payload in one fetch response, if the client does not say (unit: bytes).
+    pub fetch_bytes_default: usize,
+    /// The most payload in one fetch response (unit: bytes).
+    pub fetch_bytes_max: usize,
+    /// The longest that one unary call may wait for its answer.
+    pub request_deadline: Duration,
+    /// How long a new connection may take for its handshake, or to say that it speaks HTTP/2.
+    pub handshake_max: Duration,
+    /// How long a connection may be without a call.
+    pub idle_max: Duration,
+    /// How long a connection may stay after the certificates it was made with are replaced.
+    pub rotation_grace: Duration,
+    /// A silent connection is probed by TCP after this time …
+    pub keepalive_idle: Duration,
+    /// … and closed when its peer does not acknowledge what was sent in this time.
+    pub keepalive_timeout: Duration,
+    /// How long open calls may take to finish after the drain began.
+    pub grace: Duration,
+}
+
+impl RpcLimits {
+    fn room(&self) -> Room {
+        Room {
+            of_clients: self.request_budget.clone(),
+            of_nodes: RequestBudget::new(2 * FRAME_BYTES_MAX),
+            time: self.request_deadline,
+            bytes_max: MessageMax::Set(self.message_bytes_max),
+            calls: self.calls.clone(),
+            calls_of_nodes: CallLimit::new(CALLS_OF_NODES_MAX),
+            calls_of_workers: CallLimit::strict(self.workers_max),
+        }
+    }
+}
+
+impl Default for RpcLimits {
+    fn default() -> Self {
+        Self {
+            connections_max: 4096,
+            streams_max: 128,
+            cancelled_max: 1024,
+            calls: CallLimit::default(),
+            workers_max: 0,
+            forward: true,
+            request_budget: RequestBudget::default(),
+            message_bytes_max: 17 << 20,
+            outstanding_batches_max: 16,
+            fetch_bytes_default: 256 << 10,
+            fetch_bytes_max: 2 << 20,
+            request_deadline: Duration::from_secs(30),
+            handshake_max: Duration::from_secs(10),
+            idle_max: Duration::from_secs(5 * 60),
+            rotation_grace: Duration::from_secs(30),
+            keepalive_idle: Duration::from_secs(30),
+            keepalive_timeout: Duration::from_secs(20),
+            grace: Duration::from_secs(10),
+        }
+    }
+}
+
+/// The gRPC front end of a node.
+#[derive(Clone)]
+pub struct GrpcFrontend<T> {
+    /// The node that it serves.
+    pub backend: Backend<T>,
+    /// The limits for clients.
+    pub limits: RpcLimits,
+    /// Takes messages from other nodes; `None`: the node has no peers.
+    pub peer: Option<PeerService>,
+    /// Administers the cluster; `None`: the node belongs to none.
+    pub admin: Option<AdminService>,
+    /// The consumer groups; `None`: the node has none.
+    pub groups: Option<GroupParts>,
+    /// The work queue; `None`: the node has none.
+    pub queue: Option<Arc<dyn QueueApi>>,
+    /// The rules for answers of the DNS port; `None`: the node has no such port.
+    pub dns_faults: Option<DnsFaults>,
+}
+
+impl<T: TopicsApi> GrpcFrontend<T> {
+    /// Serves connections until the drain begins. Then the health service reports
+    /// it, clients are asked to close, endless streams end, and open calls may
+    /// finish within the grace time. Dropping the future closes everything at once.
+    ///
+    /// # Errors
+    /// When the socket cannot be used with the runtime.
+    pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
+        let health = HealthSwitch::default();
+        let dispatch = self.dispatch(&health, &drain);
+        let services = dispatch.services();
+        let Self { backend, limits, peer, .. } = self;
+        let secured = backend.secured("h2", limits.handshake_max, limits.rotation_grace);
+        let listener = Listener {
+            kept: if peer.is_some() { PEER_CONNECTIONS } else { 0 },
+            ..backend.listener(socket, secured, limits.connections_max, &drain, limits.grace)
+        };
+        let (limits, metrics) = (Arc::new(limits), backend.instruments.metrics.protocol(&PROTOCOL));
+        let health = health.follow(&services, &*backend.readiness, drain);
+        let accepting = listener.run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
+            let complaints = Arc::clone(&backend.complaints);
+            let idle = Idle::new(slot.clone(), limits.idle_max, limits.grace);
+            let client = Client { peer, caller, complaints, slot };
+            let kept = is_kept.then(KeptForPeers::default);
+            let dispatch = dispatch.of(client.clone(), kept.clone());
+            let limits = Arc::clone(&limits);
+            let logger = backend.logger.clone();
+            let metrics = Arc::clone(&metrics);
+            let stream = Accepted { stream, metrics, kept, idle };
+            async move {
+                if let Err(error) =
+                    serve_connection(stream, dispatch, &limits, drain, &client).await
+                {
+                    debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
+                }
+            }
+        });
+        let ((), served) = tokio::join!(health, accepting);
+        served
+    }
+
+    /// The services for clients, as the HTTP port offers them.
+    pub(crate) fn web(self, drain: Drain) -> GrpcWeb<T> {
+        GrpcWeb::new(move || {
+            let relay = self.admin.as_ref().map(|admin| Relay {
+                control: Arc::clone(&admin.view.control),
+                links: self.backend.links(Relay::ANSWER_MAX, self.limits.streams_max),
+            });
+            self.for_clients(&drain).relaying(relay)
+        })
+    }
+
+    fn dispatch(&self, health: &HealthSwitch, drain: &Drain) -> Dispatch<LogV1<T>, DuramenLog<T>> {
+        let reflection = || {
+            tonic_reflection::server::Builder::configure()
+                .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
+                .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        };
+        let proven = "the descriptors are built into the program, and a test decodes them";
+        self.for_clients(drain)
+            .with(Some(health.service()))
+            .with(Some(reflection().build_v1().expect(proven)))
+            .with(Some(reflection().build_v1alpha().expect(proven)))
+            .with(self.peer.clone().map(|peer| peer.serve(drain.clone())))
+    }
+
+    fn for_clients(&self, drain: &Drain) -> Dispatch<LogV1<T>, DuramenLog<T>> {
+        let (backend, limits) = (&self.backend, &self.limits);
+        let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
+        let route = backend.route(limits.forward, limits.message_bytes_max);
+        let clock = &backend.clock;
+        let book = LogV1 {
+            route: route.clone(),
+            clock: Arc::clone(clock),
+            outstanding_max: limits.outstanding_batches_max,
+            wait_max: limits.request_deadline,
+            drain: drain.clone(),
+            calls: Arc::clone(&calls),
+        };
+        let clock = Arc::clone(clock);
+        let duramen = DuramenLog {
+            proposer: Proposer { route, clock, client: None, is_forwarded: false, pass: None },
+            node: Arc::clone(&backend.node),
+            outstanding_max: limits.outstanding_batches_max,
+            fetch_limits: FetchLimits {
+                bytes_default: limits.fetch_bytes_default,
+                bytes_max: limits.fetch_bytes_max,
+            },
+            wait_max: limits.request_deadline,
+            drain: drain.clone(),
+            calls: Arc::clone(&calls),
+        };
+        let book = pb::log::v1::log_server::LogServer::new(book)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let duramen = pb::duramen::v1::log_server::LogServer::new(duramen)
+            .max_decoding_message_size(limits.message_bytes_max);
+        let authenticator = Arc::clone(&backend.authenticator);
+        let observe = backend.observer.as_ref().map(|observer| ObserveService {
+            observer: Arc::clone(observer),
+            node: Arc::clone(&backend.node),
+            clock: Arc::clone(&backend.clock),
+            wait_max: limits.request_deadline,
+            drain: drain.clone(),
+            dns_faults: self.dns_faults.clone(),
+        });
+        let groups = self.groups.as_ref().map(|parts| GroupsService {
+            parts: parts.clone(),
+            topics: backend.topics.clone(),
+            wait_max: limits.request_deadline,
+            drain: drain.clone(),
+        });
+        let queue = self.queue.clone().map(|queue| {
+            let queue = backend.queue(
+                queue,
+                limits.forward,
+                limits.request_deadline,
+                limits.streams_max,
+                drain,
+            );
+            QueueServer::new(QueueService(queue))
+                .max_decoding_message_size(limits.message_bytes_max)
+        });
+        Dispatch::new(book, duramen, calls, authenticator, limits.room())
+            .with(self.admin.clone().map(AdminServer::new))
+            .with(groups.map(GroupsServer::new))
+            .with(queue)
+            .with(observe.map(ObserveServer::new))
+    }
+}
+
+/// A connection, and where its bytes are counted.
+struct Accepted {
+    stream: Stream,
+    metrics: Arc<ProtocolMetrics>,
+    kept: Option<KeptForPeers>,
+    idle: Idle,
+}
+
+async fn serve_connection<S>(
+    Accepted { mut stream, metrics, kept, mut idle }: Accepted,
+    service: S,
+    limits: &RpcLimits,
+    drain: Drain,
+    client: &Client,
+) -> io::Result<()>
+where
+    S: hyper::service::HttpService<hyper::body::Incoming>,
+    S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    S::Future: Send + 'static,
+    S::ResBody: Send + 'static,
+    <S::ResBody as http_body::Body>::Data: Send,
+    <S::ResBody as http_body::Body>::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
+    keep_alive(stream.tcp(), limits)?;
+    // Within TLS both ends have agreed on HTTP/2 already.
+    if let Stream::Plain(tcp) = &mut stream
+        && !is_greeted(tcp, limits, &drain, client).await?
+    {
+        return Ok(());
+    }
+    let [of_stream, of_connection] = match client.is_node() {
+        true => WINDOWS_OF_NODES,
+        false => windows_of_clients(limits.connections_max),
+    };
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder
+        .timer(TokioTimer::new())
+        .initial_stream_window_size(of_stream)
+        .initial_connection_window_size(of_connection)
+        .max_concurrent_streams(limits.streams_max)
+        .max_frame_size(HTTP2_FRAME_BYTES_MAX)
+        .max_send_buf_size(SEND_BUFFER_BYTES)
+        .max_pending_accept_reset_streams(limits.cancelled_max)
+        .max_header_list_size(16 << 10)
+        .auto_date_header(false);
+    let stream = counted(stream, metrics, client.slot.clone());
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let mut drain = drain.poller();
+    let mut is_notified = false;
+    poll_fn(|cx| {
+        if !is_notified && drain.poll_begun(cx) {
+            is_notified = true;
+            connection.as_mut().graceful_shutdown();
+        }
+        while let Poll::Ready(over) = idle.poll_over(cx) {
+            if over == Over::Close {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+            is_notified = true;
+            connection.as_mut().graceful_shutdown();
+        }
+        let mut polled = connection.as_mut().poll(cx);
+        if !is_notified && kept.as_ref().is_some_and(|kept| kept.load(Ordering::Acquire)) {
+            // Send the answer, then close: the connection is reserved for other nodes.
+            is_notified = true;
+            connection.as_mut().graceful_shutdown();
+            if polled.is_pending() {
+                polled = connection.as_mut().poll(cx);
+            }
+        }
+        polled.map(|ended| ended.map_err(io::Error::other))
+    })
+    .await
+}
+
+/// Has the system probe a silent connection. HTTP/2 pings would cost a timer and a clock reading for each frame.
+fn keep_alive(tcp: &TcpStream, limits: &RpcLimits) -> io::Result<()> {
+    sockopt::set_socket_keepalive(tcp, true)?;
+    sockopt::set_tcp_keepidle(tcp, limits.keepalive_idle)?;
+    sockopt::set_tcp_keepintvl(tcp, KEEPALIVE_PROBE_INTERVAL)?;
+    Ok(sockopt::set_tcp_user_timeout(tcp, limits.keepalive_timeout.as_millis() as u32)?)
+}
+
+/// Waits for the client's first bytes. False: the connection is over, as the client speaks another protocol
+/// or the node stops.
+async fn is_greeted(
+    tcp: &mut TcpStream,
+    limits: &RpcLimits,
+    drain: &Drain,
+    client: &Client,
+) -> io::Result<bool> {
+    let speaks_http2 = tokio::select! {
+        greeted = tokio::time::timeout(limits.handshake_max, speaks_http2(tcp)) => greeted,
+        () = drain.clone().begun() => return Ok(false),
+    };
+    if !speaks_http2.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?? {
+        client.complaints.note(client.peer, "it does not speak HTTP/2 on the gRPC port");
+        turn_away(tcp).await?;
+        return Ok(false);
+    }
+    Ok(true)
+}
+
+/// What a client may send of one call, and on one connection, before the node reads it (unit: bytes). A smaller window
+/// for a call costs more updates; with all of the connection's, a call that is not read would hold up the others.
+fn windows_of_clients(connections_max: usize) -> [u32; 2] {
+    let share = WINDOWS_IN_ALL / connections_max.max(1);
+    let window = share.clamp(*CONNECTION_WINDOW.start(), *CONNECTION_WINDOW.end()) as u32;
+    [(window / 2).max(*CONNECTION_WINDOW.start() as u32), window]
+}
+
+/// Tells a client that does not speak HTTP/2 that this is the gRPC port.
+async fn turn_away(stream: &mut TcpStream) -> io::Result<()> {
+    // Closing with unread bytes would reset the connection, and the answer with it.
+    let _ = stream.try_read(&mut [0; 16 << 10])?;
+    stream.write_all(WRONG_PORT).await?;
+    stream.shutdown().await
+}
+
+/// Looks at a connection's first bytes without taking them.
+async fn speaks_http2(stream: &TcpStream) -> io::Result<bool> {
+    let mut first = [0; PREFACE.len()];
+    loop {
+        let seen = stream.peek(&mut first).await?;
+        if seen == 0 || first[..seen] != PREFACE[..seen] {
+            return if seen == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(false) };
+        }
+        if seen == PREFACE.len() {
+            return Ok(true);
+        }
+        // Only a part has arrived. The socket stays readable, so readiness would not signal the rest.
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}

@@ -1,0 +1,93 @@
+//! gRPC-Web: gRPC over HTTP/1.1, with the trailers at the end of the body. The HTTP port serves it for browsers.
+//! Calls pass the same [`Dispatch`] as those of the gRPC port, with its limits and its checks of permissions.
+
+use super::dispatch::{Client, Dispatch};
+use super::log::DuramenLog;
+use super::log_v1::LogV1;
+use bytes::Bytes;
+use duramen_state::api::topics::TopicsApi;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Method, Request, Response};
+use http_body::Frame;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::service::Service;
+use std::sync::{Arc, LazyLock};
+use tonic::Status;
+use tonic::body::Body;
+
+const MEDIA_TYPE: &str = "application/grpc-web+proto";
+/// The first byte of the frame with the trailers.
+const TRAILERS: u8 = 0x80;
+
+/// The methods of `duramen.v1` that are offered. None deletes data, or changes nodes or permissions.
+const OFFERED: [&str; 22] = [
+    "Log/ProduceOnce",
+    "Log/Fetch",
+    "Log/FetchOnce",
+    "Log/Describe",
+    "Log/Metadata",
+    "Admin/CreateTopic",
+    "Admin/DescribeTopic",
+    "Admin/ListTopics",
+    "Admin/ClusterStatus",
+    "Groups/ListGroups",
+    "Groups/DescribeGroup",
+    "Queue/ListNamespaces",
+    "Queue/DescribeQueues",
+    "Queue/PeekQueue",
+    "Queue/RedriveQueue",
+    "Observe/Tree",
+    "Observe/Tap",
+    "Observe/Explain",
+    "Observe/Alerts",
+    "Observe/Command",
+    "Observe/GetLogLevels",
+    "Observe/ListDnsFaults",
+];
+
+type Services<T> = Dispatch<LogV1<T>, DuramenLog<T>>;
+type Lazy<S> = LazyLock<S, Box<dyn FnOnce() -> S + Send>>;
+
+/// See the module. Clones share the services, which the first call builds: most nodes never get one.
+#[derive(Clone)]
+pub struct GrpcWeb<T: TopicsApi>(Arc<Lazy<Services<T>>>);
+
+impl<T: TopicsApi> GrpcWeb<T> {
+    pub(super) fn new(services: impl FnOnce() -> Services<T> + Send + 'static) -> Self {
+        Self(Arc::new(LazyLock::new(Box::new(services))))
+    }
+
+    /// Whether a request is a call of gRPC-Web.
+    pub fn serves(&self, request: &Request<Incoming>) -> bool {
+        let is_web = |kind: &HeaderValue| kind == MEDIA_TYPE || kind == "application/grpc-web";
+        request.method() == Method::POST && request.headers().get(CONTENT_TYPE).is_some_and(is_web)
+    }
+
+    /// Answers a call.
+    pub async fn call(&self, client: Client, request: Request<Incoming>) -> Response<Body> {
+        let method = request.uri().path().strip_prefix("/duramen.v1.");
+        let mut reply = if method.is_some_and(|method| OFFERED.contains(&method)) {
+            let replying = self.0.of(client, None).call(request);
+            let Ok(reply) = replying.await;
+            reply.map(|body| Body::new(body.map_frame(in_body)))
+        } else {
+            let message = "the HTTP port does not offer this method; call it on the gRPC port";
+            Status::unimplemented(message).into_http()
+        };
+        reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+        reply
+    }
+}
+
+/// Turns trailers, which browsers cannot read, into data.
+fn in_body(frame: Frame<Bytes>) -> Frame<Bytes> {
+    let encoded = |trailers: HeaderMap| {
+        let lines = trailers.iter().map(|(name, value)| {
+            [name.as_str().as_bytes(), b":", value.as_bytes(), b"\r\n"].concat()
+        });
+        let text = lines.collect::<Vec<_>>().concat();
+        Frame::data([&[TRAILERS], &(text.len() as u32).to_be_bytes()[..], &text].concat().into())
+    };
+    frame.into_trailers().map_or_else(|data| data, encoded)
+}

@@ -1,0 +1,61 @@
+//! Checks the permission for a call with one message again when the message is complete.
+//! The client may take long to send it, and the permission may be revoked meanwhile.
+//! Permissions on a topic are checked by the call's handler, which has the message.
+
+use crate::net::authenticator::{AuthContext, Needed};
+use crate::refusal::Refusal;
+use http_body::{Body, Frame, SizeHint};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tonic::Status;
+
+/// See the module.
+#[derive(Debug)]
+pub struct Whole<B> {
+    body: B,
+    again: Option<(AuthContext, Needed)>,
+}
+
+impl<B> Whole<B> {
+    /// A body without a second check.
+    pub fn new(body: B) -> Self {
+        Self { body, again: None }
+    }
+
+    /// At the end of the body, `auth` must still have what is `needed`.
+    pub fn judge_again(&mut self, auth: AuthContext, needed: Needed) {
+        self.again = Some((auth, needed));
+    }
+}
+
+impl<B: Body<Error = Status> + Unpin> Body for Whole<B> {
+    type Data = B::Data;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<B::Data>, Status>>> {
+        let come = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        let is_end = match &come {
+            None => true,
+            Some(Ok(frame)) => frame.is_trailers(),
+            Some(Err(_)) => false,
+        };
+        if is_end
+            && let Some((auth, needed)) = self.again.take()
+            && let Err(denied) = auth.has(needed)
+        {
+            return Poll::Ready(Some(Err(Refusal::from(denied).into())));
+        }
+        Poll::Ready(come)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.again.is_none() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

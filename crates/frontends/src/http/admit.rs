@@ -1,0 +1,80 @@
+//! Authenticates and authorizes each request of the HTTP port. Permissions on topics are checked by the handlers.
+
+use super::console;
+use super::error::HttpError;
+use super::measured::PROTOCOL;
+use crate::calls::credentials;
+use crate::grpc::Client;
+use crate::net::authenticator::{Authenticator, Needed};
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use duramen_state::access::Action;
+use std::sync::Arc;
+
+const METRICS: &str = "/metrics";
+
+/// What a request to this path needs.
+fn needed(path: &str) -> Needed {
+    match path {
+        "/livez" | "/readyz" => Needed::Nothing,
+        METRICS => Needed::Whole(Action::Observe),
+        path if path.starts_with("/observe/") => Needed::Whole(Action::Observe),
+        // A topic, whose handler checks the permission, or an unknown path.
+        _ => Needed::Known,
+    }
+}
+
+/// Passes an authorized request on, with its `AuthContext`; answers any other with the error.
+pub async fn admit(
+    State(authenticator): State<Arc<Authenticator>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    if let Some(file) = console::file(&request) {
+        return file;
+    }
+    let path = request.uri().path().to_owned();
+    let path = path.as_str();
+    let needed = needed(path);
+    if needed == Needed::Nothing {
+        return next.run(request).await;
+    }
+    let call = format!("{} {path}", request.method());
+    let client = request.extensions_mut().remove();
+    let Client { peer, caller, slot, .. } = client.expect("each connection adds its client");
+    let asked = (&PROTOCOL, &*call);
+    let admitted =
+        authenticator.ask(credentials(request.headers()), &caller, peer, asked).and_then(|auth| {
+            // Without access control, nodes may read each other's metrics.
+            if path != METRICS || auth.is_judged() {
+                auth.is_client()?;
+            }
+            auth.has(needed).map(|()| auth)
+        });
+    match admitted {
+        Ok(auth) => {
+            request.extensions_mut().insert(auth);
+            let _open = slot.call().authorized();
+            next.run(request).await
+        }
+        Err(denied) => HttpError::from(denied).into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_probes_need_nothing() {
+        for path in ["/livez", "/readyz"] {
+            assert_eq!(needed(path), Needed::Nothing);
+        }
+        for path in
+            ["/", "/metrics", "/observe/tree", "/observe/", "/v1/topics/x/records", "/livez/"]
+        {
+            assert_ne!(needed(path), Needed::Nothing, "{path}");
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Reads a request's body, of any content type, within the limits on its size and time.
+
+use super::error::HttpError;
+use super::measured::PROTOCOL;
+use super::serve::HttpLimits;
+use crate::net::request_body::{BodyError, RETRY_AFTER};
+use axum::body::Body;
+use bytes::Bytes;
+use duramen_model::unmarked;
+use http::StatusCode;
+use http_body::Body as _;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use std::borrow::Cow;
+
+/// Reads the whole body.
+///
+/// # Errors
+/// 413 if it is too large (before it is read, if its length is announced), 408 if it
+/// does not arrive in time, 429 if incomplete requests exceed their budget, 400 if the
+/// connection breaks or the body is not the UTF-16 that its byte-order mark announces.
+pub async fn read(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpError> {
+    let bytes_max = limits.body_bytes_max;
+    if body.size_hint().lower() > bytes_max as u64 {
+        return Err(too_large(bytes_max));
+    }
+    let body = limits.request_budget.of_request(&PROTOCOL, body, limits.request_deadline);
+    let error = match Limited::new(body, bytes_max).collect().await {
+        Ok(collected) => return unmarked_text(collected.to_bytes()),
+        Err(error) if error.is::<LengthLimitError>() => return Err(too_large(bytes_max)),
+        Err(error) => error,
+    };
+    let message = error.to_string();
+    Err(match error.downcast_ref() {
+        Some(BodyError::OverBudget { .. }) => HttpError {
+            retry_after: Some(RETRY_AFTER),
+            ..HttpError::new(StatusCode::TOO_MANY_REQUESTS, "overloaded", message)
+        },
+        Some(BodyError::Late(_)) => {
+            HttpError::new(StatusCode::REQUEST_TIMEOUT, "deadline", message)
+        }
+        _ => {
+            let message = format!("the request's body broke off: {message}");
+            HttpError::new(StatusCode::BAD_REQUEST, "invalid", message)
+        }
+    })
+}
+
+/// A body as UTF-8 without the byte-order mark that shells and editors on Windows put before JSON.
+fn unmarked_text(body: Bytes) -> Result<Bytes, HttpError> {
+    match unmarked(&body) {
+        Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text)),
+        Ok(Cow::Owned(text)) => Ok(text.into()),
+        Err(error) => {
+            Err(HttpError::invalid(format!("the request's body cannot be read: {error}")))
+        }
+    }
+}
+
+fn too_large(bytes_max: usize) -> HttpError {
+    let message = format!(
+        "the request's body is over the limit of {bytes_max} bytes (http.body_bytes_max); \
+         send fewer records at once"
+    );
+    HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message)
+}

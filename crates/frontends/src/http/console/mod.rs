@@ -1,0 +1,71 @@
+//! Serves the web console, whose files are in `console/`. They are the same for everyone and say nothing about the
+//! node, so they need no permission: the page asks for a token, and then uses the public APIs.
+
+use axum::response::{IntoResponse, Response};
+use http::{HeaderMap, Method, Request, header};
+
+/// The name and the content of each file; `build.rs` lists them.
+static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
+
+/// The page runs only its own files, talks only to its own node, and cannot turn text into markup.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'; trusted-types 'none'";
+
+/// The file that a request asks for; `None` if it asks for something else.
+pub fn file(request: &Request<impl http_body::Body>) -> Option<Response> {
+    if request.method() != Method::GET || !request.body().is_end_stream() {
+        return None;
+    }
+    let name = match request.uri().path() {
+        "/" if is_for(request.headers()) => "index.html",
+        path => path.strip_prefix("/console/").filter(|name| *name != "index.html")?,
+    };
+    let content = match name {
+        "descriptors.bin" => duramen_client::wire::pb::DESCRIPTORS,
+        name => FILES.iter().find(|(known, _)| *known == name)?.1,
+    };
+    let kind = match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "application/octet-stream",
+    };
+    let headers = [
+        (header::CONTENT_TYPE, kind),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    Some((headers, content).into_response())
+}
+
+/// Whether these are the headers of a browser that opens an address. Programs ask for `*/*` or JSON.
+fn is_for(headers: &HeaderMap) -> bool {
+    let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    accepted.flat_map(|value| value.split(',')).any(|kind| {
+        let kind = kind.split(';').next().unwrap_or_default();
+        kind.trim().eq_ignore_ascii_case("text/html")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_who_asks_for_html_is_a_browser() {
+        let is_for = |accept: &str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(header::ACCEPT, accept.parse().unwrap());
+            super::is_for(&headers)
+        };
+        assert!(is_for("text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"));
+        assert!(is_for("application/json, Text/HTML;q=0.5"));
+        for program in ["*/*", "application/json", "text/*", "text/plain"] {
+            assert!(!is_for(program), "{program}");
+        }
+        assert!(!super::is_for(&HeaderMap::new()));
+    }
+}

@@ -1,0 +1,191 @@
+//! Errors as HTTP responses: a status, and on `/v1` a JSON object with code, message and retry delay.
+
+use crate::net::quota::OverQuota;
+use crate::refusal::Refusal;
+use crate::route::{NotRead, NotTaken};
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::response::{IntoResponse, Response};
+use duramen_state::access::Denied;
+use duramen_state::api::observe::ObserveError;
+use duramen_state::api::partition::{ProduceError, ReadError};
+use duramen_state::api::topics::TopicError;
+use http::{HeaderValue, StatusCode, Uri, header};
+use serde_json::error::Category;
+use serde_json::json;
+use std::time::Duration;
+use tonic::Code;
+
+/// What the node's operator sees of a client's mistake.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Noted {
+    /// The message.
+    Message,
+    /// This text instead: the message quotes the request, which only the client may see.
+    Unquoted(String),
+    /// Nothing: an operator sent the request, or access control rejected it.
+    Nothing,
+}
+
+/// An error that is sent to the client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HttpError {
+    pub status: StatusCode,
+    /// A code for programs, more precise than the status.
+    pub code: String,
+    pub message: String,
+    pub noted: Noted,
+    pub retry_after: Option<Duration>,
+}
+
+impl HttpError {
+    /// An error that a retry does not fix.
+    pub fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
+        let (code, message) = (code.to_owned(), message.into());
+        Self { status, code, message, noted: Noted::Message, retry_after: None }
+    }
+
+    /// The request is invalid.
+    pub fn invalid(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "invalid", message)
+    }
+
+    /// The body is invalid.
+    pub fn malformed(error: &serde_json::Error) -> Self {
+        let noted = Noted::Unquoted(without_quotes(error));
+        Self { noted, ..Self::invalid(error.to_string()) }
+    }
+
+    /// The query is invalid.
+    pub fn query(rejection: &QueryRejection) -> Self {
+        let noted = Noted::Unquoted("the query is not one that this path knows".into());
+        // The parser's own words name neither the query nor what it expects.
+        let message = rejection
+            .body_text()
+            .replace("Failed to deserialize query string", "the query is invalid")
+            .replace("invalid digit found in string", "expected a whole number, 0 or more");
+        Self { noted, ..Self::invalid(message) }
+    }
+
+    /// The value of the `Retry-After` header.
+    pub fn retry_after_seconds(&self) -> Option<HeaderValue> {
+        let millis = self.retry_after?.as_millis().max(1);
+        // Whole seconds only: rounded up, so that no client retries too early.
+        let seconds = HeaderValue::from_str(&millis.div_ceil(1000).to_string());
+        Some(seconds.expect("digits are a valid header value"))
+    }
+}
+
+/// What is wrong with a body: the kind of error and its position, without a quote.
+pub fn without_quotes(error: &serde_json::Error) -> String {
+    let what = match error.classify() {
+        Category::Io => "cannot be read",
+        Category::Syntax => "is not JSON",
+        Category::Data => "is JSON, but no such request",
+        Category::Eof => "ends too early",
+    };
+    format!("the body {what} (line {}, column {})", error.line(), error.column())
+}
+
+/// Why a request was invalid. Attached to its response within the process, never sent.
+#[derive(Debug, Clone)]
+pub struct Mistake(pub String);
+
+impl HttpError {
+    /// Whether the request itself is wrong, and did not just come at the wrong time.
+    fn is_mistake(&self) -> bool {
+        self.status.is_client_error()
+            && self.status != StatusCode::TOO_MANY_REQUESTS
+            && self.code != "out_of_range"
+    }
+}
+
+impl IntoResponse for HttpError {
+    fn into_response(self) -> Response {
+        let mistake = match &self.noted {
+            _ if !self.is_mistake() => None,
+            Noted::Message => Some(Mistake(self.message.clone())),
+            Noted::Unquoted(words) => Some(Mistake(words.clone())),
+            Noted::Nothing => None,
+        };
+        let millis = self.retry_after.map(|after| after.as_millis().max(1));
+        let body = json!({"error": {
+            "code": self.code,
+            "message": self.message,
+            "retry_after_ms": millis.map(|millis| u64::try_from(millis).unwrap_or(u64::MAX)),
+        }});
+        let mut response = (self.status, Json(body)).into_response();
+        if self.status == StatusCode::UNAUTHORIZED {
+            let scheme = HeaderValue::from_static("Bearer");
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, scheme);
+        }
+        if let Some(mistake) = mistake {
+            response.extensions_mut().insert(mistake);
+        }
+        if let Some(seconds) = self.retry_after_seconds() {
+            response.headers_mut().insert(header::RETRY_AFTER, seconds);
+        }
+        response
+    }
+}
+
+impl From<Refusal> for HttpError {
+    fn from(refusal: Refusal) -> Self {
+        let status = match (&*refusal.reason, refusal.code) {
+            ("TOO_LARGE", _) => StatusCode::PAYLOAD_TOO_LARGE,
+            ("DISK_FULL", _) => StatusCode::INSUFFICIENT_STORAGE,
+            ("ELSEWHERE", _) => StatusCode::MISDIRECTED_REQUEST,
+            ("READ_ONLY", _) | (_, Code::PermissionDenied) => StatusCode::FORBIDDEN,
+            (_, Code::InvalidArgument) => StatusCode::BAD_REQUEST,
+            (_, Code::Unauthenticated) => StatusCode::UNAUTHORIZED,
+            (_, Code::NotFound | Code::OutOfRange) => StatusCode::NOT_FOUND,
+            (_, Code::FailedPrecondition) => StatusCode::CONFLICT,
+            (_, Code::ResourceExhausted) => StatusCode::TOO_MANY_REQUESTS,
+            (_, Code::Unavailable) => StatusCode::SERVICE_UNAVAILABLE,
+            (_, Code::DeadlineExceeded) => StatusCode::GATEWAY_TIMEOUT,
+            // An unknown outcome too: clients retry after 503 by themselves, and would store records twice.
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        let code = refusal.reason.to_ascii_lowercase();
+        let Refusal { message, retry_after, .. } = refusal;
+        Self { status, code, message, noted: Noted::Message, retry_after }
+    }
+}
+
+/// Each error with what the operator sees of it.
+macro_rules! refused {
+    ($($error:ty: $noted:ident,)*) => {$(
+        impl From<$error> for HttpError {
+            fn from(error: $error) -> Self {
+                Self { noted: Noted::$noted, ..Refusal::from(error).into() }
+            }
+        }
+    )*};
+}
+
+refused! {
+    TopicError: Message,
+    ProduceError: Message,
+    ReadError: Message,
+    NotTaken: Message,
+    NotRead: Message,
+    OverQuota: Message,
+    Denied: Nothing,
+    ObserveError: Nothing,
+}
+
+/// The answer for an unknown path: JSON below `/v1`, elsewhere the text of the book's server.
+pub async fn no_such_path(uri: Uri) -> Response {
+    if uri.path().starts_with("/v1") {
+        let message = "there is nothing at this path; records are at /v1/topics/log/records";
+        return HttpError::new(StatusCode::NOT_FOUND, "no_such_path", message).into_response();
+    }
+    (StatusCode::NOT_FOUND, "404 page not found\n").into_response()
+}
+
+/// The answer for a method that a topic's records do not support.
+pub async fn method_not_allowed() -> Response {
+    let message = "records are read with GET and appended with POST";
+    let error = HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message);
+    ([(header::ALLOW, "GET,HEAD,POST")], error).into_response()
+}

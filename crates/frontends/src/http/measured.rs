@@ -1,0 +1,71 @@
+//! `/metrics`, and the metrics of each request to the HTTP port.
+
+use super::serve::App;
+use crate::calls::{CallHead, Calls};
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use duramen_observe::metrics::{Outcome, Protocol, TEXT_CONTENT_TYPE};
+use duramen_state::api::topics::TopicsApi;
+use http::{Method, StatusCode, header};
+use std::sync::Arc;
+
+/// HTTP/1.1 with JSON.
+pub static PROTOCOL: Protocol = Protocol {
+    name: "http",
+    methods: &[
+        ("append", "POST /v1/topics/{topic}/records"),
+        ("read", "GET /v1/topics/{topic}/records"),
+        ("enqueue", "POST /message/enqueue"),
+        ("dequeue", "POST /message/dequeue"),
+        ("settle", "POST /message/ack"),
+        ("namespace", "/ns"),
+        ("book", "/"),
+        ("probe", "probe"),
+        ("other", "other"),
+    ],
+};
+
+/// Serves `/metrics`, in Prometheus' text format.
+pub async fn metrics<T: TopicsApi>(State(app): State<Arc<App<T>>>) -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, TEXT_CONTENT_TYPE)], app.measure.snapshot().text())
+}
+
+/// Gives a request its number and its place in a trace, and counts the answer.
+pub async fn note(State(calls): State<Arc<Calls>>, mut request: Request, next: Next) -> Response {
+    let method = PROTOCOL.method(method_of(request.method(), request.uri().path()));
+    let open = calls.open(CallHead::new(method, request.headers()));
+    request.extensions_mut().insert(open.call());
+    let response = next.run(request).await;
+    let status = response.status();
+    let known = response.extensions().get().copied();
+    open.finish(known.unwrap_or_else(|| outcome_of(status)), || status.to_string());
+    response
+}
+
+fn method_of(verb: &Method, path: &str) -> &'static str {
+    match path {
+        "/" => "book",
+        "/ns" => "namespace",
+        "/message/enqueue" => "enqueue",
+        "/message/dequeue" => "dequeue",
+        "/message/ack" => "settle",
+        "/livez" | "/readyz" | "/metrics" => "probe",
+        path if path.starts_with("/v1/topics/") && path.ends_with("/records") => {
+            if verb == Method::POST { "append" } else { "read" }
+        }
+        _ => "other",
+    }
+}
+
+/// The outcome for a status; some answers carry a more precise one.
+pub fn outcome_of(status: StatusCode) -> Outcome {
+    match status {
+        StatusCode::TOO_MANY_REQUESTS
+        | StatusCode::SERVICE_UNAVAILABLE
+        | StatusCode::INSUFFICIENT_STORAGE => Outcome::Refused,
+        status if status.is_server_error() => Outcome::Failed,
+        status if status.is_client_error() => Outcome::Invalid,
+        _ => Outcome::Ok,
+    }
+}

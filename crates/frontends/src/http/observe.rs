@@ -1,0 +1,79 @@
+//! `/observe/tree`, `/observe/explain` and `/observe/alerts`: the inside of the node as JSON, read-only.
+//! The control thread serves this port, so it answers while a shard hangs.
+
+use super::error::{HttpError, Noted};
+use super::serve::App;
+use crate::observe as words;
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_observe::Pattern;
+use duramen_state::api::observe::{ObserveApi, Subject};
+use duramen_state::api::topics::TopicsApi;
+use http::StatusCode;
+use serde::Deserialize;
+use std::sync::Arc;
+
+/// The query of `/observe/tree`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TreeQuery {
+    pattern: Option<String>,
+}
+
+/// The query of `/observe/explain`: one of the two, or neither for the node.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExplainQuery {
+    partition: Option<String>,
+    actor: Option<String>,
+}
+
+/// Serves `/observe/tree[?pattern=GLOB]`.
+pub async fn tree<T: TopicsApi>(
+    State(app): State<Arc<App<T>>>,
+    query: Result<Query<TreeQuery>, QueryRejection>,
+) -> Result<Json<pb::TreeResponse>, HttpError> {
+    let Query(TreeQuery { pattern }) = query.map_err(odd_query)?;
+    let pattern = pattern
+        .map(|text| Pattern::new(&text).ok_or_else(|| HttpError::invalid("the pattern is empty")));
+    let pattern = pattern.transpose()?;
+    let report = observer(&app)?.tree(pattern.as_ref())?;
+    Ok(Json(words::tree(report, &app.backend.node)))
+}
+
+/// Serves `/observe/explain[?partition=NAME|actor=PATH]`.
+pub async fn explain<T: TopicsApi>(
+    State(app): State<Arc<App<T>>>,
+    query: Result<Query<ExplainQuery>, QueryRejection>,
+) -> Result<Json<pb::Explanation>, HttpError> {
+    let Query(ExplainQuery { partition, actor }) = query.map_err(odd_query)?;
+    let subject = match (partition, actor) {
+        (None, None) => Subject::Node,
+        (Some(name), None) => Subject::Partition(name),
+        (None, Some(path)) => Subject::Actor(path),
+        (Some(_), Some(_)) => {
+            return Err(HttpError::invalid("give either a partition or an actor"));
+        }
+    };
+    Ok(Json(words::explanation(observer(&app)?.explain(subject)?)))
+}
+
+/// Serves `/observe/alerts`.
+pub async fn alerts<T: TopicsApi>(
+    State(app): State<Arc<App<T>>>,
+) -> Result<Json<pb::AlertsResponse>, HttpError> {
+    Ok(Json(words::alerts(observer(&app)?.alerts())))
+}
+
+fn observer<T: TopicsApi>(app: &App<T>) -> Result<&dyn ObserveApi, HttpError> {
+    app.backend.observer.as_deref().ok_or_else(|| {
+        let message = "this port does not show the inside of the node";
+        HttpError::new(StatusCode::NOT_FOUND, "no_such_path", message)
+    })
+}
+
+fn odd_query(rejection: QueryRejection) -> HttpError {
+    HttpError { noted: Noted::Nothing, ..HttpError::query(&rejection) }
+}

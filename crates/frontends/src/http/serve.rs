@@ -1,0 +1,318 @@
+//! Serves the HTTP port on the current thread's runtime, until its last connection is closed.
+
+use super::crowding::{Crowding, PROBE_CONNECTIONS, closing};
+use super::error::Mistake;
+use super::measured::PROTOCOL;
+use super::origin::HostNames;
+use super::reports::{self, Reports};
+use super::{admit, book, directory, error, health, measured, observe, origin, queue, records};
+use crate::backend::Backend;
+use crate::calls::Calls;
+use crate::grpc::{Client, GrpcFrontend, GrpcWeb};
+use crate::net::authenticator::Authenticator;
+use crate::net::connections::ConnectionSlot;
+use crate::net::counted::counted;
+use crate::net::drain::Drain;
+use crate::net::listener::{Admitted, Listener};
+use crate::net::request_body::RequestBudget;
+use crate::net::stream::Stream;
+use crate::net::unread::ReadOn;
+use crate::queue::QueueRoute;
+use crate::route::Route;
+use axum::Router;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{any, get, post};
+use duramen_observe::metrics::{Measure, ProtocolMetrics};
+use duramen_state::api::directory::DirectoryApi;
+use duramen_state::api::queue::QueueApi;
+use duramen_state::api::topics::TopicsApi;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use slog::debug;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tower::{Service, ServiceExt, service_fn};
+
+/// The read buffer of a connection, which also limits the head of a request (unit: bytes).
+/// While a large body arrives, the buffer comes on top of what the request budget counts.
+const READ_BYTES: usize = 64 << 10;
+
+/// Limits of the HTTP port.
+#[derive(Debug, Clone)]
+pub struct HttpLimits {
+    /// Connections open at once. At the limit an idle one is closed for a new one, or the new one is refused.
+    pub connections_max: usize,
+    /// Workers of the queue that may wait on further connections.
+    pub workers_max: usize,
+    /// The memory that incomplete requests share.
+    pub request_budget: RequestBudget,
+    /// The largest request body.
+    pub body_bytes_max: usize,
+    /// Whether to forward appends to leaders on other nodes.
+    pub forward: bool,
+    /// Calls that those nodes serve on one connection.
+    pub streams_max: u32,
+    /// How long a client may take to send a request's head; also how long it may stay silent
+    /// between two requests.
+    pub header_read_max: Duration,
+    /// How long a new connection may take for its handshake.
+    pub handshake_max: Duration,
+    /// How long a connection may stay after the certificates it was made with are replaced.
+    pub rotation_grace: Duration,
+    /// How long a request may take, the reading of its body and any waiting included.
+    pub request_deadline: Duration,
+    /// Records in one answer, if the client does not say.
+    pub records_default: usize,
+    /// The most records in one answer.
+    pub records_max: usize,
+    /// Payload in one answer, if the client does not say (unit: bytes).
+    pub answer_bytes_default: usize,
+    /// The most payload in one answer (unit: bytes); a single larger record is still sent.
+    pub answer_bytes_max: usize,
+    /// How long open requests may take to finish after the drain began.
+    pub grace: Duration,
+    /// The names that browsers may use without TLS and access control.
+    pub host_names: HostNames,
+}
+
+impl Default for HttpLimits {
+    fn default() -> Self {
+        Self {
+            connections_max: 1024,
+            workers_max: 0,
+            request_budget: RequestBudget::default(),
+            body_bytes_max: 16 << 20,
+            forward: true,
+            streams_max: 128,
+            header_read_max: Duration::from_secs(30),
+            handshake_max: Duration::from_secs(10),
+            rotation_grace: Duration::from_secs(30),
+            request_deadline: Duration::from_secs(30),
+            records_default: 100,
+            records_max: 10_000,
+            answer_bytes_default: 1 << 20,
+            answer_bytes_max: 2 << 20,
+            grace: Duration::from_secs(10),
+            host_names: HostNames::default(),
+        }
+    }
+}
+
+/// The HTTP front end of a node.
+#[derive(Clone)]
+pub struct HttpFrontend<T> {
+    /// The node that it serves.
+    pub backend: Backend<T>,
+    /// The limits for clients.
+    pub limits: HttpLimits,
+    /// What `/metrics` shows.
+    pub measure: Arc<dyn Measure>,
+    /// The work queue; `None`: the node has none.
+    pub queue: Option<Arc<dyn QueueApi>>,
+    /// The services of users; `None`: the node has none.
+    pub directory: Option<Arc<dyn DirectoryApi>>,
+    /// The services that are offered as gRPC-Web; `None`: there are none.
+    pub grpc: Option<GrpcFrontend<T>>,
+    /// Settings, crash reports and registered services; `None`: the port does not show them.
+    pub reports: Option<Arc<dyn Reports>>,
+}
+
+/// What the handlers share.
+pub struct App<T> {
+    pub backend: Backend<T>,
+    pub route: Route<T>,
+    pub limits: HttpLimits,
+    pub drain: Drain,
+    pub calls: Arc<Calls>,
+    pub measure: Arc<dyn Measure>,
+    pub queue: Option<QueueRoute>,
+    pub directory: Option<Arc<dyn DirectoryApi>>,
+    pub reports: Option<Arc<dyn Reports>>,
+}
+
+impl<T: TopicsApi> HttpFrontend<T> {
+    /// Serves connections until the drain begins. Then `/readyz` reports it, connections take no further request,
+    /// and open requests may finish within the grace time. Dropping the future closes everything at once.
+    ///
+    /// # Errors
+    /// When the socket cannot be used with the runtime.
+    pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
+        let Self { backend, limits, measure, queue, directory, grpc, reports } = self;
+        let secured = backend.secured("http/1.1", limits.handshake_max, limits.rotation_grace);
+        let listener = Listener {
+            kept: PROBE_CONNECTIONS,
+            ..backend.listener(socket, secured, limits.connections_max, &drain, limits.grace)
+        };
+        let header_read_max = limits.header_read_max;
+        let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
+        let (logger, complaints) = (backend.logger.clone(), Arc::clone(&backend.complaints));
+        let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
+        let route = backend.route(limits.forward, 2 * limits.body_bytes_max);
+        let wait_max = limits.request_deadline;
+        let queue = queue.map(|queue| {
+            backend.queue(queue, limits.forward, wait_max, limits.streams_max, &drain)
+        });
+        let port = Arc::new(Port {
+            authenticator: Arc::clone(&backend.authenticator),
+            host_names: backend.tls.is_none().then(|| limits.host_names.clone()),
+            crowding: Crowding::new(&limits, Arc::clone(&backend.counters)),
+            web: grpc.map(|grpc| grpc.web(drain.clone())),
+            router: router(App {
+                backend,
+                route,
+                limits,
+                drain,
+                calls,
+                measure,
+                queue,
+                directory,
+                reports,
+            }),
+        });
+        listener
+            .run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
+                let stream = Accepted { stream, metrics: Arc::clone(&metrics), slot: slot.clone() };
+                let client = Client { peer, caller, slot, complaints: Arc::clone(&complaints) };
+                let port = Arc::clone(&port);
+                let router = service_fn(move |asked| {
+                    Arc::clone(&port).admit(client.clone(), is_kept, asked)
+                });
+                let logger = logger.clone();
+                let complaints = Arc::clone(&complaints);
+                async move {
+                    let served = serve_connection(stream, router, header_read_max, drain).await;
+                    if let Err(error) = served {
+                        if error.is_parse() {
+                            complaints.note(peer, &format!("it does not speak HTTP/1.1: {error}"));
+                        }
+                        debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
+                    }
+                }
+            })
+            .await
+    }
+}
+
+/// A connection, and where its bytes are counted.
+struct Accepted {
+    stream: Stream,
+    metrics: Arc<ProtocolMetrics>,
+    slot: ConnectionSlot,
+}
+
+fn router<T: TopicsApi>(app: App<T>) -> Router {
+    let authenticator = Arc::clone(&app.backend.authenticator);
+    let admit = axum::middleware::from_fn_with_state(authenticator, admit::admit);
+    let note = axum::middleware::from_fn_with_state(Arc::clone(&app.calls), measured::note);
+    Router::new()
+        .route("/", any(book::handle::<T>))
+        .route("/metrics", get(measured::metrics::<T>))
+        .route("/livez", get(health::livez))
+        .route("/readyz", get(health::readyz::<T>))
+        .route("/v1/services", post(directory::register::<T>).delete(directory::deregister::<T>))
+        .route("/ns", get(queue::namespaces::<T>).post(queue::create_namespace::<T>))
+        .route("/message/enqueue", post(queue::enqueue::<T>))
+        .route("/message/dequeue", post(queue::dequeue::<T>))
+        .route("/message/ack", post(queue::ack::<T>))
+        .route("/observe/tree", get(observe::tree::<T>))
+        .route("/observe/explain", get(observe::explain::<T>))
+        .route("/observe/alerts", get(observe::alerts::<T>))
+        .route("/observe/{*report}", get(reports::serve::<T>))
+        .route(
+            "/v1/topics/{topic}/records",
+            get(records::read::<T>).post(records::append::<T>).fallback(error::method_not_allowed),
+        )
+        .fallback(error::no_such_path)
+        .layer(admit)
+        .layer(note)
+        .with_state(Arc::new(app))
+}
+
+/// What answers the requests of all connections.
+struct Port<T: TopicsApi> {
+    authenticator: Arc<Authenticator>,
+    /// `None` with TLS.
+    host_names: Option<HostNames>,
+    crowding: Crowding,
+    web: Option<GrpcWeb<T>>,
+    router: Router,
+}
+
+impl<T: TopicsApi> Port<T> {
+    /// Answers a request if the port has room for it. `is_kept`: its connection is beyond the limit.
+    async fn admit(
+        self: Arc<Self>,
+        client: Client,
+        is_kept: bool,
+        request: http::Request<Incoming>,
+    ) -> Result<Response, Infallible> {
+        let _waiting = match self.crowding.admit(request.uri().path(), is_kept) {
+            Ok(permit) => permit,
+            Err(crowded) => return Ok(crowded.answer(request.map(ReadOn::new).uri().path())),
+        };
+        let reply = self.answer(client, request).await?;
+        Ok(if is_kept { closing(reply) } else { reply })
+    }
+
+    /// Passes a request and its client's identity to the handler, and notes the client's mistakes.
+    async fn answer(
+        &self,
+        client: Client,
+        mut request: http::Request<Incoming>,
+    ) -> Result<Response, Infallible> {
+        let names = self.host_names.as_ref().filter(|_| self.authenticator.is_open());
+        let reply = if let Err(foreign) = origin::check(request.headers(), names) {
+            foreign.into_response()
+        } else if let Some(web) = self.web.as_ref().filter(|web| web.serves(&request)) {
+            return Ok(web.call(client, request).await.into_response());
+        } else {
+            request.extensions_mut().insert(client.clone());
+            self.router.clone().oneshot(request.map(ReadOn::new)).await?
+        };
+        if let Some(Mistake(reason)) = reply.extensions().get() {
+            client.complaints.note(client.peer, reason);
+        }
+        Ok(reply)
+    }
+}
+
+async fn serve_connection<R>(
+    Accepted { stream, metrics, slot }: Accepted,
+    router: R,
+    header_read_max: Duration,
+    drain: Drain,
+) -> Result<(), hyper::Error>
+where
+    R: Service<http::Request<Incoming>, Response = Response, Error = Infallible> + Clone,
+{
+    // Within TLS the first request may have been read with the end of the handshake.
+    if let Stream::Plain(tcp) = &stream {
+        tokio::select! {
+            // The first bytes of a request, or the end of the connection: hyper finds out which.
+            _ = tokio::time::timeout(header_read_max, tcp.readable()) => {}
+            // The client has not sent a request yet: there is nothing to finish.
+            () = drain.clone().begun() => return Ok(()),
+        }
+    }
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(header_read_max).max_buf_size(READ_BYTES);
+    let service = TowerToHyperService::new(router);
+    let stream = counted(stream, metrics, slot);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let mut drain = drain.poller();
+    let mut is_notified = false;
+    poll_fn(|cx| {
+        if !is_notified && drain.poll_begun(cx) {
+            is_notified = true;
+            connection.as_mut().graceful_shutdown();
+        }
+        connection.as_mut().poll(cx)
+    })
+    .await
+}

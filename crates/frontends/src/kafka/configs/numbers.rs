@@ -1,0 +1,95 @@
+//! Kafka's numbers for retention and segments, and the values with units that have the effect here.
+
+use super::{TopicDefaults, key_of};
+use duramen_state::cluster::{TopicSettings, UNLIMITED};
+use std::time::Duration;
+
+/// Units, the largest first, and how many milliseconds or bytes each has.
+type Units = [(&'static str, u64); 5];
+const AGES: Units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
+const SIZES: Units =
+    [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
+/// The longest time that a node accepts: 100 years.
+const AGE_MS_MAX: u64 = 36_500 * 86_400_000;
+const SEGMENT_BYTES_MAX: u64 = 64 << 30;
+/// Kafka's number for no limit.
+const NO_LIMIT: &str = "-1";
+
+/// Stores a client's number: its effect, and the number itself if it cannot be read from that.
+pub fn write(settings: &mut TopicSettings, name: &str, given: &str, defaults: &TopicDefaults) {
+    let effect = effect(name, given, defaults);
+    if effect.as_ref().and_then(|effect| shown(name, effect)).as_deref() != Some(given) {
+        settings.0.insert(name.into(), given.into());
+    }
+    settings.0.extend(effect.map(|effect| (key_of(name).to_owned(), effect)));
+}
+
+/// The topic's own number. A client's number counts only until the effect is changed in another way.
+pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> Option<String> {
+    let now = settings.0.get(key_of(name)).and_then(|effect| shown(name, effect));
+    let given = settings.0.get(name).filter(|given| {
+        effect(name, given, defaults).and_then(|effect| shown(name, &effect)) == now
+    });
+    given.cloned().or(now)
+}
+
+/// The number of a topic that has none of its own.
+pub fn inherited(name: &str, defaults: &TopicDefaults) -> String {
+    let number = match name {
+        "retention.ms" => defaults.retention_age.map(millis),
+        "retention.bytes" => defaults.retention_bytes,
+        "segment.ms" => defaults.segment_age.map(millis),
+        _ => Some(defaults.segment_bytes),
+    };
+    number.map_or_else(|| NO_LIMIT.into(), |number| number.to_string())
+}
+
+/// Our value for a client's number; `None`: the node's own applies.
+fn effect(name: &str, given: &str, defaults: &TopicDefaults) -> Option<String> {
+    let number = given.parse::<u64>().ok();
+    if let Some((unlimited, from)) = unlimited(name)
+        && number.is_none_or(|number| number >= from)
+    {
+        return Some(unlimited.into());
+    }
+    // A segment must hold the largest batch, and a little more.
+    let segment_bytes_min = (defaults.batch_bytes_max + (64 << 10)).min(defaults.segment_bytes);
+    Some(match name {
+        "retention.ms" => quantity(number?, &AGES),
+        "retention.bytes" => quantity(number?, &SIZES),
+        "segment.ms" => quantity(number?.clamp(1, AGE_MS_MAX), &AGES),
+        _ => quantity(number?.min(SEGMENT_BYTES_MAX).max(segment_bytes_min), &SIZES),
+    })
+}
+
+/// Kafka's number for one of our values.
+fn shown(name: &str, effect: &str) -> Option<String> {
+    let number = number(effect)?;
+    let is_unlimited = unlimited(name).is_some_and(|(_, from)| number >= from);
+    Some(if is_unlimited { NO_LIMIT.into() } else { number.to_string() })
+}
+
+/// For a limit of retention: our value that lifts it, and its number.
+fn unlimited(name: &str) -> Option<(&'static str, u64)> {
+    let (_, value) = UNLIMITED.into_iter().find(|(key, _)| *key == key_of(name))?;
+    Some((value, number(value)?))
+}
+
+/// A size in bytes, or a time in milliseconds.
+fn number(value: &str) -> Option<u64> {
+    let one = TopicSettings([(String::new(), value.to_owned())].into());
+    one.bytes("").or_else(|| one.duration("").map(millis))
+}
+
+fn millis(age: Duration) -> u64 {
+    age.as_millis() as u64
+}
+
+/// A number with the largest unit that keeps it whole and small enough for the catalogue; rounded up if none does.
+fn quantity(number: u64, units: &Units) -> String {
+    let fits = |unit: u64| number.div_ceil(unit) <= u64::from(u32::MAX);
+    let whole = units.iter().find(|(_, unit)| number.is_multiple_of(*unit) && fits(*unit));
+    let (name, unit) =
+        whole.or_else(|| units.iter().rev().find(|(_, unit)| fits(*unit))).unwrap_or(&units[0]);
+    format!("{}{name}", number.div_ceil(*unit))
+}

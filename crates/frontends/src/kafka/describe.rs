@@ -1,0 +1,215 @@
+//! Requests that show and change settings, and the one that shows the cluster.
+
+use super::admin::{Refusal, code_and_text};
+use super::configs::{self, Config, Edit, Edits, TopicConfigs};
+use super::errors::{Code, of_control, of_denied};
+use super::session::Session;
+use duramen_model::TopicName;
+use duramen_state::access::{ANYONE, Action, Denied};
+use duramen_state::api::topics::TopicsApi;
+use duramen_state::cluster::Command;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
+use kafka_protocol::messages::{
+    AlterConfigsRequest, AlterConfigsResponse, BrokerId, DescribeClusterRequest,
+    DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
+    incremental_alter_configs_response,
+};
+use kafka_protocol::protocol::StrBytes;
+
+/// Kinds of resources that have settings.
+const TOPIC: i8 = 2;
+const NODE: i8 = 4;
+/// Changes of a single setting.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+/// The endpoints that are asked for: nodes that serve clients.
+const BROKERS: i8 = 1;
+
+impl<T: TopicsApi> Session<T> {
+    /// Looks at the settings of a topic.
+    fn with_configs<R>(
+        &self,
+        topic: &str,
+        look: impl FnOnce(TopicConfigs<'_>) -> R,
+    ) -> Result<R, Refusal> {
+        let catalogue = self.app.control.catalogue();
+        let unknown = || (Code::UnknownTopicOrPartition, format!("there is no topic {topic:?}"));
+        let stored = &catalogue.topics.get(topic).ok_or_else(unknown)?.settings;
+        let partitions = self.app.topics.topic(topic).map(|topic| topic.partitions);
+        let replicas = partitions.iter().flatten().next().map_or(1, |first| first.replicas.len());
+        let (defaults, protocol) = (&self.app.limits.defaults, catalogue.protocol);
+        Ok(look(TopicConfigs { stored, replicas, defaults, protocol }))
+    }
+
+    /// All settings of a topic.
+    pub fn configs_of(&self, topic: &str) -> Result<Vec<Config>, Refusal> {
+        self.with_configs(topic, |configs| configs.describe())
+    }
+
+    fn configs(&self, kind: i8, name: &str) -> Result<Vec<Config>, Refusal> {
+        let limits = &self.app.limits;
+        let (object, denied) = match kind {
+            TOPIC => (name, Code::TopicAuthorizationFailed),
+            _ => (ANYONE, Code::ClusterAuthorizationFailed),
+        };
+        let allowed = self.auth.check(Action::Describe, object);
+        allowed.map_err(|error| match error {
+            Denied::NotKnownYet { .. } => (of_denied(&error), error.to_string()),
+            error => (denied, error.to_string()),
+        })?;
+        match kind {
+            TOPIC => self.configs_of(name),
+            NODE => Ok(configs::of_node(&limits.defaults, limits.creates_topics)),
+            _ => Err((Code::InvalidRequest, "only topics and nodes have settings here".into())),
+        }
+    }
+
+    /// Changes settings of a topic.
+    async fn alter(
+        &self,
+        kind: i8,
+        name: &str,
+        edits: &Edits<'_>,
+        (is_whole, is_trial): (bool, bool),
+    ) -> Result<(), Refusal> {
+        if kind != TOPIC {
+            let message = "a node's settings are in its own configuration: duramen config show";
+            return Err((Code::InvalidRequest, message.into()));
+        }
+        let topic: TopicName = self.may_change(Action::Alter, name)?;
+        self.until_current().await?;
+        let settings = self.with_configs(name, |configs| configs.alter(edits, is_whole))??;
+        if is_trial {
+            return Ok(());
+        }
+        let (partitions, replication_factor) = (None, None);
+        let command = Command::AlterTopic { name: topic, partitions, replication_factor, settings };
+        let changed = self.change(command).await;
+        changed.map_err(|error| (of_control(&error), error.to_string()))
+    }
+}
+
+/// Shows the settings of topics and nodes.
+pub async fn describe_configs<T: TopicsApi>(
+    session: &mut Session<T>,
+    asked: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let current = session.until_current().await;
+    let results = asked.resources.into_iter().map(|resource| {
+        let found = session.configs(resource.resource_type, &resource.resource_name);
+        let found = found.map_err(|refusal| match (refusal.0, &current) {
+            // Programs that manage topics would take it for a deleted one.
+            (Code::UnknownTopicOrPartition, Err((_, why))) => {
+                (Code::NotLeaderOrFollower, why.clone())
+            }
+            _ => refusal,
+        });
+        let (code, message) = code_and_text(&found);
+        let wanted = resource.configuration_keys.filter(|keys| !keys.is_empty());
+        let is_wanted = |config: &Config| {
+            wanted.as_ref().is_none_or(|keys| keys.iter().any(|key| **key == *config.name))
+        };
+        let configs = found.unwrap_or_default().into_iter().filter(is_wanted).map(|config| {
+            DescribeConfigsResourceResult::default()
+                .with_name(StrBytes::from_static_str(config.name))
+                .with_config_source(config.source())
+                .with_read_only(config.is_fixed)
+                .with_value(Some(config.value.into()))
+        });
+        DescribeConfigsResult::default()
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name)
+            .with_configs(configs.collect())
+    });
+    DescribeConfigsResponse::default().with_results(results.collect())
+}
+
+/// Changes single settings.
+pub async fn incremental_alter_configs<T: TopicsApi>(
+    session: &mut Session<T>,
+    asked: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    let mut responses = Vec::with_capacity(asked.resources.len());
+    for resource in asked.resources {
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let edits = resource.configs.iter().map(|config| {
+            let edit = match (config.config_operation, config.value.as_deref()) {
+                (SET, value @ Some(_)) => Edit::Set(value),
+                (DELETE, _) => Edit::Set(None),
+                (APPEND, Some(items)) => Edit::Append(items),
+                (SUBTRACT, Some(items)) => Edit::Subtract(items),
+                _ => return None,
+            };
+            Some((&*config.name, edit))
+        });
+        let edits: Option<Vec<_>> = edits.collect();
+        let altered = match edits {
+            Some(edits) => session.alter(kind, name, &edits, (false, asked.validate_only)).await,
+            None => Err((Code::InvalidRequest, "an operation is unknown, or has no value".into())),
+        };
+        let (code, message) = code_and_text(&altered);
+        responses.push(
+            incremental_alter_configs_response::AlterConfigsResourceResponse::default()
+                .with_error_code(code)
+                .with_error_message(message)
+                .with_resource_type(kind)
+                .with_resource_name(resource.resource_name),
+        );
+    }
+    IncrementalAlterConfigsResponse::default().with_responses(responses)
+}
+
+/// Replaces all settings of a topic.
+pub async fn alter_configs<T: TopicsApi>(
+    session: &mut Session<T>,
+    asked: AlterConfigsRequest,
+) -> AlterConfigsResponse {
+    let mut responses = Vec::with_capacity(asked.resources.len());
+    for resource in asked.resources {
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let edits = resource.configs.iter().map(|c| (&*c.name, Edit::Set(c.value.as_deref())));
+        let edits: Vec<_> = edits.collect();
+        let altered = session.alter(kind, name, &edits, (true, asked.validate_only)).await;
+        let (code, message) = code_and_text(&altered);
+        responses.push(
+            alter_configs_response::AlterConfigsResourceResponse::default()
+                .with_error_code(code)
+                .with_error_message(message)
+                .with_resource_type(kind)
+                .with_resource_name(resource.resource_name),
+        );
+    }
+    AlterConfigsResponse::default().with_responses(responses)
+}
+
+/// Shows the nodes.
+pub async fn describe_cluster<T: TopicsApi>(
+    session: &mut Session<T>,
+    asked: DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    let response = DescribeClusterResponse::default().with_endpoint_type(asked.endpoint_type);
+    if asked.endpoint_type != BROKERS {
+        let message = "there are no nodes that only control: ask for brokers";
+        let code = Code::UnsupportedEndpointType.code();
+        return response.with_error_code(code).with_error_message(Some(message.into()));
+    }
+    let brokers = session.brokers().into_iter().map(|broker| {
+        DescribeClusterBroker::default()
+            .with_broker_id(BrokerId(broker.id))
+            .with_host(broker.host.into())
+            .with_port(broker.port)
+            .with_rack(broker.rack.map(StrBytes::from))
+    });
+    response
+        .with_brokers(brokers.collect())
+        .with_cluster_id(session.app.control.catalogue().cluster_id.clone().into())
+        .with_controller_id(BrokerId(session.own_id()))
+}

@@ -1,0 +1,99 @@
+//! Our typed errors as Kafka's codes. What a client does depends on the code alone: whether it asks for the leader
+//! again, sends the same batch again, or gives up. `docs/kafka.md` has the table.
+
+use duramen_observe::metrics::Outcome;
+use duramen_state::access::Denied;
+use duramen_state::api::control::ControlError;
+use duramen_state::api::partition::{ProduceError, ReadError, SequenceFault};
+use duramen_state::api::topics::TopicError;
+use duramen_state::cluster::RejectionKind;
+pub use kafka_protocol::error::ResponseError as Code;
+
+/// The code of success.
+pub const OK: i16 = 0;
+
+/// How an answer with this code counts.
+pub fn outcome_of(code: i16) -> Outcome {
+    match Code::try_from_code(code) {
+        None => Outcome::Ok,
+        Some(Code::RequestTimedOut | Code::CorruptMessage) => Outcome::Failed,
+        Some(
+            Code::NotLeaderOrFollower
+            | Code::LeaderNotAvailable
+            | Code::NotEnoughReplicas
+            | Code::KafkaStorageError
+            | Code::TopicAuthorizationFailed,
+        ) => Outcome::Refused,
+        Some(_) => Outcome::Invalid,
+    }
+}
+
+/// No such topic or partition: clients ask again, as it may have been created just now.
+pub fn of_topic(error: &TopicError) -> Code {
+    match error {
+        TopicError::Name(_) => Code::InvalidTopicException,
+        TopicError::NotKnownYet { .. } => Code::NotLeaderOrFollower,
+        TopicError::UnknownTopic { .. } | TopicError::UnknownPartition { .. } => {
+            Code::UnknownTopicOrPartition
+        }
+    }
+}
+
+/// Why records were not acknowledged. Clients send them again, unless that could not help.
+pub fn of_produce(error: &ProduceError) -> Code {
+    match error {
+        ProduceError::Invalid { .. } if error.is_invalid_timestamp() => Code::InvalidTimestamp,
+        ProduceError::Invalid { .. } => Code::InvalidRecord,
+        // Clients split the batch.
+        ProduceError::TooLarge { .. } => Code::MessageTooLarge,
+        // There was no room until the request's timeout. Sent again, without asking for the leader.
+        ProduceError::Overloaded { .. } => Code::NotEnoughReplicas,
+        ProduceError::Restarting { .. } | ProduceError::Stopped { .. } => Code::LeaderNotAvailable,
+        ProduceError::Quarantined { .. } | ProduceError::DiskFull { .. } => Code::KafkaStorageError,
+        ProduceError::NotLeader { .. } => Code::NotLeaderOrFollower,
+        ProduceError::ReadOnly { .. } => Code::PolicyViolation,
+        ProduceError::Denied { .. } => Code::TopicAuthorizationFailed,
+        ProduceError::Sequence { fault, .. } => match fault {
+            // An unknown producer is rejected only while an earlier batch of its connection is missing.
+            SequenceFault::Gap | SequenceFault::Forgotten => Code::OutOfOrderSequenceNumber,
+            SequenceFault::Fenced => Code::InvalidProducerEpoch,
+        },
+        // The records may be stored; only idempotent producers can send them again without harm.
+        ProduceError::Unknown { .. } | ProduceError::Deadline => Code::RequestTimedOut,
+    }
+}
+
+/// Why records cannot be read. Consumers treat codes that they do not expect here as bugs.
+pub fn of_read(error: &ReadError) -> Code {
+    match error {
+        ReadError::OutOfRange { .. } => Code::OffsetOutOfRange,
+        ReadError::Corrupt { .. } => Code::CorruptMessage,
+        ReadError::Unavailable { .. } | ReadError::Elsewhere { .. } => Code::NotLeaderOrFollower,
+        ReadError::Io { .. } => Code::KafkaStorageError,
+    }
+}
+
+/// Why the catalogue was not changed.
+pub fn of_control(error: &ControlError) -> Code {
+    match error {
+        ControlError::Rejected(rejection) => match rejection.kind {
+            RejectionKind::Exists => Code::TopicAlreadyExists,
+            RejectionKind::NotFound => Code::UnknownTopicOrPartition,
+            RejectionKind::Denied => Code::TopicAuthorizationFailed,
+            RejectionKind::NotNow | RejectionKind::Foreign => Code::PolicyViolation,
+            RejectionKind::Invalid => Code::InvalidRequest,
+        },
+        // Any node accepts changes: clients ask another one, or this one again.
+        ControlError::Unavailable { .. } => Code::NotController,
+        ControlError::Unknown { .. } => Code::RequestTimedOut,
+        ControlError::Invalid { .. } => Code::InvalidRequest,
+    }
+}
+
+/// The code of a request that access control does not permit. Clients try again if the node only cannot decide yet.
+pub fn of_denied(denied: &Denied) -> Code {
+    match denied {
+        Denied::NotKnownYet { .. } => Code::NotLeaderOrFollower,
+        _ => Code::TopicAuthorizationFailed,
+    }
+}

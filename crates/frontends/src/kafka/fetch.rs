@@ -1,0 +1,263 @@
+//! `Fetch`: stored batches as they are on disk, from any number of partitions.
+//!
+//! If there is too little to send, the request waits until one of its partitions has more. Each read goes on where
+//! the last one stopped.
+
+use super::errors::{Code, OK, of_read, outcome_of};
+use super::fields::{Unanswerable, Writer};
+use super::frame::{Answer, Request};
+use super::leader::{NO_EPOCH, confirmed_end};
+use super::session::Session;
+use super::table::Api;
+use super::topics::Topic;
+use bytes::Bytes;
+use duramen_model::Offset;
+use duramen_observe::metrics::Outcome;
+use duramen_state::api::partition::{PartitionApi, ReadError};
+use duramen_state::api::readers::{Reader, ReaderWait};
+use duramen_state::api::topics::TopicsApi;
+use futures_util::future::select_all;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// The first version that names topics by id.
+const IDS_SINCE: i16 = 13;
+const READ_COMMITTED: i8 = 1;
+/// Answers hold whole partitions: there are no sessions in which a part of them could be left out.
+const NO_SESSION: i32 = 0;
+
+/// What a request asks for, and what was found of it.
+struct Asked {
+    wait: Duration,
+    bytes_min: usize,
+    bytes_max: usize,
+    is_committed_only: bool,
+    topics: Vec<(Topic, Vec<Part>)>,
+}
+
+/// A partition: what the client asked for, and what was found.
+struct Part {
+    index: i32,
+    /// The leader epoch that the client knows.
+    epoch: i32,
+    next: Offset,
+    bytes_max: usize,
+    found: Vec<Bytes>,
+    bytes: usize,
+    /// Whether records are left that a limit of the request keeps out of the answer.
+    has_backlog: bool,
+    code: i16,
+    high_watermark: i64,
+    start: i64,
+    /// Changes when there are more records.
+    more: Option<watch::Receiver<Offset>>,
+    /// Lists the client among the partition's readers while it waits.
+    reader: Option<Reader>,
+}
+
+/// Answers once enough records are there, something is wrong, or the time that the client gave is over.
+pub async fn answer<T: TopicsApi>(
+    session: &mut Session<T>,
+    request: Request,
+    api: &'static Api<T>,
+) -> Result<Option<Answer>, Unanswerable> {
+    let is_flexible = api.is_flexible(request.version);
+    let mut asked = read(session, &request, is_flexible)?;
+    let until = Instant::now() + asked.wait.min(session.app.limits.request_deadline);
+    while !session.collect(&mut asked).await && Instant::now() < until {
+        let parts = asked.topics.iter_mut().flat_map(|(_, parts)| parts);
+        let moves = parts.filter_map(|part| Some(Box::pin(part.more.as_mut()?.changed())));
+        let moves: Vec<_> = moves.collect();
+        if moves.is_empty() {
+            break;
+        }
+        tokio::select! {
+            // A partition that is gone is found out by the next look at it.
+            _ = select_all(moves) => {}
+            () = tokio::time::sleep_until(until) => {}
+            () = session.app.drain.clone().begun() => break,
+        }
+    }
+    let parts = asked.topics.iter().flat_map(|(_, parts)| parts);
+    let throttle_ms = session.throttle(|| parts.map(|part| part.bytes).sum());
+    Ok(Some(write(&request, is_flexible, asked, throttle_ms)))
+}
+
+fn read<T: TopicsApi>(
+    session: &Session<T>,
+    request: &Request,
+    is_flexible: bool,
+) -> Result<Asked, Unanswerable> {
+    let (version, mut message) = (request.version, request.message(is_flexible)?);
+    if version <= 14 {
+        // The id of a broker that follows; clients have none.
+        message.i32()?;
+    }
+    let (wait_ms, bytes_min, bytes_max) = (message.i32()?, message.i32()?, message.i32()?);
+    let is_committed_only = message.i8()? == READ_COMMITTED;
+    if version >= 7 {
+        // The fetch session and its epoch.
+        message.i64()?;
+    }
+    let mut topics = Vec::new();
+    for _ in 0..message.list()? {
+        let topic = Topic::read(&mut message, version >= IDS_SINCE, session)?;
+        let mut parts = Vec::new();
+        for _ in 0..message.list()? {
+            parts.push(Part::read(&mut message, version)?);
+        }
+        message.end()?;
+        topics.push((topic, parts));
+    }
+    // What follows is about sessions and racks.
+    let positive = |number: i32| usize::try_from(number).unwrap_or(0);
+    Ok(Asked {
+        wait: Duration::from_millis(positive(wait_ms) as u64),
+        bytes_min: positive(bytes_min),
+        bytes_max: positive(bytes_max).min(session.app.limits.answer_bytes_max),
+        is_committed_only,
+        topics,
+    })
+}
+
+impl Part {
+    fn read(message: &mut super::fields::Reader, version: i16) -> Result<Self, Unanswerable> {
+        let index = message.i32()?;
+        let epoch = if version >= 9 { message.i32()? } else { NO_EPOCH };
+        let offset = message.i64()?;
+        if version >= 12 {
+            message.i32()?;
+        }
+        if version >= 5 {
+            message.i64()?;
+        }
+        let bytes_max = usize::try_from(message.i32()?).unwrap_or(0);
+        message.end()?;
+        Ok(Self {
+            index,
+            epoch,
+            // A negative offset is beyond every log, and so out of range.
+            next: Offset(offset as u64),
+            bytes_max,
+            found: Vec::new(),
+            bytes: 0,
+            has_backlog: false,
+            code: OK,
+            high_watermark: -1,
+            start: -1,
+            more: None,
+            reader: None,
+        })
+    }
+}
+
+impl<T: TopicsApi> Session<T> {
+    /// Reads on in all partitions. Returns whether the answer can be sent.
+    async fn collect(&mut self, asked: &mut Asked) -> bool {
+        let parts = asked.topics.iter().flat_map(|(_, parts)| parts);
+        let mut total: usize = parts.map(|part| part.bytes).sum();
+        let mut is_over = false;
+        for (topic, parts) in &mut asked.topics {
+            for part in parts {
+                let before = part.bytes;
+                let room = asked.bytes_max.saturating_sub(total);
+                if let Err(code) = self.read_on(topic, part, room, total == 0).await {
+                    part.code = code.code();
+                    is_over = true;
+                }
+                // Waiting would add nothing of this partition, and only delay its backlog.
+                is_over |= part.has_backlog;
+                total += part.bytes - before;
+            }
+        }
+        is_over || total >= asked.bytes_min.min(asked.bytes_max)
+    }
+
+    /// Reads one partition up to its limit, the room in the answer, or its end. `is_first`: the answer has no records
+    /// yet, and gets a batch of any size.
+    async fn read_on(
+        &mut self,
+        topic: &Topic,
+        part: &mut Part,
+        room: usize,
+        is_first: bool,
+    ) -> Result<(), Code> {
+        let here = self.leader_to_read(topic.name()?, part.index, part.epoch)?;
+        if part.next > here.written_end() || part.next < here.start_offset() {
+            // "Out of range" makes consumers start over, and the offset may be valid at a newer leader.
+            let confirmed = confirmed_end(&here, self.app.limits.request_deadline).await;
+            confirmed.map_err(|_| Code::NotLeaderOrFollower)?;
+        }
+        // Before the read: records that come after it must wake the request.
+        part.more = Some(here.watch());
+        let mut room = room.min(part.bytes_max.saturating_sub(part.bytes));
+        loop {
+            let end = here.high_watermark();
+            (part.high_watermark, part.start) = (end.0 as i64, here.start_offset().0 as i64);
+            if part.next > here.written_end() {
+                return Err(Code::OffsetOutOfRange);
+            }
+            let is_due = is_first && part.bytes == 0;
+            if part.next >= end {
+                // Beyond the high watermark a new leader may still learn what was committed.
+                part.reader = here.reader(Some(self.peer), part.next);
+                part.reader.iter().for_each(|reader| reader.waits(ReaderWait::Records, part.next));
+                return Ok(());
+            }
+            if room == 0 && !is_due {
+                part.has_backlog = true;
+                return Ok(());
+            }
+            let chunk = match here.read_batches(part.next, room).await {
+                Err(ReadError::OutOfRange { .. }) if part.bytes > 0 => return Ok(()),
+                read => read.map_err(|error| of_read(&error))?,
+            };
+            if chunk.records == 0 || chunk.batches.len() > room && !is_due {
+                part.has_backlog = chunk.records > 0;
+                return Ok(());
+            }
+            room = room.saturating_sub(chunk.batches.len());
+            part.bytes += chunk.batches.len();
+            part.next = chunk.next;
+            part.found.push(chunk.batches);
+        }
+    }
+}
+
+fn write(request: &Request, is_flexible: bool, asked: Asked, throttle_ms: i32) -> Answer {
+    let version = request.version;
+    let (mut answer, mut outcome) = (Writer::new(is_flexible), Outcome::Ok);
+    answer.i32(throttle_ms);
+    if version >= 7 {
+        answer.i16(OK);
+        answer.i32(NO_SESSION);
+    }
+    answer.list(Some(asked.topics.len()));
+    for (topic, parts) in asked.topics {
+        topic.write(&mut answer);
+        answer.list(Some(parts.len()));
+        for part in parts {
+            if part.code != OK {
+                outcome = outcome_of(part.code);
+            }
+            answer.i32(part.index);
+            answer.i16(part.code);
+            answer.i64(part.high_watermark);
+            // There are no transactions: what is committed is stable, and none was aborted.
+            answer.i64(part.high_watermark);
+            if version >= 5 {
+                answer.i64(part.start);
+            }
+            answer.list(asked.is_committed_only.then_some(0));
+            if version >= 11 {
+                answer.i32(-1); // No other replica is nearer.
+            }
+            answer.blob(part.found);
+            answer.end();
+        }
+        answer.end();
+    }
+    answer.end();
+    Answer::new(request, is_flexible, answer.finish()).with(outcome)
+}

@@ -1,0 +1,438 @@
+//! Requests and answers as they lie on a connection: a length, a header, a message.
+
+use super::fields::{Reader, Unanswerable, Writer};
+use super::memory::{RequestMemory, Reservation, Reserving, UNRESERVED_BYTES_MAX};
+use crate::net::request_body::{Arriving, BodyError};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use duramen_observe::metrics::Outcome;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::AsyncRead;
+use tokio::time::{Instant, Sleep};
+use tokio_util::io::poll_read_buf;
+
+/// The length before a request.
+const PREFIX_BYTES: usize = 4;
+/// Key, version and correlation id.
+const HEADER_BYTES_MIN: usize = 8;
+/// How a client begins that wants TLS.
+const TLS_HANDSHAKE: [u8; 2] = [22, 3];
+/// What an idle connection has room for.
+const READ_BYTES: usize = 4 << 10;
+/// What is reserved at most for bytes that are only announced.
+const RESERVED_BYTES_MAX: usize = 256 << 10;
+/// How long a client may send nothing of a request whose memory others wait for.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// After that time, how often it is checked whether others wait.
+const SILENCE_LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Why nothing more is read from a connection.
+#[derive(Debug, thiserror::Error)]
+pub enum FrameError {
+    /// The bytes are no request.
+    #[error(transparent)]
+    Unanswerable(#[from] Unanswerable),
+    /// The request takes too long or too much memory.
+    #[error(transparent)]
+    Body(#[from] BodyError),
+    /// The connection broke.
+    #[error(transparent)]
+    Broken(#[from] io::Error),
+}
+
+/// A request without its length.
+#[derive(Debug)]
+pub struct Frame {
+    pub bytes: Bytes,
+    /// The memory of a large request, to be held until it is answered.
+    pub reservation: Option<Reservation>,
+}
+
+/// The requests on a connection.
+pub struct Frames<S> {
+    /// The connection, to write answers to.
+    pub stream: S,
+    /// The client has not proved a name yet, although it must. It cannot reserve memory that others would wait for:
+    /// its incomplete requests share the budget of the other ports, in which the oldest is rejected.
+    pub is_stranger: bool,
+    buffer: BytesMut,
+    arriving: Arriving,
+    memory: RequestMemory,
+    reserving: Option<Reserving>,
+    /// The memory of the request that is arriving.
+    reservation: Option<Reservation>,
+    /// Runs while nothing arrives of a request that has its memory.
+    silence: Option<Pin<Box<Sleep>>>,
+    bytes_max: usize,
+}
+
+impl<S: AsyncRead + Unpin> Frames<S> {
+    /// Reads requests of at most `bytes_max` bytes.
+    pub fn new(stream: S, arriving: Arriving, memory: RequestMemory, bytes_max: usize) -> Self {
+        let (buffer, reserving, reservation) = (BytesMut::new(), None, None);
+        Self {
+            stream,
+            is_stranger: false,
+            buffer,
+            arriving,
+            memory,
+            reserving,
+            reservation,
+            silence: None,
+            bytes_max,
+        }
+    }
+
+    /// The next request; `None` once the client has closed the connection. If the future is dropped, nothing is lost.
+    ///
+    /// # Errors
+    /// [`FrameError`]: the connection is of no more use.
+    pub async fn next(&mut self) -> Result<Option<Frame>, FrameError> {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame>, FrameError>> {
+        loop {
+            let wanted = self.wanted()?;
+            let is_large = wanted > UNRESERVED_BYTES_MAX;
+            if is_large && !self.is_stranger {
+                ready!(self.poll_reserve(wanted, cx));
+            }
+            if wanted > PREFIX_BYTES && self.buffer.len() >= wanted {
+                return Poll::Ready(Ok(Some(self.take(wanted))));
+            }
+            // A stranger counts also while its bytes come without a pause.
+            if is_large
+                && self.is_stranger
+                && let Poll::Ready(error) = self.arriving.poll(self.buffer.len(), cx)
+            {
+                return Poll::Ready(Err(error.into()));
+            }
+            let missing = wanted - self.buffer.len();
+            let (least, most) = match is_large {
+                true => (0, missing),
+                false => (READ_BYTES / 2, UNRESERVED_BYTES_MAX),
+            };
+            self.buffer.reserve(missing.min(RESERVED_BYTES_MAX.max(self.buffer.len())).max(least));
+            match poll_read_buf(Pin::new(&mut self.stream), cx, &mut (&mut self.buffer).limit(most))
+            {
+                Poll::Ready(Ok(0)) if self.buffer.is_empty() => return Poll::Ready(Ok(None)),
+                Poll::Ready(Ok(0)) => return Poll::Ready(Err(cut_off(wanted, self.buffer.len()))),
+                Poll::Ready(read) => {
+                    read?;
+                    self.silence = None;
+                }
+                Poll::Pending if self.buffer.is_empty() => return Poll::Pending,
+                Poll::Pending => {
+                    self.check_silence(wanted - PREFIX_BYTES, cx)?;
+                    let counted = if self.is_stranger { self.buffer.len() } else { 0 };
+                    return Poll::Ready(Err(ready!(self.arriving.poll(counted, cx)).into()));
+                }
+            }
+        }
+    }
+
+    /// Waits for the memory of the request that is arriving.
+    fn poll_reserve(&mut self, wanted: usize, cx: &mut Context<'_>) -> Poll<()> {
+        if self.reservation.is_none() {
+            // The client's time begins when the node reads.
+            self.arriving.complete();
+            let reserving =
+                self.reserving.get_or_insert_with(|| self.memory.reserve(wanted - PREFIX_BYTES));
+            self.reservation = Some(ready!(reserving.as_mut().poll(cx)));
+            self.reserving = None;
+        }
+        Poll::Ready(())
+    }
+
+    /// Gives up a request of `bytes` that has stopped arriving while others wait for its memory.
+    fn check_silence(&mut self, bytes: usize, cx: &mut Context<'_>) -> Result<(), Unanswerable> {
+        if self.reservation.is_none() {
+            return Ok(());
+        }
+        let silence = self.silence.get_or_insert_with(|| Box::pin(tokio::time::sleep(SILENCE_MAX)));
+        while silence.as_mut().poll(cx).is_ready() {
+            if self.memory.is_awaited(bytes) {
+                return Err(Unanswerable(format!(
+                    "it sent nothing for {SILENCE_MAX:?} within a request of {bytes} bytes, while others waited \
+                     for that memory; send the request again"
+                )));
+            }
+            silence.as_mut().reset(Instant::now() + SILENCE_LOOK_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// How many bytes the next request has, with its length; only the length, if that is not there yet.
+    fn wanted(&self) -> Result<usize, Unanswerable> {
+        let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else {
+            return Ok(PREFIX_BYTES);
+        };
+        let length = i32::from_be_bytes(*prefix);
+        match usize::try_from(length) {
+            Ok(length) if (HEADER_BYTES_MIN..=self.bytes_max).contains(&length) => {
+                Ok(PREFIX_BYTES + length)
+            }
+            _ if prefix[..2] == TLS_HANDSHAKE => {
+                Err(Unanswerable("it speaks TLS, and this port does not (--tls-dir)".into()))
+            }
+            Ok(length) if length > self.bytes_max && prefix[0] < b' ' => {
+                Err(Unanswerable(format!(
+                    "a request has {length} bytes, over the limit of {} (kafka.request_bytes_max); send less at once",
+                    self.bytes_max
+                )))
+            }
+            _ => Err(Unanswerable("it does not speak Kafka's protocol".into())),
+        }
+    }
+
+    fn take(&mut self, wanted: usize) -> Frame {
+        self.arriving.complete();
+        let mut frame = self.buffer.split_to(wanted).freeze();
+        if wanted > UNRESERVED_BYTES_MAX || wanted > READ_BYTES && self.buffer.is_empty() {
+            // The rest of this buffer would keep the memory of a large request.
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
+        frame.advance(PREFIX_BYTES);
+        Frame { bytes: frame, reservation: self.reservation.take() }
+    }
+}
+
+fn cut_off(wanted: usize, has: usize) -> FrameError {
+    Unanswerable(format!("the connection ended {} bytes before a request did", wanted - has)).into()
+}
+
+/// A request.
+#[derive(Debug, Clone)]
+pub struct Request {
+    /// Which one it is.
+    pub key: i16,
+    /// The version of its message.
+    pub version: i16,
+    /// Given back with the answer.
+    pub correlation_id: i32,
+    /// What follows: the client's id, and the message.
+    rest: Bytes,
+}
+
+impl Request {
+    /// Reads the part of the header that all versions have.
+    pub fn of(frame: Bytes) -> Result<Self, Unanswerable> {
+        let mut reader = Reader::new(frame, false);
+        let (key, version, correlation_id) = (reader.i16()?, reader.i16()?, reader.i32()?);
+        Ok(Self { key, version, correlation_id, rest: reader.rest().clone() })
+    }
+
+    /// How the client calls itself.
+    pub fn client(&self) -> Result<String, Unanswerable> {
+        let name = Reader::new(self.rest.clone(), false).text()?;
+        Ok(name.map(|name| name.to_string()).unwrap_or_default())
+    }
+
+    /// The message, behind the rest of the header.
+    pub fn message(&self, is_flexible: bool) -> Result<Reader, Unanswerable> {
+        let mut id = Reader::new(self.rest.clone(), false);
+        id.text()?;
+        let mut message = Reader::new(id.rest().clone(), is_flexible);
+        message.end()?;
+        Ok(message)
+    }
+}
+
+/// An answer, ready to be written.
+#[derive(Debug, Clone)]
+pub struct Answer {
+    parts: VecDeque<Bytes>,
+    /// Whether all went well, for metrics.
+    pub outcome: Outcome,
+}
+
+impl Default for Answer {
+    /// For a client that expects none.
+    fn default() -> Self {
+        Self { parts: VecDeque::new(), outcome: Outcome::Ok }
+    }
+}
+
+impl Answer {
+    /// An answer to a request. `has_tags`: its header is of the newer form.
+    pub fn new(request: &Request, has_tags: bool, message: Vec<Bytes>) -> Self {
+        let mut head = Writer::new(has_tags);
+        let bytes: usize = message.iter().map(Bytes::len).sum();
+        head.i32((bytes + 4 + usize::from(has_tags)) as i32);
+        head.i32(request.correlation_id);
+        head.end();
+        let parts = head.finish().into_iter().chain(message).collect();
+        Self { parts, outcome: Outcome::Ok }
+    }
+
+    /// The same, with an outcome.
+    #[must_use]
+    pub fn with(self, outcome: Outcome) -> Self {
+        Self { outcome, ..self }
+    }
+
+    /// Adds another answer behind this one.
+    pub fn push(&mut self, next: Self) {
+        self.parts.extend(next.parts);
+    }
+}
+
+impl Buf for Answer {
+    fn remaining(&self) -> usize {
+        self.parts.iter().map(Bytes::len).sum()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.parts.front().map_or(&[], |part| part)
+    }
+
+    fn chunks_vectored<'b>(&'b self, slices: &mut [IoSlice<'b>]) -> usize {
+        let filled = slices.iter_mut().zip(&self.parts);
+        filled.map(|(slice, part)| *slice = IoSlice::new(part)).count()
+    }
+
+    fn advance(&mut self, mut count: usize) {
+        while let Some(part) = self.parts.front_mut() {
+            let here = count.min(part.len());
+            part.advance(here);
+            count -= here;
+            if !part.is_empty() {
+                return;
+            }
+            self.parts.pop_front();
+        }
+        assert_eq!(count, 0, "no more than there is can be written");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka::PROTOCOL;
+    use crate::net::request_body::RequestBudget;
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncWriteExt, duplex};
+
+    const LONG: Duration = Duration::from_secs(600);
+
+    fn frame(length: usize) -> Vec<u8> {
+        [&(length as u32).to_be_bytes()[..], &vec![7; length]].concat()
+    }
+
+    #[tokio::test]
+    async fn requests_are_found_however_their_bytes_arrive() {
+        let all = [frame(8), frame(5_000), frame(9), frame(200_000)].concat();
+        for piece in [1, 3, 4_099, 1 << 20] {
+            let (mut client, server) = duplex(1 << 16);
+            let arriving = RequestBudget::default().of_frames(&PROTOCOL, LONG);
+            let mut frames = Frames::new(server, arriving, RequestMemory::new(1 << 20), 1 << 20);
+            let sent = all.clone();
+            tokio::spawn(async move {
+                for part in sent.chunks(piece) {
+                    client.write_all(part).await.unwrap();
+                }
+            });
+            for length in [8, 5_000, 9, 200_000] {
+                assert_eq!(frames.next().await.unwrap().unwrap().bytes.len(), length);
+            }
+            assert!(frames.next().await.unwrap().is_none(), "closed between two requests");
+        }
+    }
+
+    #[tokio::test]
+    async fn what_is_no_request_or_too_large_or_cut_off_is_said() {
+        for (sent, expected) in [
+            (b"GET / HTTP/1.1\r\n".to_vec(), "does not speak Kafka's protocol"),
+            (vec![0, 0, 0, 3, 0, 0, 0], "does not speak Kafka's protocol"),
+            (vec![0, 0, 3, 0xe9, 0, 0, 0], "1001 bytes, over the limit of 1000"),
+            (frame(20)[..20].to_vec(), "ended 4 bytes before a request did"),
+        ] {
+            let arriving = RequestBudget::default().of_frames(&PROTOCOL, LONG);
+            let mut frames = Frames::new(&sent[..], arriving, RequestMemory::new(1000), 1000);
+            let error = frames.next().await.unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_large_request_waits_for_memory_and_small_ones_do_not() {
+        let memory = RequestMemory::new(32 << 20);
+        let (small, large) = (frame(100), frame(3 << 20));
+        let frames = |sent| {
+            let arriving = RequestBudget::new(1 << 20).of_frames(&PROTOCOL, LONG);
+            Frames::<&[u8]>::new(sent, arriving, memory.clone(), 32 << 20)
+        };
+        let taken = memory.reserve(63 << 20).await;
+        let mut waiting = frames(&large);
+        assert!(waiting.next().now_or_never().is_none());
+        assert!(waiting.buffer.len() <= UNRESERVED_BYTES_MAX, "the rest is left to the socket");
+        assert!(frames(&small).next().await.unwrap().unwrap().reservation.is_none());
+        drop(taken);
+        let read = waiting.next().await.unwrap().unwrap();
+        assert!(memory.reserve(63 << 20).now_or_never().is_none(), "the request holds its share");
+        drop(read);
+        drop(memory.reserve(64 << 20).await);
+    }
+
+    #[tokio::test]
+    async fn an_ordinary_request_does_not_wait_behind_the_largest() {
+        let memory = RequestMemory::new(100 << 20);
+        let _all = memory.reserve(200 << 20).await;
+        assert!(memory.reserve(2 << 20).now_or_never().is_some());
+        assert!(memory.reserve((2 << 20) + 1).now_or_never().is_none());
+        assert!(!memory.is_awaited(3 << 20), "who gives up waits no longer");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_client_loses_its_memory_only_while_others_wait_for_it() {
+        let memory = RequestMemory::new(64 << 20);
+        let (mut client, server) = duplex(1 << 16);
+        let arriving = RequestBudget::default().of_frames(&PROTOCOL, LONG);
+        let mut frames = Frames::new(server, arriving, memory.clone(), 64 << 20);
+        client.write_u32(64 << 20).await.unwrap();
+        let alone = tokio::time::timeout(5 * SILENCE_MAX, frames.next()).await;
+        assert!(alone.is_err(), "nobody waits");
+        let mut other = memory.reserve(65 << 20);
+        assert!(other.as_mut().now_or_never().is_none());
+        for _ in 0..5 {
+            client.write_u8(0).await.unwrap();
+            let slow = tokio::time::timeout(SILENCE_MAX / 2, frames.next()).await;
+            assert!(slow.is_err(), "it is slow, not silent");
+        }
+        let error = frames.next().await.unwrap_err().to_string();
+        assert!(error.contains("sent nothing for 3s"), "{error}");
+        drop(frames);
+        drop(other.await);
+    }
+
+    #[tokio::test]
+    async fn a_stranger_reserves_nothing_and_is_held_to_the_budget_of_incomplete_requests() {
+        let (large, memory) = (frame(3 << 20), RequestMemory::new(32 << 20));
+        let _all = memory.reserve(64 << 20).await;
+        let arriving = RequestBudget::new(1 << 20).of_frames(&PROTOCOL, LONG);
+        let mut frames = Frames::new(&large[..], arriving, memory, 32 << 20);
+        frames.is_stranger = true;
+        assert!(matches!(frames.next().await, Err(FrameError::Body(BodyError::OverBudget { .. }))));
+    }
+
+    #[test]
+    fn an_answer_is_written_piece_by_piece() {
+        let request = Request::of(vec![0, 3, 0, 1, 0, 0, 0, 9].into()).unwrap();
+        let message = vec![Bytes::from_static(b"ab"), Bytes::from_static(b"cde")];
+        let mut answer = Answer::new(&request, true, message);
+        assert_eq!(answer.remaining(), 14);
+        answer.advance(3);
+        assert_eq!(answer.chunk()[0], 10, "what follows the length");
+        answer.advance(7);
+        assert_eq!(answer.chunk(), b"b");
+        let mut slices = [IoSlice::new(&[]), IoSlice::new(&[]), IoSlice::new(&[])];
+        assert_eq!(answer.chunks_vectored(&mut slices), 2);
+        answer.advance(4);
+        assert_eq!(answer.remaining(), 0);
+    }
+}

@@ -1,0 +1,45 @@
+//! A conversation as the fuzz target `kafka` has it: over any stream, without a listener.
+
+use super::frame::{FrameError, Frames};
+use super::memory::RequestMemory;
+use super::serve::Conversation;
+use super::session::{App, KafkaLimits, Session};
+use super::table::PROTOCOL;
+use super::topics::TopicIds;
+use crate::calls::Calls;
+use crate::net::authenticator::AuthContext;
+use crate::net::connections::ConnectionSlot;
+use crate::net::drain::Drain;
+use crate::net::quota::Quotas;
+use duramen_observe::Instruments;
+use duramen_state::api::control::ControlApi;
+use duramen_state::api::groups::GroupsApi;
+use duramen_state::api::topics::TopicsApi;
+use std::collections::VecDeque;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// Answers all requests on the stream. No request waits for records.
+pub async fn converse<T: TopicsApi>(
+    topics: T,
+    control: Arc<dyn ControlApi>,
+    groups: Arc<dyn GroupsApi>,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+) -> Result<(), FrameError> {
+    let limits = KafkaLimits { request_deadline: Duration::ZERO, ..KafkaLimits::default() };
+    let (_switch, drain) = Drain::channel();
+    let arriving = limits.request_budget.of_frames(&PROTOCOL, limits.request_deadline);
+    let memory = RequestMemory::new(limits.request_bytes_max);
+    let frames = Frames::new(stream, arriving, memory, limits.request_bytes_max);
+    let (ids, calls) = (TopicIds::default(), Calls::new(Instruments::default(), &PROTOCOL));
+    let (calls, drained) = (Arc::new(calls), drain.clone());
+    let quotas = Quotas::default();
+    let app = Arc::new(App { topics, control, groups, ids, quotas, limits, calls, drain });
+    let auth = AuthContext::of(&http::Extensions::new());
+    let here = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
+    let session = Session::new(app, here, here, auth);
+    let (slot, waiting) = (ConnectionSlot::default(), VecDeque::new());
+    Conversation { session, frames, slot, waiting }.run(drained).await
+}

@@ -1,0 +1,137 @@
+//! Looking at groups, and deleting them.
+
+use super::{Connection, OK, code, done, refused};
+use duramen_model::{Payload, TopicName};
+use duramen_state::api::groups::{
+    DescribedGroup, DescribedMember, GroupAnswer, GroupError, GroupRequest, ListedGroup, consumer,
+};
+use kafka_protocol::error::ResponseError as Code;
+use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kafka_protocol::messages::describe_groups_response::{
+    DescribedGroup as Described, DescribedGroupMember,
+};
+use kafka_protocol::messages::list_groups_response::ListedGroup as Listed;
+use kafka_protocol::messages::{
+    DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
+    ListGroupsRequest, ListGroupsResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The state of a group that does not exist.
+const DEAD: &str = "Dead";
+
+/// The type of all groups: `consumer` would be those of the newer protocol.
+const CLASSIC: &str = "classic";
+
+/// Lists the groups that this node coordinates, all or those in certain states and of certain types.
+pub async fn list_groups<C: Connection>(
+    from: &mut C,
+    asked: ListGroupsRequest,
+) -> ListGroupsResponse {
+    let response = ListGroupsResponse::default();
+    let listed = match from.groups().list().await {
+        Ok(listed) => listed,
+        Err(error) => return response.with_error_code(code(&error).code()),
+    };
+    let has = |filter: &[StrBytes], name: &str| {
+        filter.is_empty() || filter.iter().any(|asked| asked.eq_ignore_ascii_case(name))
+    };
+    let is_asked = |group: &ListedGroup| {
+        has(&asked.states_filter, group.state.name()) && has(&asked.types_filter, CLASSIC)
+    };
+    let listed = listed.into_iter().filter(is_asked).map(|group| {
+        Listed::default()
+            .with_group_id(StrBytes::from(group.group).into())
+            .with_protocol_type(group.protocol_type.into())
+            .with_group_state(group.state.name().into())
+            .with_group_type(CLASSIC.into())
+    });
+    response.with_groups(listed.collect())
+}
+
+/// Describes groups with their members.
+pub async fn describe_groups<C: Connection>(
+    from: &mut C,
+    asked: DescribeGroupsRequest,
+) -> DescribeGroupsResponse {
+    let mut groups = Vec::with_capacity(asked.groups.len());
+    for id in asked.groups {
+        let answer = from.ask(&id, GroupRequest::Describe).await;
+        let group = match answer {
+            Ok(GroupAnswer::Described(mut group)) => match hide_topics(from, &mut group) {
+                Ok(()) => described(group),
+                Err(code) => Described::default().with_error_code(code.code()),
+            },
+            Err(GroupError::UnknownGroup) => Described::default().with_group_state(DEAD.into()),
+            answer => Described::default().with_error_code(refused(&answer).code()),
+        };
+        groups.push(group.with_group_id(id));
+    }
+    DescribeGroupsResponse::default().with_groups(groups)
+}
+
+/// Removes from the members' subscriptions and assignments the topics that the client may not consume.
+fn hide_topics<C: Connection>(from: &C, group: &mut DescribedGroup) -> Result<(), Code> {
+    if !from.may_consume(None)? {
+        for member in &mut group.members {
+            (member.metadata, member.assignment) = (Payload::default(), Payload::default());
+        }
+    } else if group.protocol_type == consumer::PROTOCOL_TYPE {
+        group.members.iter_mut().try_for_each(|member| hide_topics_of(from, member))?;
+    }
+    Ok(())
+}
+
+fn hide_topics_of<C: Connection>(from: &C, member: &mut DescribedMember) -> Result<(), Code> {
+    let mut subscribed = consumer::topics(&member.metadata);
+    let mut assigned: BTreeMap<TopicName, Vec<u32>> = BTreeMap::new();
+    for at in consumer::partitions(&member.assignment) {
+        assigned.entry(at.topic).or_default().push(at.partition);
+    }
+    let mut hidden = BTreeSet::new();
+    for topic in subscribed.iter().chain(assigned.keys()) {
+        if !from.may_consume(Some(topic.as_str()))? {
+            hidden.insert(topic.clone());
+        }
+    }
+    if !hidden.is_empty() {
+        subscribed.retain(|topic| !hidden.contains(topic));
+        assigned.retain(|topic, _| !hidden.contains(topic));
+        member.metadata = consumer::subscription(&subscribed);
+        member.assignment = consumer::assignment(&Vec::from_iter(assigned));
+    }
+    Ok(())
+}
+
+fn described(group: DescribedGroup) -> Described {
+    let members = group.members.into_iter().map(|member| {
+        DescribedGroupMember::default()
+            .with_member_id(member.member.into())
+            .with_group_instance_id(member.instance.map(StrBytes::from))
+            .with_client_id(member.client.into())
+            .with_client_host(member.host.into())
+            .with_member_metadata(member.metadata.0)
+            .with_member_assignment(member.assignment.0)
+    });
+    Described::default()
+        .with_error_code(OK)
+        .with_group_state(group.state.name().into())
+        .with_protocol_type(group.protocol_type.into())
+        .with_protocol_data(group.protocol.into())
+        .with_members(members.collect())
+}
+
+/// Deletes groups that have no members.
+pub async fn delete_groups<C: Connection>(
+    from: &mut C,
+    asked: DeleteGroupsRequest,
+) -> DeleteGroupsResponse {
+    let mut results = Vec::with_capacity(asked.groups_names.len());
+    for id in asked.groups_names {
+        let code = done(&from.ask(&id, GroupRequest::Delete).await);
+        let result = DeletableGroupResult::default().with_error_code(code);
+        results.push(result.with_group_id(id));
+    }
+    DeleteGroupsResponse::default().with_results(results)
+}

@@ -1,0 +1,285 @@
+//! Consumer groups: finding their coordinator, and the requests of their members.
+
+mod admin;
+mod positions;
+#[cfg(test)]
+mod tests;
+
+pub use admin::{delete_groups, describe_groups, list_groups};
+pub use positions::{commit, delete_positions, fetch};
+
+use bytes::Bytes;
+use duramen_model::{NodeId, Payload};
+use duramen_state::api::groups::{
+    Answering, Asker, GroupAnswer, GroupError, GroupRequest, GroupsApi, JoinGroup, Joined,
+    LeavingMember, Membership, Protocol, SyncGroup,
+};
+use kafka_protocol::error::ResponseError as Code;
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
+use kafka_protocol::messages::leave_group_response::MemberResponse;
+use kafka_protocol::messages::{
+    BrokerId, FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse,
+    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, SyncGroupRequest,
+    SyncGroupResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::time::Duration;
+
+const OK: i16 = 0;
+/// Of a member that is in no generation.
+const NO_GENERATION: i32 = -1;
+/// Asks for the coordinator of a group; other kinds are for transactions.
+const KEY_OF_GROUP: i8 = 0;
+/// From this version on, members without an id get one before they join.
+const JOIN_NEEDS_ID: i16 = 4;
+/// From this version on, a protocol can be null.
+const JOIN_HAS_TYPE: i16 = 7;
+/// From this version on, a leader can be asked to assign nothing.
+const JOIN_SKIPS_ASSIGNMENT: i16 = 9;
+/// From this version on, several members can leave at once.
+const LEAVE_HAS_MEMBERS: i16 = 3;
+/// From this version on, several coordinators can be asked for at once.
+const FIND_HAS_KEYS: i16 = 4;
+
+/// What these requests need to know of the connection that they came by.
+pub trait Connection {
+    /// The groups.
+    fn groups(&self) -> &dyn GroupsApi;
+    /// The version of the request in hand.
+    fn version(&self) -> i16;
+    /// How the client calls itself.
+    fn client(&self) -> String;
+    /// The client's address, without its port.
+    fn host(&self) -> String;
+    /// Number, host and port of a node that the client can reach.
+    fn broker(&self, node: NodeId) -> Option<(i32, String, i32)>;
+    /// The answer in hand names no leader or coordinator. If this node is cut off it will never know one, and clients
+    /// ask another node only when their connection ends: so it is closed after the answer.
+    fn send_elsewhere(&mut self);
+    /// The client's permissions, for the coordinator.
+    fn asker(&self) -> Asker;
+    /// Checks that the client may read a topic, and so commit positions in it.
+    fn check_consume(&self, topic: &str) -> Result<(), Code>;
+    /// Whether it may read this topic or, with `None`, any. A "no" is not audited; an error: the node cannot decide.
+    fn may_consume(&self, topic: Option<&str>) -> Result<bool, Code>;
+    /// Checks that there is such a partition.
+    fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code>;
+
+    /// Asks a group on the client's behalf.
+    fn ask(&self, group: &str, request: GroupRequest) -> Answering<GroupAnswer> {
+        self.groups().ask(group, request, self.asker())
+    }
+}
+
+/// Names the node that coordinates a group.
+pub async fn find_coordinator<C: Connection>(
+    from: &mut C,
+    asked: FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    let find = |group: &StrBytes| {
+        if asked.key_type != KEY_OF_GROUP {
+            return Err(Code::UnsupportedVersion);
+        }
+        let node = from.groups().coordinator(group);
+        node.and_then(|node| from.broker(node)).ok_or(Code::CoordinatorNotAvailable)
+    };
+    let find = |group: StrBytes| {
+        let (code, (id, host, port)) = match find(&group) {
+            Ok(broker) => (None, broker),
+            Err(code) => (Some(code), (-1, String::new(), -1)),
+        };
+        Coordinator::default()
+            .with_key(group)
+            .with_error_code(code.map_or(OK, |code| code.code()))
+            .with_error_message(code.map(|code| code.to_string().into()))
+            .with_node_id(BrokerId(id))
+            .with_host(host.into())
+            .with_port(port)
+    };
+    let has_keys = from.version() >= FIND_HAS_KEYS;
+    let keys = if has_keys { asked.coordinator_keys } else { vec![asked.key] };
+    let mut found: Vec<Coordinator> = keys.into_iter().map(find).collect();
+    if found.iter().any(|one| one.error_code == Code::CoordinatorNotAvailable.code()) {
+        from.send_elsewhere();
+    }
+    let response = FindCoordinatorResponse::default();
+    if has_keys {
+        return response.with_coordinators(found);
+    }
+    let found = found.pop().unwrap_or_default();
+    response
+        .with_error_code(found.error_code)
+        .with_error_message(found.error_message)
+        .with_node_id(found.node_id)
+        .with_host(found.host)
+        .with_port(found.port)
+}
+
+/// Answers when the next generation of the group begins.
+pub async fn join<C: Connection>(from: &mut C, asked: JoinGroupRequest) -> JoinGroupResponse {
+    let version = from.version();
+    let session_timeout = millis(asked.session_timeout_ms);
+    let protocols = asked.protocols.into_iter().map(|protocol| Protocol {
+        name: protocol.name.to_string(),
+        metadata: kept(&protocol.metadata),
+    });
+    let join = JoinGroup {
+        member: asked.member_id.to_string(),
+        needs_id_first: version >= JOIN_NEEDS_ID && asked.group_instance_id.is_none(),
+        instance: text(asked.group_instance_id),
+        client: from.client(),
+        host: from.host(),
+        session_timeout,
+        rebalance_timeout: match version {
+            0 => session_timeout,
+            _ => millis(asked.rebalance_timeout_ms),
+        },
+        protocol_type: asked.protocol_type.to_string(),
+        protocols: protocols.collect(),
+        may_skip_assignment: version >= JOIN_SKIPS_ASSIGNMENT,
+        reason: text(asked.reason),
+    };
+    let answer = from.ask(&asked.group_id, GroupRequest::Join(Box::new(join)));
+    let answer = match answer.await {
+        Ok(GroupAnswer::Joined(joined)) => return joined_response(joined),
+        answer => answer,
+    };
+    let member = match &answer {
+        Err(GroupError::MemberIdRequired { member }) => member.clone().into(),
+        _ => asked.member_id,
+    };
+    JoinGroupResponse::default()
+        .with_error_code(refused(&answer).code())
+        .with_generation_id(NO_GENERATION)
+        .with_protocol_name((version < JOIN_HAS_TYPE).then(StrBytes::new))
+        .with_member_id(member)
+}
+
+fn joined_response(joined: Joined) -> JoinGroupResponse {
+    let members = joined.members.into_iter().map(|member| {
+        JoinGroupResponseMember::default()
+            .with_member_id(member.member.into())
+            .with_group_instance_id(member.instance.map(StrBytes::from))
+            .with_metadata(member.metadata.0)
+    });
+    JoinGroupResponse::default()
+        .with_generation_id(joined.generation)
+        .with_protocol_type(Some(joined.protocol_type.into()))
+        .with_protocol_name(Some(joined.protocol.into()))
+        .with_leader(joined.leader.into())
+        .with_skip_assignment(joined.skips_assignment)
+        .with_member_id(joined.member.into())
+        .with_members(members.collect())
+}
+
+/// Answers with the member's assignment when the leader has made it.
+pub async fn sync<C: Connection>(from: &mut C, asked: SyncGroupRequest) -> SyncGroupResponse {
+    let assignments = asked.assignments.into_iter();
+    let assignments =
+        assignments.map(|one| (one.member_id.to_string(), kept(&one.assignment))).collect();
+    let sync = SyncGroup {
+        by: membership(asked.generation_id, &asked.member_id, asked.group_instance_id),
+        protocol_type: text(asked.protocol_type),
+        protocol: text(asked.protocol_name),
+        assignments,
+    };
+    let response = SyncGroupResponse::default();
+    match from.ask(&asked.group_id, GroupRequest::Sync(sync)).await {
+        Ok(GroupAnswer::Synced(synced)) => response
+            .with_protocol_type(Some(synced.protocol_type.into()))
+            .with_protocol_name(Some(synced.protocol.into()))
+            .with_assignment(synced.assignment.0),
+        answer => response.with_error_code(refused(&answer).code()),
+    }
+}
+
+/// Keeps a member's session alive, and answers whether it must join again.
+pub async fn heartbeat<C: Connection>(from: &mut C, asked: HeartbeatRequest) -> HeartbeatResponse {
+    let by = membership(asked.generation_id, &asked.member_id, asked.group_instance_id);
+    let answer = from.ask(&asked.group_id, GroupRequest::Heartbeat(by)).await;
+    HeartbeatResponse::default().with_error_code(done(&answer))
+}
+
+/// Removes members from their group.
+pub async fn leave<C: Connection>(from: &mut C, asked: LeaveGroupRequest) -> LeaveGroupResponse {
+    let has_members = from.version() >= LEAVE_HAS_MEMBERS;
+    let members = if has_members {
+        let members = asked.members.iter().map(|member| LeavingMember {
+            member: member.member_id.to_string(),
+            instance: text(member.group_instance_id.clone()),
+            reason: text(member.reason.clone()),
+        });
+        members.collect()
+    } else {
+        vec![LeavingMember { member: asked.member_id.to_string(), instance: None, reason: None }]
+    };
+    let response = LeaveGroupResponse::default();
+    match from.ask(&asked.group_id, GroupRequest::Leave(members)).await {
+        Ok(GroupAnswer::Left(left)) if has_members => {
+            let members = asked.members.into_iter().zip(left).map(|(member, left)| {
+                MemberResponse::default()
+                    .with_member_id(member.member_id)
+                    .with_group_instance_id(member.group_instance_id)
+                    .with_error_code(left.map_or_else(|error| code(&error).code(), |()| OK))
+            });
+            response.with_members(members.collect())
+        }
+        Ok(GroupAnswer::Left(left)) => {
+            let error = left.into_iter().find_map(Result::err);
+            response.with_error_code(error.map_or(OK, |error| code(&error).code()))
+        }
+        answer => response.with_error_code(refused(&answer).code()),
+    }
+}
+
+fn membership(generation: i32, member: &StrBytes, instance: Option<StrBytes>) -> Membership {
+    Membership { generation, member: member.to_string(), instance: text(instance) }
+}
+
+fn text(text: Option<StrBytes>) -> Option<String> {
+    text.map(|text| text.to_string())
+}
+
+fn millis(millis: i32) -> Duration {
+    Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+}
+
+/// A copy: the group keeps it, and should not keep the whole request with it.
+fn kept(bytes: &Bytes) -> Payload {
+    Payload(Bytes::copy_from_slice(bytes))
+}
+
+/// The code of a request that is answered with success or an error alone.
+fn done(answer: &Result<GroupAnswer, GroupError>) -> i16 {
+    answer.as_ref().map_or_else(|error| code(error).code(), |_| OK)
+}
+
+/// The code of an answer that is not the one that was asked for.
+fn refused(answer: &Result<GroupAnswer, GroupError>) -> Code {
+    answer.as_ref().map_or_else(code, |_| Code::UnknownServerError)
+}
+
+/// Kafka's code for an error. Clients know what to do from it alone.
+fn code(error: &GroupError) -> Code {
+    match error {
+        GroupError::UnknownMember => Code::UnknownMemberId,
+        GroupError::IllegalGeneration => Code::IllegalGeneration,
+        GroupError::RebalanceInProgress => Code::RebalanceInProgress,
+        GroupError::FencedInstance => Code::FencedInstanceId,
+        GroupError::InconsistentProtocol => Code::InconsistentGroupProtocol,
+        GroupError::MemberIdRequired { .. } => Code::MemberIdRequired,
+        GroupError::GroupFull | GroupError::TooManyGroups => Code::GroupMaxSizeReached,
+        GroupError::InvalidSessionTimeout => Code::InvalidSessionTimeout,
+        GroupError::InvalidGroupId => Code::InvalidGroupId,
+        GroupError::InvalidMember => Code::InvalidRequest,
+        GroupError::PositionTextTooLong => Code::OffsetMetadataTooLarge,
+        GroupError::TooManyPositions => Code::InvalidCommitOffsetSize,
+        GroupError::NonEmptyGroup => Code::NonEmptyGroup,
+        GroupError::UnknownGroup => Code::GroupIdNotFound,
+        GroupError::NotCoordinator => Code::NotCoordinator,
+        GroupError::Denied(_) => Code::GroupAuthorizationFailed,
+        GroupError::Loading | GroupError::PolicyUnknown(_) => Code::CoordinatorLoadInProgress,
+        GroupError::NoGroups { .. } | GroupError::Newer => Code::CoordinatorNotAvailable,
+    }
+}

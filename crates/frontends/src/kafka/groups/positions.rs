@@ -1,0 +1,240 @@
+//! Positions of groups: committing, fetching and deleting them.
+
+use super::{Connection, OK, done, membership, refused};
+use duramen_model::TopicName;
+use duramen_state::api::groups::{
+    CommitPositions, GroupAnswer, GroupError, GroupRequest, POSITION_TEXT_BYTES_MAX, Position,
+    TopicPartition,
+};
+use kafka_protocol::error::ResponseError as Code;
+use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
+use kafka_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use kafka_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    OffsetFetchRequest, OffsetFetchResponse, TopicName as Name,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeMap;
+
+/// From this version on, an error is that of the whole answer, not of each partition.
+const FETCH_HAS_ERROR: i16 = 2;
+/// From this version on, several groups can be asked for at once.
+const FETCH_HAS_GROUPS: i16 = 8;
+/// What clients take for the absence of a position.
+const NO_POSITION: Position = Position { offset: -1, leader_epoch: -1, text: String::new() };
+
+/// Stores positions. Those that the client may not store get an error each, the others are stored.
+pub async fn commit<C: Connection>(
+    from: &mut C,
+    asked: OffsetCommitRequest,
+) -> OffsetCommitResponse {
+    let generation = asked.generation_id_or_member_epoch;
+    let by = membership(generation, &asked.member_id, asked.group_instance_id);
+    let mut positions = Vec::new();
+    let mut topics = Vec::with_capacity(asked.topics.len());
+    for topic in asked.topics {
+        let partitions = topic.partitions.into_iter().map(|partition| {
+            let index = partition.partition_index;
+            let code = match position(from, &topic.name, partition) {
+                Ok(position) => {
+                    positions.push(position);
+                    OK
+                }
+                Err(code) => code.code(),
+            };
+            OffsetCommitResponsePartition::default()
+                .with_partition_index(index)
+                .with_error_code(code)
+        });
+        let partitions = partitions.collect();
+        let answer = OffsetCommitResponseTopic::default().with_partitions(partitions);
+        topics.push(answer.with_name(topic.name));
+    }
+    if !positions.is_empty() {
+        let commit = CommitPositions { by: (generation >= 0).then_some(by), positions };
+        let code = done(&from.ask(&asked.group_id, GroupRequest::Commit(commit)).await);
+        let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        partitions.filter(|one| one.error_code == OK).for_each(|one| one.error_code = code);
+    }
+    OffsetCommitResponse::default().with_topics(topics)
+}
+
+fn position<C: Connection>(
+    from: &C,
+    topic: &str,
+    committed: OffsetCommitRequestPartition,
+) -> Result<(TopicPartition, Position), Code> {
+    let at = readable(from, topic, committed.partition_index)?;
+    from.check_partition(topic, at.partition)?;
+    let text = committed.committed_metadata.unwrap_or_default();
+    if text.len() > POSITION_TEXT_BYTES_MAX {
+        return Err(Code::OffsetMetadataTooLarge);
+    }
+    let (offset, leader_epoch) = (committed.committed_offset, committed.committed_leader_epoch);
+    Ok((at, Position { offset, leader_epoch, text: text.to_string() }))
+}
+
+/// A partition that the client may read, if there is one of this name.
+fn readable<C: Connection>(from: &C, topic: &str, index: i32) -> Result<TopicPartition, Code> {
+    from.check_consume(topic)?;
+    let unknown = Code::UnknownTopicOrPartition;
+    let topic = TopicName::new(topic).map_err(|_| unknown)?;
+    Ok(TopicPartition { topic, partition: u32::try_from(index).map_err(|_| unknown)? })
+}
+
+/// Whether the node could not decide. Clients ask again only if that is the code of the whole group.
+fn is_undecided(code: Code) -> bool {
+    matches!(code, Code::CoordinatorLoadInProgress | Code::NotCoordinator)
+}
+
+/// A topic with its partitions: number, error and position of each.
+type Fetched = (Name, Vec<(i32, i16, Position)>);
+
+/// The topics of an answer. `kafka-protocol` has a type of its own for them in either form of the answer.
+macro_rules! answered {
+    ($topics:expr, $Topic:ident, $Partition:ident) => {{
+        let topics = $topics.into_iter().map(|(name, partitions)| {
+            let partitions = partitions.into_iter().map(|(index, code, position)| {
+                $Partition::default()
+                    .with_partition_index(index)
+                    .with_error_code(code)
+                    .with_committed_offset(position.offset)
+                    .with_committed_leader_epoch(position.leader_epoch)
+                    .with_metadata(Some(position.text.into()))
+            });
+            $Topic::default().with_name(name).with_partitions(partitions.collect())
+        });
+        topics.collect()
+    }};
+}
+
+/// Reads positions.
+pub async fn fetch<C: Connection>(from: &mut C, asked: OffsetFetchRequest) -> OffsetFetchResponse {
+    let response = OffsetFetchResponse::default();
+    if from.version() < FETCH_HAS_GROUPS {
+        let topics = asked.topics.map(|topics| {
+            topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect()
+        });
+        let (code, topics) = fetch_group(from, &asked.group_id, topics).await;
+        let topics = answered!(topics, OffsetFetchResponseTopic, OffsetFetchResponsePartition);
+        return response.with_error_code(code).with_topics(topics);
+    }
+    let mut groups = Vec::with_capacity(asked.groups.len());
+    for group in asked.groups {
+        let topics = group.topics.map(|topics| {
+            topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect()
+        });
+        let (code, topics) = fetch_group(from, &group.group_id, topics).await;
+        let topics = answered!(topics, OffsetFetchResponseTopics, OffsetFetchResponsePartitions);
+        let answer = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
+        groups.push(answer.with_error_code(code).with_topics(topics));
+    }
+    response.with_groups(groups)
+}
+
+/// The positions of one group, in all topics or in some.
+async fn fetch_group<C: Connection>(
+    from: &mut C,
+    group: &str,
+    topics: Option<Vec<(Name, Vec<i32>)>>,
+) -> (i16, Vec<Fetched>) {
+    let Some(topics) = topics else {
+        let found = positions(from.ask(group, GroupRequest::Fetch(None)).await);
+        let shown = found.and_then(|found| by_topic(from, found));
+        return shown.map_or_else(|code| (code.code(), Vec::new()), |shown| (OK, shown));
+    };
+    let checked = topics.into_iter().map(|(name, indexes)| {
+        let partitions = indexes.into_iter().map(|index| (index, readable(from, &name, index)));
+        let partitions: Vec<_> = partitions.collect();
+        (name, partitions)
+    });
+    let checked: Vec<_> = checked.collect();
+    let all = checked.iter().flat_map(|(_, partitions)| partitions).map(|(_, at)| at.clone());
+    let (some, codes): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
+    let undecided = codes.into_iter().filter_map(Result::err).find(|code| is_undecided(*code));
+    let request = GroupRequest::Fetch(Some(some.into_iter().flatten().collect()));
+    let found = match undecided {
+        Some(code) => Err(code),
+        None => positions(from.ask(group, request).await),
+    };
+    let (code, found) = found.map_or_else(|code| (code.code(), BTreeMap::new()), |all| (OK, all));
+    if code != OK && from.version() >= FETCH_HAS_ERROR {
+        return (code, Vec::new());
+    }
+    let topics = checked.into_iter().map(|(name, partitions)| {
+        let partitions = partitions.into_iter().map(|(index, at)| match at {
+            Ok(at) => (index, code, found.get(&at).cloned().unwrap_or(NO_POSITION)),
+            Err(code) => (index, code.code(), NO_POSITION),
+        });
+        (name, partitions.collect())
+    });
+    (OK, topics.collect())
+}
+
+/// The positions in a group's answer.
+fn positions(
+    answer: Result<GroupAnswer, GroupError>,
+) -> Result<BTreeMap<TopicPartition, Position>, Code> {
+    let Ok(GroupAnswer::Positions(found)) = answer else { return Err(refused(&answer)) };
+    Ok(found.into_iter().filter_map(|(at, position)| Some((at, position?))).collect())
+}
+
+/// Those that the client may see.
+fn by_topic<C: Connection>(
+    from: &C,
+    found: BTreeMap<TopicPartition, Position>,
+) -> Result<Vec<Fetched>, Code> {
+    let mut topics: BTreeMap<TopicName, Vec<_>> = BTreeMap::new();
+    for (TopicPartition { topic, partition }, position) in found {
+        topics.entry(topic).or_default().push((partition as i32, OK, position));
+    }
+    let mut shown = Vec::new();
+    for (topic, partitions) in topics {
+        if from.may_consume(Some(topic.as_str()))? {
+            shown.push((Name(StrBytes::from(String::from(topic))), partitions));
+        }
+    }
+    Ok(shown)
+}
+
+/// Deletes positions, except in topics that members of the group read.
+pub async fn delete_positions<C: Connection>(
+    from: &mut C,
+    asked: OffsetDeleteRequest,
+) -> OffsetDeleteResponse {
+    let response = OffsetDeleteResponse::default();
+    let mut deleted = Vec::new();
+    let mut topics = Vec::with_capacity(asked.topics.len());
+    for topic in asked.topics {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for index in topic.partitions.iter().map(|partition| partition.partition_index) {
+            let code = match readable(from, &topic.name, index).map(|at| deleted.push(at)) {
+                Ok(()) => OK,
+                Err(code) if is_undecided(code) => return response.with_error_code(code.code()),
+                Err(code) => code.code(),
+            };
+            let partition = OffsetDeleteResponsePartition::default().with_partition_index(index);
+            partitions.push(partition.with_error_code(code));
+        }
+        let answer = OffsetDeleteResponseTopic::default().with_partitions(partitions);
+        topics.push(answer.with_name(topic.name));
+    }
+    let kept = match from.ask(&asked.group_id, GroupRequest::DeletePositions(deleted)).await {
+        Ok(GroupAnswer::Kept(kept)) => kept,
+        answer => return response.with_error_code(refused(&answer).code()),
+    };
+    let read = topics.iter_mut().filter(|topic| kept.contains(topic.name.as_str()));
+    for one in read.flat_map(|topic| &mut topic.partitions).filter(|one| one.error_code == OK) {
+        one.error_code = Code::GroupSubscribedToTopic.code();
+    }
+    response.with_topics(topics)
+}

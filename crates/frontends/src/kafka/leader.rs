@@ -1,0 +1,56 @@
+//! Whether this node may answer a consumer about a partition: it leads, in the epoch that the consumer knows.
+
+use super::errors::{Code, of_denied, of_read, of_topic};
+use super::metadata::epoch;
+use super::session::Session;
+use duramen_model::Offset;
+use duramen_state::access::Action;
+use duramen_state::api::confirm::{Unconfirmed, confirm_leadership};
+use duramen_state::api::partition::PartitionApi;
+use duramen_state::api::topics::{Found, TopicsApi};
+use std::cmp::Ordering;
+use std::time::Duration;
+
+/// The leader epoch of a client that knows none.
+pub const NO_EPOCH: i32 = -1;
+
+impl<T: TopicsApi> Session<T> {
+    /// The replica that leads a partition, for a client that may read it and knows this leader epoch.
+    pub(super) fn leader_to_read(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        known_epoch: i32,
+    ) -> Result<T::Partition, Code> {
+        self.pass.check(Action::Consume, topic).map_err(|denied| of_denied(&denied))?;
+        let partition = u32::try_from(partition).map_err(|_| Code::UnknownTopicOrPartition)?;
+        let found =
+            self.app.topics.partition(topic, partition).map_err(|error| of_topic(&error))?;
+        let Found::Here(here) = found else { return Err(Code::NotLeaderOrFollower) };
+        if here.is_follower() {
+            return Err(Code::NotLeaderOrFollower);
+        }
+        here.readable().map_err(|error| of_read(&error))?;
+        // A replica whose actors are down has no term, but its committed records stay readable.
+        let Some(term) = here.leads().filter(|_| known_epoch > NO_EPOCH) else { return Ok(here) };
+        match known_epoch.cmp(&epoch(term)) {
+            Ordering::Less => Err(Code::FencedLeaderEpoch),
+            Ordering::Equal => Ok(here),
+            Ordering::Greater => Err(Code::UnknownLeaderEpoch),
+        }
+    }
+}
+
+/// The end of a partition, once a majority has confirmed that this replica leads. Waits at most for `time`.
+pub async fn confirmed_end<P: PartitionApi>(
+    here: &P,
+    time: Duration,
+) -> Result<Offset, Unconfirmed> {
+    let Some(term) = here.leads() else {
+        // Succeeds for a partition that is out of service and has no other replica.
+        let end = tokio::time::timeout(time, here.read_index()).await.ok().and_then(Result::ok);
+        return end.filter(|_| !here.is_follower()).ok_or(Unconfirmed::NotLeader);
+    };
+    let end = tokio::time::timeout(time, confirm_leadership(here, term)).await;
+    end.unwrap_or(Err(Unconfirmed::NotYet))
+}

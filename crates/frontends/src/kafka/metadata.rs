@@ -1,0 +1,173 @@
+//! `Metadata`: the nodes, and which of them leads each partition.
+
+use super::brokers::broker_id;
+use super::errors::{Code, OK};
+use super::fields::Unanswerable;
+use super::groups::Connection;
+use super::session::Session;
+use crate::cluster::CATALOGUE_BEHIND;
+use crate::net::authenticator::AuthContext;
+use duramen_model::{NodeId, Term};
+use duramen_state::access::{Action, Denied};
+use duramen_state::api::topics::{PartitionView, TopicView, TopicsApi};
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeSet;
+use uuid::Uuid;
+
+/// Marks the topics that hold the namespaces of the work queue.
+const QUEUE_SERVICE: &str = "queue";
+
+/// Answers with all topics, or with those that the client names. One that is missing may be created for it.
+///
+/// # Errors
+/// The node does not know its cluster, or is asked for all topics and does not know them: a list cannot say that.
+pub async fn answer<T: TopicsApi>(
+    session: &mut Session<T>,
+    asked: MetadataRequest,
+) -> Result<MetadataResponse, Unanswerable> {
+    let informed = session.until_informed().await;
+    let is_informed = informed.is_ok();
+    let named = asked.topics.filter(|topics| session.version > 0 || !topics.is_empty());
+    let may_create = asked.allow_auto_topic_creation && is_informed;
+    let mut found = Vec::new();
+    match named {
+        None => {
+            informed?;
+            let all = session.all_topics().map_err(|denied| Unanswerable(denied.to_string()))?;
+            found.extend(all.into_iter().map(Ok));
+        }
+        Some(named) => {
+            for topic in named {
+                let (name, id) = (topic.name.map(|name| name.0), topic.topic_id);
+                let view = session.find(name.as_ref(), id, may_create).await;
+                let view = view.map_err(|code| match code {
+                    Code::UnknownTopicOrPartition | Code::UnknownTopicId if !is_informed => {
+                        Code::LeaderNotAvailable
+                    }
+                    code => code,
+                });
+                found.push(view.map_err(|code| (code, name, id)));
+            }
+        }
+    }
+    let brokers = session.brokers();
+    if brokers.is_empty() {
+        return Err(Unanswerable(CATALOGUE_BEHIND.into()));
+    }
+    let mut there: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
+    for node in session.app.topics.nodes().iter().filter(|node| !node.is_there) {
+        there.remove(&broker_id(node.id));
+    }
+    let described = found.into_iter().map(|found| match found {
+        Ok(topic) => {
+            let id = Uuid::from_bytes(session.app.id_of(topic.id));
+            let is_internal = session.app.is_internal(&topic.name);
+            describe(topic, &there).with_topic_id(id).with_is_internal(is_internal)
+        }
+        Err((code, name, id)) => MetadataResponseTopic::default()
+            .with_error_code(code.code())
+            // Before version 12 a name is no null.
+            .with_name(Some(TopicName(name.unwrap_or_default())))
+            .with_topic_id(id),
+    });
+    let described: Vec<_> = described.collect();
+    if described.iter().any(lacks_leader) {
+        session.send_elsewhere();
+    }
+    let brokers = brokers.into_iter().map(|broker| {
+        MetadataResponseBroker::default()
+            .with_node_id(BrokerId(broker.id))
+            .with_host(broker.host.into())
+            .with_port(broker.port)
+            .with_rack(broker.rack.map(StrBytes::from))
+    });
+    let cluster_id = session.app.control.catalogue().cluster_id.clone();
+    Ok(MetadataResponse::default()
+        .with_brokers(brokers.collect())
+        .with_cluster_id(Some(cluster_id.into()))
+        // Any node accepts changes of topics.
+        .with_controller_id(BrokerId(session.own_id()))
+        .with_topics(described))
+}
+
+fn lacks_leader(topic: &MetadataResponseTopic) -> bool {
+    let mut codes = topic.partitions.iter().map(|partition| partition.error_code);
+    let missing = Code::LeaderNotAvailable.code();
+    topic.error_code == missing || codes.any(|code| code == missing)
+}
+
+impl<T: TopicsApi> Session<T> {
+    /// The topics that the client may know of, without the namespaces of the work queue: a pattern would match them, and
+    /// its consumer would get the queue's own records.
+    fn all_topics(&self) -> Result<Vec<TopicView>, Denied> {
+        let mut all = self.app.topics.cluster().topics;
+        let catalogue = self.app.control.catalogue();
+        all.retain(|topic| {
+            let known = catalogue.topics.get(topic.name.as_str());
+            known.is_none_or(|known| known.internal() != Some(QUEUE_SERVICE))
+        });
+        self.auth.permitted(&AuthContext::TOPIC_USES, all, |topic| topic.name.as_str())
+    }
+
+    async fn find(
+        &self,
+        name: Option<&StrBytes>,
+        id: Uuid,
+        may_create: bool,
+    ) -> Result<TopicView, Code> {
+        let topics = &self.app.topics;
+        let sees = |name: &str| match self.auth.sees(name) {
+            Err(Denied::NotKnownYet { .. }) => Err(Code::LeaderNotAvailable),
+            sees => Ok(sees == Ok(true)),
+        };
+        let Some(name) = name else {
+            let name = self.app.name(id.into_bytes()).ok_or(Code::UnknownTopicId)?;
+            let is_seen = sees(&name)?;
+            return topics.topic(&name).filter(|_| is_seen).ok_or(Code::UnknownTopicId);
+        };
+        // The second check puts the denial into the audit log.
+        if !sees(name)? && self.auth.check(Action::Describe, name).is_err() {
+            return Err(Code::TopicAuthorizationFailed);
+        }
+        match topics.topic(name) {
+            Some(topic) => Ok(topic),
+            None if may_create => self.on_first_use(name).await,
+            None => Err(Code::UnknownTopicOrPartition),
+        }
+    }
+}
+
+fn describe(topic: TopicView, there: &BTreeSet<i32>) -> MetadataResponseTopic {
+    let partitions = topic.partitions.into_iter().map(|partition| describe_one(partition, there));
+    MetadataResponseTopic::default()
+        .with_error_code(OK)
+        .with_name(Some(TopicName(topic.name.into())))
+        .with_partitions(partitions.collect())
+}
+
+/// A leader that the client cannot reach is none to it.
+fn describe_one(partition: PartitionView, there: &BTreeSet<i32>) -> MetadataResponsePartition {
+    let leader = partition.leader.map(broker_id).filter(|leader| there.contains(leader));
+    let code = leader.map_or(Code::LeaderNotAvailable.code(), |_| OK);
+    let replicas = |is_there: &dyn Fn(i32) -> bool| {
+        let ids = partition.replicas.iter().map(|node: &NodeId| broker_id(*node));
+        ids.filter(|id| is_there(*id)).map(BrokerId).collect::<Vec<_>>()
+    };
+    MetadataResponsePartition::default()
+        .with_error_code(code)
+        .with_partition_index(partition.partition as i32)
+        .with_leader_id(BrokerId(leader.unwrap_or(-1)))
+        .with_leader_epoch(leader.map_or(-1, |_| epoch(partition.term)))
+        .with_replica_nodes(replicas(&|_| true))
+        .with_isr_nodes(replicas(&|id| there.contains(&id)))
+        .with_offline_replicas(replicas(&|id| !there.contains(&id)))
+}
+
+/// A term as the leader epoch that is also in stored batches.
+pub fn epoch(term: Term) -> i32 {
+    (term.0 & i32::MAX as u64) as i32
+}

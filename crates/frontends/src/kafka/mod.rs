@@ -1,0 +1,45 @@
+//! Kafka's protocol, so that its clients work with a node as they are. `docs/kafka.md` says what is answered.
+//!
+//! ```text
+//! serve.rs        a connection: requests in, answers out in their order
+//! ├─ frame.rs     length and header of requests and answers
+//! ├─ memory.rs    when a large request may be read
+//! ├─ table.rs     one row for each request that is answered
+//! └─ produce.rs, fetch.rs, metadata.rs, …   one file for each of them
+//! ```
+//!
+//! Stored batches are Kafka's record batches: they pass in and out as they are.
+
+mod admin;
+mod brokers;
+mod configs;
+mod delete_records;
+mod describe;
+mod errors;
+mod fetch;
+mod fields;
+mod frame;
+#[cfg(any(debug_assertions, fuzzing))]
+pub mod fuzz;
+mod groups;
+mod leader;
+mod memory;
+mod metadata;
+mod offsets;
+mod pipelines;
+mod produce;
+mod producer_id;
+mod sasl;
+mod serve;
+mod session;
+mod shape;
+mod table;
+mod topic_uuid;
+mod topics;
+mod versions;
+
+pub use brokers::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, is_loopback};
+pub use configs::TopicDefaults;
+pub use serve::KafkaFrontend;
+pub use session::KafkaLimits;
+pub use table::PROTOCOL;

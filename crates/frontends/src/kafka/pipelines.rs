@@ -1,0 +1,173 @@
+//! Decides when an idempotent producer that its partition does not know may go on at any sequence, as with Kafka.
+//!
+//! A producer sends several batches without waiting. If the first is rejected and the second were taken as the
+//! producer's new beginning, the first could never be stored. So a batch may resume its producer only if no earlier one
+//! of its connection is unanswered or was rejected. All others need a producer that is known.
+
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Where the header of a batch has the producer's id, its epoch and the first sequence (unit: bytes).
+const PRODUCER_AT: usize = 43;
+/// How long a rejected batch holds later ones back. Then its client has given it up, or sent it to another leader.
+const REJECTED_FOR: Duration = Duration::from_secs(60);
+/// Pipelines that a connection keeps: more than a cluster has partitions. Beyond that, no producer of it resumes.
+const PIPELINES_MAX: usize = 16_384;
+
+/// The batches of each producer to each partition, on one connection. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct Pipelines(Arc<Mutex<Table>>);
+
+#[derive(Debug, Default)]
+struct Table {
+    /// Only those with a batch that is unanswered or was rejected.
+    pipelines: HashMap<Key, Pipeline>,
+    has_overflowed: bool,
+}
+
+/// The hash of the topic's name or id, the partition, and the producer's id.
+type Key = (u64, i32, i64);
+
+#[derive(Debug, Default)]
+struct Pipeline {
+    unanswered: usize,
+    /// The first batch that was rejected, and until when that counts.
+    rejected: Option<(Number, Instant)>,
+}
+
+/// Which of its producer's batches one is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Number {
+    epoch: i16,
+    sequence: i32,
+}
+
+/// An idempotent batch that is not answered yet.
+#[derive(Debug)]
+pub struct Unanswered {
+    pipelines: Pipelines,
+    key: Key,
+    number: Number,
+    /// Whether its producer may go on at it, if the partition does not know the producer.
+    pub may_resume: bool,
+}
+
+impl Pipelines {
+    /// Notes a batch that is about to be proposed. `None` if it is not idempotent, or cannot be tracked.
+    pub fn begin(
+        &self,
+        topic: &[u8],
+        index: i32,
+        batch: &[u8],
+        now: Instant,
+    ) -> Option<Unanswered> {
+        let (producer, number) = producer_of(batch)?;
+        let mut table = self.lock();
+        let Table { pipelines, has_overflowed } = &mut *table;
+        if pipelines.len() >= PIPELINES_MAX && !*has_overflowed {
+            pipelines.retain(|_, known| known.unanswered > 0 || known.missing(now).is_some());
+            *has_overflowed = pipelines.len() >= PIPELINES_MAX * 3 / 4;
+        }
+        if *has_overflowed {
+            return None;
+        }
+        let key = (pipelines.hasher().hash_one(topic), index, producer);
+        let pipeline = pipelines.entry(key).or_default();
+        let may_resume = match pipeline.missing(now) {
+            Some(missing) if missing.epoch == number.epoch => missing == number,
+            _ => pipeline.unanswered == 0,
+        };
+        pipeline.unanswered += 1;
+        Some(Unanswered { pipelines: self.clone(), key, number, may_resume })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        self.0.lock()
+    }
+}
+
+impl Pipeline {
+    /// The rejected batch that must come next.
+    fn missing(&self, now: Instant) -> Option<Number> {
+        self.rejected.filter(|(_, until)| now < *until).map(|(number, _)| number)
+    }
+}
+
+impl Unanswered {
+    /// Notes the batch's outcome. Batches end in the order in which they began.
+    pub fn end(self, is_stored: bool, now: Instant) {
+        let mut table = self.pipelines.lock();
+        let Some(pipeline) = table.pipelines.get_mut(&self.key) else { return };
+        pipeline.unanswered -= 1;
+        let is_behind =
+            |missing: Number| missing.epoch == self.number.epoch && missing != self.number;
+        if is_stored {
+            pipeline.rejected = None;
+        } else if !pipeline.missing(now).is_some_and(is_behind) {
+            pipeline.rejected = Some((self.number, now + REJECTED_FOR));
+        }
+        if is_stored && pipeline.unanswered == 0 {
+            table.pipelines.remove(&self.key);
+        }
+    }
+}
+
+fn producer_of(batch: &[u8]) -> Option<(i64, Number)> {
+    let (id, rest) = batch.get(PRODUCER_AT..)?.split_first_chunk()?;
+    let (epoch, rest) = rest.split_first_chunk()?;
+    let (id, epoch) = (i64::from_be_bytes(*id), i16::from_be_bytes(*epoch));
+    let sequence = i32::from_be_bytes(*rest.first_chunk()?);
+    (id >= 0).then_some((id, Number { epoch, sequence }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(producer: i64, sequence: i32) -> Vec<u8> {
+        [&[0; PRODUCER_AT][..], &producer.to_be_bytes(), &[0; 2], &sequence.to_be_bytes()].concat()
+    }
+
+    #[test]
+    fn only_the_first_batch_that_is_missing_may_resume_its_producer() {
+        let (pipelines, now) = (Pipelines::default(), Instant::now());
+        let begin = |sequence| pipelines.begin(b"t", 0, &batch(7, sequence), now).unwrap();
+        let (first, second) = (begin(10), begin(11));
+        assert_eq!((first.may_resume, second.may_resume), (true, false));
+        first.end(false, now);
+        second.end(false, now);
+        let (third, again) = (begin(12), begin(10));
+        assert_eq!((third.may_resume, again.may_resume), (false, true));
+        third.end(false, now);
+        again.end(true, now);
+        assert!(pipelines.lock().pipelines.is_empty());
+    }
+
+    #[test]
+    fn a_rejected_batch_holds_back_only_its_own_pipeline_and_not_for_ever() {
+        let (pipelines, now) = (Pipelines::default(), Instant::now());
+        pipelines.begin(b"t", 0, &batch(7, 10), now).unwrap().end(false, now);
+        for (topic, index, producer, at) in [
+            (b"u", 0, 7, now),
+            (b"t", 1, 7, now),
+            (b"t", 0, 8, now),
+            (b"t", 0, 7, now + REJECTED_FOR),
+        ] {
+            assert!(pipelines.begin(topic, index, &batch(producer, 11), at).unwrap().may_resume);
+        }
+    }
+
+    #[test]
+    fn batches_without_a_producer_and_those_beyond_the_limit_are_not_tracked() {
+        let (pipelines, now) = (Pipelines::default(), Instant::now());
+        let whole = batch(7, 0);
+        assert!((0..whole.len()).all(|length| producer_of(&whole[..length]).is_none()));
+        assert!(pipelines.begin(b"t", 0, &batch(-1, -1), now).is_none());
+        let begun = (0..20_000).filter_map(|index| pipelines.begin(b"t", index, &whole, now));
+        assert_eq!(begun.count(), PIPELINES_MAX);
+    }
+}

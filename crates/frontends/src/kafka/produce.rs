@@ -1,0 +1,315 @@
+//! `Produce`: batches as clients built them, for any number of partitions.
+//!
+//! All of a request is proposed as soon as it is read, so that the requests of a connection share flushes. The
+//! answer follows when all its records are as safe as their topics say, whatever `acks` the client asked for.
+//! While a partition has too many requests in progress, its batches wait and the connection is not read. The
+//! batches for the other partitions of the request do not wait for it.
+
+use super::errors::{Code, OK, of_denied, of_produce, of_topic, outcome_of};
+use super::fields::{Unanswerable, Writer};
+use super::frame::{Answer, Request};
+use super::memory::UNRESERVED_BYTES_MAX;
+use super::pipelines::Unanswered;
+use super::session::Session;
+use super::table::{Answering, Api, Beginning};
+use super::topics::Topic;
+use bytes::Bytes;
+use duramen_observe::metrics::Outcome;
+use duramen_state::access::Action;
+use duramen_state::api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
+use duramen_state::api::topics::{Found, TopicsApi};
+use std::collections::HashMap;
+use std::future::ready;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The oldest version with record batches of the only format that is stored.
+const VERSION_MIN: i16 = 3;
+/// The first version that names topics by id.
+const IDS_SINCE: i16 = 13;
+/// The client expects no answer.
+const ACKS_NONE: i16 = 0;
+/// The client expects its records on all replicas. Only then does its timeout count.
+const ACKS_ALL: i16 = -1;
+
+/// What a request asks for.
+struct Asked {
+    acks: i16,
+    time: Duration,
+    topics: Vec<(Topic, Vec<(i32, Bytes)>)>,
+}
+
+/// What became of the batches for one partition.
+struct Part {
+    index: i32,
+    start: i64,
+    /// Whether the records get the time of their append.
+    sets_timestamps: bool,
+    /// The batches, while they are still to be proposed.
+    unsent: Option<Bytes>,
+    proposed: Result<PendingAck, Refusal>,
+    /// Set for an idempotent batch.
+    numbered: Option<Unanswered>,
+}
+
+/// Why nothing was stored.
+#[derive(Clone)]
+struct Refusal {
+    code: Code,
+    message: String,
+    /// Set if the partition only has no room at present: when to look again.
+    room_after: Option<Duration>,
+}
+
+impl Refusal {
+    /// The state of batches before their first attempt.
+    const UNTRIED: Self =
+        Self { code: Code::RequestTimedOut, message: String::new(), room_after: None };
+}
+
+impl From<ProduceError> for Refusal {
+    fn from(error: ProduceError) -> Self {
+        let is_overload = matches!(error, ProduceError::Overloaded { .. });
+        let room_after = error.retry_after().filter(|_| is_overload);
+        Self { code: of_produce(&error), message: error.to_string(), room_after }
+    }
+}
+
+/// Proposes all batches of a request, and answers it later.
+pub fn propose<'s, T: TopicsApi>(
+    session: &'s mut Session<T>,
+    request: Request,
+    api: &'static Api<T>,
+) -> Beginning<'s> {
+    Box::pin(propose_all(session, api.is_flexible(request.version), request))
+}
+
+async fn propose_all<T: TopicsApi>(
+    session: &mut Session<T>,
+    is_flexible: bool,
+    request: Request,
+) -> Answering<'static> {
+    let Asked { acks, time, topics: asked } = match read(session, &request, is_flexible) {
+        Ok(asked) => asked,
+        Err(error) => return Box::pin(ready(Err(error))),
+    };
+    let until = Instant::now() + time;
+    let all = asked.iter().flat_map(|(_, partitions)| partitions);
+    let bytes: usize = all.map(|(_, batches)| batches.len()).sum();
+    let mut throttle_ms = session.throttle(|| bytes);
+    let mut topics = Vec::with_capacity(asked.len());
+    for (topic, partitions) in asked {
+        let parts =
+            partitions.into_iter().map(|(index, batches)| session.part(&topic, index, batches));
+        let parts: Vec<Part> = parts.collect();
+        topics.push((topic, parts));
+    }
+    while let Some(pause) = session.propose_unsent(&mut topics, &mut throttle_ms)
+        && Instant::now() + pause < until
+        && !session.app.drain.has_begun()
+    {
+        tokio::time::sleep(pause).await;
+    }
+    match acks {
+        ACKS_NONE => Box::pin(no_answer(topics, bytes > UNRESERVED_BYTES_MAX, until)),
+        _ => Box::pin(answer(request, is_flexible, topics, until, throttle_ms)),
+    }
+}
+
+fn read<T: TopicsApi>(
+    session: &Session<T>,
+    request: &Request,
+    is_flexible: bool,
+) -> Result<Asked, Unanswerable> {
+    if request.version < VERSION_MIN {
+        return Err(Unanswerable("it sends records in a format from before Kafka 0.11".into()));
+    }
+    let mut message = request.message(is_flexible)?;
+    // A transaction's id: transactions are refused before their first record.
+    message.text()?;
+    let (acks, time_ms) = (message.i16()?, message.i32()?);
+    let mut topics = Vec::new();
+    for _ in 0..message.list()? {
+        let topic = Topic::read(&mut message, request.version >= IDS_SINCE, session)?;
+        let mut partitions = Vec::new();
+        for _ in 0..message.list()? {
+            partitions.push((message.i32()?, message.blob()?.unwrap_or_default()));
+            message.end()?;
+        }
+        message.end()?;
+        topics.push((topic, partitions));
+    }
+    let time_max = session.app.limits.request_deadline;
+    let time = match acks {
+        ACKS_ALL => Duration::from_millis(u64::try_from(time_ms).unwrap_or(0)).min(time_max),
+        _ => time_max,
+    };
+    Ok(Asked { acks, time, topics })
+}
+
+/// A topic as the request names it: a node that has yet to learn of an id has no name for it.
+fn as_named(topic: &Topic) -> &[u8] {
+    match topic {
+        Topic::Named(name) => name.as_bytes(),
+        Topic::Identified(id, _) => id,
+    }
+}
+
+impl<T: TopicsApi> Session<T> {
+    /// Notes the batches for one partition, which are yet to be proposed.
+    fn part(&self, topic: &Topic, index: i32, batches: Bytes) -> Part {
+        let numbered = self.pipelines.begin(as_named(topic), index, &batches, Instant::now());
+        let (unsent, proposed) = (Some(batches), Err(Refusal::UNTRIED));
+        Part { index, start: -1, sets_timestamps: false, unsent, proposed, numbered }
+    }
+
+    /// Tries all unsent batches once. If partitions had no room, returns when to try theirs again.
+    fn propose_unsent(
+        &mut self,
+        topics: &mut [(Topic, Vec<Part>)],
+        throttle_ms: &mut i32,
+    ) -> Option<Duration> {
+        let mut overloaded: HashMap<(&[u8], i32), Refusal> = HashMap::new();
+        for (topic, parts) in topics {
+            let topic: &Topic = topic;
+            for part in parts {
+                let Some(batches) = part.unsent.take() else { continue };
+                let (index, place) = (part.index, (as_named(topic), part.index));
+                let may_resume = part.numbered.as_ref().is_some_and(|batch| batch.may_resume);
+                let facts = (&mut part.start, &mut part.sets_timestamps);
+                part.proposed = match overloaded.get(&place) {
+                    // A partition that is named twice keeps the order of its batches.
+                    Some(refusal) => Err(refusal.clone()),
+                    None => self.try_propose(topic, index, batches.clone(), may_resume, facts),
+                };
+                match (&part.proposed, topic.name()) {
+                    (Err(refusal), _) if refusal.room_after.is_some() => {
+                        overloaded.entry(place).or_insert_with(|| refusal.clone());
+                        part.unsent = Some(batches);
+                    }
+                    (Ok(_), Ok(name)) => {
+                        let flood_ms =
+                            self.throttle_flood(name, index.cast_unsigned(), batches.len());
+                        *throttle_ms = flood_ms.max(*throttle_ms);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        overloaded.values().filter_map(|refusal| refusal.room_after).min()
+    }
+
+    fn try_propose(
+        &mut self,
+        topic: &Topic,
+        index: i32,
+        batches: Bytes,
+        may_resume: bool,
+        (start, sets_timestamps): (&mut i64, &mut bool),
+    ) -> Result<PendingAck, Refusal> {
+        let refusal = |code: Code, message: String| Refusal { code, message, room_after: None };
+        let name = topic.name().map_err(|code| refusal(code, code.to_string()))?;
+        self.pass.check(Action::Produce, name).map_err(|denied| match topic {
+            Topic::Named(_) => refusal(of_denied(&denied), denied.to_string()),
+            // Ids can be computed, and the denial names the topic.
+            Topic::Identified(..) => refusal(of_denied(&denied), of_denied(&denied).to_string()),
+        })?;
+        let unknown = |_| refusal(Code::UnknownTopicOrPartition, "no such partition".into());
+        let partition = u32::try_from(index).map_err(unknown)?;
+        let found = self.app.topics.partition(name, partition);
+        match found.map_err(|error| refusal(of_topic(&error), error.to_string()))? {
+            Found::Here(here) => {
+                *start = here.start_offset().0 as i64;
+                *sets_timestamps = here.sets_timestamps();
+                match may_resume {
+                    true => Ok(here.propose_resumed(batches)?),
+                    false => Ok(here.propose_batches(batches)?),
+                }
+            }
+            Found::Elsewhere(there) => Err(refusal(Code::NotLeaderOrFollower, there.sentence())),
+        }
+    }
+}
+
+/// Waits for the outcome of the batches for one partition.
+async fn stored(
+    proposed: Result<PendingAck, Refusal>,
+    numbered: Option<Unanswered>,
+    until: Instant,
+) -> Result<Ack, Refusal> {
+    let stored = match proposed {
+        Ok(pending) => tokio::time::timeout_at(until, pending)
+            .await
+            .unwrap_or(Err(ProduceError::Deadline))
+            .map_err(Refusal::from),
+        Err(refusal) => Err(refusal),
+    };
+    if let Some(batch) = numbered {
+        batch.end(stored.is_ok(), Instant::now());
+    }
+    stored
+}
+
+/// Ends a request without acks. Its client learns only from the closed connection that records were refused.
+/// The outcome is waited for only where it is needed: a large request holds its memory until then.
+async fn no_answer(
+    topics: Vec<(Topic, Vec<Part>)>,
+    is_large: bool,
+    until: Instant,
+) -> Result<Option<Answer>, Unanswerable> {
+    for (_, parts) in topics {
+        for Part { proposed, numbered, .. } in parts {
+            let refused = match is_large || numbered.is_some() {
+                true => stored(proposed, numbered, until).await.err(),
+                false => proposed.err(),
+            };
+            if let Some(Refusal { message, .. }) = refused {
+                let message = format!("records that are sent without acks were refused: {message}");
+                return Err(Unanswerable(message));
+            }
+        }
+    }
+    Ok(None)
+}
+
+async fn answer(
+    request: Request,
+    is_flexible: bool,
+    topics: Vec<(Topic, Vec<Part>)>,
+    until: Instant,
+    throttle_ms: i32,
+) -> Result<Option<Answer>, Unanswerable> {
+    let (mut answer, mut outcome) = (Writer::new(is_flexible), Outcome::Ok);
+    answer.list(Some(topics.len()));
+    for (topic, parts) in topics {
+        topic.write(&mut answer);
+        answer.list(Some(parts.len()));
+        for Part { index, start, sets_timestamps, proposed, numbered, .. } in parts {
+            let stored = stored(proposed, numbered, until).await;
+            let (code, message, offset) = match &stored {
+                Ok(ack) => (OK, None, ack.base_offset.0 as i64),
+                Err(refusal) => (refusal.code.code(), Some(&*refusal.message), -1),
+            };
+            if code != OK {
+                outcome = outcome_of(code);
+            }
+            answer.i32(index);
+            answer.i16(code);
+            answer.i64(offset);
+            let appended = stored.as_ref().ok().filter(|_| sets_timestamps);
+            answer.i64(appended.map_or(-1, |ack| ack.timestamp.0));
+            if request.version >= 5 {
+                answer.i64(start);
+            }
+            if request.version >= 8 {
+                answer.list(Some(0));
+                answer.text(message);
+            }
+            answer.end();
+        }
+        answer.end();
+    }
+    answer.i32(throttle_ms);
+    answer.end();
+    Ok(Some(Answer::new(&request, is_flexible, answer.finish()).with(outcome)))
+}

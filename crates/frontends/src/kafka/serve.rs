@@ -1,0 +1,328 @@
+//! Serves the Kafka port. The answers on a connection leave in the order of its requests.
+
+use super::fields::Unanswerable;
+use super::frame::{Answer, Frame, FrameError, Frames, Request};
+use super::memory::{RequestMemory, Reservation};
+use super::session::{App, KafkaLimits, Session};
+use super::table::{Answering, Api, Beginning, PROTOCOL, Serve};
+use super::topics::TopicIds;
+use crate::backend::Backend;
+use crate::calls::{CallHead, Calls, OpenCall};
+use crate::net::authenticator::{Authenticator, Credentials, Needed};
+use crate::net::connections::{ConnectionCall, ConnectionSlot};
+use crate::net::counted::counted;
+use crate::net::drain::Drain;
+use crate::net::listener::Admitted;
+use duramen_observe::metrics::{Outcome, ProtocolMetrics};
+use duramen_state::access::Denied;
+use duramen_state::api::control::ControlApi;
+use duramen_state::api::groups::GroupsApi;
+use duramen_state::api::topics::TopicsApi;
+use futures_util::FutureExt;
+use kafka_protocol::messages::ApiKey;
+use slog::debug;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::time::Instant;
+
+/// How long a request may still take when the node begins to stop.
+const FAREWELL: Duration = Duration::from_millis(500);
+
+/// Why a client without a name is rejected while access control is on.
+const UNPROVEN: &str = "access control is on, and the client has not proved its name: it needs a certificate, or an \
+    access token as the password of SASL PLAIN";
+
+/// The Kafka front end of a node.
+#[derive(Clone)]
+pub struct KafkaFrontend<T> {
+    /// The node.
+    pub backend: Backend<T>,
+    /// The catalogue, and the way to change it.
+    pub control: Arc<dyn ControlApi>,
+    /// Consumer groups.
+    pub groups: Arc<dyn GroupsApi>,
+    /// The limits for clients.
+    pub limits: KafkaLimits,
+}
+
+impl<T: TopicsApi> KafkaFrontend<T> {
+    /// Serves connections until the drain begins. Then open requests may finish within the grace time. Dropping the
+    /// future closes everything at once.
+    ///
+    /// # Errors
+    /// When the socket cannot be used with the runtime.
+    pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
+        let Self { backend, control, groups, limits } = self;
+        let secured = backend.secured("", limits.handshake_max, limits.rotation_grace);
+        let listener =
+            backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
+        let Backend { topics, authenticator, complaints, quotas, instruments, logger, .. } =
+            backend;
+        let metrics = instruments.metrics.protocol(&PROTOCOL);
+        let calls = Arc::new(Calls::new(instruments, &PROTOCOL));
+        let (ids, memory) = (TopicIds::default(), RequestMemory::new(limits.request_bytes_max));
+        let app = Arc::new(App { topics, control, groups, ids, quotas, limits, calls, drain });
+        listener
+            .run(|admitted| {
+                let (peer, logger, memory) = (admitted.peer, logger.clone(), memory.clone());
+                let (app, complaints) = (Arc::clone(&app), Arc::clone(&complaints));
+                let (authenticator, metrics) = (Arc::clone(&authenticator), Arc::clone(&metrics));
+                async move {
+                    let ended = converse(app, admitted, &authenticator, metrics, memory).await;
+                    let Err(error) = ended else { return };
+                    if let FrameError::Unanswerable(reason) = &error {
+                        complaints.note(peer, &reason.to_string());
+                    }
+                    debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
+                }
+            })
+            .await
+    }
+}
+
+async fn converse<T: TopicsApi>(
+    app: Arc<App<T>>,
+    Admitted { stream, peer, caller, drain, slot, .. }: Admitted,
+    authenticator: &Arc<Authenticator>,
+    metrics: Arc<ProtocolMetrics>,
+    memory: RequestMemory,
+) -> Result<(), FrameError> {
+    let local = stream.tcp().local_addr()?;
+    let stream = counted(stream, metrics, slot.clone());
+    let auth = authenticator.ask(Credentials::default(), &caller, peer, (&PROTOCOL, "Kafka"));
+    let auth = auth.map_err(|denied| Unanswerable(denied.to_string()))?;
+    let limits = &app.limits;
+    let arriving = limits.request_budget.of_frames(&PROTOCOL, limits.request_deadline);
+    let frames = Frames::new(stream, arriving, memory, limits.request_bytes_max);
+    let session = Session::new(app, peer, local, auth);
+    Conversation { session, frames, slot, waiting: VecDeque::new() }.run(drain).await
+}
+
+/// A connection: its requests, and the answers that are due.
+pub(super) struct Conversation<T, S> {
+    pub session: Session<T>,
+    pub frames: Frames<S>,
+    pub slot: ConnectionSlot,
+    /// In the order of their requests.
+    pub waiting: VecDeque<Waiting>,
+}
+
+/// An answer that is due.
+pub(super) struct Waiting {
+    answer: Answering<'static>,
+    call: OpenCall,
+    _held: (ConnectionCall, Option<Reservation>),
+}
+
+impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
+    /// Answers requests until the client or the drain ends the connection. What came before a
+    /// request that cannot be read is answered too.
+    pub async fn run(mut self, drain: Drain) -> Result<(), FrameError> {
+        let ended = self.serve_until(drain).await;
+        if matches!(ended, Ok(()) | Err(FrameError::Unanswerable(_))) {
+            self.answer_all().await?;
+        }
+        ended
+    }
+
+    async fn serve_until(&mut self, drain: Drain) -> Result<(), FrameError> {
+        let mut drained = std::pin::pin!(drain.begun());
+        let outstanding_max = self.session.app.limits.outstanding_max;
+        loop {
+            let (is_due, has_room) =
+                (!self.waiting.is_empty(), self.waiting.len() < outstanding_max);
+            let auth = &self.session.auth;
+            self.frames.is_stranger = auth.caller().subject.is_none() && auth.is_judged();
+            let frame = tokio::select! {
+                biased;
+                answer = first(&mut self.waiting), if is_due => {
+                    self.answer_with(answer?).await?;
+                    continue;
+                }
+                () = &mut drained => return Ok(()),
+                frame = next(&mut self.frames, &mut self.session.paused_until), if has_room => frame?,
+            };
+            match frame {
+                Some(frame) => self.serve(frame).await?,
+                None => return Ok(()),
+            }
+            if self.session.is_ending {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn serve(&mut self, Frame { bytes, reservation }: Frame) -> Result<(), FrameError> {
+        let request = Request::of(bytes)?;
+        let found = Api::<T>::find(request.key);
+        let method = found.map_or(Api::<T>::ALL.len(), |(method, _)| method);
+        let call = self.session.app.calls.open(CallHead { method, trace: None });
+        let (api, on_connection) = match self.admit(&request, found.map(|(_, api)| api)) {
+            Ok(admitted) => admitted,
+            Err(error) => return Ok(finish(call, Err(error)).map(drop)?),
+        };
+        match &api.serve {
+            Serve::AtOnce(begin) => {
+                let answer = self.begin(*begin, request, api, &call).await?;
+                let _held = (on_connection, reservation);
+                self.waiting.push_back(Waiting { answer, call, _held });
+            }
+            Serve::InTurn(answer) => {
+                self.answer_all().await?;
+                let stops = stopping(self.session.app.drain.clone());
+                let answer = tokio::select! {
+                    answer = answer(&mut self.session, request, api) => answer,
+                    () = stops => Err(Unanswerable("the node stops".into())),
+                };
+                drop(reservation);
+                self.write(finish(call, answer)?).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins a request. If that has to wait, earlier requests are answered meanwhile.
+    async fn begin(
+        &mut self,
+        begin: for<'s> fn(&'s mut Session<T>, Request, &'static Api<T>) -> Beginning<'s>,
+        request: Request,
+        api: &'static Api<T>,
+        call: &OpenCall,
+    ) -> Result<Answering<'static>, FrameError> {
+        let app = &self.session.app;
+        let (calls, write_max) = (Arc::clone(&app.calls), app.limits.write_max);
+        let mut beginning = begin(&mut self.session, request, api);
+        loop {
+            let begun = poll_fn(|cx| {
+                let _for_it = calls.enter(call.call());
+                beginning.as_mut().poll(cx)
+            });
+            let due = tokio::select! {
+                biased;
+                answer = begun => return Ok(answer),
+                due = first(&mut self.waiting) => due?,
+            };
+            write(&mut self.frames.stream, due, write_max).await?;
+        }
+    }
+
+    /// Checks that a request can be answered, and that its caller may make it.
+    fn admit(
+        &self,
+        request: &Request,
+        api: Option<&'static Api<T>>,
+    ) -> Result<(&'static Api<T>, ConnectionCall), Unanswerable> {
+        let Request { key, version, .. } = *request;
+        let is_hello = key == ApiKey::ApiVersions as i16;
+        let Some(api) = api.filter(|api| api.speaks(version) || is_hello) else {
+            let name =
+                ApiKey::try_from(key).map_or(format!("request {key}"), |key| format!("{key:?}"));
+            return Err(Unanswerable(format!("{name} of version {version} is not answered")));
+        };
+        let call = self.slot.call();
+        if api.needed == Needed::Nothing {
+            return Ok((api, call));
+        }
+        let auth = &self.session.auth;
+        let allowed = auth.is_client().and_then(|()| auth.has(api.needed));
+        allowed.map_err(|denied| match denied {
+            Denied::Unauthenticated(_) if auth.caller().subject.is_none() => {
+                Unanswerable(UNPROVEN.into())
+            }
+            denied => Unanswerable(denied.to_string()),
+        })?;
+        Ok((api, call.authorized()))
+    }
+
+    async fn answer_all(&mut self) -> Result<(), FrameError> {
+        while !self.waiting.is_empty() {
+            let answer = first(&mut self.waiting).await?;
+            self.answer_with(answer).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes an answer, together with those behind it that are ready too.
+    async fn answer_with(&mut self, mut answer: Answer) -> Result<(), FrameError> {
+        let mut ended = Ok(());
+        while ended.is_ok()
+            && !self.waiting.is_empty()
+            && let Some(next) = first(&mut self.waiting).now_or_never()
+        {
+            ended = next.map(|next| answer.push(next));
+        }
+        self.write(answer).await?;
+        Ok(ended?)
+    }
+
+    async fn write(&mut self, answer: Answer) -> io::Result<()> {
+        write(&mut self.frames.stream, answer, self.session.app.limits.write_max).await
+    }
+}
+
+/// Writes an answer, for which the client has `time` to read it.
+async fn write(
+    stream: &mut (impl AsyncWrite + Unpin),
+    mut answer: Answer,
+    time: Duration,
+) -> io::Result<()> {
+    let written = async {
+        stream.write_all_buf(&mut answer).await?;
+        // TLS may hold back the end of what was written.
+        stream.flush().await
+    };
+    let written = tokio::time::timeout(time, written).await;
+    written.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
+/// The next request, after the pause of a client that is over its quota. If the future is dropped, nothing is lost.
+async fn next<S: AsyncRead + Unpin>(
+    frames: &mut Frames<S>,
+    paused_until: &mut Option<Instant>,
+) -> Result<Option<Frame>, FrameError> {
+    if let Some(until) = *paused_until {
+        tokio::time::sleep_until(until).await;
+        *paused_until = None;
+    }
+    frames.next().await
+}
+
+/// Resolves when a request has to end because the node stops: joining a group, for example, can take minutes.
+async fn stopping(drain: Drain) {
+    drain.begun().await;
+    tokio::time::sleep(FAREWELL).await;
+}
+
+/// The first answer that is due. If the future is dropped, nothing is lost.
+async fn first(waiting: &mut VecDeque<Waiting>) -> Result<Answer, Unanswerable> {
+    let Some(next) = waiting.front_mut() else { return std::future::pending().await };
+    let answer = next.answer.as_mut().await;
+    let Some(answered) = waiting.pop_front() else { return Ok(Answer::default()) };
+    if answer.is_err() {
+        // The answers behind it would seem to be for other requests.
+        waiting.clear();
+    }
+    finish(answered.call, answer)
+}
+
+/// Counts an answered request.
+fn finish(
+    call: OpenCall,
+    answer: Result<Option<Answer>, Unanswerable>,
+) -> Result<Answer, Unanswerable> {
+    match answer {
+        Ok(answer) => {
+            let answer = answer.unwrap_or_default();
+            call.finish(answer.outcome, || "see the answer's error codes".into());
+            Ok(answer)
+        }
+        Err(error) => {
+            call.finish(Outcome::Invalid, || error.to_string());
+            Err(error)
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! A connection's client, and what the requests on all connections share.
+
+use super::brokers::broker_id;
+use super::configs::TopicDefaults;
+use super::errors::Code;
+use super::fields::Unanswerable;
+use super::groups::Connection;
+use super::pipelines::Pipelines;
+use super::sasl::Mechanism;
+use super::topics::TopicIds;
+use crate::calls::Calls;
+use crate::cluster::{CATALOGUE_BEHIND, wait_until};
+use crate::groups::asker;
+use crate::net::authenticator::{AuthContext, StreamPass};
+use crate::net::drain::Drain;
+use crate::net::quota::Quotas;
+use crate::net::request_body::RequestBudget;
+use arc_swap::ArcSwapOption;
+use duramen_model::NodeId;
+use duramen_state::access::{Action, Denied};
+use duramen_state::api::control::ControlApi;
+use duramen_state::api::groups::{Asker, GroupsApi};
+use duramen_state::api::topics::{TopicError, TopicsApi};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Limits and choices of the Kafka port.
+#[derive(Debug, Clone)]
+pub struct KafkaLimits {
+    /// Connections open at once. At the limit an idle one is closed for a new one, or the new one is refused.
+    pub connections_max: usize,
+    /// The memory that incomplete requests of clients share which have yet to prove their name.
+    pub request_budget: RequestBudget,
+    /// The largest request.
+    pub request_bytes_max: usize,
+    /// Produce requests of one connection that may be unanswered.
+    pub outstanding_max: usize,
+    /// How long a request may take to arrive, and then to be answered.
+    pub request_deadline: Duration,
+    /// How long a client may take to read an answer.
+    pub write_max: Duration,
+    /// Records in one answer (unit: bytes); a single larger batch is still sent.
+    pub answer_bytes_max: usize,
+    /// How long a new connection may take for its handshake.
+    pub handshake_max: Duration,
+    /// How long a connection may stay after the certificates it was made with are replaced.
+    pub rotation_grace: Duration,
+    /// How long open requests may take to finish after the drain began.
+    pub grace: Duration,
+    /// The address that clients get for this node; `None`: the one that they used. May change while the node runs.
+    pub advertised: Arc<ArcSwapOption<String>>,
+    /// Whether a topic is created when a producer first asks for it …
+    pub creates_topics: bool,
+    /// … and with how many replicas.
+    pub replication_factor: u32,
+    /// What holds for topics that do not set it.
+    pub defaults: TopicDefaults,
+    /// Whether clients on other machines may change topics without authentication (the setting `insecure_listen`).
+    pub anyone_may_act: bool,
+}
+
+impl Default for KafkaLimits {
+    fn default() -> Self {
+        Self {
+            connections_max: 1024,
+            request_budget: RequestBudget::default(),
+            request_bytes_max: 100 << 20,
+            outstanding_max: 16,
+            request_deadline: Duration::from_secs(30),
+            write_max: Duration::from_secs(5 * 60),
+            answer_bytes_max: 4 << 20,
+            handshake_max: Duration::from_secs(10),
+            rotation_grace: Duration::from_secs(30),
+            grace: Duration::from_secs(10),
+            advertised: Arc::default(),
+            creates_topics: false,
+            replication_factor: 1,
+            defaults: TopicDefaults::default(),
+            anyone_may_act: false,
+        }
+    }
+}
+
+/// What all connections share.
+pub struct App<T> {
+    /// Finds partitions and their leaders.
+    pub topics: T,
+    /// The catalogue, and the way to change it.
+    pub control: Arc<dyn ControlApi>,
+    /// Consumer groups.
+    pub groups: Arc<dyn GroupsApi>,
+    pub ids: TopicIds,
+    /// Limits what each client appends and reads.
+    pub quotas: Quotas,
+    pub limits: KafkaLimits,
+    /// Counts and traces requests.
+    pub calls: Arc<Calls>,
+    pub drain: Drain,
+}
+
+/// A connection's client.
+pub struct Session<T> {
+    pub app: Arc<App<T>>,
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// The address by which it reached this node.
+    pub local: SocketAddr,
+    /// The client as its connection alone proves it.
+    pub connection: AuthContext,
+    /// How it will send its token.
+    pub mechanism: Option<Mechanism>,
+    /// The client as its connection or its token proves it.
+    pub auth: AuthContext,
+    /// The same, for permissions that are asked for often.
+    pub pass: StreamPass,
+    /// The version of the request in hand.
+    pub version: i16,
+    /// How the client called itself in it.
+    pub client: String,
+    /// Until then no request is read, because the client is over its quota.
+    pub paused_until: Option<Instant>,
+    /// The connection is closed after the answer in hand.
+    pub is_ending: bool,
+    /// Its idempotent batches that are unanswered or were rejected.
+    pub pipelines: Pipelines,
+}
+
+impl<T> Session<T> {
+    pub fn new(app: Arc<App<T>>, peer: SocketAddr, local: SocketAddr, auth: AuthContext) -> Self {
+        Self {
+            app,
+            peer,
+            local,
+            connection: auth.clone(),
+            mechanism: None,
+            pass: auth.pass(false),
+            auth,
+            version: 0,
+            client: String::new(),
+            paused_until: None,
+            is_ending: false,
+            pipelines: Pipelines::default(),
+        }
+    }
+
+    /// Counts a request for the client's quota. If it is over that, the connection is paused: returns for how many
+    /// milliseconds. The answer contains that time, and the client then sends nothing for as long.
+    pub fn throttle(&mut self, bytes: impl FnOnce() -> usize) -> i32 {
+        self.pause(self.app.quotas.throttle(Some(&self.auth), 1, bytes))
+    }
+
+    /// As [`Session::throttle`], for a partition that the client may be flooding.
+    pub fn throttle_flood(&mut self, topic: &str, partition: u32, bytes: usize) -> i32 {
+        let flood = self.app.quotas.floods().find(topic, partition);
+        flood.map_or(0, |flood| self.pause(flood.count(&self.auth, bytes)))
+    }
+
+    fn pause(&mut self, pause: Duration) -> i32 {
+        // Clients give up on requests that wait longer. What is left counts for the next pause.
+        let pause = pause.min(self.app.limits.request_deadline);
+        if !pause.is_zero() {
+            self.paused_until = self.paused_until.max(Some(Instant::now() + pause));
+        }
+        i32::try_from(pause.as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// Whether the client is on this machine.
+    pub fn is_here(&self) -> bool {
+        let peer = self.peer.ip().to_canonical();
+        peer.is_loopback() || peer == self.local.ip().to_canonical()
+    }
+}
+
+impl<T: TopicsApi> Session<T> {
+    /// Gives a node that has just started a moment to learn all topics and the policy.
+    pub async fn until_informed(&self) -> Result<(), Unanswerable> {
+        let (topics, auth) = (&self.app.topics, &self.auth);
+        wait_until(|| topics.is_current() && auth.check_policy_known().is_ok()).await;
+        auth.check_policy_known().map_err(|denied| Unanswerable(denied.to_string()))?;
+        if topics.is_current() { Ok(()) } else { Err(Unanswerable(CATALOGUE_BEHIND.into())) }
+    }
+
+    /// The code of a request to a group that this node cannot decide yet. Clients repeat it here, or look for the
+    /// coordinator again.
+    fn not_known_yet(&self) -> Code {
+        match self.app.topics.is_cut_off() {
+            true => Code::NotCoordinator,
+            false => Code::CoordinatorLoadInProgress,
+        }
+    }
+
+    fn not_consumed(&self, denied: &Denied) -> Code {
+        match denied {
+            Denied::NotKnownYet { .. } => self.not_known_yet(),
+            _ => Code::TopicAuthorizationFailed,
+        }
+    }
+}
+
+impl<T: TopicsApi> Connection for Session<T> {
+    fn groups(&self) -> &dyn GroupsApi {
+        &*self.app.groups
+    }
+
+    fn version(&self) -> i16 {
+        self.version
+    }
+
+    fn client(&self) -> String {
+        self.client.clone()
+    }
+
+    fn host(&self) -> String {
+        self.peer.ip().to_string()
+    }
+
+    fn broker(&self, node: NodeId) -> Option<(i32, String, i32)> {
+        let broker = self.brokers().into_iter().find(|broker| broker.id == broker_id(node))?;
+        Some((broker.id, broker.host, broker.port))
+    }
+
+    fn send_elsewhere(&mut self) {
+        self.is_ending = self.app.topics.is_cut_off();
+    }
+
+    fn asker(&self) -> Asker {
+        asker(&self.auth)
+    }
+
+    fn check_consume(&self, topic: &str) -> Result<(), Code> {
+        self.auth.check(Action::Consume, topic).map_err(|denied| self.not_consumed(&denied))
+    }
+
+    fn may_consume(&self, topic: Option<&str>) -> Result<bool, Code> {
+        let permits = |object: &str| self.auth.permits(&[Action::Consume], object);
+        let may = topic.map_or_else(|| permits(&self.auth.some_object(Action::Consume)), permits);
+        may.map_err(|denied| self.not_consumed(&denied))
+    }
+
+    fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code> {
+        match self.app.topics.partition(topic, partition) {
+            Ok(_) => Ok(()),
+            Err(TopicError::NotKnownYet { .. }) => Err(self.not_known_yet()),
+            Err(_) => Err(Code::UnknownTopicOrPartition),
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! The requests that are answered. A new one is a function and a row here; `ApiVersions` lists the rows.
+
+use super::fields::Unanswerable;
+use super::frame::{Answer, Request};
+use super::session::Session;
+use super::{
+    admin, delete_records, describe, fetch, groups, metadata, offsets, produce, producer_id, sasl,
+    shape, versions,
+};
+use crate::net::authenticator::Needed;
+use bytes::BytesMut;
+use duramen_observe::metrics::Protocol;
+use duramen_state::access::Action;
+use duramen_state::api::topics::TopicsApi;
+use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::{Decodable, Encodable};
+use std::future::ready;
+use std::pin::Pin;
+
+use Needed::{Known, Nothing, Topic};
+use Serve::{AtOnce, InTurn};
+
+/// A pending answer; `None`: the client expects none.
+pub type Answering<'s> =
+    Pin<Box<dyn Future<Output = Result<Option<Answer>, Unanswerable>> + Send + 's>>;
+
+/// The part of a request's work that must be done before the next request is read.
+pub type Beginning<'s> = Pin<Box<dyn Future<Output = Answering<'static>> + Send + 's>>;
+
+/// A request that is answered.
+pub struct Api<T: 'static> {
+    pub key: ApiKey,
+    /// The oldest and the newest version.
+    pub versions: (i16, i16),
+    /// The first flexible version; see [`super::fields`].
+    pub flexible_from: i16,
+    /// What the caller needs, asked before anything is done.
+    pub needed: Needed,
+    pub serve: Serve<T>,
+}
+
+/// How a request is answered.
+pub enum Serve<T: 'static> {
+    /// At once, without a wait for the answers to earlier requests.
+    AtOnce(for<'s> fn(&'s mut Session<T>, Request, &'static Api<T>) -> Beginning<'s>),
+    /// Once all earlier requests are answered.
+    InTurn(for<'s> fn(&'s mut Session<T>, Request, &'static Api<T>) -> Answering<'s>),
+}
+
+/// Serves a message of `kafka-protocol` of this [`shape`] by a function from request to response. With `try` the
+/// function may close the connection instead. With `informed` it is called only if the node knows all topics and the
+/// policy: these answers have no code for "not known yet" after which clients ask again.
+macro_rules! typed {
+    ($shape:literal, $answer:path) => {
+        typed!(@ $shape, session, asked, $answer(session, asked).await)
+    };
+    (try $shape:literal, $answer:path) => {
+        typed!(@ $shape, session, asked, $answer(session, asked).await?)
+    };
+    (informed $shape:literal, $answer:path) => {
+        typed!(@ $shape, session, asked, {
+            session.until_informed().await?;
+            $answer(session, asked).await
+        })
+    };
+    (@ $shape:literal, $session:ident, $asked:ident, $answer:expr) => {
+        InTurn(|$session, request, api| {
+            Box::pin(async move {
+                let $asked = api.decode($shape, &request)?;
+                ($session.version, $session.client) = (request.version, request.client()?);
+                let answer = $answer;
+                api.encode(&request, &answer)
+            })
+        })
+    };
+}
+
+/// Declares the protocol and its requests: the name in metrics, the oldest and the newest version, the first flexible
+/// one, what the caller needs, and how it is served.
+macro_rules! apis {
+    ($($key:ident $label:literal $versions:expr, $flexible:literal, $needed:expr => $serve:expr;)+) => {
+        /// Kafka's protocol.
+        pub static PROTOCOL: Protocol = Protocol {
+            name: "kafka",
+            methods: &[$(($label, concat!("Kafka/", stringify!($key))),)+ ("other", "other")],
+        };
+
+        impl<T: TopicsApi> Api<T> {
+            /// All of them, in the order of the protocol's methods.
+            pub const ALL: &'static [Self] = &[$(Self {
+                key: ApiKey::$key,
+                versions: $versions,
+                flexible_from: $flexible,
+                needed: $needed,
+                serve: $serve,
+            }),+];
+        }
+    };
+}
+
+apis! {
+    // Versions 0 to 2 are gone, as in Kafka 4: older clients take them for a sign that compression works.
+    Produce "produce" (0, 13), 9, Topic(Action::Produce) => AtOnce(produce::propose);
+    Fetch "fetch" (4, 18), 12, Topic(Action::Consume)
+        => InTurn(|session, request, api| Box::pin(fetch::answer(session, request, api)));
+    ListOffsets "list_offsets" (1, 10), 6, Topic(Action::Consume)
+        => typed!("4 2+:1 [ s [ 4 4+:4 8 ] ] 10+:4", offsets::answer);
+    OffsetForLeaderEpoch "offset_for_leader_epoch" (2, 4), 4, Topic(Action::Consume)
+        => typed!("3+:4 [ s [ 4 4 4 ] ]", offsets::epoch_ends);
+    Metadata "metadata" (0, 13), 9, Known
+        => typed!(try "[ 10+:16 s ] 4+:1 8-10:1 8+:1", metadata::answer);
+    ApiVersions "api_versions" (0, 4), 3, Nothing
+        => InTurn(|_, request, _| Box::pin(ready(versions::answer::<T>(&request))));
+    // Never flexible.
+    SaslHandshake "sasl_handshake" (0, 1), 2, Nothing => typed!("s", sasl::handshake);
+    SaslAuthenticate "sasl_authenticate" (0, 2), 2, Nothing => typed!("b", sasl::authenticate);
+    InitProducerId "init_producer_id" (0, 5), 2, Known
+        => typed!("s 4 3+:8 3+:2", producer_id::answer);
+    FindCoordinator "find_coordinator" (0, 4), 3, Known
+        => typed!("-3:s 1+:1 4+:*s", groups::find_coordinator);
+    JoinGroup "join_group" (0, 9), 6, Known
+        => typed!("s 4 1+:4 s 5+:s s [ s b ] 8+:s", groups::join);
+    SyncGroup "sync_group" (0, 5), 4, Known
+        => typed!("s 4 s 3+:s 5+:s 5+:s [ s b ]", groups::sync);
+    Heartbeat "heartbeat" (0, 4), 4, Known => typed!("s 4 s 3+:s", groups::heartbeat);
+    LeaveGroup "leave_group" (0, 5), 4, Known
+        => typed!("s -2:s 3+:[ s s 5+:s ]", groups::leave);
+    OffsetCommit "offset_commit" (2, 9), 8, Known
+        => typed!("s 4 s 7+:s 2-4:8 [ s [ 4 8 6+:4 s ] ]", groups::commit);
+    OffsetFetch "offset_fetch" (1, 9), 6, Known
+        => typed!("-7:s -7:[ s *4 ] 8+:[ s 9+:s 9+:4 [ s *4 ] ] 7+:1", groups::fetch);
+    ListGroups "list_groups" (0, 5), 3, Known => typed!("4+:*s 5+:*s", groups::list_groups);
+    DescribeGroups "describe_groups" (0, 5), 5, Known => typed!("*s 3+:1", groups::describe_groups);
+    DeleteGroups "delete_groups" (0, 2), 2, Known => typed!("*s", groups::delete_groups);
+    OffsetDelete "offset_delete" (0, 0), 1, Known
+        => typed!("s [ s [ 4 ] ]", groups::delete_positions);
+    CreateTopics "create_topics" (2, 7), 5, Topic(Action::Create)
+        => typed!(informed "[ s 4 2 [ 4 *4 ] [ s s ] ] 4 1", admin::create_topics);
+    DeleteTopics "delete_topics" (1, 6), 4, Topic(Action::Delete)
+        => typed!(informed "6+:[ s 16 ] -5:*s 4", admin::delete_topics);
+    DeleteRecords "delete_records" (0, 2), 2, Topic(Action::Delete)
+        => typed!(informed "[ s [ 4 8 ] ] 4", delete_records::answer);
+    CreatePartitions "create_partitions" (0, 3), 2, Topic(Action::Alter)
+        => typed!(informed "[ s 4 [ *4 ] ] 4 1", admin::create_partitions);
+    DescribeConfigs "describe_configs" (1, 4), 4, Known
+        => typed!(informed "[ 1 s *s ] 1 3+:1", describe::describe_configs);
+    AlterConfigs "alter_configs" (0, 2), 2, Topic(Action::Alter)
+        => typed!(informed "[ 1 s [ s s ] ] 1", describe::alter_configs);
+    IncrementalAlterConfigs "incremental_alter_configs" (0, 1), 1, Topic(Action::Alter)
+        => typed!(informed "[ 1 s [ s 1 s ] ] 1", describe::incremental_alter_configs);
+    DescribeCluster "describe_cluster" (0, 2), 0, Known
+        => typed!(informed "1 1+:1 2+:1", describe::describe_cluster);
+}
+
+impl<T: TopicsApi> Api<T> {
+    /// The row of a request, with the index of its method.
+    pub fn find(key: i16) -> Option<(usize, &'static Self)> {
+        Self::ALL.iter().enumerate().find(|(_, api)| api.key as i16 == key)
+    }
+
+    /// Whether requests of this version can be read.
+    pub fn speaks(&self, version: i16) -> bool {
+        (self.versions.0..=self.versions.1).contains(&version)
+    }
+
+    /// Whether messages of this version are flexible.
+    pub fn is_flexible(&self, version: i16) -> bool {
+        version >= self.flexible_from
+    }
+
+    fn decode<Q: Decodable>(&self, shape: &str, request: &Request) -> Result<Q, Unanswerable> {
+        let message = request.message(self.is_flexible(request.version))?;
+        shape::check(shape, request.version, message.clone())?;
+        let decoded = Q::decode(&mut message.rest().clone(), request.version);
+        decoded.map_err(|error| Unanswerable(format!("a {:?} request: {error}", self.key)))
+    }
+
+    fn encode<A: Encodable>(
+        &self,
+        request: &Request,
+        answer: &A,
+    ) -> Result<Option<Answer>, Unanswerable> {
+        let mut message = BytesMut::new();
+        let encoded = answer.encode(&mut message, request.version);
+        encoded.map_err(|error| Unanswerable(format!("no answer to {:?}: {error}", self.key)))?;
+        let has_tags = self.is_flexible(request.version);
+        Ok(Some(Answer::new(request, has_tags, vec![message.freeze()])))
+    }
+}

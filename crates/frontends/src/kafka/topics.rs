@@ -1,0 +1,165 @@
+//! How requests name topics, by name or by id, and topics that are created when they are first used.
+
+use super::errors::{Code, of_control, of_denied};
+use super::fields::{Reader, Unanswerable, Writer};
+use super::session::{App, Session};
+use crate::cluster::wait_until;
+use crate::kafka::topic_uuid::topic_uuid;
+use arc_swap::ArcSwap;
+use duramen_model::TopicName;
+use duramen_state::access::Action;
+use duramen_state::api::control::ControlError;
+use duramen_state::api::partition::PartitionApi;
+use duramen_state::api::topics::{Found, TopicView, TopicsApi};
+use duramen_state::cluster::{Command, RejectionKind, TopicSettings};
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The id of a topic.
+pub type TopicUuid = [u8; 16];
+
+/// A topic as a request names it.
+#[derive(Debug, Clone)]
+pub enum Topic {
+    /// By its name.
+    Named(StrBytes),
+    /// By its id, with the name if there is such a topic.
+    Identified(TopicUuid, Option<Arc<str>>),
+}
+
+impl Topic {
+    /// Reads the topic of a request.
+    pub fn read<T: TopicsApi>(
+        request: &mut Reader,
+        has_id: bool,
+        session: &Session<T>,
+    ) -> Result<Self, Unanswerable> {
+        if !has_id {
+            return Ok(Self::Named(request.text()?.unwrap_or_default()));
+        }
+        let id = request.array()?;
+        Ok(Self::Identified(id, session.app.name(id)))
+    }
+
+    /// Writes it into the answer, as the request had it.
+    pub fn write(&self, answer: &mut Writer) {
+        match self {
+            Self::Named(name) => answer.text(Some(name)),
+            Self::Identified(id, _) => answer.bytes(id),
+        }
+    }
+
+    /// Its name.
+    ///
+    /// # Errors
+    /// There is no topic with this id (any more).
+    pub fn name(&self) -> Result<&str, Code> {
+        match self {
+            Self::Named(name) => Ok(name),
+            Self::Identified(_, name) => name.as_deref().ok_or(Code::UnknownTopicId),
+        }
+    }
+}
+
+/// The names and numbers of topics by their ids, as far as they were asked for.
+pub type TopicIds = ArcSwap<BTreeMap<TopicUuid, (Arc<str>, u32)>>;
+
+impl<T: TopicsApi> App<T> {
+    /// The id of the topic with this number.
+    pub fn id_of(&self, number: u32) -> TopicUuid {
+        topic_uuid(&self.control.catalogue().cluster_id, number)
+    }
+
+    /// Whether the nodes keep the state of a service in this topic.
+    pub fn is_internal(&self, topic: &str) -> bool {
+        let catalogue = self.control.catalogue();
+        catalogue.topics.get(topic).is_some_and(|topic| topic.internal().is_some())
+    }
+
+    /// The name of the topic with this id.
+    pub fn name(&self, id: TopicUuid) -> Option<Arc<str>> {
+        // Another topic may have the name by now.
+        let is_still = |(name, number): &(Arc<str>, u32)| {
+            let catalogue = self.control.catalogue();
+            let listed = catalogue.topics.get(&**name).map(|topic| topic.id.0);
+            listed.unwrap_or_else(|| self.topics.topic_id(name, 0)) == *number
+        };
+        let known = self.ids.load().get(&id).cloned();
+        if let Some((name, _)) = known.filter(is_still) {
+            return Some(name);
+        }
+        let topics = self.topics.cluster().topics.into_iter();
+        let topics = topics.map(|topic| (self.id_of(topic.id), (topic.name.into(), topic.id)));
+        let all: BTreeMap<_, (Arc<str>, u32)> = topics.collect();
+        let name = all.get(&id).map(|(name, _)| Arc::clone(name));
+        self.ids.store(Arc::new(all));
+        name
+    }
+}
+
+impl<T: TopicsApi> Session<T> {
+    /// Creates a topic for a client that is about to use it, if that is turned on, and waits until it can be used.
+    pub async fn on_first_use(&self, name: &str) -> Result<TopicView, Code> {
+        let unknown = Code::UnknownTopicOrPartition;
+        let topic = TopicName::new(name).map_err(|_| Code::InvalidTopicException)?;
+        if !self.app.limits.creates_topics {
+            return Err(unknown);
+        }
+        self.auth.check(Action::Create, name).map_err(|denied| of_denied(&denied))?;
+        let replication_factor = self.app.limits.replication_factor;
+        let settings = TopicSettings::default();
+        self.create(topic, 1, replication_factor, settings).await.or_else(|error| match error {
+            ControlError::Rejected(no) if no.kind == RejectionKind::Exists => Ok(()),
+            error => Err(of_control(&error)),
+        })?;
+        self.until_usable(name).await;
+        self.app.topics.topic(name).ok_or(Code::LeaderNotAvailable)
+    }
+
+    /// Gives a new topic a moment to get its leaders. If that takes longer its clients ask again.
+    pub async fn until_usable(&self, name: &str) {
+        let topics = &self.app.topics;
+        let has_leader = |partition: u32| match topics.partition(name, partition) {
+            Ok(Found::Here(here)) => {
+                topics.leader(name, partition).is_some() && here.readable().is_ok()
+            }
+            Ok(Found::Elsewhere(there)) => there.leader.is_some(),
+            Err(_) => false,
+        };
+        let partitions = topics.topic(name).map_or(0, |topic| topic.partitions.len() as u32);
+        wait_until(|| (0..partitions).all(has_leader)).await;
+    }
+
+    /// Creates a topic on the client's behalf.
+    pub async fn create(
+        &self,
+        name: TopicName,
+        partitions: u32,
+        replication_factor: u32,
+        settings: TopicSettings,
+    ) -> Result<(), ControlError> {
+        // Before the command becomes a record of the controller's log.
+        self.app.control.catalogue().check_room(partitions)?;
+        self.change(Command::CreateTopic { name, partitions, replication_factor, settings }).await
+    }
+
+    /// Changes the catalogue on the client's behalf, and notes that in the audit log.
+    pub async fn change(&self, command: Command) -> Result<(), ControlError> {
+        let what = serde_json::to_string(&command).unwrap_or_default();
+        let changing = self.app.control.change_for(self.auth.on_behalf(), command);
+        let changed = tokio::time::timeout(self.app.limits.request_deadline, changing).await;
+        let changed = changed.unwrap_or_else(|_| {
+            let message = "the deadline passed before the change was made; it may still be".into();
+            Err(ControlError::Unknown { message })
+        });
+        match &changed {
+            Err(ControlError::Rejected(no)) if no.kind == RejectionKind::Denied => {
+                self.auth.was_denied(what, no.message.clone());
+            }
+            Err(error) => self.auth.acted(what, error.to_string()),
+            Ok(_) => self.auth.acted(what, "done".into()),
+        }
+        changed.map(drop)
+    }
+}

@@ -1,0 +1,34 @@
+//! `ApiVersions`: which requests and versions this node answers.
+
+use super::errors::{Code, OK};
+use super::fields::Unanswerable;
+use super::frame::{Answer, Request};
+use super::table::Api;
+use bytes::BytesMut;
+use duramen_state::api::topics::TopicsApi;
+use kafka_protocol::messages::ApiVersionsResponse;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::protocol::Encodable;
+
+/// Answers whatever the client sent: its message holds nothing that matters, and may be of a newer version. Then the
+/// answer is of version 0 with an error, and the client asks again.
+pub fn answer<T: TopicsApi>(request: &Request) -> Result<Option<Answer>, Unanswerable> {
+    let versions = Api::<T>::ALL.iter().map(|api| {
+        let (min, max) = api.versions;
+        ApiVersion::default()
+            .with_api_key(api.key as i16)
+            .with_min_version(min)
+            .with_max_version(max)
+    });
+    let is_known = Api::<T>::find(request.key).is_some_and(|(_, api)| api.speaks(request.version));
+    let (version, code) = match is_known {
+        true => (request.version, OK),
+        false => (0, Code::UnsupportedVersion.code()),
+    };
+    let response =
+        ApiVersionsResponse::default().with_error_code(code).with_api_keys(versions.collect());
+    let mut message = BytesMut::new();
+    response.encode(&mut message, version).map_err(|error| Unanswerable(error.to_string()))?;
+    // The header is of the old form in every version, because the client does not know yet what the node speaks.
+    Ok(Some(Answer::new(request, false, vec![message.freeze()])))
+}

@@ -1,0 +1,24 @@
+//! The front ends: gRPC, HTTP, Kafka and DNS, on the listeners of [`net`]; and [`edge`], an HTTP cache that is no part
+//! of a node. Internal to duramen.
+//!
+//! Front ends hold no state of the log. They check requests, pass them on through
+//! [`duramen_state::api::topics::TopicsApi`] and [`duramen_state::api::partition::PartitionApi`], and translate the answers.
+
+pub mod backend;
+mod cache;
+mod calls;
+pub mod cluster;
+mod directory;
+pub mod dns;
+pub mod edge;
+pub mod forward;
+mod groups;
+pub mod grpc;
+pub mod http;
+pub mod kafka;
+pub mod links;
+pub mod net;
+mod observe;
+pub mod queue;
+mod refusal;
+pub mod route;

@@ -1,0 +1,73 @@
+//! Decides what a list shows to its caller. An entry is left out only if the policy denies it, never because the node
+//! cannot decide.
+
+use super::AuthContext;
+use duramen_state::access::{ANYONE, Action, Denied};
+
+impl AuthContext {
+    /// A client with one of these permissions may know of the topic.
+    pub const TOPIC_USES: [Action; 3] = [Action::Produce, Action::Consume, Action::Describe];
+
+    /// Whether the caller has one of these permissions. A missing one is neither counted nor audited.
+    ///
+    /// # Errors
+    /// The node cannot decide: it does not know the policy or cannot use it, or the token has expired.
+    pub fn permits(&self, actions: &[Action], object: &str) -> Result<bool, Denied> {
+        let Some(authenticator) = &self.authenticator else { return Ok(true) };
+        self.is_proven()?;
+        let mut forbidden = None;
+        for action in actions {
+            match authenticator.gate.check(&self.caller, *action, object) {
+                Ok(()) => return Ok(true),
+                Err(denied @ Denied::Forbidden { .. }) => forbidden = Some(denied),
+                Err(denied) => return Err(denied),
+            }
+        }
+        // A policy that cannot be used forbids everything, and the denial says why.
+        forbidden.filter(|_| authenticator.gate.rejects_all().is_some()).map_or(Ok(false), Err)
+    }
+
+    /// Whether the caller may know of a topic: it may use it in some way.
+    ///
+    /// # Errors
+    /// As [`AuthContext::permits`].
+    pub fn sees(&self, topic: &str) -> Result<bool, Denied> {
+        self.permits(&Self::TOPIC_USES, topic)
+    }
+
+    /// The entries whose topic the caller has one of these permissions on.
+    ///
+    /// # Errors
+    /// As [`AuthContext::permits`].
+    pub fn permitted<E>(
+        &self,
+        actions: &[Action],
+        entries: impl IntoIterator<Item = E>,
+        topic_of: impl Fn(&E) -> &str,
+    ) -> Result<Vec<E>, Denied> {
+        let mut shown = Vec::new();
+        for entry in entries {
+            if self.permits(actions, topic_of(&entry))? {
+                shown.push(entry);
+            }
+        }
+        Ok(shown)
+    }
+
+    /// Checks that the node knows what the caller may do.
+    ///
+    /// # Errors
+    /// [`Denied::NotKnownYet`].
+    pub fn check_policy_known(&self) -> Result<(), Denied> {
+        match self.permits(&[Action::Describe], ANYONE) {
+            Err(denied @ Denied::NotKnownYet { .. }) => Err(denied),
+            _ => Ok(()),
+        }
+    }
+
+    /// An object on which the caller has this permission if it has it on any; otherwise `*`.
+    pub fn some_object(&self, action: Action) -> String {
+        let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
+        gate.map_or_else(|| ANYONE.to_owned(), |gate| gate.some_object(&self.caller, action))
+    }
+}

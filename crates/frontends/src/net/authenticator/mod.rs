@@ -1,0 +1,497 @@
+//! Authenticates requests by certificate, by token, or by the proof that nodes send each other, and checks
+//! their permissions. One table for each protocol says what its methods need. Rejections go to the audit log.
+
+mod listing;
+mod stream_pass;
+
+pub use stream_pass::StreamPass;
+
+use super::denials::Denials;
+use super::quota::QuotaClient;
+use super::sources::Sources;
+use arc_swap::ArcSwapOption;
+use duramen_client::wire::peer::PeerProof;
+use duramen_model::{Caller, Clock, Proof, Timestamp};
+use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::{Protocol, Snapshot};
+use duramen_state::access::{
+    Action, AuditCounts, AuditNote, AuditSink, Denied, Gate, KeyMark, Proven, TokenKeys, nameable,
+};
+use duramen_state::cluster::OnBehalf;
+use http::Extensions;
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How many verified tokens are cached, so that their signatures are not checked for each call.
+const TOKENS_MAX: usize = 4096;
+/// Stands for a protocol in requests that this process made itself. Nothing is counted for it.
+static INTERNAL: Protocol = Protocol { name: "internal", methods: &[] };
+
+/// What a method needs of its caller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Needed {
+    /// Nothing: for health checks.
+    Nothing,
+    /// An authenticated caller.
+    Known,
+    /// Another node of the cluster.
+    Node,
+    /// This permission on the cluster as a whole.
+    Whole(Action),
+    /// This permission on the topic that the request names. The method's handler checks it.
+    Topic(Action),
+}
+
+/// The credentials of a request, beside its connection's certificate. Each protocol carries them in its own way.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Credentials<'r> {
+    /// `Bearer TOKEN`.
+    pub authorization: Option<&'r [u8]>,
+    /// The proof that nodes with the same `gossip.key` send each other.
+    pub node_proof: Option<&'r [u8]>,
+}
+
+/// The current keys that verify tokens.
+pub type TokenShelf = Arc<ArcSwapOption<TokenKeys>>;
+
+/// See the module.
+#[derive(Debug)]
+pub struct Authenticator {
+    gate: Gate,
+    tokens: TokenShelf,
+    proof: PeerProof,
+    clock: Arc<dyn Clock>,
+    audit: Option<Arc<dyn AuditSink>>,
+    good: Mutex<Good>,
+    failures: Mutex<Sources>,
+    denials: Denials,
+}
+
+/// Tokens that were verified with these keys.
+#[derive(Debug, Default)]
+struct Good {
+    /// Held so that no other keys can get the same address: keys are compared by pointer.
+    keys: Option<Arc<TokenKeys>>,
+    proven: HashMap<Box<str>, Proven>,
+}
+
+impl Authenticator {
+    /// Checks tokens with these keys, and permissions with this gate. `proof` is what nodes send each other.
+    pub fn new(
+        gate: Gate,
+        tokens: TokenShelf,
+        proof: PeerProof,
+        clock: Arc<dyn Clock>,
+        audit: Option<Arc<dyn AuditSink>>,
+    ) -> Arc<Self> {
+        let (good, failures, denials) = (Mutex::default(), Mutex::default(), Denials::default());
+        Arc::new(Self { gate, tokens, proof, clock, audit, good, failures, denials })
+    }
+
+    /// Accepts every request.
+    pub fn open(clock: Arc<dyn Clock>) -> Arc<Self> {
+        Self::new(Gate::default(), TokenShelf::default(), PeerProof::default(), clock, None)
+    }
+
+    /// Whether access control is off.
+    pub fn is_open(&self) -> bool {
+        self.gate.is_open()
+    }
+
+    /// The proof that this node sends to others.
+    pub fn proof(&self) -> &PeerProof {
+        &self.proof
+    }
+
+    /// Authenticates a request by its token; without one, by its connection.
+    ///
+    /// # Errors
+    /// When access control is on and the token is invalid, or too many from that address were.
+    pub fn ask(
+        self: &Arc<Self>,
+        credentials: Credentials<'_>,
+        connection: &Caller,
+        peer: SocketAddr,
+        (protocol, call): (&'static Protocol, &str),
+    ) -> Result<AuthContext, Denied> {
+        let mut auth = AuthContext {
+            authenticator: Some(Arc::clone(self)),
+            caller: connection.clone(),
+            token: None,
+            is_node: match connection.proof {
+                // The nodes' shared key proves less than a certificate, and does not count beside one.
+                Proof::Certificate => connection.peer.is_some(),
+                _ => self.proof.accepts(credentials.node_proof),
+            },
+            is_secured: connection.proof == Proof::Certificate,
+            is_client: connection.peer.is_none() || connection.subject.is_some(),
+            from: Arc::new((peer, protocol, call.into())),
+        };
+        if let Some(shown) = credentials.authorization {
+            match self.proven(shown, peer.ip()) {
+                Ok(Proven { subject, until, key }) => {
+                    auth.caller =
+                        Caller { subject: Some(subject), proof: Proof::Token, peer: None };
+                    auth.token = Some((until, key));
+                }
+                Err(denied) => {
+                    if !matches!(denied, Denied::TooOften { .. }) {
+                        self.denials.failed_token(protocol);
+                    }
+                    // Without access control an invalid token does no harm.
+                    if !self.gate.is_open() {
+                        return Err(auth.refused(denied, "authenticate"));
+                    }
+                }
+            }
+        }
+        Ok(auth)
+    }
+
+    fn proven(&self, shown: &[u8], source: IpAddr) -> Result<Proven, Denied> {
+        let odd = |what: &str| Denied::Unauthenticated(what.into());
+        let keys = self.tokens.load();
+        let keys = keys.as_ref().ok_or_else(|| odd("this node accepts no tokens"))?;
+        let token = std::str::from_utf8(shown).ok().and_then(|text| {
+            let (scheme, token) = text.split_once(' ')?;
+            scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+        });
+        let Some(token) = token else {
+            self.may_fail(source)?;
+            self.failures().failed(source, self.clock.monotonic());
+            return Err(odd("the authorization is not \"Bearer TOKEN\""));
+        };
+        let now = self.clock.wall();
+        let are_these = |known: &Option<Arc<TokenKeys>>| {
+            known.as_ref().is_some_and(|known| Arc::ptr_eq(known, keys))
+        };
+        {
+            let mut good = self.good.lock();
+            if !are_these(&good.keys) {
+                *good = Good { keys: Some(Arc::clone(keys)), proven: HashMap::new() };
+            }
+            if let Some(proven) = good.proven.get(token).filter(|proven| now < proven.until) {
+                return Ok(proven.clone());
+            }
+        }
+        self.may_fail(source)?;
+        match keys.verify(token, now) {
+            Ok(proven) => {
+                let mut good = self.good.lock();
+                if good.proven.len() >= TOKENS_MAX {
+                    good.proven.clear();
+                }
+                if are_these(&good.keys) {
+                    good.proven.insert(token.into(), proven.clone());
+                }
+                Ok(proven)
+            }
+            Err(error) => {
+                self.failures().failed(source, self.clock.monotonic());
+                Err(Denied::Unauthenticated(error.to_string()))
+            }
+        }
+    }
+
+    /// Rejects an attempt from an address whose tokens failed too often.
+    fn may_fail(&self, source: IpAddr) -> Result<(), Denied> {
+        let now = self.clock.monotonic();
+        match self.failures().wait(source, now) {
+            Duration::ZERO => Ok(()),
+            retry_after => Err(Denied::TooOften { retry_after }),
+        }
+    }
+
+    fn failures(&self) -> MutexGuard<'_, Sources> {
+        self.failures.lock()
+    }
+
+    /// Counts of rejected requests.
+    pub fn denials(&self) -> &Denials {
+        &self.denials
+    }
+
+    /// Adds the authenticator's metrics to a snapshot.
+    pub fn read(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
+        self.denials.read(snapshot, protocols);
+        let (remembered, forgotten) = {
+            let failures = self.failures();
+            (failures.remembered(), failures.forgotten())
+        };
+        let AuditCounts { written, lost } =
+            self.audit.as_ref().map(|audit| audit.counts()).unwrap_or_default();
+        for (family, labels, value) in [
+            (&of::FAILING_SOURCES, &[][..], remembered as f64),
+            (&of::FORGOTTEN_SOURCES, &[], forgotten as f64),
+            (&of::POLICY_GENERATION, &[], self.gate.in_force() as f64),
+            (&of::ENFORCED, &[], f64::from(!self.gate.is_open())),
+            (&of::AUDIT_LINES, &["written"], written as f64),
+            (&of::AUDIT_LINES, &["lost"], lost as f64),
+        ] {
+            snapshot.number(family, labels, value);
+        }
+    }
+}
+
+/// The caller of a request, and how its permissions are checked. Travels in the request's extensions.
+#[derive(Debug, Clone)]
+pub struct AuthContext {
+    /// `None`: this process made the request itself.
+    authenticator: Option<Arc<Authenticator>>,
+    caller: Caller,
+    /// When the token expires, and which key verified it.
+    token: Option<(Timestamp, KeyMark)>,
+    /// The caller is another node. It may forward requests of its clients.
+    is_node: bool,
+    /// The connection has a client certificate: only that decides whether the caller is a node.
+    is_secured: bool,
+    /// The caller may act as a client. False with a certificate that is only a node's, even if it sends a token.
+    is_client: bool,
+    /// The caller's address, the port's protocol, and the method.
+    from: Arc<(SocketAddr, &'static Protocol, Box<str>)>,
+}
+
+impl AuthContext {
+    /// The context of a call. A call that passed no authenticator was made by this process.
+    pub fn of(extensions: &Extensions) -> Self {
+        extensions.get().cloned().unwrap_or_else(|| Self {
+            authenticator: None,
+            caller: Caller::nobody(),
+            token: None,
+            is_node: false,
+            is_secured: false,
+            is_client: true,
+            from: Arc::new((SocketAddr::from(([0, 0, 0, 0], 0)), &INTERNAL, "".into())),
+        })
+    }
+
+    /// The caller, as far as it is authenticated.
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// The same connection with a token: then the token says who the caller is.
+    ///
+    /// # Errors
+    /// As [`Authenticator::ask`].
+    pub fn with_token(&self, token: &str) -> Result<Self, Denied> {
+        let Some(authenticator) = &self.authenticator else { return Ok(self.clone()) };
+        let authorization = format!("Bearer {token}");
+        let credentials =
+            Credentials { authorization: Some(authorization.as_bytes()), node_proof: None };
+        let (peer, protocol, call) = &*self.from;
+        authenticator.ask(credentials, &self.caller, *peer, (protocol, call))
+    }
+
+    /// The context of the client `named`, if the caller is another node that asks on its behalf. From other callers
+    /// the name is ignored.
+    #[must_use]
+    pub fn relayed_for(self, named: &str) -> Self {
+        if !self.is_node {
+            return self;
+        }
+        let subject = (!named.is_empty()).then(|| named.into());
+        let caller = Caller { subject, ..Caller::nobody() };
+        Self { caller, token: None, is_node: false, is_client: true, ..self }
+    }
+
+    /// How long the token is still valid; `None` without a token.
+    pub fn token_lifetime(&self) -> Option<Duration> {
+        let (authenticator, (until, _)) = self.authenticator.as_ref().zip(self.token.as_ref())?;
+        let left = until.0 - authenticator.clock.wall().0;
+        Some(Duration::from_millis(left.max(0) as u64))
+    }
+
+    /// The client whose quota the request counts for. `None`: another node or this process made it.
+    pub(super) fn quota_client(&self) -> Option<(QuotaClient, &'static Protocol)> {
+        if self.authenticator.is_none() || self.is_node {
+            return None;
+        }
+        let (peer, protocol, _) = &*self.from;
+        let subject = self.caller.subject.clone().map(QuotaClient::Subject);
+        Some((subject.unwrap_or_else(|| QuotaClient::at(peer.ip())), protocol))
+    }
+
+    /// Whether access control is on.
+    pub fn is_judged(&self) -> bool {
+        self.authenticator.as_ref().is_some_and(|authenticator| !authenticator.gate.is_open())
+    }
+
+    /// Checks that the caller may act as a client.
+    ///
+    /// # Errors
+    /// [`Denied::OnlyNode`].
+    pub fn is_client(&self) -> Result<(), Denied> {
+        if self.is_client { Ok(()) } else { Err(self.refused(Denied::OnlyNode, "be a client")) }
+    }
+
+    /// Checks what a method needs, except for permissions on a topic: its handler checks those.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn has(&self, needed: Needed) -> Result<(), Denied> {
+        match needed {
+            Needed::Nothing => Ok(()),
+            Needed::Known | Needed::Topic(_) if self.is_node => Ok(()),
+            Needed::Known | Needed::Topic(_) => self.is_known(),
+            Needed::Whole(action) => self.check(action, duramen_state::access::ANYONE),
+            Needed::Node => {
+                if self.is_node {
+                    return Ok(());
+                }
+                if self.is_secured {
+                    let subject = self.caller.to_string();
+                    return Err(self.refused(Denied::NotNode { subject }, "be a node"));
+                }
+                let has_secret = self
+                    .authenticator
+                    .as_ref()
+                    .is_some_and(|authenticator| authenticator.proof.is_set());
+                if !has_secret && self.caller.subject.is_none() {
+                    return Ok(());
+                }
+                // Without access control every client may do all that clients can
+                // do. That does not include what nodes do among each other.
+                if has_secret && !self.is_judged() {
+                    let reason = "only nodes may call this, and the caller does not show that it \
+                                has the gossip.key of this cluster: give it the same --gossip-key-file";
+                    return Err(self.refused(Denied::Unauthenticated(reason.into()), "be a node"));
+                }
+                self.check(Action::Peer, duramen_state::access::ANYONE)
+            }
+        }
+    }
+
+    fn is_known(&self) -> Result<(), Denied> {
+        let Some(authenticator) = &self.authenticator else { return Ok(()) };
+        let known = self.is_proven().and_then(|()| authenticator.gate.check_known(&self.caller));
+        known.map_err(|denied| self.refused(denied, "authenticate"))
+    }
+
+    /// Checks that the request's token, if it has one, is still valid.
+    fn is_proven(&self) -> Result<(), Denied> {
+        let Some((authenticator, (until, key))) =
+            self.authenticator.as_ref().zip(self.token.as_ref())
+        else {
+            return Ok(());
+        };
+        let is_over = authenticator.clock.wall() >= *until;
+        let is_trusted = || authenticator.tokens.load().as_ref().is_some_and(|keys| keys.hold(key));
+        let reason = match () {
+            () if is_over => "the token has expired: get a new one",
+            () if !is_trusted() => "the token's key is not trusted any more: get a new token",
+            () => return Ok(()),
+        };
+        if authenticator.gate.is_open() {
+            Ok(())
+        } else {
+            Err(Denied::Unauthenticated(reason.into()))
+        }
+    }
+
+    /// Checks that the caller has a permission.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn check(&self, action: Action, object: &str) -> Result<(), Denied> {
+        let Some(authenticator) = &self.authenticator else { return Ok(()) };
+        let judged =
+            self.is_proven().and_then(|()| authenticator.gate.check(&self.caller, action, object));
+        judged.map_err(|denied| self.refused(denied, &format!("{action} {}", nameable(object))))
+    }
+
+    /// Whether the caller has a permission. A missing one is neither counted nor audited.
+    pub fn may(&self, action: Action, object: &str) -> bool {
+        self.authenticator.as_ref().is_none_or(|authenticator| {
+            self.is_proven().is_ok()
+                && authenticator.gate.check(&self.caller, action, object).is_ok()
+        })
+    }
+
+    /// Checks the permission of another subject, as if it had authenticated.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn would(&self, subject: &str, action: Action, object: &str) -> Result<(), Denied> {
+        let caller = Caller { subject: Some(subject.into()), ..Caller::nobody() };
+        let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
+        gate.map_or(Ok(()), |gate| gate.check(&caller, action, object))
+    }
+
+    /// As [`Gate::ground`]; empty if there is none.
+    pub fn ground(&self, subject: &str, action: Action, object: &str) -> String {
+        let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
+        gate.and_then(|gate| gate.ground(subject, action, object)).unwrap_or_default()
+    }
+
+    /// As [`Gate::basis`]; empty if there is no gate.
+    pub fn basis(&self, on: bool, generation: u64) -> String {
+        self.authenticator
+            .as_ref()
+            .map_or_else(String::new, |authenticator| authenticator.gate.basis(on, generation))
+    }
+
+    /// Waits until this generation of the cluster's policy is in force on this node, at most for `time`.
+    pub async fn until_in_force(&self, generation: u64, time: Duration) {
+        if let Some(authenticator) = &self.authenticator {
+            // A timeout is no error: the change is already made.
+            let _ = tokio::time::timeout(time, authenticator.gate.until(generation)).await;
+        }
+    }
+
+    /// The caller's name, as it is sent to a node that the request is forwarded to.
+    pub fn name(&self) -> &str {
+        self.caller.subject.as_deref().unwrap_or_default()
+    }
+
+    fn refused(&self, denied: Denied, what: &str) -> Denied {
+        if let Some(authenticator) = &self.authenticator {
+            authenticator.denials.denied(self.from.1, &denied);
+        }
+        self.note("denied", what.to_owned(), denied.to_string());
+        denied
+    }
+
+    /// The client on whose behalf a command is made: its permission is checked again when the command is
+    /// applied. `None` for commands of this process, and of administrators in this node's settings.
+    pub fn on_behalf(&self) -> Option<OnBehalf> {
+        let gate = &self.authenticator.as_ref()?.gate;
+        let subject = self.caller.subject.as_deref();
+        if subject.is_some_and(|subject| gate.is_admin(subject)) {
+            return None;
+        }
+        Some(OnBehalf { subject: subject.map(Into::into), always: gate.goes_by_policy() })
+    }
+
+    /// Audits a command that was denied when it should have been applied.
+    pub fn was_denied(&self, what: String, outcome: String) {
+        self.note("denied", what, outcome);
+    }
+
+    /// Audits an administrative command and its outcome.
+    pub fn acted(&self, what: String, outcome: String) {
+        self.note("act", what, outcome);
+    }
+
+    fn note(&self, kind: &'static str, what: String, outcome: String) {
+        let Some(audit) =
+            self.authenticator.as_ref().and_then(|authenticator| authenticator.audit.as_ref())
+        else {
+            return;
+        };
+        let Caller { subject, peer, .. } = &self.caller;
+        // A caller that is only a node is named by its certificate.
+        let node = || peer.as_ref().map(|name| format!("duramen://peer/{name}"));
+        audit.note(AuditNote {
+            kind,
+            subject: subject.as_ref().map(ToString::to_string).or_else(node),
+            peer: self.from.0.ip().to_string(),
+            call: self.from.2.to_string(),
+            what,
+            outcome,
+        });
+    }
+}

@@ -1,0 +1,131 @@
+//! Checks the permissions of the many requests of one stream.
+
+use super::{AuthContext, Authenticator, Needed};
+use duramen_model::Caller;
+use duramen_state::access::{AUDIT_TOPIC, Action, Denied, Pass, nameable};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// An [`AuthContext`] that remembers which permissions were granted lately.
+#[derive(Debug)]
+pub struct StreamPass {
+    auth: AuthContext,
+    given: Option<(Pass, watch::Receiver<u64>)>,
+    /// As the call claims, which any client can do.
+    is_forwarded: bool,
+}
+
+impl AuthContext {
+    /// Checks the requests of a stream. `is_forwarded`: each names the client on whose behalf it is made.
+    pub fn pass(&self, is_forwarded: bool) -> StreamPass {
+        let given = self.authenticator.as_ref().map(|authenticator| {
+            (Pass::new(authenticator.gate.clone()), authenticator.gate.watch())
+        });
+        StreamPass { auth: self.clone(), given, is_forwarded }
+    }
+}
+
+impl Clone for StreamPass {
+    fn clone(&self) -> Self {
+        self.auth.pass(self.is_forwarded)
+    }
+}
+
+impl StreamPass {
+    /// As [`AuthContext::check`]; costs next to nothing while the policy does not change.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn check(&mut self, action: Action, object: &str) -> Result<(), Denied> {
+        let Some((pass, _)) = &mut self.given else { return Ok(()) };
+        let auth = &self.auth;
+        let judged = auth.is_proven().and_then(|()| pass.check(&auth.caller, action, object));
+        judged.map_err(|denied| auth.refused(denied, &format!("{action} {}", nameable(object))))
+    }
+
+    /// The context that the permissions are checked in.
+    pub fn auth(&self) -> &AuthContext {
+        &self.auth
+    }
+
+    /// The client whose quota the requests count for. `None`: another node forwards them, and has counted
+    /// them. Without TLS and `gossip.key` any caller can claim that.
+    pub fn client(&self) -> Option<&AuthContext> {
+        let has_secret = |known: &Arc<Authenticator>| known.proof.is_set();
+        let is_client = !self.is_forwarded
+            || self.auth.is_secured
+            || self.auth.authenticator.as_ref().is_some_and(has_secret);
+        is_client.then_some(&self.auth)
+    }
+
+    /// As [`AuthContext::has`].
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn has(&self, needed: Needed) -> Result<(), Denied> {
+        self.auth.has(needed)
+    }
+
+    /// Checks a request that another node forwards for the client `named`. From
+    /// other callers this name is ignored. Returns the name that was checked.
+    ///
+    /// # Errors
+    /// [`Denied`].
+    pub fn check_for(
+        &mut self,
+        named: &str,
+        action: Action,
+        object: &str,
+    ) -> Result<Arc<str>, Denied> {
+        // Nodes write their own audit records on nobody's behalf. Without
+        // access control a caller need not prove that it is a node.
+        let is_note = self.is_forwarded
+            && named.is_empty()
+            && action == Action::Produce
+            && object == AUDIT_TOPIC;
+        if is_note && (self.auth.is_node || !self.auth.is_judged()) {
+            return Ok(named.into());
+        }
+        if !(self.is_forwarded && self.auth.is_node) {
+            self.check(action, object)?;
+            return Ok(self.auth.caller.subject.clone().unwrap_or_default());
+        }
+        let subject: Option<Arc<str>> = (!named.is_empty()).then(|| named.into());
+        let caller = Caller { subject: subject.clone(), ..Caller::nobody() };
+        let Some((pass, _)) = &mut self.given else { return Ok(subject.unwrap_or_default()) };
+        let judged = pass.check(&caller, action, object);
+        let on_behalf = || AuthContext { caller: caller.clone(), ..self.auth.clone() };
+        judged.map_err(|denied| {
+            on_behalf().refused(denied, &format!("{action} {}", nameable(object)))
+        })?;
+        Ok(subject.unwrap_or_default())
+    }
+
+    /// Resolves when permissions must be checked again: the policy or the token keys have
+    /// changed, or the token has expired. Never resolves for requests of this process.
+    /// While access control is on, an expired token resolves it at once, each time.
+    pub async fn news(&mut self) {
+        let Some((_, changes)) = &mut self.given else { return std::future::pending().await };
+        let auth = &self.auth;
+        let left = auth.token.as_ref().zip(auth.authenticator.as_ref()).map(
+            |((until, _), authenticator)| {
+                let left = until.0.saturating_sub(authenticator.clock.wall().0);
+                Duration::from_millis(u64::try_from(left).unwrap_or(0))
+            },
+        );
+        let over = async {
+            match left {
+                Some(left) if !left.is_zero() => tokio::time::sleep(left).await,
+                Some(_) if auth.is_proven().is_err() => {}
+                // It has expired, but access control is off: only a change of the policy matters.
+                _ => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            // This cannot fail: the sender lives in the gate, which is held here.
+            _ = changes.changed() => {}
+            () = over => {}
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Limits the calls that are open on a port: each holds memory for as long as its client likes. At the limit each
+//! connection still gets a few, so that a client with few calls is served.
+
+use duramen_observe::metrics::Counter;
+use duramen_observe::metrics::Snapshot;
+use duramen_observe::metrics::catalogue as of;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// The default limit.
+const CALLS_MAX: usize = 1024;
+/// A connection may always have this many calls. So the limit can be exceeded, by this many for each connection.
+const FEW: usize = 8;
+/// When a client should retry after the limit was reached.
+pub const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Why a call is rejected.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{calls_max} calls are open on this port, as many as may (rpc.calls_max), and {own} of them are of \
+     this connection: end some, or make fewer at once"
+)]
+pub struct TooManyCalls {
+    calls_max: usize,
+    own: usize,
+}
+
+/// The limit of a port. Clones share it.
+#[derive(Debug, Clone)]
+pub struct CallLimit(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    calls_max: usize,
+    /// Calls that a connection may have beyond the limit.
+    few: usize,
+    taken: AtomicUsize,
+    refused: Counter,
+}
+
+/// The open calls of a connection. Clones share them.
+#[derive(Debug, Clone)]
+pub struct ConnectionCalls(Arc<Own>);
+
+#[derive(Debug)]
+struct Own {
+    port: CallLimit,
+    taken: AtomicUsize,
+}
+
+/// Counts a call as open until it is dropped.
+#[derive(Debug)]
+pub struct CallPermit(ConnectionCalls);
+
+impl Default for CallLimit {
+    fn default() -> Self {
+        Self::new(CALLS_MAX)
+    }
+}
+
+impl CallLimit {
+    /// Allows `calls_max` open calls.
+    pub fn new(calls_max: usize) -> Self {
+        Self::with(calls_max, FEW)
+    }
+
+    /// The same, without the few calls that each connection may always have.
+    pub fn strict(calls_max: usize) -> Self {
+        Self::with(calls_max, 0)
+    }
+
+    fn with(calls_max: usize, few: usize) -> Self {
+        let (taken, refused) = (AtomicUsize::new(0), Counter::default());
+        Self(Arc::new(Shared { calls_max, few, taken, refused }))
+    }
+
+    /// Counts the calls of a new connection.
+    pub fn of_connection(&self) -> ConnectionCalls {
+        let taken = AtomicUsize::new(0);
+        ConnectionCalls(Arc::new(Own { port: self.clone(), taken }))
+    }
+
+    /// Adds the limit's metrics to a snapshot.
+    pub fn read(&self, snapshot: &mut Snapshot) {
+        snapshot.number(&of::CALLS_OPEN, &[], self.0.taken.load(Ordering::Relaxed) as f64);
+        snapshot.counter(&of::CALLS_REFUSED, &[], &self.0.refused);
+    }
+}
+
+impl ConnectionCalls {
+    /// Counts a new call.
+    ///
+    /// # Errors
+    /// [`TooManyCalls`]: only connections with few calls may still begin one.
+    pub fn take(&self) -> Result<CallPermit, TooManyCalls> {
+        let Own { port, taken } = &*self.0;
+        let Shared { calls_max, few, taken: all, refused } = &*port.0;
+        let own = taken.load(Ordering::Relaxed);
+        if own >= *few && all.load(Ordering::Relaxed) >= *calls_max {
+            refused.one();
+            return Err(TooManyCalls { calls_max: *calls_max, own });
+        }
+        taken.fetch_add(1, Ordering::Relaxed);
+        all.fetch_add(1, Ordering::Relaxed);
+        Ok(CallPermit(self.clone()))
+    }
+}
+
+impl Drop for CallPermit {
+    fn drop(&mut self) {
+        let Own { port, taken } = &*self.0.0;
+        taken.fetch_sub(1, Ordering::Relaxed);
+        port.0.taken.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn held(own: &ConnectionCalls, count: usize) -> Vec<CallPermit> {
+        (0..count).map_while(|_| own.take().ok()).collect()
+    }
+
+    #[test]
+    fn where_all_are_taken_whoever_has_few_is_served_and_whoever_has_many_is_told() {
+        let places = CallLimit::new(100);
+        let (greedy, other) = (places.of_connection(), places.of_connection());
+        let all = held(&greedy, 1_000);
+        assert_eq!(all.len(), 100);
+        let message = greedy.take().unwrap_err().to_string();
+        assert!(
+            message.contains("100 calls are open") && message.contains("rpc.calls_max"),
+            "{message}"
+        );
+        let few = held(&other, 1_000);
+        assert_eq!(few.len(), FEW);
+        drop(all);
+        assert_eq!(held(&greedy, 1_000).len(), 100 - FEW);
+    }
+
+    #[test]
+    fn a_place_is_free_again_when_its_call_ends() {
+        let places = CallLimit::new(10);
+        let connections: Vec<_> = (0..20).map(|_| places.of_connection()).collect();
+        let all: Vec<_> = connections.iter().flat_map(|own| held(own, 20)).collect();
+        assert_eq!(all.len(), 10 + 19 * FEW, "the first took all, and each has a few");
+        drop(all);
+        assert_eq!(places.0.taken.load(Ordering::Relaxed), 0);
+        assert_eq!(held(&connections[0], 1_000).len(), 10);
+        assert_eq!(places.0.refused.get(), 21);
+    }
+}

@@ -1,0 +1,108 @@
+//! Limits how long a TLS connection may stay open: until its certificate expires, or is
+//! rejected after the node's TLS files have changed. When the node's own certificate or
+//! its CAs change, clients are asked to reconnect within a grace time.
+
+use super::drain::{Drain, DrainSwitch};
+use super::handshake::Secured;
+use duramen_guards::tls::Generation;
+use duramen_model::{Caller, Timestamp};
+use rustls::pki_types::CertificateDer;
+use slog::{Logger, info, warn};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// A client's certificate chain, and the TLS configuration that accepted it.
+pub(super) struct Shown {
+    pub chain: Vec<CertificateDer<'static>>,
+    pub not_after: Timestamp,
+    pub generation: Arc<Generation>,
+}
+
+/// Watches one connection.
+pub(super) struct Tenure {
+    pub secured: Arc<Secured>,
+    pub shown: Shown,
+    pub peer: SocketAddr,
+    pub caller: Caller,
+    /// Asks the client to reconnect.
+    pub farewell: DrainSwitch,
+    pub logger: Logger,
+}
+
+impl Tenure {
+    /// Closes the connection when its time is over. Returns when the
+    /// connection ends by itself: it holds the other half of `ended`.
+    pub async fn watch_over(
+        mut self,
+        connection: AbortHandle,
+        ended: oneshot::Receiver<()>,
+        drain: Drain,
+    ) {
+        let closed = tokio::select! {
+            _ = ended => return,
+            closed = self.until_its_time_is_over(drain) => closed,
+        };
+        connection.abort();
+        let Self { peer, caller, logger, .. } = self;
+        match closed {
+            Closed::Unwanted(reason) => warn!(logger, "a client was disconnected";
+                "peer" => %peer, "caller" => %caller, "reason" => reason),
+            Closed::Replaced => {
+                info!(logger, "a connection made with earlier certificates is closed";
+                "peer" => %peer, "caller" => %caller)
+            }
+        }
+    }
+
+    async fn until_its_time_is_over(&mut self, drain: Drain) -> Closed {
+        let wall = self.secured.clock.wall();
+        let left = u64::try_from(self.shown.not_after.0.saturating_sub(wall.0)).unwrap_or(0);
+        let mut expired = pin!(sleep(Duration::from_millis(left)));
+        let mut drained = pin!(drain.begun());
+        let mut is_drained = false;
+        let mut changes = self.secured.tls.watch();
+        let mut deadline: Option<Instant> = None;
+        loop {
+            let now = Arc::clone(&changes.borrow_and_update());
+            if !Arc::ptr_eq(&now, &self.shown.generation) {
+                if let Err(why) = now.lets_in(&self.shown.chain, self.secured.clock.wall()) {
+                    return Closed::Unwanted(why);
+                }
+                if deadline.is_none() && !now.serves_as(&self.shown.generation) {
+                    self.farewell.begin();
+                    deadline = Some(Instant::now() + self.secured.rotation_grace);
+                }
+                self.shown.generation = now;
+            }
+            let replaced = async {
+                match deadline {
+                    Some(deadline) => sleep_until(deadline).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() {
+                    return Closed::Replaced;
+                },
+                () = &mut expired => {
+                    return Closed::Unwanted("its certificate has expired".into());
+                }
+                () = replaced => return Closed::Replaced,
+                () = &mut drained, if !is_drained => {
+                    is_drained = true;
+                    self.farewell.begin();
+                }
+            }
+        }
+    }
+}
+
+enum Closed {
+    Unwanted(String),
+    Replaced,
+}

@@ -1,0 +1,348 @@
+//! The connections of a port: how many may be open, and which one is closed when another one comes.
+//!
+//! At the limit each new connection closes an old one: first the oldest that never made an authorized call,
+//! then the one that has been idle for longest. If all are in use, the new one is refused.
+
+use super::listener::ConnectionCounters;
+use duramen_model::{Clock, SystemClock};
+use slog::{Logger, warn};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::task::AbortHandle;
+
+/// A connection that made authorized calls must be idle for this long before it is closed for a new one.
+const IDLE_MIN: Duration = Duration::from_secs(30);
+
+/// Records how a connection is used. Clones share it.
+#[derive(Debug, Clone)]
+pub struct ConnectionSlot(Arc<Usage>);
+
+#[derive(Debug)]
+struct Usage {
+    clock: Arc<dyn Clock>,
+    /// Calls that are open.
+    open: AtomicUsize,
+    /// Calls that ever began.
+    begun: AtomicU64,
+    /// Authorized calls that are open.
+    authorized: AtomicUsize,
+    /// When authorized calls last began, ended or sent data (monotonic, unit: ms); 0 before the first.
+    used_ms: AtomicU64,
+    is_closed: AtomicBool,
+}
+
+impl ConnectionSlot {
+    /// A new connection without a call.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        let (open, authorized) = Default::default();
+        let (begun, used_ms, is_closed) = Default::default();
+        Self(Arc::new(Usage { clock, open, begun, authorized, used_ms, is_closed }))
+    }
+
+    /// A call begins on the connection.
+    pub fn call(&self) -> ConnectionCall {
+        self.0.open.fetch_add(1, Ordering::Relaxed);
+        self.0.begun.fetch_add(1, Ordering::Relaxed);
+        ConnectionCall { slot: self.clone(), is_authorized: false }
+    }
+
+    /// How many calls have begun on it.
+    pub fn begun(&self) -> u64 {
+        self.0.begun.load(Ordering::Relaxed)
+    }
+
+    /// Whether calls are open.
+    pub fn is_in_use(&self) -> bool {
+        self.0.open.load(Ordering::Relaxed) > 0
+    }
+
+    /// Records that bytes of a response are written: a connection that made authorized calls counts as used.
+    pub fn writes(&self) {
+        if self.0.used_ms.load(Ordering::Relaxed) > 0 {
+            self.0.used_ms.store(self.now_ms(), Ordering::Relaxed);
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.0.clock.monotonic().as_millis().max(1) as u64
+    }
+
+    fn is_closed(&self) -> bool {
+        self.0.is_closed.load(Ordering::Relaxed)
+    }
+}
+
+impl Default for ConnectionSlot {
+    /// For a request without a connection.
+    fn default() -> Self {
+        Self::new(Arc::new(SystemClock::new()))
+    }
+}
+
+/// A call on a connection, open for as long as this lives.
+#[derive(Debug)]
+pub struct ConnectionCall {
+    slot: ConnectionSlot,
+    is_authorized: bool,
+}
+
+impl ConnectionCall {
+    /// Marks the call as authorized.
+    #[must_use]
+    pub fn authorized(mut self) -> Self {
+        self.is_authorized = true;
+        self.slot.0.authorized.fetch_add(1, Ordering::Relaxed);
+        self.slot.0.used_ms.store(self.slot.now_ms(), Ordering::Relaxed);
+        self
+    }
+}
+
+impl Drop for ConnectionCall {
+    fn drop(&mut self) {
+        let Usage { open, authorized, used_ms, .. } = &*self.slot.0;
+        open.fetch_sub(1, Ordering::Relaxed);
+        if self.is_authorized {
+            authorized.fetch_sub(1, Ordering::Relaxed);
+            used_ms.store(self.slot.now_ms(), Ordering::Relaxed);
+        }
+    }
+}
+
+/// Counts a connection as open until it ends.
+#[derive(Debug)]
+pub(super) struct OpenConnection {
+    slot: ConnectionSlot,
+    counters: Arc<ConnectionCounters>,
+}
+
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        if !self.slot.0.is_closed.swap(true, Ordering::Relaxed) {
+            self.counters.closed();
+        }
+    }
+}
+
+/// Which part of the table has room for a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Room {
+    /// For any client.
+    Ordinary,
+    /// Beyond the limit, for other nodes and probes only. The first call identifies them.
+    Reserved,
+}
+
+/// The connections of a port.
+pub(super) struct ConnectionTable {
+    limit: usize,
+    reserved: usize,
+    open: Vec<Entry>,
+    counters: Arc<ConnectionCounters>,
+    clock: Arc<dyn Clock>,
+    logger: Logger,
+}
+
+struct Entry {
+    slot: ConnectionSlot,
+    connection: AbortHandle,
+    room: Room,
+}
+
+impl ConnectionTable {
+    /// Allows `limit` connections, and `reserved` more for other nodes and probes.
+    pub fn new(
+        (limit, reserved): (usize, usize),
+        counters: Arc<ConnectionCounters>,
+        clock: Arc<dyn Clock>,
+        logger: Logger,
+    ) -> Self {
+        Self { limit, reserved, open: Vec::new(), counters, clock, logger }
+    }
+
+    /// Finds room for one more connection. `None`: the new connection is refused.
+    /// The second value says whether another connection was closed for it.
+    pub fn room(&mut self) -> Option<(Room, bool)> {
+        self.open.retain(|entry| !entry.slot.is_closed());
+        for (room, limit) in [(Room::Ordinary, self.limit), (Room::Reserved, self.reserved)] {
+            let count = self.open.iter().filter(|entry| entry.room == room).count();
+            let has_room =
+                count < limit || room == Room::Ordinary && count < limit + self.counters.extra();
+            if has_room && self.has_files(room) {
+                return Some((room, false));
+            }
+            if count > 0 && self.close_idlest(room) {
+                return Some((room, true));
+            }
+        }
+        None
+    }
+
+    /// Whether the process may open enough files for one more connection.
+    fn has_files(&self, room: Room) -> bool {
+        let counters = &self.counters;
+        let has_files = counters.has_files(room == Room::Reserved, self.clock.monotonic());
+        if !has_files && room == Room::Ordinary {
+            counters.short_of_files.one();
+            let short = counters.short_of_files.get();
+            // Powers of two: a flood of connections must not become a flood of log lines.
+            if short.is_power_of_two() {
+                warn!(self.logger, "the process has nearly as many files open as it may: new \
+                        connections close idle ones, or are refused";
+                    "connections" => counters.open(), "short" => short,
+                    "advice" => "raise the limit (ulimit -n; with systemd LimitNOFILE=)");
+            }
+        }
+        has_files
+    }
+
+    /// Closes the connection that has been unused for longest. False: all are in use.
+    fn close_idlest(&mut self, room: Room) -> bool {
+        let idle_since = self.clock.monotonic().saturating_sub(IDLE_MIN).as_millis() as u64;
+        let candidates = self.open.iter().enumerate().filter_map(|(at, entry)| {
+            let used_ms = entry.slot.0.used_ms.load(Ordering::Relaxed);
+            let is_idle = entry.slot.0.authorized.load(Ordering::Relaxed) == 0
+                && (used_ms == 0 || room == Room::Ordinary && used_ms <= idle_since);
+            (entry.room == room && is_idle).then_some((used_ms, at))
+        });
+        let Some((_, at)) = candidates.min() else { return false };
+        let Entry { slot, connection, .. } = self.open.remove(at);
+        connection.abort();
+        drop(OpenConnection { slot, counters: Arc::clone(&self.counters) });
+        let crowded = &self.counters.crowded;
+        crowded.one();
+        if crowded.get().is_power_of_two() {
+            warn!(self.logger, "too many connections are open: an idle one was closed for a new one";
+                "connections_max" => self.limit, "closed" => crowded.get());
+        }
+        true
+    }
+
+    /// Counts a new connection as open until the returned value is dropped.
+    pub fn opened(&self, slot: &ConnectionSlot) -> OpenConnection {
+        self.counters.opened();
+        OpenConnection { slot: slot.clone(), counters: Arc::clone(&self.counters) }
+    }
+
+    /// Adds a new connection, with the handle that closes it.
+    pub fn insert(&mut self, slot: ConnectionSlot, room: Room, connection: AbortHandle) {
+        self.open.push(Entry { slot, connection, room });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_guards::{OpenFiles, Usage as FileUsage};
+    use duramen_model::ManualClock;
+
+    /// A port that serves nothing, with two connections reserved beyond its limit.
+    struct Port {
+        table: ConnectionTable,
+        counters: Arc<ConnectionCounters>,
+        clock: Arc<ManualClock>,
+    }
+
+    type Connection = tokio::task::JoinHandle<()>;
+
+    impl Port {
+        fn new(limit: usize, counters: ConnectionCounters) -> Self {
+            let (clock, counters) = (Arc::new(ManualClock::default()), Arc::new(counters));
+            let logger = Logger::root(slog::Discard, slog::o!());
+            let table = ConnectionTable::new((limit, 2), counters.clone(), clock.clone(), logger);
+            Self { table, counters, clock }
+        }
+
+        fn connect(&mut self) -> Option<(Room, ConnectionSlot, Connection)> {
+            let (room, _) = self.table.room()?;
+            let slot = ConnectionSlot::new(self.clock.clone());
+            let open = self.table.opened(&slot);
+            let connection = tokio::spawn(async move {
+                let _open = open;
+                std::future::pending().await
+            });
+            self.table.insert(slot.clone(), room, connection.abort_handle());
+            Some((room, slot, connection))
+        }
+
+        fn ordinary(&mut self) -> (ConnectionSlot, Connection) {
+            let (room, slot, connection) = self.connect().unwrap();
+            assert_eq!(room, Room::Ordinary);
+            (slot, connection)
+        }
+    }
+
+    async fn is_closed(connection: Connection) -> bool {
+        let ended = tokio::time::timeout(Duration::from_millis(50), connection).await;
+        ended.is_ok_and(|ended| ended.unwrap_err().is_cancelled())
+    }
+
+    #[tokio::test]
+    async fn at_the_limit_the_oldest_connection_without_an_authorized_call_is_closed() {
+        let mut port = Port::new(3, ConnectionCounters::default());
+        let (user, used) = port.ordinary();
+        drop(user.call().authorized());
+        let (refused, first) = port.ordinary();
+        let (_silent, second) = port.ordinary();
+        // A call that is not authorized does not keep its connection.
+        let _open = refused.call();
+        let (_newer, third) = port.ordinary();
+        assert!(is_closed(first).await);
+        port.ordinary();
+        assert!(is_closed(second).await);
+        port.ordinary();
+        assert!(is_closed(third).await);
+        assert!(!used.is_finished());
+        assert_eq!((port.counters.open(), port.counters.crowded.get()), (3, 3));
+    }
+
+    #[tokio::test]
+    async fn then_the_one_that_has_been_idle_for_longest_and_none_that_is_in_use() {
+        let mut port = Port::new(3, ConnectionCounters::default());
+        let open: Vec<_> = (0..3).map(|_| port.ordinary()).collect();
+        port.clock.advance(Duration::from_secs(1));
+        let busy = open[0].0.call().authorized();
+        drop(open[2].0.call().authorized());
+        port.clock.advance(Duration::from_secs(1));
+        drop(open[1].0.call().authorized());
+        port.clock.advance(IDLE_MIN - Duration::from_millis(1_001));
+        assert_eq!(port.connect().unwrap().0, Room::Reserved, "the call before ended just now");
+        port.clock.advance(Duration::from_secs(1));
+        let (_, newest) = port.ordinary();
+        let mut open = open.into_iter().map(|(_, connection)| connection);
+        let [first, second, third] = std::array::from_fn(|_| open.next().unwrap());
+        assert!(is_closed(third).await && !first.is_finished() && !second.is_finished());
+        drop((busy, newest));
+    }
+
+    #[tokio::test]
+    async fn where_all_are_in_use_other_nodes_still_find_room_and_then_nobody() {
+        let mut port = Port::new(2, ConnectionCounters::default());
+        let mut all = Vec::new();
+        for expected in [Room::Ordinary, Room::Ordinary, Room::Reserved, Room::Reserved] {
+            let (room, slot, connection) = port.connect().unwrap();
+            assert_eq!(room, expected);
+            all.push((slot.call().authorized(), connection));
+        }
+        port.clock.advance(2 * IDLE_MIN);
+        assert!(port.connect().is_none(), "their calls are open");
+        let (_call, connection) = all.pop().unwrap();
+        connection.abort();
+        assert!(is_closed(connection).await);
+        assert_eq!(port.connect().unwrap().0, Room::Reserved);
+        assert_eq!(port.counters.crowded.get(), 0);
+    }
+
+    #[tokio::test]
+    async fn where_files_run_short_a_new_connection_closes_an_unused_one_and_takes_no_file_of_a_log()
+     {
+        let few = Arc::new(OpenFiles::new(|| Some(FileUsage { open: 79, limit: 100 })));
+        let mut port = Port::new(100, ConnectionCounters::sharing(&few, false));
+        let _open: Vec<_> = (0..5).map(|_| port.ordinary()).collect();
+        assert_eq!(port.counters.short_of_files.get(), 0);
+        for _ in 0..5 {
+            port.ordinary();
+        }
+        assert_eq!((port.counters.open(), port.counters.short_of_files.get()), (5, 5));
+    }
+}

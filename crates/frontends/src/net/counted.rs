@@ -1,0 +1,22 @@
+//! Counts the bytes of a connection, both ways. A connection is in use while an answer is being written.
+
+use super::connections::ConnectionSlot;
+use super::stream::Stream;
+use duramen_observe::metrics::ProtocolMetrics;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_util::io::{InspectReader, InspectWriter};
+
+/// See the module.
+pub fn counted(
+    stream: Stream,
+    metrics: Arc<ProtocolMetrics>,
+    slot: ConnectionSlot,
+) -> impl AsyncRead + AsyncWrite + Unpin + use<> {
+    let sent = Arc::clone(&metrics);
+    let writer = InspectWriter::new(stream, move |bytes: &[u8]| {
+        sent.sent.add(bytes.len() as u64);
+        slot.writes();
+    });
+    InspectReader::new(writer, move |bytes: &[u8]| metrics.received.add(bytes.len() as u64))
+}

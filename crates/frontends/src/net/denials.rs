@@ -1,0 +1,50 @@
+//! Counts rejected requests, by protocol and reason, and by the permission that was missing.
+
+use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::{Counter, Protocol, Snapshot, Tally};
+use duramen_state::access::{Action, Denied};
+
+const REASONS: [&str; 6] =
+    ["unauthenticated", "forbidden", "only_node", "not_node", "too_often", "not_known_yet"];
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Denials {
+    rejected: Tally,
+    /// Policies and token keys that could not be used.
+    pub unusable_files: Counter,
+}
+
+fn reason(denied: &Denied) -> &'static str {
+    REASONS[match denied {
+        Denied::Unauthenticated(_) => 0,
+        Denied::Forbidden { .. } => 1,
+        Denied::OnlyNode => 2,
+        Denied::NotNode { .. } => 3,
+        Denied::TooOften { .. } => 4,
+        Denied::NotKnownYet { .. } => 5,
+    }]
+}
+
+impl Denials {
+    /// Counts a rejected request.
+    pub fn denied(&self, protocol: &Protocol, denied: &Denied) {
+        self.rejected.one(&of::DENIED, protocol, reason(denied));
+        if let Denied::Forbidden { action, .. } = denied {
+            self.rejected.one(&of::FORBIDDEN, protocol, action.name());
+        }
+    }
+
+    /// Counts an invalid token.
+    pub fn failed_token(&self, protocol: &Protocol) {
+        self.rejected.one(&of::FAILED_TOKENS, protocol, "");
+    }
+
+    /// Adds these counters to a snapshot.
+    pub fn read(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
+        self.rejected.read(snapshot, &of::DENIED, protocols, &REASONS);
+        self.rejected.read(snapshot, &of::FORBIDDEN, protocols, &Action::ALL.map(Action::name));
+        self.rejected.read(snapshot, &of::FAILED_TOKENS, protocols, &[""]);
+        snapshot.counter(&of::UNUSABLE_FILES, &[], &self.unusable_files);
+    }
+}

@@ -1,0 +1,116 @@
+//! Partitions that receive far more than usual: counts what each client sends to them, and slows one client down.
+//! While there is no such partition, a request costs one atomic load.
+
+use super::authenticator::AuthContext;
+use super::quota::QuotaClient;
+use arc_swap::ArcSwap;
+use duramen_guards::{TokenBucket, TokenBucketOptions};
+use duramen_model::Clock;
+use duramen_observe::alerts::PartitionName;
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Clients that are counted for one partition. A client that floods is among the first to come.
+const CLIENTS_MAX: usize = 1024;
+
+/// The flooded partitions of a node.
+#[derive(Debug, Default)]
+pub struct Floods(ArcSwap<Vec<Arc<Flood>>>);
+
+/// The clients of one flooded partition.
+#[derive(Debug)]
+pub struct Flood {
+    partition: PartitionName,
+    clock: Arc<dyn Clock>,
+    since: Duration,
+    clients: Mutex<Clients>,
+}
+
+#[derive(Debug, Default)]
+struct Clients {
+    /// Bytes by client. `None` is the sum of the requests that other nodes forward.
+    bytes: HashMap<Option<QuotaClient>, u64>,
+    throttled: Option<(QuotaClient, TokenBucket)>,
+}
+
+impl Floods {
+    /// The flood of a partition, if it has one.
+    pub fn find(&self, topic: &str, partition: u32) -> Option<Arc<Flood>> {
+        let is_it = |(name, number): &PartitionName| *number == partition && name.as_str() == topic;
+        self.0.load().iter().find(|flood| is_it(&flood.partition)).cloned()
+    }
+
+    /// As [`Floods::find`], or a new flood, which counts once it is [set](Floods::set).
+    pub fn of(&self, partition: &PartitionName, clock: &Arc<dyn Clock>) -> Arc<Flood> {
+        self.find(partition.0.as_str(), partition.1).unwrap_or_else(|| {
+            let (partition, since) = (partition.clone(), clock.monotonic());
+            Arc::new(Flood {
+                partition,
+                clock: Arc::clone(clock),
+                since,
+                clients: Mutex::default(),
+            })
+        })
+    }
+
+    /// Replaces all floods.
+    pub fn set(&self, floods: Vec<Arc<Flood>>) {
+        self.0.store(Arc::new(floods));
+    }
+}
+
+impl Flood {
+    /// Counts a request. Returns how long its client must pause after it.
+    pub fn count(&self, client: &AuthContext, bytes: usize) -> Duration {
+        let (client, now) =
+            (client.quota_client().map(|(client, _)| client), self.clock.monotonic());
+        let Clients { bytes: counted, throttled } = &mut *self.clients();
+        match throttled {
+            Some((slowed, bucket)) if client.as_ref() == Some(slowed) => {
+                bucket.take(bytes as u64, now);
+                return bucket.wait_for(0, now);
+            }
+            _ if counted.len() < CLIENTS_MAX || counted.contains_key(&client) => {
+                *counted.entry(client).or_default() += bytes as u64;
+            }
+            _ => {}
+        }
+        Duration::ZERO
+    }
+
+    /// Counts a request, unless its client must still pause.
+    ///
+    /// # Errors
+    /// The rest of the pause.
+    pub fn admit(&self, client: &AuthContext, bytes: usize) -> Result<(), Duration> {
+        let pause = self.count(client, 0);
+        if !pause.is_zero() {
+            return Err(pause);
+        }
+        self.count(client, bytes.max(1));
+        Ok(())
+    }
+
+    /// The client that has sent more than all others together, and its bytes in a second.
+    pub fn busiest(&self) -> Option<(QuotaClient, f32)> {
+        let clients = self.clients();
+        let all: u64 = clients.bytes.values().sum();
+        let (client, bytes) = clients.bytes.iter().find(|(_, bytes)| **bytes > all / 2)?;
+        let seconds = self.clock.monotonic().saturating_sub(self.since).as_secs_f32();
+        Some((client.clone()?, *bytes as f32 / seconds))
+    }
+
+    /// Limits a client for as long as the flood lasts.
+    pub fn throttle(&self, client: QuotaClient, bytes_per_second: u32) {
+        let options =
+            TokenBucketOptions { capacity: bytes_per_second, refill_per_second: bytes_per_second };
+        self.clients().throttled =
+            Some((client, TokenBucket::new(options, self.clock.monotonic())));
+    }
+
+    fn clients(&self) -> MutexGuard<'_, Clients> {
+        self.clients.lock()
+    }
+}

@@ -1,0 +1,407 @@
+//! The TLS handshakes of a port, limited in number and time, with a log line for each that fails. A
+//! handshake takes as much CPU time as hundreds of records. So each port has a thread for them, which
+//! also accepts its connections. A client that passes is handed over to the thread that serves.
+//!
+//! At the limit a new handshake aborts the oldest one. A client that is alive finishes
+//! in milliseconds, so it gets in however many others keep their handshakes open.
+
+use super::certificate_watch::Shown;
+use super::listener::{ConnectionCounters, accepted};
+use super::stream::Stream;
+use duramen_client::wire::read_ahead::ReadAhead;
+use duramen_guards::tls::{Generation, Identity, Tls, describe, failed_handshake};
+use duramen_guards::{TokenBucket, TokenBucketOptions};
+use duramen_model::{Caller, Clock};
+use futures_util::FutureExt;
+use parking_lot::Mutex;
+use rustls::ServerConnection;
+use slog::{Logger, debug, warn};
+use std::collections::VecDeque;
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{AbortHandle, JoinError, JoinSet};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+/// How many handshakes may be in progress on one port.
+pub const HANDSHAKES_MAX: usize = 512;
+/// The same while the process is short of open files.
+const HANDSHAKES_SHORT_MAX: usize = 16;
+/// Clients that passed and wait to be served. Beyond this number accepting pauses.
+const LET_IN_MAX: usize = 64;
+/// Log lines about failures: so many at once, then this many a second.
+const LINES: TokenBucketOptions = TokenBucketOptions { capacity: 30, refill_per_second: 1 };
+/// The first byte of a TLS connection: the type of a handshake record.
+const TLS_HANDSHAKE: u8 = 22;
+/// How much unsent data TLS buffers for a client before a write waits (unit: bytes).
+const WRITE_BUFFER: usize = 64 << 10;
+
+/// How much is still read from a rejected client, so that it receives the reason (unit: bytes) …
+const REST_MAX: usize = 64 << 10;
+/// … and for how long.
+const FAREWELL_MAX: Duration = Duration::from_secs(1);
+
+/// The answer to a client that speaks HTTP/1 without TLS.
+const NEEDS_TLS_HTTP1: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\n\
+    content-length: 66\r\nconnection: close\r\n\r\n\
+    this port speaks TLS only, and asks for a client certificate too\r\n";
+/// The answer to a client that speaks HTTP/2 without TLS: SETTINGS,
+/// then GOAWAY with INADEQUATE_SECURITY (RFC 9113, 6.8 and 7).
+const NEEDS_TLS_HTTP2: &[u8] = b"\0\0\0\x04\0\0\0\0\0\
+    \0\0\x2d\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis port speaks TLS only (--tls-dir)";
+
+/// The TLS settings of a port.
+pub struct Secured {
+    /// The node's certificates, and the CAs that it trusts.
+    pub tls: Arc<Tls>,
+    /// The protocol's name in the handshake (ALPN); empty if its clients send none.
+    pub alpn: &'static str,
+    /// How long a handshake may take.
+    pub handshake_max: Duration,
+    /// How long a connection may stay after the certificates it was made with are replaced.
+    pub rotation_grace: Duration,
+    /// For the limit of log lines, and to see which certificates have expired.
+    pub clock: Arc<dyn Clock>,
+}
+
+impl fmt::Debug for Secured {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Secured({:?})", self.alpn)
+    }
+}
+
+/// A client that passed the handshake.
+pub(super) struct LetIn {
+    pub stream: Stream,
+    pub peer: SocketAddr,
+    pub caller: Caller,
+    pub shown: Shown,
+}
+
+/// The same, sent to the serving thread: the socket belongs to no runtime.
+struct Passed {
+    tcp: std::net::TcpStream,
+    tls: ServerConnection,
+    peer: SocketAddr,
+    caller: Caller,
+    shown: Shown,
+}
+
+impl Passed {
+    fn new(let_in: Shaken) -> io::Result<Self> {
+        let Shaken { stream, peer, caller, shown } = let_in;
+        let (tcp, tls) = stream.into_inner();
+        Ok(Self { tcp: tcp.into_std()?, tls, peer, caller, shown })
+    }
+
+    /// Moves the connection to the runtime of the caller.
+    fn arrive(self) -> io::Result<LetIn> {
+        let Self { tcp, tls, peer, caller, shown } = self;
+        let tcp = ReadAhead::new(TcpStream::from_std(tcp)?);
+        // tokio-rustls has no other way to take a connection whose handshake is done.
+        let acceptor = TlsAcceptor::from(shown.generation.server(""));
+        let done = acceptor.accept_with(tcp, |fresh| *fresh = tls).now_or_never();
+        let stream = done.unwrap_or_else(|| Err(io::ErrorKind::WouldBlock.into()))?;
+        Ok(LetIn { stream: Stream::Tls(Box::new(stream)), peer, caller, shown })
+    }
+}
+
+/// A handshake that succeeded.
+struct Shaken {
+    stream: TlsStream<TcpStream>,
+    peer: SocketAddr,
+    caller: Caller,
+    shown: Shown,
+}
+
+/// Receives the clients of a port that passed the handshake. Dropping it ends the handshakes and their thread.
+pub(super) struct Entrance {
+    let_in: mpsc::Receiver<Box<Passed>>,
+    /// Resolves when the thread has closed its socket.
+    gone: oneshot::Receiver<()>,
+    logger: Logger,
+}
+
+impl Entrance {
+    /// Accepts connections at this socket, which must be non-blocking.
+    ///
+    /// # Errors
+    /// When the thread or its runtime cannot be started.
+    pub fn open(
+        socket: std::net::TcpListener,
+        secured: Arc<Secured>,
+        counters: Arc<ConnectionCounters>,
+        logger: Logger,
+    ) -> io::Result<Self> {
+        let (sender, let_in) = mpsc::channel(LET_IN_MAX);
+        let (held, gone) = oneshot::channel();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let handshakes = Handshakes::new(secured, counters, logger.clone());
+        let thread = std::thread::Builder::new().name("duramen-shake".into());
+        thread.spawn(move || {
+            runtime.block_on(handshakes.run(socket, sender));
+            drop((runtime, held));
+        })?;
+        Ok(Self { let_in, gone, logger })
+    }
+
+    /// Stops accepting, and waits until the thread has closed its socket.
+    pub async fn close(self) {
+        drop(self.let_in);
+        // The thread only drops its sender, so an error is the signal.
+        let _ = self.gone.await;
+    }
+
+    /// The next client that passes the handshake.
+    ///
+    /// # Errors
+    /// When the thread has ended.
+    pub async fn next(&mut self) -> io::Result<LetIn> {
+        loop {
+            let Some(passed) = self.let_in.recv().await else {
+                return Err(io::Error::other("the thread of the handshakes has ended"));
+            };
+            let peer = passed.peer;
+            match passed.arrive() {
+                Ok(let_in) => return Ok(let_in),
+                Err(error) => {
+                    debug!(self.logger, "connection lost"; "peer" => %peer, "error" => %error);
+                }
+            }
+        }
+    }
+}
+
+/// The handshakes of a port.
+struct Handshakes {
+    secured: Arc<Secured>,
+    log: Arc<HandshakeLog>,
+    counters: Arc<ConnectionCounters>,
+    under_way: JoinSet<Option<Box<Passed>>>,
+    by_age: VecDeque<AbortHandle>,
+}
+
+struct HandshakeLog {
+    logger: Logger,
+    clock: Arc<dyn Clock>,
+    lines: Mutex<(TokenBucket, u64)>,
+}
+
+impl Handshakes {
+    fn new(secured: Arc<Secured>, counters: Arc<ConnectionCounters>, logger: Logger) -> Self {
+        let clock = Arc::clone(&secured.clock);
+        let lines = Mutex::new((TokenBucket::new(LINES, clock.monotonic()), 0));
+        let log = Arc::new(HandshakeLog { logger, clock, lines });
+        let (under_way, by_age) = (JoinSet::new(), VecDeque::new());
+        Self { secured, log, counters, under_way, by_age }
+    }
+
+    /// Accepts connections until the receiver of `let_in` is dropped.
+    async fn run(mut self, socket: std::net::TcpListener, let_in: mpsc::Sender<Box<Passed>>) {
+        let listener = match TcpListener::from_std(socket) {
+            Ok(listener) => listener,
+            Err(error) => {
+                warn!(self.log.logger, "cannot accept connections"; "error" => %error);
+                return;
+            }
+        };
+        loop {
+            tokio::select! {
+                biased;
+                () = let_in.closed() => return,
+                passed = self.next() => if let_in.send(passed).await.is_err() {
+                    return;
+                },
+                found = listener.accept() => {
+                    if let Some((stream, peer)) = accepted(found, &self.counters, &self.log.logger).await {
+                        self.begin(stream, peer);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Starts a handshake. At the limit the oldest one is aborted.
+    fn begin(&mut self, stream: TcpStream, peer: SocketAddr) {
+        let is_short = self.under_way.len() >= HANDSHAKES_SHORT_MAX
+            && !self.counters.has_files(false, self.log.clock.monotonic());
+        if is_short || self.under_way.len() >= HANDSHAKES_MAX {
+            let oldest = std::iter::from_fn(|| self.by_age.pop_front());
+            if let Some(oldest) = oldest.into_iter().find(|oldest| !oldest.is_finished()) {
+                oldest.abort();
+            }
+        }
+        if self.by_age.len() >= 2 * HANDSHAKES_MAX {
+            self.by_age.retain(|one| !one.is_finished());
+        }
+        let (secured, log) = (Arc::clone(&self.secured), Arc::clone(&self.log));
+        let counters = Arc::clone(&self.counters);
+        let handle = self.under_way.spawn(async move {
+            let shaking = shake(&secured, stream, peer);
+            let mut left = None;
+            let failed = match tokio::time::timeout(secured.handshake_max, shaking).await {
+                Ok(Ok(let_in)) => match Passed::new(let_in) {
+                    Ok(passed) => {
+                        counters.handshakes_ok.one();
+                        return Some(Box::new(passed));
+                    }
+                    Err(error) => format!("its connection cannot be handed over: {error}"),
+                },
+                Ok(Err(Failure::Silent)) => {
+                    debug!(log.logger, "a connection closed without data"; "peer" => %peer);
+                    return None;
+                }
+                Ok(Err(Failure::Reported(reason, stream))) => {
+                    left = stream;
+                    reason
+                }
+                Err(_) => format!("it did not finish within {:?}", secured.handshake_max),
+            };
+            counters.handshakes_failed.one();
+            log.failed(peer, &failed);
+            if let Some(stream) = left {
+                // The result does not matter: the client has received the reason, or does not read it.
+                let _ = tokio::time::timeout(FAREWELL_MAX, farewell(stream)).await;
+            }
+            None
+        });
+        self.by_age.push_back(handle);
+        self.counters.set_handshakes_open(self.under_way.len());
+    }
+
+    /// The next client that passes; never resolves while no handshake is in progress.
+    async fn next(&mut self) -> Box<Passed> {
+        loop {
+            let Some(ended) = self.under_way.join_next().await else {
+                return std::future::pending().await;
+            };
+            self.counters.set_handshakes_open(self.under_way.len());
+            match ended {
+                Ok(Some(passed)) => return passed,
+                Ok(None) => {}
+                Err(error) => self.gave_way(&error),
+            }
+        }
+    }
+
+    fn gave_way(&self, error: &JoinError) {
+        if error.is_panic() {
+            return self.log.line("a handshake broke; this is a fault of duramen", None);
+        }
+        self.counters.handshakes_crowded.one();
+        self.log.line("a handshake was dropped for newer ones: too many are under way", None);
+    }
+}
+
+impl HandshakeLog {
+    fn failed(&self, peer: SocketAddr, reason: &str) {
+        self.line(reason, Some(peer));
+    }
+
+    fn line(&self, reason: &str, peer: Option<SocketAddr>) {
+        let unlogged = {
+            let mut lines = self.lines.lock();
+            let (bucket, unlogged) = &mut *lines;
+            if !bucket.allow(self.clock.monotonic()) {
+                *unlogged += 1;
+                return;
+            }
+            std::mem::take(unlogged)
+        };
+        let peer = peer.map_or_else(String::new, |peer| peer.to_string());
+        warn!(self.logger, "a client was rejected"; "peer" => peer, "reason" => reason,
+            "untold_before" => unlogged);
+    }
+}
+
+enum Failure {
+    /// The client closed the connection without sending anything, as probes do.
+    Silent,
+    /// The reason, with the connection if the client can still get it.
+    Reported(String, Option<TcpStream>),
+}
+
+async fn shake(
+    secured: &Secured,
+    mut stream: TcpStream,
+    peer: SocketAddr,
+) -> Result<Shaken, Failure> {
+    let lost = |error: std::io::Error| Failure::Reported(failed_handshake(&error), None);
+    let mut first = [0; 3];
+    let seen = stream.peek(&mut first).await.map_err(lost)?;
+    match first[..seen] {
+        [] => return Err(Failure::Silent),
+        [TLS_HANDSHAKE, ..] => {}
+        _ => {
+            refuse_plaintext(&mut stream, &first).await.map_err(lost)?;
+            let reason = "it speaks without TLS on a TLS port; give it --tls-dir, https or security.protocol=ssl";
+            return Err(Failure::Reported(reason.into(), Some(stream)));
+        }
+    }
+    let generation = secured.tls.now();
+    let accepting = TlsAcceptor::from(generation.server(secured.alpn))
+        .accept_with(stream, |connection| connection.set_buffer_limit(Some(WRITE_BUFFER)));
+    // Boxed: a handshake needs much more memory than a connection, and would enlarge all futures around it.
+    let accepted = Box::pin(accepting.into_fallible()).await;
+    let stream = accepted
+        .map_err(|(error, stream)| Failure::Reported(failed_handshake(&error), Some(stream)))?;
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let (caller, shown) =
+        identify(chain, generation).map_err(|why| Failure::Reported(why, None))?;
+    Ok(Shaken { stream, peer, caller, shown })
+}
+
+fn identify(
+    chain: &[rustls::pki_types::CertificateDer<'_>],
+    generation: Arc<Generation>,
+) -> Result<(Caller, Shown), String> {
+    let own = chain.first().ok_or("it shows no certificate")?;
+    let caller = Identity::of(own).map_err(|error| error.to_string())?.caller();
+    let not_after = describe(own)?.not_after;
+    let chain = chain.iter().map(|one| one.clone().into_owned()).collect();
+    Ok((caller, Shown { chain, not_after, generation }))
+}
+
+/// Answers a client without TLS that it needs TLS, in its own protocol if that is known.
+async fn refuse_plaintext(stream: &mut TcpStream, first: &[u8]) -> std::io::Result<()> {
+    if first == b"PRI" {
+        stream.write_all(NEEDS_TLS_HTTP2).await?;
+    } else if first.iter().all(u8::is_ascii_alphabetic) {
+        stream.write_all(NEEDS_TLS_HTTP1).await?;
+    }
+    Ok(())
+}
+
+/// Closes a connection so that the last bytes sent still arrive.
+async fn farewell(mut stream: TcpStream) -> std::io::Result<()> {
+    stream.shutdown().await?;
+    // Closing with unread bytes would reset the connection, and the client would lose the answer.
+    let (mut rest, mut left) = ([0; 1 << 10], REST_MAX);
+    while left > 0 {
+        match stream.read(&mut rest).await? {
+            0 => break,
+            read => left = left.saturating_sub(read),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answers_to_plaintext_say_how_long_they_are() {
+        let text = std::str::from_utf8(NEEDS_TLS_HTTP1).unwrap();
+        let (head, body) = text.split_once("\r\n\r\n").unwrap();
+        assert!(head.contains(&format!("content-length: {}\r\n", body.len())), "{}", body.len());
+        let goodbye = &NEEDS_TLS_HTTP2[9..];
+        assert_eq!(usize::from(goodbye[2]) + 9, goodbye.len(), "the frame's length");
+    }
+}

@@ -1,0 +1,372 @@
+//! Accepts connections for a front end, up to a limit. During a drain they get a grace time to finish.
+
+use super::certificate_watch::Tenure;
+use super::connections::{ConnectionSlot, ConnectionTable, Room};
+use super::drain::Drain;
+use super::handshake::{Entrance, LetIn, Secured};
+use super::stream::Stream;
+use duramen_guards::{FileClaim, OpenFiles};
+use duramen_model::{Caller, Clock};
+use duramen_observe::metrics::Counter;
+use slog::{Logger, debug, info, warn};
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
+use tokio::task::{AbortHandle, JoinSet};
+
+/// How many connections may wait to be accepted. The system drops
+/// further ones, and their clients try again after a second.
+const BACKLOG: i32 = 4096;
+
+/// Opens a socket that listens at this address.
+///
+/// # Errors
+/// When the address is in use, or does not belong to this machine.
+pub fn listen(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
+    let socket = std::net::TcpListener::bind(addr)?;
+    rustix::net::listen(&socket, BACKLOG)?;
+    Ok(socket)
+}
+
+/// How long accepting pauses after an error such as "too many open files".
+const ACCEPT_ERROR_PAUSE: Duration = Duration::from_millis(100);
+
+/// Counts the connections of a port. Shared with metrics and explanations.
+#[derive(Debug, Default)]
+pub struct ConnectionCounters {
+    open: AtomicUsize,
+    accepted: AtomicU64,
+    refused: AtomicU64,
+    handshakes_open: AtomicUsize,
+    /// TLS handshakes that succeeded.
+    pub handshakes_ok: Counter,
+    /// Handshakes that failed.
+    pub handshakes_failed: Counter,
+    /// Handshakes that were aborted to make room for newer ones.
+    pub handshakes_crowded: Counter,
+    /// Connections that were closed to make room for newer ones.
+    pub crowded: Counter,
+    /// New connections for which the process had too few open files left.
+    pub short_of_files: Counter,
+    /// How often accepting a connection failed.
+    pub not_accepted: Counter,
+    files: Arc<OpenFiles>,
+    is_for_probes: bool,
+    extra: OnceLock<Extra>,
+}
+
+/// Says how many connections a port takes at present beyond its `connections_max`.
+struct Extra(Box<dyn Fn() -> usize + Send + Sync>);
+
+impl std::fmt::Debug for Extra {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Extra")
+    }
+}
+
+impl ConnectionCounters {
+    /// Counters of a port that leaves open files for other uses; fewer of them if it serves probes.
+    pub fn sharing(files: &Arc<OpenFiles>, is_for_probes: bool) -> Self {
+        Self { files: Arc::clone(files), is_for_probes, ..Self::default() }
+    }
+
+    /// Lets the port take as many further connections as `extra` says. It is asked only at the limit.
+    pub fn allow_extra(&self, extra: impl Fn() -> usize + Send + Sync + 'static) {
+        self.extra.get_or_init(|| Extra(Box::new(extra)));
+    }
+
+    /// How many connections the port takes at present beyond its `connections_max`.
+    pub fn extra(&self) -> usize {
+        self.extra.get().map_or(0, |Extra(extra)| extra())
+    }
+
+    /// Whether enough open files are left for one more connection. `is_kept`: it is a reserved one.
+    pub(super) fn has_files(&self, is_kept: bool, now: Duration) -> bool {
+        let claim = match (self.is_for_probes, is_kept) {
+            (true, true) => FileClaim::Probe,
+            (true, false) | (false, true) => FileClaim::Node,
+            (false, false) => FileClaim::Client,
+        };
+        self.files.admit(claim, now)
+    }
+
+    /// Connections open now.
+    pub fn open(&self) -> usize {
+        self.open.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn opened(&self) {
+        self.open.fetch_add(1, Ordering::Relaxed);
+        self.accepted.fetch_add(1, Ordering::Relaxed);
+        self.files.connected();
+    }
+
+    pub(super) fn closed(&self) {
+        self.open.fetch_sub(1, Ordering::Relaxed);
+        self.files.disconnected();
+    }
+
+    /// Connections accepted so far.
+    pub fn accepted(&self) -> u64 {
+        self.accepted.load(Ordering::Relaxed)
+    }
+
+    /// Handshakes under way now.
+    pub fn handshakes_open(&self) -> usize {
+        self.handshakes_open.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_handshakes_open(&self, count: usize) {
+        self.handshakes_open.store(count, Ordering::Relaxed);
+    }
+
+    /// Counts a connection that is refused because too many are open. Returns how many were.
+    pub fn refuse(&self) -> u64 {
+        self.refused.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// New connections that were refused because too many were open.
+    pub fn refused(&self) -> u64 {
+        self.refused.load(Ordering::Relaxed)
+    }
+}
+
+/// An accepted connection that should be served.
+#[derive(Debug)]
+pub struct Admitted {
+    /// The connection's byte stream.
+    pub stream: Stream,
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// The client, as its certificate identifies it.
+    pub caller: Caller,
+    /// Begins when the connection should close gracefully.
+    pub drain: Drain,
+    /// Records the calls on the connection.
+    pub slot: ConnectionSlot,
+    /// The connection is beyond the limit: only other nodes and probes may use it.
+    pub is_kept: bool,
+}
+
+/// Accepts connections until the drain begins.
+#[derive(Debug)]
+pub struct Listener {
+    /// The bound socket.
+    pub socket: std::net::TcpListener,
+    /// How many connections may be open; see [`super::connections`].
+    pub connections_max: usize,
+    /// How many more may be open, for other nodes and probes only. The first call identifies them.
+    pub kept: usize,
+    /// How long open connections may take to finish after the drain began.
+    pub grace: Duration,
+    /// Counts the connections.
+    pub counters: Arc<ConnectionCounters>,
+    /// Measures how long a connection is without a call.
+    pub clock: Arc<dyn Clock>,
+    /// Logs refused and closed connections.
+    pub logger: Logger,
+    /// Begins when the listener should stop.
+    pub drain: Drain,
+    /// TLS with client certificates. `None`: any client may connect, and nothing is encrypted.
+    pub secured: Option<Arc<Secured>>,
+}
+
+impl Listener {
+    /// Serves every connection with `serve` on the current runtime until the drain begins. Then connections have
+    /// the grace time to finish, and the rest are closed. Dropping the future closes all of them at once.
+    ///
+    /// # Errors
+    /// When the socket cannot be used with the runtime, or the handshake thread ends.
+    pub async fn run<S, F>(self, serve: S) -> io::Result<()>
+    where
+        S: Fn(Admitted) -> F,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.socket.set_nonblocking(true)?;
+        let socket = self.socket.try_clone()?;
+        let mut entry = match &self.secured {
+            None => Entry::Open(TcpListener::from_std(socket)?),
+            Some(secured) => {
+                let (counters, logger) = (Arc::clone(&self.counters), self.logger.clone());
+                Entry::Guarded(Entrance::open(socket, Arc::clone(secured), counters, logger)?)
+            }
+        };
+        let mut open = Open {
+            connections: JoinSet::new(),
+            table: ConnectionTable::new(
+                (self.connections_max, self.kept),
+                Arc::clone(&self.counters),
+                Arc::clone(&self.clock),
+                self.logger.clone(),
+            ),
+            has_closed: false,
+        };
+        let mut drained = std::pin::pin!(self.drain.clone().begun());
+        loop {
+            tokio::select! {
+                () = &mut drained => break,
+                Some(_) = open.connections.join_next() => {}
+                came = entry.next() => match came? {
+                    Came::Accepted(found) => {
+                        if let Some((stream, peer)) = accepted(found, &self.counters, &self.logger).await {
+                            self.admit(&mut open, &serve, stream, peer);
+                        }
+                    }
+                    Came::LetIn(let_in) => self.admit_secured(&mut open, &serve, let_in),
+                },
+            }
+            // A connection that was closed to make room releases its socket before the next one is accepted.
+            if std::mem::take(&mut open.has_closed) {
+                tokio::task::yield_now().await;
+            }
+        }
+        entry.close().await;
+        self.farewell(open.connections).await;
+        Ok(())
+    }
+
+    /// Finds room for one more connection, and turns off Nagle's algorithm for it.
+    fn room(&self, open: &mut Open, stream: &TcpStream, peer: SocketAddr) -> Option<Room> {
+        if let Err(error) = stream.set_nodelay(true) {
+            debug!(self.logger, "connection lost"; "peer" => %peer, "error" => %error);
+            return None;
+        }
+        let found = open.table.room();
+        if found.is_none() {
+            let refused = self.counters.refuse();
+            // Powers of two: a flood of connections must not become a flood of log lines.
+            if refused.is_power_of_two() {
+                warn!(self.logger, "connection refused: too many are open and in use";
+                    "peer" => %peer, "connections_max" => self.connections_max, "refused" => refused);
+            }
+        }
+        let (room, has_closed) = found?;
+        open.has_closed |= has_closed;
+        Some(room)
+    }
+
+    fn admit<S, F>(&self, open: &mut Open, serve: &S, stream: TcpStream, peer: SocketAddr)
+    where
+        S: Fn(Admitted) -> F,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let Some(room) = self.room(open, &stream, peer) else { return };
+        let (stream, drain, slot) = (Stream::Plain(stream), self.drain.clone(), self.slot());
+        let (is_kept, caller) = (room == Room::Reserved, Caller::nobody());
+        let admitted = Admitted { stream, peer, caller, drain, slot: slot.clone(), is_kept };
+        open.begin(slot, room, serve(admitted));
+    }
+
+    fn admit_secured<S, F>(&self, open: &mut Open, serve: &S, let_in: LetIn)
+    where
+        S: Fn(Admitted) -> F,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let LetIn { stream, peer, caller, shown } = let_in;
+        let Some(secured) = self.secured.clone() else { return };
+        let Some(room) = self.room(open, stream.tcp(), peer) else { return };
+        let (farewell, drain) = Drain::channel();
+        let (is_kept, slot) = (room == Room::Reserved, self.slot());
+        let (lives, ended) = oneshot::channel::<()>();
+        let connection = {
+            let (caller, slot) = (caller.clone(), slot.clone());
+            serve(Admitted { stream, peer, caller, drain, slot, is_kept })
+        };
+        let handle = open.begin(slot, room, async move {
+            let _lives = lives;
+            connection.await;
+        });
+        let logger = self.logger.clone();
+        let tenure = Tenure { secured, shown, peer, caller, farewell, logger };
+        // The watch ends with its connection.
+        tokio::spawn(tenure.watch_over(handle, ended, self.drain.clone()));
+    }
+
+    fn slot(&self) -> ConnectionSlot {
+        ConnectionSlot::new(Arc::clone(&self.clock))
+    }
+
+    async fn farewell(&self, mut connections: JoinSet<()>) {
+        let all_gone = async { while connections.join_next().await.is_some() {} };
+        if tokio::time::timeout(self.grace, all_gone).await.is_err() {
+            info!(self.logger, "connections closed at the end of the grace time";
+                "connections" => connections.len(), "grace" => ?self.grace);
+            connections.shutdown().await;
+        }
+    }
+}
+
+/// The connections that are open.
+struct Open {
+    connections: JoinSet<()>,
+    table: ConnectionTable,
+    /// A connection was closed to make room.
+    has_closed: bool,
+}
+
+impl Open {
+    /// Starts to serve a connection.
+    fn begin<F>(&mut self, slot: ConnectionSlot, room: Room, connection: F) -> AbortHandle
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let open = self.table.opened(&slot);
+        // Boxed: the table's abort handle would otherwise keep the memory of a closed connection.
+        let connection = Box::pin(connection);
+        let handle = self.connections.spawn(async move {
+            let _open = open;
+            connection.await;
+        });
+        self.table.insert(slot, room, handle.clone());
+        handle
+    }
+}
+
+/// Where connections come from: the socket itself, or the handshakes of a TLS port.
+enum Entry {
+    Open(TcpListener),
+    Guarded(Entrance),
+}
+
+enum Came {
+    Accepted(io::Result<(TcpStream, SocketAddr)>),
+    LetIn(LetIn),
+}
+
+impl Entry {
+    async fn next(&mut self) -> io::Result<Came> {
+        match self {
+            Self::Open(listener) => Ok(Came::Accepted(listener.accept().await)),
+            Self::Guarded(entrance) => entrance.next().await.map(Came::LetIn),
+        }
+    }
+
+    async fn close(self) {
+        if let Self::Guarded(entrance) = self {
+            entrance.close().await;
+        }
+    }
+}
+
+/// Returns the accepted connection. Pauses after an error such as "too many open files".
+pub(super) async fn accepted(
+    found: io::Result<(TcpStream, SocketAddr)>,
+    counters: &ConnectionCounters,
+    logger: &Logger,
+) -> Option<(TcpStream, SocketAddr)> {
+    if let Err(error) = &found {
+        counters.not_accepted.one();
+        let failed = counters.not_accepted.get();
+        // Powers of two: this may go on for hours.
+        if failed.is_power_of_two() {
+            warn!(logger, "cannot accept a connection"; "error" => %error, "failed" => failed);
+        }
+        tokio::time::sleep(ACCEPT_ERROR_PAUSE).await;
+    }
+    found.ok()
+}

@@ -1,0 +1,146 @@
+//! Checks the values in requests, and converts between protobuf and the types of [`duramen_state::api::queue`].
+
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::Payload;
+use duramen_state::api::queue::{
+    Delivery, MESSAGES_MAX, MessageId, NAME_BYTES_MAX, Namespace, NewMessage, QueueStatus,
+    REQUEST_BYTES_MAX, SHARDS_MAX, Settle, TIME_MAX, Verdict,
+};
+use pb::settled_message::Verdict as PbVerdict;
+use std::time::Duration;
+
+pub fn wire_namespace(Namespace { id, name, shards }: Namespace) -> pb::Namespace {
+    let draining_shards = shards.used - shards.active;
+    pb::Namespace { id, name: name.to_string(), shards: shards.active, draining_shards }
+}
+
+pub fn too_many() -> Refusal {
+    Refusal::invalid(format!("a request has at most {MESSAGES_MAX} messages"))
+}
+
+/// Checks new messages. Returns how many bytes they hold.
+pub fn checked(messages: &[pb::QueueMessage]) -> Result<usize, Refusal> {
+    if messages.len() > MESSAGES_MAX {
+        return Err(too_many());
+    }
+    for message in messages {
+        if message.queue.is_empty() {
+            return Err(Refusal::invalid("a message has no queue"));
+        }
+        let texts =
+            [&message.queue, &message.unique_key, &message.fairness_key, &message.traceparent];
+        if texts.iter().any(|text| text.len() > NAME_BYTES_MAX) {
+            return Err(Refusal::invalid(format!(
+                "the name of a queue, a key and a trace context have at most {NAME_BYTES_MAX} bytes"
+            )));
+        }
+        time("delay", message.delay_ms)?;
+        time("lifetime", message.lifetime_ms)?;
+    }
+    let bytes = messages.iter().map(|message| message.payload.len() + message.metadata.len()).sum();
+    if bytes > REQUEST_BYTES_MAX {
+        return Err(Refusal::invalid(format!(
+            "the messages of a request have at most {REQUEST_BYTES_MAX} bytes: enqueue fewer at \
+             once, or keep large data elsewhere"
+        )));
+    }
+    Ok(bytes)
+}
+
+pub fn time(what: &str, millis: u64) -> Result<Duration, Refusal> {
+    let time = Duration::from_millis(millis);
+    if time <= TIME_MAX {
+        return Ok(time);
+    }
+    let days = TIME_MAX.as_secs() / (24 * 3600);
+    Err(Refusal::invalid(format!("a {what} is at most {days} days")))
+}
+
+pub fn new_message(message: pb::QueueMessage) -> NewMessage {
+    NewMessage {
+        queue: message.queue,
+        priority: message.priority,
+        payload: Payload(message.payload),
+        metadata: Payload(message.metadata),
+        delay: Duration::from_millis(message.delay_ms),
+        lifetime: (message.lifetime_ms > 0).then(|| Duration::from_millis(message.lifetime_ms)),
+        attempts_max: u16::try_from(message.attempts_max).unwrap_or(u16::MAX),
+        unique_key: message.unique_key,
+        fairness_key: message.fairness_key,
+        trace: message.traceparent,
+    }
+}
+
+pub fn delivered(delivery: Delivery) -> pb::DeliveredMessage {
+    let Delivery { id, attempt, enqueued, message } = delivery;
+    let message = pb::QueueMessage {
+        queue: message.queue,
+        priority: message.priority,
+        payload: message.payload.0,
+        metadata: message.metadata.0,
+        unique_key: message.unique_key,
+        fairness_key: message.fairness_key,
+        traceparent: message.trace,
+        ..pb::QueueMessage::default()
+    };
+    let id = id.to_string();
+    pb::DeliveredMessage {
+        id,
+        attempt: attempt.into(),
+        enqueued_ms: enqueued.0,
+        message: Some(message),
+    }
+}
+
+pub fn verdict(message: &pb::SettledMessage) -> Result<Settle, Refusal> {
+    let id: MessageId = message.id.parse().map_err(|_| {
+        Refusal::invalid("this is not the id of a message, as Enqueue and Dequeue have it")
+    })?;
+    let verdict = match message.verdict {
+        Some(PbVerdict::Done(true)) => Verdict::Done,
+        Some(PbVerdict::ReturnAfterMs(delay)) => Verdict::Return(time("delay", delay)?),
+        Some(PbVerdict::ExtendMs(lease)) => Verdict::Extend(time("lease", lease)?),
+        Some(PbVerdict::Release(true)) => Verdict::Release,
+        Some(PbVerdict::Done(false) | PbVerdict::Release(false)) | None => {
+            return Err(Refusal::invalid(
+                "each message needs done, return_after_ms, extend_ms or release",
+            ));
+        }
+    };
+    let attempt = u16::try_from(message.attempt).unwrap_or(u16::MAX);
+    Ok(Settle { id, attempt: (attempt > 0).then_some(attempt), verdict, produce: None })
+}
+
+pub fn shard_count(shards: u32) -> Result<u32, Refusal> {
+    if (1..=SHARDS_MAX).contains(&shards) {
+        return Ok(shards);
+    }
+    Err(Refusal::invalid(format!("a namespace has 1 to {SHARDS_MAX} shards")))
+}
+
+/// How many messages a request gets at most.
+pub fn limit(asked: u32) -> usize {
+    (asked as usize).clamp(1, MESSAGES_MAX)
+}
+
+pub fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Payload and metadata of a message (unit: bytes).
+pub fn size(delivered: &pb::DeliveredMessage) -> usize {
+    delivered.message.as_ref().map_or(0, |message| message.payload.len() + message.metadata.len())
+}
+
+pub fn wire_status(status: QueueStatus) -> pb::QueueStatus {
+    pb::QueueStatus {
+        queue: status.queue,
+        ready: status.ready as u64,
+        delayed: status.delayed as u64,
+        leased: status.leased as u64,
+        waiting_workers: status.waiting_workers as u64,
+        ready_for_ms: status.ready_for.map(millis),
+        next_in_ms: status.next_in.map(millis),
+    }
+}

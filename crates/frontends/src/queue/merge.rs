@@ -1,0 +1,289 @@
+//! Dequeues from a namespace with several shards: asks each what it would deliver next, then leases the best of that.
+//! Nothing is leased in advance, so a node that crashes here holds up no messages but those it was delivering.
+//!
+//! While a queue is empty, its requests wait in a line. Only the first one watches the shards, so a new message wakes
+//! one request on each node, however many workers wait.
+
+use super::QueueRoute;
+use super::convert::{limit, millis, verdict};
+use super::order::Order;
+use super::shard::Scope;
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::Chance;
+use duramen_state::api::queue::{ANSWER_BYTES_MAX, QueueError};
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use parking_lot::{Mutex, MutexGuard};
+use pb::settled_message::Verdict;
+use prost::Message;
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+/// A shard that answers this much later than the others is left out until it does.
+const LATE_AFTER: Duration = Duration::from_millis(250);
+/// How long a shard may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// How long the shards are watched at a time. New shards and leaders are noticed after it.
+const WATCH: Duration = Duration::from_secs(1);
+/// Pause before a shard that failed is watched again.
+const AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// How often a request looks again after its time is over, because other workers took what was offered.
+const OVERTAKEN_MAX: u32 = 3;
+
+type Delivered = Result<Vec<pb::DeliveredMessage>, Refusal>;
+
+/// What the requests of a front end share.
+#[derive(Debug, Default)]
+pub struct Merging {
+    draws: AtomicU64,
+    /// Namespaces and shards whose answer is overdue.
+    late: Mutex<HashSet<(u32, u32)>>,
+    /// By namespace and queue.
+    lines: Mutex<HashMap<(u32, String), Weak<Line>>>,
+}
+
+/// The requests that wait at one queue. Each of them holds it, and so does each watch.
+#[derive(Debug, Default)]
+struct Line {
+    first: tokio::sync::Mutex<()>,
+    watched: Mutex<HashSet<u32>>,
+    woken: Notify,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock()
+}
+
+/// Limits the wait for one of several shards.
+pub(super) async fn in_time<T>(
+    asking: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
+    let answer = timeout(ANSWER_MAX, asking).await;
+    answer.unwrap_or_else(|_| Err(Refusal::unavailable("the shard's leader does not answer")))
+}
+
+impl Merging {
+    /// One of so many shards. Not in turn: clients with a regular pattern would always meet the same one.
+    pub(super) fn draw(&self, shards: usize) -> usize {
+        Chance::new(self.draws.fetch_add(1, Ordering::Relaxed)).below(shards as u64) as usize
+    }
+
+    pub(super) fn is_late(&self, scope: &Scope, shard: u32) -> bool {
+        locked(&self.late).contains(&(scope.namespace.id, shard))
+    }
+
+    fn line(&self, scope: &Scope, queue: &str) -> Arc<Line> {
+        let mut lines = locked(&self.lines);
+        if lines.len() == lines.capacity() {
+            lines.retain(|_, line| line.strong_count() > 0);
+        }
+        let known = lines.entry((scope.namespace.id, queue.into())).or_default();
+        let line = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&line);
+        line
+    }
+}
+
+impl QueueRoute {
+    /// Leases the next messages of all shards, and waits for one until this monotonic time.
+    pub(super) async fn dequeue_merged(
+        &self,
+        mut scope: Scope,
+        request: &pb::DequeueRequest,
+        until: Duration,
+    ) -> Delivered {
+        let mut overtaken = 0;
+        while overtaken < OVERTAKEN_MAX {
+            let (mut order, away) = self.look(&scope, &request.queue, request.limit).await?;
+            // A worker that waits is only told that nothing came in time. Others would take the queue for empty.
+            away.filter(|_| order.is_empty() && request.wait_ms == 0).map_or(Ok(()), Err)?;
+            let left = until.saturating_sub(self.clock.monotonic());
+            if order.is_empty() {
+                order = tokio::select! {
+                    order = self.wait_in_line(&mut scope, request), if !left.is_zero() => order?,
+                    () = sleep(left) => break,
+                    () = self.drain.clone().begun() => break,
+                };
+            }
+            let lease = |shard, limit| -> BoxFuture<'_, Delivered> {
+                let request = pb::DequeueRequest { limit, wait_ms: 0, ..request.clone() };
+                Box::pin(self.dequeue_at(&scope, shard, request))
+            };
+            let mut messages = gather(&scope, &order, &lease).await?;
+            if !messages.is_empty() {
+                let excess = messages.split_off(fitting(&messages));
+                self.release(&scope, excess).await;
+                return Ok(messages);
+            }
+            overtaken += u32::from(left.is_zero());
+        }
+        Ok(Vec::new())
+    }
+
+    pub(super) async fn peek_merged(
+        &self,
+        scope: &Scope,
+        request: &pb::PeekQueueRequest,
+    ) -> Delivered {
+        let (order, away) = self.look(scope, &request.queue, request.limit).await?;
+        away.filter(|_| order.is_empty()).map_or(Ok(()), Err)?;
+        let peek = |shard, limit| -> BoxFuture<'_, Delivered> {
+            Box::pin(self.peek_at(scope, shard, pb::PeekQueueRequest { limit, ..request.clone() }))
+        };
+        let mut messages = gather(scope, &order, &peek).await?;
+        messages.truncate(fitting(&messages));
+        Ok(messages)
+    }
+
+    /// Asks a shard for its offer. The question may outlast the request.
+    fn offer_of(
+        &self,
+        scope: &Scope,
+        shard: u32,
+        request: pb::GetOfferRequest,
+    ) -> BoxFuture<'static, (u32, Result<pb::ShardOffer, Refusal>)> {
+        let request =
+            pb::GetOfferRequest { namespace: scope.namespace.name.to_string(), ..request };
+        let (route, scope) = (self.clone(), scope.clone());
+        Box::pin(async move { (shard, in_time(route.offer_at(&scope, shard, request)).await) })
+    }
+
+    /// Which shards have the next messages, and a refusal if some do not answer; an error if none does.
+    async fn look(
+        &self,
+        scope: &Scope,
+        queue: &str,
+        asked: u32,
+    ) -> Result<(Order, Option<Refusal>), Refusal> {
+        let request =
+            pb::GetOfferRequest { queue: queue.into(), limit: asked, ..Default::default() };
+        let mut missing: Vec<u32> =
+            scope.shards().filter(|shard| !self.merging.is_late(scope, *shard)).collect();
+        let mut asking: FuturesUnordered<_> =
+            missing.iter().map(|shard| self.offer_of(scope, *shard, request.clone())).collect();
+        let mut offers = vec![pb::ShardOffer::default(); scope.shards().len()];
+        let (mut patience, mut answered) = (ANSWER_MAX, Err(QueueError::Busy.into()));
+        let mut silent: Vec<u32> = scope.shards().collect();
+        while let Ok(Some((shard, offer))) = timeout(patience, asking.next()).await {
+            missing.retain(|other| *other != shard);
+            match offer {
+                Ok(offer) => {
+                    silent.retain(|other| *other != shard);
+                    (offers[shard as usize], patience, answered) = (offer, LATE_AFTER, Ok(()))
+                }
+                Err(refusal) => answered = answered.or(Err(refusal)),
+            }
+        }
+        if !missing.is_empty() {
+            let (merging, namespace) = (Arc::clone(&self.merging), scope.namespace.id);
+            locked(&merging.late).extend(missing.iter().map(|shard| (namespace, *shard)));
+            tokio::spawn(async move {
+                while let Some((shard, _)) = asking.next().await {
+                    locked(&merging.late).remove(&(namespace, shard));
+                }
+            });
+        }
+        let away = silent.first().map(|shard| {
+            Refusal::unavailable(format!(
+                "shard {shard} does not answer, and the others have no message ready: ask again in a moment"
+            ))
+        });
+        answered.map(|()| (Order::of(&offers, self.merging.draw(offers.len()), limit(asked)), away))
+    }
+
+    /// Waits until a shard offers something.
+    async fn wait_in_line(
+        &self,
+        scope: &mut Scope,
+        request: &pb::DequeueRequest,
+    ) -> Result<Order, Refusal> {
+        let line = self.merging.line(scope, &request.queue);
+        let _first = line.first.lock().await;
+        loop {
+            self.refresh(scope)?;
+            self.watch(scope, &request.queue, &line);
+            // Without news, too: a shard that does not answer may have another leader by now.
+            let _ = timeout(WATCH, line.woken.notified()).await;
+            let (order, _) = self.look(scope, &request.queue, request.limit).await?;
+            if !order.is_empty() {
+                return Ok(order);
+            }
+        }
+    }
+
+    /// Has each shard wake the line when it has a message. A watch goes on for the next request in the line.
+    fn watch(&self, scope: &Scope, queue: &str, line: &Arc<Line>) {
+        let mut watched = locked(&line.watched);
+        let workers = Arc::strong_count(line).saturating_sub(watched.len()) as u32;
+        let (queue, wait_ms) = (queue.into(), millis(WATCH));
+        let request = pb::GetOfferRequest { queue, wait_ms, workers, ..Default::default() };
+        for shard in scope.shards().filter(|shard| watched.insert(*shard)) {
+            let (offered, line) = (self.offer_of(scope, shard, request.clone()), Arc::clone(line));
+            tokio::spawn(async move {
+                if offered.await.1.is_err() {
+                    sleep(AGAIN_AFTER).await;
+                }
+                locked(&line.watched).remove(&shard);
+                line.woken.notify_one();
+            });
+        }
+    }
+
+    /// Gives back leased messages that do not fit into the answer. If that fails, their leases end by themselves.
+    async fn release(&self, scope: &Scope, messages: Vec<pb::DeliveredMessage>) {
+        let mut by_shard = vec![(Vec::new(), Vec::new()); scope.shards().len()];
+        for pb::DeliveredMessage { id, attempt, .. } in messages {
+            let asked = pb::SettledMessage {
+                id,
+                attempt,
+                verdict: Some(Verdict::Release(true)),
+                produce: None,
+            };
+            if let Ok(settle) = verdict(&asked)
+                && let Some(part) = by_shard.get_mut(settle.id.partition() as usize)
+            {
+                part.0.push(settle);
+                part.1.push(asked);
+            }
+        }
+        for (shard, (messages, asked)) in (0..).zip(by_shard) {
+            if !messages.is_empty() {
+                let _ = in_time(self.settle_at(scope, shard, messages, &|| asked.clone())).await;
+            }
+        }
+    }
+}
+
+/// Takes its share from each shard. A failure counts only if no other shard delivers.
+async fn gather<'r>(
+    scope: &Scope,
+    order: &Order,
+    take: &(dyn Fn(u32, u32) -> BoxFuture<'r, Delivered> + Sync),
+) -> Delivered {
+    let taking = scope.shards().map(|shard| async move {
+        match order.share(shard) {
+            0 => Ok(Vec::new()),
+            share => in_time(take(shard, share)).await,
+        }
+    });
+    let answers = join_all(taking).await;
+    let failure = answers.iter().find_map(|answer| answer.as_ref().err().cloned());
+    let messages = order.arrange(answers.into_iter().map(Result::unwrap_or_default).collect());
+    failure.filter(|_| messages.is_empty()).map_or(Ok(messages), Err)
+}
+
+/// How many of the messages fit into one answer. The first one always does.
+fn fitting(messages: &[pb::DeliveredMessage]) -> usize {
+    let mut bytes = 0;
+    let excess = messages.iter().position(|message| {
+        let length = message.encoded_len();
+        bytes += 1 + prost::length_delimiter_len(length) + length;
+        bytes > ANSWER_BYTES_MAX
+    });
+    excess.map_or(messages.len(), |excess| excess.max(1))
+}

@@ -1,0 +1,352 @@
+//! The work queue for all protocols: checks requests and permissions, and answers from the leaders of the namespace's
+//! shards, on this node or on others. Requests and answers are those of `duramen.v1.Queue`.
+
+mod convert;
+mod links;
+mod merge;
+mod order;
+mod shard;
+mod spread;
+mod stream;
+
+pub use links::shard_asked;
+pub use merge::Merging;
+
+use super::links::NodeLinks;
+use super::refusal::Refusal;
+use crate::net::authenticator::{AuthContext, StreamPass};
+use crate::net::drain::Drain;
+use crate::net::quota::Quotas;
+use bytes::Bytes;
+use convert::{checked, shard_count, size, time, too_many, verdict, wire_namespace};
+use duramen_client::partition_of_key;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Clock, Payload, TopicName};
+use duramen_observe::{TraceContext, Tracer};
+use duramen_state::access::Action;
+use duramen_state::api::queue::{
+    MESSAGES_MAX, Namespace, QueueApi, QueueError, REQUEST_BYTES_MAX, Settle, Sweep, ToProduce,
+};
+use futures_util::future::join_all;
+use shard::Scope;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A client of the queue.
+#[derive(Debug, Clone)]
+pub struct QueueClient {
+    /// What the client may do.
+    pub pass: StreamPass,
+    /// If another node forwards the request: the shard that it is for.
+    pub forwarded_to: Option<u32>,
+    /// The client for which another node asks.
+    pub on_behalf_of: String,
+    /// The request's span, if it is traced.
+    pub trace: Option<TraceContext>,
+}
+
+impl QueueClient {
+    fn scope(&mut self, action: Action, namespace: Namespace) -> Result<Scope, Refusal> {
+        let client = self.pass.check_for(&self.on_behalf_of, action, namespace.name.as_str())?;
+        Ok(Scope { namespace, client, forwarded_to: self.forwarded_to })
+    }
+
+    fn auth(&self) -> &AuthContext {
+        self.pass.auth()
+    }
+}
+
+/// See the module. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct QueueRoute {
+    /// The queue, as far as this node leads it.
+    pub queue: Arc<dyn QueueApi>,
+    /// Asks other nodes; `None`: requests are not forwarded.
+    pub links: Option<NodeLinks>,
+    /// Limits what each client enqueues and dequeues.
+    pub quotas: Quotas,
+    /// The longest that a request may wait.
+    pub wait_max: Duration,
+    /// Ends the wait for messages when the node stops.
+    pub drain: Drain,
+    /// Records how long traced messages have waited.
+    pub tracer: Arc<Tracer>,
+    /// The time of the messages.
+    pub clock: Arc<dyn Clock>,
+    /// What the requests to namespaces with several shards share.
+    pub merging: Arc<Merging>,
+}
+
+impl QueueRoute {
+    /// Finds a namespace for a client. One without the permission does not learn whether there is one.
+    async fn find(
+        &self,
+        asked: &str,
+        action: Action,
+        client: &mut QueueClient,
+    ) -> Result<Scope, Refusal> {
+        let mut found = self.queue.namespace(asked);
+        if found.is_err() {
+            client.pass.check_for(&client.on_behalf_of, action, asked)?;
+            // It may have been created through another node a moment ago.
+            self.queue.catch_up().await?;
+            found = self.queue.namespace(asked);
+        }
+        client.scope(action, found?)
+    }
+
+    /// Looks something up in the catalogue. `None` only if it is still missing after this node has caught up.
+    async fn confirmed<T>(&self, find: impl Fn() -> Option<T>) -> Result<Option<T>, QueueError> {
+        if let Some(found) = find() {
+            return Ok(Some(found));
+        }
+        self.queue.catch_up().await?;
+        Ok(find())
+    }
+
+    /// As `CreateNamespace`.
+    pub async fn create_namespace(
+        &self,
+        request: pb::CreateNamespaceRequest,
+        client: &QueueClient,
+    ) -> Result<pb::Namespace, Refusal> {
+        let auth = client.auth();
+        auth.check(Action::Create, &request.name)?;
+        let name = TopicName::new(&request.name).map_err(|_| {
+            Refusal::invalid("a namespace's name has 1 to 249 of the characters A-Z a-z 0-9 . _ -")
+        })?;
+        if name.as_str().parse::<u32>().is_ok() {
+            return Err(Refusal::invalid("a namespace's name is not a number: these are its ids"));
+        }
+        let shards = shard_count(request.shards.max(1))?;
+        let what = format!("create the namespace {name}");
+        let created = self.queue.create_namespace(name, shards, auth.on_behalf()).await;
+        let outcome = created.as_ref().map_or_else(ToString::to_string, |_| "done".into());
+        auth.acted(what, outcome);
+        Ok(wire_namespace(created?))
+    }
+
+    /// As `ResizeNamespace`.
+    pub async fn resize_namespace(
+        &self,
+        request: pb::ResizeNamespaceRequest,
+        client: &mut QueueClient,
+    ) -> Result<pb::Namespace, Refusal> {
+        let Namespace { name, shards, .. } =
+            self.find(&request.name, Action::Alter, client).await?.namespace;
+        shards
+            .check_resize(&name, shard_count(request.shards)?)
+            .map_err(|rejection| Refusal::invalid(rejection.message))?;
+        let (shards, auth) = (request.shards, client.auth());
+        let what = format!("resize the namespace {name} to {shards} shards");
+        let resized = self.queue.resize_namespace(name, shards, auth.on_behalf()).await;
+        auth.acted(what, resized.as_ref().map_or_else(ToString::to_string, |_| "done".into()));
+        Ok(wire_namespace(resized?))
+    }
+
+    /// As `DeleteNamespace`.
+    pub async fn delete_namespace(
+        &self,
+        request: pb::DeleteNamespaceRequest,
+        client: &QueueClient,
+    ) -> Result<pb::DeleteNamespaceResponse, Refusal> {
+        let auth = client.auth();
+        auth.check(Action::Delete, &request.name)?;
+        let namespace = self.confirmed(|| self.queue.namespace(&request.name).ok()).await?;
+        let namespace = namespace.ok_or(QueueError::UnknownNamespace)?;
+        auth.check(Action::Delete, namespace.name.as_str())?;
+        let what = format!("delete the namespace {}", namespace.name);
+        let deleted = self.queue.delete_namespace(namespace.name, auth.on_behalf()).await;
+        let outcome = deleted.as_ref().map_or_else(ToString::to_string, |()| "done".into());
+        auth.acted(what, outcome);
+        deleted?;
+        Ok(pb::DeleteNamespaceResponse {})
+    }
+
+    /// As `ListNamespaces`.
+    pub fn namespaces(&self, client: &QueueClient) -> Result<Vec<pb::Namespace>, Refusal> {
+        let (all, uses) = (self.queue.namespaces()?, [Action::Produce, Action::Consume]);
+        let usable = client.auth().permitted(&uses, all, |namespace| namespace.name.as_str())?;
+        Ok(usable.into_iter().map(wire_namespace).collect())
+    }
+
+    /// As `Enqueue`.
+    pub async fn enqueue(
+        &self,
+        request: pb::EnqueueRequest,
+        client: &mut QueueClient,
+    ) -> Result<pb::EnqueueResponse, Refusal> {
+        let scope = self.find(&request.namespace, Action::Produce, client).await?;
+        let mut messages = request.messages;
+        let bytes = checked(&messages)?;
+        self.quotas.admit(client.pass.client(), || bytes)?;
+        if let Some(trace) = client.trace.map(|trace| trace.to_string()) {
+            let untraced = messages.iter_mut().filter(|message| message.traceparent.is_empty());
+            untraced.for_each(|message| message.traceparent.clone_from(&trace));
+        }
+        let messages = match scope.only_shard() {
+            Some(shard) => self.enqueue_at(&scope, shard, messages).await?,
+            None => Box::pin(self.enqueue_spread(&scope, messages)).await?,
+        };
+        Ok(pb::EnqueueResponse { messages })
+    }
+
+    /// As `Dequeue`.
+    pub async fn dequeue(
+        &self,
+        request: pb::DequeueRequest,
+        client: &mut QueueClient,
+    ) -> Result<pb::DequeueResponse, Refusal> {
+        let mut scope = self.find(&request.namespace, Action::Consume, client).await?;
+        self.quotas.admit(client.pass.client(), || 0)?;
+        time("lease", request.lease_ms)?;
+        let until = self.clock.monotonic() + self.wait(request.wait_ms);
+        let mut messages = Vec::new();
+        if let Some(shard) = scope.only_shard() {
+            messages = self.dequeue_at(&scope, shard, request.clone()).await?;
+        }
+        if messages.is_empty() {
+            // The wait at a single shard ends early when the namespace gets more.
+            self.refresh(&mut scope)?;
+            if scope.only_shard().is_none() {
+                messages = Box::pin(self.dequeue_merged(scope, &request, until)).await?;
+            }
+        }
+        self.quotas.throttle(client.pass.client(), 0, || messages.iter().map(size).sum());
+        Ok(pb::DequeueResponse { messages })
+    }
+
+    /// As `GetOffer`.
+    pub async fn offer(
+        &self,
+        request: pb::GetOfferRequest,
+        client: &mut QueueClient,
+    ) -> Result<pb::ShardOffer, Refusal> {
+        let scope = self.find(&request.namespace, Action::Consume, client).await?;
+        self.quotas.admit(client.pass.client(), || 0)?;
+        self.offer_at(&scope, scope.forwarded_to.unwrap_or_default(), request).await
+    }
+
+    /// As `Settle`.
+    pub async fn settle(
+        &self,
+        request: pb::SettleRequest,
+        client: &mut QueueClient,
+    ) -> Result<pb::SettleResponse, Refusal> {
+        if request.messages.len() > MESSAGES_MAX {
+            return Err(too_many());
+        }
+        let results = request.messages.iter().filter_map(|message| message.produce.as_ref());
+        let bytes = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
+        let result_bytes: usize = results.map(|one| bytes(&one.key) + bytes(&one.value)).sum();
+        if result_bytes > REQUEST_BYTES_MAX {
+            return Err(Refusal::invalid(format!(
+                "the results in a request have at most {REQUEST_BYTES_MAX} bytes"
+            )));
+        }
+        let mut settled = vec![false; request.messages.len()];
+        let mut by_shard: BTreeMap<u32, (Vec<usize>, Vec<Settle>)> = BTreeMap::new();
+        for (place, message) in request.messages.iter().enumerate() {
+            let mut settle = verdict(message)?;
+            if let Some(produce) = &message.produce {
+                settle.produce = Some(self.result(produce, client).await?);
+            }
+            let (places, messages) = by_shard.entry(settle.id.shard).or_default();
+            places.push(place);
+            messages.push(settle);
+        }
+        let ids = by_shard.values().map(|(_, messages)| messages[0].id);
+        let is_known = ids.map(|id| self.queue.namespace_of(id)).all(|found| found.is_some());
+        if !is_known {
+            self.queue.catch_up().await?;
+        }
+        let mut settling = Vec::new();
+        for (places, messages) in by_shard.into_values() {
+            let id = messages[0].id;
+            // Messages of a deleted namespace are gone.
+            let Some(namespace) = self.queue.namespace_of(id) else { continue };
+            let (scope, all) = (client.scope(Action::Consume, namespace)?, &request.messages);
+            settling.push(async move {
+                let as_asked = || places.iter().map(|place| all[*place].clone()).collect();
+                let done = self.settle_at(&scope, id.partition(), messages, &as_asked).await;
+                done.map(|done| (places, done))
+            });
+        }
+        for answer in join_all(settling).await {
+            let (places, done) = answer?;
+            places.into_iter().zip(done).for_each(|(place, done)| settled[place] = done);
+        }
+        Ok(pb::SettleResponse { settled })
+    }
+
+    /// The result of a message, if the client may append it.
+    async fn result(
+        &self,
+        produce: &pb::ProducedResult,
+        client: &mut QueueClient,
+    ) -> Result<ToProduce, Refusal> {
+        let pb::ProducedResult { topic, partition, key, value } = produce;
+        let name = client.pass.check_for(&client.on_behalf_of, Action::Produce, topic)?;
+        let target = self.confirmed(|| self.queue.target(topic)).await?;
+        let (number, partitions) = target.ok_or_else(|| {
+            Refusal::not_found(format!("there is no topic {topic:?} to append a result to"))
+        })?;
+        let by_key = || key.as_ref().map_or(0, |key| partition_of_key(key, partitions));
+        let partition = partition.unwrap_or_else(by_key);
+        if partition >= partitions {
+            return Err(Refusal::not_found(format!(
+                "topic {topic:?} has no partition {partition}"
+            )));
+        }
+        let payload = |bytes: &Option<Bytes>| bytes.clone().map(Payload);
+        Ok(ToProduce {
+            topic: number,
+            partition,
+            key: payload(key),
+            value: payload(value),
+            on_behalf_of: name.to_string(),
+        })
+    }
+
+    /// As `DescribeQueues`.
+    pub async fn describe(
+        &self,
+        request: pb::DescribeQueuesRequest,
+        client: &mut QueueClient,
+    ) -> Result<pb::DescribeQueuesResponse, Refusal> {
+        let scope = self.find(&request.namespace, Action::Consume, client).await?;
+        let Some(shard) = scope.only_shard() else { return self.describe_all(&scope).await };
+        let queues = self.describe_at(&scope, shard).await?;
+        Ok(pb::DescribeQueuesResponse { queues, shards: Vec::new() })
+    }
+
+    /// As `PeekQueue`.
+    pub async fn peek(
+        &self,
+        request: pb::PeekQueueRequest,
+        client: &mut QueueClient,
+    ) -> Result<pb::DequeueResponse, Refusal> {
+        let scope = self.find(&request.namespace, Action::Consume, client).await?;
+        let messages = match scope.only_shard() {
+            Some(shard) => self.peek_at(&scope, shard, request).await?,
+            None => self.peek_merged(&scope, &request).await?,
+        };
+        Ok(pb::DequeueResponse { messages })
+    }
+
+    /// As `PurgeQueue` and `RedriveQueue`.
+    pub async fn sweep(
+        &self,
+        request: pb::SweepQueueRequest,
+        sweep: Sweep,
+        client: &mut QueueClient,
+    ) -> Result<pb::SweepQueueResponse, Refusal> {
+        let scope = self.find(&request.namespace, Action::Consume, client).await?;
+        let mut messages = 0;
+        for shard in scope.shards() {
+            messages += self.sweep_at(&scope, shard, request.clone(), sweep).await?;
+        }
+        Ok(pb::SweepQueueResponse { messages })
+    }
+}

@@ -1,0 +1,73 @@
+//! The order in which the shards of a namespace deliver a queue's messages.
+//!
+//! The shards take turns, so that no fairness key holds up another. A shard whose messages all have the same key, or
+//! none, gives its turn to the shard of that key with the best rank. Without fairness keys that is a merge by priority.
+
+use duramen_client::wire::pb::duramen::v1::ShardOffer;
+
+/// For each message to deliver, the shard that has it.
+#[derive(Debug, Default)]
+pub struct Order(Vec<usize>);
+
+impl Order {
+    /// `offers` has an entry for each shard, and `first` is the shard that has the first turn.
+    pub fn of(offers: &[ShardOffer], first: usize, limit: usize) -> Self {
+        let limit = limit.min(offers.iter().map(|offer| offer.ranks.len()).sum());
+        let mut left: Vec<&[i64]> = offers.iter().map(|offer| &offer.ranks[..]).collect();
+        let order = (0..offers.len()).cycle().skip(first).filter_map(|turn| {
+            left[turn].first()?;
+            let key = &offers[turn].fairness_key;
+            let competes = |shard: &usize| {
+                *shard == turn || key.is_some() && offers[*shard].fairness_key == *key
+            };
+            let shards = (0..offers.len()).filter(competes);
+            let (_, best) =
+                shards.filter_map(|shard| Some((*left[shard].first()?, shard))).min()?;
+            left[best] = &left[best][1..];
+            Some(best)
+        });
+        Self(order.take(limit).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// How many messages a shard is to deliver.
+    pub fn share(&self, shard: u32) -> u32 {
+        self.0.iter().filter(|known| **known == shard as usize).count() as u32
+    }
+
+    /// Puts what each shard has delivered in this order. It may be less than its share.
+    pub fn arrange<M>(&self, by_shard: Vec<Vec<M>>) -> Vec<M> {
+        let mut by_shard: Vec<_> = by_shard.into_iter().map(Vec::into_iter).collect();
+        self.0.iter().filter_map(|shard| by_shard[*shard].next()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn offer(key: Option<&str>, ranks: &[i64]) -> ShardOffer {
+        ShardOffer { ranks: ranks.into(), fairness_key: key.map(Into::into) }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn without_fairness_keys_the_best_ranks_come_first(mut ranks: [Vec<i64>; 4], first in 0..4usize, limit: u8) {
+            ranks.iter_mut().for_each(|ranks| ranks.sort_unstable());
+            let offers = ranks.each_ref().map(|ranks| offer(Some(""), ranks));
+            let mut best = ranks.concat();
+            best.sort_unstable();
+            best.truncate(limit.into());
+            assert_eq!(Order::of(&offers, first, limit.into()).arrange(ranks.into()), best);
+        }
+    }
+
+    #[test]
+    fn old_messages_of_one_key_hold_up_no_other_key() {
+        let offers = [offer(Some("a"), &[1, 2, 3]), offer(Some("b"), &[9]), offer(None, &[0, 0])];
+        assert_eq!(Order::of(&offers, 0, 10).0, [0, 1, 2, 0, 2, 0]);
+    }
+}

@@ -1,0 +1,194 @@
+//! Asks one shard, on this node or on the one that leads it. Requests are checked before they come here.
+
+use super::QueueRoute;
+use super::convert::{delivered, limit, new_message, wire_status};
+use super::links::Link;
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_observe::{Attribute, TraceContext};
+use duramen_state::api::queue::{
+    Delivery, Dequeue, LEASE_DEFAULT, Look, Namespace, Offer, Settle, Sweep,
+};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The namespace of a request whose client has the permission.
+#[derive(Debug, Clone)]
+pub struct Scope {
+    pub namespace: Namespace,
+    /// The name of the client.
+    pub client: Arc<str>,
+    /// If another node forwards the request: the shard that it is for.
+    pub forwarded_to: Option<u32>,
+}
+
+impl Scope {
+    /// The shards that the request is for.
+    pub fn shards(&self) -> Range<u32> {
+        self.forwarded_to.map_or(0..self.namespace.shards.used, |shard| shard..shard + 1)
+    }
+
+    pub fn only_shard(&self) -> Option<u32> {
+        let shards = self.shards();
+        (shards.len() == 1).then_some(shards.start)
+    }
+}
+
+impl QueueRoute {
+    /// Looks up which shards the namespace has by now.
+    pub(super) fn refresh(&self, scope: &mut Scope) -> Result<(), Refusal> {
+        scope.namespace = self.queue.namespace(scope.namespace.name.as_str())?;
+        Ok(())
+    }
+
+    pub(super) fn wait(&self, asked_ms: u64) -> Duration {
+        Duration::from_millis(asked_ms).min(self.wait_max)
+    }
+
+    /// Where a request goes on to; `None`: this node answers.
+    fn link<'r>(&'r self, scope: &'r Scope, shard: u32) -> Result<Option<Link<'r>>, Refusal> {
+        let Some(leader) = self.queue.leader_elsewhere(&scope.namespace, shard) else {
+            return Ok(None);
+        };
+        match self.links.as_ref().filter(|_| scope.forwarded_to.is_none()) {
+            Some(links) => Ok(Some(Link { links, leader, shard, on_behalf_of: &scope.client })),
+            None => Err(Refusal::elsewhere(leader)),
+        }
+    }
+
+    pub(super) async fn enqueue_at(
+        &self,
+        scope: &Scope,
+        shard: u32,
+        messages: Vec<pb::QueueMessage>,
+    ) -> Result<Vec<pb::EnqueuedMessage>, Refusal> {
+        if let Some(link) = self.link(scope, shard)? {
+            let request =
+                pb::EnqueueRequest { namespace: scope.namespace.name.to_string(), messages };
+            return Ok(link.ask(request, async |to, ask| to.enqueue(ask).await).await?.messages);
+        }
+        let messages = messages.into_iter().map(new_message).collect();
+        let enqueued = self.queue.enqueue(&scope.namespace, shard, messages).await?;
+        let enqueued = enqueued.into_iter().map(|message| pb::EnqueuedMessage {
+            id: message.id.to_string(),
+            existed: !message.is_new,
+        });
+        Ok(enqueued.collect())
+    }
+
+    pub(super) async fn dequeue_at(
+        &self,
+        scope: &Scope,
+        shard: u32,
+        request: pb::DequeueRequest,
+    ) -> Result<Vec<pb::DeliveredMessage>, Refusal> {
+        if let Some(link) = self.link(scope, shard)? {
+            return Ok(link.ask(request, async |to, ask| to.dequeue(ask).await).await?.messages);
+        }
+        let lease = match request.lease_ms {
+            0 => LEASE_DEFAULT,
+            millis => Duration::from_millis(millis),
+        };
+        let (limit, wait) = (limit(request.limit), self.wait(request.wait_ms));
+        let dequeue = Dequeue { queue: request.queue, limit, wait, lease };
+        let deliveries = tokio::select! {
+            deliveries = self.queue.dequeue(&scope.namespace, shard, dequeue) => deliveries?,
+            () = self.drain.clone().begun(), if !wait.is_zero() => Vec::new(),
+        };
+        Ok(deliveries.into_iter().map(|delivery| delivered(self.traced(delivery))).collect())
+    }
+
+    /// Records the wait of a message in the trace of its producer. The worker's spans belong below it.
+    fn traced(&self, mut delivery: Delivery) -> Delivery {
+        let above = delivery.message.trace.parse::<TraceContext>();
+        if let Some(above) = above.ok().filter(|above| above.sampled && self.tracer.is_on()) {
+            let (now, place) = (self.tracer.now(), self.tracer.below(above));
+            let waited = self.clock.wall().0.saturating_sub(delivery.enqueued.0);
+            let waited = Duration::from_millis(u64::try_from(waited).unwrap_or_default());
+            let id = Attribute::Text(delivery.id.to_string().into());
+            let facts =
+                vec![("messaging.message.id", id), ("attempt", u64::from(delivery.attempt).into())];
+            let span = (now.saturating_sub(waited), now);
+            self.tracer.internal("work queue", place, above.span_id, span, facts, None);
+            delivery.message.trace = place.to_string();
+        }
+        delivery
+    }
+
+    pub(super) async fn offer_at(
+        &self,
+        scope: &Scope,
+        shard: u32,
+        request: pb::GetOfferRequest,
+    ) -> Result<pb::ShardOffer, Refusal> {
+        if let Some(link) = self.link(scope, shard)? {
+            return link.ask(request, async |to, ask| to.get_offer(ask).await).await;
+        }
+        let (limit, wait) = (limit(request.limit), self.wait(request.wait_ms));
+        let look = Look { queue: request.queue, limit, wait, workers: request.workers as usize };
+        let Offer { ranks, fairness_key } = tokio::select! {
+            offer = self.queue.offer(&scope.namespace, shard, look) => offer?,
+            () = self.drain.clone().begun() => return Err(Refusal::draining()),
+        };
+        Ok(pb::ShardOffer { ranks, fairness_key })
+    }
+
+    /// `as_asked` gives the same messages in the form that another node needs.
+    pub(super) async fn settle_at(
+        &self,
+        scope: &Scope,
+        shard: u32,
+        messages: Vec<Settle>,
+        as_asked: &(dyn Fn() -> Vec<pb::SettledMessage> + Sync),
+    ) -> Result<Vec<bool>, Refusal> {
+        if let Some(link) = self.link(scope, shard)? {
+            let request = pb::SettleRequest { messages: as_asked() };
+            return Ok(link.ask(request, async |to, ask| to.settle(ask).await).await?.settled);
+        }
+        Ok(self.queue.settle(&scope.namespace, shard, messages).await?)
+    }
+
+    pub(super) async fn describe_at(
+        &self,
+        scope: &Scope,
+        shard: u32,
+    ) -> Result<Vec<pb::QueueStatus>, Refusal> {
+        if let Some(link) = self.link(scope, shard)? {
+            let request = pb::DescribeQueuesRequest { namespace: scope.namespace.name.to_string() };
+            let answer = link.ask(request, async |to, ask| to.describe_queues(ask).await);
+            return Ok(answer.await?.queues);
+        }
+        Ok(self.queue.queues(&scope.namespace, shard).await?.into_iter().map(wire_status).collect())
+    }
+
+    pub(super) async fn peek_at(
+        &self,
+        scope: &Scope,
+        shard: u32,
+        request: pb::PeekQueueRequest,
+    ) -> Result<Vec<pb::DeliveredMessage>, Refusal> {
+        if let Some(link) = self.link(scope, shard)? {
+            return Ok(link.ask(request, async |to, ask| to.peek_queue(ask).await).await?.messages);
+        }
+        let peeked = self.queue.peek(&scope.namespace, shard, request.queue, limit(request.limit));
+        Ok(peeked.await?.into_iter().map(delivered).collect())
+    }
+
+    pub(super) async fn sweep_at(
+        &self,
+        scope: &Scope,
+        shard: u32,
+        request: pb::SweepQueueRequest,
+        sweep: Sweep,
+    ) -> Result<u64, Refusal> {
+        if let Some(link) = self.link(scope, shard)? {
+            let answer = link.ask(request, async |to, ask| match sweep {
+                Sweep::Purge => to.purge_queue(ask).await,
+                Sweep::Redrive => to.redrive_queue(ask).await,
+            });
+            return Ok(answer.await?.messages);
+        }
+        Ok(self.queue.sweep(&scope.namespace, shard, request.queue, sweep).await? as u64)
+    }
+}

@@ -1,0 +1,106 @@
+//! Spreads new messages over the shards of a namespace, and adds up what the shards hold.
+
+use super::QueueRoute;
+use super::merge::in_time;
+use super::shard::Scope;
+use crate::refusal::Refusal;
+use duramen_client::partition_of_key;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_state::api::queue::QueueError;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use tonic::Code;
+
+impl QueueRoute {
+    /// Messages with a unique key go to the shard of that key. All others go to one shard together, and last:
+    /// so a request that failed half-way can be repeated without storing anything twice.
+    pub(super) async fn enqueue_spread(
+        &self,
+        scope: &Scope,
+        messages: Vec<pb::QueueMessage>,
+    ) -> Result<Vec<pb::EnqueuedMessage>, Refusal> {
+        let shard_of = |message: &pb::QueueMessage| {
+            let key = message.unique_key.as_bytes();
+            (!key.is_empty()).then(|| partition_of_key(key, scope.namespace.shards.keyed))
+        };
+        let order: Vec<Option<u32>> = messages.iter().map(shard_of).collect();
+        let (mut keyed, mut others) =
+            (vec![Vec::new(); scope.namespace.shards.keyed as usize], Vec::new());
+        for (shard, message) in order.iter().zip(messages) {
+            shard.map_or(&mut others, |shard| &mut keyed[shard as usize]).push(message);
+        }
+        let storing =
+            (0..).zip(keyed).map(|(shard, part)| self.enqueue_at_first(scope, vec![shard], part));
+        let mut keyed = Vec::new();
+        for stored in join_all(storing).await {
+            keyed.push(stored?.into_iter());
+        }
+        let mut shards: Vec<u32> = (0..scope.namespace.shards.active).collect();
+        shards.rotate_left(self.merging.draw(scope.namespace.shards.active as usize));
+        shards.sort_by_cached_key(|shard| self.merging.is_late(scope, *shard));
+        let mut others = self.enqueue_at_first(scope, shards, others).await?.into_iter();
+        let next = |shard: Option<u32>| {
+            shard.map_or(&mut others, |shard| &mut keyed[shard as usize]).next()
+        };
+        Ok(order.into_iter().filter_map(next).collect())
+    }
+
+    /// Stores messages in the first of these shards that accepts them.
+    async fn enqueue_at_first(
+        &self,
+        scope: &Scope,
+        shards: Vec<u32>,
+        messages: Vec<pb::QueueMessage>,
+    ) -> Result<Vec<pb::EnqueuedMessage>, Refusal> {
+        if messages.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut full = None;
+        for shard in shards {
+            // Only these two refusals prove that nothing was stored.
+            match self.enqueue_at(scope, shard, messages.clone()).await {
+                Err(refusal) if refusal.code == Code::FailedPrecondition => {}
+                Err(refusal) if refusal.code == Code::ResourceExhausted => full = Some(refusal),
+                answer => return answer,
+            }
+        }
+        Err(full.unwrap_or_else(|| QueueError::Busy.into()))
+    }
+
+    /// The queues of all shards that answer; an error if none does.
+    pub(super) async fn describe_all(
+        &self,
+        scope: &Scope,
+    ) -> Result<pb::DescribeQueuesResponse, Refusal> {
+        let asking = scope.shards().map(|shard| in_time(self.describe_at(scope, shard)));
+        let answers = join_all(asking).await;
+        if let Some(Err(refusal)) = answers.iter().min_by_key(|answer| answer.is_err()) {
+            return Err(refusal.clone());
+        }
+        let (mut queues, mut shards) = (BTreeMap::new(), Vec::new());
+        for (shard, answer) in (0..).zip(answers) {
+            let error = answer.as_ref().err().map(Refusal::message).unwrap_or_default().to_owned();
+            let mut messages = 0;
+            for status in answer.unwrap_or_default() {
+                messages += status.ready + status.delayed + status.leased;
+                queues
+                    .entry(status.queue.clone())
+                    .and_modify(|sum| add(sum, &status))
+                    .or_insert(status);
+            }
+            let draining = shard >= scope.namespace.shards.active;
+            shards.push(pb::ShardStatus { shard, draining, messages, error });
+        }
+        Ok(pb::DescribeQueuesResponse { queues: queues.into_values().collect(), shards })
+    }
+}
+
+fn add(sum: &mut pb::QueueStatus, status: &pb::QueueStatus) {
+    sum.ready += status.ready;
+    sum.delayed += status.delayed;
+    sum.leased += status.leased;
+    // Each worker waits at all shards.
+    sum.waiting_workers = sum.waiting_workers.max(status.waiting_workers);
+    sum.ready_for_ms = sum.ready_for_ms.max(status.ready_for_ms);
+    sum.next_in_ms = sum.next_in_ms.into_iter().chain(status.next_in_ms).min();
+}

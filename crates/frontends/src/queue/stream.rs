@@ -1,0 +1,97 @@
+//! `DequeueStream`: dequeues again and again, as far as the worker has given credit.
+
+use super::{QueueClient, QueueRoute};
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_state::access::Action;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tonic::{Status, Streaming};
+
+/// Pause after a dequeue without messages, which a leader that is stopping answers at once.
+const AGAIN_AFTER: Duration = Duration::from_millis(20);
+
+type Answers = mpsc::Sender<Result<pb::DequeueResponse, Status>>;
+
+impl QueueRoute {
+    /// Serves a stream until the worker is gone, is refused, or can get nothing more.
+    pub async fn dequeue_stream(
+        self,
+        requests: Streaming<pb::DequeueStreamRequest>,
+        client: QueueClient,
+        answers: Answers,
+    ) {
+        let ended = tokio::select! {
+            biased;
+            () = answers.closed() => return,
+            ended = self.deliver(requests, client, &answers) => ended,
+            () = self.drain.clone().begun() => Err(Refusal::draining().into()),
+        };
+        if let Err(status) = ended {
+            // An error means that the worker is gone.
+            let _ = answers.send(Err(status)).await;
+        }
+    }
+
+    async fn deliver(
+        &self,
+        mut requests: Streaming<pb::DequeueStreamRequest>,
+        mut client: QueueClient,
+        answers: &Answers,
+    ) -> Result<(), Status> {
+        let Some(first) = requests.message().await? else { return Ok(()) };
+        let pb::DequeueStreamRequest { namespace, queue, lease_ms, mut credit } = first;
+        let request =
+            pb::DequeueRequest { namespace, queue, lease_ms, limit: 0, wait_ms: u64::MAX };
+        let (mut watching, mut is_open) = (client.clone(), true);
+        self.find(&request.namespace, Action::Consume, &mut watching).await?;
+        while is_open || credit > 0 {
+            let limit = credit;
+            let request = pb::DequeueRequest { limit, ..request.clone() };
+            let mut sending = pin!(self.send_next(&request, &mut client, answers));
+            // A dequeue that has begun is not dropped for more credit: it may have leased messages.
+            credit -= loop {
+                tokio::select! {
+                    biased;
+                    () = watching.pass.news() => {
+                        self.find(&request.namespace, Action::Consume, &mut watching).await?;
+                    }
+                    sent = &mut sending, if limit > 0 => break sent?.min(limit),
+                    more = requests.message(), if is_open => {
+                        match more? {
+                            Some(more) => credit = credit.saturating_add(more.credit),
+                            None => is_open = false,
+                        }
+                        if limit == 0 {
+                            break 0;
+                        }
+                    }
+                }
+            };
+        }
+        Ok(())
+    }
+
+    /// Returns how many messages were sent. Waits out a change of leader, and the client's quota.
+    async fn send_next(
+        &self,
+        request: &pb::DequeueRequest,
+        client: &mut QueueClient,
+        answers: &Answers,
+    ) -> Result<u32, Status> {
+        // Nothing is leased while the last answer cannot be sent.
+        let room = answers.reserve().await.map_err(|_| Status::cancelled("the worker is gone"))?;
+        let pause = match self.dequeue(request.clone(), client).await {
+            Ok(answer) if answer.messages.is_empty() => AGAIN_AFTER,
+            Ok(answer) => {
+                let sent = answer.messages.len() as u32;
+                room.send(Ok(answer));
+                return Ok(sent);
+            }
+            Err(refusal) => refusal.retry_after().ok_or(refusal)?,
+        };
+        tokio::time::sleep(pause).await;
+        Ok(0)
+    }
+}

@@ -1,0 +1,478 @@
+//! Why a request was refused, the same for every protocol. gRPC sends it as a call's status, or as an `error`
+//! within a stream; HTTP has a status for each code.
+
+mod forwarded;
+
+pub(super) use forwarded::produce_error;
+
+use crate::net::call_limit::{self, TooManyCalls};
+use crate::net::quota::{OverQuota, Quota};
+use crate::net::request_body::{self, BodyError};
+use crate::route::{NotRead, NotTaken};
+use duramen_client::wire::convert::leader_keys;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_observe::metrics::Outcome;
+use duramen_state::access::Denied;
+use duramen_state::api::control::ControlError;
+use duramen_state::api::groups::GroupError;
+use duramen_state::api::observe::ObserveError;
+use duramen_state::api::partition::{LeaderHint, ProduceError, ReadError, SequenceFault};
+use duramen_state::api::queue::QueueError;
+use duramen_state::api::topics::{CATALOGUE_RETRY_AFTER, TopicError};
+use duramen_state::cluster::RejectionKind;
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::time::Duration;
+use tonic::{Code, Status};
+use tonic_types::{ErrorDetails, StatusExt};
+
+/// Another node leads the partition, or coordinates the group.
+const NOT_LEADER: &str = "NOT_LEADER";
+
+/// When to ask for a group again whose coordinator is starting.
+const COORDINATOR_RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// The client lacks the permission.
+const DENIED: &str = "DENIED";
+
+/// Converts a leader for an answer.
+pub fn to_pb(leader: LeaderHint) -> pb::Leader {
+    pb::Leader { node: leader.node.0, rpc_addr: leader.rpc_addr, term: leader.term.0 }
+}
+
+/// A refusal that is sent to the client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    pub(super) code: Code,
+    /// A code for programs, more precise than `code` (`google.rpc.ErrorInfo.reason`).
+    pub(super) reason: Cow<'static, str>,
+    pub(super) message: String,
+    pub(super) retry_after: Option<Duration>,
+    definite: bool,
+    /// The leader that accepts the request.
+    pub leader: Option<LeaderHint>,
+    /// Why a batch of an idempotent producer is not its next one.
+    fault: Option<SequenceFault>,
+}
+
+impl Refusal {
+    fn new(code: Code, reason: &'static str, message: impl Into<String>) -> Self {
+        let (reason, message) = (reason.into(), message.into());
+        Self { code, reason, message, retry_after: None, definite: true, leader: None, fault: None }
+    }
+
+    /// The request is invalid.
+    pub fn invalid(message: impl Into<String>) -> Self {
+        Self::new(Code::InvalidArgument, "INVALID", message)
+    }
+
+    /// The answer is larger than the client accepts.
+    pub fn message_too_large(message: impl Into<String>) -> Self {
+        Self::new(Code::ResourceExhausted, "MESSAGE_TOO_LARGE", message)
+    }
+
+    /// The node is stopping.
+    pub fn draining() -> Self {
+        Self::new(Code::Unavailable, "STOPPING", "the node is stopping; try again later")
+    }
+
+    /// The partition's replica has left this node, or was started again.
+    pub fn gone() -> Self {
+        Self::new(Code::Unavailable, "STOPPED", "the partition has stopped; try again later")
+    }
+
+    /// Too many partitions of one stream are paused.
+    pub fn too_many_paused(max: usize) -> Self {
+        let message = format!(
+            "requests to {max} partitions of this stream are refused for now, and more are not kept \
+             apart; use several streams, or try again later"
+        );
+        Self::new(Code::ResourceExhausted, "OVERLOADED", message)
+    }
+
+    /// The deadline passed before a read was answered.
+    pub fn read_deadline() -> Self {
+        Self::new(Code::DeadlineExceeded, "DEADLINE", "the deadline passed; nothing was changed")
+    }
+
+    /// The deadline passed before an action had started; it is carried out all the same.
+    pub fn action_deadline() -> Self {
+        let message = "the deadline passed before the action was under way; see `duramen ps`";
+        Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
+    }
+
+    /// Only clients on the node's own machine may act on it.
+    pub fn stranger(peer: IpAddr) -> Self {
+        let message = format!(
+            "{peer} may read and not act: callers are not authenticated, so only those on the \
+             node's own machine may; do it there, by its loopback address"
+        );
+        Self::new(Code::PermissionDenied, "NOT_THIS_MACHINE", message)
+    }
+
+    /// Another node leads, in the words of the book's server.
+    pub fn book_not_leader() -> Self {
+        Self::new(Code::Unknown, NOT_LEADER, "node is not the leader")
+    }
+
+    /// Another node coordinates the group.
+    pub fn not_coordinator(coordinator: LeaderHint) -> Self {
+        let LeaderHint { node, rpc_addr, .. } = &coordinator;
+        let message = format!("node {node} ({rpc_addr}) coordinates the group: ask there");
+        let leader = Some(coordinator);
+        Self { leader, ..Self::new(Code::Unavailable, NOT_LEADER, message) }
+    }
+
+    /// Another node leads the namespace, and the request is not forwarded.
+    pub fn elsewhere(leader: LeaderHint) -> Self {
+        let LeaderHint { node, rpc_addr, .. } = &leader;
+        let message = format!("node {node} ({rpc_addr}) leads the namespace: ask there");
+        Self { leader: Some(leader), ..Self::new(Code::Unavailable, NOT_LEADER, message) }
+    }
+
+    /// The state of the cluster does not allow it.
+    pub fn not_now(message: impl Into<String>) -> Self {
+        Self::new(Code::FailedPrecondition, "NOT_NOW", message)
+    }
+
+    /// There is no such thing in the cluster.
+    pub fn not_found(message: impl Into<String>) -> Self {
+        Self::new(Code::NotFound, "NOT_FOUND", message)
+    }
+
+    /// The request may succeed a little later.
+    pub fn unavailable(message: impl Into<String>) -> Self {
+        let retry_after = Some(COORDINATOR_RETRY_AFTER);
+        Self { retry_after, ..Self::new(Code::Unavailable, "UNAVAILABLE", message) }
+    }
+
+    /// The reason, for people.
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
+    /// Whether the client lacks the permission.
+    pub fn is_denied(&self) -> bool {
+        self.reason == DENIED
+    }
+
+    /// The outcome that the metrics count.
+    pub fn outcome(&self) -> Outcome {
+        if self.definite { outcome_of(self.code) } else { Outcome::Failed }
+    }
+
+    /// When the same request may succeed, where that is known.
+    pub fn retry_after(&self) -> Option<Duration> {
+        self.retry_after
+    }
+
+    /// What is wrong with the request, if the client made a mistake.
+    pub fn mistake(&self) -> Option<&str> {
+        matches!(self.code, Code::InvalidArgument | Code::NotFound).then_some(&self.message)
+    }
+
+    /// The refusal as a field of a stream's response.
+    pub fn into_pb(self) -> pb::Error {
+        let retry_after_ms = self
+            .retry_after
+            .map_or(0, |after| u32::try_from(after.as_millis()).unwrap_or(u32::MAX).max(1));
+        // Set even if the leader is unknown: it means that another node leads.
+        let leader = (self.reason == NOT_LEADER)
+            .then(|| self.leader.map_or_else(pb::Leader::default, to_pb));
+        pb::Error {
+            code: self.code as i32,
+            message: self.message,
+            retry_after_ms,
+            definite: self.definite,
+            leader,
+            producer_unknown: self.fault == Some(SequenceFault::Forgotten),
+            producer_fenced: self.fault == Some(SequenceFault::Fenced),
+            reason: self.reason.into_owned(),
+        }
+    }
+}
+
+/// The outcome that the metrics count for a call that ended with this code.
+pub fn outcome_of(code: Code) -> Outcome {
+    match code {
+        Code::Ok => Outcome::Ok,
+        Code::InvalidArgument | Code::NotFound | Code::OutOfRange | Code::Unimplemented => {
+            Outcome::Invalid
+        }
+        Code::ResourceExhausted
+        | Code::Unavailable
+        | Code::FailedPrecondition
+        | Code::Unauthenticated
+        | Code::PermissionDenied => Outcome::Refused,
+        _ => Outcome::Failed,
+    }
+}
+
+impl From<Refusal> for Status {
+    fn from(refusal: Refusal) -> Self {
+        let mut facts = HashMap::from([("definite".to_owned(), refusal.definite.to_string())]);
+        if let Some(LeaderHint { node, rpc_addr, term }) = &refusal.leader {
+            facts.insert(leader_keys::NODE.into(), node.0.to_string());
+            facts.insert(leader_keys::RPC_ADDR.into(), rpc_addr.clone());
+            facts.insert(leader_keys::TERM.into(), term.0.to_string());
+        }
+        let mut details = ErrorDetails::with_error_info(refusal.reason, "duramen", facts);
+        if let Some(after) = refusal.retry_after {
+            details.set_retry_info(Some(after));
+        }
+        Status::with_error_details(refusal.code, refusal.message, details)
+    }
+}
+
+impl From<ProduceError> for Refusal {
+    fn from(error: ProduceError) -> Self {
+        let (code, reason) = match &error {
+            ProduceError::Invalid { .. } => (Code::InvalidArgument, "INVALID"),
+            ProduceError::TooLarge { .. } => (Code::InvalidArgument, "TOO_LARGE"),
+            ProduceError::Overloaded { .. } => (Code::ResourceExhausted, "OVERLOADED"),
+            ProduceError::Restarting { .. } => (Code::Unavailable, "RESTARTING"),
+            ProduceError::Quarantined { .. } => (Code::Unavailable, "QUARANTINED"),
+            ProduceError::DiskFull { .. } => (Code::ResourceExhausted, "DISK_FULL"),
+            ProduceError::NotLeader { .. } => (Code::Unavailable, NOT_LEADER),
+            ProduceError::ReadOnly { .. } => (Code::FailedPrecondition, "READ_ONLY"),
+            ProduceError::Denied { .. } => (Code::PermissionDenied, DENIED),
+            ProduceError::Sequence { .. } => (Code::FailedPrecondition, "SEQUENCE"),
+            ProduceError::Stopped { .. } => (Code::Unavailable, "STOPPED"),
+            // Not UNAVAILABLE: clients retry that by themselves, and would store records twice.
+            ProduceError::Unknown { .. } => (Code::Unknown, "OUTCOME_UNKNOWN"),
+            ProduceError::Deadline => (Code::DeadlineExceeded, "DEADLINE"),
+        };
+        let message = error.to_string();
+        let (retry_after, definite) = (error.retry_after(), error.is_definite());
+        let (leader, fault) = match error {
+            ProduceError::NotLeader { leader, .. } => (leader, None),
+            ProduceError::Sequence { fault, .. } => (None, Some(fault)),
+            _ => (None, None),
+        };
+        Self { retry_after, definite, leader, fault, ..Self::new(code, reason, message) }
+    }
+}
+
+impl From<ReadError> for Refusal {
+    fn from(error: ReadError) -> Self {
+        let (code, reason, retry_after) = match &error {
+            ReadError::OutOfRange { .. } => (Code::OutOfRange, "OUT_OF_RANGE", None),
+            ReadError::Corrupt { .. } => (Code::DataLoss, "CORRUPT", None),
+            ReadError::Unavailable { retry_after, .. } => {
+                (Code::Unavailable, "UNAVAILABLE", Some(*retry_after))
+            }
+            ReadError::Elsewhere { .. } => (Code::FailedPrecondition, "ELSEWHERE", None),
+            ReadError::Io { .. } => (Code::Internal, "IO", None),
+        };
+        Self { retry_after, ..Self::new(code, reason, error.to_string()) }
+    }
+}
+
+impl From<ObserveError> for Refusal {
+    fn from(error: ObserveError) -> Self {
+        let (code, reason) = match &error {
+            ObserveError::UnknownPlace { .. } => (Code::NotFound, "UNKNOWN_PLACE"),
+            ObserveError::AmbiguousPlace { .. } => (Code::InvalidArgument, "AMBIGUOUS_PLACE"),
+            ObserveError::Invalid { .. } => (Code::InvalidArgument, "INVALID"),
+            ObserveError::NotNow { .. } => (Code::FailedPrecondition, "NOT_NOW"),
+            ObserveError::TooManyTaps(_) => (Code::ResourceExhausted, "TOO_MANY_TAPS"),
+            ObserveError::ForeignLogger => (Code::FailedPrecondition, "FOREIGN_LOGGER"),
+            ObserveError::Ended => (Code::Unavailable, "STOPPED"),
+        };
+        Self::new(code, reason, error.to_string())
+    }
+}
+
+impl From<Denied> for Refusal {
+    fn from(denied: Denied) -> Self {
+        let (code, reason, retry_after) = match &denied {
+            Denied::Unauthenticated(_) => (Code::Unauthenticated, "UNAUTHENTICATED", None),
+            Denied::Forbidden { .. } | Denied::OnlyNode | Denied::NotNode { .. } => {
+                (Code::PermissionDenied, DENIED, None)
+            }
+            Denied::TooOften { retry_after } => {
+                (Code::ResourceExhausted, "TOO_OFTEN", Some(*retry_after))
+            }
+            Denied::NotKnownYet { .. } => {
+                (Code::Unavailable, "POLICY_NOT_KNOWN_YET", Some(CATALOGUE_RETRY_AFTER))
+            }
+        };
+        Self { retry_after, ..Self::new(code, reason, denied.to_string()) }
+    }
+}
+
+impl From<BodyError> for Refusal {
+    fn from(error: BodyError) -> Self {
+        let (code, reason, retry_after) = match &error {
+            BodyError::OverBudget { .. } => {
+                (Code::ResourceExhausted, "OVERLOADED", Some(request_body::RETRY_AFTER))
+            }
+            BodyError::TooLarge { .. } => (Code::ResourceExhausted, "TOO_LARGE", None),
+            BodyError::Late(_) => (Code::DeadlineExceeded, "DEADLINE", None),
+            BodyError::CutOff { .. } => (Code::InvalidArgument, "CUT_OFF", None),
+            BodyError::Broken(_) => (Code::Unknown, "BROKEN", None),
+        };
+        Self { retry_after, ..Self::new(code, reason, error.to_string()) }
+    }
+}
+
+impl From<TooManyCalls> for Refusal {
+    fn from(error: TooManyCalls) -> Self {
+        let refusal = Self::new(Code::ResourceExhausted, "OVERLOADED", error.to_string());
+        Self { retry_after: Some(call_limit::RETRY_AFTER), ..refusal }
+    }
+}
+
+impl From<OverQuota> for Refusal {
+    fn from(error: OverQuota) -> Self {
+        let reason = match error.quota {
+            Quota::Requests => "REQUEST_QUOTA",
+            Quota::Bytes => "BYTE_QUOTA",
+        };
+        let refusal = Self::new(Code::ResourceExhausted, reason, error.to_string());
+        Self { retry_after: Some(error.retry_after), ..refusal }
+    }
+}
+
+impl From<NotTaken> for Refusal {
+    fn from(error: NotTaken) -> Self {
+        match error {
+            NotTaken::Quota(error) => error.into(),
+            NotTaken::Topic(error) => error.into(),
+            NotTaken::Produce(error) => error.into(),
+        }
+    }
+}
+
+impl From<NotRead> for Refusal {
+    fn from(error: NotRead) -> Self {
+        match error {
+            NotRead::Quota(error) => error.into(),
+            NotRead::Topic(error) => error.into(),
+            NotRead::Read(error) => error.into(),
+        }
+    }
+}
+
+impl From<ControlError> for Refusal {
+    fn from(error: ControlError) -> Self {
+        let message = error.to_string();
+        let (code, reason) = match &error {
+            ControlError::Rejected(rejection) => match rejection.kind {
+                RejectionKind::Exists => (Code::AlreadyExists, "EXISTS"),
+                RejectionKind::NotFound => (Code::NotFound, "NOT_FOUND"),
+                RejectionKind::Invalid => (Code::InvalidArgument, "INVALID"),
+                RejectionKind::NotNow => (Code::FailedPrecondition, "NOT_NOW"),
+                RejectionKind::Foreign => (Code::PermissionDenied, "FOREIGN"),
+                RejectionKind::Denied => (Code::PermissionDenied, DENIED),
+            },
+            ControlError::Unavailable { .. } => (Code::Unavailable, "NO_CONTROLLER"),
+            ControlError::Unknown { .. } => (Code::Unknown, "OUTCOME_UNKNOWN"),
+            ControlError::Invalid { .. } => (Code::InvalidArgument, "INVALID"),
+        };
+        let mut refusal = Self::new(code, reason, message);
+        refusal.definite = !matches!(error, ControlError::Unknown { .. });
+        if let ControlError::Unavailable { retry_after, .. } = error {
+            refusal.retry_after = Some(retry_after);
+        }
+        refusal
+    }
+}
+
+impl From<GroupError> for Refusal {
+    fn from(error: GroupError) -> Self {
+        let (code, reason, retry_after) = match &error {
+            GroupError::UnknownGroup => (Code::NotFound, "UNKNOWN_GROUP", None),
+            GroupError::Denied(_) => (Code::PermissionDenied, DENIED, None),
+            GroupError::PolicyUnknown(_) => {
+                (Code::Unavailable, "POLICY_NOT_KNOWN_YET", Some(CATALOGUE_RETRY_AFTER))
+            }
+            GroupError::InvalidSessionTimeout
+            | GroupError::InvalidGroupId
+            | GroupError::InvalidMember
+            | GroupError::PositionTextTooLong => (Code::InvalidArgument, "INVALID", None),
+            GroupError::GroupFull | GroupError::TooManyPositions | GroupError::TooManyGroups => {
+                (Code::ResourceExhausted, "TOO_MANY", None)
+            }
+            GroupError::NotCoordinator | GroupError::Loading => {
+                (Code::Unavailable, "NO_COORDINATOR", Some(COORDINATOR_RETRY_AFTER))
+            }
+            GroupError::UnknownMember
+            | GroupError::IllegalGeneration
+            | GroupError::RebalanceInProgress
+            | GroupError::FencedInstance
+            | GroupError::InconsistentProtocol
+            | GroupError::MemberIdRequired { .. }
+            | GroupError::NonEmptyGroup
+            | GroupError::NoGroups { .. }
+            | GroupError::Newer => (Code::FailedPrecondition, "NOT_NOW", None),
+        };
+        Self { retry_after, ..Self::new(code, reason, error.to_string()) }
+    }
+}
+
+impl From<QueueError> for Refusal {
+    fn from(error: QueueError) -> Self {
+        let (code, reason) = match &error {
+            QueueError::UnknownNamespace => (Code::NotFound, "UNKNOWN_NAMESPACE"),
+            QueueError::NameTaken => (Code::AlreadyExists, "EXISTS"),
+            QueueError::Full => (Code::ResourceExhausted, "TOO_MANY"),
+            QueueError::DiskFull => (Code::ResourceExhausted, "DISK_FULL"),
+            QueueError::NotNow(_) => (Code::FailedPrecondition, "NOT_NOW"),
+            QueueError::Busy | QueueError::ResultsFull | QueueError::NotKnownYet => {
+                return Self::unavailable(error.to_string());
+            }
+        };
+        Self::new(code, reason, error.to_string())
+    }
+}
+
+impl From<TopicError> for Refusal {
+    fn from(error: TopicError) -> Self {
+        let (code, reason, retry_after) = match &error {
+            TopicError::Name(_) => (Code::InvalidArgument, "INVALID_NAME", None),
+            TopicError::NotKnownYet { .. } => {
+                (Code::Unavailable, "CATALOGUE_BEHIND", Some(CATALOGUE_RETRY_AFTER))
+            }
+            TopicError::UnknownTopic { .. } => (Code::NotFound, "UNKNOWN_TOPIC", None),
+            TopicError::UnknownPartition { .. } => (Code::NotFound, "UNKNOWN_PARTITION", None),
+        };
+        Self { retry_after, ..Self::new(code, reason, error.to_string()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_overload_tells_when_to_retry_in_both_forms() {
+        let retry_after = Duration::from_millis(25);
+        let error = ProduceError::Overloaded { message: "64 MiB wait".into(), retry_after };
+        let refusal = Refusal::from(error);
+        let field = refusal.clone().into_pb();
+        assert_eq!((field.code, field.retry_after_ms, field.definite), (8, 25, true));
+        let status = Status::from(refusal);
+        assert_eq!(status.code(), Code::ResourceExhausted);
+        let details = status.get_error_details();
+        assert_eq!(details.retry_info().unwrap().retry_delay, Some(retry_after));
+        assert_eq!(details.error_info().unwrap().reason, "OVERLOADED");
+    }
+
+    #[test]
+    fn an_unknown_outcome_is_never_a_code_that_clients_retry_by_themselves() {
+        for error in [ProduceError::Unknown { message: "died".into() }, ProduceError::Deadline] {
+            let field = Refusal::from(error).into_pb();
+            assert!(!field.definite);
+            assert!([2, 4].contains(&field.code), "{}", field.code);
+        }
+    }
+
+    #[test]
+    fn a_short_pause_is_not_rounded_down_to_no_pause() {
+        let retry_after = Duration::from_micros(10);
+        let error = ProduceError::Restarting { message: "back soon".into(), retry_after };
+        assert_eq!(Refusal::from(error).into_pb().retry_after_ms, 1);
+    }
+}

@@ -1,0 +1,206 @@
+//! Routes a request to the partition on this node or to its leader on another node, or rejects it with the reason.
+
+use super::forward::Forwarder;
+use crate::net::authenticator::AuthContext;
+use crate::net::quota::{OverQuota, Quotas};
+use bytes::Bytes;
+use duramen_client::wire::convert::record_to_duramen;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Offset, Record};
+use duramen_state::api::partition::{
+    LeaderHint, PartitionApi, PendingAck, ProduceError, ReadError,
+};
+use duramen_state::api::topics::{Found, TopicError, TopicsApi};
+use std::time::Duration;
+
+/// When to retry a read from a replica that is not ready for it.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// See the module.
+#[derive(Debug, Clone)]
+pub struct Route<T> {
+    /// Finds partitions and their leaders.
+    pub topics: T,
+    /// Forwards appends to leaders on other nodes; `None` if that is turned off.
+    pub forwarder: Option<Forwarder>,
+    /// Limits what each client appends and reads.
+    pub quotas: Quotas,
+}
+
+/// What a request appends.
+#[derive(Debug)]
+pub enum ToAppend {
+    /// Records.
+    Records(Vec<Record>),
+    /// Whole record batches in Kafka's layout.
+    Batches(Bytes),
+}
+
+impl ToAppend {
+    fn len_bytes(&self) -> usize {
+        match self {
+            Self::Records(records) => records.iter().map(Record::len_bytes).sum(),
+            Self::Batches(batches) => batches.len(),
+        }
+    }
+}
+
+/// Why nothing was appended.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotTaken {
+    /// The client is over its quota.
+    #[error(transparent)]
+    Quota(#[from] OverQuota),
+    /// There is no such topic or partition.
+    #[error(transparent)]
+    Topic(#[from] TopicError),
+    /// The partition rejects the request.
+    #[error(transparent)]
+    Produce(#[from] ProduceError),
+}
+
+/// Why nothing can be read.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotRead {
+    /// The client is over its quota.
+    #[error(transparent)]
+    Quota(#[from] OverQuota),
+    /// There is no such topic or partition.
+    #[error(transparent)]
+    Topic(#[from] TopicError),
+    /// The partition cannot be read here.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+impl<T: TopicsApi> Route<T> {
+    /// Appends records here if this node leads the partition; otherwise forwards them to the leader,
+    /// in the name of the client `forward_for`. `None`: do not forward, or not again. Never waits.
+    /// The request counts for the quota of `client`.
+    ///
+    /// # Errors
+    /// [`NotTaken`]: nothing is stored.
+    pub fn append(
+        &self,
+        topic: &str,
+        partition: u32,
+        what: ToAppend,
+        forward_for: Option<&str>,
+        client: Option<&AuthContext>,
+    ) -> Result<PendingAck, NotTaken> {
+        self.quotas.admit(client, || what.len_bytes())?;
+        if let (Some(flood), Some(client)) = (self.quotas.floods().find(topic, partition), client) {
+            flood.admit(client, what.len_bytes()).map_err(|retry_after| {
+                let message = format!(
+                    "this client floods {topic}/{partition} and is slowed down (alerts.throttle_floods); nothing was \
+                     stored: try again in {retry_after:.0?}"
+                );
+                ProduceError::Overloaded { message, retry_after }
+            })?;
+        }
+        let leader = match self.topics.partition(topic, partition)? {
+            Found::Here(here) if !here.is_follower() => {
+                return Ok(match what {
+                    ToAppend::Records(records) => here.propose_records(records)?,
+                    ToAppend::Batches(batches) => here.propose_batches(batches)?,
+                });
+            }
+            Found::Here(_) => self.topics.leader(topic, partition),
+            Found::Elsewhere(there) => there.leader,
+        };
+        let leader = leader.filter(|leader| !leader.rpc_addr.is_empty());
+        match (&self.forwarder, leader, forward_for) {
+            (Some(forwarder), Some(leader), Some(auth)) => {
+                let place = format!("{topic}/{partition}");
+                let request = request(topic, partition, what, auth);
+                Ok(forwarder.forward(&leader, &place, request)?)
+            }
+            (_, leader, _) => Err(not_leader(topic, partition, leader).into()),
+        }
+    }
+
+    /// This node's replica of a partition, for a request that counts for the client's quota. The
+    /// caller then counts the bytes that were read, with [`Quotas::throttle`].
+    ///
+    /// # Errors
+    /// [`NotRead`]: this node has none, or the client is over its quota.
+    pub fn readable(
+        &self,
+        topic: &str,
+        partition: u32,
+        client: &AuthContext,
+    ) -> Result<T::Partition, NotRead> {
+        self.quotas.admit(Some(client), || 0)?;
+        match self.topics.partition(topic, partition)? {
+            Found::Here(here) => Ok(here),
+            // The only replica is assigned to this node, which has not created it yet.
+            Found::Elsewhere(there)
+                if there.nodes.is_empty() && self.topics.topic_id(topic, partition) == 0 =>
+            {
+                let message = format!("{topic}/{partition} is being created: ask again");
+                Err(ReadError::Unavailable { message, retry_after: RETRY_AFTER }.into())
+            }
+            Found::Elsewhere(there) => {
+                Err(ReadError::Elsewhere { message: there.sentence() }.into())
+            }
+        }
+    }
+
+    /// The same error with the address of the leader that it names.
+    pub fn with_address(&self, mut error: ProduceError) -> ProduceError {
+        if let ProduceError::NotLeader { leader: Some(leader), .. } = &mut error
+            && leader.rpc_addr.is_empty()
+        {
+            leader.rpc_addr = self.topics.address_of(leader.node);
+        }
+        error
+    }
+}
+
+fn not_leader(topic: &str, partition: u32, leader: Option<LeaderHint>) -> ProduceError {
+    let message = match &leader {
+        Some(LeaderHint { node, rpc_addr, .. }) => {
+            format!("this node does not lead {topic}/{partition}; node {node} does, at {rpc_addr}")
+        }
+        None => format!("no node is known to lead {topic}/{partition} at present"),
+    };
+    ProduceError::NotLeader { message, leader }
+}
+
+fn request(topic: &str, partition: u32, what: ToAppend, auth: &str) -> pb::ProduceRequest {
+    let (records, batch) = match what {
+        ToAppend::Records(records) => {
+            let records = records.into_iter();
+            (records.map(|record| record_to_duramen(Offset(0), record)).collect(), Bytes::new())
+        }
+        ToAppend::Batches(batches) => (Vec::new(), batches),
+    };
+    pb::ProduceRequest {
+        topic: topic.into(),
+        partition,
+        correlation_id: 0,
+        records,
+        batch,
+        no_forward: true,
+        on_behalf_of: auth.into(),
+    }
+}
+
+/// Waits, at most for `time`, until the replica has everything that was acknowledged before this call.
+///
+/// # Errors
+/// The leader cannot be asked, or the replica is too far behind.
+pub async fn catch_up<P: PartitionApi>(partition: &P, time: Duration) -> Result<(), ReadError> {
+    let unavailable = |message: &str| ReadError::Unavailable {
+        message: message.into(),
+        retry_after: RETRY_AFTER,
+    };
+    let caught_up = async {
+        let wanted = partition.read_index().await?;
+        let moved = partition.watch().wait_for(|end| *end >= wanted).await.map(drop);
+        moved.map_err(|_| unavailable("the partition has stopped"))
+    };
+    let late = "this replica did not learn in time what was acknowledged: ask again, or read what \
+                it has without asking for linearizable answers";
+    tokio::time::timeout(time, caught_up).await.unwrap_or_else(|_| Err(unavailable(late)))
+}

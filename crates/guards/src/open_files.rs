@@ -1,0 +1,200 @@
+//! How many files the process may still open, and what the last ones are reserved for.
+//!
+//! Every connection is an open file, and so is every segment of every log. A log that cannot
+//! open a file cannot save a vote or begin a segment. So the last files are reserved for logs
+//! that are already open: before they are used, new connections are refused and no more logs are
+//! opened. While there are few connections, opening a log also leaves files for those to come.
+
+use parking_lot::Mutex;
+use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// The share of the limit that clients' connections must leave free: one file in so many …
+const KEPT_SHARE: usize = 8;
+/// … but within these bounds.
+const KEPT_MIN: usize = 16;
+const KEPT_MAX: usize = 512;
+/// Older counts are renewed. Before Linux 6.2 it takes milliseconds to count many open files.
+const COUNT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The open files of a process, and their limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Usage {
+    /// Files and sockets that are open.
+    pub open: usize,
+    /// The limit of this process.
+    pub limit: usize,
+}
+
+/// The purpose of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileClaim {
+    /// A client's gRPC connection.
+    Client,
+    /// A gRPC connection in the places reserved for other nodes: replication must work while clients are refused.
+    Node,
+    /// An HTTP connection. Any gRPC connection can claim to be a node's, and probes must still work then.
+    Probe,
+    /// A log that should be opened.
+    Log,
+}
+
+/// See the module. Shared; callable from any thread.
+pub struct OpenFiles {
+    count: fn() -> Option<Usage>,
+    known: Mutex<Option<(Duration, Usage)>>,
+    connections: AtomicUsize,
+    /// Logs that are being opened.
+    opening: AtomicUsize,
+}
+
+/// A log that is being opened. Until this is dropped its files count as open, even if they are not yet.
+#[derive(Debug)]
+pub struct OpeningLog<'a>(&'a AtomicUsize);
+
+impl Drop for OpeningLog<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl OpenFiles {
+    /// `count` asks the operating system. If it returns `None`, nothing is refused.
+    pub const fn new(count: fn() -> Option<Usage>) -> Self {
+        let (connections, opening) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        Self { count, known: Mutex::new(None), connections, opening }
+    }
+
+    /// A connection is open from now on.
+    pub fn connected(&self) {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A connection has ended.
+    pub fn disconnected(&self) {
+        self.connections.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Admits a log that should be opened, if enough files are left at `now` (monotonic time).
+    pub fn admit_log(&self, now: Duration) -> Option<OpeningLog<'_>> {
+        self.admit(FileClaim::Log, now).then(|| {
+            self.opening.fetch_add(1, Ordering::Relaxed);
+            OpeningLog(&self.opening)
+        })
+    }
+
+    /// Whether a file may be opened for this purpose at `now` (monotonic time). If so, it counts as open at once.
+    pub fn admit(&self, claim: FileClaim, now: Duration) -> bool {
+        let mut known = self.known.lock();
+        let is_fresh = known.is_some_and(|(at, _)| now.saturating_sub(at) < COUNT_INTERVAL);
+        if !is_fresh {
+            let opening = self.opening.load(Ordering::Relaxed) * FileClaim::Log.files();
+            *known = (self.count)()
+                .map(|usage| (now, Usage { open: usage.open + opening, limit: usage.limit }));
+        }
+        let Some((_, usage)) = &mut *known else { return true };
+        let kept = claim.kept(usage.limit, self.connections.load(Ordering::Relaxed));
+        let is_admitted = usage.limit.saturating_sub(usage.open) > kept;
+        usage.open += if is_admitted { claim.files() } else { 0 };
+        is_admitted
+    }
+}
+
+impl Default for OpenFiles {
+    /// Refuses nothing.
+    fn default() -> Self {
+        Self::new(|| None)
+    }
+}
+
+impl fmt::Debug for OpenFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("OpenFiles")
+    }
+}
+
+impl FileClaim {
+    /// How many files it counts for until the next count.
+    fn files(self) -> usize {
+        match self {
+            Self::Client | Self::Node | Self::Probe => 1,
+            // The segment, its index, and one more for the files that are read while the log is opened.
+            Self::Log => 3,
+        }
+    }
+
+    /// How many files must stay free.
+    fn kept(self, limit: usize, connections: usize) -> usize {
+        let kept = (limit / KEPT_SHARE).clamp(KEPT_MIN, KEPT_MAX);
+        match self {
+            Self::Client => kept,
+            Self::Node => kept * 3 / 4,
+            Self::Probe => kept / 2,
+            Self::Log => kept / 2 + (kept * 3 / 4).saturating_sub(connections),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_are_refused_before_probes_and_logs_leave_files_for_connections_that_are_not_there_yet()
+     {
+        static OPEN: AtomicUsize = AtomicUsize::new(0);
+        let files =
+            OpenFiles::new(|| Some(Usage { open: OPEN.load(Ordering::Relaxed), limit: 800 }));
+        let mut now = Duration::ZERO;
+        let mut admitted = |open| {
+            OPEN.store(open, Ordering::Relaxed);
+            [FileClaim::Client, FileClaim::Probe, FileClaim::Log].map(|claim| {
+                now += COUNT_INTERVAL;
+                files.admit(claim, now)
+            })
+        };
+        let kept = [FileClaim::Client, FileClaim::Node, FileClaim::Probe].map(|c| c.kept(800, 0));
+        assert_eq!(kept, [100, 75, 50]);
+        assert_eq!(admitted(674), [true, true, true]);
+        assert_eq!(admitted(675), [true, true, false], "connections may still come");
+        (0..200).for_each(|_| files.connected());
+        assert_eq!(admitted(699), [true, true, true]);
+        assert_eq!(admitted(700), [false, true, true]);
+        assert_eq!(admitted(725), [false, true, true]);
+        assert_eq!(admitted(750), [false, false, false]);
+        (0..200).for_each(|_| files.disconnected());
+        assert_eq!(admitted(10), [true, true, true], "it passes");
+    }
+
+    #[test]
+    fn between_two_counts_what_was_admitted_counts_as_open() {
+        let files = OpenFiles::new(|| Some(Usage { open: 77, limit: 100 }));
+        let admitted = (0..20).filter(|_| files.admit(FileClaim::Client, Duration::ZERO)).count();
+        assert_eq!(admitted, 100 - 77 - KEPT_MIN);
+        assert!(files.admit(FileClaim::Client, COUNT_INTERVAL));
+    }
+
+    #[test]
+    fn a_log_that_is_being_opened_counts_however_long_it_takes() {
+        let files = OpenFiles::new(|| Some(Usage { open: 70, limit: 100 }));
+        let mut now = Duration::ZERO;
+        let opening: Vec<_> = std::iter::from_fn(|| {
+            now += COUNT_INTERVAL;
+            files.admit_log(now)
+        })
+        .collect();
+        assert_eq!(
+            opening.len(),
+            4,
+            "30 files are free, 20 of them reserved, and each log takes 3"
+        );
+        drop(opening);
+        assert!(files.admit_log(now + COUNT_INTERVAL).is_some());
+    }
+
+    #[test]
+    fn where_the_system_does_not_tell_nothing_is_refused() {
+        assert!(OpenFiles::default().admit(FileClaim::Client, Duration::ZERO));
+    }
+}

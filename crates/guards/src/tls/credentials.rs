@@ -1,0 +1,481 @@
+//! The certificate, key, CAs and revocation lists of one end of a connection, checked to belong together.
+
+use super::describe::{ExpiredAuthority, describe, revoked_in, unfit};
+use super::files::{TlsError, lines_of};
+use super::identity::Identity;
+use super::live::Generation;
+use super::reason::in_words;
+use arc_swap::ArcSwap;
+use duramen_model::Timestamp;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{
+    CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime,
+};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::future::Future;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// A file and what it holds.
+type Named<'a> = (&'a Path, &'a [u8]);
+
+/// See the module.
+pub struct Credentials {
+    roots: Arc<RootCertStore>,
+    authorities: Vec<CertificateDer<'static>>,
+    own: Arc<CertifiedKey>,
+    crls: Vec<CertificateRevocationListDer<'static>>,
+    identity: Identity,
+}
+
+/// The only cryptography provider.
+pub(super) fn provider() -> Arc<CryptoProvider> {
+    static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
+    Arc::clone(PROVIDER.get_or_init(|| Arc::new(ring::default_provider())))
+}
+
+pub(super) fn unix_time(time: Timestamp) -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_millis(u64::try_from(time.0).unwrap_or(0)))
+}
+
+/// All parts of one kind in a PEM file; at least one.
+pub(super) fn parts<T: PemObject>((file, pem): Named<'_>, what: &str) -> Result<Vec<T>, TlsError> {
+    let parts: Result<Vec<T>, _> = T::pem_slice_iter(&lines_of(file, pem)?).collect();
+    let parts = parts.map_err(|error| {
+        TlsError::content(file, format!("it is not sound PEM text: {error}; expected {what}"))
+    })?;
+    if parts.is_empty() {
+        return Err(TlsError::content(file, format!("it does not hold {what} in PEM")));
+    }
+    Ok(parts)
+}
+
+/// The revocation lists of a file. The newest list of each CA comes first and counts.
+fn lists(file: Named<'_>) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+    let mut lists = parts(file, "a list of revoked certificates")?;
+    // A list that cannot be read is reported when a verifier is built from it.
+    lists.sort_by_cached_key(|list: &CertificateRevocationListDer<'_>| {
+        Reverse(revoked_in(list).map_or(0, |list| list.number))
+    });
+    Ok(lists)
+}
+
+/// Rejects CAs that have the same name but different keys. Revocation lists are
+/// matched by name, so that all certificates of one of them would be rejected.
+fn check_names_differ(file: &Path, authorities: &[CertificateDer<'_>]) -> Result<(), TlsError> {
+    let mut keys = BTreeMap::new();
+    for authority in authorities {
+        let (_, read) = x509_parser::parse_x509_certificate(authority)
+            .map_err(|error| TlsError::content(file, error))?;
+        let (name, key) = (read.subject().as_raw().to_vec(), read.public_key().raw.to_vec());
+        if *keys.entry(name).or_insert_with(|| key.clone()) != key {
+            let what = format!(
+                "it holds two CAs of the name {}, and a list of revoked certificates cannot tell \
+                 which it is of; take one of them out, or the list (crl.pem)",
+                read.subject()
+            );
+            return Err(TlsError::content(file, what));
+        }
+    }
+    Ok(())
+}
+
+/// A side of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Side {
+    /// The end that connects.
+    Client,
+    /// The end that accepts.
+    Server,
+}
+
+/// Describes what is wrong with the own certificate on one side of a connection.
+fn of_own(error: &rustls::Error, side: &str) -> String {
+    use rustls::{CertificateError as C, Error::InvalidCertificate};
+    match error {
+        InvalidCertificate(C::InvalidPurpose | C::InvalidPurposeContext { .. }) => {
+            format!("its extended key usage lacks {side}Auth")
+        }
+        InvalidCertificate(C::UnknownIssuer) => "it is of a CA that is not in the CA's file".into(),
+        other => in_words(other),
+    }
+}
+
+impl Credentials {
+    /// Reads PEM text; each file's name is for errors.
+    ///
+    /// # Errors
+    /// A file does not hold what it should, or does not match the others.
+    pub fn read(
+        ca: Named<'_>,
+        cert: Named<'_>,
+        key: Named<'_>,
+        crl: Option<Named<'_>>,
+    ) -> Result<Self, TlsError> {
+        let authorities: Vec<CertificateDer<'static>> = parts(ca, "certificates of a CA")?;
+        let mut roots = RootCertStore::empty();
+        for authority in &authorities {
+            roots.add(authority.clone()).map_err(|error| {
+                TlsError::content(
+                    ca.0,
+                    format!("it holds a certificate that is none of a CA: {error}"),
+                )
+            })?;
+        }
+        let chain: Vec<CertificateDer<'static>> = parts(cert, "a certificate")?;
+        let identity = Identity::of(&chain[0]).map_err(|error| TlsError::content(cert.0, error))?;
+        let private = PrivateKeyDer::from_pem_slice(&lines_of(key.0, key.1)?).map_err(|_| {
+            // The error quotes nothing of the text, which may be a key after all.
+            TlsError::content(key.0, "it does not hold a private key in PEM without a password")
+        })?;
+        if let Some(reason) = unfit(&chain[0]) {
+            return Err(TlsError::content(cert.0, reason));
+        }
+        let own = CertifiedKey::from_der(chain, private, &provider()).map_err(|error| {
+            use rustls::{Error, InconsistentKeys::KeyMismatch};
+            let what = match error {
+                Error::InconsistentKeys(KeyMismatch) => {
+                    format!("it is not the key of {}", cert.0.display())
+                }
+                other => format!("it cannot be used: {other}"),
+            };
+            TlsError::content(key.0, what)
+        })?;
+        let crls = match crl {
+            Some(crl) => {
+                check_names_differ(ca.0, &authorities)?;
+                lists(crl)?
+            }
+            None => Vec::new(),
+        };
+        let read = Self { roots: Arc::new(roots), authorities, own: Arc::new(own), crls, identity };
+        if let Some((file, _)) = crl {
+            // Building a verifier parses the lists.
+            read.client_verifier().map_err(|error| TlsError::content(file, error))?;
+        }
+        Ok(read)
+    }
+
+    /// The owner of the own certificate.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// The own certificate, followed by intermediate ones.
+    pub fn chain(&self) -> &[CertificateDer<'static>] {
+        &self.own.cert
+    }
+
+    /// Whether there is a revocation list.
+    pub fn has_crl(&self) -> bool {
+        !self.crls.is_empty()
+    }
+
+    /// Checks that each revocation list of `before` is still there, or a newer one of the
+    /// same CA. A list may be removed together with its CA. The CA file does not name
+    /// intermediate CAs: their lists may be removed when all CAs in the file are new.
+    ///
+    /// # Errors
+    /// The list that is missing or older, in words.
+    pub(super) fn still_honours(&self, before: &Self) -> Result<(), String> {
+        let numbers = |of: &Self| {
+            let lists = of.crls.iter().rev().filter_map(|list| revoked_in(list).ok());
+            // Reversed, so that the first and newest list of each CA wins.
+            lists.map(|list| (list.issuer, list.number)).collect::<BTreeMap<_, _>>()
+        };
+        let trusted = |of: &Self| -> BTreeSet<String> {
+            of.authorities.iter().filter_map(|ca| Some(describe(ca).ok()?.subject)).collect()
+        };
+        let (roots, roots_before) = (trusted(self), trusted(before));
+        let are_all_new = roots.is_disjoint(&roots_before);
+        let now = numbers(self);
+        for (issuer, number) in numbers(before) {
+            match now.get(&issuer) {
+                Some(newer) if *newer >= number => {}
+                Some(older) => {
+                    return Err(format!(
+                        "its list of {issuer} is older (number {older}) than the one in force \
+                         ({number}): certificates revoked since would be accepted again"
+                    ));
+                }
+                None if are_all_new => {}
+                None if roots_before.contains(&issuer) && !roots.contains(&issuer) => {}
+                None => {
+                    return Err(format!(
+                        "the list of {issuer} was in force and is gone: the certificates on it \
+                         would be accepted again"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Why others with the same CAs would reject the own certificate at this
+    /// time, on these sides of a connection. Empty: they would accept it.
+    pub fn faults(&self, now: Timestamp, sides: &[Side]) -> Vec<String> {
+        let of = |side: &Side| self.faults_of(self.chain(), now, *side);
+        let mut faults: Vec<String> = sides.iter().flat_map(of).collect();
+        faults.dedup();
+        faults
+    }
+
+    /// Why an end with these credentials would reject a certificate at this time, on this side of a
+    /// connection. The certificate is followed by intermediate ones. Empty: it would be accepted.
+    pub(super) fn faults_of(
+        &self,
+        chain: &[CertificateDer<'_>],
+        now: Timestamp,
+        side: Side,
+    ) -> Vec<String> {
+        let now = unix_time(now);
+        let (own, others) = (&chain[0], &chain[1..]);
+        let names = match describe(own) {
+            Ok(read) => read.names,
+            Err(fault) => return vec![fault],
+        };
+        let mut faults = Vec::new();
+        match side {
+            Side::Client => faults.extend(
+                self.client_verifier()
+                    .and_then(|verifier| {
+                        let verified = verifier.verify_client_cert(own, others, now);
+                        verified.map(|_| ()).map_err(|error| of_own(&error, "client"))
+                    })
+                    .err(),
+            ),
+            Side::Server => {
+                // A wildcard is checked with one of its hosts.
+                let hosts = names.iter().map(|name| match name.strip_prefix("*.") {
+                    Some(domain) => format!("any.{domain}"),
+                    None => name.clone(),
+                });
+                let hosts: Vec<ServerName<'_>> =
+                    hosts.filter_map(|host| ServerName::try_from(host).ok()).collect();
+                if hosts.is_empty() {
+                    faults.push("it names no host, as a server's does".into());
+                }
+                let verifier = self.server_verifier();
+                for host in &hosts {
+                    let verified = verifier.as_ref().map_err(Clone::clone).and_then(|verifier| {
+                        let verified = verifier.verify_server_cert(own, others, host, &[], now);
+                        verified.map(|_| ()).map_err(|error| of_own(&error, "server"))
+                    });
+                    faults.extend(verified.err());
+                }
+            }
+        }
+        faults.dedup();
+        faults
+    }
+
+    /// The CAs that have expired, except those with a valid certificate of the same name.
+    pub fn expired_authorities(&self, now: Timestamp) -> Vec<ExpiredAuthority> {
+        let read = self.authorities.iter().filter_map(|authority| describe(authority).ok());
+        let (valid, expired): (Vec<_>, Vec<_>) = read.partition(|ca| now < ca.not_after);
+        let is_renewed = |subject: &String| valid.iter().any(|ca| ca.subject == *subject);
+        let issuer = self.chain().last().and_then(|last| describe(last).ok()).map(|own| own.issuer);
+        let expired = expired.into_iter().filter(|ca| !is_renewed(&ca.subject));
+        expired
+            .map(|ca| ExpiredAuthority {
+                has_signed_own: issuer.as_ref() == Some(&ca.subject),
+                subject: ca.subject,
+                not_after: ca.not_after,
+            })
+            .collect()
+    }
+
+    /// Whether both have the same certificate and the same CAs. Revocation lists are not compared.
+    pub(super) fn shows_the_same(&self, other: &Self) -> bool {
+        self.chain() == other.chain() && self.authorities == other.authorities
+    }
+
+    /// Verifies the certificates of clients.
+    pub(super) fn client_verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, String> {
+        // Once there is any revocation list, certificates of CAs without one are rejected.
+        WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider())
+            .with_crls(self.crls.iter().cloned())
+            .only_check_end_entity_revocation()
+            .build()
+            .map_err(|error| error.to_string())
+    }
+
+    /// Verifies the certificates of servers.
+    pub(super) fn server_verifier(&self) -> Result<Arc<WebPkiServerVerifier>, String> {
+        WebPkiServerVerifier::builder_with_provider(Arc::clone(&self.roots), provider())
+            .with_crls(self.crls.iter().cloned())
+            .only_check_end_entity_revocation()
+            .build()
+            .map_err(|error| error.to_string())
+    }
+
+    /// The configuration of a port, without the name of its protocol.
+    pub(super) fn server(
+        &self,
+        verifier: &Arc<dyn ClientCertVerifier>,
+    ) -> Result<Arc<ServerConfig>, String> {
+        let mut config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
+            .with_client_cert_verifier(Arc::clone(verifier))
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&self.own))));
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(Arc::new(config))
+    }
+
+    /// The configuration of outgoing gRPC connections.
+    pub(super) fn client(
+        &self,
+        verifier: &Arc<WebPkiServerVerifier>,
+    ) -> Result<Arc<ClientConfig>, String> {
+        let own = Arc::new(SingleCertAndKey::from(Arc::clone(&self.own)));
+        let mut config = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
+            .with_webpki_verifier(Arc::clone(verifier))
+            .with_client_cert_resolver(own);
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        config.resumption = Resumption::disabled();
+        Ok(Arc::new(config))
+    }
+}
+
+/// The key is left out.
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Credentials({:?})", self.identity)
+    }
+}
+
+/// Which server a client expects.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum ExpectedServer {
+    /// Any server whose certificate is valid for the host.
+    #[default]
+    Any,
+    /// A node.
+    Node,
+    /// The node of this name.
+    NodeNamed(Arc<str>),
+}
+
+/// The configuration of a program's outgoing TLS connections. Clones share it. A node's follows changes of its files.
+#[derive(Clone)]
+pub struct ClientTls {
+    config: Arc<ArcSwap<ClientConfig>>,
+    expected: ExpectedServer,
+    /// A node's credentials, as its files change.
+    renewed: Option<watch::Receiver<Arc<Generation>>>,
+}
+
+impl ClientTls {
+    /// For a program that runs only for a while: files are not read again.
+    ///
+    /// # Errors
+    /// The error of rustls.
+    pub fn new(credentials: &Credentials) -> Result<Self, String> {
+        let config = credentials.client(&credentials.server_verifier()?)?;
+        let config = Arc::new(ArcSwap::new(config));
+        Ok(Self { config, expected: ExpectedServer::Any, renewed: None })
+    }
+
+    pub(super) fn renewed(
+        config: Arc<ArcSwap<ClientConfig>>,
+        renewed: watch::Receiver<Arc<Generation>>,
+    ) -> Self {
+        Self { config, expected: ExpectedServer::Any, renewed: Some(renewed) }
+    }
+
+    /// The same, for connections to this server.
+    #[must_use]
+    pub fn expecting(&self, expected: ExpectedServer) -> Self {
+        Self { expected, ..self.clone() }
+    }
+
+    /// The configuration for the next connection.
+    pub fn config(&self) -> Arc<ClientConfig> {
+        self.config.load_full()
+    }
+
+    /// Resolves, with the reason, when the certificate of a connected server is no longer
+    /// accepted: it expires, or this node's files change and it is revoked or its CA no longer
+    /// trusted. Never resolves if the files are not read again. Keeps its own copy of `shown`.
+    pub fn no_more(
+        &self,
+        name: ServerName<'static>,
+        shown: &[CertificateDer<'_>],
+    ) -> impl Future<Output = String> + Send + use<> {
+        let chain: Vec<_> = shown.iter().map(|one| one.clone().into_owned()).collect();
+        let renewed = self.renewed.clone();
+        async move {
+            let (Some(mut renewed), Some(own)) = (renewed, chain.first()) else {
+                return std::future::pending().await;
+            };
+            let expires = describe(own).map_or(0, |own| own.not_after.0);
+            let now = UnixTime::now().as_secs();
+            let left = u64::try_from(expires / 1000).unwrap_or(0).saturating_sub(now);
+            let mut expired = pin!(tokio::time::sleep(Duration::from_secs(left)));
+            loop {
+                let judged = renewed.borrow_and_update().trusts(&chain, &name, UnixTime::now());
+                if let Err(why) = judged {
+                    return why;
+                }
+                tokio::select! {
+                    changed = renewed.changed() => if changed.is_err() {
+                        return std::future::pending().await;
+                    },
+                    () = &mut expired => return "its certificate has expired".into(),
+                }
+            }
+        }
+    }
+
+    /// Checks that the certificate is that of the expected server. rustls has verified it for CA and host.
+    ///
+    /// # Errors
+    /// What is wrong with it, in words.
+    pub fn check(&self, shown: Option<&[CertificateDer<'_>]>) -> Result<(), String> {
+        let wanted = match &self.expected {
+            ExpectedServer::Any => return Ok(()),
+            ExpectedServer::Node => None,
+            ExpectedServer::NodeNamed(name) => Some(name),
+        };
+        let shown = shown.and_then(<[_]>::first).ok_or("it shows no certificate")?;
+        let Identity { peer, .. } = Identity::of(shown).map_err(|error| error.to_string())?;
+        let Some(peer) = peer else {
+            return Err("its certificate is not a node's (no duramen://peer/NAME)".into());
+        };
+        match wanted {
+            Some(name) if *name != peer => Err(format!(
+                "its certificate is that of the node {}, and {name} was looked for",
+                peer.escape_debug()
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl PartialEq for ClientTls {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.config, &other.config) && self.expected == other.expected
+    }
+}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ClientTls({:?})", self.expected)
+    }
+}

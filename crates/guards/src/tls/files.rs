@@ -1,0 +1,153 @@
+//! The files of certificates and keys: where they are, how they are read, and whether they have changed.
+
+use super::credentials::Credentials;
+use duramen_model::unmarked;
+use std::fmt;
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+/// Certificates and keys take a few KiB; lists of revoked ones may be longer.
+const BYTES_MAX: u64 = 4 << 20;
+
+/// What is wrong with a file of certificates or keys.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// It cannot be read.
+    #[error("{}: cannot be read ({source})", file.display())]
+    Read {
+        /// The file.
+        file: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// It does not hold what it should.
+    #[error("{}: {what}", file.display())]
+    Content {
+        /// The file.
+        file: PathBuf,
+        /// What is wrong, and what is expected.
+        what: String,
+    },
+}
+
+impl TlsError {
+    pub(super) fn content(file: &Path, what: impl fmt::Display) -> Self {
+        Self::Content { file: file.to_owned(), what: what.to_string() }
+    }
+}
+
+/// The files of a node or a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// The trusted CAs, one or several.
+    pub ca: PathBuf,
+    /// The own certificate, followed by intermediate ones.
+    pub cert: PathBuf,
+    /// Its private key.
+    pub key: PathBuf,
+    /// The revocation lists, if any.
+    pub crl: Option<PathBuf>,
+    /// Whether the revocation lists must exist. Otherwise they take effect once they do.
+    pub crl_required: bool,
+}
+
+/// The metadata that shows that a file has changed, or that a symbolic link has a new target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Stamp {
+    device: u64,
+    inode: u64,
+    size: u64,
+    modified: (i64, i64),
+    changed: (i64, i64),
+}
+
+impl TlsFiles {
+    /// The files in a directory as `duramen tls` writes them: `ca.pem`, `NAME.pem`,
+    /// `NAME-key.pem` and, if it exists, `crl.pem`. `name` is `node` or `client`.
+    pub fn in_dir(dir: &Path, name: &str) -> Self {
+        Self {
+            ca: dir.join("ca.pem"),
+            cert: dir.join(format!("{name}.pem")),
+            key: dir.join(format!("{name}-key.pem")),
+            crl: Some(dir.join("crl.pem")),
+            crl_required: false,
+        }
+    }
+
+    /// Reads and checks the files. Blocks shortly.
+    ///
+    /// # Errors
+    /// The file that cannot be used, and why.
+    pub fn load(&self) -> Result<Credentials, TlsError> {
+        let (ca, cert, key) = (read(&self.ca)?, read(&self.cert)?, read(&self.key)?);
+        let crl = match &self.crl {
+            None => None,
+            Some(file) => match read(file) {
+                Err(TlsError::Read { source, .. })
+                    if source.kind() == io::ErrorKind::NotFound && !self.crl_required =>
+                {
+                    None
+                }
+                read => Some((file.as_path(), read?)),
+            },
+        };
+        let crl = crl.as_ref().map(|(file, bytes)| (*file, bytes.as_slice()));
+        Credentials::read((&self.ca, &ca), (&self.cert, &cert), (&self.key, &key), crl)
+    }
+
+    /// What to do if others than its owner may read the key; `None` if they may not. Blocks shortly.
+    pub fn open_key(&self) -> Option<String> {
+        let mode = std::fs::metadata(&self.key).ok()?.permissions().mode() & 0o777;
+        let key = self.key.display();
+        (mode & 0o077 != 0)
+            .then(|| format!("{key}: others may read it (mode {mode:o}); chmod 600 {key}"))
+    }
+
+    /// Metadata by which changes of the files are noticed. Blocks shortly.
+    pub(super) fn stamps(&self) -> [Option<Stamp>; 4] {
+        let of = |file: &Path| {
+            std::fs::metadata(file).ok().map(|meta| Stamp {
+                device: meta.dev(),
+                inode: meta.ino(),
+                size: meta.size(),
+                modified: (meta.mtime(), meta.mtime_nsec()),
+                changed: (meta.ctime(), meta.ctime_nsec()),
+            })
+        };
+        [of(&self.ca), of(&self.cert), of(&self.key), self.crl.as_deref().and_then(of)]
+    }
+}
+
+/// PEM text as the parser needs it: without a byte-order mark, and with each part on its
+/// own lines. If a file does not end with a line break, `cat` joins it to the next one as
+/// `-----END …----------BEGIN …-----`. The parser would silently skip that second part.
+pub(super) fn lines_of(file: &Path, pem: &[u8]) -> Result<Vec<u8>, TlsError> {
+    const BEGIN: &[u8] = b"-----BEGIN ";
+    let pem = unmarked(pem).map_err(|error| TlsError::content(file, error))?;
+    let (mut lines, mut rest) = (Vec::with_capacity(pem.len()), &*pem);
+    while let Some(at) = rest.windows(BEGIN.len()).position(|bytes| bytes == BEGIN) {
+        let (before, from) = rest.split_at(at);
+        lines.extend_from_slice(before);
+        if before.trim_ascii_end().ends_with(b"-----") {
+            lines.push(b'\n');
+        }
+        lines.extend_from_slice(BEGIN);
+        rest = &from[BEGIN.len()..];
+    }
+    lines.extend_from_slice(rest);
+    Ok(lines)
+}
+
+/// Reads a whole file of certificates or keys.
+#[allow(clippy::disallowed_methods, reason = "the edge where certificates and keys are read")]
+pub(super) fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
+    let failed = |source| TlsError::Read { file: file.to_owned(), source };
+    let mut bytes = Vec::new();
+    let opened = std::fs::File::open(file).map_err(failed)?;
+    opened.take(BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
+    if bytes.len() as u64 > BYTES_MAX {
+        return Err(TlsError::content(file, "it is larger than 4MiB; expected PEM text"));
+    }
+    Ok(bytes)
+}

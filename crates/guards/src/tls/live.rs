@@ -1,0 +1,257 @@
+//! The certificates of a running node. They are read at the start, and
+//! again when their files change. Files that cannot be used change nothing.
+
+use super::credentials::{ClientTls, Credentials, Side, unix_time};
+use super::describe::ExpiredAuthority;
+use super::files::{Stamp, TlsError, TlsFiles};
+use super::reason::in_words;
+use arc_swap::ArcSwap;
+use duramen_model::Timestamp;
+use parking_lot::Mutex;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{ClientConfig, ServerConfig};
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The credentials of a node from one change of its files to the next.
+pub struct Generation {
+    served: Credentials,
+    dialed: Option<Credentials>,
+    verifier: Arc<dyn ClientCertVerifier>,
+    server_verifier: Arc<WebPkiServerVerifier>,
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+}
+
+impl Generation {
+    fn load(files: &Files) -> Result<Self, TlsError> {
+        let served = files.served.load()?;
+        let dialed = files.dialed.as_ref().map(TlsFiles::load).transpose()?;
+        // The files were checked when they were read. An error here means that the provider lacks what TLS needs.
+        let unusable = |what: String| TlsError::content(&files.served.cert, what);
+        let verifier = served.client_verifier().map_err(unusable)?;
+        let server = served.server(&verifier).map_err(unusable)?;
+        let dials = dialed.as_ref().unwrap_or(&served);
+        let server_verifier = dials.server_verifier().map_err(unusable)?;
+        let client = dials.client(&server_verifier).map_err(unusable)?;
+        Ok(Self { served, dialed, verifier, server_verifier, server, client })
+    }
+
+    /// The configuration of a port whose protocol has this name in the handshake (ALPN); empty: it has none.
+    pub fn server(&self, alpn: &str) -> Arc<ServerConfig> {
+        let mut config = Arc::clone(&self.server);
+        if !alpn.is_empty() {
+            Arc::make_mut(&mut config).alpn_protocols = vec![alpn.into()];
+        }
+        config
+    }
+
+    /// The configuration of a gRPC port.
+    pub fn grpc(&self) -> Arc<ServerConfig> {
+        self.server("h2")
+    }
+
+    /// The configuration of an HTTP port.
+    pub fn http(&self) -> Arc<ServerConfig> {
+        self.server("http/1.1")
+    }
+
+    /// The credentials for clients.
+    pub fn served(&self) -> &Credentials {
+        &self.served
+    }
+
+    /// The credentials for connections to other nodes.
+    pub fn dialed(&self) -> &Credentials {
+        self.dialed.as_ref().unwrap_or(&self.served)
+    }
+
+    /// Checks that the certificate of a connected client is still accepted.
+    ///
+    /// # Errors
+    /// Why not, in words.
+    pub fn lets_in(&self, chain: &[CertificateDer<'_>], now: Timestamp) -> Result<(), String> {
+        let Some((own, others)) = chain.split_first() else {
+            return Err("it has shown no certificate".into());
+        };
+        let verified = self.verifier.verify_client_cert(own, others, unix_time(now));
+        verified.map(|_| ()).map_err(|error| in_words(&error))
+    }
+
+    /// Checks that the certificate of a connected server is still accepted.
+    ///
+    /// # Errors
+    /// Why not, in words.
+    pub(super) fn trusts(
+        &self,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        now: UnixTime,
+    ) -> Result<(), String> {
+        let Some((own, others)) = chain.split_first() else {
+            return Err("it has shown no certificate".into());
+        };
+        let verified = self.server_verifier.verify_server_cert(own, others, name, &[], now);
+        verified.map(|_| ()).map_err(|error| in_words(&error))
+    }
+
+    /// Whether new connections get the same certificate and CAs as with `before`.
+    pub fn serves_as(&self, before: &Self) -> bool {
+        self.served.shows_the_same(&before.served)
+    }
+}
+
+impl fmt::Debug for Generation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Generation({:?})", self.served)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Files {
+    served: TlsFiles,
+    /// The files for connections to other nodes, if they differ.
+    dialed: Option<TlsFiles>,
+}
+
+type Stamps = ([Option<Stamp>; 4], Option<[Option<Stamp>; 4]>);
+
+impl Files {
+    fn stamps(&self) -> Stamps {
+        (self.served.stamps(), self.dialed.as_ref().map(TlsFiles::stamps))
+    }
+}
+
+/// The result of reading the files again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reloaded {
+    /// The files have not changed.
+    Unchanged,
+    /// The new files are in force.
+    Changed,
+}
+
+/// Problems of certificates that can be used nevertheless, each with the file.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Faults {
+    /// Why other nodes, and clients with the same CAs, would not connect to this node.
+    pub served: Vec<String>,
+    /// Why other nodes would reject connections of this node.
+    pub dialed: Vec<String>,
+    /// Keys that others than their owner can read.
+    pub keys: Vec<String>,
+}
+
+/// See the module. Shared; callable from any thread.
+pub struct Tls {
+    files: Files,
+    /// The files' metadata at the last reading, even if that failed.
+    seen: Mutex<Stamps>,
+    now: watch::Sender<Arc<Generation>>,
+    client: Arc<ArcSwap<ClientConfig>>,
+}
+
+impl Tls {
+    /// Reads the files. `dialed`: those for connections to other nodes, if they differ. Blocks shortly.
+    ///
+    /// # Errors
+    /// The file that cannot be used, and why.
+    pub fn open(served: TlsFiles, dialed: Option<TlsFiles>) -> Result<Arc<Self>, TlsError> {
+        let files = Files { served, dialed };
+        // Taken before the files are read, so that a change in the meantime is noticed.
+        let stamps = files.stamps();
+        let generation = Arc::new(Generation::load(&files)?);
+        let client = Arc::new(ArcSwap::new(Arc::clone(&generation.client)));
+        let (now, _) = watch::channel(generation);
+        Ok(Arc::new(Self { files, seen: Mutex::new(stamps), now, client }))
+    }
+
+    /// The credentials in force.
+    pub fn now(&self) -> Arc<Generation> {
+        Arc::clone(&self.now.borrow())
+    }
+
+    /// The credentials in force, and each later change.
+    pub fn watch(&self) -> watch::Receiver<Arc<Generation>> {
+        self.now.subscribe()
+    }
+
+    /// The configuration of this node's outgoing connections.
+    pub fn client(&self) -> ClientTls {
+        ClientTls::renewed(Arc::clone(&self.client), self.watch())
+    }
+
+    /// Problems of the certificates in force at this time, as other nodes with the
+    /// same settings see them: they verify what this node serves with the credentials
+    /// for their own connections, and the other way round. Blocks shortly.
+    pub fn faults(&self, now: Timestamp) -> Faults {
+        let (generation, Files { served, dialed }) = (self.now(), &self.files);
+        let dialed = dialed.as_ref().unwrap_or(served);
+        let (own, other) = (generation.served(), generation.dialed());
+        let named = |files: &TlsFiles, faults: Vec<String>| -> Vec<String> {
+            faults.iter().map(|fault| format!("{}: {fault}", files.cert.display())).collect()
+        };
+        let mut keys: Vec<String> =
+            [served, dialed].iter().filter_map(|files| files.open_key()).collect();
+        keys.dedup();
+        Faults {
+            served: named(served, other.faults_of(own.chain(), now, Side::Server)),
+            dialed: named(dialed, own.faults_of(other.chain(), now, Side::Client)),
+            keys,
+        }
+    }
+
+    /// The trusted CAs that have expired at this time, each with its file.
+    pub fn expired_authorities(&self, now: Timestamp) -> Vec<(PathBuf, ExpiredAuthority)> {
+        let (generation, Files { served, dialed }) = (self.now(), &self.files);
+        let dialed = dialed.as_ref().unwrap_or(served);
+        let of = |files: &TlsFiles, credentials: &Credentials| -> Vec<_> {
+            let expired = credentials.expired_authorities(now).into_iter();
+            expired.map(|ca| (files.ca.clone(), ca)).collect()
+        };
+        let mut all = of(served, generation.served());
+        all.extend(of(dialed, generation.dialed()));
+        all.dedup();
+        all
+    }
+
+    /// Reads the files again if they have changed, or `anyway`. Blocks shortly.
+    ///
+    /// # Errors
+    /// The files cannot be used, and what was in force stays in force. Reported once for each change.
+    pub fn reload(&self, anyway: bool) -> Result<Reloaded, TlsError> {
+        let mut seen = self.seen.lock();
+        let stamps = self.files.stamps();
+        if *seen == stamps && !anyway {
+            return Ok(Reloaded::Unchanged);
+        }
+        *seen = stamps;
+        let generation = Generation::load(&self.files)?;
+        let before = self.now();
+        for (files, now, before) in [
+            (Some(&self.files.served), Some(&generation.served), Some(&before.served)),
+            (self.files.dialed.as_ref(), generation.dialed.as_ref(), before.dialed.as_ref()),
+        ] {
+            let (Some(files), Some(now), Some(before)) = (files, now, before) else { continue };
+            now.still_honours(before).map_err(|what| {
+                let crl = files.crl.as_deref().unwrap_or(&files.ca);
+                let advice = "bring it back, or restart the node without it";
+                TlsError::content(crl, format!("{what}; {advice}"))
+            })?;
+        }
+        self.client.store(Arc::clone(&generation.client));
+        self.now.send_replace(Arc::new(generation));
+        Ok(Reloaded::Changed)
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Tls({:?})", self.files.served)
+    }
+}

@@ -1,0 +1,73 @@
+//! The members of a Raft group.
+
+use super::ReplicaId;
+use std::collections::BTreeSet;
+
+/// The members of a group, also during a joint change.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Membership {
+    /// They vote, and count for commits.
+    pub voters: BTreeSet<ReplicaId>,
+    /// During a joint change: the voters before it, whose majority is needed as well.
+    pub outgoing: BTreeSet<ReplicaId>,
+    /// They get all entries and do not vote.
+    pub learners: BTreeSet<ReplicaId>,
+    /// During a joint change: outgoing voters that will be learners after it.
+    pub learners_next: BTreeSet<ReplicaId>,
+    /// The leader ends the joint change by itself.
+    pub auto_leave: bool,
+}
+
+impl Membership {
+    /// A group of one.
+    pub fn lone(voter: ReplicaId) -> Self {
+        Self::of([voter])
+    }
+
+    /// A group of these voters.
+    pub fn of(voters: impl IntoIterator<Item = ReplicaId>) -> Self {
+        Self { voters: voters.into_iter().collect(), ..Self::default() }
+    }
+
+    /// Whether a replica votes.
+    pub fn is_voter(&self, replica: ReplicaId) -> bool {
+        self.voters.contains(&replica) || self.outgoing.contains(&replica)
+    }
+
+    /// Whether a replica belongs to the group, voting or not.
+    pub fn contains(&self, replica: ReplicaId) -> bool {
+        self.is_voter(replica)
+            || self.learners.contains(&replica)
+            || self.learners_next.contains(&replica)
+    }
+
+    /// Whether a joint change is in progress.
+    pub fn is_joint(&self) -> bool {
+        !self.outgoing.is_empty()
+    }
+
+    /// Whether the replica is the only member.
+    pub fn is_alone(&self, replica: ReplicaId) -> bool {
+        self.is_only_voter(replica) && self.learners.is_empty()
+    }
+
+    /// Whether the replica is a majority by itself.
+    pub fn is_only_voter(&self, replica: ReplicaId) -> bool {
+        self.voters.len() == 1 && self.voters.contains(&replica) && self.outgoing.is_empty()
+    }
+
+    /// Whether the voters that `counts` accepts are a majority; during a change, of the old voters too.
+    #[doc(hidden)]
+    pub fn has_majority(&self, counts: impl Fn(ReplicaId) -> bool) -> bool {
+        [&self.voters, &self.outgoing].into_iter().all(|voters| {
+            let counted = voters.iter().filter(|voter| counts(**voter)).count();
+            voters.is_empty() || 2 * counted > voters.len()
+        })
+    }
+
+    /// All members, each once.
+    pub fn members(&self) -> BTreeSet<ReplicaId> {
+        let sets = [&self.voters, &self.outgoing, &self.learners, &self.learners_next];
+        sets.into_iter().flatten().copied().collect()
+    }
+}

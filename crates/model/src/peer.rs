@@ -1,0 +1,235 @@
+//! Messages between the replicas of a Raft group, as plain data. The raft module makes
+//! and handles them; the connections between nodes carry them.
+
+use super::{GroupId, RaftIndex, ReplicaId, Term};
+use bytes::Bytes;
+use std::fmt;
+
+/// What a message between replicas is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum PeerKind {
+    /// Entries, or none. The receiver must have the one before them.
+    Append,
+    /// The answer to [`PeerKind::Append`] and [`PeerKind::Snapshot`].
+    AppendAnswer,
+    /// The leader is alive. The answer shows that the follower is, too.
+    Heartbeat,
+    /// The answer to it.
+    HeartbeatAnswer,
+    /// Would you vote for me?
+    PreVote,
+    /// The answer to it.
+    PreVoteAnswer,
+    /// Vote for me.
+    Vote,
+    /// The answer to it.
+    VoteAnswer,
+    /// Where the log begins now: the leader no longer has the next entries.
+    Snapshot,
+    /// Start an election at once: the leader hands over to the receiver.
+    TimeoutNow,
+    /// Hand leadership over. A follower forwards this request to its leader.
+    TransferLeader,
+    /// Which index must I have applied for a linearizable read?
+    ReadIndex,
+    /// The answer to it.
+    ReadIndexAnswer,
+    /// The group is idle and you have all entries: no more heartbeats until something
+    /// happens. The Raft library does not know this message.
+    Quiesce,
+}
+
+/// One message of one group.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PeerMessage {
+    /// The group of both replicas.
+    pub group: GroupId,
+    /// Its purpose.
+    pub kind: PeerKind,
+    /// The sender.
+    pub from: ReplicaId,
+    /// The receiver.
+    pub to: ReplicaId,
+    /// The sender's term; 0 where the protocol leaves it open (read index, transfer).
+    pub term: Term,
+    /// The term of the entry at `index`.
+    pub log_term: Term,
+    /// Depends on the kind: the entry before those sent, the last one known, the one agreed on.
+    pub index: RaftIndex,
+    /// The last entry that the sender knows to be committed.
+    pub commit: RaftIndex,
+    /// The term of the entry at `commit`; 0 where it is not given.
+    pub commit_term: Term,
+    /// The request was rejected.
+    pub reject: bool,
+    /// After a rejection: where to try again.
+    pub reject_hint: RaftIndex,
+    /// The sender asks for a snapshot at this index; 0: it does not.
+    pub request_snapshot: RaftIndex,
+    /// Weight in an election.
+    pub priority: i64,
+    /// Identifies a read (returned in its answer), or a transfer of leadership.
+    pub context: Bytes,
+    /// Contiguous entries after `index`.
+    pub entries: Vec<PeerEntry>,
+    /// With [`PeerKind::Snapshot`]: where the log begins now.
+    pub snapshot: Option<PeerSnapshot>,
+}
+
+/// One entry that is sent to a follower.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PeerEntry {
+    /// Its term.
+    pub term: Term,
+    /// Its position in the Raft log.
+    pub index: RaftIndex,
+    /// What it holds.
+    pub payload: PeerPayload,
+}
+
+/// What an entry holds.
+#[derive(Clone, PartialEq, Eq)]
+pub enum PeerPayload {
+    /// Record batches in Kafka's layout, one group after another.
+    Data(Vec<Bytes>),
+    /// Internal bytes of the raft module; empty for the no-op of an election.
+    Internal(Bytes),
+    /// Not loaded yet from the sender's log. Never leaves a node.
+    Stored,
+}
+
+/// Where a log begins, for a follower that needs older entries. A snapshot holds no
+/// records: the entries after it are sent as entries.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PeerSnapshot {
+    /// The last entry that the log no longer has.
+    pub index: RaftIndex,
+    /// Its term.
+    pub term: Term,
+    /// The group's members at that entry, as the raft module encodes them.
+    pub membership: Bytes,
+    /// The offset of the first record that the log still has, and the state of producers,
+    /// as the log encodes them. Filled in by the sender's log; empty until then.
+    pub state: Bytes,
+}
+
+impl PeerPayload {
+    /// The size of the content; 0 where it is not loaded.
+    pub fn len_bytes(&self) -> u64 {
+        match self {
+            Self::Data(groups) => groups.iter().map(|group| group.len() as u64).sum(),
+            Self::Internal(bytes) => bytes.len() as u64,
+            Self::Stored => 0,
+        }
+    }
+}
+
+impl PeerMessage {
+    /// An empty message.
+    pub fn new(group: GroupId, kind: PeerKind, from: ReplicaId, to: ReplicaId, term: Term) -> Self {
+        Self {
+            group,
+            kind,
+            from,
+            to,
+            term,
+            log_term: Term(0),
+            index: RaftIndex(0),
+            commit: RaftIndex(0),
+            commit_term: Term(0),
+            reject: false,
+            reject_hint: RaftIndex(0),
+            request_snapshot: RaftIndex(0),
+            priority: 0,
+            context: Bytes::new(),
+            entries: Vec::new(),
+            snapshot: None,
+        }
+    }
+
+    /// Bytes of its entries.
+    pub fn len_bytes(&self) -> u64 {
+        self.entries.iter().map(|entry| entry.payload.len_bytes()).sum()
+    }
+}
+
+/// Shows what helps to follow an election; payloads only by their length.
+impl fmt::Debug for PeerMessage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { group, kind, from, to, term, log_term, index, commit, .. } = self;
+        write!(f, "{kind:?}({group} {from}->{to} term {term}")?;
+        match kind {
+            PeerKind::Append => {
+                write!(f, ", after {index}/{log_term}, {} entries", self.entries.len())?;
+                write!(f, " {}B, commit {commit}", self.len_bytes())?;
+            }
+            PeerKind::Vote | PeerKind::PreVote => write!(f, ", last {index}/{log_term}")?,
+            PeerKind::AppendAnswer if self.reject => {
+                write!(f, ", no at {index}, try {}", self.reject_hint)?;
+            }
+            PeerKind::AppendAnswer => write!(f, ", has {index}")?,
+            PeerKind::VoteAnswer | PeerKind::PreVoteAnswer => {
+                f.write_str(if self.reject { ", no" } else { ", yes" })?;
+            }
+            PeerKind::Heartbeat => write!(f, ", commit {commit}")?,
+            PeerKind::Snapshot => {
+                if let Some(snapshot) = &self.snapshot {
+                    write!(f, ", up to {}/{}", snapshot.index, snapshot.term)?;
+                }
+            }
+            PeerKind::ReadIndexAnswer => write!(f, ", read at {index}")?,
+            PeerKind::Quiesce => write!(f, ", at {index}")?,
+            PeerKind::HeartbeatAnswer
+            | PeerKind::TimeoutNow
+            | PeerKind::TransferLeader
+            | PeerKind::ReadIndex => {}
+        }
+        f.write_str(")")
+    }
+}
+
+impl fmt::Debug for PeerEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{} {:?}", self.index, self.term, self.payload)
+    }
+}
+
+/// Lengths only: user bytes never reach a message or a crash report.
+impl fmt::Debug for PeerPayload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Data(groups) => write!(f, "Data({} groups, {}B)", groups.len(), self.len_bytes()),
+            Self::Internal(bytes) => write!(f, "Internal({}B)", bytes.len()),
+            Self::Stored => f.write_str("Stored"),
+        }
+    }
+}
+
+impl fmt::Debug for PeerSnapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { index, term, membership, state } = self;
+        write!(f, "up to {index}/{term}, {}B + {}B", membership.len(), state.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::NodeId;
+
+    #[test]
+    fn a_message_is_shown_by_what_matters_and_never_by_its_payload() {
+        let (from, to) = (ReplicaId::new(NodeId(1), 1), ReplicaId::new(NodeId(2), 4));
+        let mut message = PeerMessage::new(GroupId::LOG, PeerKind::Append, from, to, Term(5));
+        message.entries = vec![PeerEntry {
+            term: Term(5),
+            index: RaftIndex(8),
+            payload: PeerPayload::Data(vec![Bytes::from_static(b"a secret")]),
+        }];
+        (message.index, message.log_term, message.commit) = (RaftIndex(7), Term(4), RaftIndex(6));
+        let shown = "Append(1/0 n1#1->n2#4 term 5, after 7/4, 1 entries 8B, commit 6)";
+        assert_eq!(format!("{message:?}"), shown);
+        let vote = PeerMessage::new(GroupId::CONTROLLER, PeerKind::VoteAnswer, to, from, Term(6));
+        assert_eq!(format!("{vote:?}"), "VoteAnswer(controller n2#4->n1#1 term 6, yes)");
+    }
+}

@@ -1,0 +1,141 @@
+//! Alerts: learns what is usual for each partition, and explains lasting departures from it. Pure: the node brings a
+//! [`Sample`] of each partition in every round, and time is counted in rounds.
+//!
+//! ```text
+//! Sample ─▶ PartitionWatch (a Signal for each quantity) ─▶ Finding ─▶ Alerts (one for each Cause)
+//! ```
+
+mod partition;
+mod signal;
+#[cfg(test)]
+mod tests;
+mod wording;
+
+pub use partition::{PartitionWatch, Sample};
+pub use signal::{Departure, Quantity};
+
+use super::metrics::{Snapshot, catalogue};
+use duramen_model::{NodeId, Timestamp, TopicName};
+use std::collections::{BTreeMap, VecDeque};
+
+/// How many ended alerts are remembered.
+const ENDED_MAX: usize = 100;
+
+/// A topic and one of its partitions.
+pub type PartitionName = (TopicName, u32);
+
+/// What an alert is about. Many partitions can suffer from one cause.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// The disk of this node.
+    SlowDisk,
+    /// Replicas on this other node are behind.
+    LaggingFollower(NodeId),
+    /// A partition receives far more than usual.
+    Flood(PartitionName),
+    /// A partition has restarted.
+    Restarts(PartitionName),
+    /// A partition rejects or fails requests, and nothing else explains that.
+    Errors(PartitionName),
+}
+
+impl Cause {
+    const KINDS: [&str; 5] = ["slow_disk", "lagging_follower", "flood", "restarts", "errors"];
+
+    /// The name in answers and metrics.
+    pub fn kind(&self) -> &'static str {
+        Self::KINDS[match self {
+            Self::SlowDisk => 0,
+            Self::LaggingFollower(_) => 1,
+            Self::Flood(_) => 2,
+            Self::Restarts(_) => 3,
+            Self::Errors(_) => 4,
+        }]
+    }
+}
+
+/// An unusual quantity of one partition.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Finding {
+    /// What it points to.
+    pub cause: Cause,
+    /// The partition.
+    pub partition: PartitionName,
+    /// The values.
+    pub departure: Departure,
+}
+
+/// All findings with one cause, for as long as there are any.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Alert {
+    /// The finding that is farthest beyond its threshold.
+    pub worst: Finding,
+    /// How many partitions have one.
+    pub partitions: usize,
+    /// When the alert was raised.
+    pub since: Timestamp,
+    /// When it ended.
+    pub ended: Option<Timestamp>,
+    /// The client that causes it, if that is known.
+    pub client: Option<String>,
+    /// What the node does about it; empty if nothing.
+    pub reaction: String,
+}
+
+/// The alerts of a node.
+#[derive(Debug, Clone, Default)]
+pub struct Alerts {
+    /// Those that last, by cause.
+    pub active: BTreeMap<Cause, Alert>,
+    /// The newest first.
+    ended: VecDeque<Alert>,
+}
+
+impl Alerts {
+    /// Takes all findings of a round. Returns the alerts that this has raised or ended.
+    pub fn update(&mut self, mut findings: Vec<Finding>, now: Timestamp) -> Vec<Alert> {
+        let excess = |finding: &Finding| finding.departure.value / finding.departure.threshold;
+        findings.sort_by(|a, b| a.cause.cmp(&b.cause).then(excess(b).total_cmp(&excess(a))));
+        let (mut before, mut changed) = (std::mem::take(&mut self.active), Vec::new());
+        for same in findings.chunk_by(|a, b| a.cause == b.cause) {
+            let (worst, partitions) = (same[0].clone(), same.len());
+            let alert = match before.remove(&worst.cause) {
+                Some(known) => Alert { worst, partitions, ..known },
+                None => {
+                    let reaction = String::new();
+                    let raised = Alert {
+                        worst,
+                        partitions,
+                        since: now,
+                        ended: None,
+                        client: None,
+                        reaction,
+                    };
+                    changed.push(raised.clone());
+                    raised
+                }
+            };
+            self.active.insert(alert.worst.cause.clone(), alert);
+        }
+        for mut alert in before.into_values() {
+            alert.ended = Some(now);
+            changed.push(alert.clone());
+            self.ended.push_front(alert);
+        }
+        self.ended.truncate(ENDED_MAX);
+        changed
+    }
+
+    /// The active alerts, then the ended ones.
+    pub fn list(&self) -> Vec<Alert> {
+        self.active.values().chain(&self.ended).cloned().collect()
+    }
+
+    /// Adds the number of active alerts to a snapshot.
+    pub fn read(&self, snapshot: &mut Snapshot) {
+        for kind in Cause::KINDS {
+            let count = self.active.keys().filter(|cause| cause.kind() == kind).count();
+            snapshot.number(&catalogue::ALERTS, &[kind], count as f64);
+        }
+    }
+}

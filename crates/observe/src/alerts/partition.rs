@@ -1,0 +1,121 @@
+//! Turns the counters of one replica into the values of its signals, and their departures into findings.
+
+use super::signal::{Quantity, Signal};
+use super::{Cause, Finding, PartitionName};
+use duramen_model::{NodeId, RaftIndex};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// The time of a flush counts without what its bytes take at this rate, so that large batches are no slow disk.
+const DISK_BYTES_PER_SECOND: f32 = 50e6;
+/// So many earlier ends of the log are remembered. A follower that is behind all of them lags at least that long.
+const ENDS_MAX: usize = 64;
+
+/// A replica at one moment. Counts are totals since its start.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Sample {
+    /// Records appended.
+    pub records: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// Flushes.
+    pub flushes: u64,
+    /// Their time.
+    pub flush_time: Duration,
+    /// The time so far of a flush that has not ended.
+    pub flushing_for: Duration,
+    /// Requests that were rejected or have failed.
+    pub errors: u64,
+    /// Restarts.
+    pub restarts: u64,
+    /// If the replica leads: its last entry.
+    pub leads_up_to: Option<RaftIndex>,
+    /// If it leads: the other voters, each with the last entry that it has.
+    pub followers: Vec<(NodeId, RaftIndex)>,
+}
+
+/// What is usual for one replica.
+#[derive(Debug)]
+pub struct PartitionWatch {
+    name: PartitionName,
+    last: (Duration, Sample),
+    /// The leader's last entry in earlier rounds, and when it was first seen.
+    ends: VecDeque<(RaftIndex, Duration)>,
+    lags: BTreeMap<NodeId, Signal>,
+    flush_time: Signal,
+    records: Signal,
+    bytes: Signal,
+    errors: Signal,
+    restarts: Signal,
+}
+
+impl PartitionWatch {
+    /// Watches a replica that had counted nothing at `since`.
+    pub fn new(name: PartitionName, since: Duration) -> Self {
+        Self {
+            name,
+            last: (since, Sample::default()),
+            ends: VecDeque::new(),
+            lags: BTreeMap::new(),
+            flush_time: Signal::new(Quantity::FlushTime),
+            records: Signal::new(Quantity::Records),
+            bytes: Signal::new(Quantity::Bytes),
+            errors: Signal::new(Quantity::Errors),
+            restarts: Signal::new(Quantity::Restarts),
+        }
+    }
+
+    /// Takes the sample of a round, and returns what is unusual now.
+    pub fn observe(&mut self, sample: Sample, now: Duration) -> Vec<Finding> {
+        self.follow(&sample, now);
+        let (then, last) = &self.last;
+        let round = now.saturating_sub(*then).max(Duration::from_millis(1));
+        let grown = |count: fn(&Sample) -> u64| count(&sample).saturating_sub(count(last)) as f32;
+        let rate = |count| Some(grown(count) / round.as_secs_f32());
+        let flush_time = if sample.flushes > last.flushes {
+            let time = sample.flush_time.saturating_sub(last.flush_time).as_secs_f32();
+            let for_bytes = grown(|s| s.bytes) / DISK_BYTES_PER_SECOND;
+            Some((time - for_bytes).max(0.0) / grown(|s| s.flushes))
+        } else {
+            (sample.flushing_for >= round).then_some(sample.flushing_for.as_secs_f32())
+        };
+        let name = || self.name.clone();
+        let mut found = Vec::new();
+        found.extend(self.flush_time.observe(flush_time).map(|d| (Cause::SlowDisk, d)));
+        let flood =
+            self.records.observe(rate(|s| s.records)).or(self.bytes.observe(rate(|s| s.bytes)));
+        // Followers learn the rates for when they lead. A follower that receives much may only be catching up.
+        if flood.is_some() && sample.leads_up_to.is_none() {
+            (self.records, self.bytes) =
+                (Signal::new(Quantity::Records), Signal::new(Quantity::Bytes));
+        }
+        found.extend(sample.leads_up_to.and(flood).map(|d| (Cause::Flood(name()), d)));
+        let restarts = self.restarts.observe(Some(grown(|s| s.restarts)));
+        found.extend(restarts.map(|d| (Cause::Restarts(name()), d)));
+        for (node, has) in &sample.followers {
+            let lacked = self.ends.iter().find(|(end, _)| end > has);
+            let lag = lacked.map_or(0.0, |(_, at)| now.saturating_sub(*at).as_secs_f32());
+            let signal = self.lags.entry(*node).or_insert_with(|| Signal::new(Quantity::Lag));
+            found.extend(signal.observe(Some(lag)).map(|d| (Cause::LaggingFollower(*node), d)));
+        }
+        let errors = self.errors.observe(rate(|s| s.errors)).filter(|_| found.is_empty());
+        found.extend(errors.map(|d| (Cause::Errors(name()), d)));
+        self.last = (now, sample);
+        let finding = |(cause, departure)| Finding { cause, partition: name(), departure };
+        found.into_iter().map(finding).collect()
+    }
+
+    /// Notes where the leader's log ends, and forgets the ends that all followers have reached.
+    fn follow(&mut self, sample: &Sample, now: Duration) {
+        self.lags.retain(|node, _| sample.followers.iter().any(|(follower, _)| follower == node));
+        self.ends.retain(|(end, _)| sample.followers.iter().any(|(_, has)| has < end));
+        let is_new = |end: &RaftIndex| self.ends.back().is_none_or(|(known, _)| known < end);
+        if let Some(end) = sample.leads_up_to.filter(is_new) {
+            if self.ends.len() == ENDS_MAX {
+                // The first one stays: it is the lag of a follower that has stopped.
+                self.ends.remove(1);
+            }
+            self.ends.push_back((end, now));
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Made-up days of a node, in rounds of two seconds.
+
+use super::*;
+use duramen_model::{Chance, RaftIndex};
+use std::time::Duration;
+
+const MINUTE: u32 = 30;
+
+/// What happens to each partition in a round.
+#[derive(Clone, Copy)]
+struct Load {
+    records: u64,
+    record_bytes: u64,
+    flush_ms: u64,
+    errors: u64,
+    restarts: u64,
+    is_follower_stuck: bool,
+    leads: bool,
+}
+
+const USUAL: Load = Load {
+    records: 200,
+    record_bytes: 100,
+    flush_ms: 2,
+    errors: 0,
+    restarts: 0,
+    is_follower_stuck: false,
+    leads: true,
+};
+
+#[derive(Default)]
+struct World {
+    watches: Vec<PartitionWatch>,
+    sample: Sample,
+    now: Duration,
+    alerts: Alerts,
+}
+
+impl World {
+    /// Partitions that have had the usual load for a minute.
+    fn of(partitions: u32) -> Self {
+        let watch = |n| PartitionWatch::new((TopicName::new("orders").unwrap(), n), Duration::ZERO);
+        let mut world = Self { watches: (0..partitions).map(watch).collect(), ..Self::default() };
+        world.run(MINUTE, USUAL);
+        world
+    }
+
+    /// Returns all alerts so far.
+    fn run(&mut self, rounds: u32, load: Load) -> Vec<String> {
+        for _ in 0..rounds {
+            self.now += Duration::from_secs(2);
+            let sample = &mut self.sample;
+            sample.records += load.records;
+            sample.bytes += load.records * load.record_bytes;
+            sample.flushes += 10;
+            sample.flush_time += Duration::from_millis(10 * load.flush_ms);
+            sample.errors += load.errors;
+            sample.restarts += load.restarts;
+            sample.leads_up_to = load.leads.then_some(RaftIndex(sample.flushes));
+            if !load.is_follower_stuck {
+                sample.followers = vec![(NodeId(2), RaftIndex(sample.flushes - 1))];
+            }
+            let found =
+                self.watches.iter_mut().flat_map(|one| one.observe(sample.clone(), self.now));
+            self.alerts.update(found.collect(), Timestamp(0));
+        }
+        let shown = |alert: &Alert| match alert.ended {
+            Some(_) => format!("{} ended", alert.worst.cause.kind()),
+            None => alert.sentence(),
+        };
+        self.alerts.list().iter().map(shown).collect()
+    }
+}
+
+#[test]
+fn a_day_of_noise_short_spikes_and_slow_growth_raises_nothing() {
+    let (mut world, mut chance) = (World::of(1), Chance::new(1));
+    for round in 0..u64::from(24 * 60 * MINUTE) {
+        let spike = if round % 100 < 4 { 100 } else { 1 };
+        let load = Load {
+            records: spike * (200 + round) * (1 + chance.next_u64() % 3),
+            flush_ms: spike * (1 + chance.next_u64() % 9),
+            errors: spike - 1,
+            is_follower_stuck: spike > 1,
+            ..USUAL
+        };
+        assert_eq!(world.run(1, load), [""; 0], "round {round}");
+    }
+}
+
+#[test]
+fn a_slow_disk_is_one_alert_for_all_partitions_and_the_errors_that_it_causes() {
+    let mut world = World::of(3);
+    assert_eq!(
+        world.run(MINUTE, Load { flush_ms: 80, errors: 50, ..USUAL }),
+        ["a flush of orders/0 takes 80 ms, usually 2.0 ms; 3 partitions are affected"]
+    );
+    assert_eq!(world.run(MINUTE, USUAL), ["slow_disk ended"]);
+}
+
+#[test]
+fn large_batches_are_a_flood_and_no_slow_disk() {
+    let large = Load { record_bytes: 1 << 20, flush_ms: 150, ..USUAL };
+    assert_eq!(World::of(1).run(MINUTE, large), ["orders/0 receives 100.0 MiB/s, usually 0.0"]);
+}
+
+#[test]
+fn a_value_around_the_threshold_is_one_alert() {
+    let mut world = World::of(1);
+    for records in [2400, 2000, 2400, 2000] {
+        let alerts = world.run(MINUTE, Load { records, ..USUAL });
+        assert_eq!(alerts, ["orders/0 receives 1200 records/s, usually 100"]);
+    }
+}
+
+#[test]
+fn lasting_traffic_becomes_usual_but_a_stuck_follower_does_not() {
+    let load = Load { records: 50_000, is_follower_stuck: true, ..USUAL };
+    assert_eq!(
+        World::of(1).run(60 * MINUTE, load),
+        ["node 2 is 3600 s behind the leader of orders/0, usually 0 s", "flood ended"]
+    );
+}
+
+#[test]
+fn restarts_and_unexplained_errors_raise_alerts() {
+    let mut world = World::of(1);
+    assert_eq!(world.run(1, Load { restarts: 1, ..USUAL }), ["orders/0 has restarted"]);
+    assert_eq!(
+        world.run(MINUTE, Load { errors: 10, ..USUAL }),
+        ["orders/0 rejects or fails 5.0 requests/s, usually 0.0", "restarts ended"]
+    );
+}
+
+#[test]
+fn a_follower_that_catches_up_and_then_leads_has_no_flood() {
+    let mut world = World::of(1);
+    world.run(MINUTE, Load { records: 50_000, leads: false, ..USUAL });
+    assert_eq!(world.run(MINUTE, USUAL), [""; 0]);
+}
+
+#[test]
+fn a_flood_is_no_longer_current_while_its_alert_lingers() {
+    let mut world = World::of(1);
+    let during = world.run(MINUTE, Load { records: 50_000, ..USUAL });
+    assert!(world.alerts.list()[0].worst.departure.is_current);
+    assert_eq!(world.run(1, USUAL), during);
+    assert!(!world.alerts.list()[0].worst.departure.is_current);
+}

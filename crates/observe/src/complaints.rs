@@ -1,0 +1,203 @@
+//! Clients that send invalid requests: how often, and why the last one was rejected. Bounded.
+
+use duramen_model::escape::one_line;
+use duramen_model::{Clock, Seldom};
+use parking_lot::Mutex;
+use slog::{Logger, debug, warn};
+use std::collections::HashMap;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Clients that are remembered. A new one replaces the one that was silent for longest.
+const CLIENTS_MAX: usize = 64;
+/// How long a client's further invalid requests are only counted before the log mentions it again.
+const LOG_AGAIN: Duration = Duration::from_secs(10);
+/// The least time between log lines about any clients: new clients may come faster than anybody can read.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+/// Characters of a reason that are kept.
+const REASON_CHARS_MAX: usize = 200;
+
+/// The invalid requests of one client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Complaint {
+    /// The client's address, with the port of its last connection. Clients are distinguished by IP address only.
+    pub peer: SocketAddr,
+    /// How many of its requests were rejected as invalid.
+    pub requests: u64,
+    /// When the first of them came (monotonic time).
+    pub since: Duration,
+    /// When the last of them came (monotonic time).
+    pub last: Duration,
+    /// Why the last one was rejected.
+    pub reason: String,
+}
+
+#[derive(Debug)]
+struct Known {
+    complaint: Complaint,
+    /// When the log last mentioned this client.
+    last_logged: Seldom,
+    unlogged: u64,
+}
+
+#[derive(Debug, Default)]
+struct Notes {
+    known: HashMap<IpAddr, Known>,
+    /// When the log last mentioned any client.
+    last_logged: Seldom,
+    /// Invalid requests of all clients since then.
+    unlogged: u64,
+}
+
+/// See the module.
+pub struct Complaints {
+    clock: Arc<dyn Clock>,
+    logger: Logger,
+    notes: Mutex<Notes>,
+}
+
+impl Complaints {
+    /// An empty list. Warnings go to the logger.
+    pub fn new(clock: Arc<dyn Clock>, logger: Logger) -> Arc<Self> {
+        Arc::new(Self { clock, logger, notes: Mutex::default() })
+    }
+
+    /// Notes that a request of this client was refused for this reason.
+    pub fn note(&self, peer: SocketAddr, reason: &str) {
+        let now = self.clock.monotonic();
+        let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
+        let reason = one_line(&reason).into_owned();
+        debug!(self.logger, "a request makes no sense"; "peer" => %peer, "reason" => &reason);
+        let mut notes = self.notes.lock();
+        let Notes { known, last_logged, unlogged } = &mut *notes;
+        let client = peer.ip().to_canonical();
+        if known.len() >= CLIENTS_MAX && !known.contains_key(&client) {
+            let quiet = known.iter().min_by_key(|(_, known)| known.complaint.last);
+            if let Some(quiet) = quiet.map(|(client, _)| *client) {
+                known.remove(&quiet);
+            }
+        }
+        let entry = known.entry(client).or_insert_with(|| Known {
+            complaint: Complaint {
+                peer,
+                requests: 0,
+                since: now,
+                last: now,
+                reason: String::new(),
+            },
+            last_logged: Seldom::default(),
+            unlogged: 0,
+        });
+        entry.complaint.peer = peer;
+        entry.complaint.requests += 1;
+        entry.complaint.last = now;
+        entry.unlogged += 1;
+        *unlogged += 1;
+        if entry.last_logged.is_due(now, LOG_AGAIN) && last_logged.take(now, LOG_INTERVAL) {
+            warn!(self.logger, "a client sends requests that make no sense"; "peer" => %peer,
+                "requests" => entry.unlogged, "reason" => &reason,
+                "untold_of_others" => unlogged.saturating_sub(entry.unlogged));
+            entry.last_logged.tell(now);
+            (entry.unlogged, *unlogged) = (0, 0);
+        }
+        entry.complaint.reason = reason;
+    }
+
+    /// All that is remembered, the newest first.
+    pub fn list(&self) -> Vec<Complaint> {
+        let notes = self.notes.lock();
+        let mut list: Vec<_> = notes.known.values().map(|known| known.complaint.clone()).collect();
+        list.sort_by_key(|complaint| std::cmp::Reverse(complaint.last));
+        list
+    }
+}
+
+impl fmt::Debug for Complaints {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Complaints({})", self.list().len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_model::{ManualClock, Timestamp};
+    use slog::{Drain, Level, OwnedKVList, Record, o};
+    use std::convert::Infallible;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    /// Counts warnings.
+    #[derive(Default)]
+    struct Warnings(AtomicUsize);
+
+    impl Drain for Warnings {
+        type Ok = ();
+        type Err = Infallible;
+
+        fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Infallible> {
+            let is_one = record.level() == Level::Warning;
+            self.0.fetch_add(usize::from(is_one), Ordering::Relaxed);
+            Ok(())
+        }
+    }
+
+    fn noted() -> (Arc<Complaints>, Arc<ManualClock>, Arc<Warnings>) {
+        let (clock, warnings) =
+            (Arc::new(ManualClock::at(Timestamp(0))), Arc::<Warnings>::default());
+        let logger = Logger::root(Arc::clone(&warnings), o!());
+        (Complaints::new(Arc::clone(&clock) as _, logger), clock, warnings)
+    }
+
+    fn peer(host: u8, port: u16) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, host], port))
+    }
+
+    #[test]
+    fn a_client_is_remembered_with_its_last_reason_and_the_quietest_makes_room() {
+        let (complaints, clock, _) = noted();
+        complaints.note(peer(1, 1), "first");
+        complaints.note(peer(1, 1), "second");
+        let list = complaints.list();
+        assert_eq!((list[0].requests, list[0].reason.as_str()), (2, "second"));
+        for host in 2..=(CLIENTS_MAX as u8 + 1) {
+            clock.advance(Duration::from_millis(1));
+            complaints.note(peer(host, 1), "x");
+        }
+        let list = complaints.list();
+        assert_eq!(list.len(), CLIENTS_MAX);
+        assert!(list.iter().all(|complaint| complaint.peer != peer(1, 1)), "the quietest went");
+        assert_eq!(list[0].peer, peer(CLIENTS_MAX as u8 + 1, 1), "the newest comes first");
+    }
+
+    #[test]
+    fn a_client_that_connects_anew_for_each_mistake_is_one_client_and_told_once() {
+        let (complaints, _, warnings) = noted();
+        for port in 1..=500 {
+            complaints.note(peer(1, port), "x");
+        }
+        let list = complaints.list();
+        assert_eq!((list.len(), list[0].requests, list[0].peer), (1, 500, peer(1, 500)));
+        assert_eq!(warnings.0.load(Ordering::Relaxed), 1);
+    }
+
+    #[test]
+    fn many_clients_at_once_are_a_line_a_second() {
+        let (complaints, clock, warnings) = noted();
+        for round in 1..=3 {
+            for host in 1..=20 {
+                complaints.note(peer(host, 1), "x");
+            }
+            assert_eq!(warnings.0.load(Ordering::Relaxed), round);
+            clock.advance(LOG_INTERVAL);
+        }
+    }
+
+    #[test]
+    fn a_reason_moves_no_cursor() {
+        let (complaints, _, _) = noted();
+        complaints.note(peer(1, 1), "\x1b[2Jtwo\nlines");
+        assert_eq!(complaints.list()[0].reason, "\\u{1b}[2Jtwo\\nlines");
+    }
+}

@@ -1,0 +1,260 @@
+//! The metrics that a node counts as things happen. All others are read when metrics are
+//! requested, from recorders, the supervisor tree and the published state of partitions.
+
+pub mod catalogue;
+mod primitives;
+mod protocol;
+mod snapshot;
+
+pub use primitives::{Counter, Distribution, Histogram};
+pub use protocol::{Outcome, Protocol, ProtocolMetrics, Tally};
+pub use snapshot::{Sample, Snapshot, TEXT_CONTENT_TYPE, Value};
+
+use catalogue as of;
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// Why a partition refused an append request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RefusedFor {
+    /// Too many requests are in progress.
+    Messages,
+    /// Too many bytes are in progress.
+    Bytes,
+    /// The mailbox is full.
+    Mailbox,
+    /// The partition is restarting.
+    Restarting,
+    /// The partition is out of service.
+    Quarantined,
+    /// The partition has stopped.
+    Stopped,
+}
+
+impl RefusedFor {
+    /// All of them.
+    pub const ALL: [Self; 6] = [
+        Self::Messages,
+        Self::Bytes,
+        Self::Mailbox,
+        Self::Restarting,
+        Self::Quarantined,
+        Self::Stopped,
+    ];
+
+    /// The label's value.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Messages => "messages",
+            Self::Bytes => "bytes",
+            Self::Mailbox => "mailbox",
+            Self::Restarting => "restarting",
+            Self::Quarantined => "quarantined",
+            Self::Stopped => "stopped",
+        }
+    }
+}
+
+/// Why gossip was refused or not answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GossipRefused {
+    /// Too many messages or connections in a second.
+    Rate,
+    /// The message is longer than any that a node sends.
+    Size,
+    /// It is damaged, not encrypted with the key, or from another program.
+    Unreadable,
+    /// It is readable, but no node sends such a message.
+    Message,
+    /// Too many connections are open: this one was closed for a newer one, or refused.
+    Crowded,
+    /// The message took too long to arrive.
+    Late,
+    /// Too many nodes are known.
+    Nodes,
+    /// The answer to an unknown sender would have been much longer than its question.
+    Answer,
+}
+
+impl GossipRefused {
+    /// All of them.
+    pub const ALL: [Self; 8] = [
+        Self::Rate,
+        Self::Size,
+        Self::Unreadable,
+        Self::Message,
+        Self::Crowded,
+        Self::Late,
+        Self::Nodes,
+        Self::Answer,
+    ];
+
+    /// The label's value.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Rate => "rate",
+            Self::Size => "size",
+            Self::Unreadable => "unreadable",
+            Self::Message => "message",
+            Self::Crowded => "crowded",
+            Self::Late => "late",
+            Self::Nodes => "nodes",
+            Self::Answer => "answer",
+        }
+    }
+}
+
+/// The metrics of a partition's log.
+#[derive(Debug, Default)]
+#[allow(missing_docs, reason = "the catalogue says what each is")]
+pub struct LogMetrics {
+    pub appended_records: Counter,
+    pub appended_bytes: Counter,
+    pub retired_segments: Counter,
+    pub retired_bytes: Counter,
+    pub producer_duplicates: Counter,
+    pub producer_refused: Counter,
+    pub raft_dropped: Counter,
+    pub flush_failures: Counter,
+    // Half a kilobyte that most partitions of a large node never need.
+    flushes: OnceLock<Box<FlushHistograms>>,
+}
+
+/// How flushes are distributed.
+#[derive(Debug)]
+#[allow(missing_docs, reason = "the catalogue says what each is")]
+pub struct FlushHistograms {
+    pub duration: Histogram,
+    pub bytes: Histogram,
+    pub records: Histogram,
+}
+
+impl Default for FlushHistograms {
+    fn default() -> Self {
+        Self {
+            duration: Histogram::of_durations(),
+            bytes: Histogram::of_bytes(),
+            records: Histogram::of_counts(),
+        }
+    }
+}
+
+impl LogMetrics {
+    /// The histograms of flushes, created at the first use.
+    pub fn flushes(&self) -> &FlushHistograms {
+        self.flushes.get_or_init(Box::default)
+    }
+
+    /// How many flushes there were, and how long they took together.
+    pub fn flush_totals(&self) -> (u64, Duration) {
+        let (count, ns) = self.flushes.get().map(|all| all.duration.totals()).unwrap_or_default();
+        (count, Duration::from_nanos(ns))
+    }
+
+    /// Adds the metrics of a log, or the sums of several logs, to a snapshot.
+    /// Histograms without values, about 60 lines, are left out unless `all` is set.
+    pub fn read(logs: &[&Self], snapshot: &mut Snapshot, place: [&str; 2], all: bool) {
+        for (family, of) in [
+            (&of::APPENDED_RECORDS, (|log| &log.appended_records) as fn(&Self) -> &Counter),
+            (&of::APPENDED_BYTES, |log| &log.appended_bytes),
+            (&of::RETIRED_SEGMENTS, |log| &log.retired_segments),
+            (&of::RETIRED_BYTES, |log| &log.retired_bytes),
+            (&of::PRODUCER_DUPLICATES, |log| &log.producer_duplicates),
+            (&of::PRODUCER_REFUSED, |log| &log.producer_refused),
+            (&of::RAFT_DROPPED, |log| &log.raft_dropped),
+            (&of::FLUSH_FAILURES, |log| &log.flush_failures),
+        ] {
+            let sum: u64 = logs.iter().map(|log| of(log).get()).sum();
+            snapshot.number(family, &place, sum as f64);
+        }
+        let none = FlushHistograms::default();
+        for (family, of) in [
+            (&of::FLUSH_DURATION, (|all| &all.duration) as fn(&FlushHistograms) -> &Histogram),
+            (&of::FLUSH_BYTES, |all| &all.bytes),
+            (&of::FLUSH_RECORDS, |all| &all.records),
+        ] {
+            let flushes = logs.iter().map(|log| log.flushes.get().map_or(&none, |all| all));
+            let sum = flushes.map(|all| of(all).read()).reduce(Distribution::plus);
+            if let Some(sum) = sum.filter(|sum| all || sum.count() > 0) {
+                snapshot.distribution(family, &place, sum);
+            }
+        }
+    }
+}
+
+/// The metrics that a node counts as things happen.
+#[derive(Debug, Default)]
+#[allow(missing_docs, reason = "the catalogue says what each is")]
+pub struct Metrics {
+    protocols: Mutex<Vec<Arc<ProtocolMetrics>>>,
+    refused: [Counter; RefusedFor::ALL.len()],
+    gossip_refused: [Counter; GossipRefused::ALL.len()],
+    pub spans_exported: Counter,
+    pub spans_dropped: Counter,
+    pub export_failures: Counter,
+}
+
+/// Reads all metrics of a node, from any thread and without asking an actor.
+pub trait Measure: Send + Sync + 'static {
+    /// All metrics at this moment.
+    fn snapshot(&self) -> Snapshot;
+}
+
+/// For a front end without a node.
+impl Measure for Metrics {
+    fn snapshot(&self) -> Snapshot {
+        let mut snapshot = Snapshot::default();
+        self.read(&mut snapshot);
+        snapshot
+    }
+}
+
+impl Metrics {
+    /// The metrics of a protocol, which are shown from the first call on. A front end calls this
+    /// when it is built; after a restart it gets the same ones.
+    pub fn protocol(&self, protocol: &'static Protocol) -> Arc<ProtocolMetrics> {
+        let mut known = self.known();
+        if let Some(known) = known.iter().find(|known| known.protocol.name == protocol.name) {
+            return Arc::clone(known);
+        }
+        let new = Arc::new(ProtocolMetrics::new(protocol));
+        known.push(Arc::clone(&new));
+        new
+    }
+
+    /// All protocols, in the order in which they came.
+    pub fn protocols(&self) -> Vec<&'static Protocol> {
+        self.known().iter().map(|known| known.protocol).collect()
+    }
+
+    fn known(&self) -> MutexGuard<'_, Vec<Arc<ProtocolMetrics>>> {
+        self.protocols.lock()
+    }
+
+    /// Append requests that partitions refused.
+    pub fn refused(&self, reason: RefusedFor) -> &Counter {
+        &self.refused[reason as usize]
+    }
+
+    /// Gossip that was refused or not answered.
+    pub fn gossip_refused(&self, reason: GossipRefused) -> &Counter {
+        &self.gossip_refused[reason as usize]
+    }
+
+    /// Adds these metrics to a snapshot.
+    pub fn read(&self, snapshot: &mut Snapshot) {
+        for (at, protocol) in self.known().iter().enumerate() {
+            protocol.read(snapshot, at == 0);
+        }
+        for reason in RefusedFor::ALL {
+            snapshot.counter(&of::REFUSALS, &[reason.name()], self.refused(reason));
+        }
+        for reason in GossipRefused::ALL {
+            snapshot.counter(&of::GOSSIP_REFUSED, &[reason.name()], self.gossip_refused(reason));
+        }
+        snapshot.counter(&of::SPANS_EXPORTED, &[], &self.spans_exported);
+        snapshot.counter(&of::SPANS_DROPPED, &[], &self.spans_dropped);
+        snapshot.counter(&of::EXPORT_FAILURES, &[], &self.export_failures);
+    }
+}

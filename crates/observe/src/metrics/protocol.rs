@@ -1,0 +1,158 @@
+//! The protocols of clients. Each front end declares its own as a `static`, with all its methods, and registers it
+//! with [`super::Metrics::protocol`].
+
+use super::catalogue::{self as of, Family};
+use super::primitives::{Counter, Histogram};
+use super::snapshot::Snapshot;
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::BTreeMap;
+
+/// A protocol of clients.
+#[derive(Debug)]
+pub struct Protocol {
+    /// The value of the label `protocol`; in spans, of `rpc.system`.
+    pub name: &'static str,
+    /// Its methods, each with the value of the label `method` and the name of its spans. Requests refer to a
+    /// method by its index. The last one means all that are not in the list.
+    pub methods: &'static [(&'static str, &'static str)],
+}
+
+impl Protocol {
+    /// The index of the method with this label.
+    pub fn method(&self, label: &str) -> usize {
+        self.index(|(name, _)| *name == label)
+    }
+
+    /// The index of the first method for which `is_it` holds; if there is none, of the last one.
+    pub fn index(&self, is_it: impl Fn(&(&'static str, &'static str)) -> bool) -> usize {
+        self.methods.iter().position(is_it).unwrap_or(self.methods.len().saturating_sub(1))
+    }
+}
+
+/// How a request ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// The request succeeded.
+    Ok,
+    /// The request is invalid, or names something that does not exist.
+    Invalid,
+    /// The request was refused for now; nothing was done.
+    Refused,
+    /// An error occurred, or it is unknown whether the request took effect.
+    Failed,
+    /// The client disconnected, or its stream ended, before the answer. The request may have taken effect.
+    Cancelled,
+}
+
+impl Outcome {
+    /// All of them.
+    pub const ALL: [Self; 5] =
+        [Self::Ok, Self::Invalid, Self::Refused, Self::Failed, Self::Cancelled];
+
+    /// The label's value.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Invalid => "invalid",
+            Self::Refused => "refused",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+        }
+    }
+}
+
+/// The metrics of one protocol.
+#[derive(Debug)]
+pub struct ProtocolMetrics {
+    /// The protocol.
+    pub protocol: &'static Protocol,
+    /// Bytes read from connections.
+    pub received: Counter,
+    /// Bytes written to connections.
+    pub sent: Counter,
+    /// As many as the protocol has methods.
+    methods: Box<[MethodMetrics]>,
+}
+
+#[derive(Debug)]
+struct MethodMetrics {
+    requests: [Counter; Outcome::ALL.len()],
+    duration: Histogram,
+}
+
+impl ProtocolMetrics {
+    pub(super) fn new(protocol: &'static Protocol) -> Self {
+        let methods = protocol.methods.iter().map(|_| MethodMetrics {
+            requests: Default::default(),
+            duration: Histogram::of_durations(),
+        });
+        let (received, sent) = (Counter::default(), Counter::default());
+        Self { protocol, received, sent, methods: methods.collect() }
+    }
+
+    /// Requests of the method with this index that ended so.
+    pub fn requests(&self, method: usize, outcome: Outcome) -> &Counter {
+        &self.methods[method].requests[outcome as usize]
+    }
+
+    /// How long requests of the method with this index took.
+    pub fn request_duration(&self, method: usize) -> &Histogram {
+        &self.methods[method].duration
+    }
+
+    /// Adds these metrics to a snapshot. A histogram has about 20 lines, so those of methods
+    /// without requests are left out; except that of the first method if `is_first`.
+    pub(super) fn read(&self, snapshot: &mut Snapshot, is_first: bool) {
+        let protocol = self.protocol.name;
+        for (at, (method, _)) in self.protocol.methods.iter().enumerate() {
+            for outcome in Outcome::ALL {
+                let labels = [protocol, method, outcome.name()];
+                snapshot.counter(&of::REQUESTS, &labels, self.requests(at, outcome));
+            }
+            let duration = self.request_duration(at).read();
+            if (is_first && at == 0) || duration.count() > 0 {
+                snapshot.distribution(&of::REQUEST_DURATION, &[protocol, method], duration);
+            }
+        }
+        snapshot.counter(&of::RECEIVED, &[protocol], &self.received);
+        snapshot.counter(&of::SENT, &[protocol], &self.sent);
+    }
+}
+
+/// Counts what is rare, such as rejections, by protocol and one more label. It takes a lock,
+/// and need not know the protocols in advance.
+#[derive(Debug, Default)]
+pub struct Tally(Mutex<BTreeMap<[&'static str; 3], u64>>);
+
+impl Tally {
+    /// Counts one. `label` is empty if the metric has only the label `protocol`.
+    pub fn one(&self, family: &'static Family, protocol: &Protocol, label: &'static str) {
+        *self.counts().entry([family.name, protocol.name, label]).or_default() += 1;
+    }
+
+    /// The count so far.
+    pub fn get(&self, family: &'static Family, protocol: &Protocol, label: &'static str) -> u64 {
+        self.counts().get(&[family.name, protocol.name, label]).copied().unwrap_or(0)
+    }
+
+    /// Adds a metric to a snapshot, with a series for each of these protocols and labels.
+    pub fn read(
+        &self,
+        snapshot: &mut Snapshot,
+        family: &'static Family,
+        protocols: &[&'static Protocol],
+        labels: &[&'static str],
+    ) {
+        for protocol in protocols {
+            for label in labels {
+                let count = self.get(family, protocol, label);
+                let labels = &[protocol.name, label][..family.labels.len()];
+                snapshot.number(family, labels, count as f64);
+            }
+        }
+    }
+
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<[&'static str; 3], u64>> {
+        self.0.lock()
+    }
+}

@@ -1,0 +1,478 @@
+//! The flight recorder of one actor: its latest messages, its current work, and statistics.
+//!
+//! It is always on and survives restarts of the actor. The actor's thread writes it; any thread may read it.
+
+use super::book::{Book, Kept};
+use super::tap::{Hub, Interest, Seen};
+use super::{
+    MailLoad, MessageId, PathId, Scope, ScopeGuard, Stamp, Wait, WaitCell, current, enter,
+};
+use duramen_model::Clock;
+use parking_lot::{Mutex, MutexGuard};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The result of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Outcome {
+    /// Its handler runs.
+    #[default]
+    Handling,
+    /// Its handler has returned.
+    Done,
+    /// Its handler panicked.
+    Panicked,
+    /// A test dropped it.
+    Dropped,
+}
+
+impl Outcome {
+    /// The name in logs, taps and reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Handling => "handling",
+            Self::Done => "done",
+            Self::Panicked => "panicked",
+            Self::Dropped => "dropped",
+        }
+    }
+}
+
+/// The answer to a request that its handler left open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Answer {
+    /// The request succeeded.
+    Ok,
+    /// Nothing was done.
+    Refused,
+    /// It is unknown whether the request took effect.
+    Unknown,
+}
+
+impl Answer {
+    /// The name in logs, taps and reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Refused => "refused",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// One message, as the recorder keeps it. Times are monotonic, in nanoseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Entry {
+    /// Its number.
+    pub id: MessageId,
+    /// The message that its sender was handling.
+    pub cause: MessageId,
+    /// The actor that sent it.
+    pub sender: PathId,
+    /// Its name.
+    pub message: &'static str,
+    /// The client's request that it is part of; 0: none.
+    pub request: u64,
+    /// When it was sent.
+    pub sent_ns: u64,
+    /// When its handler began.
+    pub taken_ns: u64,
+    /// How long its handler ran; 0 while it runs.
+    pub handled_ns: u64,
+    /// Its result.
+    pub outcome: Outcome,
+    /// The answer to its request, and the time from sending to the answer.
+    pub answer: Option<(Answer, u64)>,
+    /// Records, entries, or whatever it counts.
+    pub items: u32,
+    /// Bytes of its payload.
+    pub bytes: u64,
+}
+
+impl Entry {
+    /// The duration for the filter "slower than": until the answer if there is one, else that of the handler.
+    pub fn took_ns(&self) -> u64 {
+        self.answer.map_or(self.handled_ns, |(_, after_ns)| after_ns)
+    }
+
+    /// The result in one word: that of the answer if there is one.
+    pub fn outcome_name(&self) -> &'static str {
+        self.answer.map_or(self.outcome.name(), |(answer, _)| answer.name())
+    }
+
+    /// How long it lay in the mailbox.
+    pub fn waited_ns(&self) -> u64 {
+        self.taken_ns.saturating_sub(self.sent_ns)
+    }
+}
+
+/// Identifies a message whose answer comes after its handler has returned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Receipt {
+    slot: u32,
+    id: MessageId,
+}
+
+impl Receipt {
+    /// The message that the calling thread is handling.
+    pub fn of_current() -> Self {
+        let scope = current();
+        Self { slot: scope.slot, id: scope.message }
+    }
+}
+
+/// A fault that a test injects before a message is handled, or instead.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Mishap {
+    /// A panic with this text.
+    Panic(String),
+    /// The thread sleeps for this time, then the message is handled.
+    Delay(Duration),
+    /// It is dropped without being handled.
+    Drop,
+}
+
+#[derive(Debug)]
+struct Planned {
+    message: Option<String>,
+    mishap: Mishap,
+    times: u32,
+    /// Matching messages to skip first.
+    skip: u32,
+}
+
+/// Statistics of an actor's messages of one name, since its recorder was created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KindStats {
+    /// The name.
+    pub message: &'static str,
+    /// How many were handled.
+    pub handled: u64,
+    /// The total time in handlers (nanoseconds).
+    pub busy_ns: u64,
+    /// The longest time in a handler (nanoseconds).
+    pub slowest_ns: u64,
+}
+
+/// The current work of an actor, and its statistics.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Reading {
+    /// Messages in its mailbox.
+    pub mailbox: u64,
+    /// Messages handled since the recorder was created.
+    pub handled: u64,
+    /// Messages handled in the last full second.
+    pub per_second: u64,
+    /// The message whose handler runs, its number, and since when (monotonic nanoseconds).
+    pub handling: Option<(&'static str, MessageId, u64)>,
+    /// The slowest message of the last minute or two (older if the actor was idle), and its time (nanoseconds).
+    pub slowest: Option<(&'static str, u64)>,
+    /// By name of message.
+    pub kinds: Vec<KindStats>,
+}
+
+/// See the module.
+pub struct Recorder {
+    path: PathId,
+    text: Arc<str>,
+    clock: Arc<dyn Clock>,
+    hub: Arc<Hub>,
+    entries_max: usize,
+    /// Counts the messages in the mailbox since the last start.
+    mailbox: Mutex<Arc<AtomicI64>>,
+    wait: OnceLock<Arc<WaitCell>>,
+    has_planned: AtomicBool,
+    planned: Mutex<Vec<Planned>>,
+    book: Mutex<Book>,
+}
+
+impl Recorder {
+    /// A recorder that keeps the last `entries_max` messages of the actor at `path`.
+    pub fn new(path: &str, clock: Arc<dyn Clock>, hub: Arc<Hub>, entries_max: usize) -> Arc<Self> {
+        let path = PathId::of(path);
+        Arc::new(Self {
+            path,
+            text: path.path(),
+            clock,
+            hub,
+            entries_max: entries_max.max(1),
+            mailbox: Mutex::default(),
+            wait: OnceLock::new(),
+            has_planned: AtomicBool::new(false),
+            planned: Mutex::default(),
+            book: Mutex::default(),
+        })
+    }
+
+    /// The path of the actor.
+    pub fn path(&self) -> PathId {
+        self.path
+    }
+
+    /// The path as text.
+    pub fn path_text(&self) -> &Arc<str> {
+        &self.text
+    }
+
+    /// The recorder of a worker of this actor that is no actor itself.
+    pub fn below(&self, name: &str) -> Arc<Self> {
+        self.hub.recorder(&format!("{}/{name}", self.text), &self.clock)
+    }
+
+    /// The clock of its times.
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.clock
+    }
+
+    /// Sets where this actor reports what it waits for, also after restarts.
+    pub fn waits_by(&self, cell: &Arc<WaitCell>) {
+        self.wait.get_or_init(|| Arc::clone(cell));
+    }
+
+    /// What the actor waits for, and since when (monotonic time), if it reports that.
+    pub fn wait(&self) -> Option<(Wait, Duration)> {
+        self.wait.get().map(|cell| cell.get())
+    }
+
+    /// Sets the counter of the actor's new mailbox, at each start.
+    pub(super) fn count_in(&self, waiting: &Arc<AtomicI64>) {
+        *self.mailbox.lock() = Arc::clone(waiting);
+    }
+
+    fn waiting(&self) -> u64 {
+        let mailbox = self.mailbox.lock();
+        mailbox.load(Ordering::Relaxed).max(0) as u64
+    }
+
+    /// Records that the handler of a message begins. Until the guard is dropped, the thread's work is attributed
+    /// to this actor and message. `show` makes the message's `Debug` output, if somebody wants to see it.
+    pub fn begin(
+        &self,
+        stamp: &Stamp,
+        message: &'static str,
+        load: MailLoad,
+        show: impl FnOnce() -> String,
+    ) -> Handled<'_> {
+        let taken_ns = self.now_ns();
+        let (slot, kind, interest) = {
+            let mut book = self.book();
+            book.handling = Some((message, stamp.id, taken_ns));
+            let (kind, interest) = book.kind(message, &self.hub, &self.text);
+            let kept = Kept {
+                id: stamp.id,
+                cause: stamp.cause,
+                request: stamp.call.request,
+                sent_ns: nanos(stamp.sent_at),
+                taken_ns,
+                handled_ns: 0,
+                answered_ns: 0,
+                sender: stamp.sender,
+                bytes: u32::try_from(load.bytes).unwrap_or(u32::MAX),
+                items: load.items,
+                kind: kind as u16,
+                outcome: Outcome::Handling,
+                answer: None,
+            };
+            let slot = book.keep(kept, self.entries_max.min(self.hub.entries_each()));
+            (slot, kind, interest)
+        };
+        let (interest, is_shown) = self.hub.choose(self.hub.admit(interest, taken_ns));
+        let shown = is_shown.then(show);
+        let scope = enter(Scope {
+            actor: self.path,
+            message: stamp.id,
+            name: message,
+            slot: slot as u32,
+            call: stamp.call,
+        });
+        let at = Some(At { slot, kind, id: stamp.id, taken_ns, interest, shown });
+        Handled { at, recorder: self, _scope: scope }
+    }
+
+    /// Records the answers to requests, all given at `now` (monotonic time).
+    pub fn answered(&self, now: Duration, answers: impl IntoIterator<Item = (Receipt, Answer)>) {
+        let now_ns = nanos(now);
+        let mut book = self.book();
+        for (Receipt { slot, id }, answer) in answers {
+            let Some(kept) = book.ring.get_mut(slot as usize).filter(|kept| kept.id == id) else {
+                continue; // overwritten since
+            };
+            (kept.answer, kept.answered_ns) = (Some(answer), now_ns.saturating_sub(kept.sent_ns));
+            let kept = *kept;
+            let entry = book.entry(&kept);
+            let (_, interest) = book.kind(entry.message, &self.hub, &self.text);
+            let (interest, _) = self.hub.choose(self.hub.admit(interest, now_ns));
+            if interest.any() {
+                let (path, shown) = (Arc::clone(&self.text), String::new());
+                self.hub.tell(interest, Seen { path, entry, shown });
+            }
+        }
+    }
+
+    /// The messages that it still has, the oldest first.
+    pub fn ring(&self) -> Vec<Entry> {
+        let book = self.book();
+        let (newer, older) = book.ring.split_at(book.next.min(book.ring.len()));
+        older.iter().chain(newer).map(|kept| book.entry(kept)).collect()
+    }
+
+    /// The current work of the actor, and its statistics.
+    pub fn reading(&self) -> Reading {
+        let now_ns = self.now_ns();
+        let book = self.book();
+        Reading {
+            mailbox: self.waiting(),
+            handled: book.handled,
+            per_second: book.window.read(now_ns),
+            handling: book.handling,
+            slowest: book.slowest.read(),
+            kinds: book.kinds.iter().map(|kind| kind.stats).collect(),
+        }
+    }
+
+    /// For tests: injects a fault into the next `times` messages of this name, or of any name.
+    pub fn plan(&self, message: Option<&str>, mishap: Mishap, times: u32) {
+        self.schedule(Planned { message: message.map(str::to_owned), mishap, times, skip: 0 });
+    }
+
+    /// As [`Recorder::plan`], but only for the `n`-th matching message from now on, counted from 1.
+    pub fn plan_nth(&self, message: Option<&str>, mishap: Mishap, n: u32) {
+        let (message, skip) = (message.map(str::to_owned), n.saturating_sub(1));
+        self.schedule(Planned { message, mishap, times: 1, skip });
+    }
+
+    fn schedule(&self, planned: Planned) {
+        self.planned().push(planned);
+        self.has_planned.store(true, Ordering::Release);
+    }
+
+    /// How many messages will still get a fault.
+    pub fn planned_left(&self) -> u32 {
+        self.planned().iter().map(|plan| plan.times).sum()
+    }
+
+    /// Removes all planned faults.
+    pub fn unplan(&self) {
+        self.planned().clear();
+        self.has_planned.store(false, Ordering::Release);
+    }
+
+    /// Takes the fault that is planned for a message of this name, if any.
+    pub fn mishap(&self, message: &str) -> Option<Mishap> {
+        if !self.has_planned.load(Ordering::Acquire) {
+            return None;
+        }
+        let mut planned = self.planned();
+        let found = planned
+            .iter_mut()
+            .find(|plan| plan.message.as_ref().is_none_or(|wanted| wanted == message))?;
+        if found.skip > 0 {
+            found.skip -= 1;
+            return None;
+        }
+        found.times = found.times.saturating_sub(1);
+        let mishap = found.mishap.clone();
+        planned.retain(|plan| plan.times > 0);
+        self.has_planned.store(!planned.is_empty(), Ordering::Release);
+        Some(mishap)
+    }
+
+    fn ended(&self, at: At, outcome: Outcome) {
+        let now_ns = self.now_ns();
+        let At { slot, kind, id, taken_ns, interest, shown } = at;
+        let handled_ns = now_ns.saturating_sub(taken_ns);
+        let mut book = self.book();
+        // An abandoned thread may get here long after the actor was restarted.
+        book.handling = book.handling.filter(|(_, handled, _)| *handled != id);
+        book.handled += 1;
+        book.window.count(now_ns);
+        let stats = &mut book.kinds[kind].stats;
+        stats.handled += 1;
+        stats.busy_ns += handled_ns;
+        stats.slowest_ns = stats.slowest_ns.max(handled_ns);
+        let message = stats.message;
+        book.slowest.note(message, handled_ns, now_ns);
+        let Some(kept) = book.ring.get_mut(slot).filter(|kept| kept.id == id) else { return };
+        (kept.handled_ns, kept.outcome) = (handled_ns, outcome);
+        if interest.any() {
+            // The result of the handler only: the answer is reported separately.
+            let kept = *kept;
+            let entry = Entry { answer: None, ..book.entry(&kept) };
+            drop(book);
+            let shown = shown.unwrap_or_else(|| entry.size());
+            self.hub.tell(interest, Seen { path: Arc::clone(&self.text), entry, shown });
+        }
+    }
+
+    fn now_ns(&self) -> u64 {
+        nanos(self.clock.monotonic())
+    }
+
+    fn book(&self) -> MutexGuard<'_, Book> {
+        self.book.lock()
+    }
+
+    fn planned(&self) -> MutexGuard<'_, Vec<Planned>> {
+        self.planned.lock()
+    }
+}
+
+impl Drop for Recorder {
+    fn drop(&mut self) {
+        self.hub.forget(self);
+    }
+}
+
+impl fmt::Debug for Recorder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Recorder({})", self.text)
+    }
+}
+
+struct At {
+    slot: usize,
+    kind: usize,
+    id: MessageId,
+    taken_ns: u64,
+    interest: Interest,
+    /// Its `Debug` output, if somebody wants to see it.
+    shown: Option<String>,
+}
+
+/// A message that is being handled. If its handler panics, the guard records that when it is dropped.
+#[must_use = "the message counts as handled when this is dropped"]
+pub struct Handled<'a> {
+    at: Option<At>,
+    recorder: &'a Recorder,
+    _scope: ScopeGuard,
+}
+
+impl Handled<'_> {
+    /// Records that a test dropped the message.
+    pub fn dropped(mut self) {
+        if let Some(at) = self.at.take() {
+            self.recorder.ended(at, Outcome::Dropped);
+        }
+    }
+}
+
+impl Drop for Handled<'_> {
+    fn drop(&mut self) {
+        if let Some(at) = self.at.take() {
+            let panics = std::thread::panicking();
+            self.recorder.ended(at, if panics { Outcome::Panicked } else { Outcome::Done });
+        }
+    }
+}
+
+impl fmt::Debug for Handled<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Handled({})", self.recorder.text)
+    }
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}

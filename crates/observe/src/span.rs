@@ -1,0 +1,412 @@
+//! Spans of sampled requests, as plain data. They are made where the work is done
+//! and passed to an exporter. A request that is not sampled costs one branch.
+
+use super::metrics::{Metrics, Outcome, ProtocolMetrics};
+use super::{Call, TraceContext};
+use duramen_model::{Chance, Clock, ManualClock};
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The role of a span in a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SpanKind {
+    /// The caller.
+    Client,
+    /// The called side.
+    Server,
+    /// Work within a node.
+    Internal,
+}
+
+impl SpanKind {
+    /// The name in debug files.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Server => "server",
+            Self::Internal => "internal",
+        }
+    }
+}
+
+/// The value of an attribute.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Attribute {
+    /// Text. Never a user's bytes.
+    Text(Cow<'static, str>),
+    /// A number.
+    Number(i64),
+}
+
+impl From<&'static str> for Attribute {
+    fn from(text: &'static str) -> Self {
+        Self::Text(text.into())
+    }
+}
+
+impl From<u64> for Attribute {
+    fn from(number: u64) -> Self {
+        Self::Number(i64::try_from(number).unwrap_or(i64::MAX))
+    }
+}
+
+/// Smaller changes of the wall clock are imprecision, not an adjustment.
+const EPOCH_SLACK_NS: u64 = 50_000_000;
+
+/// A span that has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SpanRecord {
+    /// The operation.
+    pub name: &'static str,
+    /// The role of the span.
+    pub kind: SpanKind,
+    /// The trace to which it belongs.
+    pub trace_id: u128,
+    /// Its own number.
+    pub span_id: u64,
+    /// The span that it is part of; 0: none.
+    pub parent_id: u64,
+    /// When it began (nanoseconds since 1970 UTC).
+    pub start_ns: u64,
+    /// When it ended (nanoseconds since 1970 UTC).
+    pub end_ns: u64,
+    /// Further facts.
+    pub attributes: Vec<(&'static str, Attribute)>,
+    /// The error, if it failed.
+    pub error: Option<Cow<'static, str>>,
+}
+
+/// Exports spans. Called on the thread that made the span, so it must neither wait nor fail.
+pub trait SpanSink: Send + Sync + 'static {
+    /// Takes a span, or drops and counts it.
+    fn submit(&self, span: SpanRecord);
+}
+
+/// A request that a front end is handling.
+#[derive(Debug, Clone, Copy)]
+pub struct Begun {
+    /// Stamped on all messages for this request. If the request is sampled, it contains the request's own span.
+    pub call: Call,
+    /// The index of its method in its protocol.
+    method: usize,
+    /// The caller's span; 0: none.
+    parent_id: u64,
+    at: Duration,
+}
+
+/// Decides which requests are sampled, and makes their spans.
+pub struct Tracer {
+    sink: Option<Arc<dyn SpanSink>>,
+    /// Without a trace context, a request is sampled if the lower half of its new trace id is at most this.
+    threshold: Option<u64>,
+    ids: AtomicU64,
+    clock: Arc<dyn Clock>,
+    /// Wall time at monotonic zero (nanoseconds since 1970 UTC), as of the last adjustment.
+    epoch_ns: AtomicU64,
+}
+
+impl Tracer {
+    /// A tracer that records nothing, with times of this clock.
+    pub fn off(clock: Arc<dyn Clock>) -> Self {
+        let epoch_ns = AtomicU64::new(epoch_ns(&*clock));
+        Self { sink: None, threshold: None, ids: AtomicU64::new(0), clock, epoch_ns }
+    }
+
+    /// A tracer that samples this share (0 to 1) of requests without a trace
+    /// context. `seed` keeps its ids apart from those of other processes.
+    pub fn new(sink: Arc<dyn SpanSink>, ratio: f64, seed: u64, clock: Arc<dyn Clock>) -> Self {
+        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a share")]
+        let threshold = (ratio > 0.0).then_some((ratio.min(1.0) * u64::MAX as f64) as u64);
+        let epoch_ns = AtomicU64::new(epoch_ns(&*clock));
+        Self { sink: Some(sink), threshold, ids: AtomicU64::new(seed), clock, epoch_ns }
+    }
+
+    /// Whether anything can be recorded.
+    pub fn is_on(&self) -> bool {
+        self.sink.is_some()
+    }
+
+    /// The time of spans.
+    pub fn now(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
+    /// The number of a new span. Never 0.
+    pub fn new_id(&self) -> u64 {
+        // Well distributed, and different for each value of the counter.
+        let seed = self.ids.fetch_add(Chance::STEP, Ordering::Relaxed);
+        Chance::new(seed).next_u64().max(1)
+    }
+
+    /// The context of a new span below `incoming`, or of the first span of a
+    /// new trace, with the id of its parent. `None` if the span is not sampled.
+    fn place(&self, incoming: Option<TraceContext>) -> Option<(TraceContext, u64)> {
+        self.sink.as_ref()?;
+        let (trace_id, parent_id) = match incoming {
+            Some(TraceContext { trace_id, span_id, sampled }) => {
+                sampled.then_some((trace_id, span_id))?
+            }
+            None => {
+                let threshold = self.threshold?;
+                let low = self.new_id();
+                (low <= threshold).then_some(())?;
+                ((u128::from(self.new_id()) << 64) | u128::from(low), 0)
+            }
+        };
+        Some((TraceContext { trace_id, span_id: self.new_id(), sampled: true }, parent_id))
+    }
+
+    /// Begins a request that came with this context.
+    pub fn begin(&self, method: usize, incoming: Option<TraceContext>) -> Begun {
+        let placed = self.place(incoming);
+        let (trace, parent_id) = placed.unzip();
+        let parent_id = parent_id.unwrap_or(0);
+        Begun { call: Call::begin(trace), method, parent_id, at: self.now() }
+    }
+
+    /// The context of a new span below `above`, to be recorded later.
+    #[must_use]
+    pub fn below(&self, above: TraceContext) -> TraceContext {
+        TraceContext { span_id: self.new_id(), ..above }
+    }
+
+    /// Records a span of work within the node. `place` is the span's own context.
+    pub fn internal(
+        &self,
+        name: &'static str,
+        place: TraceContext,
+        parent_id: u64,
+        (from, to): (Duration, Duration),
+        attributes: Vec<(&'static str, Attribute)>,
+        error: Option<Cow<'static, str>>,
+    ) {
+        self.submit(name, SpanKind::Internal, place, parent_id, (from, to), attributes, error);
+    }
+
+    /// Records the span of a whole command that sends requests to nodes.
+    pub fn client(
+        &self,
+        name: &'static str,
+        place: TraceContext,
+        from: Duration,
+        attributes: Vec<(&'static str, Attribute)>,
+        error: Option<Cow<'static, str>>,
+    ) {
+        let span = (from, self.now());
+        self.submit(name, SpanKind::Client, place, 0, span, attributes, error);
+    }
+
+    /// The context of the first span of a new trace; `None` if it is not sampled.
+    pub fn root(&self) -> Option<TraceContext> {
+        self.place(None).map(|(place, _)| place)
+    }
+
+    #[allow(clippy::too_many_arguments, reason = "each is a field of the record")]
+    fn submit(
+        &self,
+        name: &'static str,
+        kind: SpanKind,
+        TraceContext { trace_id, span_id, .. }: TraceContext,
+        parent_id: u64,
+        (from, to): (Duration, Duration),
+        attributes: Vec<(&'static str, Attribute)>,
+        error: Option<Cow<'static, str>>,
+    ) {
+        let Some(sink) = &self.sink else { return };
+        let epoch_ns = self.epoch_ns();
+        let wall = |at: Duration| epoch_ns.saturating_add(nanos(at));
+        let (start_ns, end_ns) = (wall(from), wall(to));
+        sink.submit(SpanRecord {
+            name,
+            kind,
+            trace_id,
+            span_id,
+            parent_id,
+            start_ns,
+            end_ns,
+            attributes,
+            error,
+        });
+    }
+}
+
+impl Tracer {
+    /// Follows adjustments of the wall clock while the node runs. Small differences are ignored: they
+    /// come from the clock's resolution and would shift the spans of a trace against each other.
+    fn epoch_ns(&self) -> u64 {
+        let (known, fresh) = (self.epoch_ns.load(Ordering::Relaxed), epoch_ns(&*self.clock));
+        if fresh.abs_diff(known) < EPOCH_SLACK_NS {
+            return known;
+        }
+        self.epoch_ns.store(fresh, Ordering::Relaxed);
+        fresh
+    }
+}
+
+impl fmt::Debug for Tracer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Tracer({})", if self.is_on() { "on" } else { "off" })
+    }
+}
+
+/// Metrics and tracer, for every part of a node that is measured. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Instruments {
+    /// What is counted.
+    pub metrics: Arc<Metrics>,
+    /// Where spans are made.
+    pub tracer: Arc<Tracer>,
+}
+
+impl Default for Instruments {
+    /// Counts for nobody and traces nothing. Its clock does not move.
+    fn default() -> Self {
+        let tracer = Tracer::off(Arc::new(ManualClock::default()));
+        Self { metrics: Arc::default(), tracer: Arc::new(tracer) }
+    }
+}
+
+impl Instruments {
+    /// Begins a request that came with this context.
+    pub fn begin(&self, method: usize, incoming: Option<TraceContext>) -> Begun {
+        self.tracer.begin(method, incoming)
+    }
+
+    /// Counts an answered request of a protocol and records its span, if sampled. `why` makes
+    /// the error text, if it failed.
+    pub fn finish(
+        &self,
+        metrics: &ProtocolMetrics,
+        begun: &Begun,
+        outcome: Outcome,
+        why: impl FnOnce() -> String,
+    ) {
+        let Begun { call, method, parent_id, at } = *begun;
+        let now = self.tracer.now();
+        metrics.requests(method, outcome).one();
+        metrics.request_duration(method).observe_for(now.saturating_sub(at));
+        let Some(place) = call.trace else { return };
+        let (_, name) = metrics.protocol.methods[method];
+        let attributes = vec![
+            ("rpc.system", metrics.protocol.name.into()),
+            ("rpc.method", name.into()),
+            ("duramen.request", call.request.into()),
+            ("duramen.outcome", outcome.name().into()),
+        ];
+        let error = (outcome != Outcome::Ok).then(|| Cow::Owned(why()));
+        self.tracer.submit(name, SpanKind::Server, place, parent_id, (at, now), attributes, error);
+    }
+}
+
+/// Wall time at monotonic zero (nanoseconds since 1970 UTC), as of now.
+fn epoch_ns(clock: &dyn Clock) -> u64 {
+    let wall_ms = u64::try_from(clock.wall().0).unwrap_or(0);
+    (wall_ms * 1_000_000).saturating_sub(nanos(clock.monotonic()))
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::Protocol;
+    use parking_lot::Mutex;
+
+    static MAIL: Protocol = Protocol { name: "mail", methods: &[("send", "SEND"), ("get", "GET")] };
+    const SEND: usize = 0;
+
+    #[derive(Default)]
+    struct Kept(Mutex<Vec<SpanRecord>>);
+
+    impl SpanSink for Kept {
+        fn submit(&self, span: SpanRecord) {
+            self.0.lock().push(span);
+        }
+    }
+
+    fn traced(ratio: f64) -> (Instruments, Arc<Kept>) {
+        let kept = Arc::<Kept>::default();
+        let clock = Arc::new(ManualClock::default());
+        let tracer = Tracer::new(Arc::clone(&kept) as _, ratio, 7, clock);
+        (Instruments { tracer: Arc::new(tracer), ..Instruments::default() }, kept)
+    }
+
+    fn incoming(sampled: bool) -> Option<TraceContext> {
+        Some(TraceContext { trace_id: 5, span_id: 6, sampled })
+    }
+
+    /// A clock whose wall time can be adjusted.
+    #[derive(Debug, Default)]
+    struct SetRight {
+        ticking: ManualClock,
+        by_ms: std::sync::atomic::AtomicI64,
+    }
+
+    impl Clock for SetRight {
+        fn monotonic(&self) -> Duration {
+            self.ticking.monotonic()
+        }
+
+        fn wall(&self) -> duramen_model::Timestamp {
+            duramen_model::Timestamp(self.ticking.wall().0 + self.by_ms.load(Ordering::SeqCst))
+        }
+    }
+
+    #[test]
+    fn a_span_has_the_wall_time_that_holds_when_it_is_recorded() {
+        let (kept, clock) = (Arc::<Kept>::default(), Arc::<SetRight>::default());
+        let tracer = Tracer::new(Arc::clone(&kept) as _, 1.0, 7, Arc::clone(&clock) as _);
+        let instruments = Instruments { tracer: Arc::new(tracer), ..Instruments::default() };
+        clock.by_ms.store(5_000, Ordering::SeqCst);
+        let mail = instruments.metrics.protocol(&MAIL);
+        let begun = instruments.begin(SEND, None);
+        clock.ticking.advance(Duration::from_millis(20));
+        instruments.finish(&mail, &begun, Outcome::Ok, String::new);
+        let span = kept.0.lock()[0].clone();
+        assert_eq!((span.start_ns, span.end_ns), (5_000_000_000, 5_020_000_000));
+    }
+
+    #[test]
+    fn the_callers_choice_is_kept_whatever_the_ratio() {
+        for ratio in [0.0, 1.0] {
+            let (instruments, kept) = traced(ratio);
+            let mail = instruments.metrics.protocol(&MAIL);
+            let refused = instruments.begin(SEND, incoming(false));
+            instruments.finish(&mail, &refused, Outcome::Ok, String::new);
+            assert!(refused.call.trace.is_none() && kept.0.lock().is_empty());
+            let wanted = instruments.begin(SEND, incoming(true));
+            instruments.finish(&mail, &wanted, Outcome::Ok, String::new);
+            let kept = kept.0.lock();
+            let [span] = &kept[..] else { panic!("one span, not {kept:?}") };
+            assert_eq!((span.trace_id, span.parent_id, span.kind), (5, 6, SpanKind::Server));
+            assert_eq!(wanted.call.trace.map(|place| place.span_id), Some(span.span_id));
+        }
+    }
+
+    #[test]
+    fn without_a_context_about_the_wanted_share_is_sampled() {
+        let (instruments, _) = traced(0.25);
+        let sampled =
+            (0..4000).filter(|_| instruments.begin(SEND, None).call.trace.is_some()).count();
+        assert!((800..1200).contains(&sampled), "{sampled} of 4000");
+        assert_eq!(traced(0.0).0.begin(SEND, None).call.trace, None);
+        assert!(traced(1.0).0.begin(SEND, None).call.trace.is_some());
+    }
+
+    #[test]
+    fn every_request_has_a_number_and_is_counted_also_when_nothing_is_traced() {
+        let instruments = Instruments::default();
+        let mail = instruments.metrics.protocol(&MAIL);
+        let first = instruments.begin(SEND, incoming(true));
+        let second = instruments.begin(SEND, None);
+        assert!(0 < first.call.request && first.call.request < second.call.request);
+        assert_eq!(first.call.trace, None, "nobody would record it");
+        instruments.finish(&mail, &first, Outcome::Invalid, || unreachable!("nobody asks why"));
+        assert_eq!(mail.requests(SEND, Outcome::Invalid).get(), 1);
+    }
+}

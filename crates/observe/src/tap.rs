@@ -1,0 +1,444 @@
+//! The recorders of a node, and the outputs for handled messages: taps, and the log at level trace.
+//!
+//! A tap never slows the node down: messages that do not fit its queue are dropped and counted.
+
+use super::scribe::Scribe;
+use super::{Entry, Pattern, Recorder};
+use duramen_model::Clock;
+use parking_lot::Mutex;
+use slog::{Drain, Logger, warn};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::ops::Bound;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// Counts changes of what taps and the log want to see. An answer that was cached at an older count is stale.
+#[derive(Debug, Default)]
+pub struct Attention(AtomicU64);
+
+impl Attention {
+    /// Counts a change.
+    pub fn changed(&self) {
+        self.0.fetch_add(1, Ordering::Release);
+    }
+
+    /// The present count.
+    pub fn epoch(&self) -> u64 {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+/// Decides which messages are logged.
+pub trait MessageFilter: Send + Sync + 'static {
+    /// Whether messages of this name, handled by the actor of this path, are logged.
+    fn wants(&self, path: &str, message: &str) -> bool;
+    /// Counts the changes of these answers.
+    fn attention(&self) -> Arc<Attention>;
+}
+
+/// A handled message or an answered request, for taps and the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Seen {
+    /// The path of the actor.
+    pub path: Arc<str>,
+    /// What its recorder knows about it.
+    pub entry: Entry,
+    /// The message's `Debug` output. Only its size if just taps for slow messages want it; empty for an answer.
+    pub shown: String,
+}
+
+impl Entry {
+    /// The text for a message whose `Debug` output was not made.
+    pub(super) fn size(&self) -> String {
+        let Self { message, items, bytes, .. } = self;
+        format!("{message} of {items} items, {bytes} bytes")
+    }
+}
+
+/// What a tap wants to see.
+#[derive(Debug, Clone, PartialEq)]
+pub struct TapFilter {
+    /// The actors.
+    pub pattern: Pattern,
+    /// The names of messages; empty for all.
+    pub messages: Vec<String>,
+    /// The least duration of the handler, or until the answer.
+    pub slower_than: Duration,
+    /// Shows one of this many messages; 0 and 1 show all.
+    pub sample: u64,
+    /// How many messages may wait in the tap's queue.
+    pub queue_len: usize,
+}
+
+impl TapFilter {
+    fn names(&self, message: &str) -> bool {
+        self.messages.is_empty() || self.messages.iter().any(|name| name == message)
+    }
+
+    fn wants(&self, path: &str, message: &str) -> bool {
+        self.names(message) && self.pattern.covers(path)
+    }
+}
+
+struct Line {
+    number: u64,
+    /// Its bit in [`Interest::taps`].
+    bit: u16,
+    filter: TapFilter,
+    queue: mpsc::Sender<Arc<Seen>>,
+    counts: Arc<Counts>,
+}
+
+impl Line {
+    /// Whether the next matching message belongs to the tap's sample.
+    fn samples(&self) -> bool {
+        let number = self.counts.seen.fetch_add(1, Ordering::Relaxed);
+        self.filter.sample <= 1 || number.is_multiple_of(self.filter.sample)
+    }
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    seen: AtomicU64,
+    dropped: AtomicU64,
+}
+
+/// The receiving end of a tap. Dropping it closes the tap.
+pub struct Tap {
+    number: u64,
+    queue: mpsc::Receiver<Arc<Seen>>,
+    counts: Arc<Counts>,
+    hub: Arc<Hub>,
+}
+
+impl Tap {
+    /// Waits for the next message.
+    pub async fn next(&mut self) -> Option<Arc<Seen>> {
+        self.queue.recv().await
+    }
+
+    /// How many did not fit the queue.
+    pub fn dropped(&self) -> u64 {
+        self.counts.dropped.load(Ordering::Relaxed)
+    }
+}
+
+impl fmt::Debug for Tap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Tap({})", self.number)
+    }
+}
+
+impl Drop for Tap {
+    fn drop(&mut self) {
+        self.hub.lines().retain(|line| line.number != self.number);
+        self.hub.attention.changed();
+    }
+}
+
+/// Messages in all recorders of a node together: 256 in each of 64 recorders (about 1 MiB) ...
+const ENTRIES_IN_ALL: usize = 16 << 10;
+/// ... but at least this many in each.
+const ENTRIES_EACH_MIN: usize = 8;
+
+/// The limits of a hub.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HubLimits {
+    /// Messages that each recorder keeps; fewer where there are very many recorders.
+    pub entries_max: usize,
+    /// Messages of all actors that are logged in a second. Further ones are only counted.
+    pub lines_per_second_max: u64,
+}
+
+impl Default for HubLimits {
+    fn default() -> Self {
+        Self { entries_max: 256, lines_per_second_max: 4_000 }
+    }
+}
+
+/// Limits the messages that are logged in each tenth of a second.
+#[derive(Debug, Default)]
+struct LineRate {
+    window: AtomicU64,
+    lines: AtomicU64,
+    refused: AtomicU64,
+    reported: AtomicU64,
+}
+
+impl LineRate {
+    fn refuse(&self) {
+        self.refused.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Whether one more message may be logged, and how many refused ones the log has
+    /// not mentioned yet. Between two windows two threads may admit a few too many.
+    fn admit(&self, per_second_max: u64, now_ns: u64) -> (bool, u64) {
+        const WINDOW_NS: u64 = 100_000_000;
+        let window = now_ns / WINDOW_NS;
+        let mut unreported = 0;
+        if self.window.swap(window, Ordering::Relaxed) != window {
+            self.lines.store(0, Ordering::Relaxed);
+            unreported = self.take_unreported();
+        }
+        let is_admitted = self.lines.fetch_add(1, Ordering::Relaxed) < per_second_max.div_ceil(10);
+        if !is_admitted {
+            self.refuse();
+        }
+        (is_admitted, unreported)
+    }
+
+    fn take_unreported(&self) -> u64 {
+        let refused = self.refused.load(Ordering::Relaxed);
+        refused - self.reported.swap(refused, Ordering::Relaxed).min(refused)
+    }
+}
+
+/// Passes the messages of all recorders of a node to the log and to taps.
+pub struct Hub {
+    logger: Logger,
+    filter: Option<Arc<dyn MessageFilter>>,
+    attention: Arc<Attention>,
+    limits: HubLimits,
+    rate: LineRate,
+    /// Starts with the first message that is logged.
+    scribe: OnceLock<io::Result<Scribe>>,
+    recorders: Mutex<BTreeMap<Arc<str>, Weak<Recorder>>>,
+    /// The limit for each recorder at the current number of recorders.
+    entries_each: AtomicUsize,
+    taps: Mutex<Vec<Line>>,
+    taps_opened: AtomicU64,
+    taps_max: usize,
+    dropped: AtomicU64,
+}
+
+/// The most taps that can be open: each needs a bit of [`Interest::taps`].
+const TAPS_MAX: usize = u16::BITS as usize;
+
+/// The limit of open taps is reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("{max} taps are open already: close one of them")]
+pub struct TooManyTaps {
+    /// The limit.
+    pub max: usize,
+}
+
+impl Hub {
+    /// A hub that logs what the filter wants. Without a filter it logs all messages if the logger's level permits.
+    pub fn new(
+        logger: Logger,
+        filter: Option<Arc<dyn MessageFilter>>,
+        limits: HubLimits,
+    ) -> Arc<Self> {
+        let attention = filter.as_ref().map_or_else(Arc::default, |filter| filter.attention());
+        Arc::new(Self {
+            logger,
+            filter,
+            attention,
+            limits,
+            rate: LineRate::default(),
+            scribe: OnceLock::new(),
+            recorders: Mutex::default(),
+            entries_each: AtomicUsize::new(usize::MAX),
+            taps: Mutex::default(),
+            taps_opened: AtomicU64::new(0),
+            taps_max: TAPS_MAX,
+            dropped: AtomicU64::new(0),
+        })
+    }
+
+    /// Opens a tap.
+    ///
+    /// # Errors
+    /// When too many are open.
+    pub fn tap(self: &Arc<Self>, filter: TapFilter) -> Result<Tap, TooManyTaps> {
+        let (sender, queue) = mpsc::channel(filter.queue_len.max(1));
+        let counts = Arc::<Counts>::default();
+        let number = self.taps_opened.fetch_add(1, Ordering::Relaxed);
+        let mut lines = self.lines();
+        if lines.len() >= self.taps_max {
+            return Err(TooManyTaps { max: self.taps_max });
+        }
+        let taken = lines.iter().fold(0_u16, |taken, line| taken | line.bit);
+        let bit = 1 << taken.trailing_ones();
+        lines.push(Line { number, bit, filter, queue: sender, counts: Arc::clone(&counts) });
+        drop(lines);
+        self.attention.changed();
+        Ok(Tap { number, queue, counts, hub: Arc::clone(self) })
+    }
+
+    /// The recorder for this path. Creates one if there is none.
+    pub fn recorder(self: &Arc<Self>, path: &str, clock: &Arc<dyn Clock>) -> Arc<Recorder> {
+        let mut recorders = self.recorders.lock();
+        if let Some(known) = recorders.get(path).and_then(Weak::upgrade) {
+            return known;
+        }
+        let recorder =
+            Recorder::new(path, Arc::clone(clock), Arc::clone(self), self.limits.entries_max);
+        recorders.insert(Arc::clone(recorder.path_text()), Arc::downgrade(&recorder));
+        let each = (ENTRIES_IN_ALL / recorders.len()).max(ENTRIES_EACH_MIN);
+        self.entries_each.store(each, Ordering::Relaxed);
+        recorder
+    }
+
+    /// Removes a recorder that is dropped, unless a new one already has its path.
+    pub(super) fn forget(&self, gone: &Recorder) {
+        let mut recorders = self.recorders.lock();
+        let path = gone.path_text();
+        if recorders.get(path).is_some_and(|known| std::ptr::eq(known.as_ptr(), gone)) {
+            recorders.remove(path);
+        }
+    }
+
+    /// The limit of messages for each recorder, which keeps the memory of many recorders bounded.
+    pub(super) fn entries_each(&self) -> usize {
+        self.entries_each.load(Ordering::Relaxed)
+    }
+
+    /// All recorders that are in use, by path.
+    pub fn recorders(&self) -> Vec<Arc<Recorder>> {
+        let recorders = self.recorders.lock();
+        recorders.values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// The recorders of this path and of all paths below it.
+    pub fn recorders_within(&self, path: &str) -> Vec<Arc<Recorder>> {
+        let recorders = self.recorders.lock();
+        let from = recorders.range::<str, _>((Bound::Included(path), Bound::Unbounded));
+        let like = from.take_while(|(known, _)| known.starts_with(path));
+        let within =
+            like.filter(|(known, _)| matches!(known.as_bytes().get(path.len()), None | Some(b'/')));
+        within.filter_map(|(_, recorder)| recorder.upgrade()).collect()
+    }
+
+    /// How many taps are open.
+    pub fn taps(&self) -> usize {
+        self.lines().len()
+    }
+
+    /// How many messages did not fit the queue of a tap, since the beginning.
+    pub fn dropped(&self) -> u64 {
+        self.dropped.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn epoch(&self) -> u64 {
+        self.attention.epoch()
+    }
+
+    /// Which taps, and whether the log, want messages of this name from this actor.
+    pub(super) fn interest(&self, path: &str, message: &str) -> Interest {
+        let log = match &self.filter {
+            Some(filter) => filter.wants(path, message),
+            None => self.logger.is_trace_enabled(),
+        };
+        let lines = self.lines();
+        let wanting = lines.iter().filter(|line| line.filter.wants(path, message));
+        Interest { log, taps: wanting.fold(0, |taps, line| taps | line.bit) }
+    }
+
+    /// Lets the taps that sample choose whether they want this message. Returns the remaining
+    /// interest, and whether the message's `Debug` output is needed. Taps for slow messages
+    /// choose later, when the duration is known. No `Debug` output is made for them alone.
+    pub(super) fn choose(&self, interest: Interest) -> (Interest, bool) {
+        let (mut taps, mut is_shown) = (0, interest.log);
+        if interest.taps != 0 {
+            for line in self.lines().iter().filter(|line| line.bit & interest.taps != 0) {
+                if !line.filter.slower_than.is_zero() {
+                    taps |= line.bit;
+                } else if line.samples() {
+                    taps |= line.bit;
+                    is_shown = true;
+                }
+            }
+        }
+        (Interest { taps, ..interest }, is_shown)
+    }
+
+    /// Removes the log from an interest if the log has reached its limit for now.
+    pub(super) fn admit(&self, interest: Interest, now_ns: u64) -> Interest {
+        if !interest.log {
+            return interest;
+        }
+        let (is_admitted, unreported) = self.rate.admit(self.limits.lines_per_second_max, now_ns);
+        self.warn_of_unlogged(unreported);
+        Interest { log: is_admitted, ..interest }
+    }
+
+    fn warn_of_unlogged(&self, unreported: u64) {
+        if unreported > 0 {
+            warn!(self.logger, "messages were not logged: there were too many";
+                "messages" => unreported, "per_second_max" => self.limits.lines_per_second_max);
+        }
+    }
+
+    /// Logs how many messages were not logged since the last such line. For readers of
+    /// the counts: after a burst there may be no later message that would report it.
+    pub fn tell_of_unlogged(&self) {
+        self.warn_of_unlogged(self.rate.take_unreported());
+    }
+
+    /// Messages that were not logged because there were too many, in total.
+    pub fn unlogged(&self) -> u64 {
+        self.rate.refused.load(Ordering::Relaxed)
+    }
+
+    /// Passes a message to the log and taps that want it, after [`Hub::choose`].
+    pub(super) fn tell(&self, interest: Interest, seen: Seen) {
+        match (interest.log, interest.taps) {
+            (true, 0) => return self.log(seen),
+            (false, 0) => return,
+            (true, _) => self.log(seen.clone()),
+            (false, _) => {}
+        }
+        let took = Duration::from_nanos(seen.entry.took_ns());
+        let seen = Arc::new(seen);
+        for line in self.lines().iter().filter(|line| line.bit & interest.taps != 0) {
+            // Another tap may have taken the bit of one that was closed meanwhile.
+            if !line.filter.wants(&seen.path, seen.entry.message) || took < line.filter.slower_than
+            {
+                continue;
+            }
+            if !line.filter.slower_than.is_zero() && !line.samples() {
+                continue;
+            }
+            if line.queue.try_send(Arc::clone(&seen)).is_err() {
+                line.counts.dropped.fetch_add(1, Ordering::Relaxed);
+                self.dropped.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    }
+
+    fn log(&self, seen: Seen) {
+        let started = self.scribe.get_or_init(|| Scribe::start(self.logger.clone()));
+        if !started.as_ref().is_ok_and(|scribe| scribe.take(seen)) {
+            self.rate.refuse();
+        }
+    }
+
+    fn lines(&self) -> parking_lot::MutexGuard<'_, Vec<Line>> {
+        self.taps.lock()
+    }
+}
+
+impl fmt::Debug for Hub {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Hub({} taps)", self.taps())
+    }
+}
+
+/// Whether the log and which taps want messages of one name from one actor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Interest {
+    pub(super) log: bool,
+    /// A bit for each tap.
+    pub(super) taps: u16,
+}
+
+impl Interest {
+    pub(super) fn any(self) -> bool {
+        self.log || self.taps != 0
+    }
+}

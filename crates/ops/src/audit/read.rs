@@ -1,0 +1,183 @@
+//! Reads an audit log: either all of it, checking that each line
+//! follows the one before, or continuously while lines are written.
+
+use super::{CURRENT, FILE_BYTES_MAX, FILES_MAX};
+use duramen_state::access::{AuditEntry, Chain, verify_line};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+
+/// The longest line: five texts, in which each byte may be escaped as six.
+const LINE_BYTES_MAX: usize = 64 << 10;
+
+/// Follows an audit log from file to file while lines are written.
+#[derive(Debug)]
+pub struct AuditTail {
+    pub(super) directory: PathBuf,
+    pub(super) after: u64,
+    /// The open file, the position in it, and whether lines are still added to it.
+    pub(super) at: Option<(File, u64, bool)>,
+}
+
+impl AuditTail {
+    /// The next lines with their numbers, about `bytes_max` bytes in total; empty if
+    /// there are no more yet. Invalid lines are skipped: verification finds them.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub fn read(&mut self, bytes_max: usize) -> io::Result<Vec<(u64, String)>> {
+        let mut found = Vec::new();
+        while found.is_empty() {
+            let Some((file, place, is_current)) = &mut self.at else {
+                match self.open()? {
+                    Some(at) => self.at = Some(at),
+                    None => break,
+                }
+                continue;
+            };
+            file.seek(SeekFrom::Start(*place))?;
+            let mut bytes = Vec::new();
+            // Has room for at least one line.
+            let room = bytes_max.max(LINE_BYTES_MAX) as u64;
+            io::Read::by_ref(file).take(room).read_to_end(&mut bytes)?;
+            let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            if whole == 0 {
+                // If the file was closed meanwhile, the log continues in the next one.
+                let is_over = !*is_current || self.closed_at(self.after);
+                self.at = self.at.take().filter(|_| !is_over);
+                if is_over {
+                    continue;
+                }
+                break;
+            }
+            // A line that was copied and then lost in a power cut would look as if it had been removed.
+            file.sync_data()?;
+            *place += whole as u64;
+            for line in String::from_utf8_lossy(&bytes[..whole]).lines() {
+                let Ok(entry) = verify_line(&mut None, line) else { continue };
+                if entry.number > self.after {
+                    self.after = entry.number;
+                    found.push((entry.number, line.to_owned()));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    fn closed_at(&self, number: u64) -> bool {
+        self.directory.join(closed_name(number)).exists()
+    }
+
+    /// The first file that has later lines.
+    #[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
+    fn open(&self) -> io::Result<Option<(File, u64, bool)>> {
+        let all = match files(&self.directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            all => all?,
+        };
+        let is_later = |path: &&PathBuf| path.ends_with(CURRENT) || last_of(path) > self.after;
+        let Some(path) = all.iter().find(is_later) else { return Ok(None) };
+        Ok(Some((File::open(path)?, 0, path.ends_with(CURRENT))))
+    }
+}
+
+pub(super) fn closed_name(last: u64) -> String {
+    format!("{last:020}.jsonl")
+}
+
+/// The number of the last line of a closed file.
+fn last_of(path: &Path) -> u64 {
+    let stem = path.file_stem().and_then(|stem| stem.to_str());
+    stem.and_then(|stem| stem.parse().ok()).unwrap_or(0)
+}
+
+/// The last line of a file; in the current file, the last complete one.
+#[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
+pub(super) fn last_line(file: &Path) -> Option<String> {
+    let text = String::from_utf8_lossy(&fs::read(file).ok()?).into_owned();
+    let whole = if file.ends_with(CURRENT) { text.rfind('\n')? } else { text.len() };
+    text[..whole].lines().last().map(str::to_owned)
+}
+
+/// The number of an audit log's last line; 0 if there is none.
+///
+/// # Errors
+/// The directory cannot be read, or the last line was changed.
+pub fn end(directory: &Path) -> io::Result<u64> {
+    let all = match files(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+        all => all?,
+    };
+    let last = all.into_iter().rev().find_map(|file| last_line(&file));
+    let Some(line) = last else { return Ok(0) };
+    verify_line(&mut None, &line).map(|entry| entry.number).map_err(io::Error::other)
+}
+
+/// Whether the files reached their limit, so that older ones may have
+/// been removed. If not, the first line must be the first of the log.
+#[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
+fn old_ones_went(all: &[PathBuf], (file_bytes_max, files_max): (u64, usize)) -> bool {
+    let closed = all.iter().filter(|path| !path.ends_with(CURRENT)).count();
+    let first = all.first().and_then(|path| fs::metadata(path).ok());
+    closed >= files_max && first.is_some_and(|first| first.len() >= file_bytes_max)
+}
+
+/// The files of an audit log, in order.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|ending| ending == "jsonl") {
+            found.push(path);
+        }
+    }
+    // Closed files by number, then `current`.
+    found.sort();
+    Ok(found)
+}
+
+/// Reads all lines, and checks that each follows the one before. The first must
+/// be the first of the log, unless old files may have been removed. Returns the
+/// end of the chain, as a chain does not show whether later lines are missing.
+///
+/// # Errors
+/// A file cannot be read, or a line does not follow the one before: the file, the line's number and the reason.
+pub fn read(
+    directory: &Path,
+    each: impl FnMut(AuditEntry),
+) -> Result<Chain, (PathBuf, usize, String)> {
+    read_kept(directory, (FILE_BYTES_MAX, FILES_MAX), each)
+}
+
+/// The same for a log with these limits on the size and number of its files.
+#[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
+pub(super) fn read_kept(
+    directory: &Path,
+    limits: (u64, usize),
+    mut each: impl FnMut(AuditEntry),
+) -> Result<Chain, (PathBuf, usize, String)> {
+    let odd = |path: &Path, line: usize, what: String| (path.to_owned(), line, what);
+    let all = files(directory).map_err(|error| odd(directory, 0, error.to_string()))?;
+    let mut chain = (!old_ones_went(&all, limits)).then(Chain::default);
+    for (place, path) in all.iter().enumerate() {
+        let file = File::open(path).map_err(|error| odd(path, 0, error.to_string()))?;
+        let mut file = BufReader::new(file);
+        let mut line = Vec::new();
+        for at in 0.. {
+            line.clear();
+            let read = file.read_until(b'\n', &mut line);
+            let is_over = read.map_err(|error| odd(path, at + 1, error.to_string()))? == 0;
+            // The last line may have been incomplete when the machine stopped.
+            let is_cut_off = !line.ends_with(b"\n") && place + 1 == all.len();
+            if is_over || is_cut_off {
+                break;
+            }
+            let entry = verify_line(&mut chain, &String::from_utf8_lossy(&line));
+            each(entry.map_err(|fault| odd(path, at + 1, fault.to_string()))?);
+        }
+    }
+    Ok(chain.unwrap_or_default())
+}

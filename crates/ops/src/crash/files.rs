@@ -1,0 +1,355 @@
+//! The files of crash reports: their names, their list, and the limits on their number and size.
+//!
+//! A name consists of letters, digits, `.`, `_` and `-`, so
+//! that a name from outside cannot lead to another directory.
+
+use duramen_model::Disposition;
+use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Write};
+use std::path::{Path, PathBuf};
+
+/// Names the newest report.
+pub const LATEST: &str = "latest";
+
+const ENDING: &str = ".json";
+const UNFINISHED: &str = ".json.new";
+/// Most bytes of an actor's path in a name. File systems limit a name to 255 bytes.
+const PATH_BYTES_MAX: usize = 180;
+/// Most reports within one millisecond.
+const NAMESAKES_MAX: usize = 1000;
+
+/// Most bytes read of a file. No report is larger.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+
+/// Why a crash report cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+pub enum CrashFileError {
+    /// The text is not the name of a report.
+    #[error("\"{name}\" is not the name of a crash report; `duramen crash list` shows the names")]
+    NotAName {
+        /// The given name.
+        name: String,
+    },
+    /// The report does not exist.
+    #[error("there is no crash report {name} in {}; `duramen crash list` shows what there is",
+        directory.display())]
+    Missing {
+        /// The given name.
+        name: String,
+        /// The directory that was searched.
+        directory: PathBuf,
+    },
+    /// There are no reports.
+    #[error("there is no crash report in {}: nothing has crashed, or it is not a node's directory",
+        directory.display())]
+    NoReports {
+        /// The directory that was searched.
+        directory: PathBuf,
+    },
+    /// The report alone exceeds the limit for all reports together.
+    #[error("the report takes {bytes} bytes, more than crash.bytes_max; allow more there")]
+    TooLarge {
+        /// Its size.
+        bytes: u64,
+    },
+    /// Reading or writing failed.
+    #[error("cannot use {}", path.display())]
+    Io {
+        /// The file or directory.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+}
+
+impl CrashFileError {
+    /// Who must act: always the caller.
+    pub fn disposition(&self) -> Disposition {
+        Disposition::TellCaller
+    }
+
+    fn at(path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+        let path = path.into();
+        move |source| Self::Io { path, source }
+    }
+}
+
+/// A report in the list of reports.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+pub struct Summary {
+    /// The file's name.
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
+    /// When the crash happened (RFC 3339).
+    pub at: String,
+    /// The path of the part that crashed.
+    pub path: String,
+    /// `exit` or `quarantine`; empty if the file cannot be read as a report.
+    pub event: String,
+    /// The number of the run that crashed.
+    pub generation: u64,
+    /// `panic`, `failed`, `killed`, `hung` or `quarantined`.
+    pub kind: String,
+    /// The reason, in words.
+    pub reason: String,
+    /// Earlier crashes of the same path that have no report of their own.
+    pub suppressed: u64,
+}
+
+/// The beginning of a report, as far as the list needs it.
+#[derive(Default)]
+struct Head {
+    at: Option<String>,
+    path: Option<String>,
+    event: Option<String>,
+    generation: Option<u64>,
+    reason: Option<HeadReason>,
+    suppressed: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct HeadReason {
+    kind: String,
+    text: String,
+}
+
+/// The directory of a node's crash reports.
+pub fn directory(data_dir: &Path) -> PathBuf {
+    data_dir.join("crash")
+}
+
+/// The reports in a directory, the oldest first; none if the directory does not exist. Blocks.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn list(directory: &Path) -> Result<Vec<Summary>, CrashFileError> {
+    let found = found(directory)?;
+    Ok(found.into_iter().map(|(name, bytes)| summary(directory, name, bytes)).collect())
+}
+
+/// The text of a report, as JSON. [`LATEST`] names the newest one; the ending `.json` is optional. Blocks.
+///
+/// # Errors
+/// [`CrashFileError`]: the name is invalid, or the file does not exist or cannot be read.
+pub fn read(directory: &Path, name: &str) -> Result<String, CrashFileError> {
+    let name = if name == LATEST {
+        let none = || CrashFileError::NoReports { directory: directory.to_owned() };
+        found(directory)?.pop().ok_or_else(none)?.0
+    } else {
+        let name = format!("{}{ENDING}", name.strip_suffix(ENDING).unwrap_or(name));
+        if !is_name(&name) {
+            return Err(CrashFileError::NotAName { name });
+        }
+        name
+    };
+    read_text(&directory.join(&name)).map_err(|source| match source.kind() {
+        io::ErrorKind::NotFound => {
+            CrashFileError::Missing { name, directory: directory.to_owned() }
+        }
+        _ => CrashFileError::Io { path: directory.join(name), source },
+    })
+}
+
+fn is_name(name: &str) -> bool {
+    let is_plain = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'_' | b'-');
+    name.len() <= 255
+        && name.ends_with(ENDING)
+        && name.starts_with(|c: char| c.is_ascii_digit())
+        && name.bytes().all(is_plain)
+}
+
+/// Names and sizes of the reports, the oldest first.
+fn found(directory: &Path) -> Result<Vec<(String, u64)>, CrashFileError> {
+    let entries = match fs::read_dir(directory) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(CrashFileError::at(directory)(error)),
+    };
+    let mut found = Vec::new();
+    for entry in entries {
+        let entry = entry.map_err(CrashFileError::at(directory))?;
+        let Some(name) = entry.file_name().to_str().map(str::to_owned) else { continue };
+        // Links are not followed. A report may be removed while the directory is read.
+        if let Ok(facts) = entry.metadata()
+            && facts.is_file()
+            && is_name(&name)
+        {
+            found.push((name, facts.len()));
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+fn summary(directory: &Path, name: String, bytes: u64) -> Summary {
+    let head = open(&directory.join(&name))
+        .map_err(serde_json::Error::io)
+        .and_then(|file| Head::read(BufReader::new(file)));
+    match head {
+        Ok(Head {
+            at: Some(at),
+            path: Some(path),
+            event: Some(event),
+            generation: Some(generation),
+            reason: Some(HeadReason { kind, text: reason }),
+            suppressed: Some(suppressed),
+        }) => Summary { name, bytes, at, path, event, generation, kind, reason, suppressed },
+        Ok(_) => {
+            let reason = "cannot be read as a report: a part of it is missing".into();
+            Summary { name, bytes, reason, ..Summary::default() }
+        }
+        Err(error) => {
+            let reason = format!("cannot be read as a report: {error}");
+            Summary { name, bytes, reason, ..Summary::default() }
+        }
+    }
+}
+
+impl Head {
+    /// Reads only the head of a report, which comes first. The rest is long.
+    fn read(report: impl Read) -> Result<Self, serde_json::Error> {
+        let mut head = Self::default();
+        let mut report = serde_json::Deserializer::from_reader(report);
+        match report.deserialize_map(&mut head) {
+            Err(error) if !head.is_whole() => Err(error),
+            _ => Ok(head),
+        }
+    }
+
+    fn is_whole(&self) -> bool {
+        // The last field of the head.
+        self.suppressed.is_some()
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Head {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a crash report")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        while let Some(key) = map.next_key::<String>()? {
+            match key.as_str() {
+                "at" => self.at = Some(map.next_value()?),
+                "path" => self.path = Some(map.next_value()?),
+                "event" => self.event = Some(map.next_value()?),
+                "generation" => self.generation = Some(map.next_value()?),
+                "reason" => self.reason = Some(map.next_value()?),
+                "suppressed" => self.suppressed = Some(map.next_value()?),
+                _ => drop(map.next_value::<IgnoredAny>()?),
+            }
+            if self.is_whole() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "the edge that owns the files of crash reports")]
+fn open(path: &Path) -> io::Result<io::Take<File>> {
+    if !fs::symlink_metadata(path)?.is_file() {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a file"));
+    }
+    Ok(File::open(path)?.take(FILE_BYTES_MAX))
+}
+
+fn read_text(path: &Path) -> io::Result<String> {
+    let mut text = String::new();
+    open(path)?.read_to_string(&mut text)?;
+    Ok(text)
+}
+
+/// Removes the oldest reports until one more of `bytes` bytes fits. Blocks.
+///
+/// # Errors
+/// The directory cannot be read, or a file cannot be removed.
+#[allow(clippy::disallowed_methods, reason = "the edge that owns the files of crash reports")]
+pub(super) fn make_room(
+    directory: &Path,
+    reports_max: usize,
+    bytes_max: u64,
+    bytes: u64,
+) -> Result<(), CrashFileError> {
+    let found = found(directory)?;
+    let mut count = found.len();
+    let mut total: u64 = found.iter().map(|(_, bytes)| bytes).sum();
+    for (name, its_bytes) in found {
+        if count < reports_max && total.saturating_add(bytes) <= bytes_max {
+            break;
+        }
+        remove(&directory.join(name))?;
+        count -= 1;
+        total -= its_bytes;
+    }
+    Ok(())
+}
+
+#[allow(clippy::disallowed_methods, reason = "the edge that owns the files of crash reports")]
+fn remove(path: &Path) -> Result<(), CrashFileError> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(CrashFileError::at(path)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Writes a report to a new file, which is never visible half-written. Returns its name. Blocks.
+///
+/// # Errors
+/// The file cannot be written.
+#[allow(clippy::disallowed_methods, reason = "the edge that owns the files of crash reports")]
+pub(super) fn write(
+    directory: &Path,
+    at: &str,
+    path: &str,
+    bytes: &[u8],
+) -> Result<String, CrashFileError> {
+    // Parents are not created: a data directory that was removed must stay removed.
+    if let Err(error) = fs::create_dir(directory)
+        && error.kind() != io::ErrorKind::AlreadyExists
+    {
+        return Err(CrashFileError::at(directory)(error));
+    }
+    let time = time(at);
+    let number = next_number(directory, &time)?;
+    let name = format!("{time}-{number:03}-{}{ENDING}", plain(path));
+    // The temporary name is always the same, so that at most one such file is ever left behind.
+    let unfinished = directory.join(format!("report{UNFINISHED}"));
+    let write = || -> io::Result<()> {
+        let mut file = File::create(&unfinished)?;
+        file.write_all(bytes)?;
+        fs::rename(&unfinished, directory.join(&name))
+    };
+    write().map_err(CrashFileError::at(directory.join(&name)))?;
+    Ok(name)
+}
+
+/// The next number for reports of this time. All paths share the numbers, so
+/// that names sort in the order of the reports even within a millisecond.
+fn next_number(directory: &Path, time: &str) -> Result<usize, CrashFileError> {
+    let found = found(directory)?;
+    let numbers = found.iter().filter_map(|(name, _)| {
+        name.strip_prefix(time)?.strip_prefix('-')?.split('-').next()?.parse::<usize>().ok()
+    });
+    let number = numbers.max().map_or(0, |last| last + 1);
+    let refused = || CrashFileError::NotAName { name: format!("{time}-{number}") };
+    (number < NAMESAKES_MAX).then_some(number).ok_or_else(refused)
+}
+
+/// `20261121T100000.123Z`, the first part of `20261121T100000.123Z-000-node-partitions-log-0-raft`.
+fn time(at: &str) -> String {
+    at.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '.').collect()
+}
+
+fn plain(path: &str) -> String {
+    let plain = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '-' };
+    path.chars().map(plain).take(PATH_BYTES_MAX).collect()
+}

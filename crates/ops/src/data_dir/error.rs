@@ -1,0 +1,214 @@
+//! Why a data directory cannot be used.
+
+use duramen_model::{Disposition, NodeId};
+use std::io;
+use std::path::PathBuf;
+
+/// Why a data directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum DataDirError {
+    /// Another node uses it.
+    #[error("the data directory {} is used by process {pid} on host {host}", path.display())]
+    Locked {
+        /// The directory.
+        path: PathBuf,
+        /// The other node's process id; `?` if it could not be read.
+        pid: String,
+        /// The other node's host; `?` if it could not be read.
+        host: String,
+    },
+    /// A newer duramen wrote it.
+    #[error(
+        "the data directory {} has format version {version}; this duramen reads versions up to \
+         {readable}", path.display()
+    )]
+    TooNew {
+        /// The directory.
+        path: PathBuf,
+        /// Its format version.
+        version: u32,
+        /// The newest format that this build reads.
+        readable: u32,
+    },
+    /// It holds files that no node wrote.
+    #[error(
+        "the directory {} is not empty and no duramen data directory: it holds \"{example}\" and \
+         no VERSION", path.display()
+    )]
+    Foreign {
+        /// The directory.
+        path: PathBuf,
+        /// One of the files.
+        example: String,
+    },
+    /// The path is not a directory.
+    #[error("{} is not a directory", path.display())]
+    NotADirectory {
+        /// The path.
+        path: PathBuf,
+    },
+    /// It contains a symbolic link.
+    #[error(
+        "{} is a symbolic link, and a node opens nothing outside of its data directory",
+        path.display()
+    )]
+    Link {
+        /// The link.
+        path: PathBuf,
+    },
+    /// A file of the node has invalid content.
+    #[error("{} does not hold {holds}", file.display())]
+    Damaged {
+        /// The file.
+        file: PathBuf,
+        /// The expected content.
+        holds: &'static str,
+    },
+    /// It belongs to another cluster, or to another node of the same one.
+    #[error(
+        "the data directory {} belongs to node {node} of cluster {cluster_id}, not to {asked}",
+        path.display()
+    )]
+    OtherCluster {
+        /// The directory.
+        path: PathBuf,
+        /// The cluster that it belongs to.
+        cluster_id: String,
+        /// The node that it belongs to.
+        node: NodeId,
+        /// The node and cluster that were to use it.
+        asked: String,
+    },
+    /// It belongs to a cluster, but files that a member never loses are missing.
+    #[error(
+        "the data directory {} belongs to node {node} of cluster {cluster_id}, but {missing} is \
+         gone: a node that lost what it voted must not vote again", path.display()
+    )]
+    Wiped {
+        /// The directory.
+        path: PathBuf,
+        /// The cluster that it belongs to.
+        cluster_id: String,
+        /// The node that it belongs to.
+        node: NodeId,
+        /// What is missing.
+        missing: String,
+    },
+    /// It holds a mirror of another cluster's topic.
+    #[error(
+        "the data directory {} is that of a mirror of the topic {topic}", path.display()
+    )]
+    OfAMirror {
+        /// The directory.
+        path: PathBuf,
+        /// The topic.
+        topic: String,
+    },
+    /// It belongs to an ordinary node, so a mirror cannot use it.
+    #[error("the data directory {} belongs to a node of its own", path.display())]
+    OfANode {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// The user that the node runs as has no permission.
+    #[error("no permission for {}", path.display())]
+    Permission {
+        /// The file or directory.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// The file system is read-only or full.
+    #[error("{} cannot be written", path.display())]
+    NotWritable {
+        /// The file or directory.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// Reading or writing failed.
+    #[error("cannot read or write {}", path.display())]
+    Io {
+        /// The file or directory.
+        path: PathBuf,
+        /// The system's error.
+        source: io::Error,
+    },
+}
+
+impl DataDirError {
+    /// Converts an error of the system, by who can fix it.
+    pub fn at(path: PathBuf, source: io::Error) -> Self {
+        use io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+        match source.kind() {
+            PermissionDenied => Self::Permission { path, source },
+            ReadOnlyFilesystem | StorageFull | QuotaExceeded => Self::NotWritable { path, source },
+            io::ErrorKind::NotADirectory => Self::NotADirectory { path },
+            _ => Self::Io { path, source },
+        }
+    }
+
+    /// What the operator can do.
+    pub fn advice(&self) -> String {
+        match self {
+            Self::Locked { .. } => {
+                "stop the other node, or choose another directory with --data-dir".into()
+            }
+            Self::TooNew { version, .. } => format!(
+                "use a duramen that reads format version {version} (`duramen version` shows it), \
+                 or choose another directory with --data-dir"
+            ),
+            Self::Foreign { .. } => {
+                "choose an empty or a new directory with --data-dir; nothing was changed".into()
+            }
+            Self::Link { .. } => {
+                "move what it points to here, or mount it; nothing was changed".into()
+            }
+            Self::NotADirectory { .. } => "choose another path with --data-dir".into(),
+            Self::Damaged { file, .. } => {
+                format!("restore {} from a backup; nothing was changed", file.display())
+            }
+            Self::OtherCluster { cluster_id, .. } => format!(
+                "join a member of cluster {cluster_id}, or start with another --data-dir to join \
+                 this one"
+            ),
+            Self::Wiped { node, .. } => format!(
+                "put the files back if you have them; else type `duramen node replace {node}` at \
+                 another node, and start here with an empty --data-dir"
+            ),
+            Self::OfAMirror { topic, .. } => format!(
+                "type `duramen mirror --topic {topic}` to go on with it, or choose another \
+                 directory with --data-dir"
+            ),
+            Self::OfANode { .. } => "give the mirror a directory of its own with --data-dir".into(),
+            Self::Permission { .. } => {
+                "run as the directory's owner, or choose another one with --data-dir".into()
+            }
+            Self::NotWritable { .. } => {
+                "mount the file system writable, make room on it, or choose another directory \
+                 with --data-dir"
+                    .into()
+            }
+            Self::Io { .. } => "look at the disk and the system's log (dmesg)".into(),
+        }
+    }
+
+    /// Who must act: always the operator who starts the node.
+    pub fn disposition(&self) -> Disposition {
+        match self {
+            Self::Locked { .. }
+            | Self::TooNew { .. }
+            | Self::Foreign { .. }
+            | Self::NotADirectory { .. }
+            | Self::Link { .. }
+            | Self::Damaged { .. }
+            | Self::Permission { .. }
+            | Self::NotWritable { .. }
+            | Self::OtherCluster { .. }
+            | Self::Wiped { .. }
+            | Self::OfAMirror { .. }
+            | Self::OfANode { .. }
+            | Self::Io { .. } => Disposition::TellCaller,
+        }
+    }
+}

@@ -1,0 +1,379 @@
+//! The data directory: the node and cluster that it belongs to,
+//! its format, and the lock that admits one node at a time.
+//!
+//! ```text
+//! LOCK           locked while a node runs (flock); holds `pid host` of the last one; never removed
+//! VERSION        the format version, in decimal; written after NODE; raised before CLUSTER, and by an upgrade
+//! NODE           the node's id, written once
+//! CLUSTER        the node's cluster and its number there, written once
+//! MIRROR         what a mirror copies, written once; a mirror has no CLUSTER
+//! replicas.json  the replicas assigned to the node, each written before its first data
+//! ports.json     where a running node listens; exists from readiness to the stop
+//! crash/         crash reports, limited in number and size (ops/crash.rs)
+//! ```
+//!
+//! A rejected directory is not changed: everything is checked before anything
+//! is written. This module uses the machine's files directly, and blocks.
+
+mod cluster;
+mod error;
+#[cfg(test)]
+mod tests;
+
+pub use cluster::{Cluster, MirrorOf, ReplicaRecord, Replicas, remove_empty};
+pub use error::DataDirError;
+
+use duramen_model::offers_no_directory_sync;
+use parking_lot::Mutex;
+use rustix::fs::{FlockOperation, flock};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Seek, Write};
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+/// The newest format that this build reads. A directory gets it with cluster protocol 7: an older program would reject
+/// that protocol's commands when it replays them, and then delete the replicas and records that they protect.
+pub const FORMAT_VERSION: u32 = 3;
+/// The format of a new directory. One of version 1 belongs to no cluster, and gets this version before it joins one: a
+/// program that knows only version 1 would ignore the cluster and run alone.
+const MEMBER_VERSION: u32 = 2;
+
+const LOCK: &str = "LOCK";
+const VERSION: &str = "VERSION";
+const NODE: &str = "NODE";
+const PORTS: &str = "ports.json";
+/// Files that a node may leave behind if it dies before its
+/// directory is complete, and what file systems create themselves.
+const HARMLESS: [&str; 7] =
+    [LOCK, NODE, "NODE.new", "VERSION.new", PORTS, "ports.json.new", "lost+found"];
+
+/// A locked data directory: no other node can use it while this value lives.
+#[derive(Debug)]
+pub struct DataDir {
+    path: PathBuf,
+    node_id: String,
+    cluster: OnceLock<Cluster>,
+    /// Held while `replicas.json` is written. Joining a cluster
+    /// rewrites the file unchanged, while replicas may be added to it.
+    recording: Mutex<()>,
+    /// `VERSION` is known to be at least this. Held while that file is written.
+    version: Mutex<u32>,
+    /// Holds the lock. The system releases it however the process ends.
+    _lock: File,
+}
+
+/// The content of `ports.json`: where a running node listens.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+struct Ports<'a> {
+    pid: u32,
+    node_id: &'a str,
+    #[serde(flatten)]
+    addresses: BTreeMap<&'a str, SocketAddr>,
+}
+
+impl DataDir {
+    /// Opens the directory, or creates it, and locks it. Blocks.
+    ///
+    /// # Errors
+    /// [`DataDirError`]; an existing directory is not changed then.
+    pub fn open(path: &Path) -> Result<Self, DataDirError> {
+        create_with_parents(path, OWN_MODE)?;
+        let known = check(path)?;
+        let lock = take_lock(path)?;
+        // Another node may have taken the directory between the check and the lock.
+        let known = if known { true } else { check(path)? };
+        let node_id = node_id(path)?;
+        if !known {
+            write_version(path, MEMBER_VERSION)?;
+        }
+        let cluster = cluster::stored(path)?.map_or_else(OnceLock::new, OnceLock::from);
+        let data_dir = Self {
+            path: path.to_owned(),
+            node_id,
+            cluster,
+            recording: Mutex::default(),
+            version: Mutex::default(),
+            _lock: lock,
+        };
+        // A node that was killed leaves the file behind, and the ports in it are not ours.
+        data_dir.remove_ports();
+        Ok(data_dir)
+    }
+
+    /// Its path.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The node's id, the same for as long as the directory exists.
+    pub fn node_id(&self) -> &str {
+        &self.node_id
+    }
+
+    /// Keeps programs out that do not read this format. Never lowers it. Blocks, but only the first time.
+    pub fn raise_format(&self, wanted: u32) -> Result<(), DataDirError> {
+        let mut known = self.version.lock();
+        if *known < wanted {
+            let file = self.path.join(VERSION);
+            let text = read_small(&file).map_err(|source| DataDirError::at(file, source))?;
+            if text.and_then(|text| text.trim().parse::<u32>().ok()) < Some(wanted) {
+                write_version(&self.path, wanted)?;
+            }
+            *known = wanted;
+        }
+        Ok(())
+    }
+
+    /// As [`DataDir::write_addresses`], for these two ports alone.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn write_ports(&self, rpc: SocketAddr, http: SocketAddr) -> Result<(), DataDirError> {
+        self.write_addresses([("rpc", rpc), ("http", http)].into())
+    }
+
+    /// Writes where the node listens to `ports.json`, atomically. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+    pub fn write_addresses(
+        &self,
+        addresses: BTreeMap<&str, SocketAddr>,
+    ) -> Result<(), DataDirError> {
+        let (pid, node_id) = (std::process::id(), &*self.node_id);
+        let ports = Ports { pid, node_id, addresses };
+        let mut text = serde_json::to_vec_pretty(&ports).expect("addresses are plain values");
+        text.push(b'\n');
+        // Not synced: the file means nothing after a power cut, and clients wait for it.
+        let new = self.path.join(format!("{PORTS}.new"));
+        fs::write(&new, text)
+            .and_then(|()| fs::rename(&new, self.path.join(PORTS)))
+            .map_err(|source| DataDirError::at(self.path.join(PORTS), source))
+    }
+
+    /// Whether the file system can sync a directory. If not, files that were
+    /// just created or renamed may be lost in a power cut. Blocks briefly.
+    #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+    pub fn keeps_names(&self) -> bool {
+        let synced = File::open(&self.path).and_then(|directory| directory.sync_all());
+        !synced.is_err_and(|error| offers_no_directory_sync(&error))
+    }
+
+    /// Removes `ports.json`, as the node no longer listens. Blocks.
+    #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+    pub fn remove_ports(&self) {
+        // The file may be missing, or the disk may accept no more changes. Neither does harm.
+        let _ = fs::remove_file(self.path.join(PORTS));
+    }
+}
+
+/// Checks whether a node could start on the directory, without changing anything. Returns
+/// the cluster that it already belongs to. A mirror's directory is an error. Blocks.
+///
+/// # Errors
+/// Those of [`DataDir::open`] and of reading the directory's files, as far as they show without writing.
+pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
+    if !path.exists() {
+        return Ok(None);
+    }
+    let mut known = None;
+    if check(path)? {
+        let file = path.join(LOCK);
+        let lock = open_lock(&file).map_err(|source| DataDirError::at(file, source))?;
+        if let Some(lock) = lock {
+            try_lock(&lock, path)?;
+        }
+        stored_node_id(path)?;
+        known = cluster::stored(path)?;
+        if let Some(MirrorOf { topic, .. }) = cluster::mirrored(path)? {
+            let (path, topic) = (path.to_owned(), topic.to_string());
+            return Err(DataDirError::OfAMirror { path, topic });
+        }
+        cluster::given(path, known.as_ref())?;
+    }
+    Ok(known)
+}
+
+/// The cluster and the replicas that a directory records, whether a node runs on it or not. Blocks.
+pub fn recorded(path: &Path) -> Result<(Option<Cluster>, Replicas), DataDirError> {
+    let known = cluster::stored(path)?;
+    let replicas = cluster::given(path, known.as_ref())?;
+    Ok((known, replicas))
+}
+
+fn write_version(path: &Path, version: u32) -> Result<(), DataDirError> {
+    let text = format!("{version}\n");
+    write_whole(path, VERSION, text.as_bytes())
+        .map_err(|source| DataDirError::at(path.join(VERSION), source))
+}
+
+/// Whether the directory belongs to a node (true) or may be taken (false).
+fn check(path: &Path) -> Result<bool, DataDirError> {
+    if !path.is_dir() {
+        return Err(DataDirError::NotADirectory { path: path.to_owned() });
+    }
+    let at_directory = |source| DataDirError::at(path.to_owned(), source);
+    let mut entries = Vec::new();
+    for entry in fs::read_dir(path).map_err(at_directory)? {
+        let entry = entry.map_err(at_directory)?;
+        if entry.file_type().map_err(at_directory)?.is_symlink() {
+            return Err(DataDirError::Link { path: entry.path() });
+        }
+        entries.push(entry.file_name());
+    }
+    let file = path.join(VERSION);
+    match read_small(&file).map_err(|source| DataDirError::at(file.clone(), source))? {
+        Some(text) => {
+            let version = text.trim().parse::<u32>().ok().filter(|version| *version > 0);
+            let version = version.ok_or(DataDirError::Damaged { file, holds: "a version" })?;
+            if version > FORMAT_VERSION {
+                return Err(DataDirError::TooNew {
+                    path: path.to_owned(),
+                    version,
+                    readable: FORMAT_VERSION,
+                });
+            }
+            Ok(true)
+        }
+        None => {
+            for name in entries {
+                if !HARMLESS.iter().any(|harmless| name == *harmless) {
+                    return Err(DataDirError::Foreign {
+                        path: path.to_owned(),
+                        example: name.to_string_lossy().into_owned(),
+                    });
+                }
+            }
+            Ok(false)
+        }
+    }
+}
+
+/// Only the node's user has access to the data directory, as it holds records and secrets.
+const OWN_MODE: u32 = 0o700;
+/// The mode of new directories above it, which the process's umask restricts.
+const PARENT_MODE: u32 = 0o777;
+
+/// Creates the directory and missing parents, and syncs their names so
+/// that they survive a power cut. An existing directory is not changed.
+fn create_with_parents(path: &Path, mode: u32) -> Result<(), DataDirError> {
+    if path.as_os_str().is_empty() || path.exists() {
+        return Ok(());
+    }
+    let failed = |source| DataDirError::at(path.to_owned(), source);
+    let parent = path.parent().unwrap_or(Path::new(""));
+    create_with_parents(parent, PARENT_MODE)?;
+    match fs::DirBuilder::new().mode(mode).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        Err(source) => Err(failed(source)),
+        Ok(()) => {
+            let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
+            sync_directory(parent).map_err(failed)
+        }
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+fn take_lock(path: &Path) -> Result<File, DataDirError> {
+    let file = path.join(LOCK);
+    let failed = |source| DataDirError::at(file.clone(), source);
+    let mut options = OpenOptions::new();
+    let options = options.read(true).write(true).create(true).truncate(false);
+    let mut lock = options.open(&file).map_err(failed)?;
+    try_lock(&lock, path)?;
+    let holder = format!("{} {}\n", std::process::id(), host());
+    // The text is only for people, and a full disk may have no room for it. The lock itself is what counts.
+    let _ = lock.set_len(0).and_then(|()| lock.write_all(holder.as_bytes()));
+    Ok(lock)
+}
+
+/// Locks the file, or reports which process holds the lock.
+fn try_lock(mut lock: &File, path: &Path) -> Result<(), DataDirError> {
+    match flock(lock, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(()),
+        Err(rustix::io::Errno::WOULDBLOCK) => {
+            let mut holder = String::new();
+            // The other process may be writing this very line, so an empty one is no error.
+            let _ = lock.rewind().and_then(|()| lock.take(4096).read_to_string(&mut holder));
+            let (pid, host) = holder.trim().split_once(' ').unwrap_or(("?", "?"));
+            let (pid, host) = (pid.into(), host.into());
+            Err(DataDirError::Locked { path: path.to_owned(), pid, host })
+        }
+        Err(errno) => Err(DataDirError::at(path.join(LOCK), errno.into())),
+    }
+}
+
+fn node_id(path: &Path) -> Result<String, DataDirError> {
+    if let Some(id) = stored_node_id(path)? {
+        return Ok(id);
+    }
+    let id = uuid::Uuid::new_v4().to_string();
+    write_whole(path, NODE, format!("{id}\n").as_bytes())
+        .map_err(|source| DataDirError::at(path.join(NODE), source))?;
+    Ok(id)
+}
+
+fn stored_node_id(path: &Path) -> Result<Option<String>, DataDirError> {
+    let file = path.join(NODE);
+    let text = read_small(&file).map_err(|source| DataDirError::at(file.clone(), source))?;
+    let Some(text) = text else { return Ok(None) };
+    match uuid::Uuid::parse_str(text.trim()) {
+        Ok(id) => Ok(Some(id.to_string())),
+        // The id is never replaced by a new one: other nodes may know this node by the old one.
+        Err(_) => Err(DataDirError::Damaged { file, holds: "a node id (a UUID)" }),
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+fn open_existing(file: &Path) -> io::Result<Option<File>> {
+    match File::open(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        opened => opened.map(Some),
+    }
+}
+
+/// Opens the lock file to check whether it is locked. Over NFS, only a file open for
+/// writing can be locked. Nothing is written, and a read-only directory can be checked too.
+#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+fn open_lock(file: &Path) -> io::Result<Option<File>> {
+    let writable = OpenOptions::new().read(true).write(true).open(file);
+    writable.map_or_else(|_| open_existing(file), |lock| Ok(Some(lock)))
+}
+
+/// The text of a small file. Invalid UTF-8 is replaced, and callers then reject the content.
+fn read_small(file: &Path) -> io::Result<Option<String>> {
+    let Some(opened) = open_existing(file)? else { return Ok(None) };
+    let mut bytes = Vec::new();
+    opened.take(4096).read_to_end(&mut bytes)?;
+    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+/// Writes a file atomically: after a power cut, either the old or the new one is there.
+#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+fn write_whole(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let new = directory.join(format!("{name}.new"));
+    let mut file = File::create(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(&new, directory.join(name))?;
+    sync_directory(directory)
+}
+
+/// Syncs the names in a directory, if its file system supports that.
+#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+pub fn sync_directory(directory: &Path) -> io::Result<()> {
+    match File::open(directory)?.sync_all() {
+        Err(error) if offers_no_directory_sync(&error) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+fn host() -> String {
+    let name = read_small(Path::new("/proc/sys/kernel/hostname")).ok().flatten();
+    name.map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).unwrap_or("?".into())
+}

@@ -1,0 +1,128 @@
+//! The fields that a line has itself, and those that it gets from its thread: the
+//! actor that wrote it, the message that was being handled, and the client's request.
+
+use duramen_observe::{PathId, Scope};
+use slog::{KV, Key, OwnedKVList, Record, Serializer};
+use std::cell::Cell;
+use std::fmt::{self, Write};
+
+/// The key for the path of the actor that wrote a line. The
+/// patterns of a [`super::LevelSpec`] are matched against it.
+pub const ACTOR_KEY: &str = "actor";
+/// The key for the name of the message that was being handled: the last step that a pattern can match.
+pub const MESSAGE_KEY: &str = "message";
+/// The key for the message's number.
+pub const ID_KEY: &str = "id";
+/// The key for the client's request that caused the message.
+pub const REQUEST_KEY: &str = "request";
+
+/// Buffers up to this size are kept for reuse.
+const KEPT_BYTES: usize = 1024;
+
+thread_local! {
+    /// Buffers for a line's actor and message, so that a line that is filtered out allocates nothing.
+    static ROOM: Cell<(String, String)> = const { Cell::new((String::new(), String::new())) };
+}
+
+/// What a line says about itself.
+#[derive(Debug, Default)]
+pub struct LineFields {
+    /// Its actor; empty if it names none.
+    pub actor: String,
+    /// Its message; empty if it names none.
+    pub message: String,
+    has_id: bool,
+    has_request: bool,
+}
+
+impl LineFields {
+    /// Reads the fields of a line and of its logger.
+    pub fn by(record: &Record<'_>, values: &OwnedKVList) -> Self {
+        // A thread that is ending no longer has buffers.
+        let (actor, message) = ROOM.try_with(Cell::take).unwrap_or_default();
+        let mut found = Self { actor, message, has_id: false, has_request: false };
+        // The line's own fields take precedence over those of its logger. Neither call can fail.
+        let _ = record.kv().serialize(record, &mut found);
+        let _ = values.serialize(record, &mut found);
+        found
+    }
+}
+
+impl Drop for LineFields {
+    fn drop(&mut self) {
+        let (mut actor, mut message) =
+            (std::mem::take(&mut self.actor), std::mem::take(&mut self.message));
+        if actor.capacity() <= KEPT_BYTES && message.capacity() <= KEPT_BYTES {
+            actor.clear();
+            message.clear();
+            // This fails only in a thread that is ending.
+            let _ = ROOM.try_with(|room| room.set((actor, message)));
+        }
+    }
+}
+
+impl Serializer for LineFields {
+    fn emit_arguments(&mut self, key: Key, value: &fmt::Arguments<'_>) -> slog::Result {
+        // The innermost logger's value comes first, and takes precedence.
+        let place = match key {
+            ACTOR_KEY => &mut self.actor,
+            MESSAGE_KEY => &mut self.message,
+            ID_KEY => {
+                self.has_id = true;
+                return Ok(());
+            }
+            REQUEST_KEY => {
+                self.has_request = true;
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        if place.is_empty() {
+            place.write_fmt(*value)?;
+        }
+        Ok(())
+    }
+
+    fn emit_str(&mut self, key: Key, value: &str) -> slog::Result {
+        match key {
+            ACTOR_KEY if self.actor.is_empty() => self.actor.push_str(value),
+            MESSAGE_KEY if self.message.is_empty() => self.message.push_str(value),
+            ID_KEY => self.has_id = true,
+            REQUEST_KEY => self.has_request = true,
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// The fields that a line gets from its thread, unless it has them itself. A
+/// line that names a message gets none, as it may be about another message.
+pub struct Added<'a> {
+    /// The context of its thread.
+    pub scope: &'a Scope,
+    /// What it says about itself.
+    pub named: &'a LineFields,
+}
+
+impl KV for Added<'_> {
+    /// In reverse order, like slog's own lists.
+    fn serialize(&self, _: &Record<'_>, serializer: &mut dyn Serializer) -> slog::Result {
+        let Self { scope, named } = self;
+        if !named.message.is_empty() {
+            return Ok(());
+        }
+        if scope.call.request != 0 && !named.has_request {
+            serializer.emit_u64(REQUEST_KEY, scope.call.request)?;
+        }
+        if !scope.name.is_empty() {
+            if !named.has_id {
+                serializer.emit_u64(ID_KEY, scope.message.0)?;
+            }
+            serializer.emit_str(MESSAGE_KEY, scope.name)?;
+        }
+        if scope.actor != PathId::NOBODY && named.actor.is_empty() {
+            serializer.emit_str(ACTOR_KEY, &scope.actor.path())?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,287 @@
+//! The log on standard error. Callers never wait for it. Lines are
+//! filtered by actor and message, and written in one of three formats.
+//!
+//! A line gets the context of its thread by itself: actor, message, id, request (`duramen_observe::current`).
+//!
+//! Lines go to a thread of their own over a bounded channel. If it is full, they are
+//! dropped and counted, and the next line that gets through reports how many. The log
+//! levels can be changed while the node runs ([`LoggerHandle::set_spec`]). User data
+//! never appears in a line: types that hold it do not print it (`model::Payload`).
+
+mod fields;
+mod library;
+mod lines;
+mod spec;
+
+#[cfg(test)]
+mod tests;
+
+pub use fields::ACTOR_KEY;
+pub use lines::rfc3339;
+pub use spec::{LevelSpec, LevelSpecError};
+
+use crate::settings::{LogFormat, LoggerSettings};
+use arc_swap::ArcSwap;
+use duramen_model::Clock;
+use duramen_observe::{Attention, MessageFilter, Scope};
+use fields::{Added, LineFields};
+use lines::TIME_KEY;
+use parking_lot::Mutex;
+use slog::{BorrowedKV, Drain, Level, Logger, Never, OwnedKVList, Record, RecordStatic, o};
+use slog_async::{AsyncCore, AsyncGuard};
+use std::fmt;
+use std::io::{IsTerminal, LineWriter, Write};
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+/// Lines that may wait for the writer of standard error.
+const LINES_WAITING_MAX: usize = 2048;
+/// A line up to this length goes out in one write.
+const LINE_BYTES: usize = 16 << 10;
+
+/// Starts the logger on standard error.
+pub fn start(settings: &LoggerSettings, clock: Arc<dyn Clock>) -> (Logger, LoggerHandle) {
+    let stderr = std::io::stderr();
+    let format = match settings.format {
+        LogFormat::Auto if stderr.is_terminal() => LogFormat::Text,
+        LogFormat::Auto => LogFormat::Json,
+        chosen => chosen,
+    };
+    start_on(stderr, format, settings.spec.clone(), clock)
+}
+
+/// Starts a logger on any writer. [`LogFormat::Auto`] means JSON here.
+pub fn start_on(
+    writer: impl Write + Send + 'static,
+    format: LogFormat,
+    spec: LevelSpec,
+    clock: Arc<dyn Clock>,
+) -> (Logger, LoggerHandle) {
+    let writer = LineWriter::with_capacity(LINE_BYTES, writer);
+    let (core, guard) = match format {
+        LogFormat::Text => writer_thread(lines::Text::new(writer)),
+        LogFormat::Logfmt => writer_thread(lines::Logfmt::new(writer)),
+        LogFormat::Json | LogFormat::Auto => writer_thread(lines::json(writer)),
+    };
+    let shared = Arc::new(Shared {
+        most_detailed: AtomicUsize::new(spec.most_detailed().as_usize()),
+        spec: ArcSwap::from_pointee(spec),
+        setting: AssertUnwindSafe::default(),
+        attention: Arc::default(),
+        has_library: AtomicBool::new(false),
+        dropped: AtomicU64::new(0),
+    });
+    let drain = Filtered {
+        shared: Arc::clone(&shared),
+        clock: AssertUnwindSafe(clock),
+        core,
+        unlogged: AtomicU64::new(0),
+    };
+    let logger = Logger::root(drain, o!());
+    (logger, LoggerHandle { shared, _guard: guard })
+}
+
+fn writer_thread<D>(drain: D) -> (AsyncCore, AsyncGuard)
+where
+    D: Drain<Ok = ()> + Send + 'static,
+{
+    // There is nowhere to report an error of standard error.
+    AsyncCore::custom(drain.ignore_res())
+        .chan_size(LINES_WAITING_MAX)
+        .thread_name("duramen-logger".into())
+        .build_with_guard()
+}
+
+/// Controls a running logger. Dropping it writes the waiting
+/// lines and ends the logger's thread; later lines are lost.
+pub struct LoggerHandle {
+    shared: Arc<Shared>,
+    _guard: AsyncGuard,
+}
+
+impl fmt::Debug for LoggerHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LoggerHandle").field("spec", &self.spec()).finish_non_exhaustive()
+    }
+}
+
+impl LoggerHandle {
+    /// The same controls, without ownership of the logger.
+    pub fn control(&self) -> LogControl {
+        LogControl(Arc::clone(&self.shared))
+    }
+
+    /// The log levels in force.
+    pub fn spec(&self) -> Arc<LevelSpec> {
+        self.shared.spec.load_full()
+    }
+
+    /// Changes the log levels, from the next line on.
+    pub fn set_spec(&self, spec: LevelSpec) {
+        self.shared.set_spec(spec);
+    }
+
+    /// How many lines were dropped since the start because the writer was too slow.
+    pub fn dropped_count(&self) -> u64 {
+        self.shared.dropped.load(Ordering::Relaxed)
+    }
+}
+
+/// Controls a running logger from anywhere. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct LogControl(Arc<Shared>);
+
+impl LogControl {
+    /// The log levels in force.
+    pub fn spec(&self) -> Arc<LevelSpec> {
+        self.0.spec.load_full()
+    }
+
+    /// Changes the log levels, from the next line on.
+    pub fn set_spec(&self, spec: LevelSpec) {
+        self.0.set_spec(spec);
+    }
+
+    /// Lets the libraries of this process log through `logger`, at the levels of this
+    /// control. Returns false if the process already has another `tracing` subscriber.
+    pub fn install_for_libraries(&self, logger: Logger) -> bool {
+        library::install(self, logger)
+    }
+
+    /// How many lines were dropped since the start because the writer was too slow.
+    pub fn dropped_count(&self) -> u64 {
+        self.0.dropped.load(Ordering::Relaxed)
+    }
+}
+
+impl MessageFilter for LogControl {
+    fn wants(&self, path: &str, message: &str) -> bool {
+        let shared = &*self.0;
+        if shared.most_detailed.load(Ordering::Acquire) < Level::Trace.as_usize() {
+            return false;
+        }
+        shared.spec.load().level_of_message(path, message).accepts(Level::Trace)
+    }
+
+    fn attention(&self) -> Arc<Attention> {
+        Arc::clone(&self.0.attention)
+    }
+}
+
+impl Shared {
+    fn set_spec(&self, spec: LevelSpec) {
+        let most_detailed = spec.most_detailed().as_usize();
+        // Otherwise, two concurrent calls could leave the spec of one with the level of the other.
+        let setting = self.setting.lock();
+        self.spec.store(Arc::new(spec));
+        self.most_detailed.store(most_detailed, Ordering::Release);
+        drop(setting);
+        self.attention.changed();
+        if self.has_library.load(Ordering::Acquire) {
+            library::levels_changed();
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Shared {
+    spec: ArcSwap<LevelSpec>,
+    /// Held while the spec and its most detailed level change together.
+    setting: AssertUnwindSafe<Mutex<()>>,
+    /// The spec's most detailed level, as a number. A line beyond it costs only this check.
+    most_detailed: AtomicUsize,
+    /// Informs the recorders that the spec has changed.
+    attention: Arc<Attention>,
+    /// Libraries log through this logger. They cache their levels, so they must be informed of changes.
+    has_library: AtomicBool,
+    dropped: AtomicU64,
+}
+
+/// Filters lines on the caller's thread, then passes them on.
+struct Filtered {
+    shared: Arc<Shared>,
+    /// A line carries the time when it was logged, not when it is written.
+    clock: AssertUnwindSafe<Arc<dyn Clock>>,
+    core: AsyncCore,
+    /// Dropped lines that were not reported yet.
+    unlogged: AtomicU64,
+}
+
+impl Filtered {
+    /// Passes a line on, with the time and the context of its thread.
+    fn hand_over(
+        &self,
+        record: &Record<'_>,
+        values: &OwnedKVList,
+        added: Option<Added<'_>>,
+    ) -> bool {
+        // The tag is the only part of a record that is free to carry the time.
+        let time = self.clock.wall().0.to_string();
+        let fixed = RecordStatic { location: record.location(), tag: &time, level: record.level() };
+        let sent = match added {
+            None => self.core.log(&Record::new(&fixed, record.msg(), record.kv()), values),
+            Some(added) => {
+                let pairs = (record.kv(), added);
+                self.core.log(&Record::new(&fixed, record.msg(), BorrowedKV(&pairs)), values)
+            }
+        };
+        sent.is_ok()
+    }
+
+    fn log_dropped(&self, values: &OwnedKVList) {
+        let unlogged = self.unlogged.swap(0, Ordering::Relaxed);
+        if unlogged == 0 {
+            return;
+        }
+        let message = format_args!("lines were dropped: standard error is read too slowly");
+        let location = slog::record_static!(Level::Warning, "");
+        let pairs = slog::kv!("dropped_lines" => unlogged);
+        let record = Record::new(&location, &message, BorrowedKV(&pairs));
+        if !self.hand_over(&record, values, None) {
+            self.unlogged.fetch_add(unlogged, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drain for Filtered {
+    type Ok = ();
+    type Err = Never;
+
+    fn is_enabled(&self, level: Level) -> bool {
+        level.as_usize() <= self.shared.most_detailed.load(Ordering::Acquire)
+    }
+
+    fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> Result<(), Never> {
+        if !self.is_enabled(record.level()) {
+            return Ok(());
+        }
+        let scope = duramen_observe::current();
+        let spec = self.shared.spec.load();
+        let named = (spec.has_patterns() || scope != Scope::default())
+            .then(|| LineFields::by(record, values));
+        if spec.has_patterns()
+            && let Some(named) = &named
+            && !level_of(&spec, named, &scope).accepts(record.level())
+        {
+            return Ok(());
+        }
+        let added = named.as_ref().map(|named| Added { scope: &scope, named });
+        if self.hand_over(record, values, added) {
+            self.log_dropped(values);
+        } else {
+            self.shared.dropped.fetch_add(1, Ordering::Relaxed);
+            self.unlogged.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+/// The level of a line: by the actor and message that it names, else by those of its thread.
+fn level_of(spec: &LevelSpec, named: &LineFields, scope: &Scope) -> slog::FilterLevel {
+    let message = if named.message.is_empty() { scope.name } else { &named.message };
+    if named.actor.is_empty() && scope.actor != duramen_observe::PathId::NOBODY {
+        return spec.level_of_message(&scope.actor.path(), message);
+    }
+    spec.level_of_message(&named.actor, message)
+}

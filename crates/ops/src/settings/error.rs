@@ -1,0 +1,113 @@
+//! Errors in settings. Each names its origin, and all are reported at once.
+
+use super::Origin;
+use duramen_model::Disposition;
+use std::fmt;
+use std::path::PathBuf;
+
+/// One error in the settings.
+#[derive(Debug, thiserror::Error)]
+pub enum Fault {
+    /// The file cannot be read.
+    #[error("{}: the configuration file cannot be read: {source}", file.display())]
+    Unreadable {
+        /// The requested file.
+        file: PathBuf,
+        /// The cause.
+        source: std::io::Error,
+    },
+    /// The file is not valid TOML, or YAML if its name says so.
+    #[error("{}:{line}: {message}", file.display())]
+    Syntax {
+        /// The file.
+        file: PathBuf,
+        /// The line, counted from 1.
+        line: usize,
+        /// The parser's message.
+        message: String,
+    },
+    /// The file contains an unknown key.
+    #[error("{}:{line}: unknown key \"{key}\"{}", file.display(), did_you_mean(nearest))]
+    UnknownKey {
+        /// The file.
+        file: PathBuf,
+        /// The line, counted from 1.
+        line: usize,
+        /// The dotted key.
+        key: String,
+        /// The most similar known key.
+        nearest: Option<&'static str>,
+    },
+    /// A value has the wrong type.
+    #[error("{origin}: {key} is {found}: expected {expected}")]
+    WrongKind {
+        /// Where the value came from.
+        origin: Origin,
+        /// The dotted key.
+        key: &'static str,
+        /// The given value.
+        found: String,
+        /// The expected type.
+        expected: &'static str,
+    },
+    /// A value has the right type, but is not allowed.
+    #[error("{origin}: {key} is {value}: {rule}")]
+    Forbidden {
+        /// Where the value came from.
+        origin: Origin,
+        /// The dotted key.
+        key: &'static str,
+        /// The value.
+        value: String,
+        /// What would be allowed.
+        rule: String,
+    },
+    /// The variable for the node's own address names nodes to connect to, as client commands need them.
+    #[error(
+        "DURAMEN_RPC_ADDR is \"{value}\": that names nodes for commands to connect to, and a node \
+         listens at one address, given by number; say where with --rpc-addr, and to commands which \
+         nodes there are with DURAMEN_ADDR"
+    )]
+    ForClients {
+        /// The value of the variable.
+        value: String,
+    },
+}
+
+impl Fault {
+    /// Who must act: always the author of the settings.
+    pub fn disposition(&self) -> Disposition {
+        match self {
+            Self::Unreadable { .. }
+            | Self::Syntax { .. }
+            | Self::UnknownKey { .. }
+            | Self::WrongKind { .. }
+            | Self::Forbidden { .. }
+            | Self::ForClients { .. } => Disposition::TellCaller,
+        }
+    }
+}
+
+/// All errors in the settings.
+#[derive(Debug)]
+pub struct SettingsError {
+    /// At least one error, in the order found.
+    pub faults: Vec<Fault>,
+}
+
+impl fmt::Display for SettingsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (position, fault) in self.faults.iter().enumerate() {
+            let separator = if position == 0 { "" } else { "\n" };
+            write!(f, "{separator}{fault}")?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for SettingsError {}
+
+/// The hint behind an unknown name; empty if no known name is similar.
+fn did_you_mean(nearest: &Option<&'static str>) -> String {
+    nearest.map_or_else(String::new, |name| format!("; did you mean \"{name}\"?"))
+}

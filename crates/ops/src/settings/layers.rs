@@ -1,0 +1,343 @@
+//! The four layers that a setting may come from, and which of them applies to each key.
+//!
+//! [`Sources::gather`] reads the environment and the file. The rest works on what it returns.
+
+use super::error::{Fault, SettingsError};
+use super::fields::{self, FIELDS, Field};
+use super::file::{self, Given, Said};
+use super::value::TomlKind;
+use super::{HostPort, Settings, Value, home, proglog, rules};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+/// The variable that names the configuration file if no flag does.
+pub const CONFIG_VARIABLE: &str = "DURAMEN_CONFIG";
+/// The variable with the nodes that client commands connect to.
+pub const CLIENTS_VARIABLE: &str = "DURAMEN_ADDR";
+/// The variable with the address on which a node serves gRPC.
+/// Without [`CLIENTS_VARIABLE`], client commands connect there too.
+pub const SERVERS_VARIABLE: &str = "DURAMEN_RPC_ADDR";
+/// Variables with the same prefix that only client commands use.
+const CLIENT_VARIABLES: [&str; 3] = [CLIENTS_VARIABLE, "DURAMEN_TOKEN", "DURAMEN_TOKEN_FILE"];
+/// The least similarity for a suggested name (Jaro-Winkler, 1 is equal).
+const SIMILAR_ENOUGH: f64 = 0.8;
+
+/// Where a value came from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Origin {
+    /// No layer sets the value.
+    Default,
+    /// The configuration file.
+    File {
+        /// The file.
+        file: PathBuf,
+        /// The line, counted from 1.
+        line: usize,
+    },
+    /// An environment variable.
+    Environment {
+        /// Its name.
+        variable: String,
+    },
+    /// A flag on the command line.
+    Flag {
+        /// Its name with dashes.
+        name: &'static str,
+    },
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Default => f.write_str("default"),
+            Self::File { file, line } => write!(f, "{}:{line}", file.display()),
+            Self::Environment { variable } => f.write_str(variable),
+            Self::Flag { name } => f.write_str(name),
+        }
+    }
+}
+
+/// A setting given on the command line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Flag {
+    /// The flag with its dashes.
+    pub name: &'static str,
+    /// The key it sets.
+    pub key: &'static str,
+    /// The value as text.
+    pub value: String,
+}
+
+/// The content of the layers, before it is parsed.
+#[derive(Debug, Clone, Default)]
+pub struct Sources {
+    /// Flags, which override the other layers.
+    pub flags: Vec<Flag>,
+    /// Environment variables; those that do not begin with `DURAMEN_` are ignored.
+    pub environment: Vec<(String, String)>,
+    /// The configuration file's path and text.
+    pub file: Option<(PathBuf, String)>,
+    /// The home directory, for paths that begin with `~`.
+    pub home: Option<PathBuf>,
+}
+
+/// Valid settings, and where each came from.
+#[derive(Debug, Clone)]
+pub struct Loaded {
+    /// The settings.
+    pub settings: Settings,
+    /// Warnings for the operator.
+    pub warnings: Vec<String>,
+    /// The configuration file that was read.
+    pub file: Option<PathBuf>,
+    origins: BTreeMap<&'static str, Origin>,
+}
+
+impl Loaded {
+    /// Where the value of `key` came from.
+    pub fn origin(&self, key: &str) -> Origin {
+        self.origins.get(key).cloned().unwrap_or(Origin::Default)
+    }
+
+    /// Takes the value of a setting, and its origin, from a newer configuration.
+    pub fn take_over(&mut self, field: &Field, newer: &Self) {
+        (field.set)(&mut self.settings, &(field.show)(&newer.settings));
+        self.origins.insert(field.key, newer.origin(field.key));
+    }
+
+    /// The keys whose values differ between the two.
+    pub fn changed_keys(&self, newer: &Settings) -> Vec<&'static str> {
+        let changed = |field: &&Field| (field.show)(&self.settings) != (field.show)(newer);
+        FIELDS.iter().filter(changed).map(|field| field.key).collect()
+    }
+}
+
+impl Sources {
+    /// Reads the environment and the configuration file: `config`, or the one that `DURAMEN_CONFIG` names. Blocks.
+    ///
+    /// # Errors
+    /// The configuration file cannot be read.
+    pub fn gather(flags: Vec<Flag>, config: Option<&Path>) -> Result<Self, SettingsError> {
+        let environment: Vec<(String, String)> = std::env::vars_os()
+            .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
+            .collect();
+        let named = environment.iter().find(|(name, _)| name == CONFIG_VARIABLE);
+        let named =
+            named.map(|(_, path)| Path::new(path)).filter(|path| !path.as_os_str().is_empty());
+        let home = home::home_dir();
+        let of_home = |path: &Path| home::resolved(path, home.as_deref());
+        let config = config.or(named).map(|path| of_home(path).unwrap_or_else(|| path.to_owned()));
+        let file = config.as_deref().map(read_file).transpose()?;
+        Ok(Self { flags, environment, file, home })
+    }
+
+    /// Removes `DURAMEN_RPC_ADDR` if its value can only be meant for client commands: it
+    /// names several nodes, or one by its host's name. A node does not start with such a
+    /// value, but commands that only show settings can ignore it. Returns the removed value.
+    pub fn take_out_nodes_of_clients(&mut self) -> Option<String> {
+        let is_it =
+            |(name, value): &(String, String)| name == SERVERS_VARIABLE && is_for_clients(value);
+        let at = self.environment.iter().position(is_it)?;
+        Some(self.environment.remove(at).1)
+    }
+
+    /// The node's data directory, for commands that only read it. Errors in other settings do not matter to them.
+    ///
+    /// # Errors
+    /// What is wrong with this setting, or with a file that may contain it.
+    pub fn data_dir(&self) -> Result<PathBuf, SettingsError> {
+        let Layers { settings, origins, mut faults, .. } = self.laid();
+        let of_file = matches!(origins.get("data_dir"), None | Some(Origin::File { .. }));
+        faults.retain(|fault| match fault {
+            Fault::WrongKind { key, .. } | Fault::Forbidden { key, .. } => *key == "data_dir",
+            Fault::ForClients { .. } => false,
+            Fault::Unreadable { .. } | Fault::Syntax { .. } | Fault::UnknownKey { .. } => of_file,
+        });
+        if faults.is_empty() { Ok(settings.data_dir) } else { Err(SettingsError { faults }) }
+    }
+
+    /// Applies the layers to the defaults, and checks the result.
+    ///
+    /// # Errors
+    /// All errors in the settings, at once.
+    pub fn layer(&self) -> Result<Loaded, SettingsError> {
+        self.laid().finish(self.file.as_ref().map(|(path, _)| path.clone()))
+    }
+
+    fn laid(&self) -> Layers {
+        let mut layers = Layers { home: self.home.clone(), ..Layers::default() };
+        if let Some((file, text)) = &self.file {
+            layers.take_file(file, text);
+        }
+        for (variable, value) in &self.environment {
+            // A flag overrides the variable, even if the variable's value is invalid.
+            let is_said = |flag: &Flag| {
+                fields::find(flag.key).is_some_and(|field| field.variable() == *variable)
+            };
+            if !self.flags.iter().any(is_said) {
+                layers.take_variable(variable, value);
+            }
+        }
+        for flag in &self.flags {
+            let field = fields::find(flag.key).expect("flags name fields that exist");
+            layers.take(field, &flag.value, Origin::Flag { name: flag.name });
+        }
+        layers
+    }
+}
+
+/// Whether a value is not an address to listen on, but one or several to connect to.
+fn is_for_clients(value: &str) -> bool {
+    let nodes = Vec::<HostPort>::read(value).unwrap_or_default();
+    SocketAddr::read(value).is_none() && !nodes.is_empty()
+}
+
+#[allow(clippy::disallowed_methods, reason = "the edge where the configuration file is read")]
+fn read_file(path: &Path) -> Result<(PathBuf, String), SettingsError> {
+    match std::fs::read(path).and_then(duramen_model::text_of) {
+        Ok(text) => Ok((path.to_owned(), text)),
+        Err(source) => {
+            Err(SettingsError { faults: vec![Fault::Unreadable { file: path.to_owned(), source }] })
+        }
+    }
+}
+
+/// The known name that is most similar to `name`, if any is similar enough.
+fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let scored = known.map(|candidate| (strsim::jaro_winkler(name, candidate), candidate));
+    let best = scored.max_by(|left, right| left.0.total_cmp(&right.0))?;
+    (best.0 >= SIMILAR_ENOUGH).then_some(best.1)
+}
+
+#[derive(Default)]
+struct Layers {
+    home: Option<PathBuf>,
+    settings: Settings,
+    origins: BTreeMap<&'static str, Origin>,
+    warnings: Vec<String>,
+    faults: Vec<Fault>,
+}
+
+impl Layers {
+    fn take(&mut self, field: &'static Field, text: &str, origin: Origin) {
+        let mut text = text.to_owned();
+        if field.toml == TomlKind::Path {
+            match home::resolved(text.as_ref(), self.home.as_deref()) {
+                Some(path) => text = path.to_string_lossy().into_owned(),
+                None => {
+                    let (key, value, rule) = (field.key, text, home::HOMELESS.into());
+                    return self.faults.push(Fault::Forbidden { origin, key, value, rule });
+                }
+            }
+        }
+        if (field.set)(&mut self.settings, &text) {
+            self.origins.insert(field.key, origin);
+        } else {
+            let found = match fields::is_secret(field.key) {
+                true => "not one".to_owned(),
+                false => format!("\"{}\"", without_user(&text)),
+            };
+            self.wrong_kind(field, found, origin);
+        }
+    }
+
+    fn wrong_kind(&mut self, field: &'static Field, found: String, origin: Origin) {
+        let Field { key, expected, .. } = *field;
+        self.faults.push(Fault::WrongKind { origin, key, found, expected });
+    }
+
+    fn take_variable(&mut self, variable: &str, value: &str) {
+        let is_of_clients = CLIENT_VARIABLES.contains(&variable);
+        if !variable.starts_with("DURAMEN_") || variable == CONFIG_VARIABLE || is_of_clients {
+            return;
+        }
+        if variable == SERVERS_VARIABLE && is_for_clients(value) {
+            return self.faults.push(Fault::ForClients { value: value.into() });
+        }
+        if let Some(field) = FIELDS.iter().find(|field| field.variable() == variable) {
+            return self.take(field, value, Origin::Environment { variable: variable.into() });
+        }
+        let known: Vec<String> = FIELDS.iter().map(Field::variable).collect();
+        let names = known.iter().map(String::as_str).chain([CONFIG_VARIABLE]);
+        let names = names.chain(CLIENT_VARIABLES);
+        let hint = nearest(variable, names)
+            .map_or_else(String::new, |name| format!("; did you mean {name}?"));
+        self.warnings.push(format!("unknown environment variable {variable} is ignored{hint}"));
+    }
+
+    fn take_file(&mut self, file: &Path, text: &str) {
+        let said = match file::read(file, text) {
+            Ok(said) => said,
+            Err(fault) => return self.faults.push(fault),
+        };
+        let said = proglog::translated(file, said, &mut self.faults, &mut self.warnings);
+        for said in said {
+            self.take_file_value(file, said);
+        }
+    }
+
+    fn take_file_value(&mut self, file: &Path, Said { key, line, value }: Said) {
+        let Some(field) = fields::find(&key) else {
+            let nearest = nearest(&key, FIELDS.iter().map(|field| field.key));
+            let file = file.to_owned();
+            return self.faults.push(Fault::UnknownKey { file, line, key, nearest });
+        };
+        let origin = Origin::File { file: file.to_owned(), line };
+        match (field.toml, value) {
+            (TomlKind::Text | TomlKind::Path | TomlKind::List, Given::Text(text))
+            | (TomlKind::Integer | TomlKind::Number, Given::Integer(text))
+            | (TomlKind::Number, Given::Float(text)) => self.take(field, &text, origin),
+            (TomlKind::Integer, Given::Text(text)) if text == "none" => {
+                self.take(field, &text, origin);
+            }
+            // A comma within a part would split it in two.
+            (TomlKind::List, Given::List(parts)) if !parts.iter().any(|p| p.contains(',')) => {
+                self.take(field, &parts.join(","), origin);
+            }
+            (TomlKind::Boolean, Given::Boolean(truth)) => {
+                self.take(field, if truth { "true" } else { "false" }, origin);
+            }
+            (_, Given::Integer(number)) => {
+                self.wrong_kind(field, format!("the number {number}"), origin);
+            }
+            (_, other) => {
+                let found = match other {
+                    Given::Text(_) => "string",
+                    Given::Integer(_) => "integer",
+                    Given::Float(_) => "float",
+                    Given::Boolean(_) => "boolean",
+                    Given::List(_) => "array",
+                    Given::Other(name) => name,
+                };
+                self.wrong_kind(field, format!("of type {found}"), origin);
+            }
+        }
+    }
+
+    fn finish(mut self, file: Option<PathBuf>) -> Result<Loaded, SettingsError> {
+        // A value that could not be read was not applied. Errors about the one in its place would only confuse.
+        if self.faults.is_empty() {
+            for (key, rule) in rules::broken(&self.settings) {
+                let field = fields::find(key).expect("rules name fields that exist");
+                let origin = self.origins.get(key).cloned().unwrap_or(Origin::Default);
+                let value = field.show_redacted(&self.settings);
+                self.faults.push(Fault::Forbidden { origin, key, value, rule });
+            }
+        }
+        if !self.faults.is_empty() {
+            return Err(SettingsError { faults: self.faults });
+        }
+        let Self { settings, origins, warnings, .. } = self;
+        Ok(Loaded { settings, warnings, file, origins })
+    }
+}
+
+/// Removes user and password, as the error that rejects an address with a password must not show it.
+fn without_user(text: &str) -> String {
+    match (text.split_once("://"), text.rsplit_once('@')) {
+        (Some((scheme, _)), Some((_, host))) => format!("{scheme}://(not shown)@{host}"),
+        _ => text.to_owned(),
+    }
+}

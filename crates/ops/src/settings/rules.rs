@@ -1,0 +1,207 @@
+//! Rules for settings that were read without errors: limits of single values, and values that must fit together.
+
+use super::fields::{FIELDS, addresses};
+use super::{ByteSize, KafkaAddr, Settings};
+use duramen_state::access::is_subject;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+/// What a batch needs besides one record of the largest size.
+const BATCH_OVERHEAD: ByteSize = ByteSize(4 << 10);
+/// What a gRPC message needs besides one batch of the largest size.
+const MESSAGE_OVERHEAD: ByteSize = ByteSize(64 << 10);
+
+/// Every rule that `settings` break: the key to change, and what would be allowed.
+pub fn broken(settings: &Settings) -> Vec<(&'static str, String)> {
+    let mut broken: Vec<(&'static str, String)> = FIELDS
+        .iter()
+        .filter(|field| !(field.within_limits)(settings))
+        .map(|field| (field.key, format!("allowed is {}", (field.limits)().unwrap_or_default())))
+        .collect();
+    sizes_fit(settings, &mut broken);
+    addresses_fit(settings, &mut broken);
+    plugins_fit(settings, &mut broken);
+    cluster_fits(settings, &mut broken);
+    certificates_fit(settings, &mut broken);
+    access_fits(settings, &mut broken);
+    broken
+}
+
+fn plugins_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+    let (programs, servers) = (&settings.plugins.programs.0, &settings.plugins.servers.0);
+    if let Some(name) = servers.keys().find(|name| programs.contains_key(*name)) {
+        broken.push(("plugins.servers", format!("plugins.programs has {name} too; rename one")));
+    }
+    let is_unknown = |name: &&String| !programs.contains_key(*name) && !servers.contains_key(*name);
+    if let Some(name) = settings.log.plugins.iter().find(is_unknown) {
+        broken.push((
+            "log.plugins",
+            format!("declare {name} in plugins.programs or plugins.servers"),
+        ));
+    }
+}
+
+fn sizes_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+    let Settings { log, rpc, http, admission, .. } = settings;
+    let mut must_hold = |key, size: ByteSize, what: &str, held: ByteSize, overhead: ByteSize| {
+        let needed = ByteSize(held.0.saturating_add(overhead.0));
+        if size < needed {
+            broken.push((key, format!("must be at least {needed} to hold {what} ({held})")));
+        }
+    };
+    must_hold(
+        "log.batch_bytes_max",
+        log.batch_bytes_max,
+        "log.record_bytes_max",
+        log.record_bytes_max,
+        BATCH_OVERHEAD,
+    );
+    let batch = ("log.batch_bytes_max", log.batch_bytes_max);
+    must_hold("log.segment_bytes_max", log.segment_bytes_max, batch.0, batch.1, BATCH_OVERHEAD);
+    must_hold("rpc.message_bytes_max", rpc.message_bytes_max, batch.0, batch.1, MESSAGE_OVERHEAD);
+    must_hold("admission.bytes_max", admission.bytes_max, batch.0, batch.1, ByteSize(0));
+    for (what, held) in [
+        ("rpc.message_bytes_max", rpc.message_bytes_max),
+        ("http.body_bytes_max", http.body_bytes_max),
+    ] {
+        let incoming = admission.incoming_bytes_max;
+        must_hold("admission.incoming_bytes_max", incoming, what, held, MESSAGE_OVERHEAD);
+    }
+    let queue = settings.replicator.queue_bytes_max;
+    must_hold("replicator.queue_bytes_max", queue, batch.0, batch.1, MESSAGE_OVERHEAD);
+}
+
+/// Checks every setting `SECTION.addr`. Unless it has a rule of its own, other machines may reach it only with TLS.
+fn addresses_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+    let Settings { dns, gossip, tls, insecure_listen, .. } = settings;
+    let mut taken = BTreeMap::new();
+    for (key, addr) in addresses(settings) {
+        let exposed = match key {
+            _ if addr.ip().is_loopback() || *insecure_listen => None,
+            "gossip.addr" => gossip.key.is_none().then(|| gossip_from_outside(addr)),
+            "dns.addr" => (!dns.insecure_listen).then(|| dns_from_outside(addr)),
+            _ => (!tls.is_on()).then(|| reachable_from_outside(addr)),
+        };
+        broken.extend(exposed.map(|needed| (key, needed)));
+        if let Some(other) = taken.insert(addr, key).filter(|_| addr.port() != 0) {
+            broken.push((key, format!("{other} is the same; each needs a port of its own")));
+        }
+    }
+    if settings.kafka.addr == KafkaAddr::Auto && dns.addr == Some(KafkaAddr::DEFAULT) {
+        broken.push(("dns.addr", "kafka.addr is the same; each needs a port of its own".into()));
+    }
+    let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    if let Some(name) = settings.http.host_names.iter().find(|name| !name.chars().all(is_of_name)) {
+        let needed = "write each name in full, as in duramen.example.net, without http:// and port";
+        broken.push(("http.host_names", format!("{name:?} is no host name: {needed}")));
+    }
+    if dns.addr.is_some() && dns.upstream == dns.addr {
+        broken.push(("dns.upstream", "it is dns.addr: the node would ask itself".into()));
+    }
+}
+
+fn cluster_fits(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+    let Settings { gossip, cluster, .. } = settings;
+    if cluster.election_ticks <= cluster.heartbeat_ticks {
+        let needed =
+            format!("must be more than cluster.heartbeat_ticks ({})", cluster.heartbeat_ticks);
+        broken.push(("cluster.election_ticks", needed));
+    }
+    if gossip.multicast.is_some_and(|group| !group.ip().is_multicast() || group.port() == 0) {
+        let group = "must be a multicast group with a port, such as 239.255.84.0:8402";
+        broken.push(("gossip.multicast", group.into()));
+    }
+    let is_group =
+        |addr: SocketAddr| addr.is_ipv4() && addr.ip().is_multicast() && addr.port() != 0;
+    if gossip.multicast_rounds.is_some_and(|addr| !is_group(addr) || gossip.multicast == Some(addr))
+    {
+        let group = "must be an IPv4 multicast group with a port, such as 239.255.84.0:8403, and \
+                     differ from gossip.multicast";
+        broken.push(("gossip.multicast_rounds", group.into()));
+    }
+    if !cluster.founders.is_empty() && !gossip.joins() {
+        let needed = "needs gossip.join or gossip.multicast, by which the founders find each other";
+        broken.push(("cluster.founders", needed.into()));
+    }
+    if gossip.advertise.is_some_and(|addr| addr.ip().is_unspecified() || addr.port() == 0) {
+        broken.push(("gossip.advertise", "must be an address that other nodes can reach".into()));
+    }
+}
+
+fn certificates_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+    let tls = &settings.tls;
+    let own = [
+        ("tls.ca_file", &tls.ca_file),
+        ("tls.cert_file", &tls.cert_file),
+        ("tls.key_file", &tls.key_file),
+    ];
+    if tls.is_on() && tls.dir.is_none() {
+        for (key, _) in own.into_iter().filter(|(_, file)| file.is_none()) {
+            let needed = "TLS needs tls.ca_file, tls.cert_file and tls.key_file, or tls.dir with \
+                          all of them (duramen tls init)";
+            broken.push((key, needed.into()));
+        }
+    }
+    if tls.cert_file.is_some() != tls.key_file.is_some() && tls.dir.is_some() {
+        broken.push(("tls.key_file", "a certificate goes with its key: give both".into()));
+    }
+    if tls.peer_cert_file.is_some() != tls.peer_key_file.is_some() {
+        broken.push(("tls.peer_key_file", "a certificate goes with its key: give both".into()));
+    }
+    if !tls.is_on() {
+        let other = [
+            ("tls.crl_file", &tls.crl_file),
+            ("tls.peer_ca_file", &tls.peer_ca_file),
+            ("tls.peer_cert_file", &tls.peer_cert_file),
+        ];
+        for (key, _) in other.into_iter().filter(|(_, file)| file.is_some()) {
+            broken.push((key, "it would protect nothing without tls.dir or tls.cert_file".into()));
+        }
+    }
+}
+
+fn access_fits(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+    let access = &settings.access;
+    if access.model_file.is_some() != access.policy_file.is_some() {
+        let (key, other) = match access.model_file {
+            Some(_) => ("access.model_file", "access.policy_file"),
+            None => ("access.policy_file", "access.model_file"),
+        };
+        broken.push((key, format!("goes together with {other}: set both, or neither")));
+    }
+    // Without this error, its author would believe that the name has access.
+    if let Some(nobody) = access.admins.iter().find(|subject| !is_subject(subject)) {
+        let needed = format!(
+            "{nobody:?} is no name that anybody proves: name each subject by itself, without * and \
+             role:NAME"
+        );
+        broken.push(("access.admins", needed));
+    }
+}
+
+fn dns_from_outside(address: SocketAddr) -> String {
+    format!(
+        "other machines can reach {}, and DNS is neither encrypted nor authenticated; use a loopback address \
+         such as 127.0.0.1:{}, or allow it with dns.insecure_listen",
+        address.ip(),
+        address.port()
+    )
+}
+
+fn gossip_from_outside(address: SocketAddr) -> String {
+    format!(
+        "other machines can reach {}, and without gossip.key anyone there can pose as a node; \
+         set a key (openssl rand -base64 32), or allow it with --insecure-listen",
+        address.ip()
+    )
+}
+
+fn reachable_from_outside(address: SocketAddr) -> String {
+    format!(
+        "other machines can reach {}, and nothing on it is encrypted or authenticated; make \
+         certificates (duramen tls init, --tls-dir), use a loopback address such as 127.0.0.1:{}, \
+         or allow it with --insecure-listen",
+        address.ip(),
+        address.port()
+    )
+}

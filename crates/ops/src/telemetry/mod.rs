@@ -1,0 +1,286 @@
+//! Exports spans and metrics to an OpenTelemetry collector (OTLP
+//! over gRPC), or to files for a look at both without a collector.
+//!
+//! One thread exports everything; there is none if nothing is exported. Spans reach it through
+//! a bounded queue. Spans that do not fit, or that no destination accepts, are dropped and counted.
+
+mod files;
+mod otlp;
+pub mod process;
+
+#[cfg(test)]
+mod tests;
+
+use duramen_model::Clock;
+use duramen_observe::metrics::{Measure, Metrics};
+use duramen_observe::{SpanRecord, SpanSink};
+use files::Files;
+use otlp::Collector;
+use slog::{Logger, debug, warn};
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{MissedTickBehavior, timeout};
+
+/// Spans that may wait for the exporter.
+const QUEUE_MAX: usize = 4096;
+/// Spans in one export.
+const BATCH_MAX: usize = 512;
+/// How long a span waits for others to be exported with it.
+const BATCH_WAIT: Duration = Duration::from_millis(200);
+/// An export that takes longer is abandoned.
+const EXPORT_MAX: Duration = Duration::from_secs(5);
+
+/// Where to export to, and the name of this instance.
+#[derive(Debug, Clone)]
+pub struct TelemetryOptions {
+    /// A collector, `http://host:port`.
+    pub otlp_endpoint: Option<String>,
+    /// A directory for debug files; created if it does not exist.
+    pub debug_dir: Option<PathBuf>,
+    /// Time between two exports of all metrics.
+    pub metrics_interval: Duration,
+    /// `service.instance.id`.
+    pub instance: String,
+}
+
+impl TelemetryOptions {
+    /// Whether anything is exported.
+    pub fn is_wanted(&self) -> bool {
+        self.otlp_endpoint.is_some() || self.debug_dir.is_some()
+    }
+}
+
+/// Why telemetry cannot be started.
+#[derive(Debug, thiserror::Error)]
+pub enum TelemetryError {
+    /// The debug files cannot be created.
+    #[error(
+        "cannot write metrics and traces in {directory}: choose another telemetry.debug_dir, or \
+         \"none\""
+    )]
+    DebugDir {
+        /// The directory.
+        directory: PathBuf,
+        /// The system's error.
+        source: std::io::Error,
+    },
+    /// No thread can be started.
+    #[error("cannot start a thread for telemetry")]
+    Thread {
+        /// The system's error.
+        source: std::io::Error,
+    },
+}
+
+/// A running exporter. Dropping it ends the exporter, without waiting.
+pub struct Telemetry {
+    spans: Arc<SpanQueue>,
+    measure: Arc<OnceLock<Arc<dyn Measure>>>,
+    stop: watch::Sender<bool>,
+    done: watch::Receiver<bool>,
+}
+
+impl Telemetry {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// [`TelemetryError`]. A collector that cannot be reached is no error, as it may start later.
+    pub fn start(
+        options: &TelemetryOptions,
+        counts: Arc<Metrics>,
+        clock: Arc<dyn Clock>,
+        logger: Logger,
+    ) -> Result<Self, TelemetryError> {
+        let files = match &options.debug_dir {
+            None => None,
+            Some(directory) => Some(Files::create(directory).map_err(|source| {
+                TelemetryError::DebugDir { directory: directory.clone(), source }
+            })?),
+        };
+        let collector = options.otlp_endpoint.as_ref().map(|endpoint| {
+            Collector::new(endpoint, &options.instance, clock.wall().0.unsigned_abs() * 1_000_000)
+        });
+        let (spans, queue) = mpsc::channel(QUEUE_MAX);
+        let (stop, stopping) = watch::channel(false);
+        let (finished, done) = watch::channel(false);
+        let measure = Arc::<OnceLock<Arc<dyn Measure>>>::default();
+        let exporter = Exporter {
+            queue,
+            files,
+            collector,
+            counts: Arc::clone(&counts),
+            measure: Arc::clone(&measure),
+            clock,
+            logger,
+        };
+        let interval = options.metrics_interval;
+        let body = move || {
+            exporter.run(interval, stopping);
+            finished.send_replace(true);
+        };
+        let thread = std::thread::Builder::new().name("duramen-telemetry".into());
+        thread.spawn(body).map_err(|source| TelemetryError::Thread { source })?;
+        Ok(Self { spans: Arc::new(SpanQueue { spans, counts }), measure, stop, done })
+    }
+
+    /// Takes spans for export. Does not keep the exporter alive.
+    pub fn sink(&self) -> Arc<dyn SpanSink> {
+        Arc::clone(&self.spans) as _
+    }
+
+    /// Sets the source of the metrics. Only the first call counts.
+    pub fn measure(&self, measure: Arc<dyn Measure>) {
+        self.measure.get_or_init(|| measure);
+    }
+
+    /// Exports the waiting spans and all metrics once more, then ends. Waits for that, at most for `patience`.
+    pub async fn shutdown(&self, patience: Duration) {
+        self.stop.send_replace(true);
+        let mut done = self.done.clone();
+        // An error means that the thread is gone, or that the time is up.
+        let _ = timeout(patience, done.wait_for(|done| *done)).await;
+    }
+}
+
+impl Drop for Telemetry {
+    fn drop(&mut self) {
+        self.stop.send_replace(true);
+    }
+}
+
+/// The queue to the thread.
+struct SpanQueue {
+    spans: mpsc::Sender<SpanRecord>,
+    counts: Arc<Metrics>,
+}
+
+impl SpanSink for SpanQueue {
+    fn submit(&self, span: SpanRecord) {
+        if self.spans.try_send(span).is_err() {
+            self.counts.spans_dropped.one();
+        }
+    }
+}
+
+impl fmt::Debug for Telemetry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Telemetry")
+    }
+}
+
+struct Exporter {
+    queue: mpsc::Receiver<SpanRecord>,
+    files: Option<Files>,
+    collector: Option<Collector>,
+    counts: Arc<Metrics>,
+    measure: Arc<OnceLock<Arc<dyn Measure>>>,
+    clock: Arc<dyn Clock>,
+    logger: Logger,
+}
+
+impl Exporter {
+    fn run(mut self, interval: Duration, stop: watch::Receiver<bool>) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        match runtime {
+            Ok(runtime) => runtime.block_on(self.serve(interval, stop)),
+            Err(error) => warn!(self.logger, "no telemetry is exported"; "error" => %error),
+        }
+    }
+
+    async fn serve(&mut self, interval: Duration, mut stop: watch::Receiver<bool>) {
+        let mut ticks = tokio::time::interval(interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut batch = Vec::new();
+        let mut stop_of_batch = stop.clone();
+        loop {
+            tokio::select! {
+                // An error means that the `Telemetry` is gone, which also ends the exporter.
+                _ = stop.wait_for(|stop| *stop) => break,
+                _ = ticks.tick() => self.export_metrics().await,
+                received = self.queue.recv_many(&mut batch, BATCH_MAX) => {
+                    if received == 0 {
+                        break;
+                    }
+                    // The timeout ends a batch that is not full.
+                    let _ = timeout(BATCH_WAIT, self.fill(&mut batch, &mut stop_of_batch)).await;
+                    let _counted = self.export_spans(&mut batch).await;
+                }
+            }
+        }
+        self.queue.close();
+        let mut is_taken = true;
+        while self.queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
+            // During a stop, a collector that fails is not tried again and again.
+            if is_taken {
+                is_taken = self.export_spans(&mut batch).await;
+            } else {
+                self.counts.spans_dropped.add(batch.len() as u64);
+                batch.clear();
+            }
+        }
+        if is_taken {
+            self.export_metrics().await;
+        }
+    }
+
+    /// Adds waiting spans until the batch is full or the exporter stops.
+    async fn fill(&mut self, batch: &mut Vec<SpanRecord>, stop: &mut watch::Receiver<bool>) {
+        while batch.len() < BATCH_MAX {
+            let room = BATCH_MAX - batch.len();
+            tokio::select! {
+                _ = stop.wait_for(|stop| *stop) => return,
+                received = self.queue.recv_many(batch, room) => if received == 0 { return },
+            }
+        }
+    }
+
+    /// Returns whether any destination accepted the spans.
+    async fn export_spans(&mut self, batch: &mut Vec<SpanRecord>) -> bool {
+        let spans = std::mem::take(batch);
+        let count = spans.len() as u64;
+        let mut is_taken = false;
+        if let Some(files) = &mut self.files {
+            let written = files.spans(&spans);
+            is_taken |= self.note("debug file", written);
+        }
+        if let Some(collector) = &mut self.collector {
+            let exported = collector.spans(spans, EXPORT_MAX).await;
+            is_taken |= self.note("collector", exported);
+        }
+        let counter =
+            if is_taken { &self.counts.spans_exported } else { &self.counts.spans_dropped };
+        counter.add(count);
+        is_taken
+    }
+
+    async fn export_metrics(&mut self) {
+        let Some(measure) = self.measure.get() else { return };
+        let snapshot = measure.snapshot();
+        let wall_ms = self.clock.wall().0.unsigned_abs();
+        if let Some(files) = &mut self.files {
+            let written = files.metrics(&snapshot, wall_ms);
+            self.note("debug file", written);
+        }
+        if let Some(collector) = &mut self.collector {
+            let exported = collector.metrics(&snapshot, wall_ms * 1_000_000, EXPORT_MAX).await;
+            self.note("collector", exported);
+        }
+    }
+
+    /// Counts and logs a failure. Few are warnings, as a collector that is away for long must not fill the log.
+    fn note<E: fmt::Display>(&self, to: &str, outcome: Result<(), E>) -> bool {
+        let Err(error) = outcome else { return true };
+        self.counts.export_failures.one();
+        let failures = self.counts.export_failures.get();
+        if failures.is_power_of_two() {
+            warn!(self.logger, "telemetry was not exported"; "to" => to, "failures" => failures,
+                "error" => %error);
+        } else {
+            debug!(self.logger, "telemetry was not exported"; "to" => to, "error" => %error);
+        }
+        false
+    }
+}

@@ -1,0 +1,140 @@
+//! Reads the text of a policy: casbin's CSV, but strictly. casbin's own reader skips
+//! what it does not understand. Here one invalid line invalidates the whole text.
+
+use super::action::Actions;
+use super::policy::{Effect, Membership, Policy, PolicyError, Rule, shown};
+use duramen_model::lines_of;
+use std::str::FromStr;
+
+/// The longest text of a policy that is read.
+const TEXT_BYTES_MAX: usize = 1 << 20;
+/// Lines in one text, without empty lines and comments.
+const LINES_MAX: usize = 10_000;
+/// Spreadsheets write semicolons where numbers have a decimal comma, and tabs when cells are copied.
+const SEPARATORS: [char; 3] = [',', ';', '\t'];
+
+/// The fields of each line, with its number. Empty lines and comments are left out, and so are the empty cells with
+/// which a spreadsheet pads its lines.
+///
+/// # Errors
+/// [`PolicyError`]: the text is too long, or a line cannot be parsed.
+pub(super) fn lines(text: &str) -> Result<Vec<(usize, Vec<String>)>, PolicyError> {
+    if text.len() > TEXT_BYTES_MAX {
+        let bytes = text.len();
+        let message = format!("the text has {bytes} bytes; at most {TEXT_BYTES_MAX} are read");
+        return Err(PolicyError(message));
+    }
+    let mut found = Vec::new();
+    for (at, line) in lines_of(text).enumerate() {
+        let line = line.trim();
+        // A spreadsheet quotes a comment with a comma in it.
+        let is_comment = line.starts_with('#') || line.starts_with("\"#");
+        if is_comment || line.chars().all(|c| c.is_whitespace() || SEPARATORS.contains(&c)) {
+            continue;
+        }
+        let Some(mut fields) = fields(line) else {
+            return Err(PolicyError(format!(
+                "line {}: a field is quoted in part, or holds a control character; with a comma or a \
+                 quote in it write \"Doe, Jane\" or \"the \"\"new\"\" one\"",
+                at + 1
+            )));
+        };
+        while fields.last().is_some_and(String::is_empty) {
+            fields.pop();
+        }
+        if !fields.is_empty() {
+            found.push((at + 1, fields));
+        }
+    }
+    if found.len() > LINES_MAX {
+        return Err(PolicyError(format!("{} lines; at most {LINES_MAX} are read", found.len())));
+    }
+    Ok(found)
+}
+
+/// The fields of a line, without quotes and surrounding blanks. `None`: the line cannot be parsed.
+/// The crate `csv` accepts quotes only directly after a comma, but casbin's files have a blank there.
+fn fields(line: &str) -> Option<Vec<String>> {
+    // The first field is `p` or `g`, so the separator is what follows it.
+    let separator = match line.find(SEPARATORS).map(|at| &line[at..]) {
+        Some(rest) if rest.trim_start().starts_with(';') => ';',
+        Some(rest) if rest.starts_with('\t') && !rest.trim_start().starts_with(',') => '\t',
+        _ => ',',
+    };
+    let is_blank = |c: char| c.is_whitespace() && c != separator;
+    let mut fields = Vec::new();
+    let mut rest = Some(line);
+    while let Some(text) = rest.map(|rest| rest.trim_start_matches(is_blank)) {
+        let (field, behind) = match text.strip_prefix('"') {
+            Some(text) => quoted(text)?,
+            None => {
+                let (field, behind) = text.split_at(text.find(separator).unwrap_or(text.len()));
+                (field.to_owned(), behind)
+            }
+        };
+        if field.contains(char::is_control) || !text.starts_with('"') && field.contains('"') {
+            return None;
+        }
+        // Blanks at the ends come from spreadsheets and are not part of a name.
+        fields.push(field.trim().to_owned());
+        let behind = behind.trim_start_matches(is_blank);
+        rest = if behind.is_empty() { None } else { Some(behind.strip_prefix(separator)?) };
+    }
+    Some(fields)
+}
+
+/// A field up to its closing quote, and the text after it. A quote inside a field is doubled.
+fn quoted(mut text: &str) -> Option<(String, &str)> {
+    let mut field = String::new();
+    loop {
+        let (part, behind) = text.split_once('"')?;
+        field.push_str(part);
+        let Some(more) = behind.strip_prefix('"') else { return Some((field, behind)) };
+        field.push('"');
+        text = more;
+    }
+}
+
+impl FromStr for Policy {
+    type Err = PolicyError;
+
+    fn from_str(text: &str) -> Result<Self, PolicyError> {
+        let mut policy = Self::default();
+        for (line, fields) in lines(text)? {
+            let odd = |what: &str| PolicyError(format!("line {line}: {what}"));
+            let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
+            match fields.as_slice() {
+                ["p", subject, object, action, rest @ ..] => {
+                    let effect = match rest {
+                        [] | ["allow"] => Effect::Allow,
+                        ["deny"] => Effect::Deny,
+                        _ => {
+                            return Err(odd("the effect is allow or deny, and nothing follows it"));
+                        }
+                    };
+                    let action: Actions = action
+                        .parse()
+                        .map_err(|()| odd(&format!("there is no action {:?}", shown(action))))?;
+                    let (subject, object) = ((*subject).to_owned(), (*object).to_owned());
+                    let rule = Rule { subject, object, action, effect };
+                    rule.check().map_err(|error| odd(&error.0))?;
+                    policy.rules.insert(rule);
+                }
+                ["g", subject, role] => {
+                    let (subject, role) = ((*subject).to_owned(), (*role).to_owned());
+                    let member = Membership { subject, role };
+                    member.check().map_err(|error| odd(&error.0))?;
+                    policy.members.insert(member);
+                }
+                _ => {
+                    return Err(odd(
+                        "expected \"p, SUBJECT, OBJECT, ACTION[, allow|deny]\" or \"g, SUBJECT, \
+                         role:NAME\"",
+                    ));
+                }
+            }
+        }
+        policy.check()?;
+        Ok(policy)
+    }
+}

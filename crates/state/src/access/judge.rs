@@ -1,0 +1,259 @@
+//! Decides requests by one policy. The cluster's own rules are indexed, so that a decision takes microseconds. A
+//! cache would not do, because a client with a rule for a prefix can ask for any number of names. An operator's
+//! own model and policy files, such as the book's, are decided by casbin. A property test checks that both agree.
+//!
+//! casbin permits some invalid requests, and panics on others: an empty policy matches an empty
+//! request, an unknown effect panics, and a line with too few fields is an error only when it is
+//! reached. All of this is rejected before casbin is called, and an error of casbin is a denial.
+
+use super::action::{Action, Actions};
+use super::csv;
+use super::policy::{ANYONE, Effect, Policy, covers, is_name, is_subject};
+use casbin::{Adapter, CoreApi, DefaultModel, Enforcer, MemoryAdapter, Model};
+use futures_util::FutureExt;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+/// The effects that casbin supports; it panics on others.
+const EFFECTS: [&str; 3] = [
+    "some(where (p_eft == allow))",
+    "some(where (p_eft == allow)) && !some(where (p_eft == deny))",
+    "priority(p_eft) || deny",
+];
+const MODEL_BYTES_MAX: usize = 64 << 10;
+/// Decisions of casbin that are remembered. When there are more, all are forgotten.
+const REMEMBERED_MAX: usize = 4 << 10;
+/// Words and symbols in a matcher; the book's has 28.
+const MATCHER_PARTS_MAX: usize = 200;
+/// Nested brackets in a matcher.
+const MATCHER_DEPTH_MAX: usize = 16;
+
+/// Why a policy cannot be used: everything is denied.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct BrokenPolicy(pub String);
+
+/// Decides by one policy.
+#[derive(Debug)]
+pub enum Judge {
+    /// The cluster's own policy.
+    Own(Index),
+    /// An operator's files.
+    Files(Files),
+}
+
+/// The cluster's rules by subject, and the roles of each subject.
+#[derive(Debug)]
+pub struct Index {
+    rules: HashMap<String, Vec<(String, Actions, Effect)>>,
+    roles: HashMap<String, Vec<String>>,
+}
+
+/// casbin with an operator's files.
+pub struct Files {
+    enforcer: Box<Enforcer>,
+    is_empty: bool,
+    /// Decisions by subject and action. As in the book, the object of every request is `*`.
+    remembered: Mutex<HashMap<(Box<str>, Action), bool>>,
+}
+
+impl fmt::Debug for Files {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Files").field("is_empty", &self.is_empty).finish_non_exhaustive()
+    }
+}
+
+fn broken(what: &str, error: impl fmt::Display) -> BrokenPolicy {
+    BrokenPolicy(format!("{what}: {error}"))
+}
+
+/// Runs work of casbin that never waits, since model and policy are in memory.
+fn at_once<T>(
+    what: &str,
+    work: impl Future<Output = casbin::Result<T>>,
+) -> Result<T, BrokenPolicy> {
+    let done = catch_unwind(AssertUnwindSafe(|| work.now_or_never()));
+    match done {
+        Ok(Some(Ok(done))) => Ok(done),
+        Ok(Some(Err(error))) => Err(broken(what, error)),
+        Ok(None) => Err(broken(what, "it would have to be waited for")),
+        Err(_) => Err(broken(what, "it makes no sense to casbin")),
+    }
+}
+
+impl Judge {
+    /// Decides by the cluster's own policy.
+    ///
+    /// # Errors
+    /// [`BrokenPolicy`]: the policy is invalid.
+    pub fn of(policy: &Policy) -> Result<Self, BrokenPolicy> {
+        policy.check().map_err(|error| BrokenPolicy(error.to_string()))?;
+        let (mut rules, mut roles) = (HashMap::new(), HashMap::new());
+        for rule in &policy.rules {
+            let of_subject: &mut Vec<_> = rules.entry(rule.subject.clone()).or_default();
+            of_subject.push((rule.object.clone(), rule.action, rule.effect));
+        }
+        for member in &policy.members {
+            let played: &mut Vec<_> = roles.entry(member.subject.clone()).or_default();
+            played.push(member.role.clone());
+        }
+        Ok(Self::Own(Index { rules, roles }))
+    }
+
+    /// Decides by a model and a policy in casbin's own formats. The object of every request is `*`.
+    ///
+    /// # Errors
+    /// [`BrokenPolicy`]: one of them is not understood completely.
+    pub fn of_files(model: &str, policy: &str) -> Result<Self, BrokenPolicy> {
+        if model.len() > MODEL_BYTES_MAX {
+            return Err(BrokenPolicy("the model is too long".into()));
+        }
+        let (mut rules, mut roles) = (Vec::new(), Vec::new());
+        for (line, mut fields) in csv::lines(policy).map_err(|error| broken("the policy", error))? {
+            let kind = fields.remove(0);
+            match kind.as_str() {
+                "p" if fields.iter().all(|field| !field.is_empty()) => rules.push((line, fields)),
+                "g" if fields.iter().all(|field| !field.is_empty()) => roles.push(fields),
+                _ => {
+                    let error = format!("line {line} is neither a rule nor a role");
+                    return Err(broken("the policy", error));
+                }
+            }
+        }
+        let read = at_once("the model", DefaultModel::from_str(model))?;
+        let definition = |section: &str| {
+            let found = read.get_model().get(section).and_then(|all| all.get(section));
+            found.ok_or_else(|| broken("the model", format!("it defines no {section}")))
+        };
+        let wanted = definition("p")?.tokens.len();
+        if definition("r")?.tokens.len() != 3 {
+            return Err(broken("the model", "a request is not of subject, object and action"));
+        }
+        if !is_bounded(&definition("m")?.value) {
+            let what = format!(
+                "its matcher is not one expression of at most {MATCHER_PARTS_MAX} words and signs, \
+                 {MATCHER_DEPTH_MAX} brackets deep, without braces and eval"
+            );
+            return Err(broken("the model", what));
+        }
+        if !EFFECTS.contains(&definition("e")?.value.as_str()) {
+            return Err(broken("the model", "its effect is none of those that deny by default"));
+        }
+        if let Some((line, _)) = rules.iter().find(|(_, fields)| fields.len() != wanted) {
+            let error = format!("line {line} does not have {wanted} fields behind p");
+            return Err(broken("the policy", error));
+        }
+        if !roles.is_empty() && definition("g").is_err() {
+            return Err(broken("the policy", "it has roles, the model knows none"));
+        }
+        let is_empty = rules.is_empty();
+        let rules = rules.into_iter().map(|(_, fields)| fields).collect();
+        let enforcer = Box::new(enforcer(model, rules, roles)?);
+        Ok(Self::Files(Files { enforcer, is_empty, remembered: Mutex::default() }))
+    }
+
+    /// Whether the policy permits this. What cannot be decided is denied.
+    pub fn permits(&self, subject: &str, action: Action, object: &str) -> bool {
+        match self {
+            _ if object.is_empty() => false,
+            Self::Own(index) => is_subject(subject) && index.permits(subject, action, object),
+            Self::Files(files) => is_name(subject) && files.permits(subject, action),
+        }
+    }
+
+    /// The object of one of the subject's rules by which it has this permission, if it has any.
+    pub fn some_object(&self, subject: &str, action: Action) -> Option<&str> {
+        let Self::Own(index) = self else { return None };
+        let mut objects = index.rules_of(subject).map(|(object, ..)| object.as_str());
+        objects.find(|object| self.permits(subject, action, object))
+    }
+
+    /// The object by which this policy decides: `*` for casbin's files.
+    pub fn object_of<'o>(&self, object: &'o str) -> &'o str {
+        if matches!(self, Self::Files(_)) { ANYONE } else { object }
+    }
+}
+
+impl Index {
+    /// The rules for the subject, for its roles, and for everybody.
+    fn rules_of<'i>(
+        &'i self,
+        subject: &str,
+    ) -> impl Iterator<Item = &'i (String, Actions, Effect)> {
+        let roles = self.roles.get(subject).into_iter().flatten();
+        let of_roles = roles.filter_map(|role| self.rules.get(role));
+        let own = [self.rules.get(subject), self.rules.get(ANYONE)];
+        own.into_iter().flatten().chain(of_roles).flatten()
+    }
+
+    /// Whether at least one rule allows it and none denies it.
+    fn permits(&self, subject: &str, action: Action, object: &str) -> bool {
+        let mut is_given = false;
+        for (rule, actions, effect) in self.rules_of(subject) {
+            if actions.cover(action) && covers(rule, object) {
+                match effect {
+                    Effect::Deny => return false,
+                    Effect::Allow => is_given = true,
+                }
+            }
+        }
+        is_given
+    }
+}
+
+impl Files {
+    fn permits(&self, subject: &str, action: Action) -> bool {
+        if self.is_empty {
+            return false;
+        }
+        let asked = (Box::from(subject), action);
+        let remembered = || self.remembered.lock();
+        if let Some(known) = remembered().get(&asked) {
+            return *known;
+        }
+        let judged = || self.enforcer.enforce((subject, ANYONE, action.name()));
+        let is_permitted = matches!(catch_unwind(AssertUnwindSafe(judged)), Ok(Ok(true)));
+        let mut remembered = remembered();
+        if remembered.len() >= REMEMBERED_MAX {
+            remembered.clear();
+        }
+        remembered.insert(asked, is_permitted);
+        is_permitted
+    }
+}
+
+/// Whether a matcher is safe to evaluate: casbin's engine supports loops, and has no limit for nested expressions.
+fn is_bounded(matcher: &str) -> bool {
+    let (mut parts, mut depth, mut in_word) = (0, 0_usize, false);
+    for c in matcher.chars() {
+        let is_word = c.is_alphanumeric() || c == '_';
+        parts += usize::from(!(c.is_whitespace() || is_word && in_word));
+        in_word = is_word;
+        match c {
+            '(' | '[' => depth += 1,
+            ')' | ']' => depth = depth.saturating_sub(1),
+            '{' | '}' | ';' | '`' => return false,
+            _ => {}
+        }
+        if depth > MATCHER_DEPTH_MAX || parts > MATCHER_PARTS_MAX {
+            return false;
+        }
+    }
+    !matcher.contains("eval")
+}
+
+pub(super) fn enforcer(
+    model: &str,
+    rules: Vec<Vec<String>>,
+    roles: Vec<Vec<String>>,
+) -> Result<Enforcer, BrokenPolicy> {
+    let model = at_once("the model", DefaultModel::from_str(model))?;
+    let mut adapter = MemoryAdapter::default();
+    at_once("the policy", adapter.add_policies("p", "p", rules))?;
+    if !roles.is_empty() {
+        at_once("the policy", adapter.add_policies("g", "g", roles))?;
+    }
+    at_once("the policy", Enforcer::new(model, adapter))
+}

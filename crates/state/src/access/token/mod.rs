@@ -1,0 +1,437 @@
+//! Tokens that prove a subject's name until they expire: JWT with EdDSA (Ed25519) or HS256.
+//! The key determines the algorithm, never the token. The token names its key (`kid`), so that
+//! a key can be replaced by adding the new one before the old one is removed. An issuer's set
+//! of keys can be used unchanged: keys of other kinds in it are ignored (RFC 7517, section 5).
+
+mod jwk;
+mod provider;
+
+use super::policy::is_subject;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use duramen_model::Timestamp;
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, crypto};
+use jwk::{Jwk, JwkSet, KEYS_MAX, KID_CHARS_MAX, algorithm, bytes, read_set};
+use ring::digest::{SHA256, digest};
+use ring::rand::{SecureRandom, SystemRandom};
+use ring::signature::{Ed25519KeyPair, KeyPair};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longer tokens are rejected.
+const TOKEN_BYTES_MAX: usize = 4 << 10;
+
+/// The issuer and the audience that tokens must name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenTerms {
+    /// The issuer (`iss`).
+    pub issuer: String,
+    /// The audience (`aud`).
+    pub audience: String,
+    /// How far clocks may differ.
+    pub leeway: Duration,
+}
+
+impl Default for TokenTerms {
+    fn default() -> Self {
+        let (issuer, audience) = ("duramen".into(), "duramen".into());
+        Self { issuer, audience, leeway: Duration::from_secs(30) }
+    }
+}
+
+/// What a token proves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Proven {
+    /// The name of the caller.
+    pub subject: Arc<str>,
+    /// When the token stops being valid, leeway included.
+    pub until: Timestamp,
+    /// The key that it was signed with.
+    pub key: KeyMark,
+}
+
+/// Identifies a key in every set that holds it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct KeyMark([u8; 32]);
+
+impl KeyMark {
+    fn of(kid: &str, algorithm: Algorithm, key: &[u8]) -> Self {
+        // The zero byte separates the name from the key.
+        let marked = [kid.as_bytes(), &[0, algorithm as u8], key].concat();
+        let mut mark = [0; 32];
+        mark.copy_from_slice(digest(&SHA256, &marked).as_ref());
+        Self(mark)
+    }
+}
+
+/// Hides the value, which may be derived from a secret.
+impl fmt::Debug for KeyMark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("KeyMark")
+    }
+}
+
+/// Why a token is rejected. Reveals nothing of its content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    /// The text is not a token.
+    #[error("the token cannot be read")]
+    Unreadable,
+    /// The token's key is not in the set, or the token names none.
+    #[error("the token's key (kid) is not one that this node trusts")]
+    UnknownKey,
+    /// The token requires an extension, and this node supports none.
+    #[error("the token demands an extension (crit) that this node does not have")]
+    Critical,
+    /// The algorithm is not that of the key.
+    #[error("the token's algorithm is not that of its key")]
+    Algorithm,
+    /// The signature is not that of the key.
+    #[error("the token's signature does not match")]
+    Signature,
+    /// The token is of another issuer, or for another audience.
+    #[error("the token is of another issuer, or for another audience")]
+    Foreign,
+    /// The token has expired.
+    #[error("the token has expired: get a new one")]
+    Expired,
+    /// The token is not valid yet.
+    #[error("the token is not valid yet")]
+    TooEarly,
+    /// The subject is not a valid name.
+    #[error("the token's subject cannot be anybody's name")]
+    Subject,
+}
+
+/// Why a file of keys cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the keys of tokens cannot be used: {0}")]
+pub struct TokenKeysError(String);
+
+/// The kind of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyKind {
+    /// Ed25519: nodes hold only the public half.
+    EdDsa,
+    /// A secret that issuer and nodes share.
+    Hs256,
+}
+
+struct Key {
+    kid: Option<String>,
+    algorithm: Algorithm,
+    key: DecodingKey,
+    mark: KeyMark,
+}
+
+/// The keys by which tokens are verified.
+pub struct TokenKeys {
+    keys: Vec<Key>,
+    terms: TokenTerms,
+    /// Whether the set also holds private keys.
+    with_private: bool,
+    left_out: Vec<String>,
+}
+
+/// Hides the secrets.
+impl fmt::Debug for TokenKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> = self.keys.iter().map(|key| key.kid.as_deref()).collect();
+        f.debug_struct("TokenKeys").field("kids", &names).finish_non_exhaustive()
+    }
+}
+
+/// The claims of a token that is issued here.
+#[derive(Serialize)]
+struct Claims {
+    sub: String,
+    iss: String,
+    aud: String,
+    exp: u64,
+    nbf: u64,
+}
+
+/// The header fields that are checked.
+#[derive(Deserialize)]
+struct ShownHead {
+    alg: String,
+    kid: Option<String>,
+    crit: Option<IgnoredAny>,
+}
+
+/// The claims that are checked, of any issuer's token (RFC 7519, sections 2 and 4.1).
+#[derive(Deserialize)]
+struct ShownClaims {
+    sub: String,
+    iss: String,
+    aud: OneOrMany,
+    /// Seconds, which may have a fraction.
+    exp: f64,
+    nbf: Option<f64>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum OneOrMany {
+    One(String),
+    Many(Vec<String>),
+}
+
+/// Decodes the header or the claims of a token.
+fn part<T: DeserializeOwned>(text: &str) -> Result<T, TokenError> {
+    let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TokenError::Unreadable)?;
+    serde_json::from_slice(&bytes).map_err(|_| TokenError::Unreadable)
+}
+
+fn odd(message: impl Into<String>) -> TokenKeysError {
+    TokenKeysError(message.into())
+}
+
+impl TokenKeys {
+    /// Reads a set of JSON Web Keys (`{"keys": [...]}`): `OKP` with curve `Ed25519`, or `oct`. Others are ignored.
+    ///
+    /// # Errors
+    /// [`TokenKeysError`]: the text is not such a set, or none of its keys can be used.
+    pub fn read(text: &str, terms: TokenTerms) -> Result<Self, TokenKeysError> {
+        provider::install();
+        let mut own = Self { keys: Vec::new(), terms, with_private: false, left_out: Vec::new() };
+        for jwk in read_set(text)? {
+            let (algorithm, bytes) = match jwk.checks_with() {
+                Ok(found) => found,
+                Err(TokenKeysError(reason)) => {
+                    own.left_out.push(reason);
+                    continue;
+                }
+            };
+            own.with_private |= jwk.d.is_some();
+            let mark = KeyMark::of(jwk.kid.as_deref().unwrap_or_default(), algorithm, &bytes);
+            let key = match algorithm {
+                Algorithm::EdDSA => DecodingKey::from_ed_der(&bytes),
+                _ => DecodingKey::from_secret(&bytes),
+            };
+            own.keys.push(Key { kid: jwk.kid, algorithm, key, mark });
+        }
+        if own.keys.is_empty() {
+            let why = own.left_out.first().map_or("no key has a type (kty)", String::as_str);
+            return Err(odd(format!(
+                "none of them is one that tokens are checked with here: {why}"
+            )));
+        }
+        Ok(own)
+    }
+
+    /// Keys of the set that are not used, each with the reason.
+    pub fn left_out(&self) -> &[String] {
+        &self.left_out
+    }
+
+    /// Whether the set also holds private keys, which only the issuer of tokens needs.
+    pub fn come_with_private_halves(&self) -> bool {
+        self.with_private
+    }
+
+    /// Whether a key of the set can also sign tokens.
+    pub fn hold_a_secret(&self) -> bool {
+        self.keys.iter().any(|key| key.algorithm == Algorithm::HS256)
+    }
+
+    /// Whether the set holds this key.
+    pub fn hold(&self, key: &KeyMark) -> bool {
+        self.keys.iter().any(|known| known.mark == *key)
+    }
+
+    /// Verifies a token and returns its subject.
+    ///
+    /// # Errors
+    /// [`TokenError`]: why the token is rejected.
+    pub fn verify(&self, token: &str, now: Timestamp) -> Result<Proven, TokenError> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(TokenError::Unreadable);
+        }
+        let (content, signature) = token.rsplit_once('.').ok_or(TokenError::Unreadable)?;
+        let (head, claims) = content.split_once('.').ok_or(TokenError::Unreadable)?;
+        let head: ShownHead = part(head)?;
+        if head.crit.is_some() {
+            return Err(TokenError::Critical);
+        }
+        let mark = self.signer(&head, content, signature)?;
+        let ShownClaims { sub, iss, aud, exp, nbf } = part(claims)?;
+        let is_for_us = match &aud {
+            OneOrMany::One(one) => *one == self.terms.audience,
+            OneOrMany::Many(many) => many.contains(&self.terms.audience),
+        };
+        if iss != self.terms.issuer || !is_for_us {
+            return Err(TokenError::Foreign);
+        }
+        let leeway = i64::try_from(self.terms.leeway.as_millis()).unwrap_or(i64::MAX);
+        // Times that are too large become the largest one.
+        let at = |seconds: f64| (seconds * 1000.0) as i64;
+        let until = at(exp).saturating_add(leeway);
+        if now.0 >= until {
+            return Err(TokenError::Expired);
+        }
+        if nbf.is_some_and(|from| now.0.saturating_add(leeway) < at(from)) {
+            return Err(TokenError::TooEarly);
+        }
+        if !is_subject(&sub) {
+            return Err(TokenError::Subject);
+        }
+        Ok(Proven { subject: sub.into(), until: Timestamp(until), key: mark })
+    }
+
+    /// The key that has signed the token: the one that the token names, else one without a name.
+    fn signer(
+        &self,
+        head: &ShownHead,
+        content: &str,
+        signature: &str,
+    ) -> Result<KeyMark, TokenError> {
+        let of = |kid: &Option<String>| -> Vec<&Key> {
+            self.keys.iter().filter(|key| key.kid == *kid).collect()
+        };
+        let mut keys = of(&head.kid);
+        if keys.is_empty() {
+            keys = of(&None);
+        }
+        if keys.is_empty() {
+            return Err(TokenError::UnknownKey);
+        }
+        keys.retain(|key| algorithm(&head.alg) == Some(key.algorithm));
+        if keys.is_empty() {
+            return Err(TokenError::Algorithm);
+        }
+        let has_signed = |key: &&&Key| {
+            let verified = crypto::verify(signature, content.as_bytes(), &key.key, key.algorithm);
+            verified.is_ok_and(|is_its| is_its)
+        };
+        keys.iter().find(has_signed).map(|key| key.mark).ok_or(TokenError::Signature)
+    }
+}
+
+/// Keys that sign tokens. Never printed.
+pub struct Secret(Vec<Jwk>);
+
+impl Secret {
+    /// Generates a key with this name.
+    ///
+    /// # Errors
+    /// The name is invalid, or the system provides no random numbers.
+    pub fn generate(kind: KeyKind, kid: &str) -> Result<Self, TokenKeysError> {
+        if !(1..=KID_CHARS_MAX).contains(&kid.chars().count()) || kid.chars().any(char::is_control)
+        {
+            return Err(odd(format!("a key's name (kid) has 1 to {KID_CHARS_MAX} characters")));
+        }
+        let mut seed = [0; 32];
+        let filled = SystemRandom::new().fill(&mut seed);
+        filled.map_err(|_| odd("the machine gives no random numbers"))?;
+        let (kid, usage) = (Some(kid.to_owned()), None);
+        let text = URL_SAFE_NO_PAD.encode(seed);
+        let jwk = match kind {
+            KeyKind::Hs256 => Jwk {
+                kid,
+                kty: "oct".into(),
+                alg: Some("HS256".into()),
+                usage,
+                crv: None,
+                k: Some(text),
+                x: None,
+                d: None,
+            },
+            KeyKind::EdDsa => {
+                let pair = Ed25519KeyPair::from_seed_unchecked(&seed);
+                let pair = pair.map_err(|_| odd("the key cannot be made"))?;
+                let public = URL_SAFE_NO_PAD.encode(pair.public_key());
+                Jwk {
+                    kid,
+                    kty: "OKP".into(),
+                    alg: Some("EdDSA".into()),
+                    usage,
+                    crv: Some("Ed25519".into()),
+                    k: None,
+                    x: Some(public),
+                    d: Some(text),
+                }
+            }
+        };
+        Ok(Self(vec![jwk]))
+    }
+
+    /// Reads the output of [`Secret::text`], or the keys of another issuer. Keys of other kinds are ignored.
+    ///
+    /// # Errors
+    /// [`TokenKeysError`].
+    pub fn read(text: &str) -> Result<Self, TokenKeysError> {
+        let mut keys = read_set(text)?;
+        keys.retain(|jwk| jwk.algorithm().is_some());
+        if keys.is_empty() { Err(odd("none of them is Ed25519 or HS256")) } else { Ok(Self(keys)) }
+    }
+
+    /// Joins several sets, in their order.
+    ///
+    /// # Errors
+    /// Two keys have the same name, or there are too many.
+    pub fn together(sets: Vec<Self>) -> Result<Self, TokenKeysError> {
+        let all: Vec<Jwk> = sets.into_iter().flat_map(|set| set.0).collect();
+        if all.len() > KEYS_MAX {
+            return Err(odd(format!("a set has 1 to {KEYS_MAX} keys")));
+        }
+        let mut names = BTreeSet::new();
+        match all.iter().find(|jwk| jwk.kid.is_some() && !names.insert(&jwk.kid)) {
+            Some(jwk) => Err(odd(format!("two keys have the name (kid) {}", jwk.name()))),
+            None => Ok(Self(all)),
+        }
+    }
+
+    /// The whole set with its secrets, for the issuer only.
+    pub fn text(&self) -> String {
+        let set = JwkSet { keys: self.0.clone() };
+        serde_json::to_string_pretty(&set).expect("texts only")
+    }
+
+    /// The set for nodes: public keys and shared secrets.
+    pub fn for_nodes(&self) -> String {
+        let keys = self.0.iter().cloned().map(|jwk| Jwk { d: None, ..jwk }).collect();
+        serde_json::to_string_pretty(&JwkSet { keys }).expect("texts only")
+    }
+}
+
+/// Issues a token, signed with the last key of the set.
+///
+/// # Errors
+/// The key cannot sign, or the subject is not a valid name.
+pub fn new_token(
+    secret: &Secret,
+    subject: &str,
+    terms: &TokenTerms,
+    now: Timestamp,
+    lifetime: Duration,
+) -> Result<String, TokenKeysError> {
+    provider::install();
+    if !is_subject(subject) {
+        return Err(odd("the subject cannot be anybody's name"));
+    }
+    let jwk = secret.0.last().ok_or_else(|| odd("there is none"))?;
+    let (algorithm, key) = match jwk.algorithm() {
+        Some(Algorithm::HS256) => {
+            (Algorithm::HS256, EncodingKey::from_secret(&bytes(jwk, jwk.k.as_ref())?))
+        }
+        _ => (Algorithm::EdDSA, EncodingKey::from_ed_der(&bytes(jwk, jwk.d.as_ref())?)),
+    };
+    let now = u64::try_from(now.0 / 1000).unwrap_or(0);
+    let claims = Claims {
+        sub: subject.into(),
+        iss: terms.issuer.clone(),
+        aud: terms.audience.clone(),
+        exp: now.saturating_add(lifetime.as_secs()),
+        nbf: now,
+    };
+    let header = Header { kid: jwk.kid.clone(), ..Header::new(algorithm) };
+    jsonwebtoken::encode(&header, &claims, &key).map_err(|error| odd(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,40 @@
+//! A leader that is cut off does not know at once that it was replaced. So before it gives an answer that stores
+//! nothing but claims an end, an absence, a position or an effect, a majority confirms that it still leads.
+
+use super::partition::PartitionApi;
+use duramen_model::{Offset, Term};
+use std::pin::pin;
+use std::time::Duration;
+
+/// How often a replica that waits for the majority looks whether it has stepped down.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Why leadership is not confirmed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unconfirmed {
+    /// The replica does not lead in that term.
+    NotLeader,
+    /// It has not stepped down, but no majority has answered yet.
+    NotYet,
+}
+
+/// Confirms that this replica led in `term` at a moment after the call. Returns the end of all that was committed
+/// by then.
+///
+/// # Errors
+/// [`Unconfirmed`].
+pub async fn confirm_leadership<P: PartitionApi>(
+    partition: &P,
+    term: Term,
+) -> Result<Offset, Unconfirmed> {
+    let mut read = pin!(partition.read_index());
+    loop {
+        let end = tokio::time::timeout(LOOK_INTERVAL, &mut read).await;
+        if partition.leads() != Some(term) {
+            return Err(Unconfirmed::NotLeader);
+        }
+        if let Ok(end) = end {
+            return end.map_err(|_| Unconfirmed::NotYet);
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! What a front end or a service may ask of a node: find, propose, read, describe,
+//! change, observe. Traits with their types, which `actors` and `node` implement, and the
+//! tables that these publish: which nodes there are, and which replicas lead.
+
+pub mod addresses;
+pub mod confirm;
+pub mod control;
+pub mod directory;
+pub mod ends;
+pub mod groups;
+pub mod leadership;
+pub mod observe;
+pub mod partition;
+mod place;
+pub mod plugins;
+pub mod presence;
+pub mod queue;
+pub mod readers;
+pub mod readiness;
+mod reason;
+pub mod replicas;
+pub mod topics;

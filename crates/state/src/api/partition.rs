@@ -1,0 +1,497 @@
+//! The interface between front ends and a partition: what a protocol may ask, and the answers.
+//!
+//! Front ends are written against [`PartitionApi`] and know neither actors, mailboxes nor files.
+
+use super::readers::Reader;
+use bytes::Bytes;
+use duramen_model::{
+    Disposition, Durability, NodeId, Offset, RaftIndex, Record, ReplicaId, Term, Timestamp,
+};
+use std::future::Future;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+
+/// When to retry while a group may be electing its leader.
+const NOT_LEADER_RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// Everything a front end may do with a partition. Cheap to clone, callable from any thread.
+pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
+    /// Checks, admits and queues records; never waits. The answer comes through [`PendingAck`].
+    ///
+    /// # Errors
+    /// When the request is invalid, or the partition accepts none now. Nothing is stored then.
+    fn propose_records(&self, records: Vec<Record>) -> Result<PendingAck, ProduceError>;
+
+    /// As [`PartitionApi::propose_records`], for whole record batches in Kafka's layout (magic 2),
+    /// one after another. CRC, counts and limits are checked before anything is queued.
+    ///
+    /// # Errors
+    /// As above.
+    fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError>;
+
+    /// As [`PartitionApi::propose_batches`], but an idempotent producer that the partition does not know goes on at
+    /// the sequence of this batch. The caller makes sure that no earlier batch of it is missing. If the producer was
+    /// forgotten, a batch that is sent again is stored twice.
+    ///
+    /// # Errors
+    /// As above.
+    fn propose_resumed(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
+        self.propose_batches(raw)
+    }
+
+    /// Whether the log can be read yet. Until then its bounds are
+    /// unknown, and the methods below return those of an empty log.
+    ///
+    /// # Errors
+    /// [`ReadError::Unavailable`], with the reason and when to retry.
+    fn readable(&self) -> Result<(), ReadError>;
+
+    /// The oldest offset that can be read.
+    fn start_offset(&self) -> Offset;
+
+    /// One past the newest committed record.
+    fn high_watermark(&self) -> Offset;
+
+    /// One past the newest record that is written here. What lies between the high watermark and this may yet be
+    /// committed: a new leader does not know at once what an earlier one had acknowledged.
+    fn written_end(&self) -> Offset {
+        self.high_watermark()
+    }
+
+    /// Follows the high watermark. The channel survives restarts of the
+    /// partition's actors, and closes only when the partition is removed.
+    fn watch(&self) -> watch::Receiver<Offset>;
+
+    /// Reads whole stored batches from the one that holds `from`: at most `max_bytes`, but at least one
+    /// batch. Empty at the high watermark. Waits for the disk if the data is not in the page cache.
+    fn read_batches(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+    ) -> impl Future<Output = Result<Chunk, ReadError>> + Send;
+
+    /// Reads decoded records, exactly from `from`: at most `max_records` and about `max_bytes`,
+    /// but at least one record. Empty at the high watermark.
+    fn read_records(
+        &self,
+        from: Offset,
+        max_records: usize,
+        max_bytes: usize,
+    ) -> impl Future<Output = Result<Vec<(Offset, Record)>, ReadError>> + Send;
+
+    /// The first offset whose record is at or after `at`; the high watermark if there is none.
+    fn find_time(&self, at: Timestamp) -> impl Future<Output = Result<Offset, ReadError>> + Send;
+
+    /// For linearizable reads: the offset up to which a reader sees all that
+    /// was acknowledged before this call. A follower asks its leader.
+    fn read_index(&self) -> impl Future<Output = Result<Offset, ReadError>> + Send;
+
+    /// The partition's state, for people and probes.
+    fn describe(&self) -> PartitionStatus;
+
+    /// Whether appends must go to another replica. Called before each request, so it must be cheap.
+    fn is_follower(&self) -> bool {
+        false
+    }
+
+    /// Whether records get the time of their append, in place of their producer's.
+    fn sets_timestamps(&self) -> bool {
+        false
+    }
+
+    /// The term in which this replica leads; `None` while it does not. Cheap.
+    fn leads(&self) -> Option<Term>;
+
+    /// Allows the log to be shortened up to this committed offset, because nothing before it
+    /// is read any more. Only for a log without retention of its own.
+    fn release_before(&self, _offset: Offset) {}
+
+    /// Reports why the service on this partition could not read or store its state; `None`: it can again.
+    fn service_failed(&self, _reason: Option<&str>) {}
+
+    /// Lists a reader of the partition for as long as the returned value lives. `None` if readers are not listed.
+    fn reader(&self, _peer: Option<SocketAddr>, _next: Offset) -> Option<Reader> {
+        None
+    }
+}
+
+/// The answer to a producer, sent once its records are as safe as `durability` says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ack {
+    /// The offset of the request's first record; the others follow it without a gap.
+    pub base_offset: Offset,
+    /// How many records the request held.
+    pub records: u32,
+    /// The largest timestamp among them, as stored.
+    pub timestamp: Timestamp,
+    /// How safe the records are now.
+    pub durability: Durability,
+}
+
+/// The sending half of a [`PendingAck`]. If it is dropped unused, the caller gets "outcome unknown".
+#[derive(Debug)]
+pub struct AckSender(oneshot::Sender<Result<Ack, ProduceError>>);
+
+impl AckSender {
+    /// Answers the producer. A producer that has gone is no error.
+    pub fn send(self, outcome: Result<Ack, ProduceError>) {
+        let _ = self.0.send(outcome);
+    }
+}
+
+/// A pending acknowledgement: a future without a task, a timer or a lock of its own.
+#[derive(Debug)]
+pub struct PendingAck(oneshot::Receiver<Result<Ack, ProduceError>>);
+
+impl PendingAck {
+    /// A pending acknowledgement and the half that answers it.
+    #[must_use]
+    pub fn channel() -> (AckSender, Self) {
+        let (sender, receiver) = oneshot::channel();
+        (AckSender(sender), Self(receiver))
+    }
+}
+
+impl Future for PendingAck {
+    type Output = Result<Ack, ProduceError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(cx).map(|received| {
+            received.unwrap_or_else(|_| {
+                let message = "the partition went down before it answered; the records may or may \
+                               not be stored: read the log's end before sending them again";
+                Err(ProduceError::Unknown { message: message.into() })
+            })
+        })
+    }
+}
+
+/// Stored batches, as they are on disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Chunk {
+    /// Whole record batches in Kafka's layout, one after another.
+    pub batches: Bytes,
+    /// The offset of the first record in `batches`; may be lower than the requested one.
+    pub base: Offset,
+    /// Where the next read continues.
+    pub next: Offset,
+    /// How many records `batches` holds.
+    pub records: u64,
+}
+
+/// The states of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PartitionState {
+    /// Takes writes and reads.
+    Serving,
+    /// Reads its files after a start.
+    Recovering,
+    /// Its actors are being replaced after a failure.
+    Restarting,
+    /// Accepts no writes until an operator releases it; committed data can be read.
+    Quarantined,
+    /// Stopped normally.
+    Stopped,
+}
+
+impl PartitionState {
+    /// The name used in answers.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Serving => "serving",
+            Self::Recovering => "recovering",
+            Self::Restarting => "restarting",
+            Self::Quarantined => "quarantined",
+            Self::Stopped => "stopped",
+        }
+    }
+}
+
+/// A partition's state, for people and probes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionStatus {
+    /// Its state.
+    pub state: PartitionState,
+    /// Why it does not serve, or not fully (for example a full disk); else empty.
+    pub reason: String,
+    /// The oldest offset that can be read.
+    pub start: Offset,
+    /// One past the newest committed record.
+    pub high_watermark: Offset,
+    /// Bytes of frames in all segments.
+    pub size_bytes: u64,
+    /// Number of segments.
+    pub segments: u32,
+    /// The current Raft term.
+    pub term: Term,
+    /// How safe a record is when it is acknowledged.
+    pub durability: Durability,
+    /// Flushes to disk since the node started.
+    pub flushes: u64,
+    /// Requests refused since the node started.
+    pub refused: u64,
+    /// Restarts of the partition since the node started.
+    pub restarts: u32,
+    /// The role of this replica.
+    pub role: ReplicaRole,
+    /// The leader, as far as this replica knows.
+    pub leader: Option<ReplicaId>,
+    /// The progress of each replica; empty unless this one leads.
+    pub replicas: Vec<ReplicaProgress>,
+    /// For a mirrored partition: one past the newest record of its source, as last reported.
+    pub source_end: Option<Offset>,
+}
+
+impl PartitionStatus {
+    /// How many records a mirrored partition is behind its source.
+    pub fn lag(&self) -> Option<u64> {
+        self.source_end.map(|end| end.0.saturating_sub(self.high_watermark.0))
+    }
+}
+
+/// The role of a replica in its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum ReplicaRole {
+    /// None yet: it is being recovered.
+    #[default]
+    Starting,
+    /// Accepts appends.
+    Leader,
+    /// Follows a leader.
+    Follower,
+    /// Asks for votes.
+    Candidate,
+    /// Follows a leader and does not vote.
+    Learner,
+}
+
+impl ReplicaRole {
+    /// The name used in answers.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Candidate => "candidate",
+            Self::Learner => "learner",
+        }
+    }
+}
+
+/// The progress of a replica, as its leader sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReplicaProgress {
+    /// The replica.
+    pub replica: ReplicaId,
+    /// Whether it does not vote.
+    pub is_learner: bool,
+    /// The last entry that it is known to have.
+    pub matched: RaftIndex,
+    /// How many entries it lacks.
+    pub lag: u64,
+    /// Whether it answers.
+    pub is_active: bool,
+}
+
+/// The leader, to which appends must go.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LeaderHint {
+    /// The leader's node.
+    pub node: NodeId,
+    /// The address of that node for clients; empty if it is not known.
+    pub rpc_addr: String,
+    /// The term in which it leads.
+    pub term: Term,
+}
+
+/// Why a request to append was not acknowledged.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProduceError {
+    /// The request is malformed; nothing was stored.
+    #[error("{message}")]
+    Invalid {
+        /// What is wrong with it.
+        message: String,
+    },
+    /// The request is over a limit; nothing was stored.
+    #[error("{message}")]
+    TooLarge {
+        /// Which limit.
+        message: String,
+    },
+    /// Too many requests or bytes are in progress; nothing was stored.
+    #[error("{message}")]
+    Overloaded {
+        /// Which queue is full.
+        message: String,
+        /// When to try again.
+        retry_after: Duration,
+    },
+    /// The partition is restarting; nothing was stored.
+    #[error("{message}")]
+    Restarting {
+        /// What happened.
+        message: String,
+        /// When to try again.
+        retry_after: Duration,
+    },
+    /// The partition is quarantined, and accepts no writes; nothing was stored.
+    #[error("{message}")]
+    Quarantined {
+        /// Why.
+        message: String,
+    },
+    /// The disk has no room; nothing was stored.
+    #[error("{message}")]
+    DiskFull {
+        /// What is needed.
+        message: String,
+    },
+    /// Another replica leads, or none does at present; nothing was stored.
+    #[error("{message}")]
+    NotLeader {
+        /// Which node leads, if that is known.
+        message: String,
+        /// The leader, for programs.
+        leader: Option<LeaderHint>,
+    },
+    /// The partition is a read-only mirror; nothing was stored.
+    #[error("{message}")]
+    ReadOnly {
+        /// Where to append.
+        message: String,
+    },
+    /// The caller may not append to it; nothing was stored.
+    #[error("{message}")]
+    Denied {
+        /// Which caller lacks which permission.
+        message: String,
+    },
+    /// A batch of an idempotent producer is out of sequence; nothing was stored by this request.
+    #[error("{message}")]
+    Sequence {
+        /// What was expected, and what to do.
+        message: String,
+        /// The same, for programs.
+        fault: SequenceFault,
+    },
+    /// The node is stopping; nothing was stored.
+    #[error("{message}")]
+    Stopped {
+        /// What is stopping.
+        message: String,
+    },
+    /// It is not known whether the records are or will be stored.
+    #[error("{message}")]
+    Unknown {
+        /// What happened.
+        message: String,
+    },
+    /// The request's deadline passed; it is not known whether the records are or will be stored.
+    #[error("the deadline passed before the records were acknowledged; they may be stored")]
+    Deadline,
+}
+
+/// Why a batch of an idempotent producer is not its next one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SequenceFault {
+    /// A batch before it is missing, or it is too old to be remembered.
+    Gap,
+    /// The producer has a later epoch.
+    Fenced,
+    /// Nothing is known of the producer, or nothing any more.
+    Forgotten,
+}
+
+/// How the message for a rejected timestamp begins. A variant of its own would break programs that match all of them.
+const INVALID_TIMESTAMP: &str = "a record's timestamp is out of range: ";
+
+impl ProduceError {
+    /// A record's timestamp is outside the limits of its topic.
+    pub fn invalid_timestamp(why: &str) -> Self {
+        Self::Invalid { message: format!("{INVALID_TIMESTAMP}{why}") }
+    }
+
+    /// Whether this is such an error.
+    pub fn is_invalid_timestamp(&self) -> bool {
+        matches!(self, Self::Invalid { message } if message.starts_with(INVALID_TIMESTAMP))
+    }
+
+    /// True when nothing of the request was or will be stored.
+    #[must_use]
+    pub fn is_definite(&self) -> bool {
+        !matches!(self, Self::Unknown { .. } | Self::Deadline)
+    }
+
+    /// When the same request may succeed, if that is known.
+    #[must_use]
+    pub fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::Overloaded { retry_after, .. } | Self::Restarting { retry_after, .. } => {
+                Some(*retry_after)
+            }
+            Self::NotLeader { .. } => Some(NOT_LEADER_RETRY_AFTER),
+            _ => None,
+        }
+    }
+
+    /// Who must act: always the caller, as the partition has already handled its own failures.
+    #[must_use]
+    pub fn disposition(&self) -> Disposition {
+        Disposition::TellCaller
+    }
+}
+
+/// Why a read failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    /// There is no such offset.
+    #[error("offset {offset} is outside the log [{start}, {end})")]
+    OutOfRange {
+        /// The offset asked for.
+        offset: Offset,
+        /// The log's oldest offset.
+        start: Offset,
+        /// The log's high watermark.
+        end: Offset,
+    },
+    /// Stored bytes fail their checksum, or cannot be decoded.
+    #[error("{message}")]
+    Corrupt {
+        /// Which bytes.
+        message: String,
+    },
+    /// The partition cannot be read now.
+    #[error("{message}")]
+    Unavailable {
+        /// Why.
+        message: String,
+        /// When to try again.
+        retry_after: Duration,
+    },
+    /// This node has no replica.
+    #[error("{message}")]
+    Elsewhere {
+        /// Which nodes have one.
+        message: String,
+    },
+    /// The disk could not be read.
+    #[error("{message}")]
+    Io {
+        /// The error.
+        message: String,
+    },
+}
+
+impl ReadError {
+    /// Who must act: always the caller, as the partition has already handled its own failures.
+    #[must_use]
+    pub fn disposition(&self) -> Disposition {
+        Disposition::TellCaller
+    }
+}

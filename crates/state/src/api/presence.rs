@@ -1,0 +1,238 @@
+//! Which nodes are there: as gossip sees them, and by the connections to them.
+//! This is only a hint: the catalogue decides who is a member.
+
+use duramen_model::NodeId;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How gossip sees a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Seen {
+    /// It answers.
+    Alive,
+    /// It has not answered recently.
+    Suspect,
+    /// It was given up.
+    Dead,
+    /// It announced that it leaves.
+    Left,
+}
+
+/// The version of a node's report about itself. A later start of the node wins, then a later change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct ReportVersion {
+    /// Grows at each start of the node.
+    pub generation: u64,
+    /// Grows at each change of the report, from 1.
+    pub version: u64,
+}
+
+impl ReportVersion {
+    /// Whether `incoming` replaces this version. An equal version does.
+    pub fn yields_to(self, incoming: Self) -> bool {
+        incoming >= self
+    }
+}
+
+/// A node's report about itself, and how gossip sees the node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Present {
+    /// The identity of its data directory.
+    pub uuid: String,
+    /// Its number, if it is a member of a cluster.
+    pub node: Option<NodeId>,
+    /// Its cluster; empty if it is not a member of one yet.
+    pub cluster_id: String,
+    /// Its name.
+    pub name: String,
+    /// Where clients and nodes reach it.
+    pub rpc_addr: String,
+    /// Its gossip address.
+    pub gossip_addr: String,
+    /// The newest protocol that it speaks.
+    pub protocol_max: u32,
+    /// Its labels, for example `rack`.
+    pub labels: BTreeMap<String, String>,
+    /// The version of this report.
+    pub told: ReportVersion,
+    /// How gossip sees it.
+    pub seen: Seen,
+    /// Since when gossip has seen it so, on this node's monotonic clock.
+    pub since: Duration,
+}
+
+/// All nodes that gossip knows, by uuid, including this node.
+pub type Presence = BTreeMap<String, Present>;
+
+/// A checksum of the nodes that are alive or suspect and of the versions of their reports. It
+/// is equal on two nodes that see the same. It protects against chance, not against malice.
+pub fn view(presence: &Presence) -> u32 {
+    let mut sum = 0;
+    let there = presence.values().filter(|present| present.seen <= Seen::Suspect);
+    for Present { uuid, told: claim, .. } in there {
+        // The length marks where one uuid ends and the next begins.
+        let parts = [uuid.len() as u64, claim.generation, claim.version];
+        sum = crc32c::crc32c_append(sum, uuid.as_bytes());
+        sum = parts.iter().fold(sum, |sum, part| crc32c::crc32c_append(sum, &part.to_le_bytes()));
+    }
+    sum
+}
+
+/// The connections of this node to others. They show a lost node before gossip does.
+pub trait Connections: Send + Sync + fmt::Debug {
+    /// Whether there is a connection to a node now. A node without one is treated as dead.
+    fn reaches(&self, node: NodeId) -> bool;
+
+    /// Whether there should be a connection to a node, and is none: it was lost, or cannot be made.
+    fn misses(&self, node: NodeId) -> bool;
+}
+
+/// A node that runs twice: one process has a copy of the other's data directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Duplicate {
+    /// The node's name.
+    pub name: String,
+    /// Where the two processes gossip.
+    pub gossip_addrs: [SocketAddr; 2],
+}
+
+impl Duplicate {
+    /// What an operator has to do.
+    pub const ADVICE: &str = "stop the one that runs on the copy; to add its machine to the \
+        cluster, start it with an empty --data-dir, a name of its own and --join";
+}
+
+impl fmt::Display for Duplicate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, gossip_addrs: [one, other] } = self;
+        write!(
+            f,
+            "node {name} runs twice, with the gossip addresses {one} and {other}: one has a copy \
+             of the other's data directory, as on a cloned machine"
+        )
+    }
+}
+
+/// Publishes the presence to its readers.
+#[derive(Debug, Clone)]
+pub struct PresenceBoard(Arc<watch::Sender<Arc<Presence>>>, watch::Sender<Vec<Duplicate>>);
+
+impl Default for PresenceBoard {
+    fn default() -> Self {
+        Self(Arc::new(watch::channel(Arc::default()).0), watch::channel(Vec::new()).0)
+    }
+}
+
+impl PresenceBoard {
+    /// Publishes what gossip knows now. Wakes readers only if it differs.
+    pub fn tell(&self, presence: Presence) {
+        self.0.send_if_modified(|known| {
+            let is_news = **known != presence;
+            if is_news {
+                *known = Arc::new(presence);
+            }
+            is_news
+        });
+    }
+
+    /// What is known now.
+    pub fn now(&self) -> Arc<Presence> {
+        self.0.borrow().clone()
+    }
+
+    /// Follows the presence as it changes.
+    pub fn watch(&self) -> watch::Receiver<Arc<Presence>> {
+        self.0.subscribe()
+    }
+
+    /// Publishes which nodes run twice.
+    pub fn set_duplicates(&self, duplicates: Vec<Duplicate>) {
+        self.1.send_replace(duplicates);
+    }
+
+    /// The nodes that run twice.
+    pub fn duplicates(&self) -> Vec<Duplicate> {
+        self.1.borrow().clone()
+    }
+
+    /// How gossip sees a member; `None` if gossip does not know it.
+    pub fn of(&self, node: NodeId) -> Option<Present> {
+        self.0.borrow().values().find(|present| present.node == Some(node)).cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn any_claim() -> impl Strategy<Value = ReportVersion> {
+        (0..3_u64, 0..3_u64).prop_map(|(generation, version)| ReportVersion { generation, version })
+    }
+
+    fn present(uuid: &str, claim: ReportVersion, seen: Seen) -> (String, Present) {
+        let present = Present {
+            uuid: uuid.into(),
+            node: None,
+            cluster_id: String::new(),
+            name: uuid.into(),
+            rpc_addr: "127.0.0.1:8400".into(),
+            gossip_addr: "127.0.0.1:8401".into(),
+            protocol_max: 1,
+            labels: BTreeMap::new(),
+            told: claim,
+            seen,
+            since: Duration::ZERO,
+        };
+        (uuid.into(), present)
+    }
+
+    proptest! {
+        #[test]
+        fn in_whatever_order_claims_come_the_newest_is_kept(
+            claims in prop::collection::vec(any_claim(), 1..20),
+        ) {
+            let keep = |known: ReportVersion, claim: ReportVersion| if known.yields_to(claim) { claim } else { known };
+            let kept = claims.iter().copied().reduce(keep);
+            prop_assert_eq!(kept, claims.iter().copied().max());
+            prop_assert_eq!(claims.iter().rev().copied().reduce(keep), kept);
+        }
+
+        #[test]
+        fn a_later_start_wins_over_any_number_of_changes_and_a_tie_takes_what_comes_in(
+            a in any_claim(),
+            b in any_claim(),
+        ) {
+            let wanted = b.generation > a.generation
+                || b.generation == a.generation && b.version >= a.version;
+            prop_assert_eq!(a.yields_to(b), wanted);
+            prop_assert!(a.yields_to(a));
+        }
+
+        #[test]
+        fn two_views_are_one_number_exactly_where_they_show_the_same(
+            left in prop::collection::btree_map("[abc]{1,2}", any_claim(), 0..4),
+            right in prop::collection::btree_map("[abc]{1,2}", any_claim(), 0..4),
+        ) {
+            let seen = |view: &BTreeMap<String, ReportVersion>| -> Presence {
+                view.iter().map(|(uuid, claim)| present(uuid, *claim, Seen::Alive)).collect()
+            };
+            prop_assert_eq!(view(&seen(&left)) == view(&seen(&right)), left == right);
+        }
+    }
+
+    #[test]
+    fn who_is_gone_is_in_no_view() {
+        let claim = ReportVersion { generation: 1, version: 1 };
+        let both =
+            |seen| Presence::from([present("a", claim, Seen::Alive), present("b", claim, seen)]);
+        let alone = Presence::from([present("a", claim, Seen::Alive)]);
+        assert_ne!(view(&both(Seen::Alive)), view(&alone));
+        assert_eq!(view(&both(Seen::Dead)), view(&alone));
+        assert_eq!(view(&both(Seen::Left)), view(&alone));
+    }
+}

@@ -1,0 +1,165 @@
+//! The current readers of a partition: the next offset of each, and
+//! what it waits for. The limit of open calls bounds their number.
+
+use duramen_model::{Clock, Offset};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// What a reader waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReaderWait {
+    /// For new records.
+    Records,
+    /// For the node to read the records.
+    Node,
+    /// For its client to take the last response.
+    Client,
+}
+
+/// Why a reader must end: no more records will come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Gone {
+    /// The topic was deleted.
+    Deleted,
+    /// The replica left this node, or was started again with other settings.
+    Replaced,
+}
+
+/// The state of a reader at one moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReaderStatus {
+    /// Distinguishes the readers of one partition.
+    pub number: u64,
+    /// The client's address; `None` if the reader is in this process.
+    pub peer: Option<SocketAddr>,
+    /// The offset that the reader gets next.
+    pub next: Offset,
+    /// What it waits for.
+    pub wait: ReaderWait,
+    /// Since when (monotonic time).
+    pub since: Duration,
+}
+
+/// The readers of one partition.
+#[derive(Debug, Default)]
+pub struct Readers {
+    numbers: AtomicU64,
+    open: Mutex<BTreeMap<u64, ReaderStatus>>,
+    gone: OnceLock<Gone>,
+}
+
+impl Readers {
+    /// Ends all readers, also those that come later. The first reason counts.
+    pub fn end(&self, gone: Gone) {
+        self.gone.get_or_init(|| gone);
+    }
+
+    /// Registers a reader.
+    pub fn open(
+        self: &Arc<Self>,
+        peer: Option<SocketAddr>,
+        next: Offset,
+        clock: &Arc<dyn Clock>,
+    ) -> Reader {
+        let number = self.numbers.fetch_add(1, Ordering::Relaxed) + 1;
+        let since = clock.monotonic();
+        let status = ReaderStatus { number, peer, next, wait: ReaderWait::Node, since };
+        self.lock().insert(number, status);
+        Reader { number, readers: Arc::clone(self), clock: Arc::clone(clock) }
+    }
+
+    /// All readers, those that have waited longest first.
+    pub fn list(&self) -> Vec<ReaderStatus> {
+        let mut list: Vec<_> = self.lock().values().cloned().collect();
+        list.sort_by_key(|reader| reader.since);
+        list
+    }
+
+    /// How many readers there are.
+    pub fn count(&self) -> usize {
+        self.lock().len()
+    }
+
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<u64, ReaderStatus>> {
+        self.open.lock()
+    }
+}
+
+/// A reader's entry in the list. Dropping it removes the entry.
+pub struct Reader {
+    number: u64,
+    readers: Arc<Readers>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Reader {
+    /// Why this reader has to end; `None` while records may come.
+    pub fn gone(&self) -> Option<Gone> {
+        self.readers.gone.get().copied()
+    }
+
+    /// Sets what the reader waits for from now on, and its next offset.
+    pub fn waits(&self, wait: ReaderWait, next: Offset) {
+        let now = self.clock.monotonic();
+        if let Some(status) = self.readers.lock().get_mut(&self.number) {
+            // The time starts again with each response that the client reads.
+            if status.wait != wait || status.next != next {
+                status.since = now;
+            }
+            (status.wait, status.next) = (wait, next);
+        }
+    }
+}
+
+impl fmt::Debug for Reader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Reader({})", self.number)
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.readers.lock().remove(&self.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_model::{ManualClock, Timestamp};
+
+    #[test]
+    fn a_reader_is_listed_while_it_lives_and_its_time_begins_anew_with_each_step() {
+        let manual = Arc::new(ManualClock::at(Timestamp(0)));
+        let clock: Arc<dyn Clock> = Arc::clone(&manual) as _;
+        let readers = Arc::<Readers>::default();
+        let slow = readers.open(None, Offset(5), &clock);
+        slow.waits(ReaderWait::Client, Offset(6));
+        manual.advance(Duration::from_secs(1));
+        let quick = readers.open(None, Offset(0), &clock);
+        slow.waits(ReaderWait::Client, Offset(6));
+        let list = readers.list();
+        assert_eq!((list[0].next, list[0].since), (Offset(6), Duration::ZERO), "longest first");
+        slow.waits(ReaderWait::Client, Offset(7));
+        assert_eq!(readers.list()[1].since, Duration::from_secs(1));
+        drop((slow, quick));
+        assert_eq!(readers.count(), 0);
+    }
+
+    #[test]
+    fn readers_learn_that_their_partition_is_gone_and_the_first_reason_counts() {
+        let clock: Arc<dyn Clock> = Arc::new(ManualClock::at(Timestamp(0)));
+        let readers = Arc::<Readers>::default();
+        let early = readers.open(None, Offset(0), &clock);
+        assert_eq!(early.gone(), None);
+        readers.end(Gone::Deleted);
+        readers.end(Gone::Replaced);
+        let late = readers.open(None, Offset(0), &clock);
+        assert_eq!((early.gone(), late.gone()), (Some(Gone::Deleted), Some(Gone::Deleted)));
+    }
+}

@@ -1,0 +1,40 @@
+//! The replicas on this node: messages of other nodes for them, and requests to them.
+
+use duramen_model::{GroupId, PeerMessage, ReplicaId};
+use std::fmt;
+
+/// Receives messages from other nodes.
+pub trait Inbox: Send + Sync + fmt::Debug {
+    /// Delivers a message to the replica that it is addressed to. Never waits.
+    ///
+    /// # Errors
+    /// Why the message was not delivered. It is lost then, as any message between peers may be.
+    fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered>;
+}
+
+/// Why a peer's message was not delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Undelivered {
+    /// There is no replica of the group on this node.
+    NoReplica,
+    /// This node has a replica of the group, but not the one addressed.
+    OtherReplica(ReplicaId),
+    /// The replica accepts no messages now: it is restarting, out of service or overloaded.
+    Refused,
+}
+
+/// Requests to the groups that have a replica on this node. None of
+/// them waits. If one is refused, the caller repeats it or reports it.
+pub trait GroupActs: Send + Sync + fmt::Debug {
+    /// Sets the replicas that the group should have; the first is the preferred leader.
+    ///
+    /// # Errors
+    /// Why the request was refused.
+    fn desire(&self, group: GroupId, replicas: Vec<ReplicaId>) -> Result<(), String>;
+
+    /// Hands leadership over to a replica; `None` for the active voter with the most entries.
+    ///
+    /// # Errors
+    /// Why the request was refused.
+    fn transfer(&self, group: GroupId, to: Option<ReplicaId>) -> Result<(), String>;
+}

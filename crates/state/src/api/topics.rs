@@ -1,0 +1,286 @@
+//! The interface between front ends and all partitions of a node. It
+//! finds the partition that a request names, or the nodes that have it.
+
+use super::partition::{LeaderHint, PartitionApi, PartitionStatus};
+use duramen_model::{NodeId, Term};
+
+/// How many items of a list an error message names.
+const NAMED_MAX: usize = 5;
+
+/// Everything a front end may ask about topics. Cheap to clone, callable from any thread.
+pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
+    /// A handle to a partition of this node.
+    type Partition: PartitionApi;
+
+    /// Finds a partition. Called for every request.
+    ///
+    /// # Errors
+    /// An invalid topic name, an unknown topic or an unknown partition, checked in this order.
+    fn partition(&self, topic: &str, partition: u32) -> Result<Found<Self::Partition>, TopicError>;
+
+    /// The partitions of a topic on this node, with their status. Includes those that could not be started.
+    ///
+    /// # Errors
+    /// As [`TopicsApi::partition`].
+    fn here(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError>;
+
+    /// The leader of a partition, as far as this node knows.
+    fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint>;
+
+    /// The number of the topic that a partition here belongs to; 0 where that is not known. A topic
+    /// that is deleted and created again under the same name has another number.
+    fn topic_id(&self, _topic: &str, _partition: u32) -> u32 {
+        0
+    }
+
+    /// The address of a node for clients; empty if it is not known.
+    fn address_of(&self, node: NodeId) -> String;
+
+    /// The nodes, topics and leaders, from which a client learns where to send its requests.
+    fn cluster(&self) -> ClusterView;
+
+    /// The nodes of that view.
+    fn nodes(&self) -> Vec<NodeAt> {
+        self.cluster().nodes
+    }
+
+    /// Whether this node reaches no majority of the nodes. The others may then serve without it.
+    fn is_cut_off(&self) -> bool {
+        is_minority(&self.nodes())
+    }
+
+    /// The nodes to name to clients: those that answer. A node that is cut off does not know which do, and names all,
+    /// because clients forget nodes that are not named.
+    fn nodes_for_clients(&self) -> Vec<NodeAt> {
+        let mut nodes = self.nodes();
+        if !is_minority(&nodes) {
+            nodes.retain(|node| node.is_there);
+        }
+        nodes
+    }
+
+    /// One topic of that view.
+    fn topic(&self, name: &str) -> Option<TopicView> {
+        self.cluster().topics.into_iter().find(|topic| topic.name == name)
+    }
+
+    /// Whether the cluster view is at least as new as the start of this node.
+    fn is_current(&self) -> bool {
+        true
+    }
+}
+
+/// Whether at most half of the nodes answer.
+fn is_minority(nodes: &[NodeAt]) -> bool {
+    2 * nodes.iter().filter(|node| node.is_there).count() <= nodes.len()
+}
+
+/// Where a partition is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Found<P> {
+    /// A replica is here.
+    Here(P),
+    /// Only other nodes have replicas.
+    Elsewhere(Elsewhere),
+}
+
+/// The location of a partition that this node has no replica of.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Elsewhere {
+    /// The topic and the partition's number.
+    pub place: (String, u32),
+    /// The leader, if it is known.
+    pub leader: Option<LeaderHint>,
+    /// The nodes that have a replica.
+    pub nodes: Vec<NodeAt>,
+}
+
+impl Elsewhere {
+    /// The error message for a client that wants to read.
+    pub fn sentence(&self) -> String {
+        let (topic, partition) = &self.place;
+        let named = self.nodes.iter().take(NAMED_MAX).map(NodeAt::to_string);
+        match named.collect::<Vec<_>>() {
+            none if none.is_empty() => {
+                format!("this node has no replica of {topic}/{partition}, and knows of none")
+            }
+            nodes => format!(
+                "this node has no replica of {topic}/{partition}: ask {}",
+                nodes.join(" or ")
+            ),
+        }
+    }
+}
+
+/// A node and its address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeAt {
+    /// Its number.
+    pub id: NodeId,
+    /// Its name.
+    pub name: String,
+    /// Its address for clients; empty if it is not known.
+    pub rpc_addr: String,
+    /// Whether it answers, as far as this node knows.
+    pub is_there: bool,
+}
+
+/// As in `node 2 (127.0.0.1:8400)`.
+impl std::fmt::Display for NodeAt {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "node {} ({})", self.id, self.rpc_addr)
+    }
+}
+
+/// All topics and nodes, as this node knows them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClusterView {
+    /// The cluster's identity; empty before there is one.
+    pub cluster_id: String,
+    /// Its nodes, in order of their numbers.
+    pub nodes: Vec<NodeAt>,
+    /// Its topics, in order of their names.
+    pub topics: Vec<TopicView>,
+    /// The node that leads the controller.
+    pub controller_leader: Option<NodeId>,
+}
+
+/// A topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicView {
+    /// Its name.
+    pub name: String,
+    /// Its number.
+    pub id: u32,
+    /// Its partitions, from 0.
+    pub partitions: Vec<PartitionView>,
+}
+
+/// A partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionView {
+    /// Its number.
+    pub partition: u32,
+    /// The node that leads it.
+    pub leader: Option<NodeId>,
+    /// The leader's term; 0 if no leader is known.
+    pub term: Term,
+    /// The nodes that have a replica.
+    pub replicas: Vec<NodeId>,
+}
+
+impl ClusterView {
+    /// The node that leads a partition.
+    pub fn leader_of(&self, topic: &str, partition: u32) -> Option<NodeId> {
+        let topic = self.topics.iter().find(|known| known.name == topic)?;
+        topic.partitions.iter().find(|known| known.partition == partition)?.leader
+    }
+}
+
+/// When to retry a request for a topic that a node does not know yet.
+pub const CATALOGUE_RETRY_AFTER: std::time::Duration = std::time::Duration::from_millis(100);
+
+/// Why a request's topic or partition is not served.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TopicError {
+    /// The name is not valid for a topic.
+    #[error(transparent)]
+    Name(#[from] duramen_model::TopicNameError),
+    /// There is no such topic.
+    #[error("there is no topic {topic:?}{}", known_topics(known))]
+    UnknownTopic {
+        /// The requested name; it has passed the allow-list.
+        topic: String,
+        /// Some of the existing topics.
+        known: Vec<String>,
+    },
+    /// This node does not know all topics yet.
+    #[error(
+        "this node does not know a topic {topic:?}, nor yet all topics of its cluster: ask again"
+    )]
+    NotKnownYet {
+        /// The requested name; it has passed the allow-list.
+        topic: String,
+    },
+    /// The topic has no such partition.
+    #[error("topic {topic:?} has no partition {partition}{}", known_partitions(*partitions))]
+    UnknownPartition {
+        /// The topic.
+        topic: String,
+        /// The requested partition.
+        partition: u32,
+        /// How many partitions it has, numbered from 0.
+        partitions: u32,
+    },
+}
+
+fn known_topics(known: &[String]) -> String {
+    match known {
+        [] => "; there is no topic at all yet: `duramen topic create` makes one".into(),
+        known => {
+            let named = known.iter().take(NAMED_MAX).map(|name| format!("{name:?}"));
+            let more = if known.len() > NAMED_MAX { ", …" } else { "" };
+            format!("; there are {}{more}", named.collect::<Vec<_>>().join(", "))
+        }
+    }
+}
+
+fn known_partitions(partitions: u32) -> String {
+    match partitions {
+        0 => String::new(),
+        1 => "; its one partition is 0".into(),
+        many => format!("; its partitions are 0 to {}", many - 1),
+    }
+}
+
+impl TopicError {
+    /// Who must act: always the caller.
+    pub fn disposition(&self) -> duramen_model::Disposition {
+        duramen_model::Disposition::TellCaller
+    }
+
+    /// The error for an unknown topic. `known`: the existing topics.
+    pub fn unknown_topic<'n>(topic: &str, known: impl Iterator<Item = &'n str>) -> Self {
+        let known = known.take(NAMED_MAX + 1).map(str::to_owned).collect();
+        Self::UnknownTopic { topic: topic.to_owned(), known }
+    }
+}
+
+/// The replicas of this node. Callable from any thread.
+pub trait LocalReplicas: Send + Sync + std::fmt::Debug {
+    /// Those that are out of service until an operator acts, as `TOPIC/NUMBER`.
+    fn quarantined(&self) -> Vec<String>;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_asks_for_what_is_not_there_is_told_what_is() {
+        let names = ["a", "b", "c", "d", "e", "f"];
+        let error = TopicError::unknown_topic("orders", names.into_iter());
+        let expected = r#"there is no topic "orders"; there are "a", "b", "c", "d", "e", …"#;
+        assert_eq!(error.to_string(), expected);
+        let error =
+            TopicError::UnknownPartition { topic: "log".into(), partition: 7, partitions: 3 };
+        let expected = r#"topic "log" has no partition 7; its partitions are 0 to 2"#;
+        assert_eq!(error.to_string(), expected);
+    }
+
+    #[test]
+    fn a_reader_at_the_wrong_node_is_told_the_right_ones() {
+        let node = |id| NodeAt {
+            id: NodeId(id),
+            name: "x".into(),
+            rpc_addr: format!("h:{id}"),
+            is_there: true,
+        };
+        let place = ("orders".to_owned(), 4);
+        let there = Elsewhere { place, leader: None, nodes: vec![node(2), node(3)] };
+        let expected = "this node has no replica of orders/4: ask node 2 (h:2) or node 3 (h:3)";
+        assert_eq!(there.sentence(), expected);
+        let nowhere = Elsewhere { nodes: Vec::new(), ..there };
+        assert!(nowhere.sentence().ends_with("knows of none"));
+    }
+}

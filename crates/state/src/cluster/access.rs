@@ -1,0 +1,110 @@
+//! Access control of the cluster: the policy that all nodes agree on, and whether it is in force.
+
+use super::command::{Command, Rejection, RejectionKind};
+use crate::access::{Denied, Policy, PolicyError};
+use duramen_model::Caller;
+use serde::{Deserialize, Serialize};
+
+/// The start of the message when rules to remove are not there.
+pub const NOT_HELD: &str = "the policy does not hold that";
+
+/// Access control of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Access {
+    /// Grows with every change.
+    pub generation: u64,
+    /// Whether the policy is in force: everything that it does not permit is denied then.
+    pub is_on: bool,
+    /// The rules and roles.
+    pub policy: Policy,
+}
+
+/// A change of access control.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessChange {
+    /// Adds these rules and roles.
+    Add(Policy),
+    /// Removes these rules and roles.
+    Remove(Policy),
+    /// Replaces the policy.
+    Load(Policy),
+    /// Turns the policy on or off.
+    Switch {
+        /// Whether it should be in force.
+        on: bool,
+    },
+}
+
+/// The client that asked for a command. The node that received the request has checked it by the policy that
+/// it knew. When the command is applied it is checked again, by the policy at that place in the log. Commands
+/// that nodes issue by themselves, or that a node's own settings permit, are recorded without a client.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OnBehalf {
+    /// The authenticated name, if any.
+    pub subject: Option<String>,
+    /// The policy applies even while it is not in force: the node that received the request enforces it.
+    #[serde(default)]
+    pub always: bool,
+}
+
+impl From<PolicyError> for Rejection {
+    fn from(error: PolicyError) -> Self {
+        Self::invalid(error.to_string())
+    }
+}
+
+impl Access {
+    /// Whether the client may use this command. Every node decides the same, because only the rules count.
+    pub(super) fn judge(&self, by: &OnBehalf, command: &Command) -> Result<(), Rejection> {
+        let Some((action, object)) = command.needs().filter(|_| self.is_on || by.always) else {
+            return Ok(());
+        };
+        let subject = by.subject.as_deref();
+        if subject.is_some_and(|subject| self.policy.permits(subject, action, object)) {
+            return Ok(());
+        }
+        let caller = Caller { subject: subject.map(Into::into), ..Caller::nobody() };
+        let (subject, object, reason) = (caller.to_string(), object.to_owned(), None);
+        let denied = Denied::Forbidden { subject, action, object, reason };
+        Err(Rejection::new(RejectionKind::Denied, denied.to_string()))
+    }
+
+    pub(super) fn apply(&mut self, change: &AccessChange) -> Result<(), Rejection> {
+        let mut next = self.clone();
+        match change {
+            AccessChange::Add(more) => {
+                next.policy.rules.extend(more.rules.iter().cloned());
+                next.policy.members.extend(more.members.iter().cloned());
+            }
+            AccessChange::Remove(less) => {
+                let has = &self.policy;
+                let is_known =
+                    less.rules.is_subset(&has.rules) && less.members.is_subset(&has.members);
+                if !is_known {
+                    return Err(Rejection::new(
+                        RejectionKind::NotFound,
+                        format!("{NOT_HELD}; nothing was removed"),
+                    ));
+                }
+                next.policy.rules.retain(|rule| !less.rules.contains(rule));
+                next.policy.members.retain(|member| !less.members.contains(member));
+            }
+            AccessChange::Load(policy) => next.policy = policy.clone(),
+            AccessChange::Switch { on } => next.is_on = *on,
+        }
+        next.policy.check()?;
+        if next.is_on && !next.policy.has_admin() {
+            return Err(Rejection::new(
+                RejectionKind::NotNow,
+                "nobody could change the policy any more: give somebody admin first, as in \
+                 `duramen acl add NAME '*' admin`; a deny rule takes precedence",
+            ));
+        }
+        if next != *self {
+            next.generation += 1;
+            *self = next;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,267 @@
+//! The catalogue: the state that the controller's group agrees on. Every node has a full copy.
+
+use super::access::Access;
+use super::shards::Shards;
+use duramen_model::{
+    GroupId, NodeId, NodeNames, NodeNotFound, Offset, ReplicaId, Term, TopicId, TopicName,
+    find_node,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The state of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Catalogue {
+    /// The cluster's identity, drawn when it was founded; empty before.
+    pub cluster_id: String,
+    /// The protocol that its nodes speak with each other.
+    pub protocol: u32,
+    /// Its nodes, including removed ones: their numbers are not used again.
+    pub nodes: BTreeMap<NodeId, Node>,
+    /// Its topics.
+    pub topics: BTreeMap<TopicName, Topic>,
+    /// The number of the newest topic.
+    pub last_topic: u32,
+    /// The newest incarnation, over all nodes.
+    pub last_incarnation: u32,
+    /// The members of the controller's own group, as its leader last reported them.
+    #[serde(default)]
+    pub controller: GroupMembers,
+    /// Access control.
+    #[serde(default)]
+    pub access: Access,
+}
+
+/// The members of a group, as its leader reported them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct GroupMembers {
+    /// The leader's term.
+    pub term: Term,
+    /// The voters.
+    pub voters: Vec<ReplicaId>,
+    /// The replicas that follow without a vote.
+    pub learners: Vec<ReplicaId>,
+}
+
+/// A node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Node {
+    /// The identity of its data directory.
+    pub uuid: String,
+    /// Its name, as people use it.
+    pub name: String,
+    /// Where clients and other nodes reach it.
+    pub rpc_addr: String,
+    /// Its address for gossip.
+    pub gossip_addr: String,
+    /// The version of its program.
+    pub version: String,
+    /// The newest protocol that it speaks.
+    pub protocol_max: u32,
+    /// Labels, as `rack`.
+    pub labels: BTreeMap<String, String>,
+    /// Whether it accepts replicas.
+    pub state: NodeState,
+}
+
+/// The label that a node gives itself while its disk is slow. Other nodes then lead its partitions, if they can.
+pub const SLOW_DISK_LABEL: &str = "duramen.slow-disk";
+
+/// Whether a node accepts replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeState {
+    /// It accepts replicas.
+    Active,
+    /// It hands over its replicas, and is then removed.
+    Leaving,
+    /// It is no longer a member.
+    Removed,
+}
+
+/// A topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Topic {
+    /// Its number.
+    pub id: TopicId,
+    /// How many replicas each partition is to have, as far as there are nodes.
+    pub replication_factor: u32,
+    /// Settings that differ from the nodes' own.
+    pub settings: TopicSettings,
+    /// Its partitions, from 0.
+    pub partitions: Vec<Placement>,
+    /// Set once a namespace of the work queue was resized; see [`Topic::shards`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resized: Option<Shards>,
+}
+
+/// The setting that marks a topic as internal. Its value names the service that keeps its state there. Users may own
+/// any name, so the name of a topic never says that it is internal.
+pub const INTERNAL: &str = "internal";
+/// The first protocol that accepts it.
+pub const INTERNAL_SINCE: u32 = 5;
+
+impl Topic {
+    /// The service that keeps its state in this topic; `None` for a topic of users.
+    pub fn internal(&self) -> Option<&str> {
+        self.settings.0.get(INTERNAL).map(String::as_str)
+    }
+}
+
+/// Settings of a topic by key, as in section `log` of a node's configuration, and those that only topics have.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct TopicSettings(pub BTreeMap<String, String>);
+
+/// Where the replicas of a partition should be. The first one is the preferred leader.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Placement {
+    /// In order of preference.
+    pub replicas: Vec<Replica>,
+    /// The first voters of the group. The list never changes, even if some are gone, because each
+    /// replica must start with the same. Empty if the first replica started alone, as before protocol 2.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub founders: Vec<ReplicaId>,
+    /// The term of the leader that last reported the group's members; older reports are ignored.
+    #[serde(default)]
+    pub term: Term,
+    /// Records before this offset are deleted.
+    #[serde(default, skip_serializing_if = "is_start")]
+    pub start: Offset,
+}
+
+fn is_start(offset: &Offset) -> bool {
+    *offset == Offset(0)
+}
+
+/// A replica that a partition is to have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    /// The replica.
+    pub id: ReplicaId,
+    /// Its state.
+    pub state: ReplicaState,
+}
+
+/// The state of a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplicaState {
+    /// It is catching up, and does not vote yet.
+    Joining,
+    /// It votes.
+    Member,
+    /// It will be removed, and stays listed until its group has removed it.
+    Leaving,
+}
+
+/// A replica that a node is to hold.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hosted<'c> {
+    /// The topic's name.
+    pub topic: &'c TopicName,
+    /// The partition's group.
+    pub group: GroupId,
+    /// The partition's number.
+    pub partition: u32,
+    /// The replica.
+    pub replica: Replica,
+    /// Settings that differ from the node's own.
+    pub settings: &'c TopicSettings,
+}
+
+impl Catalogue {
+    /// The replicas that a node is to hold.
+    pub fn hosted_by(&self, node: NodeId) -> impl Iterator<Item = Hosted<'_>> {
+        self.topics.iter().flat_map(move |(name, topic)| {
+            (0u32..).zip(&topic.partitions).flat_map(move |(partition, placement)| {
+                let group = GroupId::partition_of(topic.id, partition);
+                let here = placement.replicas.iter().filter(move |r| r.id.node() == node);
+                here.map(move |replica| Hosted {
+                    topic: name,
+                    group,
+                    partition,
+                    replica: *replica,
+                    settings: &topic.settings,
+                })
+            })
+        })
+    }
+
+    /// Where a group's replicas should be; `None` for an unknown group and for the controller's.
+    pub fn placement(&self, group: GroupId) -> Option<&Placement> {
+        let (id, partition) = group.partition()?;
+        let topic = self.topics.values().find(|topic| topic.id == id)?;
+        topic.partitions.get(partition as usize)
+    }
+
+    /// Whether the cluster exists: the first command founds it.
+    pub fn is_founded(&self) -> bool {
+        !self.cluster_id.is_empty()
+    }
+
+    /// All partitions with their topics, by group.
+    pub fn partitions(&self) -> impl Iterator<Item = (GroupId, &TopicName, &Topic, &Placement)> {
+        self.topics.iter().flat_map(|(name, topic)| {
+            (0u32..).zip(&topic.partitions).map(move |(number, placement)| {
+                (GroupId::partition_of(topic.id, number), name, topic, placement)
+            })
+        })
+    }
+
+    /// The name of a partition for people: `orders/3`; `controller` for the controller's group.
+    pub fn name_of(&self, group: GroupId) -> String {
+        let Some((id, partition)) = group.partition() else { return "controller".into() };
+        let topic = self.topics.iter().find(|(_, topic)| topic.id == id);
+        topic.map_or_else(|| group.to_string(), |(name, _)| format!("{name}/{partition}"))
+    }
+
+    /// Finds a node by a name that people use; see [`find_node`].
+    ///
+    /// # Errors
+    /// [`NodeNotFound`].
+    pub fn find_node(&self, asked: &str) -> Result<(NodeId, &Node), NodeNotFound> {
+        let nodes = self.nodes.iter().map(|(id, node)| NodeNames {
+            id: *id,
+            name: &node.name,
+            uuid: &node.uuid,
+            is_member: node.state != NodeState::Removed,
+        });
+        let id = find_node(nodes, asked)?;
+        self.nodes.get(&id).map(|node| (id, node)).ok_or(NodeNotFound::Unknown)
+    }
+
+    /// The newest protocol that all members speak, if it is newer than the cluster's: all are upgraded then.
+    pub fn protocol_to_raise(&self) -> Option<u32> {
+        let members = self.nodes.values().filter(|node| node.state != NodeState::Removed);
+        let spoken = members.map(|node| node.protocol_max).min()?;
+        (spoken > self.protocol).then_some(spoken)
+    }
+
+    /// A member that does not speak this protocol yet.
+    pub fn node_behind(&self, protocol: u32) -> Option<(NodeId, &Node)> {
+        let members = self.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
+        members.map(|(id, node)| (*id, node)).find(|(_, node)| node.protocol_max < protocol)
+    }
+
+    /// The nodes that take replicas.
+    pub fn active_nodes(&self) -> impl Iterator<Item = (NodeId, &Node)> {
+        let active = self.nodes.iter().filter(|(_, node)| node.state == NodeState::Active);
+        active.map(|(id, node)| (*id, node))
+    }
+}
+
+impl Placement {
+    /// The replicas that are to stay, in order of preference.
+    pub fn staying(&self) -> impl Iterator<Item = &Replica> {
+        self.replicas.iter().filter(|replica| replica.state != ReplicaState::Leaving)
+    }
+
+    /// The replicas that the group is to have, without those that are leaving.
+    pub fn wanted(&self) -> Vec<ReplicaId> {
+        self.staying().map(|replica| replica.id).collect()
+    }
+
+    /// The replica on a node.
+    pub fn on(&self, node: NodeId) -> Option<&Replica> {
+        self.replicas.iter().find(|replica| replica.id.node() == node)
+    }
+}

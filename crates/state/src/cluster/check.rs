@@ -1,0 +1,273 @@
+//! Checks the values in commands: names, addresses, settings, counts. Every node
+//! keeps the catalogue for ever, so all values in it are bounded and of a known form.
+
+use super::catalogue::{INTERNAL, INTERNAL_SINCE, TopicSettings};
+use super::command::{NodeSelf, Rejection, RejectionKind};
+use super::record::{PROTOCOL, PROTOCOL_MIN};
+use super::topic_settings::{CLEANUP, CLEANUP_SINCE, WITH_EFFECT, kind_of};
+use duramen_model::Durability;
+use std::time::Duration;
+
+/// Partitions in all topics together.
+pub const PARTITIONS_MAX: u32 = 10_000;
+/// Replicas of one partition.
+pub const REPLICATION_MAX: u32 = 7;
+/// Replicas of one partition while some join and others leave.
+pub const REPLICAS_MAX: usize = 16;
+/// Nodes that a cluster ever had, including removed ones.
+pub const NODES_MAX: usize = 10_000;
+const LABELS_MAX: usize = 16;
+const TEXT_BYTES_MAX: usize = 255;
+const REPLICA_LIST_BYTES_MAX: usize = 4096;
+
+/// The type of a topic's setting.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    Size,
+    Age,
+    Durability,
+    Service,
+    Plugins,
+    OneOf(&'static [&'static str]),
+    Integer,
+    /// An integer that is not negative.
+    Count,
+    Ratio,
+    /// A version of Kafka.
+    Version,
+    /// Kafka's list of pairs of partition and broker.
+    Replicas,
+}
+
+/// The settings of section `log` that a topic may have, each with the first protocol that accepts it. The others are
+/// in [`super::topic_settings`].
+///
+/// Rejected commands stay in the controller's log and are checked again at every start. If a newer version
+/// accepted one of them, later topics would get other numbers. A new setting therefore needs the next protocol.
+const SETTINGS: [(&str, Kind, u32); 9] = [
+    ("retention_bytes", Kind::Size, PROTOCOL_MIN),
+    ("retention_age", Kind::Age, PROTOCOL_MIN),
+    ("segment_bytes_max", Kind::Size, PROTOCOL_MIN),
+    ("durability", Kind::Durability, PROTOCOL_MIN),
+    ("segment_age_max", Kind::Age, 4),
+    (INTERNAL, Kind::Service, INTERNAL_SINCE),
+    ("plugins", Kind::Plugins, 6),
+    ("plugin_deadline", Kind::Age, 6),
+    ("plugin_unavailable", Kind::OneOf(&["reject", "skip"]), 6),
+];
+
+/// How a topic says that its retention has no limit: with the largest values that a node accepts.
+pub const UNLIMITED: [(&str, &str); 2] =
+    [("retention_age", "36500d"), ("retention_bytes", "1048576TiB")];
+
+const SIZE_UNITS: [(&str, u64); 9] = [
+    ("B", 1),
+    ("kB", 1_000),
+    ("MB", 1_000_000),
+    ("GB", 1_000_000_000),
+    ("TB", 1_000_000_000_000),
+    ("KiB", 1 << 10),
+    ("MiB", 1 << 20),
+    ("GiB", 1 << 30),
+    ("TiB", 1 << 40),
+];
+/// In nanoseconds.
+const AGE_UNITS: [(&str, u64); 7] = [
+    ("ns", 1),
+    ("us", 1_000),
+    ("ms", 1_000_000),
+    ("s", 1_000_000_000),
+    ("m", 60_000_000_000),
+    ("h", 3_600_000_000_000),
+    ("d", 86_400_000_000_000),
+];
+
+impl Rejection {
+    pub(super) fn new(kind: RejectionKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into() }
+    }
+
+    pub(super) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(RejectionKind::Invalid, message)
+    }
+}
+
+/// Whether a text may be stored and shown: it is short and has no control characters.
+fn is_text(text: &str) -> bool {
+    text.len() <= TEXT_BYTES_MAX && !text.chars().any(char::is_control)
+}
+
+fn is_name(name: &str) -> bool {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+    let is_path = matches!(name, "." | "..");
+    (1..=TEXT_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed) && !is_path
+}
+
+/// Checks what a node reports about itself.
+pub fn node(node: &NodeSelf) -> Result<(), Rejection> {
+    if !is_name(&node.name) {
+        return Err(Rejection::invalid(
+            "the node's name is not valid: 1 to 255 of the characters A-Z a-z 0-9 . _ - (and \
+             neither . nor ..); give another one with --node-name",
+        ));
+    }
+    if !is_name(&node.uuid) {
+        return Err(Rejection::invalid("the identity of the node's directory is not valid"));
+    }
+    let addresses = [("RPC", &node.rpc_addr), ("gossip", &node.gossip_addr)];
+    for (what, addr) in addresses {
+        if !is_text(addr) || what == "RPC" && addr.is_empty() {
+            return Err(Rejection::invalid(format!("the node's {what} address is not valid")));
+        }
+    }
+    let label_fits = |(key, value): (&String, &String)| is_name(key) && is_text(value);
+    if node.labels.len() > LABELS_MAX || !node.labels.iter().all(label_fits) {
+        return Err(Rejection::invalid(format!(
+            "the node's labels are not valid: at most {LABELS_MAX}, keys of A-Z a-z 0-9 . _ -, \
+             values of at most {TEXT_BYTES_MAX} bytes"
+        )));
+    }
+    if !is_text(&node.version) || node.protocol_min > node.protocol_max {
+        return Err(Rejection::invalid("the node's version and protocols are not valid"));
+    }
+    Ok(())
+}
+
+/// Whether a node speaks the cluster's protocol.
+pub fn protocol(node: &NodeSelf, cluster: u32) -> Result<(), Rejection> {
+    let NodeSelf { name, protocol_min: min, protocol_max: max, version, .. } = node;
+    if (*min..=*max).contains(&cluster) {
+        return Ok(());
+    }
+    let advice = if *max < cluster { "upgrade it" } else { "upgrade the cluster's nodes first" };
+    Err(Rejection::new(
+        RejectionKind::Foreign,
+        format!(
+            "the node {name} (version {version}) speaks protocols {min} to {max}, the cluster \
+             {cluster}: {advice}"
+        ),
+    ))
+}
+
+/// Checks a replication factor.
+///
+/// # Errors
+/// It is 0, or too large.
+pub fn replication(factor: u32) -> Result<(), Rejection> {
+    if (1..=REPLICATION_MAX).contains(&factor) {
+        return Ok(());
+    }
+    Err(Rejection::invalid(format!(
+        "a replication factor of {factor} is not possible: give 1 to {REPLICATION_MAX}"
+    )))
+}
+
+/// The settings of a node's section `log` that users may give a topic.
+pub fn topic_setting_names() -> Vec<&'static str> {
+    SETTINGS.iter().map(|(name, ..)| *name).filter(|name| *name != INTERNAL).collect()
+}
+
+/// Whether a cluster with the newest protocol stores this value for a topic's setting.
+pub fn is_storable(name: &str, value: &str) -> bool {
+    settings(&TopicSettings([(name.into(), value.into())].into()), false, PROTOCOL).is_ok()
+}
+
+impl TopicSettings {
+    /// The value of a setting that is a size, in bytes.
+    pub fn bytes(&self, name: &str) -> Option<u64> {
+        quantity(self.0.get(name)?, &SIZE_UNITS)
+    }
+
+    /// The value of a setting that is a time.
+    pub fn duration(&self, name: &str) -> Option<Duration> {
+        quantity(self.0.get(name)?, &AGE_UNITS).map(Duration::from_nanos)
+    }
+}
+
+/// Checks the settings of a topic in a cluster that speaks
+/// `protocol`. With `may_remove` an empty value removes a key.
+///
+/// # Errors
+/// The first setting that is not known, not valid, or too new.
+pub fn settings(
+    settings: &TopicSettings,
+    may_remove: bool,
+    protocol: u32,
+) -> Result<(), Rejection> {
+    for (key, value) in &settings.0 {
+        let of_log = SETTINGS.iter().find(|(known, ..)| known == key);
+        let of_log = of_log.map(|(_, kind, since)| (*kind, *since));
+        let Some((kind, since)) = of_log.or_else(|| Some((kind_of(key)?, CLEANUP_SINCE))) else {
+            let known =
+                [topic_setting_names(), vec![CLEANUP], WITH_EFFECT.into()].concat().join(", ");
+            let shown: String = key.chars().filter(|c| !c.is_control()).take(40).collect();
+            return Err(Rejection::invalid(format!(
+                "a topic has no setting {shown:?}; there are {known}"
+            )));
+        };
+        if protocol < since {
+            return Err(Rejection::invalid(format!(
+                "the setting {key} needs protocol {since}, and the cluster speaks {protocol}: upgrade \
+                 all nodes, then type `duramen cluster finish-upgrade`"
+            )));
+        }
+        if value.is_empty() && may_remove {
+            continue;
+        }
+        if let Some(expected) = expected_instead(kind, value) {
+            return Err(Rejection::invalid(format!(
+                "the value of {key} is not valid: give {expected}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// What a value of this kind looks like, if `value` is none.
+fn expected_instead(kind: Kind, value: &str) -> Option<String> {
+    let integer = value.parse::<i64>().ok().filter(|_| is_text(value));
+    let (is_sound, expected) = match kind {
+        Kind::Size => (quantity(value, &SIZE_UNITS).is_some(), "a size, as 64MiB"),
+        Kind::Age => (quantity(value, &AGE_UNITS).is_some(), "a time, as 7d or 12h"),
+        Kind::Durability => {
+            let levels = [Durability::Fsync, Durability::Interval, Durability::Os];
+            (levels.iter().any(|level| level.name() == value), "fsync, interval or os")
+        }
+        Kind::Service => (is_name(value), "the name of a service"),
+        Kind::Plugins => {
+            let are_names = value.split(',').all(|name| is_name(name.trim()));
+            (is_text(value) && are_names, "names of plugins, as schema,redact")
+        }
+        Kind::OneOf(choices) => return (!choices.contains(&value)).then(|| choices.join(" or ")),
+        Kind::Integer => (integer.is_some(), "a whole number"),
+        Kind::Count => (integer.is_some() && !value.starts_with('-'), "a whole number from 0"),
+        Kind::Ratio => {
+            let is_ratio = value.parse::<f64>().is_ok_and(|ratio| (0.0..=1.0).contains(&ratio));
+            (is_text(value) && is_ratio, "a number from 0 to 1")
+        }
+        Kind::Version => (is_name(value), "a version, as 3.0-IV1"),
+        Kind::Replicas => {
+            let is_list =
+                value.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b':' | b',' | b'*'));
+            let fits = (1..=REPLICA_LIST_BYTES_MAX).contains(&value.len());
+            (is_list && fits, "*, or up to 4096 bytes of PARTITION:BROKER with commas between")
+        }
+    };
+    (!is_sound).then(|| expected.into())
+}
+
+/// Reads a number, with or without a decimal point, and a unit. `None` also for
+/// fractions of the smallest unit, and for values that are too large.
+fn quantity(text: &str, units: &[(&str, u64)]) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    let each = units.iter().find(|(name, _)| *name == unit).map(|(_, each)| u128::from(*each));
+    let (Ok(whole), Ok(parts), Some(each), 1..=9) =
+        (whole.parse::<u32>(), fraction.parse::<u32>(), each, fraction.len())
+    else {
+        return None;
+    };
+    let denominator = 10_u128.pow(fraction.len() as u32);
+    let total = (u128::from(whole) * denominator + u128::from(parts)) * each;
+    u64::try_from(total / denominator).ok().filter(|_| total.is_multiple_of(denominator))
+}

@@ -1,0 +1,248 @@
+//! Commands to the catalogue. They are proposed to the controller's group, one per record, as JSON.
+
+use super::access::AccessChange;
+use super::catalogue::TopicSettings;
+use super::record::PROTOCOL_MIN;
+use super::shards::SHARDS_SINCE;
+use crate::access::{ANYONE, Action};
+use duramen_model::{Disposition, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The first protocol in which records can be deleted up to an offset.
+const DELETE_RECORDS_SINCE: u32 = 5;
+
+/// A change of the catalogue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// The first command: a cluster of one node, number 1, with the topic `log`.
+    Found {
+        /// The cluster's identity.
+        cluster_id: String,
+        /// The first node.
+        node: NodeSelf,
+    },
+    /// A node joins, or comes back with another address.
+    Register(NodeSelf),
+    /// Creates a topic.
+    CreateTopic {
+        /// Its name.
+        name: TopicName,
+        /// How many partitions.
+        partitions: u32,
+        /// How many replicas of each.
+        replication_factor: u32,
+        /// Settings that differ from the nodes' own.
+        settings: TopicSettings,
+    },
+    /// Changes a topic; fields that are `None` stay.
+    AlterTopic {
+        /// Its name.
+        name: TopicName,
+        /// Partitions can only be added.
+        partitions: Option<u32>,
+        /// How many replicas of each.
+        replication_factor: Option<u32>,
+        /// Set as given; an empty value removes a key.
+        settings: TopicSettings,
+    },
+    /// Removes a topic with all its records.
+    DeleteTopic {
+        /// Its name.
+        name: TopicName,
+    },
+    /// Deletes the first records of partitions.
+    DeleteRecords {
+        /// The topic's name.
+        name: TopicName,
+        /// By partition: the first offset that stays.
+        before: BTreeMap<u32, Offset>,
+    },
+    /// Adds shards to a namespace of the work queue, or drains its last ones.
+    ResizeNamespace {
+        /// The name of its topic.
+        name: TopicName,
+        /// How many shards accept messages from now on.
+        shards: u32,
+    },
+    /// A leader's report that a draining shard is empty and sealed.
+    RetireShard {
+        /// The namespace's topic.
+        topic: TopicId,
+        /// The shard.
+        shard: u32,
+        /// The generation of the namespace's shards in which it was sealed.
+        generation: u64,
+    },
+    /// Adds a replica of a partition on a node.
+    AddReplica {
+        /// The partition, by [`GroupId::raw`].
+        group: u64,
+        /// The node.
+        node: NodeId,
+    },
+    /// Removes a replica.
+    DropReplica {
+        /// The partition, by [`GroupId::raw`].
+        group: u64,
+        /// The replica.
+        replica: ReplicaId,
+    },
+    /// Makes a replica the preferred leader of its partition.
+    PreferLeader {
+        /// The partition, by [`GroupId::raw`].
+        group: u64,
+        /// The replica.
+        replica: ReplicaId,
+    },
+    /// A leader's report of its group's members. Joining replicas that vote become
+    /// members. Leaving replicas that are gone are removed from the catalogue.
+    GroupIs {
+        /// The group, by [`GroupId::raw`].
+        group: u64,
+        /// The leader's term: older reports are ignored.
+        term: Term,
+        /// The voters.
+        voters: Vec<ReplicaId>,
+        /// The replicas that follow without a vote.
+        learners: Vec<ReplicaId>,
+    },
+    /// Several reports at once, for the leaders of one node. If one is rejected, the others still count.
+    GroupsAre {
+        /// One report for each group.
+        groups: Vec<GroupNews>,
+    },
+    /// A node hands over its replicas, and is then removed.
+    Leave {
+        /// The node.
+        node: NodeId,
+    },
+    /// Removes a node from the cluster.
+    Remove {
+        /// The node.
+        node: NodeId,
+    },
+    /// Switches the cluster to a newer protocol, which all members speak.
+    RaiseProtocol {
+        /// The new protocol.
+        protocol: u32,
+    },
+    /// Changes access control.
+    Access(AccessChange),
+}
+
+/// A leader's report of its group's members; see [`Command::GroupIs`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "each is the field of the same name of the command")]
+pub struct GroupNews {
+    pub group: u64,
+    pub term: Term,
+    pub voters: Vec<ReplicaId>,
+    pub learners: Vec<ReplicaId>,
+}
+
+/// What a node reports about itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "each is the field of the same name of the catalogue's Node")]
+pub struct NodeSelf {
+    pub uuid: String,
+    pub name: String,
+    pub rpc_addr: String,
+    pub gossip_addr: String,
+    pub version: String,
+    pub protocol_min: u32,
+    pub protocol_max: u32,
+    pub labels: BTreeMap<String, String>,
+}
+
+/// The result of a command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// It is done.
+    Done,
+    /// The node's number.
+    Node(NodeId),
+    /// The replica that was added or is leaving.
+    Replica(ReplicaId),
+}
+
+/// Why the catalogue rejects a command, which then changes nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
+pub struct Rejection {
+    /// The kind of rejection.
+    pub kind: RejectionKind,
+    /// What is wrong, why, and what to do.
+    pub message: String,
+}
+
+/// The kind of a [`Rejection`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RejectionKind {
+    /// The object exists already.
+    Exists,
+    /// There is no such object.
+    NotFound,
+    /// A value is invalid.
+    Invalid,
+    /// The state of the cluster does not allow it.
+    NotNow,
+    /// It belongs to another cluster, directory or protocol.
+    Foreign,
+    /// The client has no permission.
+    Denied,
+}
+
+impl Rejection {
+    /// Who must act: always the caller.
+    pub fn disposition(&self) -> Disposition {
+        Disposition::TellCaller
+    }
+}
+
+impl Command {
+    /// The permission that a client needs for this command, and on which object. `None`: only nodes issue it.
+    pub fn needs(&self) -> Option<(Action, &str)> {
+        match self {
+            Self::CreateTopic { name, .. } => Some((Action::Create, name.as_str())),
+            Self::AlterTopic { name, .. } | Self::ResizeNamespace { name, .. } => {
+                Some((Action::Alter, name.as_str()))
+            }
+            Self::DeleteTopic { name } | Self::DeleteRecords { name, .. } => {
+                Some((Action::Delete, name.as_str()))
+            }
+            Self::AddReplica { .. }
+            | Self::DropReplica { .. }
+            | Self::PreferLeader { .. }
+            | Self::Leave { .. }
+            | Self::Remove { .. }
+            | Self::Access(_) => Some((Action::Admin, ANYONE)),
+            Self::Found { .. }
+            | Self::Register(_)
+            | Self::GroupIs { .. }
+            | Self::GroupsAre { .. }
+            | Self::RetireShard { .. }
+            | Self::RaiseProtocol { .. } => None,
+        }
+    }
+
+    /// The first protocol that knows this command. Older nodes stop at a record that they cannot read.
+    pub fn since(&self) -> u32 {
+        match self {
+            Self::DeleteRecords { .. } => DELETE_RECORDS_SINCE,
+            Self::ResizeNamespace { .. } | Self::RetireShard { .. } => SHARDS_SINCE,
+            _ => PROTOCOL_MIN,
+        }
+    }
+
+    /// The group that a command is about.
+    pub fn group(&self) -> Option<GroupId> {
+        match self {
+            Self::AddReplica { group, .. }
+            | Self::DropReplica { group, .. }
+            | Self::PreferLeader { group, .. }
+            | Self::GroupIs { group, .. } => GroupId::from_raw(*group),
+            _ => None,
+        }
+    }
+}

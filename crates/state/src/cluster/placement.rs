@@ -1,0 +1,394 @@
+//! Plans where replicas should be, one step at a time. Each step is safe by itself, and so is the state
+//! after it. This module changes nothing: the controller's leader proposes the steps as commands.
+
+use super::catalogue::{
+    Catalogue, Node, NodeState, Placement, Replica, ReplicaState, SLOW_DISK_LABEL, Topic,
+};
+use super::command::Command;
+use duramen_model::{GroupId, NodeId, ReplicaId};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Voters in the controller's group. More make it slower, not safer.
+const CONTROLLER_VOTERS_MAX: usize = 7;
+/// Replicas that may join at the same time: each copies a partition over the network.
+const JOINING_MAX: usize = 64;
+/// The label that spreads replicas over racks.
+const RACK: &str = "rack";
+
+/// The state of the nodes, as the planner sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Sight {
+    /// Nodes that are alive.
+    pub alive: BTreeSet<NodeId>,
+    /// Nodes that fell silent only lately: they get no replicas, and stay preferred leaders.
+    pub doubtful: BTreeSet<NodeId>,
+    /// Nodes that were silent for so long that they should be removed.
+    pub given_up: BTreeSet<NodeId>,
+}
+
+/// The next step towards the intended placement; `None` if it is reached, or no step is possible now.
+pub fn next_step(catalogue: &Catalogue, sight: &Sight) -> Option<Command> {
+    let plan = Plan { catalogue, sight, loads: Loads::of(catalogue) };
+    plan.take_out()
+        .or_else(|| plan.mend_all())
+        .or_else(|| plan.balance_leaders())
+        .or_else(|| plan.balance_replicas())
+}
+
+/// The steps that can be taken now, one after the other, at most `steps_max`.
+pub fn plan(catalogue: &Catalogue, sight: &Sight, steps_max: usize) -> Vec<Command> {
+    let mut ahead = catalogue.clone();
+    let mut steps = Vec::new();
+    while steps.len() < steps_max {
+        let Some(step) = next_step(&ahead, sight) else { break };
+        // A step that the catalogue rejects is not proposed: it would be planned again for ever.
+        if ahead.apply(&step).is_err() {
+            break;
+        }
+        steps.push(step);
+    }
+    steps
+}
+
+/// The members that the controller's own group is to have; nodes that stay come first.
+pub fn controller_group(catalogue: &Catalogue) -> Vec<ReplicaId> {
+    let holds = |id: NodeId| catalogue.hosted_by(id).next().is_some();
+    let leaving =
+        catalogue.nodes.iter().filter(|(id, node)| node.state == NodeState::Leaving && holds(**id));
+    let nodes = catalogue.active_nodes().map(|(id, _)| id).chain(leaving.map(|(id, _)| *id));
+    nodes.take(CONTROLLER_VOTERS_MAX).map(|node| ReplicaId::new(node, 1)).collect()
+}
+
+/// The groups that could not go on if a node were removed now,
+/// because too few of their voters are alive on other nodes.
+pub fn lost_without(catalogue: &Catalogue, node: NodeId, alive: &BTreeSet<NodeId>) -> Vec<GroupId> {
+    let is_lost = |voters: &[ReplicaId]| {
+        let left =
+            voters.iter().filter(|voter| voter.node() != node && alive.contains(&voter.node()));
+        voters.iter().any(|voter| voter.node() == node) && left.count() < majority(voters.len())
+    };
+    let controller = is_lost(&catalogue.controller.voters).then_some(GroupId::CONTROLLER);
+    let partitions = catalogue.partitions().filter(|(.., placement)| is_lost(&voters(placement)));
+    controller.into_iter().chain(partitions.map(|(group, ..)| group)).collect()
+}
+
+fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+/// The replicas that count for a majority now. Leaving ones vote until they are gone.
+fn voters(placement: &Placement) -> Vec<ReplicaId> {
+    let votes = placement.replicas.iter().filter(|r| r.state != ReplicaState::Joining);
+    votes.map(|replica| replica.id).collect()
+}
+
+pub(super) struct Loads {
+    replicas: BTreeMap<NodeId, usize>,
+    leaders: BTreeMap<NodeId, usize>,
+    joining: Vec<NodeId>,
+}
+
+impl Loads {
+    pub fn of(catalogue: &Catalogue) -> Self {
+        let mut loads =
+            Self { replicas: BTreeMap::new(), leaders: BTreeMap::new(), joining: Vec::new() };
+        for (.., placement) in catalogue.partitions() {
+            for (place, replica) in placement.staying().enumerate() {
+                loads.add(replica.id.node(), place == 0);
+                if replica.state == ReplicaState::Joining {
+                    loads.joining.push(replica.id.node());
+                }
+            }
+        }
+        loads
+    }
+
+    pub fn add(&mut self, node: NodeId, is_first: bool) {
+        *self.replicas.entry(node).or_default() += 1;
+        *self.leaders.entry(node).or_default() += usize::from(is_first);
+    }
+
+    fn replicas(&self, node: NodeId) -> usize {
+        self.replicas.get(&node).copied().unwrap_or_default()
+    }
+
+    fn leaders(&self, node: NodeId) -> usize {
+        self.leaders.get(&node).copied().unwrap_or_default()
+    }
+
+    /// The best of `nodes` for one more replica: another rack first, then the least loaded node.
+    pub fn choose(
+        &self,
+        catalogue: &Catalogue,
+        placement: &Placement,
+        nodes: &BTreeSet<NodeId>,
+        is_first: bool,
+    ) -> Option<NodeId> {
+        let free = nodes.iter().copied().filter(|node| placement.on(*node).is_none());
+        free.min_by_key(|node| {
+            let leaders = if is_first { self.leaders(*node) } else { 0 };
+            (rack_mates(catalogue, placement, *node, None), leaders, self.replicas(*node), *node)
+        })
+    }
+}
+
+fn rack(node: Option<&Node>) -> Option<&String> {
+    node.and_then(|node| node.labels.get(RACK))
+}
+
+/// How many staying replicas on other nodes, except `besides`, share the rack of
+/// `node`. A node without the label shares none, and leaving nodes do not count.
+fn rack_mates(
+    catalogue: &Catalogue,
+    placement: &Placement,
+    node: NodeId,
+    besides: Option<NodeId>,
+) -> usize {
+    let Some(own) = rack(catalogue.nodes.get(&node)) else { return 0 };
+    let others = placement.staying().map(|replica| replica.id.node());
+    let others = others.filter(|other| *other != node && Some(*other) != besides);
+    let others = others.filter_map(|other| catalogue.nodes.get(&other));
+    let others = others.filter(|other| other.state == NodeState::Active);
+    others.filter(|other| rack(Some(other)) == Some(own)).count()
+}
+
+struct Plan<'a> {
+    catalogue: &'a Catalogue,
+    sight: &'a Sight,
+    loads: Loads,
+}
+
+impl Plan<'_> {
+    fn is_alive(&self, node: NodeId) -> bool {
+        self.sight.alive.contains(&node)
+    }
+
+    fn is_active(&self, node: NodeId) -> bool {
+        self.catalogue.nodes.get(&node).is_some_and(|known| known.state == NodeState::Active)
+    }
+
+    fn has_majority(&self, voters: impl Iterator<Item = ReplicaId>) -> bool {
+        let (mut all, mut alive) = (0, 0);
+        for voter in voters {
+            all += 1;
+            alive += usize::from(self.is_alive(voter.node()));
+        }
+        all > 0 && alive >= majority(all)
+    }
+
+    /// Nodes that can be given a replica now.
+    fn takers(&self) -> BTreeSet<NodeId> {
+        let active = self.catalogue.active_nodes().map(|(id, _)| id);
+        active.filter(|id| self.is_alive(*id)).collect()
+    }
+
+    /// Removes a node that has handed over everything, or one that
+    /// was given up and that no group needs for its majority.
+    fn take_out(&self) -> Option<Command> {
+        let others = |id: NodeId| self.catalogue.active_nodes().any(|(other, _)| other != id);
+        let goes = |(id, node): &(&NodeId, &Node)| {
+            let is_out = node.state == NodeState::Leaving
+                && !self.catalogue.partitions().any(|(.., p)| p.on(**id).is_some())
+                && !self.catalogue.controller.voters.iter().any(|voter| voter.node() == **id);
+            let is_given_up = node.state != NodeState::Removed
+                && self.sight.given_up.contains(id)
+                && !self.is_alive(**id)
+                && lost_without(self.catalogue, **id, &self.sight.alive).is_empty();
+            (is_out || is_given_up) && others(**id)
+        };
+        let (node, _) = self.catalogue.nodes.iter().find(goes)?;
+        Some(Command::Remove { node: *node })
+    }
+
+    fn mend_all(&self) -> Option<Command> {
+        let (takers, active) = (self.takers(), self.catalogue.active_nodes().count());
+        self.catalogue.partitions().find_map(|(group, _, topic, placement)| {
+            self.mend(group, topic, placement, &takers, active)
+        })
+    }
+
+    /// The next repair of one partition. Without a majority none is possible.
+    fn mend(
+        &self,
+        group: GroupId,
+        topic: &Topic,
+        placement: &Placement,
+        takers: &BTreeSet<NodeId>,
+        active: usize,
+    ) -> Option<Command> {
+        if !self.has_majority(voters(placement).into_iter()) {
+            return None;
+        }
+        let raw = group.raw();
+        let factor = topic.replication_factor as usize;
+        let goal = factor.min(active);
+        let good = || placement.staying().filter(|replica| self.is_active(replica.id.node()));
+        let has = good().count();
+        let taker = self.loads.choose(self.catalogue, placement, takers, false);
+        if has < goal
+            && let Some(node) = taker
+        {
+            let joining = self.loads.joining.iter().filter(|node| self.is_alive(**node)).count();
+            return (joining < JOINING_MAX).then_some(Command::AddReplica { group: raw, node });
+        }
+        let first = placement.staying().next()?;
+        let is_silent_for_a_moment =
+            self.may_lead(first) && self.sight.doubtful.contains(&first.id.node());
+        if !self.can_lead(first)
+            && !is_silent_for_a_moment
+            && let Some(replica) = self.successor(placement, None)
+        {
+            return Some(Command::PreferLeader { group: raw, replica });
+        }
+        // A spare replica goes first: if it is the only fast one, it must hand over to a slow one.
+        if self.is_slow(first.id)
+            && has <= factor
+            && let Some(replica) = self.successor(placement, None).filter(|id| !self.is_slow(*id))
+        {
+            return Some(Command::PreferLeader { group: raw, replica });
+        }
+        // One at a time: a leaving replica must be gone before the next one leaves.
+        if placement.replicas.iter().any(|replica| replica.state == ReplicaState::Leaving) {
+            return None;
+        }
+        let is_joining = placement.staying().any(|replica| {
+            let node = replica.id.node();
+            replica.state == ReplicaState::Joining && self.is_alive(node) && self.is_active(node)
+        });
+        if is_joining {
+            return None;
+        }
+        let goes = self
+            .leaver(placement, goal, taker.is_none())
+            .or_else(|| (has > factor).then(|| self.spare(placement)).flatten())?;
+        let left = placement
+            .staying()
+            .filter(|replica| replica.state == ReplicaState::Member && replica.id != goes.id);
+        if !self.has_majority(left.map(|replica| replica.id)) {
+            return None;
+        }
+        if goes.id == first.id {
+            let replica = self.successor(placement, Some(goes.id))?;
+            return Some(Command::PreferLeader { group: raw, replica });
+        }
+        Some(Command::DropReplica { group: raw, replica: goes.id })
+    }
+
+    fn may_lead(&self, replica: &Replica) -> bool {
+        replica.state == ReplicaState::Member && self.is_active(replica.id.node())
+    }
+
+    fn can_lead(&self, replica: &Replica) -> bool {
+        self.may_lead(replica) && self.is_alive(replica.id.node())
+    }
+
+    fn is_slow(&self, replica: ReplicaId) -> bool {
+        let node = self.catalogue.nodes.get(&replica.node());
+        node.is_some_and(|node| node.labels.contains_key(SLOW_DISK_LABEL))
+    }
+
+    /// The best next leader: the member whose node leads least, and whose disk is not slow.
+    fn successor(&self, placement: &Placement, besides: Option<ReplicaId>) -> Option<ReplicaId> {
+        let able = placement.staying().filter(|r| self.can_lead(r) && Some(r.id) != besides);
+        able.map(|replica| replica.id)
+            .min_by_key(|id| (self.is_slow(*id), self.loads.leaders(id.node()), *id))
+    }
+
+    /// A replica on a leaving node that is no longer needed there.
+    fn leaver<'p>(
+        &self,
+        placement: &'p Placement,
+        goal: usize,
+        is_nowhere_free: bool,
+    ) -> Option<&'p Replica> {
+        let able = placement.staying().filter(|replica| self.can_lead(replica)).count();
+        let is_covered = able >= goal || is_nowhere_free && able >= 1;
+        let mut there = placement.staying().filter(|replica| !self.is_active(replica.id.node()));
+        if is_covered { there.next() } else { None }
+    }
+
+    /// The surplus replica that is needed least.
+    fn spare<'p>(&self, placement: &'p Placement) -> Option<&'p Replica> {
+        placement.staying().max_by_key(|replica| {
+            let node = replica.id.node();
+            let mates = rack_mates(self.catalogue, placement, node, None);
+            (!self.is_alive(node), mates, self.loads.replicas(node), node)
+        })
+    }
+
+    /// Moves one leadership if a node leads at least two partitions more than
+    /// another one that can take over from it, directly or through other nodes.
+    fn balance_leaders(&self) -> Option<Command> {
+        let mut ways: BTreeMap<NodeId, BTreeMap<NodeId, Command>> = BTreeMap::new();
+        for (group, _, _, placement) in self.catalogue.partitions() {
+            let Some(first) = placement.staying().next().filter(|r| self.can_lead(r)) else {
+                continue;
+            };
+            for other in
+                placement.staying().skip(1).filter(|r| self.can_lead(r) && !self.is_slow(r.id))
+            {
+                let step = Command::PreferLeader { group: group.raw(), replica: other.id };
+                ways.entry(first.id.node()).or_default().entry(other.id.node()).or_insert(step);
+            }
+        }
+        let mut from: Vec<NodeId> = ways.keys().copied().collect();
+        from.sort_by_key(|node| Reverse(self.loads.leaders(*node)));
+        from.into_iter().find_map(|node| self.hand_over(node, &ways))
+    }
+
+    /// The last step of the shortest chain of transfers from `start` to a node that
+    /// leads two partitions less. The rest of the chain does not become longer.
+    fn hand_over(
+        &self,
+        start: NodeId,
+        ways: &BTreeMap<NodeId, BTreeMap<NodeId, Command>>,
+    ) -> Option<Command> {
+        let most = self.loads.leaders(start);
+        let (mut seen, mut queue) = (BTreeSet::from([start]), VecDeque::from([start]));
+        while let Some(node) = queue.pop_front() {
+            for (next, step) in ways.get(&node).into_iter().flatten() {
+                if self.loads.leaders(*next) + 2 <= most {
+                    return Some(step.clone());
+                }
+                if seen.insert(*next) {
+                    queue.push_back(*next);
+                }
+            }
+        }
+        None
+    }
+
+    /// Starts to move one replica from a node to one that has at least two less; [`Plan::mend`]
+    /// then removes the surplus one. One at a time, because this copies data without making it safer.
+    fn balance_replicas(&self) -> Option<Command> {
+        let is_quiet = |placement: &Placement| {
+            placement.replicas.iter().all(|replica| replica.state == ReplicaState::Member)
+        };
+        if !self.catalogue.partitions().all(|(.., placement)| is_quiet(placement)) {
+            return None;
+        }
+        let load = |node: NodeId| self.loads.replicas(node);
+        let mut by_load: Vec<NodeId> = self.takers().into_iter().collect();
+        by_load.sort_by_key(|node| load(*node));
+        // A node that is alone in its rack may be the most loaded one, and unable to give anything away.
+        by_load.iter().rev().find_map(|most| {
+            let mut lighter = by_load.iter().take_while(|least| load(**least) + 2 <= load(*most));
+            lighter.find_map(|least| self.move_replica(*most, *least))
+        })
+    }
+
+    /// The first step of a move that puts no more replicas of a partition into one rack.
+    fn move_replica(&self, most: NodeId, least: NodeId) -> Option<Command> {
+        let group = self.catalogue.partitions().find_map(|(group, _, topic, placement)| {
+            let is_movable = placement.on(most).is_some()
+                && placement.on(least).is_none()
+                && placement.replicas.len() <= topic.replication_factor as usize
+                && placement.replicas.iter().all(|replica| self.is_alive(replica.id.node()))
+                && rack_mates(self.catalogue, placement, least, Some(most))
+                    <= rack_mates(self.catalogue, placement, most, None);
+            is_movable.then_some(group)
+        })?;
+        Some(Command::AddReplica { group: group.raw(), node: least })
+    }
+}

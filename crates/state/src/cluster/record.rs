@@ -1,0 +1,190 @@
+//! The encoding of the controller's records, and of answers between nodes. Records are JSON with a
+//! version: a node that is too old for its cluster reports that, and neither guesses nor skips records.
+
+use super::access::OnBehalf;
+use super::catalogue::Catalogue;
+use super::command::{Command, Outcome, Rejection};
+use bytes::Bytes;
+use duramen_model::{Disposition, NodeId, Offset};
+use serde::{Deserialize, Serialize};
+
+pub use duramen_model::{PROTOCOL, PROTOCOL_MIN};
+
+/// The first protocol in which commands name the client that asked for them.
+const ON_BEHALF_SINCE: u32 = 3;
+
+/// The format version of the records that this program writes.
+const FORMAT: u32 = 1;
+/// Larger records are not parsed.
+const BYTES_MAX: usize = 32 << 20;
+/// Nodes that a command may name as absent.
+const ABSENT_MAX: usize = 1_000;
+
+/// A record of the controller's group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CatalogueRecord {
+    /// A command.
+    Command {
+        /// The command.
+        command: Command,
+        /// The nodes that the proposer took for absent: the command places nothing new on them.
+        absent: Vec<NodeId>,
+        /// The client that asked for it, unless a node issued it by itself.
+        by: Option<OnBehalf>,
+    },
+    /// The whole catalogue, so that earlier records are not needed.
+    Snapshot {
+        /// The catalogue before this record.
+        catalogue: Catalogue,
+        /// The offset that this record was made for. Elsewhere it has missed commands, and is ignored.
+        at: Offset,
+    },
+}
+
+/// A node's answer to another node whose command it has carried out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Answer {
+    /// The offset of the command in the controller's log.
+    pub offset: Offset,
+    /// The catalogue's result.
+    pub outcome: Result<Outcome, Rejection>,
+}
+
+/// Why a record cannot be read. No later record may be applied then.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RecordError {
+    /// A newer program wrote it.
+    #[error(
+        "this node reads form {FORMAT} of the catalogue, the cluster writes {theirs}: upgrade this \
+         node (it applies nothing until then)"
+    )]
+    Newer {
+        /// Its version.
+        theirs: u32,
+    },
+    /// The version is known, but the content is not.
+    #[error(
+        "a record of {bytes} bytes holds nothing that protocol {PROTOCOL} knows ({reason}): upgrade \
+         this node (it applies nothing until then)"
+    )]
+    Unknown {
+        /// How long it is.
+        bytes: usize,
+        /// What does not fit, without quoting the content.
+        reason: String,
+    },
+}
+
+impl RecordError {
+    /// Who must act: a person. After a restart the record would still be unreadable.
+    pub fn disposition(&self) -> Disposition {
+        Disposition::Quarantine
+    }
+}
+
+#[derive(Deserialize)]
+struct Version {
+    v: u32,
+}
+
+/// Flat, because `serde(flatten)` cannot read maps whose keys are numbers.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written<C, S> {
+    v: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    command: Option<C>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    absent: Vec<NodeId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    by: Option<OnBehalf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    snapshot: Option<S>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at: Option<Offset>,
+}
+
+fn json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("plain values whose keys are texts or numbers").into()
+}
+
+fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, RecordError> {
+    let unknown = |reason: String| RecordError::Unknown { bytes: bytes.len(), reason };
+    if bytes.len() > BYTES_MAX {
+        return Err(unknown(format!("over {BYTES_MAX} bytes")));
+    }
+    // The position only: serde's message may quote the content.
+    let unreadable = |error: serde_json::Error| {
+        unknown(format!("line {}, column {}", error.line(), error.column()))
+    };
+    let Version { v } = serde_json::from_slice(bytes).map_err(unreadable)?;
+    if v != FORMAT {
+        return Err(RecordError::Newer { theirs: v });
+    }
+    serde_json::from_slice(bytes).map_err(unreadable)
+}
+
+impl CatalogueRecord {
+    /// A command as the cluster's protocol allows. An older protocol does not name
+    /// the client: only the node that received the request has then checked it.
+    pub fn command(
+        command: Command,
+        absent: Vec<NodeId>,
+        by: Option<OnBehalf>,
+        protocol: u32,
+    ) -> Self {
+        Self::Command { command, absent, by: by.filter(|_| protocol >= ON_BEHALF_SINCE) }
+    }
+
+    /// As bytes of a record.
+    pub fn encode(&self) -> Bytes {
+        let (command, absent, by, snapshot, at) = Default::default();
+        let mut written = Written { v: FORMAT, command, absent, by, snapshot, at };
+        match self {
+            Self::Command { command, absent, by } => {
+                (written.command, written.absent) = (Some(command), absent.clone());
+                written.by.clone_from(by);
+            }
+            Self::Snapshot { catalogue, at } => {
+                (written.snapshot, written.at) = (Some(catalogue), Some(*at));
+            }
+        }
+        json(&written)
+    }
+
+    /// Reads what [`CatalogueRecord::encode`] wrote.
+    ///
+    /// # Errors
+    /// When the record is newer than this program, or not of the catalogue.
+    pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        let unknown =
+            |reason: &str| RecordError::Unknown { bytes: bytes.len(), reason: reason.to_owned() };
+        let Written { v: _, command, absent, by, snapshot, at } = read(bytes)?;
+        match (command, snapshot, at) {
+            (Some(_), None, None) if absent.len() > ABSENT_MAX => {
+                Err(unknown("too many absent nodes"))
+            }
+            (Some(command), None, None) => Ok(Self::Command { command, absent, by }),
+            (None, Some(snapshot), Some(at)) if by.is_none() => {
+                let catalogue: Catalogue = snapshot;
+                catalogue
+                    .fault()
+                    .map_or(Ok(Self::Snapshot { catalogue, at }), |fault| Err(unknown(&fault)))
+            }
+            _ => Err(unknown("neither a command nor a snapshot")),
+        }
+    }
+}
+
+impl Answer {
+    /// As bytes of an answer.
+    pub fn encode(&self) -> Bytes {
+        json(self)
+    }
+
+    /// Reads what [`Answer::encode`] wrote; `None` for anything else.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes).ok().filter(|_| bytes.len() <= BYTES_MAX)
+    }
+}

@@ -1,0 +1,140 @@
+//! Which partitions of a work queue's namespace are in use as its shards.
+//!
+//! ```text
+//!  0 ─────────── keyed ─────────── active ─────────── used ─────────── partitions
+//!   all messages      those without       draining:         retired: empty, and used
+//!                     a unique key        nothing new       again if the namespace grows
+//! ```
+
+use super::catalogue::{Catalogue, Topic, TopicSettings};
+use super::command::{Outcome, Rejection, RejectionKind};
+use duramen_model::{NodeId, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
+
+/// The first protocol in which a namespace can have several shards.
+pub const SHARDS_SINCE: u32 = 6;
+
+/// See the module.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shards {
+    /// The shards that the namespace began with. A unique key chooses among these, so it always finds the same one.
+    pub keyed: u32,
+    /// The shards that accept messages.
+    pub active: u32,
+    /// The shards that may hold messages.
+    pub used: u32,
+    /// How often the namespace was resized.
+    pub generation: u64,
+}
+
+impl Topic {
+    /// The shards of the namespace that this topic stores.
+    pub fn shards(&self) -> Shards {
+        let all = self.partitions.len() as u32;
+        self.resized.unwrap_or(Shards { keyed: all, active: all, used: all, generation: 0 })
+    }
+}
+
+impl Catalogue {
+    pub(super) fn resize_namespace(
+        &mut self,
+        name: &TopicName,
+        active: u32,
+        absent: &[NodeId],
+    ) -> Result<Outcome, Rejection> {
+        let topic = self.topics.get(name).filter(|topic| topic.internal().is_some());
+        let topic = topic.ok_or_else(|| {
+            Rejection::new(RejectionKind::NotFound, format!("there is no namespace {name}"))
+        })?;
+        let Shards { keyed, used, generation, .. } = topic.shards();
+        topic.shards().check_resize(name, active)?;
+        let partitions = active.max(topic.partitions.len() as u32);
+        self.alter_topic(name, (Some(partitions), None), &TopicSettings::default(), absent)?;
+        if let Some(topic) = self.topics.get_mut(name) {
+            let (used, generation) = (used.max(active), generation.saturating_add(1));
+            topic.resized = Some(Shards { keyed, active, used, generation });
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// A report from an earlier generation is ignored: the shard may have accepted messages since.
+    pub(super) fn retire_shard(&mut self, id: TopicId, shard: u32, generation: u64) -> Outcome {
+        let topic = self.topics.values_mut().find(|topic| topic.id == id);
+        if let Some(shards) = topic.and_then(|topic| topic.resized.as_mut())
+            && shards.generation == generation
+            && shards.next_to_retire() == Some(shard)
+        {
+            shards.used = shard;
+        }
+        Outcome::Done
+    }
+}
+
+impl Shards {
+    /// Whether the namespace of this name can have so many active shards.
+    ///
+    /// # Errors
+    /// They are too few.
+    pub fn check_resize(&self, name: &TopicName, active: u32) -> Result<(), Rejection> {
+        let keyed = self.keyed;
+        if active < keyed {
+            return Err(Rejection::invalid(format!(
+                "the namespace {name} began with {keyed} shards, which hold its unique keys and \
+                 cannot be drained: give {keyed} or more"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The last shard, if it is draining.
+    pub fn next_to_retire(&self) -> Option<u32> {
+        (self.active..self.used).next_back()
+    }
+
+    pub(super) fn fits(&self, partitions: usize) -> bool {
+        [1, self.keyed, self.active, self.used, partitions as u32].is_sorted()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{Command, INTERNAL, NodeSelf, Placement};
+
+    #[test]
+    fn shards_are_added_drained_and_retired_only_by_a_current_report() {
+        let node = serde_json::json!({"uuid": "u", "name": "n", "rpc_addr": "a", "gossip_addr": "",
+            "version": "", "protocol_min": 1, "protocol_max": SHARDS_SINCE - 1, "labels": {}});
+        let node: NodeSelf = serde_json::from_value(node).unwrap();
+        let mut catalogue = Catalogue::default();
+        catalogue.apply(&Command::Found { cluster_id: "c".into(), node }).unwrap();
+        let (name, topic) = catalogue.topics.iter_mut().next().unwrap();
+        topic.settings.0.insert(INTERNAL.into(), "queue".into());
+        topic.partitions.push(Placement::default());
+        let (name, topic) = (name.clone(), topic.id);
+        let resize = |shards| Command::ResizeNamespace { name: name.clone(), shards };
+        let retire = |shard, generation| Command::RetireShard { topic, shard, generation };
+        assert_eq!(catalogue.apply(&resize(4)).unwrap_err().kind, RejectionKind::NotNow);
+        catalogue.protocol = SHARDS_SINCE;
+        assert_eq!(catalogue.apply(&resize(1)).unwrap_err().kind, RejectionKind::Invalid);
+        for (command, active, used) in [
+            (resize(4), 4, 4),
+            (retire(3, 1), 4, 4),
+            (resize(2), 2, 4),
+            (retire(3, 1), 2, 4),
+            (retire(2, 2), 2, 4),
+            (retire(3, 2), 2, 3),
+            (retire(2, 2), 2, 2),
+            (resize(3), 3, 3),
+        ] {
+            catalogue.apply(&command).unwrap();
+            let shards = catalogue.topics[&name].shards();
+            assert_eq!(
+                (shards.keyed, shards.active, shards.used),
+                (2, active, used),
+                "{command:?}"
+            );
+            assert_eq!(catalogue.fault(), None);
+        }
+    }
+}

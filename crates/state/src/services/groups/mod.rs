@@ -1,0 +1,334 @@
+//! The coordinator of Kafka's classic consumer groups: a pure state machine on one partition of an internal topic.
+//!
+//! Stored are positions, and once per rebalance a group's generation, members and assignments (`stored.rs`).
+//! Heartbeats and waiting requests are memory: a new coordinator gives every stored member a full session timeout.
+//!
+//! ```text
+//!          a member joins            all have joined          the leader has assigned
+//!  Empty ────────────────▶ Preparing ─────────────▶ Completing ──────────────────────▶ Stable
+//!    ▲                      │  ▲  ▲                    │                                │
+//!    └── nobody is left ────┘  │  └── somebody leaves, ┘                                │
+//!                              │      joins or is silent                                │
+//!                              └────────────────────────────────────────────────────────┘
+//! ```
+
+mod cleanup;
+mod group;
+mod join;
+mod member;
+mod permission;
+mod positions;
+mod rebalance;
+mod stored;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod turn;
+
+pub use topics::{Topics, TopicsVersion};
+pub use turn::Options;
+
+use super::fold::{Moment, Service, Step, Ticket};
+use crate::api::groups::{
+    Asker, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest, ListedGroup,
+};
+use bytes::Bytes;
+use cleanup::Cleanup;
+use duramen_model::Chance;
+use duramen_observe::metrics::Counter;
+use group::Group;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use stored::Key;
+use turn::Turn;
+
+/// Groups whose timers are handled at a time, so that requests in between do not wait for long.
+const TICKED_MAX: usize = 1_000;
+
+/// A request to a coordinator.
+#[derive(Debug, Clone)]
+pub enum Request {
+    /// From a client, to one group.
+    Group {
+        /// The group's name.
+        group: String,
+        /// The request.
+        request: GroupRequest,
+        /// The client's permissions.
+        by: Asker,
+    },
+    /// For all groups of this partition.
+    List,
+    /// The controller has just confirmed this node's catalogue: all groups are compared with it now.
+    CleanUp,
+}
+
+/// The answer to a [`Request`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// To [`Request::Group`].
+    Group(Result<GroupAnswer, GroupError>),
+    /// To [`Request::List`].
+    Groups(Vec<ListedGroup>),
+    /// To [`Request::CleanUp`]: it has begun.
+    CleaningUp,
+}
+
+/// All groups on one partition of the internal topic.
+#[derive(Debug)]
+pub struct Groups {
+    options: Options,
+    topics: Arc<dyn Topics>,
+    /// Whether [`Request::CleanUp`] has come since this replica began to lead.
+    are_topics_confirmed: bool,
+    chance: Chance,
+    groups: BTreeMap<Arc<str>, Group>,
+    /// When each group has something to do.
+    timers: BTreeSet<(Duration, Arc<str>)>,
+    cleanup: Cleanup,
+    /// Records of a newer program. They are kept as they are, and the groups that they belong to are not touched.
+    unreadable: BTreeMap<Bytes, Bytes>,
+    /// Generations that began.
+    rebalances: Arc<Counter>,
+}
+
+impl Groups {
+    /// Without groups. Every coordinator needs a seed of its own, so that no two members get the same id.
+    /// Each rebalance is counted in `rebalances`.
+    pub fn new(
+        options: Options,
+        topics: Arc<dyn Topics>,
+        seed: u64,
+        rebalances: Arc<Counter>,
+    ) -> Self {
+        Self {
+            options,
+            topics,
+            are_topics_confirmed: false,
+            chance: Chance::new(seed),
+            groups: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            cleanup: Cleanup::default(),
+            unreadable: BTreeMap::new(),
+            rebalances,
+        }
+    }
+
+    fn turn(&mut self, now: Moment) -> Turn {
+        let fresh = u128::from(self.chance.next_u64()) << 64 | u128::from(self.chance.next_u64());
+        let topics = Arc::clone(&self.topics);
+        Turn {
+            now,
+            options: self.options,
+            topics,
+            are_topics_confirmed: self.are_topics_confirmed,
+            joiner: None,
+            fresh,
+            generations: 0,
+            step: Step::default(),
+        }
+    }
+
+    fn finish(&self, turn: Turn) -> Step<Answer> {
+        self.rebalances.add(turn.generations);
+        turn.step
+    }
+
+    fn ask(
+        &mut self,
+        ticket: Ticket,
+        id: &str,
+        request: GroupRequest,
+        by: &Asker,
+        turn: &mut Turn,
+    ) {
+        let answer = match self.groups.get_mut(id) {
+            Some(group) => ask(group, ticket, request, by, turn),
+            None if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX => {
+                Err(GroupError::InvalidGroupId)
+            }
+            None => {
+                let mut group = Group::new(id);
+                let answer = ask(&mut group, ticket, request, by, turn);
+                if self.groups.len() >= GROUPS_MAX && !group.is_nothing() {
+                    // Nothing of it is stored or answered.
+                    turn.step = Step::default();
+                    Err(GroupError::TooManyGroups)
+                } else {
+                    self.groups.insert(Arc::clone(&group.id), group);
+                    answer
+                }
+            }
+        };
+        if let Some(answer) = answer.transpose() {
+            turn.answer(ticket, answer);
+        }
+        self.plan(id);
+    }
+
+    /// Sets the group's timer, or drops the group if nothing is left of it.
+    fn plan(&mut self, id: &str) {
+        let Some(group) = self.groups.get_mut(id) else { return };
+        let due = group.next_due();
+        if due != group.wakes {
+            let at = |due: Duration| (due, Arc::clone(&group.id));
+            if let Some(before) = group.wakes {
+                self.timers.remove(&at(before));
+            }
+            self.timers.extend(due.map(at));
+            group.wakes = due;
+        }
+        if group.is_nothing() {
+            self.groups.remove(id);
+        }
+    }
+}
+
+/// Handles a request to a group; `None` if it is answered later.
+fn ask(
+    group: &mut Group,
+    ticket: Ticket,
+    request: GroupRequest,
+    by: &Asker,
+    turn: &mut Turn,
+) -> Result<Option<GroupAnswer>, GroupError> {
+    if group.is_unreadable {
+        return Err(GroupError::Newer);
+    }
+    if let GroupRequest::Join(join) = &request {
+        member::check(join)?;
+    }
+    group.reconcile(turn);
+    if let Some(client) = by {
+        turn.joiner = group.authorize(&request, &**client)?;
+    }
+    match request {
+        GroupRequest::Join(join) => return group.join(ticket, *join, turn),
+        GroupRequest::Sync(sync) => return group.sync(ticket, sync, turn),
+        GroupRequest::Heartbeat(by) => group.heartbeat(&by, turn),
+        GroupRequest::Leave(members) => Ok(group.leave(members, turn)),
+        GroupRequest::Commit(commit) => group.commit(commit, turn),
+        GroupRequest::Fetch(partitions) => Ok(group.fetch(partitions)),
+        GroupRequest::Describe if group.is_nothing() => Err(GroupError::UnknownGroup),
+        GroupRequest::Describe => Ok(GroupAnswer::Described(group.described(turn.now.monotonic))),
+        GroupRequest::Delete => group.delete(turn),
+        GroupRequest::DeletePositions(partitions) => group.delete_positions(partitions, turn),
+    }
+    .map(Some)
+}
+
+impl Service for Groups {
+    type Request = Request;
+    type Answer = Answer;
+    type Key = Box<[u8]>;
+
+    fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
+        self.unreadable.remove(key);
+        let read = stored::read_key(key);
+        let id = match &read {
+            Ok(Key::Group(id) | Key::Position(id, _)) => id.as_str(),
+            Err(_) => "",
+        };
+        let group = || Group::new(id);
+        let is_read = match (&read, value) {
+            (Ok(Key::Group(_)), _) => {
+                let group = self.groups.entry(id.into()).or_insert_with(group);
+                group.record = value.map(Bytes::copy_from_slice);
+                true
+            }
+            (Ok(Key::Position(_, partition)), Some(value)) => match stored::read_position(value) {
+                Ok(committed) => {
+                    let group = self.groups.entry(id.into()).or_insert_with(group);
+                    group.positions.insert(partition.clone(), committed);
+                    true
+                }
+                Err(_) => false,
+            },
+            (Ok(Key::Position(_, partition)), None) => {
+                self.groups.get_mut(id).and_then(|group| group.positions.remove(partition));
+                true
+            }
+            (Err(_), _) => false,
+        };
+        if let Some(value) = value.filter(|_| !is_read) {
+            self.unreadable.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+        }
+        if self.groups.get(id).is_some_and(Group::is_nothing) {
+            self.groups.remove(id);
+        }
+    }
+
+    fn encoded(&self, key: &[u8], _: &Bytes) -> Option<Bytes> {
+        if let Some(value) = self.unreadable.get(key) {
+            return Some(value.clone());
+        }
+        match stored::read_key(key).ok()? {
+            Key::Group(id) => self.groups.get(id.as_str())?.record.clone(),
+            Key::Position(id, partition) => {
+                let group = self.groups.get(id.as_str())?;
+                group.positions.get(&partition).map(stored::position)
+            }
+        }
+    }
+
+    fn lead(&mut self, now: Moment) {
+        let now = now.monotonic;
+        self.timers.clear();
+        self.are_topics_confirmed = false;
+        self.cleanup = Cleanup::from(now);
+        for (id, group) in &mut self.groups {
+            if group.restore(now).is_err() {
+                self.unreadable
+                    .extend(group.record.take().map(|record| (stored::group_key(id), record)));
+            }
+        }
+        for key in self.unreadable.keys() {
+            if let Ok(Key::Group(id) | Key::Position(id, _)) = stored::read_key(key) {
+                let group =
+                    self.groups.entry(id.as_str().into()).or_insert_with(|| Group::new(&id));
+                group.is_unreadable = true;
+            }
+        }
+        let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
+        ids.iter().for_each(|id| self.plan(id));
+    }
+
+    fn handle(&mut self, ticket: Ticket, request: Request, now: Moment) -> Step<Answer> {
+        let mut turn = self.turn(now);
+        match request {
+            Request::Group { group, request, by } => {
+                self.ask(ticket, &group, request, &by, &mut turn)
+            }
+            Request::List => {
+                let listed = self.groups.values().map(Group::listed).collect();
+                turn.step.answers.push((ticket, Answer::Groups(listed)));
+            }
+            Request::CleanUp => {
+                self.are_topics_confirmed = true;
+                self.cleanup.due = now.monotonic;
+                turn.step.answers.push((ticket, Answer::CleaningUp));
+            }
+        }
+        self.finish(turn)
+    }
+
+    fn next_tick(&self) -> Option<Duration> {
+        let timer = self.timers.first().map(|(due, _)| *due);
+        timer.into_iter().chain(self.cleanup.next_due(!self.groups.is_empty())).min()
+    }
+
+    fn tick(&mut self, now: Moment) -> Step<Answer> {
+        let mut turn = self.turn(now);
+        for _ in 0..TICKED_MAX {
+            let due = self.timers.first().filter(|(due, _)| *due <= now.monotonic);
+            let Some(id) = due.map(|(_, id)| Arc::clone(id)) else { break };
+            if let Some(group) = self.groups.get_mut(&id) {
+                group.tick(&mut turn);
+            }
+            self.plan(&id);
+        }
+        self.clean(&mut turn);
+        self.finish(turn)
+    }
+}

@@ -1,0 +1,99 @@
+//! What a shard is asked, and what it answers.
+
+use super::stored::{Head, StoredMessage};
+use super::{Outgoing, Progress, SweepCursor, Target};
+use crate::api::queue::{
+    Delivery, Dequeue, Enqueued, Look, MessageId, NewMessage, Offer, QueueError, QueueStatus,
+    Settle, Sweep, Xid,
+};
+use bytes::Bytes;
+use duramen_model::{Payload, Timestamp};
+use prost::Message;
+
+/// A request to a shard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Request {
+    /// With a generation of the namespace's shards in which this one accepts messages. Answered with
+    /// [`Answer::Enqueued`].
+    Enqueue(Vec<NewMessage>, u64),
+    /// If the shard is empty, it refuses messages of earlier generations from now on. So a node whose catalogue is
+    /// behind cannot store a message where no worker looks any more. Answered with [`Answer::Sealed`].
+    Seal(u64),
+    /// Answered with [`Answer::Offered`], at the latest when the time to wait is over.
+    Look(Look),
+    /// Answered with [`Answer::Leased`], at the latest when the time to wait is over.
+    Dequeue(Dequeue),
+    /// Answered with [`Answer::Settled`].
+    Settle(Vec<Settle>),
+    /// These messages were leased, and could not be delivered. Answered with [`Answer::Noted`].
+    Undelivered(Vec<Xid>),
+    /// Answered with [`Answer::Queues`].
+    Queues,
+    /// For the partitions that results wait for. Answered with [`Answer::Targets`].
+    Targets,
+    /// What became of results for a partition. Answered with [`Answer::Outgoing`].
+    Appended(Progress),
+    /// For the next messages of a queue. Answered with [`Answer::Peeked`].
+    Peek(String, usize),
+    /// One step of a sweep. Answered with [`Answer::Swept`].
+    Sweep(String, Sweep, SweepCursor),
+}
+
+/// The answer to a [`Request`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// One entry for each message.
+    Enqueued(Result<Vec<Enqueued>, QueueError>),
+    /// The messages; none if there was none in time.
+    Leased(Vec<Leased>),
+    /// Whether each verdict had any effect.
+    Settled(Result<Vec<bool>, QueueError>),
+    /// The queues that are not empty.
+    Queues(Vec<QueueStatus>),
+    /// The shard's number, as in [`MessageId::shard`], and the partitions.
+    Targets(u32, Vec<Target>),
+    /// The next results to append to the partition, in order.
+    Outgoing(Vec<Outgoing>),
+    /// Whether the shard was empty.
+    Sealed(bool),
+    /// What would be delivered next.
+    Offered(Offer),
+    /// It is stored.
+    Noted,
+    /// The messages, which are not leased.
+    Peeked(Vec<Leased>),
+    /// How many messages were removed or moved, and where to go on if more may be left.
+    Swept(usize, Option<SweepCursor>),
+}
+
+/// A leased message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Leased {
+    /// Its id.
+    pub id: MessageId,
+    /// How often it has been delivered.
+    pub attempt: u16,
+    /// The message as it is stored; `None`: it must be read from the log.
+    pub stored: Option<Bytes>,
+}
+
+impl Leased {
+    /// The delivery, from the message as it is stored. `None`: a newer program has stored it.
+    pub fn delivery(&self, stored: Bytes) -> Option<Delivery> {
+        let StoredMessage { head, payload, metadata, trace, result: _ } =
+            StoredMessage::decode(stored).ok()?;
+        let Head { queue, priority, enqueued, unique_key, fairness_key, .. } = head?;
+        let message = NewMessage {
+            queue,
+            priority,
+            payload: Payload(payload),
+            metadata: Payload(metadata),
+            unique_key,
+            fairness_key,
+            trace,
+            ..NewMessage::default()
+        };
+        let enqueued = Timestamp(enqueued / 1_000);
+        Some(Delivery { id: self.id, attempt: self.attempt, enqueued, message })
+    }
+}

@@ -1,0 +1,89 @@
+//! The envelope of every message between actors. Here alone a message
+//! is stamped when it is sent, and recorded when it is handled.
+
+use super::seat::Child;
+use actix::Handler;
+use duramen_observe::{Mail, Mailbox, Mishap, Posted, Stamp};
+use std::fmt;
+use std::sync::Arc;
+
+/// A message that is sent to one actor. Created only by senders: [`super::ActorRef`],
+/// [`super::Line`], [`super::Seat::notify`]. Opened by the code that `receives!` generates.
+pub struct Envelope<M> {
+    stamp: Stamp,
+    /// Counts it in its mailbox.
+    posted: Posted,
+    message: M,
+}
+
+impl<M: Mail> actix::Message for Envelope<M> {
+    type Result = ();
+}
+
+impl<M: Mail> Envelope<M> {
+    /// Stamps a message that the calling thread sends now.
+    pub(super) fn seal(message: M, mailbox: &Arc<Mailbox>) -> Self {
+        let stamp = Stamp::now(&**mailbox.recorder().clock());
+        Self { stamp, posted: mailbox.post(), message }
+    }
+
+    /// Lets the actor handle the message, and records that.
+    pub fn open<A>(self, actor: &mut A, context: &mut A::Context)
+    where
+        A: Child + Handler<M, Result = ()>,
+        M: actix::Message<Result = ()>,
+    {
+        let Self { stamp, posted, message } = self;
+        let mailbox = posted.leave();
+        let recorder = mailbox.recorder();
+        let show = || format!("{message:?}");
+        let handled = recorder.begin(&stamp, M::NAME, message.load(), show);
+        match recorder.mishap(M::NAME) {
+            None => {}
+            Some(Mishap::Panic(text)) => panic!("{text}"),
+            Some(Mishap::Delay(time)) => std::thread::sleep(time),
+            Some(Mishap::Drop) => return handled.dropped(),
+        }
+        actor.handle(message, context);
+    }
+}
+
+impl<M: fmt::Debug> fmt::Debug for Envelope<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Envelope({:?}, {:?})", self.stamp.id, self.message)
+    }
+}
+
+/// An actor that receives messages `M` in envelopes.
+pub trait Receives<M: Mail>: Child + Handler<Envelope<M>> {}
+
+impl<A: Child + Handler<Envelope<M>>, M: Mail> Receives<M> for A {}
+
+/// Declares the types of messages that an actor receives. It
+/// handles each as an [`actix::Handler`] of the bare message.
+#[macro_export]
+macro_rules! receives {
+    ($actor:ty: $($message:ty),+ $(,)?) => {$(
+        impl ::actix::Handler<$crate::Envelope<$message>> for $actor {
+            type Result = ();
+
+            fn handle(
+                &mut self,
+                envelope: $crate::Envelope<$message>,
+                context: &mut Self::Context,
+            ) {
+                envelope.open(self, context);
+            }
+        }
+    )+};
+}
+
+/// Names messages without a payload after their types.
+#[macro_export]
+macro_rules! mail {
+    ($($message:ident),+ $(,)?) => {$(
+        impl $crate::observe::Mail for $message {
+            const NAME: &'static str = stringify!($message);
+        }
+    )+};
+}

@@ -1,0 +1,163 @@
+//! Crash reports: collected here from the tree and the recorders, written elsewhere.
+
+use super::*;
+use crate::life::LastReading;
+use duramen_observe::{
+    CrashEvent, CrashReason, CrashReport, Frames, InHand, Outcome, REPORT_EXITS_MAX,
+    REPORT_RECORDERS_MAX, RecorderDump,
+};
+
+impl Tree {
+    /// Adds an exit to the history of an actor or supervisor.
+    pub(super) fn remember_exit(&mut self, id: u64, generation: u64, reason: &ExitReason) {
+        let (at, at_ns) = self.moment();
+        let Some(node) = self.nodes.get_mut(id) else { return };
+        if node.exits.len() >= REPORT_EXITS_MAX {
+            node.exits.pop_front();
+        }
+        node.exits.push_back(PastExit {
+            at,
+            at_ns,
+            path: node.vitals.path.to_string(),
+            generation,
+            kind: reason.kind(),
+            text: CrashReason::new(reason.kind(), reason).text,
+        });
+    }
+
+    /// Reports an exit that was a crash. Actors that were only abandoned with a hung thread get no report.
+    pub(super) fn report_exit(
+        &self,
+        id: u64,
+        generation: u64,
+        reason: &ExitReason,
+        last: Option<LastReading>,
+    ) {
+        if !reason.is_crash() || *reason == ExitReason::Abandoned {
+            return;
+        }
+        let crash_reason = || {
+            let mut crash_reason = CrashReason::new(reason.kind(), reason);
+            if let ExitReason::Panic { location, backtrace, .. } = reason {
+                crash_reason.location = (!location.is_empty()).then(|| location.clone());
+                crash_reason.backtrace = backtrace.clone().map(Frames::new);
+            }
+            crash_reason
+        };
+        self.report(id, generation, CrashEvent::Exit, crash_reason, last);
+    }
+
+    /// Reports that a fault domain was quarantined.
+    pub(super) fn report_quarantine(&self, id: u64, reason: &str) {
+        let Some(node) = self.nodes.get(id) else { return };
+        let generation = node.vitals.facts().generation;
+        let crash_reason = || CrashReason::new("quarantined", &reason);
+        self.report(id, generation, CrashEvent::Quarantine, crash_reason, None);
+    }
+
+    fn report(
+        &self,
+        id: u64,
+        generation: u64,
+        event: CrashEvent,
+        reason: impl FnOnce() -> CrashReason,
+        last: Option<LastReading>,
+    ) {
+        let Some(sink) = &self.shared.environment.crashes else { return };
+        let Some(node) = self.nodes.get(id) else { return };
+        let vitals = &node.vitals;
+        let Some(suppressed) = sink.admit(vitals.path.as_str(), event, self.now()) else { return };
+        let (at, at_ns) = self.moment();
+        let last = last.unwrap_or_else(|| LastReading {
+            reading: vitals.recorder().reading(),
+            in_flight: vitals.in_flight(),
+        });
+        let (recorders, recorders_left_out) = self.recorders_around(id, at, at_ns);
+        sink.take(CrashReport {
+            at,
+            at_ns,
+            path: vitals.path.to_string(),
+            event,
+            generation,
+            reason: reason(),
+            suppressed,
+            restarts: vitals.facts().restarts,
+            mailbox: last.reading.mailbox,
+            in_flight: last.in_flight as u64,
+            in_hand: in_hand(&last, recorders.first(), life_since_ns(node)),
+            exits: self.exits_below(id),
+            recorders,
+            recorders_left_out,
+        });
+    }
+
+    fn moment(&self) -> (Timestamp, u64) {
+        let at_ns = u64::try_from(self.now().as_nanos()).unwrap_or(u64::MAX);
+        (self.shared.environment.clock.wall(), at_ns)
+    }
+
+    /// The recorders of `id` and of all below it, then those of its siblings
+    /// in the same fault domain. Also returns how many were left out.
+    fn recorders_around(&self, id: u64, at: Timestamp, at_ns: u64) -> (Vec<RecorderDump>, usize) {
+        let Some(node) = self.nodes.get(id) else { return (Vec::new(), 0) };
+        let own = &node.vitals.path;
+        let above = node.parent.and_then(|parent| self.nodes.get(parent));
+        let domain = above.filter(|above| match &above.body {
+            Body::Supervisor { policy, .. } => policy.is_one_domain(),
+            Body::Actor { .. } => false,
+        });
+        let widest = domain.map_or(own, |above| &above.vitals.path);
+        let recorders = self.shared.environment.hub.recorders_within(widest.as_str());
+        let mut near: Vec<_> = recorders
+            .into_iter()
+            .filter_map(|recorder| {
+                let path = ActorPath::from(&**recorder.path_text());
+                let distance = match path {
+                    path if path == *own => 0,
+                    path if path.is_within(own) => 1,
+                    path if domain.is_some_and(|above| path.is_within(&above.vitals.path)) => 2,
+                    _ => return None,
+                };
+                Some((distance, recorder))
+            })
+            .filter(|(distance, recorder)| *distance == 0 || recorder.reading().handled > 0)
+            .collect();
+        near.sort_by_key(|(distance, _)| *distance);
+        let left_out = near.len().saturating_sub(REPORT_RECORDERS_MAX);
+        near.truncate(REPORT_RECORDERS_MAX);
+        let dump = |(_, recorder): (i32, Arc<duramen_observe::Recorder>)| {
+            RecorderDump::of(&recorder, at, at_ns)
+        };
+        (near.into_iter().map(dump).collect(), left_out)
+    }
+
+    /// The last exits of `id` and of all below it, the oldest first.
+    fn exits_below(&self, id: u64) -> Vec<PastExit> {
+        let (mut exits, mut places) = (Vec::new(), vec![id]);
+        while let Some(node) = places.pop().and_then(|id| self.nodes.get(id)) {
+            exits.extend(node.exits.iter().cloned());
+            if let Body::Supervisor { policy, .. } = &node.body {
+                places.extend(policy.children());
+            }
+        }
+        exits.sort_by_key(|exit| exit.at_ns);
+        exits.drain(..exits.len().saturating_sub(REPORT_EXITS_MAX));
+        exits
+    }
+}
+
+/// The earliest time at which the ended instance can have started: the exit of the one before it.
+fn life_since_ns(node: &Node) -> u64 {
+    node.exits.iter().rev().nth(1).map_or(0, |exit| exit.at_ns)
+}
+
+/// The message whose handler runs, or has just panicked. Recorders
+/// outlive instances: messages of earlier ones do not count.
+fn in_hand(last: &LastReading, own: Option<&RecorderDump>, since_ns: u64) -> Option<InHand> {
+    if let Some((message, id, since_ns)) = last.reading.handling {
+        return Some(InHand { message, id: id.0, since_ns });
+    }
+    let newest = own?.entries.last()?;
+    let is_its = newest.outcome == Outcome::Panicked && newest.taken_ns >= since_ns;
+    is_its.then_some(InHand { message: newest.message, id: newest.id.0, since_ns: newest.taken_ns })
+}

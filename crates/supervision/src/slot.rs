@@ -1,0 +1,371 @@
+//! What outlives an actor's restarts: its state as callers see it, and
+//! for each instance the address and the account of requests in progress.
+//!
+//! The account belongs to one instance, not to the actor: an abandoned thread keeps its
+//! mailbox for ever, and the messages in it must not count against the next instance.
+
+use super::place::thread_is_abandoned;
+use super::seat::Child;
+use super::status::State;
+use super::{ActorPath, Admission, ExitReason, Load, Refused};
+use actix::Addr;
+use arc_swap::ArcSwapOption;
+use duramen_model::Clock;
+use duramen_observe::{Hub, Mailbox, Recorder};
+use parking_lot::{Mutex, MutexGuard};
+use std::cell::Cell;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::Waker;
+use std::time::Duration;
+
+/// The default time that callers are asked to wait.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+thread_local! {
+    /// The account of the instance that this thread runs at the moment; 0 is none.
+    static RUNNING: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Marks the instance that this thread runs, until the guard is dropped.
+pub(super) fn run_as(life: u64) -> RunningGuard {
+    RunningGuard { before: RUNNING.replace(life) }
+}
+
+/// See [`run_as`].
+pub(super) struct RunningGuard {
+    before: u64,
+}
+
+impl Drop for RunningGuard {
+    fn drop(&mut self) {
+        RUNNING.set(self.before);
+    }
+}
+
+/// Requests in progress at one instance of an actor, and the waiting callers.
+#[derive(Default)]
+pub(super) struct Account {
+    /// Identifies the instance in the whole process.
+    life: u64,
+    messages: AtomicUsize,
+    bytes: AtomicUsize,
+    /// Requests that the instance itself has finished: a sign that it is not hung.
+    finished: AtomicU64,
+    /// Requests are rejected, because the instance is about to end. Completions still pass.
+    closing: AtomicBool,
+    /// The instance was given up: its requests will never be answered.
+    ended: AtomicBool,
+    waiters: Mutex<Waiters>,
+}
+
+impl Account {
+    pub(super) fn open() -> Arc<Self> {
+        static LIVES: AtomicU64 = AtomicU64::new(1);
+        Arc::new(Self { life: LIVES.fetch_add(1, Ordering::Relaxed), ..Self::default() })
+    }
+
+    pub(super) fn life(&self) -> u64 {
+        self.life
+    }
+
+    pub(super) fn admit(self: &Arc<Self>, bytes: usize, by: Admission) -> Result<Permit, Load> {
+        if self.messages.fetch_add(1, Ordering::AcqRel) >= by.messages_max {
+            self.messages.fetch_sub(1, Ordering::AcqRel);
+            return Err(Load::Messages);
+        }
+        let held = self.bytes.fetch_add(bytes, Ordering::AcqRel);
+        // A request larger than the limit could otherwise never pass: it is admitted alone.
+        if held > 0 && held.saturating_add(bytes) > by.bytes_max {
+            self.bytes.fetch_sub(bytes, Ordering::AcqRel);
+            self.messages.fetch_sub(1, Ordering::AcqRel);
+            return Err(Load::Bytes);
+        }
+        Ok(Permit { account: Arc::clone(self), bytes })
+    }
+
+    /// Adds to the requests in progress until the returned value is dropped.
+    pub(super) fn burden(self: &Arc<Self>, messages: usize, bytes: usize) -> Ballast {
+        self.messages.fetch_add(messages, Ordering::AcqRel);
+        self.bytes.fetch_add(bytes, Ordering::AcqRel);
+        Ballast { account: Arc::clone(self), messages, bytes }
+    }
+
+    pub(super) fn in_flight(&self) -> usize {
+        self.messages.load(Ordering::Acquire)
+    }
+
+    pub(super) fn finished(&self) -> u64 {
+        self.finished.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_progress(&self) {
+        self.finished.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn close(&self) {
+        self.closing.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.closing.load(Ordering::Acquire)
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.ended.load(Ordering::Acquire)
+    }
+
+    /// Informs all waiting callers that no answer will come.
+    pub(super) fn end(&self) {
+        self.close();
+        self.ended.store(true, Ordering::Release);
+        let wakers = std::mem::take(&mut locked(&self.waiters).wakers);
+        wakers.into_iter().flatten().for_each(Waker::wake);
+    }
+
+    /// Registers a waiter, or renews its waker. Returns its key.
+    pub(super) fn wait(&self, key: Option<usize>, waker: &Waker) -> usize {
+        locked(&self.waiters).put(key, waker)
+    }
+
+    pub(super) fn forget(&self, key: usize) {
+        locked(&self.waiters).remove(key);
+    }
+}
+
+/// See [`Account::burden`].
+pub(super) struct Ballast {
+    account: Arc<Account>,
+    messages: usize,
+    bytes: usize,
+}
+
+impl Drop for Ballast {
+    fn drop(&mut self) {
+        self.account.messages.fetch_sub(self.messages, Ordering::AcqRel);
+        self.account.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+    }
+}
+
+/// Wakers by small keys, which are reused.
+#[derive(Default)]
+struct Waiters {
+    wakers: Vec<Option<Waker>>,
+    free: Vec<usize>,
+}
+
+impl Waiters {
+    fn put(&mut self, key: Option<usize>, waker: &Waker) -> usize {
+        let key = key.or_else(|| self.free.pop()).unwrap_or(self.wakers.len());
+        if key >= self.wakers.len() {
+            self.wakers.resize(key + 1, None);
+        }
+        match &mut self.wakers[key] {
+            Some(known) => known.clone_from(waker),
+            vacant => *vacant = Some(waker.clone()),
+        }
+        key
+    }
+
+    fn remove(&mut self, key: usize) {
+        if let Some(waker) = self.wakers.get_mut(key) {
+            *waker = None;
+            self.free.push(key);
+        }
+    }
+}
+
+/// Permission for one request in progress. It travels inside the
+/// request, and makes room for the next one when it is dropped.
+#[must_use = "a permit that is dropped admits nothing"]
+pub struct Permit {
+    account: Arc<Account>,
+    bytes: usize,
+}
+
+impl Permit {
+    /// The size of the request.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn account(&self) -> &Arc<Account> {
+        &self.account
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        // Only permits that the actor itself drops are its progress:
+        // a caller whose message is rejected drops permits as well.
+        if RUNNING.get() == self.account.life {
+            self.account.note_progress();
+        }
+        self.account.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+        self.account.messages.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+impl fmt::Debug for Permit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Permit({}B)", self.bytes)
+    }
+}
+
+/// What is known of an actor or supervisor; written by the tree, read by anyone.
+#[derive(Debug, Clone)]
+pub(super) struct Facts {
+    pub(super) state: State,
+    pub(super) generation: u64,
+    pub(super) restarts: u64,
+    /// Boxed: most have none.
+    pub(super) last_exit: Option<Box<ExitReason>>,
+    pub(super) started_at: Option<Duration>,
+}
+
+/// The untyped part of a slot.
+pub(super) struct Vitals {
+    pub(super) path: ActorPath,
+    pub(super) clock: Arc<dyn Clock>,
+    hub: Arc<Hub>,
+    /// Created when something is recorded: supervisors receive no messages.
+    recorder: OnceLock<Arc<Recorder>>,
+    facts: Mutex<Facts>,
+    refused: AtomicU64,
+    account: ArcSwapOption<Account>,
+}
+
+impl Vitals {
+    pub(super) fn new(path: ActorPath, clock: Arc<dyn Clock>, hub: &Arc<Hub>) -> Arc<Self> {
+        let hub = Arc::clone(hub);
+        let facts = Facts {
+            state: State::Starting,
+            generation: 0,
+            restarts: 0,
+            last_exit: None,
+            started_at: None,
+        };
+        Arc::new(Self {
+            path,
+            clock,
+            hub,
+            recorder: OnceLock::new(),
+            facts: Mutex::new(facts),
+            refused: AtomicU64::new(0),
+            account: ArcSwapOption::empty(),
+        })
+    }
+
+    pub(super) fn recorder(&self) -> &Arc<Recorder> {
+        self.recorder.get_or_init(|| self.hub.recorder(self.path.as_str(), &self.clock))
+    }
+
+    pub(super) fn facts(&self) -> MutexGuard<'_, Facts> {
+        locked(&self.facts)
+    }
+
+    pub(super) fn refused(&self) -> u64 {
+        self.refused.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_account(&self, account: Option<Arc<Account>>) {
+        self.account.store(account);
+    }
+
+    pub(super) fn in_flight_bytes(&self) -> usize {
+        self.account.load().as_ref().map_or(0, |account| account.bytes.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn in_flight(&self) -> usize {
+        self.account.load().as_ref().map_or(0, |account| account.in_flight())
+    }
+
+    /// Returns why a caller cannot be served now.
+    pub(super) fn refusal(&self) -> Refused {
+        self.refused.fetch_add(1, Ordering::Relaxed);
+        let path = self.path.clone();
+        match &self.facts().state {
+            State::Stopped | State::Stopping => Refused::Stopped { path },
+            State::Quarantined { reason, since } => {
+                Refused::Quarantined { path, reason: reason.clone(), since: *since }
+            }
+            State::Restarting { until } => {
+                let left = until.saturating_sub(self.clock.monotonic());
+                Refused::Restarting { path, retry_after: left.max(RETRY_AFTER) }
+            }
+            State::Starting | State::Running => {
+                Refused::Restarting { path, retry_after: RETRY_AFTER }
+            }
+        }
+    }
+
+    pub(super) fn overloaded(&self, what: Load) -> Refused {
+        self.refused.fetch_add(1, Ordering::Relaxed);
+        Refused::Overloaded { path: self.path.clone(), retry_after: RETRY_AFTER, what }
+    }
+}
+
+/// One instance, as callers reach it.
+pub(super) struct Live<A: Child> {
+    pub(super) generation: u64,
+    pub(super) addr: Addr<A>,
+    pub(super) account: Arc<Account>,
+    pub(super) mailbox: Arc<Mailbox>,
+}
+
+/// What every reference to an actor shares.
+pub(super) struct Slot<A: Child> {
+    pub(super) vitals: Arc<Vitals>,
+    pub(super) admission: Admission,
+    live: ArcSwapOption<Live<A>>,
+}
+
+impl<A: Child> Slot<A> {
+    pub(super) fn new(vitals: Arc<Vitals>, admission: Admission) -> Arc<Self> {
+        Arc::new(Self { vitals, admission, live: ArcSwapOption::empty() })
+    }
+
+    /// Makes an instance reachable, unless there is a newer one or it was given up.
+    pub(super) fn publish(&self, live: Live<A>) {
+        let (generation, account) = (live.generation, Arc::clone(&live.account));
+        let live = Arc::new(live);
+        self.live.rcu(|known| match known {
+            Some(known) if known.generation > generation => Some(Arc::clone(known)),
+            _ => Some(Arc::clone(&live)),
+        });
+        // The tree gives up an instance by ending its account and then
+        // retracting it. Whichever side comes last, the instance is unreachable.
+        if account.has_ended() {
+            self.retract(generation);
+        } else if self.live.load().as_ref().is_some_and(|live| live.generation == generation) {
+            self.vitals.set_account(Some(account));
+        }
+    }
+
+    /// Makes an instance unreachable. Does nothing to a newer one.
+    pub(super) fn retract(&self, generation: u64) {
+        self.live.rcu(|live| live.clone().filter(|live| live.generation != generation));
+    }
+
+    /// Runs `with` on the present instance; `completing` also reaches one that is about to end.
+    pub(super) fn reach<T>(
+        &self,
+        completing: bool,
+        with: impl FnOnce(&Live<A>) -> Result<T, Refused>,
+    ) -> Result<T, Refused> {
+        // An abandoned thread may wake again: nothing that it sends may arrive.
+        if thread_is_abandoned() {
+            return Err(Refused::Stopped { path: self.vitals.path.clone() });
+        }
+        match &*self.live.load() {
+            Some(live) if completing || !live.account.is_closing() => with(live),
+            _ => Err(self.vitals.refusal()),
+        }
+    }
+}
+
+/// Locks and ignores poison: a panic under these locks leaves no half-changed value.
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock()
+}

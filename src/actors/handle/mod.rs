@@ -1,0 +1,537 @@
+//! A partition as front ends use it. It checks and admits requests, and reads through the
+//! state that the partition's actors publish. It stays valid while the actors restart.
+
+mod check;
+mod decode;
+mod rules;
+
+pub(super) use check::invalid;
+
+use super::explain::{GroupFacts, OverloadFacts, PartitionFacts};
+use super::plugins::PluginQueue;
+use super::published::{Phase, Published};
+use super::raft::{Body, Propose, RaftActor, ReadIndex};
+use super::service_failures::ServiceFailures;
+use crate::api::partition::{
+    AckSender, Chunk, LeaderHint, PartitionApi, PartitionState, PartitionStatus, PendingAck,
+    ProduceError, ReadError,
+};
+use crate::api::readers::Reader;
+use crate::cluster::RecordRules;
+use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
+use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
+use crate::model::{
+    Clock, Durability, Offset, Record, ReplicaId, Seldom, Term, Timestamp, with_causes,
+};
+use crate::observe::Instruments;
+use crate::observe::metrics::RefusedFor;
+use crate::supervision::{ActorRef, Load, Permit, Refused, State};
+use bytes::Bytes;
+use check::{check_batches, check_records, check_request};
+use decode::decode;
+use parking_lot::Mutex;
+use slog::{Logger, warn};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::{Semaphore, oneshot, watch};
+
+/// When to retry while a partition is being recovered or restarted.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// How often requests that were refused for load are logged.
+const OVERLOAD_LOG_INTERVAL: Duration = Duration::from_secs(1);
+/// How many cold reads of one partition may run at a time; further ones wait.
+const COLD_READS_MAX: usize = 4;
+
+/// See the module. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct PartitionHandle(Arc<Inner>, Option<Arc<str>>);
+
+#[derive(Debug)]
+struct Inner {
+    raft: ActorRef<RaftActor>,
+    published: Arc<Published>,
+    clock: Arc<dyn Clock>,
+    limits: BatchLimits,
+    durability: Durability,
+    cold_reads: Semaphore,
+    refused: AtomicU64,
+    service_failures: ServiceFailures,
+    overload: Mutex<Overload>,
+    logger: Logger,
+    instruments: Instruments,
+    plugins: OnceLock<Arc<PluginQueue>>,
+    /// Set only if the topic has any.
+    rules: OnceLock<RecordRules>,
+    expires_by_age: AtomicBool,
+}
+
+/// The latest refusals for load, and how many of them were not logged yet.
+#[derive(Debug, Default)]
+struct Overload {
+    streak: Option<OverloadFacts>,
+    last_logged: Seldom,
+    unlogged: u64,
+}
+
+impl PartitionHandle {
+    /// A handle to the partition behind `raft`.
+    pub fn new(
+        raft: ActorRef<RaftActor>,
+        published: Arc<Published>,
+        clock: Arc<dyn Clock>,
+        limits: BatchLimits,
+        durability: Durability,
+        logger: Logger,
+        instruments: Instruments,
+    ) -> Self {
+        let cold_reads = Semaphore::new(COLD_READS_MAX);
+        let refused = AtomicU64::new(0);
+        let overload = Mutex::default();
+        Self(
+            Arc::new(Inner {
+                raft,
+                published,
+                clock,
+                limits,
+                durability,
+                cold_reads,
+                refused,
+                service_failures: ServiceFailures::default(),
+                overload,
+                logger,
+                instruments,
+                plugins: OnceLock::new(),
+                rules: OnceLock::new(),
+                expires_by_age: AtomicBool::new(false),
+            }),
+            None,
+        )
+    }
+
+    /// The same partition, for reading only. `reason` says where to append.
+    #[must_use]
+    pub fn read_only(self, reason: Arc<str>) -> Self {
+        Self(self.0, Some(reason))
+    }
+
+    /// As [`PartitionApi::propose_batches`], for batches that another cluster has
+    /// already checked and stored. Only damage from the transfer is checked for.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn copy_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
+        let bytes = raw.len();
+        check_request(&self.0.limits, bytes)?;
+        let whole = batch::receive(raw, &self.0.limits).map_err(invalid)?;
+        self.propose(Body::Copied(whole), bytes)
+    }
+
+    /// As [`PartitionApi::propose_records`], for one large record, which is compressed.
+    ///
+    /// # Errors
+    /// As there.
+    pub(super) fn propose_compressed(&self, record: &Record) -> Result<PendingAck, ProduceError> {
+        let builder = BatchBuilder::new().with_limits(self.0.limits);
+        let mut builder = builder.with_compression(Compression::Zstd);
+        builder.push(record).map_err(invalid)?;
+        let batch = builder.finish().expect("it holds a record");
+        let bytes = batch.len_bytes();
+        self.propose(Body::Batches(batch), bytes)
+    }
+
+    /// From now on appends wait in this queue first. A partition gets at most one.
+    pub fn pass_through(&self, plugins: Arc<PluginQueue>) {
+        self.0.plugins.get_or_init(|| plugins);
+    }
+
+    /// Requests that were refused since the replica was started.
+    pub fn refused(&self) -> u64 {
+        self.0.refused.load(Ordering::Relaxed)
+    }
+
+    /// Its restarts since then.
+    pub fn restarts(&self) -> u64 {
+        self.0.raft.restarts()
+    }
+
+    /// What the partition publishes.
+    pub fn published(&self) -> &Arc<Published> {
+        &self.0.published
+    }
+
+    fn propose_raw(
+        &self,
+        raw: Bytes,
+        as_body: fn(ValidBatches) -> Body,
+    ) -> Result<PendingAck, ProduceError> {
+        let bytes = raw.len();
+        self.propose(as_body(check_batches(&self.0.limits, raw)?), bytes)
+    }
+
+    fn propose(&self, body: Body, bytes: usize) -> Result<PendingAck, ProduceError> {
+        let inner = &*self.0;
+        if let Some(reason) = &self.1 {
+            return Err(ProduceError::ReadOnly { message: reason.to_string() });
+        }
+        if inner.published.is_follower() {
+            return Err(self.not_leader());
+        }
+        if let Some(plugins) = inner.plugins.get() {
+            return plugins.push(body, bytes).unwrap_or_else(|| {
+                // The actors of a partition stop together, and the raft actor's refusal says why.
+                drop(self.admit(bytes)?);
+                let message = "the partition is starting; nothing was stored".into();
+                Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER })
+            });
+        }
+        let body = self.by_rules(body)?;
+        let permit = self.admit(bytes)?;
+        let (answer, pending) = PendingAck::channel();
+        self.tell(Propose { body, bytes, answer, permit })?;
+        Ok(pending)
+    }
+
+    /// Proposes what plugins have made of a request, if that is within the limits. Else the producer gets the error too.
+    pub(super) fn propose_transformed(
+        &self,
+        body: Body,
+        answer: AckSender,
+    ) -> Result<(), ProduceError> {
+        let bytes = match &body {
+            Body::Records(records) => check_records(&self.0.limits, records),
+            Body::Batches(all) | Body::Resumed(all) | Body::Copied(all) => {
+                check_request(&self.0.limits, all.len_bytes()).map(|()| all.len_bytes())
+            }
+        };
+        match bytes.and_then(|bytes| Ok((self.by_rules(body)?, bytes, self.admit(bytes)?))) {
+            Ok((body, bytes, permit)) => self.tell(Propose { body, bytes, answer, permit }),
+            Err(error) => {
+                answer.send(Err(error.clone()));
+                Err(error)
+            }
+        }
+    }
+
+    fn admit(&self, bytes: usize) -> Result<Permit, ProduceError> {
+        self.0.raft.admit(bytes).map_err(|refused| self.refuse(refused))
+    }
+
+    fn tell(&self, proposal: Propose) -> Result<(), ProduceError> {
+        self.0.raft.tell(proposal).map_err(|refused| self.refuse(refused))
+    }
+
+    /// The front end that forwards the request adds the leader's address.
+    fn not_leader(&self) -> ProduceError {
+        let (view, term) = (self.0.published.replica(), self.0.published.term());
+        let node = view.leader.map(ReplicaId::node);
+        let message = match node {
+            Some(node) => format!("this replica does not lead; node {node} does"),
+            None => "this replica does not lead, and no leader is known at present".into(),
+        };
+        let hint = |node| LeaderHint { node, rpc_addr: String::new(), term };
+        ProduceError::NotLeader { message, leader: node.map(hint) }
+    }
+
+    fn refuse(&self, refused: Refused) -> ProduceError {
+        self.0.refused.fetch_add(1, Ordering::Relaxed);
+        self.0.instruments.metrics.refused(refused_for(&refused)).one();
+        let message = refused.to_string();
+        match refused {
+            Refused::Restarting { retry_after, .. } => {
+                ProduceError::Restarting { message, retry_after }
+            }
+            Refused::Overloaded { retry_after, what, .. } => {
+                self.note_overload(&message, what);
+                ProduceError::Overloaded { message, retry_after }
+            }
+            Refused::Stopped { .. } => ProduceError::Stopped { message },
+            Refused::Quarantined { .. } => ProduceError::Quarantined { message },
+        }
+    }
+
+    /// Records a refusal for load. Such refusals are logged once a second at most.
+    fn note_overload(&self, message: &str, what: Load) {
+        let now = self.0.clock.monotonic();
+        let mut overload = self.0.overload.lock();
+        let streak = overload.streak.filter(|streak| streak.is_recent(now));
+        let since = streak.map_or(now, |streak| streak.since);
+        overload.streak = Some(OverloadFacts { what, since, last: now });
+        overload.unlogged += 1;
+        if overload.last_logged.take(now, OVERLOAD_LOG_INTERVAL) {
+            warn!(self.0.logger, "requests are refused for load"; "requests" => overload.unlogged,
+                "in_flight" => self.0.raft.in_flight(), "last" => message);
+            overload.unlogged = 0;
+        }
+    }
+
+    /// The partition's state, and the reason if it does not serve.
+    pub fn state(&self) -> (PartitionState, String) {
+        let Inner { raft, published, .. } = &*self.0;
+        match raft.state() {
+            State::Quarantined { reason, .. } => (PartitionState::Quarantined, reason),
+            State::Stopping | State::Stopped => (PartitionState::Stopped, String::new()),
+            State::Restarting { .. } => {
+                let reason = match &*published.phase() {
+                    Phase::Down { reason } => reason.clone(),
+                    _ => String::new(),
+                };
+                (PartitionState::Restarting, reason)
+            }
+            State::Starting => (PartitionState::Recovering, "its actors are starting".into()),
+            State::Running => match &*published.phase() {
+                Phase::Serving => (PartitionState::Serving, String::new()),
+                Phase::Full { reason } => (PartitionState::Serving, reason.clone()),
+                Phase::Down { reason } => (PartitionState::Restarting, reason.clone()),
+                Phase::ShortOfFiles { reason } => (PartitionState::Recovering, reason.clone()),
+                Phase::Recovering { done_bytes, total_bytes } => (
+                    PartitionState::Recovering,
+                    format!("{done_bytes} of {total_bytes} bytes read"),
+                ),
+            },
+        }
+    }
+
+    /// The facts that explain the partition's state.
+    pub fn facts(&self) -> PartitionFacts {
+        let Inner { raft, published, overload, .. } = &*self.0;
+        PartitionFacts {
+            raft: raft.path().to_string(),
+            group: GroupFacts::default(), // others know who can be reached
+            status: self.describe(),
+            is_full: matches!(&*published.phase(), Phase::Full { .. }),
+            flush: published.flush_wait().get(),
+            entry: published.raft_wait().get(),
+            readers: published.readers().list(),
+            service_failures: self.0.service_failures.current(self.0.clock.monotonic()),
+            in_flight: raft.in_flight(),
+            in_flight_max: raft.admission().messages_max,
+            overload: overload.lock().streak,
+            plugins: self.0.plugins.get().and_then(|plugins| plugins.chain.trouble()),
+            future_timestamp: self.future_timestamp(),
+            in_flight_bytes: raft.in_flight_bytes(),
+            in_flight_bytes_max: raft.admission().bytes_max,
+        }
+    }
+
+    /// The log as readers see it. Fails until it is also known how much of it is committed.
+    fn view(&self) -> Result<Arc<LogView>, ReadError> {
+        let published = &self.0.published;
+        let view = if published.is_bounded() { published.view() } else { None };
+        view.ok_or_else(|| ReadError::Unavailable {
+            message: match &*self.0.published.phase() {
+                Phase::Down { reason } | Phase::ShortOfFiles { reason } => {
+                    format!("the partition cannot be read: {reason}")
+                }
+                _ => "the partition is being recovered".into(),
+            },
+            retry_after: RETRY_AFTER,
+        })
+    }
+
+    /// The first offset that can be read.
+    fn start_in(&self, view: &LogView) -> Offset {
+        let published = &self.0.published;
+        // This replica may not have all records yet that were deleted.
+        view.start().max(published.deleted_before().min(published.high_watermark()))
+    }
+
+    fn check_range(&self, view: &LogView, offset: Offset, end: Offset) -> Result<(), ReadError> {
+        let start = self.start_in(view);
+        if offset < start || offset > end {
+            return Err(ReadError::OutOfRange { offset, start, end });
+        }
+        Ok(())
+    }
+
+    /// Runs a read on the blocking pool, because it may wait for the disk.
+    async fn cold<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> Result<T, LogError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let _turn = self.0.cold_reads.acquire().await;
+        match tokio::task::spawn_blocking(read).await {
+            Ok(outcome) => outcome.map_err(|error| self.explain(error)),
+            Err(error) => Err(ReadError::Io { message: format!("the read was given up: {error}") }),
+        }
+    }
+
+    fn explain(&self, error: LogError) -> ReadError {
+        let message = with_causes(&error);
+        match error {
+            LogError::OffsetOutOfRange { offset, start, .. } => {
+                ReadError::OutOfRange { offset, start, end: self.high_watermark() }
+            }
+            LogError::Corrupt { .. } | LogError::Undecodable { .. } => {
+                ReadError::Corrupt { message }
+            }
+            _ => ReadError::Io { message },
+        }
+    }
+}
+
+fn refused_for(refused: &Refused) -> RefusedFor {
+    match refused {
+        Refused::Overloaded { what: Load::Messages, .. } => RefusedFor::Messages,
+        Refused::Overloaded { what: Load::Bytes, .. } => RefusedFor::Bytes,
+        Refused::Overloaded { what: Load::Mailbox, .. } => RefusedFor::Mailbox,
+        Refused::Restarting { .. } => RefusedFor::Restarting,
+        Refused::Quarantined { .. } => RefusedFor::Quarantined,
+        Refused::Stopped { .. } => RefusedFor::Stopped,
+    }
+}
+
+impl PartitionApi for PartitionHandle {
+    fn propose_records(&self, mut records: Vec<Record>) -> Result<PendingAck, ProduceError> {
+        let mut now = None;
+        for record in records.iter_mut().filter(|record| record.timestamp == Timestamp(0)) {
+            record.timestamp = *now.get_or_insert_with(|| self.0.clock.wall());
+        }
+        let bytes = check_records(&self.0.limits, &records)?;
+        self.propose(Body::Records(records), bytes)
+    }
+
+    fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
+        self.propose_raw(raw, Body::Batches)
+    }
+
+    fn propose_resumed(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
+        self.propose_raw(raw, Body::Resumed)
+    }
+
+    fn readable(&self) -> Result<(), ReadError> {
+        self.view().map(|_| ())
+    }
+
+    fn start_offset(&self) -> Offset {
+        self.0.published.view().map_or(Offset(0), |view| self.start_in(&view))
+    }
+
+    fn high_watermark(&self) -> Offset {
+        self.0.published.high_watermark()
+    }
+
+    fn written_end(&self) -> Offset {
+        self.0.published.view().map_or(Offset(0), |view| view.next_offset())
+    }
+
+    fn watch(&self) -> watch::Receiver<Offset> {
+        self.0.published.watch()
+    }
+
+    async fn read_batches(&self, from: Offset, max_bytes: usize) -> Result<Chunk, ReadError> {
+        if from > self.high_watermark() {
+            // "Out of range" makes readers start over, and this replica may only be behind.
+            self.read_index().await?;
+        }
+        let view = self.view()?;
+        let until = self.high_watermark();
+        self.check_range(&view, from, until)?;
+        let mut outcome = view
+            .read(from, until, max_bytes, ReadMode::Cached)
+            .map_err(|error| self.explain(error))?;
+        if outcome == ReadOutcome::NeedsBlocking {
+            outcome =
+                self.cold(move || view.read(from, until, max_bytes, ReadMode::Blocking)).await?;
+        }
+        Ok(match outcome {
+            ReadOutcome::Chunk(chunk) => Chunk {
+                batches: chunk.batches,
+                base: chunk.base,
+                next: chunk.next,
+                records: chunk.records,
+            },
+            ReadOutcome::AtEnd | ReadOutcome::NeedsBlocking => {
+                Chunk { batches: Bytes::new(), base: from, next: from, records: 0 }
+            }
+        })
+    }
+
+    async fn read_records(
+        &self,
+        from: Offset,
+        max_records: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<(Offset, Record)>, ReadError> {
+        let chunk = self.read_batches(from, max_bytes).await?;
+        decode(chunk.batches, self.0.limits, from, max_records, max_bytes)
+    }
+
+    async fn find_time(&self, at: Timestamp) -> Result<Offset, ReadError> {
+        let view = self.view()?;
+        let (start, until) = (self.start_in(&view), self.high_watermark());
+        self.cold(move || view.find_time(at, until)).await.map(|found| found.max(start))
+    }
+
+    fn reader(&self, peer: Option<SocketAddr>, next: Offset) -> Option<Reader> {
+        Some(self.0.published.readers().open(peer, next, &self.0.clock))
+    }
+
+    async fn read_index(&self) -> Result<Offset, ReadError> {
+        self.readable()?;
+        if self.0.published.leads_alone() {
+            return Ok(self.high_watermark());
+        }
+        let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
+        let (answer, answered) = oneshot::channel();
+        self.0
+            .raft
+            .tell(ReadIndex { answer })
+            .map_err(|refused| unavailable(refused.to_string()))?;
+        answered.await.unwrap_or_else(|_| {
+            Err(unavailable("the partition went down before it knew what is current".into()))
+        })
+    }
+
+    fn is_follower(&self) -> bool {
+        self.0.published.is_follower()
+    }
+
+    fn sets_timestamps(&self) -> bool {
+        self.0.rules.get().is_some_and(|rules| rules.is_append_time)
+    }
+
+    fn leads(&self) -> Option<Term> {
+        // What an actor published outlives it.
+        self.0.published.leads().filter(|_| self.0.raft.state() == State::Running)
+    }
+
+    fn service_failed(&self, reason: Option<&str>) {
+        let Inner { service_failures, clock, logger, .. } = &*self.0;
+        match reason {
+            Some(reason) => service_failures.add(reason, clock.monotonic(), logger),
+            None => service_failures.clear(),
+        }
+    }
+
+    fn release_before(&self, offset: Offset) {
+        self.0.published.need_from(offset);
+    }
+
+    fn describe(&self) -> PartitionStatus {
+        let Inner { raft, published, .. } = &*self.0;
+        let (view, replica) = (published.view(), published.replica());
+        let (state, reason) = self.state();
+        PartitionStatus {
+            state,
+            reason,
+            start: view.as_ref().map_or(Offset(0), |view| self.start_in(view)),
+            high_watermark: published.high_watermark(),
+            size_bytes: view.as_ref().map_or(0, |view| view.size_bytes()),
+            segments: view
+                .as_ref()
+                .map_or(0, |view| u32::try_from(view.segments()).unwrap_or(u32::MAX)),
+            term: published.term(),
+            durability: self.0.durability,
+            flushes: published.flushes(),
+            refused: self.refused(),
+            restarts: u32::try_from(raft.restarts()).unwrap_or(u32::MAX),
+            role: replica.role,
+            leader: replica.leader,
+            replicas: replica.progress.clone(),
+            // The source has at least the records that are here, even if its last report is older.
+            source_end: published.source_end().map(|end| end.max(published.high_watermark())),
+        }
+    }
+}

@@ -1,0 +1,352 @@
+//! The inside of a node for front ends: its tree, taps, explanations, and what an operator
+//! may do. Front ends use [`ObserveApi`] and know neither the tree nor mailboxes. No call
+//! here sends a message to an actor, so all of them work while a shard hangs.
+
+mod report;
+mod resolve;
+
+pub use crate::api::observe::{
+    Acted, Acting, Action, Explainer, InHand, LogLevelControl, LogLevels, ObserveApi, ObserveError,
+    OpenTap, PlaceKind, PlaceReport, TreeReport,
+};
+
+use super::plugins::Plugins;
+use crate::api::observe::{Explanation, Subject};
+use crate::api::plugins::PluginsApi;
+use crate::model::Clock;
+use crate::observe::alerts::{Alert, Alerts};
+use crate::observe::{Hub, Pattern, TapFilter};
+use crate::supervision::{ActorPath, State, TreeError, TreeHandle, TreeStatus};
+use arc_swap::ArcSwap;
+use report::{report, state_name};
+use slog::{Logger, info};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest name that is accepted.
+const NAME_BYTES_MAX: usize = 4096;
+/// The part of the tree with the partitions.
+const PARTITIONS: &str = "partitions/";
+/// The tree confirms an action before all states show it. The states are read up to this
+/// many times, with this pause between two readings, before the result is reported.
+const LOOKS_MAX: u32 = 100;
+const LOOK_INTERVAL: Duration = Duration::from_millis(1);
+
+/// [`ObserveApi`] of a whole node.
+pub struct Observer {
+    /// The tree.
+    pub tree: TreeHandle,
+    /// The recorders, and taps on them.
+    pub hub: Arc<Hub>,
+    /// The clock of the recorders.
+    pub clock: Arc<dyn Clock>,
+    /// `None` if the node does not control its logger.
+    pub log_levels: Option<Arc<dyn LogLevelControl>>,
+    /// Explains why something waits.
+    pub explainer: Arc<dyn Explainer>,
+    /// The alerts after the latest round.
+    pub alerts: Arc<ArcSwap<Alerts>>,
+    /// The plugins.
+    pub plugins: Arc<Plugins>,
+    /// The front end that operators use. It cannot be quarantined, because nobody could release it.
+    pub entrance: ActorPath,
+    /// Logs what operators do.
+    pub logger: Logger,
+}
+
+impl fmt::Debug for Observer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Observer")
+    }
+}
+
+impl Observer {
+    fn places(&self) -> Vec<PlaceReport> {
+        let now = self.clock.monotonic();
+        report(&self.tree.status(), &self.hub.recorders(), now)
+    }
+
+    fn paths(&self) -> Vec<String> {
+        self.places().into_iter().map(|place| place.path).collect()
+    }
+
+    /// Explains the partition at this path.
+    fn explain_partition(&self, path: &str) -> Result<Explanation, ObserveError> {
+        let explained = |path: &str| {
+            let (_, name) = path.split_once(PARTITIONS)?;
+            self.explainer.explain(&Subject::Partition(name.into()))
+        };
+        explained(path).ok_or_else(|| {
+            // The path may lead to an actor of a partition: suggest that partition.
+            let mut above = path.match_indices('/').map(|(at, _)| &path[..at]);
+            let nearest = above.rfind(|above| explained(above).is_some());
+            let nearest = nearest.map(str::to_owned);
+            ObserveError::UnknownPlace { path: format!("partition {path}"), nearest }
+        })
+    }
+
+    fn log_control(&self) -> Result<&dyn LogLevelControl, ObserveError> {
+        self.log_levels.as_deref().ok_or(ObserveError::ForeignLogger)
+    }
+}
+
+/// Warnings about message types that the tap names and that no actor has handled.
+fn doubts(filter: &TapFilter, hub: &Hub) -> Vec<String> {
+    let recorders = hub.recorders();
+    let covered = recorders.iter().filter(|recorder| filter.pattern.covers(recorder.path_text()));
+    let mut known: Vec<&str> =
+        covered.flat_map(|recorder| recorder.reading().kinds).map(|kind| kind.message).collect();
+    known.sort_unstable();
+    known.dedup();
+    let unknown = filter.messages.iter().filter(|name| !known.contains(&name.as_str()));
+    unknown
+        .map(|name| {
+            let nearest = resolve::nearest(name, known.iter().copied());
+            let hint = nearest.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
+            format!("no message {name} was handled there so far{hint}")
+        })
+        .collect()
+}
+
+impl ObserveApi for Observer {
+    fn tree(&self, pattern: Option<&Pattern>) -> Result<TreeReport, ObserveError> {
+        self.hub.tell_of_unlogged();
+        let mut places = self.places();
+        if let Some(pattern) = pattern {
+            check_len(&pattern.to_string())?;
+            let paths: Vec<String> = places.iter().map(|place| place.path.clone()).collect();
+            resolve::check_pattern(pattern, &paths)?;
+            places.retain(|place| pattern.covers(&place.path));
+        }
+        places.iter_mut().for_each(|place| place.content = self.explainer.content(&place.path));
+        Ok(TreeReport {
+            time: self.clock.wall(),
+            places,
+            taps: self.hub.taps(),
+            tap_dropped: self.hub.dropped(),
+            log_dropped: self.log_levels.as_ref().map_or(0, |control| control.dropped())
+                + self.hub.unlogged(),
+        })
+    }
+
+    fn tap(&self, filter: TapFilter) -> Result<OpenTap, ObserveError> {
+        check_len(&filter.pattern.to_string())?;
+        filter.messages.iter().try_for_each(|name| check_len(name))?;
+        resolve::check_pattern(&filter.pattern, &self.paths())?;
+        let warnings = doubts(&filter, &self.hub);
+        Ok(OpenTap { tap: self.hub.tap(filter)?, warnings })
+    }
+
+    fn explain(&self, subject: Subject) -> Result<Explanation, ObserveError> {
+        let subject = match subject {
+            Subject::Node => Subject::Node,
+            // A mistyped partition is looked up in the tree, like an actor.
+            Subject::Partition(name) => {
+                check_len(&name)?;
+                // Also explains partitions that only other nodes have, and the controller's group.
+                if let Some(explanation) = self.explainer.explain(&Subject::Partition(name.clone()))
+                {
+                    return Ok(explanation);
+                }
+                let path = resolve::place(&self.paths(), &format!("{PARTITIONS}{name}"))?;
+                return self.explain_partition(&path);
+            }
+            Subject::Actor(path) => {
+                check_len(&path)?;
+                Subject::Actor(resolve::place(&self.paths(), &path)?)
+            }
+        };
+        let unknown = |path: String| ObserveError::UnknownPlace { path, nearest: None };
+        self.explainer.explain(&subject).ok_or_else(|| match subject {
+            Subject::Node => unknown("node".into()),
+            Subject::Partition(path) | Subject::Actor(path) => unknown(path),
+        })
+    }
+
+    fn alerts(&self) -> Vec<Alert> {
+        self.alerts.load().list()
+    }
+
+    fn plugins(&self) -> &dyn PluginsApi {
+        &*self.plugins
+    }
+
+    fn act(&self, action: Action, place: String, reason: String) -> Acting {
+        let (tree, logger) = (self.tree.clone(), self.logger.clone());
+        let (places, entrance) = (self.places(), self.entrance.clone());
+        Box::pin(async move {
+            let paths: Vec<String> = places.iter().map(|place| place.path.clone()).collect();
+            check_len(&place)?;
+            let path = resolve::place(&paths, &place)?;
+            let is_worker = |place: &&PlaceReport| place.kind == PlaceKind::Worker;
+            if places.iter().filter(is_worker).any(|worker| worker.path == path) {
+                let message = format!("{path} is a worker: act on the actor that it belongs to");
+                return Err(ObserveError::NotNow { message });
+            }
+            let at = ActorPath::from(path.as_str());
+            if action == Action::Quarantine && entrance.is_within(&at) {
+                let message = format!(
+                    "{path} holds the way by which it would have to be released: restart it"
+                );
+                return Err(ObserveError::NotNow { message });
+            }
+            info!(logger, "an operator acts"; "action" => action.name(), "place" => &path,
+                "reason" => &reason);
+            match action {
+                Action::Restart => tree.restart(&at).await,
+                Action::Quarantine => tree.quarantine(&at, reason).await,
+                Action::Release => tree.release(&at).await,
+            }
+            .map_err(|error| refused(error, action))?;
+            for _ in 0..LOOKS_MAX {
+                let status = tree.status();
+                let state = status.find(&at).map(|place| &place.state);
+                let is_out = matches!(state, Some(State::Quarantined { .. }));
+                if action == Action::Restart || is_out == (action == Action::Quarantine) {
+                    break;
+                }
+                tokio::time::sleep(LOOK_INTERVAL).await;
+            }
+            let affected = affected(&tree.status(), &at, &tree.fault_domain(&at));
+            let next = what_next(action, &path, &affected);
+            Ok(Acted { path, affected, next })
+        })
+    }
+
+    fn log_levels(&self) -> Result<LogLevels, ObserveError> {
+        let control = self.log_control()?;
+        let spec = control.spec();
+        Ok(LogLevels { before: spec.clone(), spec, dropped: control.dropped() })
+    }
+
+    fn set_log_levels(&self, spec: &str) -> Result<LogLevels, ObserveError> {
+        let control = self.log_control()?;
+        let before = control.spec();
+        control.set_spec(spec).map_err(|message| ObserveError::Invalid { message })?;
+        let spec = control.spec();
+        info!(self.logger, "log levels changed"; "spec" => &spec, "before" => &before);
+        Ok(LogLevels { spec, before, dropped: control.dropped() })
+    }
+}
+
+/// Rejects a name that is too long, before it is compared with anything.
+fn check_len(text: &str) -> Result<(), ObserveError> {
+    if text.len() <= NAME_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "the name takes {} bytes, and no name takes more than {NAME_BYTES_MAX}: `duramen ps` shows \
+         the names there are",
+        text.len()
+    );
+    Err(ObserveError::Invalid { message })
+}
+
+fn refused(error: TreeError, action: Action) -> ObserveError {
+    match error {
+        TreeError::Unknown { path } => {
+            ObserveError::UnknownPlace { path: path.to_string(), nearest: None }
+        }
+        TreeError::Ended => ObserveError::Ended,
+        TreeError::Exists { .. } => ObserveError::NotNow { message: error.to_string() },
+        TreeError::NotNow { path, state, .. } => {
+            let mut message = format!("cannot {} {path}: it is {state}", action.name());
+            if action == Action::Restart && state.starts_with("quarantined") {
+                message.push_str(&format!("; `duramen actor release {path}` brings it back"));
+            }
+            ObserveError::NotNow { message }
+        }
+    }
+}
+
+/// The part at `path`, and others of its fault domain that are not running, each with its state.
+fn affected(
+    root: &TreeStatus,
+    path: &ActorPath,
+    domain: &ActorPath,
+) -> Vec<(String, &'static str)> {
+    let mut found = Vec::new();
+    let mut places = vec![root];
+    while let Some(at) = places.pop() {
+        places.extend(at.children.iter().rev());
+        let is_with_it =
+            at.path != *domain && at.path.is_within(domain) && at.state != State::Running;
+        if at.path == *path || is_with_it {
+            found.push((at.path.to_string(), state_name(&at.state)));
+        }
+    }
+    found
+}
+
+fn what_next(action: Action, path: &str, affected: &[(String, &'static str)]) -> String {
+    let others = affected.iter().filter(|(place, _)| place != path).count();
+    let with = match others {
+        0 => String::new(),
+        1 => " with one other place of its fault domain".into(),
+        more => format!(" with {more} other places of its fault domain"),
+    };
+    match action {
+        Action::Restart => format!(
+            "it stops and starts again{with}; until then requests are rejected with a time to try \
+             again. `duramen ps` shows when it runs"
+        ),
+        Action::Quarantine => format!(
+            "it stops{with} and accepts no more requests; what was committed can still be read. It \
+             comes back by `duramen actor release {path}`"
+        ),
+        Action::Release => format!(
+            "it starts again{with}, from what is on disk, and accepts requests once it runs; its \
+             count of crashes starts at zero. `duramen explain actor {path}` shows how far it is"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::supervision::Kind;
+
+    fn status(path: &str, kind: Kind, state: State, children: Vec<TreeStatus>) -> TreeStatus {
+        TreeStatus {
+            path: path.into(),
+            kind,
+            state,
+            generation: 1,
+            restarts: 0,
+            last_exit: None,
+            uptime: None,
+            in_flight: 0,
+            refused: 0,
+            children,
+        }
+    }
+
+    #[test]
+    fn an_action_tells_of_its_fault_domain_and_of_nobody_else() {
+        let actor = |path, state| status(path, Kind::Actor, state, Vec::new());
+        let pair =
+            vec![actor("node/p/log", State::Stopping), actor("node/p/raft", State::Stopping)];
+        let partition = status("node/p", Kind::Supervisor, State::Running, pair);
+        let other = actor("node/other", State::Stopping);
+        let root = status("node", Kind::Supervisor, State::Running, vec![partition, other]);
+        let found = affected(&root, &"node/p/raft".into(), &"node/p".into());
+        assert_eq!(
+            found,
+            [("node/p/log".to_owned(), "stopping"), ("node/p/raft".to_owned(), "stopping")]
+        );
+        assert!(what_next(Action::Restart, "node/p/raft", &found).contains("one other place"));
+        let found = affected(&root, &"node/p".into(), &"node/p".into());
+        assert_eq!(found.len(), 3, "{found:?}");
+        let alone = affected(&root, &"node/other".into(), &"node/other".into());
+        assert_eq!(alone, [("node/other".to_owned(), "stopping")], "of itself alone");
+    }
+
+    #[test]
+    fn what_is_quarantined_is_told_to_be_released_and_not_restarted() {
+        let (path, state) = ("node/p".into(), "quarantined since 7: fsync failed".into());
+        let error = TreeError::NotNow { path, verb: "restart", state };
+        let text = refused(error, Action::Restart).to_string();
+        assert!(text.contains("fsync failed; `duramen actor release node/p`"), "{text}");
+    }
+}

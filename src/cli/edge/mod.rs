@@ -1,0 +1,201 @@
+//! `duramen edge`: an HTTP cache in front of a server, with purges that arrive through a topic.
+
+mod purges;
+
+use super::observe::table::{align, time_ms};
+use super::path::path;
+use super::shape::Shape;
+use super::{Class, Failure, block_on, serve};
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use duramen::edge::origin::{Origin, OriginError};
+use duramen::edge::{Edge, LIST_PATH, Listing};
+use duramen::model::{SystemClock, with_causes};
+use duramen::net::drain::Drain;
+use duramen::net::listener::listen;
+use duramen::ops::logger;
+use duramen::ops::settings::{ByteSize, LoggerSettings};
+use duramen::ops::signals::{Request as Asked, Signals};
+use http::{Request, Uri};
+use http_body_util::{BodyExt, Empty};
+use purges::{Follower, PurgeArgs, PurgeTopic};
+use slog::{Logger, info};
+use std::error::Error;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The default address of an edge.
+const LISTEN_DEFAULT: &str = "127.0.0.1:8088";
+/// How long an edge may take to list what it holds.
+const LIST_MAX: Duration = Duration::from_secs(10);
+
+/// Arguments of `duramen edge`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub struct EdgeArgs {
+    #[command(subcommand)]
+    action: Option<Act>,
+    /// The server whose answers are cached, for example http://127.0.0.1:3000 or
+    /// https://www.example.com.
+    #[arg(long, value_name = "URL", value_parser = origin, required = true)]
+    origin: Option<Uri>,
+    /// The CA that signed the certificate of an https:// origin [default: the CAs that this machine
+    /// trusts].
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    origin_ca: Option<PathBuf>,
+    /// Address for clients; port 0 chooses a free one. They need neither certificates nor tokens.
+    #[arg(long, value_name = "HOST:PORT", default_value = LISTEN_DEFAULT)]
+    listen: SocketAddr,
+    /// Memory for stored answers.
+    #[arg(long, value_name = "SIZE", default_value = "256MiB")]
+    capacity: ByteSize,
+    #[command(flatten)]
+    purges: PurgeTopic,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// Remove the stored answers of a URL from all edges.
+    Purge(PurgeArgs),
+    /// List what an edge on this machine holds.
+    Ls(List),
+}
+
+#[derive(Debug, Args)]
+struct List {
+    /// Address of the edge.
+    #[arg(long, value_name = "HOST:PORT", default_value = LISTEN_DEFAULT)]
+    listen: SocketAddr,
+    #[command(flatten)]
+    shape: Shape,
+}
+
+fn origin(text: &str) -> Result<Uri, &'static str> {
+    let is_origin = |uri: &Uri| {
+        matches!(uri.scheme_str(), Some("http" | "https"))
+            && uri.path_and_query().is_none_or(|path| path == "/")
+            && uri.authority().is_some_and(|authority| !authority.as_str().contains('@'))
+    };
+    let uri = text.parse().ok().filter(is_origin);
+    uri.ok_or("expected http:// or https:// with a host and no path, such as http://127.0.0.1:3000")
+}
+
+/// Runs an edge until a signal, or the subcommand. Blocks.
+pub fn run(args: EdgeArgs) -> Result<(), Failure> {
+    match args.action {
+        Some(Act::Purge(purge)) => block_on(purges::purge(purge)),
+        Some(Act::Ls(List { listen, shape })) => shape.print(&block_on(listing(listen))?, as_table),
+        None => {
+            let clock = Arc::new(SystemClock::new());
+            let (logger, handle) = logger::start(&LoggerSettings::default(), clock);
+            serve::raise_open_files(&logger);
+            let outcome = block_on(serve_clients(args, &logger));
+            // Write the last log lines before a failure is printed.
+            drop(handle);
+            outcome
+        }
+    }
+}
+
+async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
+    let EdgeArgs { origin, origin_ca, listen: address, capacity, purges, .. } = args;
+    let mut signals =
+        Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
+    let address_of_origin = origin.expect("clap demands it");
+    let origin = Origin::new(address_of_origin.clone(), origin_ca.as_deref()).map_err(|error| {
+        let file = origin_ca.as_ref().map(|file| format!(" from {}", file.display()));
+        let what = format!("cannot read the certificates of CAs{}", file.unwrap_or_default());
+        Failure::io(what, &error).advice(
+            "give the PEM file of the CA that signed the origin's certificate as --origin-ca",
+        )
+    })?;
+    let socket = listen(address).map_err(|error| cannot_listen(address, &error))?;
+    let address = socket.local_addr().unwrap_or(address);
+    let clock = Arc::new(SystemClock::new());
+    let edge = Arc::new(Edge::new(origin, capacity.bytes(), clock, logger.clone()));
+    // Before the first answer is stored, so that no purge of it is missed.
+    let follower = Follower::begin(purges, logger.clone()).await;
+    tokio::spawn(follower.follow(Arc::clone(&edge)));
+    info!(logger, "ready"; "listen" => %address, "origin" => %address_of_origin);
+    let (switch, drain) = Drain::channel();
+    let mut serving = pin!(edge.serve(socket, drain));
+    loop {
+        tokio::select! {
+            ended = &mut serving => {
+                return ended.map_err(|error| Failure::io("cannot accept connections", &error));
+            }
+            asked = signals.next() => match asked {
+                Asked::Drain(_) => switch.begin(),
+                Asked::LeaveNow(signal) => {
+                    let error = "stopped before all answers were sent";
+                    return Err(Failure::new(Class::Signal(signal), error));
+                }
+                Asked::Reload | Asked::DumpTree | Asked::ReopenFiles => {}
+            },
+        }
+    }
+}
+
+fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> Failure {
+    let failure = Failure::io(format!("cannot listen at {address}"), error)
+        .advice("choose another address with --listen HOST:PORT (port 0 takes a free one)");
+    match error.kind() {
+        ErrorKind::AddrInUse => Failure { class: Class::Unavailable, ..failure },
+        _ => failure,
+    }
+}
+
+async fn listing(address: SocketAddr) -> Result<Listing, Failure> {
+    let failed = |cause: String| {
+        Failure::new(Class::Unavailable, format!("no edge answers at {address}"))
+            .cause(cause)
+            .advice("give the address of an edge on this machine as --listen HOST:PORT")
+    };
+    let uri = Uri::try_from(format!("http://{address}")).expect("an address is a host and a port");
+    let edge = Origin::new(uri, None).map_err(|error| failed(error.to_string()))?;
+    let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
+    let request = Request::get(LIST_PATH).body(body).expect("it is a path");
+    let answer = edge.ask(request, LIST_MAX).await;
+    // The error itself speaks of an origin.
+    let cause = |error: OriginError| error.source().map_or_else(|| error.to_string(), with_causes);
+    let answer = answer.map_err(|error| failed(cause(error)))?;
+    let body = answer.collect().await.map_err(|error| failed(error.to_string()))?.to_bytes();
+    serde_json::from_slice(&body).map_err(|_| failed("another program answers there".into()))
+}
+
+fn as_table(listing: &Listing) -> String {
+    let heads = ["URL", "BYTES", "AGE", "FRESH FOR", "HITS", "HOST"].map(str::to_owned).to_vec();
+    let seconds = |count: u64| match count {
+        0..60 => format!("{count} s"),
+        _ => time_ms(Some(count.saturating_mul(1000))),
+    };
+    let rows = listing.entries.iter().map(|entry| {
+        let (age, fresh_for) = (seconds(entry.age_s), seconds(entry.fresh_for_s));
+        let bytes = ByteSize(entry.bytes as u64).approximate();
+        vec![entry.url.clone(), bytes, age, fresh_for, entry.hits.to_string(), entry.host.clone()]
+    });
+    let mut text = align(&std::iter::once(heads).chain(rows).collect::<Vec<_>>());
+    if listing.left_out > 0 {
+        text.push_str(&format!("… and {} more\n", listing.left_out));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_is_a_scheme_and_a_host() {
+        for good in ["http://127.0.0.1:3000", "https://www.example.com/", "http://[::1]:80"] {
+            assert!(origin(good).is_ok(), "{good}");
+        }
+        for bad in ["127.0.0.1:3000", "ftp://a", "http://a/b", "http://a?b", "http://a:b@c", ""] {
+            assert!(origin(bad).is_err(), "{bad}");
+        }
+    }
+}

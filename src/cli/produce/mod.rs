@@ -1,0 +1,471 @@
+//! `duramen produce`: appends lines or values as records.
+
+mod encode;
+mod ledger;
+mod lines;
+mod send;
+
+pub(super) use lines::LineSplitter;
+
+use super::path::path_text;
+use super::progress::Progress;
+use super::traced::Traced;
+use super::{Class, ClusterAddress, Failure, block_on, stdout};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args};
+use duramen::guards::chance_of_machine;
+use duramen::log::batch::Compression;
+use duramen::model::{Clock, SystemClock};
+use duramen::ops::settings::ByteSize;
+use duramen::wire::client::{ClusterClient, ProducerOptions};
+use encode::{EncodeOptions, Input, Spread};
+use ledger::{Ledger, Totals};
+use send::Sending;
+use serde_json::json;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::num::{NonZeroU32, NonZeroUsize};
+use std::os::unix::ffi::OsStringExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Arguments of `duramen produce`.
+#[derive(Debug, Args)]
+#[command(
+    group = ArgGroup::new("keys").args(["record_key", "key_separator"]),
+    after_help = "\
+Each line is a record: all bytes before the newline. The last line needs no newline. Lines are
+appended in order. If a line cannot be stored, or the connection is lost, the error says how many
+records are acknowledged, and from which line to continue."
+)]
+pub struct ProduceArgs {
+    /// The topic.
+    #[arg(default_value = "log")]
+    topic: String,
+    /// The records to append, instead of lines.
+    #[arg(value_name = "VALUE", conflicts_with = "file")]
+    values: Vec<OsString>,
+    /// The file to read; - is standard input.
+    #[arg(short, long, value_name = "FILE", default_value = "-", value_parser = path_text())]
+    file: String,
+    /// The key of every record.
+    #[arg(short = 'k', long, value_name = "KEY")]
+    record_key: Option<OsString>,
+    /// A header of every record; can be repeated.
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = header)]
+    headers: Vec<(String, Vec<u8>)>,
+    /// Split each line at the first TEXT into key and value; a line without it has no key.
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    key_separator: Option<String>,
+    /// Maximum number of records in a batch. If the input pauses, a smaller batch is sent.
+    #[arg(long, value_name = "RECORDS", default_value = "4000")]
+    batch: NonZeroUsize,
+    /// Size at which a batch is sent.
+    #[arg(long, value_name = "SIZE", default_value = "512KiB")]
+    batch_bytes: ByteSize,
+    /// Maximum number of unacknowledged batches of a partition; at most 5, unless --no-idempotence
+    /// is given.
+    #[arg(long, value_name = "BATCHES", default_value = "16")]
+    outstanding: NonZeroU32,
+    /// Compression of the batches: none, gzip, snappy, lz4 or zstd.
+    #[arg(long, value_name = "KIND", default_value = "none")]
+    compression: Compression,
+    /// Print a summary as JSON on standard output.
+    #[arg(long)]
+    json: bool,
+    /// The partition for the records: its number; `key`, to choose it by the record's key as
+    /// Kafka's Java client does; or `any`, to use all partitions in turn. Records without a key also use
+    /// them in turn. Records keep their order within a partition [default: 0].
+    #[arg(long, value_name = "N|key|any", value_parser = partition, requires_if("key", "keys"))]
+    partition: Option<Partition>,
+    /// How long to retry a batch, with new leaders if necessary.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_duration)]
+    deadline: Duration,
+    /// Do not number the batches, and do not resend a batch that was not answered. By default,
+    /// batches are numbered, so that each is stored once even if it is sent several times.
+    #[arg(long)]
+    no_idempotence: bool,
+    /// false: send only to the first address, which rejects records for partitions that it does not
+    /// lead.
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
+    forward: bool,
+    #[command(flatten)]
+    cluster: ClusterAddress,
+}
+
+/// Which partition lines go to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Partition {
+    Number(u32),
+    /// By the record's key.
+    Key,
+    /// Each in turn.
+    Any,
+}
+
+impl ProduceArgs {
+    /// The one partition for all records; `None`: they are spread.
+    fn number(&self) -> Option<u32> {
+        match self.partition {
+            None => Some(0),
+            Some(Partition::Number(number)) => Some(number),
+            Some(Partition::Key | Partition::Any) => None,
+        }
+    }
+}
+
+fn partition(text: &str) -> Result<Partition, String> {
+    match text {
+        "key" => Ok(Partition::Key),
+        "any" => Ok(Partition::Any),
+        text => text
+            .parse()
+            .map(Partition::Number)
+            .map_err(|_| "expected a number, `key` or `any`".into()),
+    }
+}
+
+fn header(text: &str) -> Result<(String, Vec<u8>), String> {
+    let (name, value) = text.split_once('=').ok_or("a header is NAME=VALUE")?;
+    if name.is_empty() {
+        return Err("a header needs a name: NAME=VALUE".into());
+    }
+    Ok((name.to_owned(), value.as_bytes().to_vec()))
+}
+
+fn positive_duration(text: &str) -> Result<Duration, String> {
+    let time = super::duration::duration(text)?;
+    if time.is_zero() { Err("expected a time above zero, such as 30s".into()) } else { Ok(time) }
+}
+
+/// Appends all lines or values.
+pub fn run(args: ProduceArgs) -> Result<(), Failure> {
+    let (input, progress) = open(&args)?;
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let began = clock.monotonic();
+    let mut sending = Sending {
+        partition: args.number(),
+        is_input_bad: false,
+        ledger: Ledger::default(),
+        progress,
+    };
+    let outcome = block_on(async {
+        // Connect before reading: without a node, nothing must be taken out of a pipe.
+        let traced = Traced::begin(&clock);
+        let traceparent = traced.as_ref().map(Traced::traceparent);
+        let outcome = send(&args, input, &mut sending, traceparent).await;
+        if let Some(traced) = traced {
+            let records = sending.ledger.totals().records;
+            let attributes = vec![("duramen.records", records.into())];
+            traced.end("duramen produce", attributes, outcome.as_ref().err()).await;
+        }
+        outcome
+    });
+    sending.progress.end();
+    let totals = sending.ledger.totals();
+    let elapsed = clock.monotonic().saturating_sub(began);
+    if args.json {
+        stdout::write(as_json(&args.topic, totals, elapsed, outcome.is_ok()).as_bytes())?;
+    }
+    match outcome {
+        Ok(()) => {
+            eprintln!("{}", as_sentence(totals, elapsed));
+            Ok(())
+        }
+        Err(failure) => {
+            let unknown = sending.ledger.unanswered_records();
+            Err(with_place(failure, totals, unknown, sending.is_input_bad, &args))
+        }
+    }
+}
+
+async fn send(
+    args: &ProduceArgs,
+    input: Input,
+    sending: &mut Sending,
+    traceparent: Option<String>,
+) -> Result<(), Failure> {
+    let cluster = args.cluster.connect(traceparent).await?;
+    let options = EncodeOptions {
+        records_max: args.batch.get(),
+        bytes_max: args.batch_bytes.len(),
+        key_separator: args.key_separator.clone().map(String::into_bytes),
+        key: args.record_key.clone().map(OsStringExt::into_vec),
+        headers: args.headers.clone(),
+        spread: spread(&cluster, args).await?,
+        compression: args.compression,
+    };
+    let mut producer = cluster.producer(
+        &args.topic,
+        ProducerOptions {
+            idempotent: !args.no_idempotence,
+            outstanding_max: args.outstanding.get() as usize,
+            deadline: args.deadline,
+            follow_leader: args.forward,
+            stop_at_failure: true,
+            ..ProducerOptions::default()
+        },
+    );
+    let mut batches = encode::start(input, options)
+        .map_err(|error| Failure::io("cannot start a thread", &error))?;
+    sending.run(&mut producer, &mut batches).await
+}
+
+/// How records are spread; the number of partitions is fixed at the
+/// start. Prints a note if the user chose none and there are several.
+async fn spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<Spread>, Failure> {
+    let topic = &args.topic;
+    if let Some(Partition::Number(_)) = args.partition {
+        return Ok(None);
+    }
+    let known = cluster.partitions(topic).await.and_then(NonZeroU32::new);
+    let spread = |partitions, by_key| {
+        let turn = (chance_of_machine().next_u64() >> 32) as u32;
+        Some(Spread { partitions, by_key, turn })
+    };
+    match (args.partition, known) {
+        (Some(Partition::Key), Some(partitions)) => Ok(spread(partitions, true)),
+        (Some(Partition::Key), None) => {
+            let error = format!("no node knows how many partitions {topic} has");
+            Err(Failure::new(Class::Temporary, error).advice(format!(
+                "`duramen topic list` shows whether the topic exists, `duramen topic create \
+                 {topic}` creates it"
+            )))
+        }
+        // If no node knows the topic, the error for the first batch explains it best.
+        (Some(_), known) => Ok(known.and_then(|partitions| spread(partitions, false))),
+        (None, known) => {
+            if let Some(count) = known.filter(|count| count.get() > 1) {
+                eprintln!(
+                    "note: {topic} has {count} partitions, but all records go to partition 0; \
+                     --partition any uses all of them, --partition key chooses by the records' \
+                     keys"
+                );
+            }
+            Ok(None)
+        }
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "the edge where the user's file is read")]
+fn open(args: &ProduceArgs) -> Result<(Input, Progress), Failure> {
+    if !args.values.is_empty() {
+        let values = args.values.iter().cloned().map(OsStringExt::into_vec);
+        return Ok((Input::Values(values.collect()), Progress::none()));
+    }
+    let file = &args.file;
+    if file == "-" {
+        let lines: Box<dyn Read + Send> = Box::new(io::stdin());
+        if io::stdin().is_terminal() {
+            eprintln!("a line is a record; end with Ctrl-D");
+            // A progress line would overwrite what is typed.
+            return Ok((Input::Lines(lines), Progress::none()));
+        }
+        return Ok((Input::Lines(lines), Progress::begin(None)));
+    }
+    let failed = |error: io::Error| Failure::io(format!("cannot read {file}"), &error);
+    let opened = File::open(file).map_err(failed)?;
+    let metadata = opened.metadata().map_err(failed)?;
+    if metadata.is_dir() {
+        return Err(Failure::new(Class::BadInput, format!("{file} is a directory")));
+    }
+    let length = metadata.is_file().then_some(metadata.len());
+    Ok((Input::Lines(Box::new(opened)), Progress::begin(length)))
+}
+
+fn per_second(amount: u64, elapsed: Duration) -> f64 {
+    amount as f64 / elapsed.as_secs_f64().max(1e-6)
+}
+
+fn as_sentence(totals: Totals, elapsed: Duration) -> String {
+    let (Some(first), Some(last), Some(durability)) =
+        (totals.first, totals.last, totals.durability)
+    else {
+        return "acknowledged 0 records: there was nothing to read".into();
+    };
+    let records = if totals.records == 1 { "record" } else { "records" };
+    let place = if totals.is_spread {
+        "over several partitions".into()
+    } else {
+        format!("at offsets {first}..={last}")
+    };
+    format!(
+        "acknowledged {} {records} ({}) {place}, durability {durability}, \
+         {:.0} records/s, {}/s",
+        totals.records,
+        ByteSize(totals.input_bytes).approximate(),
+        per_second(totals.records, elapsed),
+        ByteSize(per_second(totals.input_bytes, elapsed) as u64).approximate(),
+    )
+}
+
+fn as_json(topic: &str, totals: Totals, elapsed: Duration, complete: bool) -> String {
+    let object = json!({
+        "topic": topic,
+        "complete": complete,
+        "records": totals.records,
+        "bytes": totals.input_bytes,
+        "first_offset": totals.first.filter(|_| !totals.is_spread).map(|offset| offset.0),
+        "last_offset": totals.last.filter(|_| !totals.is_spread).map(|offset| offset.0),
+        "durability": totals.durability.map(|durability| durability.name()),
+        "elapsed_seconds": elapsed.as_secs_f64(),
+        "records_per_second": per_second(totals.records, elapsed),
+    });
+    format!("{object}\n")
+}
+
+/// Adds to a failure what was acknowledged, and how to go on.
+fn with_place(
+    failure: Failure,
+    totals: Totals,
+    unknown: u64,
+    is_input_bad: bool,
+    args: &ProduceArgs,
+) -> Failure {
+    if totals.records == 0 && unknown == 0 && !is_input_bad {
+        return failure;
+    }
+    let mut place = match totals.records {
+        0 if unknown > 0 => "no record is acknowledged".into(),
+        0 => "no record is stored".into(),
+        1 => "acknowledged 1 record".into(),
+        records => format!("acknowledged {records} records"),
+    };
+    if let (Some(first), Some(last), false) = (totals.first, totals.last, totals.is_spread) {
+        place += &format!(" at offsets {first}..={last}");
+    }
+    let mut advice = Vec::new();
+    if unknown > 0 {
+        let were = if unknown == 1 { "was" } else { "were" };
+        place += &format!("; {unknown} {were} sent without an answer and may be stored");
+        let which = match args.number() {
+            None => " -o -5000 (the last ones of each partition)".into(),
+            Some(partition) => {
+                let from = totals.last.map_or("start".into(), |last| last.next().to_string());
+                let partition = match partition {
+                    0 => String::new(),
+                    partition => format!(" --partition {partition}"),
+                };
+                format!("{partition} -o {from}")
+            }
+        };
+        advice.push("wait until `duramen explain node` finds nothing wrong: they can still appear until then".into());
+        advice.push(format!("see which of them are stored: duramen consume {}{which}", args.topic));
+    }
+    if is_input_bad {
+        // First what to do about the line, then how to go on.
+        advice.extend(failure.advice.clone());
+    }
+    let line = totals.records + 1;
+    let source = match args.file.as_str() {
+        _ if !args.values.is_empty() => "the values",
+        "-" => "the input",
+        file => file,
+    };
+    let stored = if unknown == 0 { "" } else { ", without the lines that are stored already" };
+    advice.push(format!("then continue with line {line} of {source}{stored}"));
+    if !is_input_bad {
+        advice.extend(failure.advice);
+    }
+    let cause = failure.cause.map_or(place.clone(), |cause| format!("{cause}\n{place}"));
+    Failure { cause: Some(cause), advice: Some(advice.join("\n")), ..failure }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::{Cli, Command};
+    use clap::Parser;
+    use duramen::model::{Durability, Offset};
+
+    fn totals() -> Totals {
+        Totals {
+            records: 1000,
+            input_bytes: 2 << 20,
+            first: Some(Offset(5)),
+            last: Some(Offset(1004)),
+            partition: Some(0),
+            is_spread: false,
+            durability: Some(Durability::Fsync),
+        }
+    }
+
+    fn args() -> ProduceArgs {
+        let cli = Cli::try_parse_from(["duramen", "produce", "log", "-f", "words"]).unwrap();
+        let Some(Command::Produce(args)) = cli.command else { panic!("produce was asked for") };
+        args
+    }
+
+    #[test]
+    fn the_last_line_tells_what_is_safe_and_how_safe() {
+        assert_eq!(
+            as_sentence(totals(), Duration::from_secs(2)),
+            "acknowledged 1000 records (2.0 MiB) at offsets 5..=1004, durability fsync, \
+             500 records/s, 1.0 MiB/s"
+        );
+    }
+
+    #[test]
+    fn a_failure_tells_how_many_are_acknowledged_and_where_to_go_on() {
+        let failure = Failure::new(Class::Unavailable, "the connection was lost").cause("reset");
+        let failure = with_place(failure, totals(), 40, false, &args());
+        let text = failure.to_string();
+        assert!(text.contains("acknowledged 1000 records at offsets 5..=1004"), "{text}");
+        assert!(text.contains("40 were sent without an answer and may be stored"), "{text}");
+        assert!(text.contains("duramen consume log -o 1005"), "{text}");
+        assert!(
+            text.contains("line 1001 of words, without the lines that are stored already"),
+            "{text}"
+        );
+        assert_eq!(failure.class, Class::Unavailable);
+    }
+
+    #[test]
+    fn a_line_that_cannot_be_stored_is_told_with_what_is_stored_and_the_line_to_go_on_with() {
+        let failure = || Failure::new(Class::BadInput, "line 1001 is too large").advice("split it");
+        let text = with_place(failure(), totals(), 0, true, &args()).to_string();
+        assert!(text.contains("acknowledged 1000 records"), "{text}");
+        assert!(text.contains("split it\n       then continue with line 1001 of words"), "{text}");
+        let text = with_place(failure(), Totals::default(), 0, true, &args()).to_string();
+        assert!(text.contains("no record is stored") && text.contains("line 1 of words"), "{text}");
+    }
+
+    #[test]
+    fn values_keys_and_headers_are_arguments() {
+        let parse = |rest: &[&str]| -> Result<ProduceArgs, clap::Error> {
+            let cli = Cli::try_parse_from([&["duramen", "produce", "log"], rest].concat());
+            match cli?.command {
+                Some(Command::Produce(args)) => Ok(args),
+                _ => panic!("produce was asked for"),
+            }
+        };
+        let args = parse(&["-k", "ada", "-H", "a=1", "-H", "b=x=y", "hello", "you"]).unwrap();
+        assert_eq!((args.values.len(), args.record_key.as_deref()), (2, Some("ada".as_ref())));
+        assert_eq!(args.headers[1], ("b".to_owned(), b"x=y".to_vec()));
+        for wrong in [&["-H", "a", "v"][..], &["-H", "=1", "v"], &["-f", "x", "v"]] {
+            assert!(parse(wrong).is_err(), "{wrong:?}");
+        }
+        assert!(parse(&["-k", "ada", "--key-separator", ":"]).is_err());
+        assert!(parse(&["-k", "ada", "--partition", "key", "v"]).is_ok());
+    }
+
+    #[test]
+    fn a_partition_is_a_number_or_a_way_to_choose() {
+        assert_eq!(partition("7"), Ok(Partition::Number(7)));
+        assert_eq!((partition("key"), partition("any")), (Ok(Partition::Key), Ok(Partition::Any)));
+        assert!(partition("-1").is_err() && partition("").is_err());
+        let keyless = ["duramen", "produce", "log", "--partition", "key"];
+        let refused = Cli::try_parse_from(keyless).unwrap_err().to_string();
+        assert!(refused.contains("--key-separator <TEXT>"), "{refused}");
+        let keyed = keyless.into_iter().chain(["--key-separator", ":"]);
+        assert!(Cli::try_parse_from(keyed).is_ok());
+    }
+
+    #[test]
+    fn the_summary_for_programs_says_whether_it_is_complete() {
+        let text = as_json("log", totals(), Duration::from_secs(2), false);
+        let object: serde_json::Value = serde_json::from_str(&text).unwrap();
+        assert_eq!((&object["complete"], &object["last_offset"]), (&false.into(), &1004.into()));
+    }
+}

@@ -1,0 +1,213 @@
+//! `duramen segment`: prints and checks the files of a log, without a node. Read-only.
+
+mod verify;
+
+use super::consume::format::Format;
+use super::path::path;
+use super::stdout::{self, settle};
+use super::{Class, Failure};
+use clap::{Args, Subcommand};
+use duramen::log::LogError;
+use duramen::log::batch::{BatchLimits, records};
+use duramen::log::disk::RealDisk;
+use duramen::log::frame::FrameKind;
+use duramen::log::inspect::{self, DumpedFrame};
+use duramen::model::{Offset, Record};
+use serde_json::json;
+use std::error::Error;
+use std::io::{IsTerminal, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Where a data directory keeps the topic `log`.
+const LOG_BELOW_DATA_DIR: &str = "partitions/log/0";
+
+/// Arguments of `duramen segment`.
+#[derive(Debug, Args)]
+pub struct SegmentArgs {
+    #[command(subcommand)]
+    command: SegmentCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum SegmentCommand {
+    /// Print the frames of a log, up to the first damaged one.
+    Dump {
+        /// A store file, the directory of a log, or a data directory for its topic `log`.
+        #[arg(value_parser = path())]
+        path: PathBuf,
+        /// Print one JSON object per frame.
+        #[arg(long)]
+        json: bool,
+        /// Print the records too; they contain users' data.
+        #[arg(long)]
+        records: bool,
+    },
+    /// Check all checksums of a log, or of all logs of a data directory, and that their files match.
+    /// While a node writes to a log, its end can look incomplete.
+    Verify {
+        /// A store file, the directory of a log, or a data directory.
+        #[arg(value_parser = path())]
+        path: PathBuf,
+        /// Print one JSON object per store file.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+/// Runs the subcommand. Blocks.
+pub fn run(args: SegmentArgs) -> Result<(), Failure> {
+    match args.command {
+        SegmentCommand::Dump { path, json, records } => dump(&resolve(path), json, records),
+        SegmentCommand::Verify { path, json } => verify::run(&path, json),
+    }
+}
+
+/// The log's directory, also if `path` is a data directory.
+fn resolve(path: PathBuf) -> PathBuf {
+    let below = path.join(LOG_BELOW_DATA_DIR);
+    if below.is_dir() { below } else { path }
+}
+
+fn unreadable(error: &LogError) -> Failure {
+    let class = match error {
+        LogError::FileMissing { .. } => Class::BadInput,
+        _ => Class::Io,
+    };
+    let failure = Failure::new(class, error.to_string());
+    let failure = Failure { cause: error.source().map(ToString::to_string), ..failure };
+    failure.advice("give a .store file, a directory with such files, or a node's data directory")
+}
+
+fn dump(path: &Path, as_json: bool, with_records: bool) -> Result<(), Failure> {
+    let frames = inspect::dump(Arc::new(RealDisk), path).map_err(|e| unreadable(&e))?;
+    let mut output = stdout::buffered()?;
+    let for_terminal = std::io::stdout().is_terminal();
+    let mut text = Vec::new();
+    for frame in frames {
+        let frame = frame.map_err(|error| unreadable(&error))?;
+        text.clear();
+        if as_json {
+            push_json(&mut text, &frame, with_records)?;
+        } else {
+            push_text(&mut text, &frame, with_records, for_terminal)?;
+        }
+        if !settle(output.write_all(&text))? {
+            return Ok(());
+        }
+    }
+    settle(output.flush()).map(|_| ())
+}
+
+fn push_text(
+    text: &mut Vec<u8>,
+    frame: &DumpedFrame,
+    with_records: bool,
+    for_terminal: bool,
+) -> Result<(), Failure> {
+    let header = &frame.header;
+    let kind = kind_name(header.kind);
+    writeln!(
+        text,
+        "{} @{} {kind} index={} term={} base={} records={} bytes={} durable={}",
+        file_name(&frame.path),
+        frame.position_bytes,
+        header.index,
+        header.term,
+        header.base,
+        header.records,
+        header.frame_bytes,
+        header.durable,
+    )
+    .expect("a vector accepts any text");
+    each_record(frame, with_records, |offset, record| {
+        let key_bytes = record.key.as_ref().map_or(0, |key| key.len());
+        let value_bytes = record.value.as_ref().map_or(0, |value| value.len());
+        write!(
+            text,
+            "  offset={offset} timestamp={} key_bytes={key_bytes} value_bytes={value_bytes} ",
+            record.timestamp
+        )
+        .expect("a vector accepts any text");
+        Format::Text.write(text, offset, record, for_terminal);
+    })
+}
+
+fn push_json(text: &mut Vec<u8>, frame: &DumpedFrame, with_records: bool) -> Result<(), Failure> {
+    let header = &frame.header;
+    let mut object = json!({
+        "file": frame.path.display().to_string(),
+        "position_bytes": frame.position_bytes,
+        "kind": kind_name(header.kind),
+        "index": header.index.0,
+        "term": header.term.0,
+        "base_offset": header.base.0,
+        "record_count": header.records,
+        "frame_bytes": header.frame_bytes,
+        "durable": header.durable.0,
+    });
+    if with_records {
+        let mut list = Vec::new();
+        each_record(frame, true, |offset, record| {
+            let mut line = Vec::new();
+            Format::Json.write(&mut line, offset, record, false);
+            list.push(
+                serde_json::from_slice::<serde_json::Value>(&line)
+                    .expect("what was just written is JSON"),
+            );
+        })?;
+        object["records"] = list.into();
+    }
+    writeln!(text, "{object}").expect("a vector accepts any text");
+    Ok(())
+}
+
+fn kind_name(kind: FrameKind) -> &'static str {
+    match kind {
+        FrameKind::Data => "data",
+        FrameKind::Internal => "internal",
+    }
+}
+
+/// Calls `take` for each record of a frame, if `wanted`.
+fn each_record(
+    frame: &DumpedFrame,
+    wanted: bool,
+    mut take: impl FnMut(Offset, &Record),
+) -> Result<(), Failure> {
+    if !wanted || frame.header.records == 0 {
+        return Ok(());
+    }
+    // Sizes were checked when it was stored, by limits that this command does not know.
+    let limits = BatchLimits {
+        batch_bytes_max: 1 << 30,
+        record_bytes_max: 1 << 30,
+        decompressed_bytes_max: 4 << 30,
+    };
+    for record in records(frame.payload.clone(), limits) {
+        let (offset, record) = record.map_err(|error| {
+            let place = format!("the frame at {} cannot be decoded", frame.position_bytes);
+            Failure::new(Class::Io, place).cause(error.to_string())
+        })?;
+        take(offset, &record);
+    }
+    Ok(())
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_data_directory_stands_for_its_log() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(resolve(directory.path().to_owned()), directory.path());
+        let log = directory.path().join(LOG_BELOW_DATA_DIR);
+        std::fs::create_dir_all(&log).unwrap();
+        assert_eq!(resolve(directory.path().to_owned()), log);
+    }
+}

@@ -1,0 +1,487 @@
+//! The mirror role: a node outside of every quorum that copies one topic of another cluster and
+//! serves it for reading, with the same offsets and the same batches.
+//!
+//! A mirror reads its catalogue from the source instead of agreeing on it with other nodes. The catalogue
+//! holds the topic, its partitions, and this node as the only one with replicas. Starting replicas and
+//! serving readers works as on any other node. A mirror founds no cluster, joins none, and does not gossip.
+
+mod control;
+mod copy;
+
+pub(super) use control::MirrorControl;
+
+use super::FAREWELL;
+use super::files::{self, Mark};
+use super::partition::{PartitionContext, PartitionPlan, log_options};
+use super::partitions::{Registry, plan_from};
+use super::supervisor;
+use super::task::{blocking, until_stopped};
+use crate::actors::frontend::{self, FrontendActor, Serve};
+use crate::guards::tls::ExpectedServer;
+use crate::guards::{
+    Breaker, BreakerOptions, Classify, ErrorClass, Guarded, GuardedError, RetryPolicy,
+};
+use crate::log::{Log, ResetTo};
+use crate::model::{Clock, NodeId, Offset, RaftIndex, Term, TopicName, with_causes};
+use crate::observe::metrics::{Snapshot, catalogue as of};
+use crate::ops::data_dir::{DataDir, DataDirError, MirrorOf};
+use crate::supervision::{Exhausted, Place, Strategy, Supervisor};
+use crate::wire::client::{
+    Bearer, ClientError, ClientOptions, ClusterClient, ClusterOptions, WayTold,
+};
+use parking_lot::{Mutex, MutexGuard};
+use slog::{Logger, info, o, warn};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// A mirror's number in its own catalogue.
+const ME: NodeId = NodeId(1);
+/// How often the source is asked for the topic's partitions and their ends.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// How long the source may take to answer, all attempts together.
+const LOOK_MAX: Duration = Duration::from_secs(10);
+/// After so many answers in a row without the topic, it counts as deleted. One is not enough:
+/// a new node of the source may not know it yet.
+const MISSED_MAX: u32 = 3;
+/// How often progress is logged while records are missing or copied.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What a mirror copies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MirrorPlan {
+    /// Addresses of any nodes of the source (gRPC); the others are found from there.
+    pub from: Vec<String>,
+    /// The topic, all partitions.
+    pub topic: TopicName,
+    /// The token for requests to the source.
+    pub token: Bearer,
+}
+
+impl MirrorPlan {
+    /// The error message for producers.
+    pub(super) fn read_only(&self) -> Arc<str> {
+        format!("this node mirrors {} from {}: produce there", self.topic, self.source()).into()
+    }
+
+    fn source(&self) -> String {
+        self.from.join(",")
+    }
+}
+
+/// Why a mirror stopped copying.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Trouble {
+    /// It may pass by itself.
+    #[error("{0}")]
+    Passing(String),
+    /// An operator must act.
+    #[error("{0}")]
+    Stop(String),
+}
+
+impl Classify for Trouble {
+    fn class(&self) -> ErrorClass {
+        match self {
+            Self::Passing(_) => ErrorClass::Retryable,
+            Self::Stop(_) => ErrorClass::Permanent,
+        }
+    }
+
+    fn retry_after(&self) -> Option<Duration> {
+        None
+    }
+}
+
+impl From<ClientError> for Trouble {
+    fn from(error: ClientError) -> Self {
+        Self::Passing(with_causes(&error))
+    }
+}
+
+/// How far the copy of a partition is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Progress {
+    /// One past the last record that is stored here.
+    copied: Offset,
+    /// The source's high watermark, as last reported.
+    end: Offset,
+    /// When something was copied last, or nothing was missing (monotonic time).
+    current: Duration,
+}
+
+/// How far the copies are: for metrics.
+#[derive(Debug)]
+pub(super) struct Copies {
+    topic: TopicName,
+    clock: Arc<dyn Clock>,
+    partitions: Mutex<BTreeMap<u32, Progress>>,
+}
+
+impl Copies {
+    fn partitions(&self) -> MutexGuard<'_, BTreeMap<u32, Progress>> {
+        self.partitions.lock()
+    }
+
+    /// Updates what is stored here, and where the source ends.
+    fn note(&self, partition: u32, copied: Option<Offset>, end: Option<Offset>) {
+        let now = self.clock.monotonic();
+        let mut partitions = self.partitions();
+        let new = Progress { copied: Offset(0), end: Offset(0), current: now };
+        let known = partitions.entry(partition).or_insert(new);
+        let before = known.copied;
+        known.copied = copied.unwrap_or(before).max(before);
+        known.end = end.unwrap_or(known.end).max(known.copied);
+        if known.copied > before || known.copied == known.end {
+            known.current = now;
+        }
+    }
+
+    /// Over all partitions: the number of missing records, and the sum of the offsets copied up to.
+    fn sums(&self) -> (u64, u64) {
+        let partitions = self.partitions();
+        let lag = partitions.values().map(|known| known.end.0 - known.copied.0).sum();
+        (lag, partitions.values().map(|known| known.copied.0).sum())
+    }
+
+    /// Adds the lag of each partition to a snapshot.
+    pub fn read(&self, snapshot: &mut Snapshot) {
+        let now = self.clock.monotonic();
+        for (partition, known) in &*self.partitions() {
+            let partition = partition.to_string();
+            let place = [self.topic.as_str(), &partition];
+            let lag = (known.end.0 - known.copied.0) as f64;
+            let silence = match known.end == known.copied {
+                true => Duration::ZERO,
+                false => now.saturating_sub(known.current),
+            };
+            snapshot.number(&of::MIRROR_LAG, &place, lag);
+            snapshot.number(&of::MIRROR_SILENCE, &place, silence.as_secs_f64());
+        }
+    }
+}
+
+/// Copies the topic, on the control thread.
+#[derive(Debug)]
+pub(super) struct Mirror {
+    pub plan: MirrorPlan,
+    pub context: PartitionContext,
+    pub data_dir: Arc<DataDir>,
+    pub registry: Registry,
+    pub control: Arc<MirrorControl>,
+    pub copies: Arc<Copies>,
+    pub logger: Logger,
+}
+
+impl Mirror {
+    pub fn new(
+        plan: MirrorPlan,
+        context: PartitionContext,
+        data_dir: Arc<DataDir>,
+        registry: Registry,
+        control: Arc<MirrorControl>,
+    ) -> Self {
+        let copies = Arc::new(Copies {
+            topic: plan.topic.clone(),
+            clock: Arc::clone(&context.clock),
+            partitions: Mutex::default(),
+        });
+        let logger = context.logger.new(o!("actor" => format!("node/mirror/{}", plan.topic)));
+        Self { plan, context, data_dir, registry, control, copies, logger }
+    }
+
+    /// Adds the mirror below the root. If an operator must act, it goes out of service with
+    /// the reason. What was copied is still served.
+    pub fn below(self, root: &Supervisor) {
+        let settings = Arc::clone(&self.context.settings);
+        let name = self.plan.topic.to_string();
+        let mirror = Arc::new(self);
+        let serve = Serve::or_out_of_service(move |draining| {
+            let run = Arc::clone(&mirror).run();
+            until_stopped(draining, async { Err(run.await) })
+        });
+        let own = supervisor("mirror", Strategy::OneForOne, Exhausted::Quarantine, &settings);
+        let spec = frontend::spec("topic", FAREWELL).named(name);
+        let _ = root
+            .supervisor(own)
+            .child(spec, Place::Control, move |_, seat| FrontendActor::new(seat, serve.clone()));
+    }
+
+    /// Copies until an operator must act, and returns the reason.
+    async fn run(self: Arc<Self>) -> String {
+        let known = match self.data_dir.mirror() {
+            Ok(known) => known,
+            Err(error) => return with_causes(&error),
+        };
+        if let Some(known) = &known {
+            // The records that are here are served before the source answers.
+            let here = self.registry.of_topic(self.plan.topic.as_str()).len() as u32;
+            self.control.publish(self.control.of(known, here));
+        }
+        let mut source = Source { guarded: self.guarded(), client: None, known, missed: 0 };
+        let mut copying = JoinSet::new();
+        let mut last_logged = (self.context.clock.monotonic(), 0);
+        let mut looks = tokio::time::interval(LOOK_EVERY);
+        loop {
+            tokio::select! {
+                Some(stopped) = copying.join_next() => {
+                    return stopped.unwrap_or_else(|error| match error.try_into_panic() {
+                        Ok(panic) => std::panic::resume_unwind(panic),
+                        Err(error) => error.to_string(),
+                    });
+                }
+                _ = looks.tick() => {}
+            }
+            let found = match self.find(&mut source).await {
+                Ok(Some(found)) => found,
+                Ok(None) => continue,
+                Err(reason) => return reason,
+            };
+            match self.take(&mut source.known, &found, copying.len() as u32).await {
+                Ok(()) => {
+                    self.copy(&found, &mut copying);
+                    self.log_progress(&mut last_logged);
+                }
+                Err(Trouble::Stop(reason)) => return reason,
+                Err(Trouble::Passing(reason)) => {
+                    warn!(self.logger, "not all partitions are copied yet"; "reason" => reason);
+                }
+            }
+        }
+    }
+
+    /// Asks the source for the topic. `None`: there is no answer, or it may only be a node that does
+    /// not know the topic yet. An error is the reason to stop.
+    async fn find(&self, source: &mut Source) -> Result<Option<Found>, String> {
+        let Source { guarded, client, known, missed } = source;
+        let looked = guarded.execute(async || self.look(client, known.as_ref()).await);
+        match looked.await.result {
+            Ok(Some(found)) => {
+                *missed = 0;
+                Ok(Some(found))
+            }
+            Ok(None) => {
+                *missed += 1;
+                if *missed < MISSED_MAX {
+                    return Ok(None);
+                }
+                Err(format!(
+                    "there is no topic {} at {}: make it there, or stop this mirror",
+                    self.plan.topic,
+                    self.plan.source()
+                ))
+            }
+            Err(GuardedError::Failed(Trouble::Stop(reason))) => Err(reason),
+            Err(GuardedError::Failed(error)) => {
+                warn!(self.logger, "the source does not answer"; "error" => %error);
+                Ok(None)
+            }
+            // The breaker was logged when it opened; a timeout is not logged here.
+            Err(GuardedError::Open(_) | GuardedError::Deadline { .. }) => Ok(None),
+        }
+    }
+
+    /// Starts copying the partitions that are new, and notes where the source ends.
+    fn copy(self: &Arc<Self>, found: &Found, copying: &mut JoinSet<String>) {
+        for partition in copying.len() as u32..found.partitions.len() as u32 {
+            copying.spawn_local(copy::run(Arc::clone(self), found.client.clone(), partition));
+        }
+        for (partition, (_, end)) in (0..).zip(&found.partitions) {
+            self.copies.note(partition, None, Some(*end));
+            if let Some(copy) = self.registry.get(self.plan.topic.as_str(), partition) {
+                copy.published().source_ends(*end);
+            }
+        }
+    }
+
+    /// Logs how far the copy is, now and then. `last_logged`: when, and how much was copied then.
+    fn log_progress(&self, last_logged: &mut (Duration, u64)) {
+        let now = self.context.clock.monotonic();
+        let (lag, copied) = self.copies.sums();
+        if now.saturating_sub(last_logged.0) >= LOG_INTERVAL && (lag > 0 || copied > last_logged.1)
+        {
+            info!(self.logger, "copies"; "from" => self.plan.source(), "lag_records" => lag,
+                "copied" => copied);
+            *last_logged = (now, copied);
+        }
+    }
+
+    /// The retries, the deadline and the circuit breaker for questions to the source.
+    fn guarded(&self) -> Guarded {
+        let logger = self.logger.clone();
+        let clock = &self.context.clock;
+        let on_change = move |from, to| {
+            info!(logger, "the source's circuit breaker changes"; "from" => ?from, "to" => ?to);
+        };
+        Guarded {
+            limiter: None,
+            breaker: Breaker::on_change(
+                BreakerOptions { open_for: LOOK_EVERY, ..BreakerOptions::default() },
+                Arc::clone(clock),
+                on_change,
+            ),
+            retry: RetryPolicy { retries_max: 1, ..RetryPolicy::default() },
+            deadline: LOOK_MAX,
+            clock: Arc::clone(clock),
+        }
+    }
+
+    /// Asks the source for the topic as it is now; `None` if it does not exist.
+    async fn look(
+        &self,
+        client: &mut Option<ClusterClient>,
+        known: Option<&MirrorOf>,
+    ) -> Result<Option<Found>, Trouble> {
+        let client = match client {
+            Some(client) => client,
+            None => {
+                let logger = self.logger.clone();
+                let on_change = WayTold::by(move |address, from, to| {
+                    info!(logger, "the circuit breaker of a source node changes"; "address" => address,
+                        "from" => %from, "to" => %to);
+                });
+                // Connect as a client, not as a node of the source's cluster: any
+                // server that its CA has signed will do.
+                let tls = self.context.tls.as_ref().map(|tls| tls.expecting(ExpectedServer::Any));
+                let token = self.plan.token.clone();
+                let shown = ClientOptions { tls, token, ..ClientOptions::default() };
+                let options =
+                    ClusterOptions { told: Some(on_change), client: shown, ..Default::default() };
+                client.insert(ClusterClient::connect(&self.plan.from, options, None).await?)
+            }
+        };
+        let topic = &self.plan.topic;
+        let answer = client.any().await?.metadata(vec![topic.to_string()]).await?;
+        if answer.cluster_id.is_empty() {
+            return Err(Trouble::Passing("the source is not part of a cluster yet".into()));
+        }
+        if let Some(known) = known
+            && known.cluster_id != answer.cluster_id
+        {
+            return Err(Trouble::Stop(format!(
+                "{} belongs to cluster {}, and what was copied to cluster {}: give the addresses \
+                 of the latter, or another --data-dir to copy from this one",
+                self.plan.source(),
+                answer.cluster_id,
+                known.cluster_id
+            )));
+        }
+        let Some(found) = answer.topics.into_iter().find(|found| found.name == topic.as_str())
+        else {
+            return Ok(None);
+        };
+        if let Some(known) = known
+            && known.topic_id != found.id
+        {
+            return Err(Trouble::Stop(format!(
+                "the topic {topic} was deleted at the source and made anew; what was copied is of \
+                 the old one: stop this mirror, move its data directory away, and start again"
+            )));
+        }
+        let described = client.describe(topic.as_str()).await?;
+        let partitions = described
+            .partitions
+            .into_iter()
+            .map(|partition| (Offset(partition.start_offset), Offset(partition.high_watermark)));
+        let partitions: Vec<_> = partitions.collect();
+        if partitions.len() < found.partitions.len() {
+            return Err(Trouble::Passing(format!(
+                "{} of {} partitions of {topic} can be asked for",
+                partitions.len(),
+                found.partitions.len()
+            )));
+        }
+        let of =
+            MirrorOf { cluster_id: answer.cluster_id, topic: topic.clone(), topic_id: found.id };
+        Ok(Some(Found { client: client.clone(), of, partitions }))
+    }
+
+    /// Prepares this node for partitions that are new at the source, and publishes the catalogue with them.
+    async fn take(
+        &self,
+        known: &mut Option<MirrorOf>,
+        found: &Found,
+        copying: u32,
+    ) -> Result<(), Trouble> {
+        let partitions = found.partitions.len() as u32;
+        let catalogue = self.control.of(&found.of, partitions);
+        if known.is_none() {
+            let (data_dir, of) = (Arc::clone(&self.data_dir), found.of.clone());
+            let written = blocking(move || data_dir.set_mirror(&of)).await;
+            written.map_err(|error| Trouble::Passing(with_causes(&error)))?;
+            *known = Some(found.of.clone());
+            info!(self.logger, "a mirror begins"; "from" => self.plan.source(),
+                "cluster" => &found.of.cluster_id, "partitions" => partitions);
+        }
+        for hosted in catalogue.hosted_by(ME).filter(|hosted| hosted.partition >= copying) {
+            let (start, _) = found.partitions[hosted.partition as usize];
+            let is_here = self.registry.local(hosted.topic.as_str(), hosted.partition).is_some();
+            // A partition that begins at offset 0 needs no preparation.
+            if is_here || start == Offset(0) {
+                continue;
+            }
+            info!(self.logger, "the source has dropped what came before: the copy begins there";
+                "partition" => hosted.partition, "offset" => start.0);
+            let (context, plan) = (self.context.clone(), plan_from(&hosted, &catalogue));
+            let begun = blocking(move || begin_at(&context, &plan, start)).await;
+            begun.map_err(Trouble::Passing)?;
+        }
+        self.control.publish(catalogue);
+        Ok(())
+    }
+}
+
+/// What is known of the source.
+struct Source {
+    guarded: Guarded,
+    client: Option<ClusterClient>,
+    /// The topic that is copied, once it was found.
+    known: Option<MirrorOf>,
+    /// Answers in a row without the topic.
+    missed: u32,
+}
+
+/// The topic as the source describes it.
+struct Found {
+    client: ClusterClient,
+    of: MirrorOf,
+    /// Where each partition begins and ends.
+    partitions: Vec<(Offset, Offset)>,
+}
+
+/// Creates the log of a partition that is new here, so that its first record gets this offset. The mark is
+/// written last: a log without one is created again. Blocks.
+fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> Result<(), String> {
+    let (disk, directory) = (&*context.disk, plan.directory(&context.settings));
+    let failed = |error: &dyn std::error::Error| {
+        format!("{} cannot be made: {}", directory.display(), with_causes(error))
+    };
+    files::refuse_links(&context.settings.data_dir, &directory).map_err(|error| failed(&error))?;
+    files::wipe(disk, &directory).map_err(|error| failed(&error))?;
+    disk.create_dir_all(&directory).map_err(|error| failed(&error))?;
+    let options = log_options(&context.settings.log);
+    let (disk_of_log, clock) = (Arc::clone(&context.disk), Arc::clone(&context.clock));
+    let begun = || {
+        let (mut log, _) = Log::open(disk_of_log, clock, &directory, options, &mut |_, _| ())?;
+        log.reset(ResetTo { index: RaftIndex(0), term: Term(0), offset: start })?;
+        log.close()
+    };
+    begun().map_err(|error| failed(&error))?;
+    Mark::new(plan.group, plan.me).write(disk, &directory).map_err(|error| failed(&error))
+}
+
+/// Checks that no node opens a mirror's data directory, and no mirror that
+/// of a node or of another topic. Blocks.
+pub(super) fn check(data_dir: &DataDir, plan: Option<&MirrorPlan>) -> Result<(), DataDirError> {
+    let path = data_dir.path().to_owned();
+    match (plan, data_dir.mirror()?) {
+        (None, None) => Ok(()),
+        (Some(plan), Some(known)) if plan.topic == known.topic => Ok(()),
+        (_, Some(known)) => Err(DataDirError::OfAMirror { path, topic: known.topic.to_string() }),
+        (Some(_), None) => {
+            let is_used = data_dir.cluster().is_some() || data_dir.replicas()?.seen_incarnation > 0;
+            if is_used { Err(DataDirError::OfANode { path }) } else { Ok(()) }
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Joins the other modules into a node. `node/start.rs` builds its supervision tree from settings. With
+//! `node/running.rs` this file is the in-process API; the binary is a thin `main` on top.
+//!
+//! ```text
+//! node                         one-for-one; gives up → the process ends with its own exit code
+//! ├─ plugins                   one-for-one, then quarantine: a process each (control thread)
+//! ├─ partitions                one-for-one
+//! │  └─ log/0 …                one-for-all, then quarantine: log ─ raft      (shard thread)
+//! ├─ controller, replicators, audit, alerts: see ARCHITECTURE.md
+//! ├─ access                    applies the catalogue's policy               (control thread)
+//! ├─ queues                    the work queue                               (shard thread)
+//! ├─ planter                   matches the partitions to the catalogue      (control thread)
+//! ├─ housekeeping              retention and checkpoints                    (control thread)
+//! ├─ membership                one-for-one: gossip                          (control thread)
+//! └─ frontends                 one-for-one: grpc, kafka, dns (shard thread), http (control thread)
+//! ```
+
+mod access;
+mod advertise;
+mod alerts;
+mod audit;
+mod certificates;
+mod cluster;
+pub mod controller;
+mod coordinator;
+mod directory;
+mod dry_run;
+mod ends;
+mod files;
+mod freshness;
+mod front;
+mod group_lag;
+mod groups;
+mod handover;
+mod headroom;
+mod hosts;
+mod housekeeping;
+mod inside;
+mod instruments;
+mod membership;
+mod mirror;
+#[doc(hidden)]
+pub mod offline;
+mod open_files;
+mod partition;
+mod partitions;
+pub mod peers;
+mod plugins;
+#[doc(hidden)] // internal: public only for the example in tests/
+pub mod ports;
+mod queue_failures;
+mod queue_readings;
+mod queue_results;
+mod queues;
+mod readers;
+mod readiness;
+mod readings;
+mod reconcile_partitions;
+mod registry;
+mod reports;
+mod running;
+mod start;
+mod task;
+mod topic_settings;
+mod topics;
+
+pub use crate::frontends::cluster::ClusterView;
+pub use mirror::MirrorPlan;
+pub use partitions::{Partitions, PlantError};
+
+use crate::actors::replicator::Peers;
+use crate::api::observe::ObserveApi;
+use crate::guards::tls::TlsError;
+use crate::log::disk::{Disk, PatientDisk, RealDisk};
+use crate::model::{Clock, SystemClock};
+use crate::observe::Hub;
+use crate::ops::audit::AuditLog;
+use crate::ops::crash::CrashStore;
+use crate::ops::data_dir::{DataDir, DataDirError};
+use crate::ops::logger::LogControl;
+use crate::ops::settings::{Loaded, Settings};
+use crate::ops::telemetry::{Telemetry, TelemetryError};
+use crate::supervision::{
+    Exhausted, Intensity, ShardThreads, Strategy, SupervisorSpec, TreeHandle,
+};
+use arc_swap::ArcSwapOption;
+use certificates::Certificates;
+use cluster::ClusterHome;
+use handover::HandOver;
+use slog::Logger;
+use std::any::Any;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// Extra time after the clients' grace period, in which a front end closes the remaining connections.
+const FAREWELL: Duration = Duration::from_secs(1);
+
+/// Why a node does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    /// The data directory cannot be used.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// A port cannot be listened on.
+    #[error("cannot listen on {addr} for {what}")]
+    Listen {
+        /// The address asked for.
+        addr: SocketAddr,
+        /// Which front end.
+        what: &'static str,
+        /// What the system said.
+        source: std::io::Error,
+    },
+    /// The record file of the DNS port cannot be used.
+    #[error("cannot use the DNS records in {}", file.display())]
+    DnsRecords {
+        /// The file.
+        file: PathBuf,
+        /// The line, and what is wrong with it.
+        cause: String,
+    },
+    /// The log's settings contradict each other.
+    #[error(transparent)]
+    Options(#[from] crate::log::LogError),
+    /// Certificates or keys cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// Metrics and traces cannot be exported.
+    #[error(transparent)]
+    Telemetry(#[from] TelemetryError),
+}
+
+/// What a node is started with beside its settings.
+#[derive(Debug)]
+pub struct Surroundings {
+    /// Where the log is.
+    pub disk: Arc<dyn Disk>,
+    /// Measures every wait, and stamps records.
+    pub clock: Arc<dyn Clock>,
+    /// Where diagnostics go.
+    pub logger: Logger,
+    /// Changes the log levels while the node runs; `None` if they are fixed.
+    pub log_control: Option<LogControl>,
+    /// Seeds random choices; `None`: the start time is the seed.
+    pub seed: Option<u64>,
+    /// Set for a mirror, which is part of no cluster.
+    pub mirror: Option<MirrorPlan>,
+}
+
+impl Surroundings {
+    /// The machine's disk and clock, and a logger whose level the node does not change.
+    pub fn of(logger: Logger) -> Self {
+        let (disk, clock) = (Arc::new(PatientDisk(RealDisk)), Arc::new(SystemClock::new()));
+        Self { disk, clock, logger, log_control: None, seed: None, mirror: None }
+    }
+}
+
+/// An object that must be gone once a node has stopped, with its name: for leak checks.
+pub type Trace = (&'static str, Weak<dyn Any + Send + Sync>);
+
+/// A running node. Dropping it without [`Node::shutdown`] is a crash as far as the disk is
+/// concerned: nothing acknowledged is lost.
+#[derive(Debug)]
+pub struct Node {
+    tree: TreeHandle,
+    partitions: Partitions,
+    shard_threads: ShardThreads,
+    hub: Arc<Hub>,
+    observer: Arc<dyn ObserveApi>,
+    crashes: Arc<CrashStore>,
+    data_dir: Arc<DataDir>,
+    rpc_addr: SocketAddr,
+    http_addr: SocketAddr,
+    ports: ports::Ports,
+    kafka_advertised: Arc<ArcSwapOption<String>>,
+    loaded: Arc<ArcSwapOption<Loaded>>,
+    logger: Logger,
+    telemetry: Option<Telemetry>,
+    view: ClusterView,
+    peers: Arc<Peers>,
+    home: Option<Arc<ClusterHome>>,
+    certificates: Option<Arc<Certificates>>,
+    hand_over: HandOver,
+    audit: AuditLog,
+    /// Whether the node started outside any cluster, with none to join.
+    is_new: bool,
+}
+
+impl Node {
+    /// Starts a node on the current actix system and returns once its ports are open; recovery goes
+    /// on meanwhile, see [`Node::ready`]. Must be called on a thread that runs an actix system.
+    ///
+    /// # Errors
+    /// [`NodeError`]: nothing is left behind then.
+    pub fn start(settings: &Settings, logger: Logger) -> Result<Self, NodeError> {
+        Self::start_with(settings, Surroundings::of(logger))
+    }
+}
+
+fn supervisor(
+    name: &'static str,
+    strategy: Strategy,
+    exhausted: Exhausted,
+    settings: &Settings,
+) -> SupervisorSpec {
+    let intensity = Intensity {
+        restarts_max: settings.supervision.restarts_max,
+        window: settings.supervision.window,
+    };
+    SupervisorSpec { intensity, ..SupervisorSpec::new(name, strategy, exhausted) }
+}

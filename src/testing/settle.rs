@@ -1,0 +1,123 @@
+//! Waits for what tests assume of a node, and what it lacks for a moment after its start.
+
+use super::node::{TestNode, places};
+use super::wait::eventually;
+use crate::api::partition::{PartitionApi, PartitionState};
+use crate::cluster::{Catalogue, NodeState, PROTOCOL, Placement, ReplicaState, Topic};
+use crate::model::{GroupId, NodeId, TopicName};
+use crate::supervision::State;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a start waits for a node that cannot settle, if the harness does not know the reason.
+const SETTLE_MAX: Duration = Duration::from_secs(15);
+
+/// Waits until these nodes are settled, as far as they can be without other nodes. Never fails: tests also start
+/// nodes that cannot work.
+pub(super) fn until_settled(nodes: &[&TestNode]) {
+    let mut last = Ok(());
+    eventually(SETTLE_MAX, || {
+        let running = nodes.iter().filter_map(|node| node.cluster().control.node()).collect();
+        let mut expected = nodes.iter().filter(|node| can_settle(node, nodes, &running));
+        last = expected.try_for_each(|node| check(node, &running));
+        last.is_ok().then_some(())
+    });
+    if let Err(pending) = last {
+        eprintln!("a node has not settled in {SETTLE_MAX:?}, and the test goes on: {pending}");
+    }
+}
+
+/// False for a node that was removed, that is in a minority, or whose disk is full or has failed.
+fn can_settle(node: &TestNode, nodes: &[&TestNode], running: &BTreeSet<NodeId>) -> bool {
+    let me = node.cluster().control.node();
+    let is_excluded = nodes.iter().any(|other| {
+        let control = &other.cluster().control;
+        let catalogue = control.catalogue();
+        let entry = me.and_then(|me| catalogue.nodes.get(&me));
+        let voters: Vec<_> = catalogue.controller.voters.iter().map(|id| id.node()).collect();
+        entry.is_some_and(|entry| entry.state == NodeState::Removed)
+            || control.is_current() && !voters.is_empty() && !is_majority(&voters, running)
+    });
+    let is_full = node.log_if_here().is_some_and(|log| {
+        let (state, reason) = log.state();
+        state == PartitionState::Serving && !reason.is_empty()
+    });
+    let has_no_controller = places(&node.tree().status()).iter().any(|part| {
+        part.path.as_str().starts_with("node/controller")
+            && matches!(part.state, State::Quarantined { .. })
+    });
+    !(is_excluded || is_full || has_no_controller)
+}
+
+fn is_majority(voters: &[NodeId], running: &BTreeSet<NodeId>) -> bool {
+    2 * voters.iter().filter(|voter| running.contains(voter)).count() > voters.len()
+}
+
+/// The error says what the node still lacks.
+fn check(node: &TestNode, running: &BTreeSet<NodeId>) -> Result<(), String> {
+    let control = &node.cluster().control;
+    let me = control.node().ok_or("it is no member of a cluster")?;
+    let is_current = control.is_current();
+    let catalogue = control.catalogue();
+    if !is_current || !catalogue.is_founded() {
+        return Err(format!("node {me} has not read the catalogue"));
+    }
+    if !is_recorded(node, me, &catalogue) {
+        return Err(format!("the catalogue lacks the version or the address of node {me}"));
+    }
+    for (group, name, topic, placement) in catalogue.partitions() {
+        if has_majority(placement, running) {
+            check_partition(node, me, group, (name, topic, placement))
+                .map_err(|pending| format!("node {me}, topic {name}: {pending}"))?;
+        }
+    }
+    Ok(())
+}
+
+fn is_recorded(node: &TestNode, me: NodeId, catalogue: &Catalogue) -> bool {
+    let port = format!(":{}", node.rpc_addr().port());
+    catalogue.nodes.get(&me).is_some_and(|entry| {
+        entry.version == env!("CARGO_PKG_VERSION")
+            && entry.protocol_max == PROTOCOL
+            && (node.settings().cluster.advertise_rpc.is_some() || entry.rpc_addr.ends_with(&port))
+    })
+}
+
+fn has_majority(placement: &Placement, running: &BTreeSet<NodeId>) -> bool {
+    let voters = placement.replicas.iter().filter(|one| one.state != ReplicaState::Joining);
+    is_majority(&voters.map(|one| one.id.node()).collect::<Vec<_>>(), running)
+}
+
+fn check_partition(
+    node: &TestNode,
+    me: NodeId,
+    group: GroupId,
+    (name, topic, placement): (&TopicName, &Topic, &Placement),
+) -> Result<(), &'static str> {
+    let leader = node.cluster().leader(group).0.ok_or("no leader is known");
+    if placement.replicas.iter().all(|replica| replica.id.node() != me) {
+        return leader.map(drop);
+    }
+    let number = group.partition().map_or(0, |(_, number)| number);
+    let Some(replica) = node.partitions().get(name.as_str(), number) else {
+        // A replica whose files are gone is listed, and never started.
+        let is_listed =
+            node.partitions().list().iter().any(|one| one.0 == *name && one.1 == number);
+        let is_gone = is_listed && node.partitions().get(name.as_str(), number).is_none();
+        return if is_gone { Ok(()) } else { Err("a replica is not started") };
+    };
+    match replica.state().0 {
+        PartitionState::Serving => {}
+        PartitionState::Quarantined => return Ok(()),
+        _ if replica.published().is_short_of_files() => return Ok(()),
+        _ => return Err("a replica does not serve"),
+    }
+    if leader? == me && (replica.leads().is_none() || replica.readable().is_err()) {
+        return Err("a leader does not know what is committed");
+    }
+    // A queue shard or group coordinator accepts requests from the moment that it reads its partition.
+    if topic.internal().is_some() && replica.published().readers().count() == 0 {
+        return Err("the service of a partition is not started");
+    }
+    Ok(())
+}
