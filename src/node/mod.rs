@@ -16,57 +16,23 @@
 //! ```
 
 mod access;
-mod advertise;
-mod alerts;
-mod audit;
-mod certificates;
 mod cluster;
-pub mod controller;
-mod coordinator;
-mod directory;
-mod dry_run;
-mod ends;
-mod files;
-mod freshness;
-mod front;
-mod group_lag;
-mod groups;
-mod handover;
-mod headroom;
-mod hosts;
-mod housekeeping;
-mod inside;
-mod instruments;
-mod membership;
+mod metrics;
 mod mirror;
-#[doc(hidden)]
-pub mod offline;
-mod open_files;
-mod partition;
 mod partitions;
-pub mod peers;
-mod plugins;
 #[doc(hidden)] // internal: public only for the example in tests/
 pub mod ports;
-mod queue_failures;
-mod queue_readings;
-mod queue_results;
-mod queues;
-mod readers;
-mod readiness;
-mod readings;
-mod reconcile_partitions;
-mod registry;
-mod reports;
 mod running;
+mod services;
 mod start;
 mod task;
-mod topic_settings;
-mod topics;
 
 pub use crate::frontends::cluster::ClusterView;
+pub use cluster::{controller, peers};
 pub use mirror::MirrorPlan;
 pub use partitions::{Partitions, PlantError};
+#[doc(hidden)]
+pub use start::offline;
 
 use crate::actors::replicator::Peers;
 use crate::api::observe::ObserveApi;
@@ -83,10 +49,10 @@ use crate::ops::telemetry::{Telemetry, TelemetryError};
 use crate::supervision::{
     Exhausted, Intensity, ShardThreads, Strategy, SupervisorSpec, TreeHandle,
 };
+use access::certificates::Certificates;
 use arc_swap::ArcSwapOption;
-use certificates::Certificates;
 use cluster::ClusterHome;
-use handover::HandOver;
+use cluster::handover::HandOver;
 use slog::Logger;
 use std::any::Any;
 use std::net::SocketAddr;

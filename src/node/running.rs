@@ -1,8 +1,8 @@
 //! The API of a running node: its parts, its state, and its shutdown.
 
-use super::partition::Partition;
 use super::partitions::Partitions;
-use super::readiness::CATALOGUE_PATIENCE;
+use super::partitions::partition::Partition;
+use super::ports::readiness::CATALOGUE_PATIENCE;
 use super::{ClusterView, FAREWELL, Node};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::replicator::Peers;

@@ -2,7 +2,7 @@
 
 use super::FAREWELL;
 use crate::actors::frontend::{self, Draining, FrontendActor, Serve, Serving};
-use crate::supervision::{Place, Supervisor};
+use crate::supervision::{ActorThread, Supervisor};
 use std::future::Future;
 
 /// Adds a task below `root`, on the control thread. `work` is called at each start.
@@ -11,14 +11,14 @@ pub(super) fn below<F: Future<Output = ()> + 'static>(
     name: &'static str,
     work: impl Fn() -> F + Send + Sync + 'static,
 ) {
-    on(root, name, Place::Control, work);
+    on(root, name, ActorThread::Control, work);
 }
 
 /// The same on another thread.
 pub(super) fn on<F: Future<Output = ()> + 'static>(
     root: &Supervisor,
     name: &'static str,
-    place: Place,
+    place: ActorThread,
     work: impl Fn() -> F + Send + Sync + 'static,
 ) {
     let serve = Serve::new(move |draining| {
@@ -29,7 +29,7 @@ pub(super) fn on<F: Future<Output = ()> + 'static>(
         })
     });
     let spec = frontend::spec(name, FAREWELL);
-    let _ = root.child(spec, place, move |_, seat| FrontendActor::new(seat, serve.clone()));
+    let _ = root.child(spec, place, move |_, env| FrontendActor::new(env, serve.clone()));
 }
 
 /// Works until the node stops, or until the work ends.

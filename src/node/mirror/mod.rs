@@ -10,12 +10,11 @@ mod copy;
 
 pub(super) use control::MirrorControl;
 
-use super::FAREWELL;
-use super::files::{self, Mark};
-use super::partition::{PartitionContext, PartitionPlan, log_options};
+use super::partitions::files::{self, Mark};
+use super::partitions::partition::{PartitionContext, PartitionPlan, log_options};
 use super::partitions::{Registry, plan_from};
-use super::supervisor;
 use super::task::{blocking, until_stopped};
+use super::{FAREWELL, supervisor};
 use crate::actors::frontend::{self, FrontendActor, Serve};
 use crate::guards::tls::ExpectedServer;
 use crate::guards::{
@@ -25,7 +24,7 @@ use crate::log::{Log, ResetTo};
 use crate::model::{Clock, NodeId, Offset, RaftIndex, Term, TopicName, with_causes};
 use crate::observe::metrics::{Snapshot, catalogue as of};
 use crate::ops::data_dir::{DataDir, DataDirError, MirrorOf};
-use crate::supervision::{Exhausted, Place, Strategy, Supervisor};
+use crate::supervision::{ActorThread, Exhausted, Strategy, Supervisor};
 use crate::wire::client::{
     Bearer, ClientError, ClientOptions, ClusterClient, ClusterOptions, WayTold,
 };
@@ -203,9 +202,9 @@ impl Mirror {
         });
         let own = supervisor("mirror", Strategy::OneForOne, Exhausted::Quarantine, &settings);
         let spec = frontend::spec("topic", FAREWELL).named(name);
-        let _ = root
-            .supervisor(own)
-            .child(spec, Place::Control, move |_, seat| FrontendActor::new(seat, serve.clone()));
+        let _ = root.supervisor(own).child(spec, ActorThread::Control, move |_, env| {
+            FrontendActor::new(env, serve.clone())
+        });
     }
 
     /// Copies until an operator must act, and returns the reason.

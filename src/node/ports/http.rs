@@ -1,8 +1,8 @@
 //! The HTTP port, for clients, probes and the console.
 
+use super::reports::NodeReports;
 use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, grpc};
 use crate::frontends::http::{HostNames, HttpFrontend, HttpLimits, PROTOCOL};
-use crate::node::reports::NodeReports;
 use crate::observe::metrics::Measure;
 use crate::ops::settings::Settings;
 use std::sync::Arc;

@@ -1,14 +1,17 @@
 //! The ports for clients: one row for each protocol. Its socket, actor, connection metrics and entries in `ports.json`,
 //! the log and the greeting all follow from that row. Gossip opens its own port.
 
+mod context;
 pub(super) mod dns;
 mod grpc;
 mod http;
 mod kafka;
+pub(super) mod readiness;
+mod reports;
 
-pub use super::front::FrontendContext;
+pub use context::FrontendContext;
 
-use super::topics::NodeTopics;
+use super::partitions::topics::NodeTopics;
 use super::{FAREWELL, NodeError};
 use crate::actors::frontend::{self, FrontendActor, Serve};
 use crate::frontends::backend::Backend;
@@ -17,7 +20,7 @@ use crate::net::drain::Drain;
 use crate::net::listener::{self, ConnectionCounters};
 use crate::observe::metrics::Protocol;
 use crate::ops::settings::Settings;
-use crate::supervision::{Place, Supervisor};
+use crate::supervision::{ActorThread, Supervisor};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -140,16 +143,16 @@ impl Ports {
         Sockets(sockets): Sockets,
         context: &FrontendContext,
         frontends: &Supervisor,
-        shard: &Place,
+        shard: &ActorThread,
     ) {
         for (PortState { port, counters, .. }, socket) in self.0.iter().zip(sockets) {
             let Some(Socket { build, .. }) = socket else { continue };
             let serve = build(context, context.backend(port.protocol.name, counters));
-            let place = if port.serves_probes { Place::Control } else { shard.clone() };
+            let place = if port.serves_probes { ActorThread::Control } else { shard.clone() };
             let spec =
                 frontend::spec(port.protocol.name, context.settings.shutdown.grace + FAREWELL);
-            let _ = frontends
-                .child(spec, place, move |_, seat| FrontendActor::new(seat, serve.clone()));
+            let _ =
+                frontends.child(spec, place, move |_, env| FrontendActor::new(env, serve.clone()));
         }
     }
 }

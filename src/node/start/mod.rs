@@ -1,29 +1,28 @@
 //! Starts a node. All its parts are built from one [`Base`], each after those that it depends on: partitions,
 //! the cluster, the APIs of the front ends, and the listeners.
 
+mod dry_run;
+pub mod offline;
 mod services;
 
 use super::access::Access;
-use super::alerts::Alerter;
-use super::audit::{AuditCopy, tell_cut_off};
-use super::certificates::Certificates;
-use super::cluster::Cluster;
-use super::ends::NodeEnds;
-use super::front::FrontendContext;
-use super::groups::GroupSight;
-use super::handover::HandOver;
-use super::inside::{NodeExplainer, OwnLogger};
-use super::membership::told_rpc;
+use super::access::audit::{AuditCopy, tell_cut_off};
+use super::access::certificates::Certificates;
+use super::cluster::group_health::GroupSight;
+use super::cluster::handover::HandOver;
+use super::cluster::membership::told_rpc;
+use super::cluster::{Cluster, advertise};
+use super::metrics::alerts::Alerter;
+use super::metrics::explainer::{NodeExplainer, OwnLogger};
+use super::metrics::{Readings, instruments, open_files};
 use super::mirror::{Copies, Mirror, MirrorControl};
-use super::partition::{PartitionContext, log_options};
-use super::partitions::{Partitions, Registry};
+use super::partitions::ends::NodeEnds;
+use super::partitions::partition::{PartitionContext, log_options};
+use super::partitions::topics::NodeTopics;
+use super::partitions::{Partitions, Registry, housekeeping, plugins, reconcile};
+use super::ports::context::FrontendContext;
 use super::ports::{Port, Ports, Sockets};
-use super::readings::Readings;
-use super::topics::NodeTopics;
-use super::{
-    ClusterView, MirrorPlan, Node, NodeError, Surroundings, advertise, housekeeping, instruments,
-    mirror, open_files, plugins, reconcile_partitions, supervisor,
-};
+use super::{ClusterView, MirrorPlan, Node, NodeError, Surroundings, mirror, supervisor};
 use crate::actors::groups::Groups;
 use crate::actors::log::Crew;
 use crate::actors::observer::Observer;
@@ -51,7 +50,7 @@ use crate::ops::logger::LogControl;
 use crate::ops::settings::Settings;
 use crate::ops::telemetry::Telemetry;
 use crate::supervision::{
-    Environment, Exhausted, Order, Place, Shard, ShardThreads, Strategy, Supervisor,
+    ActorThread, Environment, Exhausted, Order, Shard, ShardThreads, Strategy, Supervisor,
     SupervisorSpec, TreeHandle,
 };
 use arc_swap::ArcSwapOption;
@@ -224,7 +223,7 @@ impl Base {
             clock: Arc::clone(&clock),
             logger: logger.clone(),
             instruments: instruments.clone(),
-            shard: Place::Shard(shard),
+            shard: ActorThread::Shard(shard),
             crew: Arc::new(Crew::new(files)),
             groups: Arc::<Groups>::default(),
             leadership: Arc::new(Leadership::new(Arc::clone(&clock))),
@@ -283,7 +282,7 @@ impl Base {
     fn tend(&self, partitions: &Partitions, cluster: &Cluster, readings: &Arc<Readings>) {
         housekeeping::below(&self.root, partitions.registry().clone(), cluster.home.clone());
         let (control, actor_logger) = (Arc::clone(&cluster.control), self.named("node/planter"));
-        reconcile_partitions::below(&self.root, partitions.clone(), control, actor_logger);
+        reconcile::below(&self.root, partitions.clone(), control, actor_logger);
         self.alerter(cluster, readings).below(&self.root);
     }
 
@@ -394,7 +393,7 @@ impl Base {
             anyone_may_act: self.settings.insecure_listen,
             wait_max: self.settings.rpc.request_deadline,
             replication_default: self.settings.cluster.replication_factor,
-            setting_to_store: super::topic_settings::to_store,
+            setting_to_store: super::partitions::topic_settings::to_store,
             directory: self.directory(topics),
         }
     }

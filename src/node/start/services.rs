@@ -6,13 +6,13 @@ use crate::api::ends::EndsApi;
 use crate::api::queue::QueueApi;
 use crate::frontends::grpc::GroupParts;
 use crate::node::access::Access;
-use crate::node::coordinator::NodeGroups;
-use crate::node::directory::NodeDirectory;
-use crate::node::headroom::Headroom;
-use crate::node::partition::PartitionContext;
-use crate::node::queues::NodeQueues;
-use crate::node::readings::Readings;
-use crate::node::topics::NodeTopics;
+use crate::node::metrics::Readings;
+use crate::node::partitions::partition::PartitionContext;
+use crate::node::partitions::topics::NodeTopics;
+use crate::node::services::coordinator::NodeGroups;
+use crate::node::services::directory::NodeDirectory;
+use crate::node::services::headroom::Headroom;
+use crate::node::services::queues::NodeQueues;
 use std::sync::Arc;
 
 impl Base {

@@ -1,0 +1,229 @@
+//! Chooses the address to advertise for a node that listens on all addresses: nobody can connect to `0.0.0.0`
+//! or `[::]`. It is taken from the machine's routes; nothing is sent to find out.
+
+use super::membership::told_rpc;
+use crate::frontends::kafka::{self, KAFKA_ADVERTISED_LABEL, KAFKA_LABEL};
+use crate::ops::settings::{HostPort, Settings};
+use slog::{Logger, info, warn};
+use std::borrow::Cow;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+/// What the machine knows of its own addresses.
+trait Routes {
+    /// The local address that it would use to reach `other`.
+    fn towards(&self, other: SocketAddr) -> Option<IpAddr>;
+
+    /// All its addresses, those of its default route first.
+    fn own(&self) -> Vec<IpAddr>;
+}
+
+/// The settings with `cluster.advertise_rpc` and `gossip.advertise` filled in, if the node listens on all addresses
+/// and they are not set; and with the label that announces this node's address for Kafka's clients.
+pub(crate) fn settled(
+    settings: &Settings,
+    rpc_addr: SocketAddr,
+    kafka_addr: Option<SocketAddr>,
+    logger: &Logger,
+) -> Settings {
+    let settled = filled(settings, rpc_addr, &Machine);
+    if let Cow::Owned(new) = &settled {
+        let rpc = new.cluster.advertise_rpc.as_ref().map(HostPort::to_string);
+        let gossip = new.gossip.advertise.map(|addr| addr.to_string());
+        let is_lonely = rpc.iter().chain(&gossip).any(|addr| is_loopback(addr));
+        let advice = "set cluster.advertise_rpc and gossip.advertise if others reach it elsewhere";
+        if is_lonely && settings.gossip.joins() {
+            warn!(logger, "this machine has no address that others could reach"; "rpc" => rpc,
+                "gossip" => gossip, "advice" => advice);
+        } else {
+            info!(logger, "addresses that this node advertises"; "rpc" => rpc, "gossip" => gossip,
+                "advice" => advice);
+        }
+    }
+    let mut settled = settled.into_owned();
+    if let Some(listens) = kafka_addr {
+        let kafka = kafka_address(&settled, listens, &Machine);
+        if settled.kafka.advertised_addr.is_some() && kafka::is_loopback(&kafka) {
+            settled.node.labels.0.insert(KAFKA_ADVERTISED_LABEL.into(), "true".into());
+        } else if is_loopback(&kafka) && !is_loopback(&told_rpc(&settled, rpc_addr)) {
+            info!(logger, "Kafka's clients on other machines cannot reach this node";
+                "kafka" => &kafka, "advice" => "set kafka.addr to an address that they reach");
+        }
+        settled.node.labels.0.entry(KAFKA_LABEL.into()).or_insert(kafka);
+    }
+    settled
+}
+
+/// Where other nodes send Kafka's clients that want this one.
+fn kafka_address(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -> String {
+    if let Some(advertised) = &settings.kafka.advertised_addr {
+        return advertised.to_string();
+    }
+    let ip = match listens.ip() {
+        any if any.is_unspecified() => reachable(any, &seeds(settings), routes),
+        ip => ip,
+    };
+    SocketAddr::new(ip, listens.port()).to_string()
+}
+
+fn seeds(settings: &Settings) -> Vec<SocketAddr> {
+    settings.gossip.join.iter().filter_map(|seed| seed.as_str().parse().ok()).collect()
+}
+
+/// Whether only this machine reaches the address.
+pub(crate) fn is_loopback(addr: &str) -> bool {
+    addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_loopback())
+}
+
+fn filled<'s>(
+    settings: &'s Settings,
+    rpc_addr: SocketAddr,
+    routes: &dyn Routes,
+) -> Cow<'s, Settings> {
+    let gossip = &settings.gossip;
+    let fills_rpc = rpc_addr.ip().is_unspecified() && settings.cluster.advertise_rpc.is_none();
+    // Port 0 becomes a free port later; gossip then finds its address by itself.
+    let fills_gossip =
+        gossip.addr.ip().is_unspecified() && gossip.addr.port() != 0 && gossip.advertise.is_none();
+    if !fills_rpc && !fills_gossip {
+        return Cow::Borrowed(settings);
+    }
+    let seeds = seeds(settings);
+    let at = |listens: SocketAddr| {
+        SocketAddr::new(reachable(listens.ip(), &seeds, routes), listens.port())
+    };
+    let mut settled = settings.clone();
+    if fills_rpc {
+        settled.cluster.advertise_rpc = Some(at(rpc_addr).into());
+    }
+    if fills_gossip {
+        settled.gossip.advertise = Some(at(gossip.addr));
+    }
+    Cow::Owned(settled)
+}
+
+/// The local address on the route to a seed, else on the default route, else any other one. Loopback if there
+/// is no other: then only this machine can connect anyway.
+fn reachable(listens: IpAddr, seeds: &[SocketAddr], routes: &dyn Routes) -> IpAddr {
+    let suits = |own: &IpAddr| {
+        let is_link_local = match own {
+            IpAddr::V4(own) => own.is_link_local(),
+            IpAddr::V6(own) => own.is_unicast_link_local(), // of no use without its interface
+        };
+        let is_heard = own.is_ipv4() || listens.is_ipv6();
+        is_heard && !own.is_loopback() && !own.is_unspecified() && !is_link_local
+    };
+    // The route to a seed on this machine does not show how other machines reach it.
+    let seeds = seeds.iter().filter(|seed| !seed.ip().is_loopback());
+    let towards = seeds.filter_map(|seed| routes.towards(*seed)).find(suits);
+    towards.or_else(|| routes.own().into_iter().find(suits)).unwrap_or(match listens {
+        IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+    })
+}
+
+/// The machine that this runs on.
+struct Machine;
+
+impl Routes for Machine {
+    fn towards(&self, other: SocketAddr) -> Option<IpAddr> {
+        let any: IpAddr = match other {
+            SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        // For UDP, `connect` only chooses the route and sends nothing.
+        socket.connect(other).ok()?;
+        Some(socket.local_addr().ok()?.ip())
+    }
+
+    fn own(&self) -> Vec<IpAddr> {
+        // A source that fails is skipped: the next one may know an address.
+        let four = getifs::best_local_ipv4_addrs().into_iter().flatten();
+        let six = getifs::best_local_ipv6_addrs().into_iter().flatten();
+        let all = getifs::interface_addrs().into_iter().flatten().map(|net| net.addr());
+        let best = four.map(|net| net.addr().into()).chain(six.map(|net| net.addr().into()));
+        best.chain(all).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A machine with these addresses, the last of which leads to 10.1.0.0/16.
+    struct Has(&'static [&'static str]);
+
+    impl Routes for Has {
+        fn towards(&self, other: SocketAddr) -> Option<IpAddr> {
+            other.to_string().starts_with("10.1.").then(|| self.own().pop()).flatten()
+        }
+
+        fn own(&self) -> Vec<IpAddr> {
+            self.0.iter().map(|ip| ip.parse().unwrap()).collect()
+        }
+    }
+
+    fn advertised(listens: &str, joins: &str, machine: &Has) -> (String, String) {
+        let mut settings = Settings::default();
+        settings.gossip.addr = format!("{listens}:8401").parse().unwrap();
+        let join = joins.split_terminator(',').map(|seed| seed.parse::<SocketAddr>().unwrap());
+        settings.gossip.join = join.map(HostPort::from).collect();
+        let rpc_addr = format!("{listens}:8400").parse().unwrap();
+        let settled = filled(&settings, rpc_addr, machine);
+        let (rpc, gossip) = (&settled.cluster.advertise_rpc, settled.gossip.advertise);
+        (rpc.as_ref().unwrap().to_string(), gossip.unwrap().to_string())
+    }
+
+    #[test]
+    fn a_node_that_listens_everywhere_tells_others_an_address_that_leads_to_it() {
+        let machine =
+            Has(&["127.0.0.1", "169.254.1.1", "192.168.0.2", "fe80::1", "2001:db8::2", "10.1.0.2"]);
+        for (listens, joins, expected) in [
+            ("0.0.0.0", "", "192.168.0.2"),
+            ("0.0.0.0", "127.0.0.1:8401", "192.168.0.2"),
+            ("0.0.0.0", "127.0.0.1:8401,10.1.0.9:8401", "10.1.0.2"),
+            ("[::]", "", "192.168.0.2"),
+        ] {
+            let addresses = (format!("{expected}:8400"), format!("{expected}:8401"));
+            assert_eq!(advertised(listens, joins, &machine), addresses, "{listens}, {joins}");
+        }
+        let six = Has(&["::1", "fe80::1", "2001:db8::2"]);
+        assert_eq!(advertised("[::]", "", &six).0, "[2001:db8::2]:8400");
+        assert_eq!(advertised("0.0.0.0", "", &six).0, "127.0.0.1:8400", "it does not hear IPv6");
+        assert_eq!(advertised("[::]", "", &Has(&[])).1, "[::1]:8401", "nobody else can reach it");
+    }
+
+    #[test]
+    fn kafkas_clients_are_sent_to_an_address_that_leads_to_the_node() {
+        let machine = Has(&["127.0.0.1", "192.168.0.2"]);
+        let mut settings = Settings::default();
+        let advertised = |settings: &Settings, listens: &str| {
+            kafka_address(settings, listens.parse().unwrap(), &machine)
+        };
+        assert_eq!(advertised(&settings, "0.0.0.0:9092"), "192.168.0.2:9092");
+        assert_eq!(advertised(&settings, "127.0.0.1:9092"), "127.0.0.1:9092");
+        settings.kafka.advertised_addr = Some("10.0.0.7:80".parse::<SocketAddr>().unwrap().into());
+        assert_eq!(advertised(&settings, "0.0.0.0:9092"), "10.0.0.7:80");
+    }
+
+    #[test]
+    fn what_people_set_and_what_leads_somewhere_stays() {
+        let machine = Has(&["192.168.0.2"]);
+        let mut settings = Settings::default();
+        let own = "10.0.0.7:8400".parse().unwrap();
+        assert!(matches!(filled(&settings, own, &machine), Cow::Borrowed(_)));
+        settings.cluster.advertise_rpc = Some(own.into());
+        settings.gossip.addr = "0.0.0.0:8401".parse().unwrap();
+        let settled = filled(&settings, "0.0.0.0:8400".parse().unwrap(), &machine);
+        assert_eq!(settled.cluster.advertise_rpc, settings.cluster.advertise_rpc);
+        assert_eq!(settled.gossip.advertise, Some("192.168.0.2:8401".parse().unwrap()));
+    }
+
+    #[test]
+    fn the_machine_knows_the_way_to_itself() {
+        let other = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let towards = Machine.towards(other.local_addr().unwrap());
+        assert_eq!(towards, Some(Ipv4Addr::LOCALHOST.into()));
+        assert!(Machine.own().contains(&Ipv4Addr::LOCALHOST.into()));
+    }
+}

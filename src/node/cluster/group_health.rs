@@ -1,0 +1,66 @@
+//! The state of the groups that have a replica on this node: which nodes vote, which of them can be
+//! reached, and since when there is no leader. Asks no actor.
+
+use crate::actors::explain::{GroupFacts, GroupTrouble, group_trouble};
+use crate::actors::handle::PartitionHandle;
+use crate::cluster::Catalogue;
+use crate::frontends::cluster::ClusterView;
+use crate::model::{Clock, GroupId, NodeId, ReplicaId};
+use crate::node::partitions::Local;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+/// See the module. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct GroupSight {
+    pub view: ClusterView,
+    pub clock: Arc<dyn Clock>,
+    /// Whether the node started outside any cluster, with none to join: then
+    /// there is no catalogue that it could lack.
+    pub is_new: bool,
+    /// The replica of the controller's group, once there is one.
+    pub controller: Arc<OnceLock<PartitionHandle>>,
+}
+
+impl GroupSight {
+    /// The state of a group that has a replica on this node.
+    pub fn facts(&self, group: GroupId, replica: &PartitionHandle) -> GroupFacts {
+        let members = Arc::clone(&replica.published().replica().members);
+        let me = self.view.control.node();
+        let reached = |voters: &BTreeSet<ReplicaId>| -> BTreeMap<NodeId, bool> {
+            let nodes = voters.iter().map(|voter| voter.node());
+            nodes.map(|node| (node, Some(node) == me || self.view.peers.reaches(node))).collect()
+        };
+        GroupFacts {
+            voters: reached(&members.voters),
+            outgoing: reached(&members.outgoing),
+            leaderless: self.view.leadership.leaderless_since(group),
+        }
+    }
+
+    /// Why a group that has a replica on this node stores nothing now; `None` if it does.
+    pub fn trouble(&self, group: GroupId, replica: &PartitionHandle) -> Option<GroupTrouble> {
+        let known = replica.published().replica();
+        // A group with one voter does not depend on other nodes.
+        if known.members.voters.len() + known.members.outgoing.len() < 2 {
+            return None;
+        }
+        let leader = known.leader.map(ReplicaId::node);
+        let name_of = |node| name_of(&self.view.control.catalogue(), node);
+        let facts = self.facts(group, replica);
+        group_trouble(known.role, leader, &facts, &name_of, self.clock.monotonic())
+    }
+
+    /// As `trouble`, for the group of a replica in the registry.
+    pub fn trouble_of(&self, local: &Local) -> Option<GroupTrouble> {
+        self.trouble(local.plan.group, &local.planted()?.handle)
+    }
+}
+
+/// A node's number, name and address, for people to read.
+pub(crate) fn name_of(catalogue: &Catalogue, node: NodeId) -> String {
+    catalogue.nodes.get(&node).map_or_else(
+        || format!("node {node}"),
+        |known| format!("node {node} ({}, {})", known.name, known.rpc_addr),
+    )
+}

@@ -1,0 +1,69 @@
+//! Gossip has its own supervisor below the root, so that no number of its crashes ends the node.
+
+use crate::actors::membership::{self, Me, MembershipActor, MembershipOptions, Pace};
+use crate::api::presence::PresenceBoard;
+use crate::cluster::{Catalogue, PROTOCOL};
+use crate::observe::metrics::Metrics;
+use crate::ops::data_dir::DataDir;
+use crate::ops::settings::{HostPort, Settings};
+use crate::supervision::{
+    ActorRef, ActorThread, Exhausted, Intensity, Strategy, Supervisor, SupervisorSpec,
+};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Adds the membership actor. Gossip begins shortly after the tree has started.
+pub(crate) fn membership_below(
+    root: &Supervisor,
+    settings: &Settings,
+    metrics: Arc<Metrics>,
+    board: PresenceBoard,
+    me: Me,
+    catalogue: watch::Receiver<Arc<Catalogue>>,
+) -> ActorRef<MembershipActor> {
+    let gossip = &settings.gossip;
+    let options = Arc::new(MembershipOptions {
+        addr: gossip.addr,
+        advertise: gossip.advertise,
+        join: gossip.join.iter().map(HostPort::to_string).collect(),
+        key: gossip.key.as_ref().map(|key| key.bytes()),
+        multicast: gossip.multicast,
+        multicast_rounds: gossip.multicast_rounds,
+        pace: Pace::of(gossip.addr),
+        connections_max: gossip.connections_max as usize,
+        message_bytes_max: usize::try_from(gossip.message_bytes_max.bytes()).unwrap_or(usize::MAX),
+        message_timeout: gossip.message_timeout,
+        metrics,
+        panics: membership::panics_counted,
+    });
+    // The limit is high because the backoff keeps restarts rare, and a node serves without gossip.
+    let intensity = Intensity { restarts_max: 1000, window: Duration::from_secs(60) };
+    let own = root.supervisor(SupervisorSpec {
+        intensity,
+        ..SupervisorSpec::new("membership", Strategy::OneForOne, Exhausted::Quarantine)
+    });
+    own.child(membership::spec(), ActorThread::Control, move |_, env| {
+        let (options, me) = (Arc::clone(&options), me.clone());
+        MembershipActor::new(env, options, me, board.clone(), catalogue.clone())
+    })
+}
+
+/// The gRPC address that others are given.
+pub(crate) fn told_rpc(settings: &Settings, rpc_addr: SocketAddr) -> String {
+    let advertised = settings.cluster.advertise_rpc.as_ref();
+    advertised.map_or_else(|| rpc_addr.to_string(), HostPort::to_string)
+}
+
+/// What this node gossips about itself.
+pub(crate) fn me(settings: &Settings, data_dir: &DataDir, rpc_addr: SocketAddr) -> Me {
+    Me {
+        uuid: data_dir.node_id().to_owned(),
+        name: settings.node.shown_name(),
+        rpc_addr: told_rpc(settings, rpc_addr),
+        protocol_max: PROTOCOL,
+        labels: settings.node.labels.0.clone(),
+        known: data_dir.cluster().map(|known| (known.cluster_id.clone(), known.node)),
+    }
+}

@@ -1,0 +1,145 @@
+//! The connections to other nodes: a replicator for each other member in the catalogue.
+
+use crate::actors::groups::Groups;
+use crate::actors::raft::{PeerFound, PeerLost};
+use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
+use crate::api::addresses::{Addresses, Whereabouts};
+use crate::model::NodeId;
+use crate::supervision::{
+    ActorThread, Exhausted, Intensity, Order, Strategy, Supervisor, SupervisorSpec, TreeError,
+};
+use slog::{Logger, debug, warn};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Informs every replica of this node that a peer cannot be reached, or can be reached again.
+pub struct TellReplicas(pub Arc<Groups>);
+
+impl PeerEvents for TellReplicas {
+    fn unreachable(&self, node: NodeId) {
+        for (_, here) in self.0.all() {
+            // A replica that refuses the message will notice by itself when answers are missing.
+            let _ = here.raft.tell(PeerLost { node });
+        }
+    }
+
+    fn reachable(&self, node: NodeId) {
+        for (_, here) in self.0.all() {
+            // A replica that refuses the message needs no waking.
+            let _ = here.raft.tell(PeerFound { node });
+        }
+    }
+}
+
+/// The cluster's members as this node last knew them, saved in its data directory. With them it finds a
+/// leader when all nodes start at once. Only a hint: the file may be old or missing.
+#[derive(Debug, Clone)]
+pub struct KnownMembers(PathBuf);
+
+type Members = BTreeMap<NodeId, Whereabouts>;
+
+impl KnownMembers {
+    /// Kept in this data directory.
+    pub fn of(data_dir: &Path) -> Self {
+        Self(data_dir.join("members.json"))
+    }
+
+    /// The saved members; none if there is no file.
+    ///
+    /// # Errors
+    /// The file cannot be read or parsed.
+    #[allow(clippy::disallowed_methods, reason = "a hint of a few nodes, no file of the log")]
+    pub fn load(&self) -> io::Result<Members> {
+        match std::fs::read(&self.0) {
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Members::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Replaces the file atomically.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn save(&self, members: &Members) -> io::Result<()> {
+        let directory = self.0.parent().unwrap_or(Path::new("."));
+        let mut file = tempfile::NamedTempFile::new_in(directory)?;
+        file.write_all(&serde_json::to_vec_pretty(members)?)?;
+        file.as_file().sync_all()?;
+        file.persist(&self.0).map_err(|error| error.error)?;
+        Ok(())
+    }
+}
+
+/// The supervisor of the replicators, below the root. Its restart limit is so high that no replicator is
+/// given up; the backoff limits how often one crashes.
+pub fn replicators_below(root: &Supervisor) -> Supervisor {
+    root.supervisor(SupervisorSpec {
+        order: Order::Together,
+        intensity: Intensity { restarts_max: 1000, window: Duration::from_secs(60) },
+        ..SupervisorSpec::new("replicators", Strategy::OneForOne, Exhausted::Quarantine)
+    })
+}
+
+/// Keeps a replicator for each other member, and the saved list of members, until the tree
+/// ends. Spawn it once this node has its identity.
+pub async fn follow_members(
+    peers: Arc<Peers>,
+    above: Supervisor,
+    place: ActorThread,
+    parts: PeersParts,
+    known: KnownMembers,
+    logger: Logger,
+) {
+    let (tree, me) = (above.handle(), parts.me.node);
+    let addresses: Arc<Addresses> = Arc::clone(&parts.addresses);
+    let mut changes = addresses.changes();
+    let follow = async {
+        let mut saved = Members::new();
+        loop {
+            let members = addresses.members();
+            if members != saved {
+                if let Err(error) = known.save(&members) {
+                    warn!(logger, "the members cannot be saved for the next start";
+                        "error" => %error);
+                }
+                saved.clone_from(&members);
+            }
+            let others: BTreeSet<NodeId> = members.into_keys().filter(|node| *node != me).collect();
+            match peers.set(&others, &above, &place, &parts).await {
+                Ok(()) => debug!(logger, "peers"; "nodes" => ?peers.nodes()),
+                Err(TreeError::Ended) => return,
+                Err(error) => warn!(logger, "a replicator is not as it should be";
+                    "error" => %error),
+            }
+            changes.next().await;
+        }
+    };
+    tokio::select! {
+        () = follow => {}
+        _ = tree.outcome() => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_are_known_again_and_a_file_that_is_none_is_told_of() {
+        let directory = tempfile::tempdir().unwrap();
+        let known = KnownMembers::of(directory.path());
+        assert!(known.load().unwrap().is_empty());
+        let place = Whereabouts { uuid: "u".into(), rpc_addr: "host:1".into(), name: "n".into() };
+        let members = Members::from([(NodeId(7), place)]);
+        known.save(&Members::new()).unwrap();
+        known.save(&members).unwrap();
+        assert_eq!(known.load().unwrap(), members);
+        #[allow(clippy::disallowed_methods, reason = "damages what no disk of a log is")]
+        std::fs::write(&known.0, b"not json").unwrap();
+        assert_eq!(known.load().unwrap_err().kind(), io::ErrorKind::InvalidData);
+    }
+}

@@ -1,0 +1,139 @@
+//! What the view of a node's internals needs from the node: control of its log
+//! levels, and explanations of why something waits.
+
+use super::groups::GroupReadings;
+use crate::actors::explain::{
+    ClusterFacts, ElsewhereFacts, Explanation, Facts, PartitionFacts, PortFacts, Subject, explain,
+};
+use crate::api::observe::{Explainer, LogLevelControl};
+use crate::cluster::{INTERNAL, NodeState};
+use crate::frontends::cluster::progress;
+use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL};
+use crate::model::GroupId;
+use crate::node::cluster::advertise::is_loopback;
+use crate::node::cluster::group_health::{GroupSight, name_of};
+use crate::node::partitions::Registry;
+use crate::node::ports::{PortState, Ports};
+use crate::node::services::queue_failures::ResultFailures;
+use crate::observe::{Complaints, Hub};
+use crate::ops::logger::{LevelSpec, LogControl};
+use crate::ops::settings::Settings;
+use crate::supervision::TreeHandle;
+use std::sync::Arc;
+
+/// Control of the node's own log levels.
+pub(crate) struct OwnLogger(pub LogControl);
+
+impl LogLevelControl for OwnLogger {
+    fn spec(&self) -> String {
+        self.0.spec().to_string()
+    }
+
+    fn set_spec(&self, spec: &str) -> Result<(), String> {
+        let spec: LevelSpec =
+            spec.parse().map_err(|error: crate::ops::logger::LevelSpecError| error.to_string())?;
+        self.0.set_spec(spec);
+        Ok(())
+    }
+
+    fn dropped(&self) -> u64 {
+        self.0.dropped_count()
+    }
+}
+
+/// Gathers the facts that explanations are made from.
+pub(crate) struct NodeExplainer {
+    pub tree: TreeHandle,
+    pub hub: Arc<Hub>,
+    pub partitions: Registry,
+    pub groups: GroupSight,
+    pub consumer_groups: Arc<GroupReadings>,
+    pub results: Arc<ResultFailures>,
+    pub complaints: Arc<Complaints>,
+    pub settings: Arc<Settings>,
+    pub ports: Ports,
+}
+
+impl NodeExplainer {
+    /// The partitions that are here, and the controller's group.
+    fn here(&self) -> Vec<PartitionFacts> {
+        let mut all = self.partitions.all();
+        // Of many with the same problem, only the first few are listed.
+        all.sort_by_key(|(_, _, local)| local.plan.settings.0.contains_key(INTERNAL));
+        let planted = all.iter().filter_map(|(_, _, local)| {
+            local.planted().map(|planted| (local.plan.group, planted.handle.clone()))
+        });
+        let controller = self.groups.controller.get().cloned();
+        let controller = controller.map(|replica| (GroupId::CONTROLLER, replica));
+        let facts = planted.chain(controller).map(|(group, replica)| PartitionFacts {
+            group: self.groups.facts(group, &replica),
+            ..replica.facts()
+        });
+        facts.collect()
+    }
+
+    fn cluster(&self) -> ClusterFacts {
+        let view = &self.groups.view;
+        let (catalogue, me) = (view.control.catalogue(), view.control.node());
+        let state = me.and_then(|me| Some(catalogue.nodes.get(&me)?.state));
+        let leaves = me.filter(|_| state == Some(NodeState::Leaving));
+        let elsewhere = catalogue.partitions().filter_map(|(group, name, _, placement)| {
+            let (_, number) = group.partition()?;
+            let is_here = self.partitions.local(name.as_str(), number).is_some();
+            (!is_here).then(|| ElsewhereFacts {
+                name: format!("{name}/{number}"),
+                leader: view.leader(group).0,
+                nodes: placement.replicas.iter().map(|replica| replica.id.node()).collect(),
+            })
+        });
+        let own = me.and_then(|me| catalogue.nodes.get(&me));
+        let own = own.filter(|own| !own.labels.contains_key(KAFKA_ADVERTISED_LABEL));
+        let kafka = own.and_then(|own| {
+            let address = own.labels.get(KAFKA_LABEL)?;
+            (is_loopback(address) && !is_loopback(&own.rpc_addr)).then(|| address.clone())
+        });
+        let names = catalogue.nodes.keys().map(|node| (*node, name_of(&catalogue, *node)));
+        ClusterFacts {
+            nodes: names.collect(),
+            is_behind: !(view.control.is_current() && catalogue.is_founded()),
+            is_removed: state == Some(NodeState::Removed),
+            leaving: leaves.map(|me| progress(&catalogue, me)),
+            policy: view.gate.rejects_all(),
+            hidden_kafka: kafka,
+            duplicates: view.presence.duplicates(),
+            elsewhere: elsewhere.collect(),
+            results: self.results.list(),
+        }
+    }
+}
+
+impl Explainer for NodeExplainer {
+    fn explain(&self, subject: &Subject) -> Option<Explanation> {
+        let recorders = self.hub.recorders();
+        let readings =
+            recorders.iter().map(|known| (known.path_text().to_string(), known.reading()));
+        let ports = self.ports.0.iter().filter_map(|PortState { port, counters, .. }| {
+            let connections_max =
+                (port.connections_max)(&self.settings)? as usize + counters.extra();
+            Some(PortFacts { name: port.section, connections: counters.open(), connections_max })
+        });
+        let clock = &self.groups.clock;
+        let facts = Facts {
+            now: clock.monotonic(),
+            wall: clock.wall(),
+            tree: self.tree.status(),
+            readings: readings.collect(),
+            partitions: self.here(),
+            joining: self.groups.view.control.joining(),
+            cluster: self.cluster(),
+            ports: ports.collect(),
+            complaints: self.complaints.list(),
+            hang_after: self.settings.supervision.hang_after,
+        };
+        explain(subject, &facts)
+    }
+
+    fn content(&self, path: &str) -> Option<String> {
+        path.ends_with("/coordinator").then(|| self.consumer_groups.content()).flatten()
+    }
+}

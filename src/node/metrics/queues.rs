@@ -1,0 +1,104 @@
+//! Metrics of the shards that this node leads, by namespace. They are gathered now and then, and metrics show the latest.
+
+use crate::api::queue::{DEAD_SUFFIX, QueueApi, QueueStatus};
+use crate::model::TopicName;
+use crate::node::services::queue_failures::ResultFailures;
+use crate::observe::metrics::Snapshot;
+use crate::observe::metrics::catalogue as of;
+use arc_swap::ArcSwap;
+use futures_util::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the metrics are gathered.
+const GATHER_INTERVAL: Duration = Duration::from_secs(5);
+/// Later namespaces have no metrics.
+const NAMESPACES_MAX: usize = 1_000;
+const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct QueueReadings {
+    latest: ArcSwap<Vec<Reading>>,
+    /// For `explain`.
+    pub failures: Arc<ResultFailures>,
+}
+
+#[derive(Debug, PartialEq)]
+struct Reading {
+    namespace: TopicName,
+    /// Messages by state.
+    messages: [usize; 4],
+    /// How long the next message of any queue has been ready.
+    ready_for: Duration,
+}
+
+impl QueueReadings {
+    /// Gathers the metrics for as long as the node runs.
+    pub async fn run(&self, queue: &dyn QueueApi) {
+        loop {
+            tokio::time::sleep(GATHER_INTERVAL).await;
+            let mut readings = Vec::new();
+            for namespace in queue.namespaces().into_iter().flatten().take(NAMESPACES_MAX) {
+                let shards =
+                    (0..namespace.shards.used).map(|shard| queue.queues(&namespace, shard));
+                // An error means that another node leads the shard, or that it is about to start.
+                let led: Vec<_> = join_all(shards).await.into_iter().flatten().collect();
+                if !led.is_empty() {
+                    readings.push(Reading::of(namespace.name, &led.concat()));
+                }
+            }
+            self.latest.store(Arc::new(readings));
+        }
+    }
+
+    /// Adds the metrics to a snapshot.
+    pub fn read(&self, snapshot: &mut Snapshot) {
+        for Reading { namespace, messages, ready_for } in &**self.latest.load() {
+            for (state, count) in STATES.iter().zip(messages) {
+                let labels = [namespace.as_str(), state];
+                snapshot.number(&of::QUEUE_MESSAGES, &labels, *count as f64);
+            }
+            let seconds = ready_for.as_secs_f64();
+            snapshot.number(&of::QUEUE_READY_FOR, &[namespace.as_str()], seconds);
+        }
+    }
+}
+
+impl Reading {
+    fn of(namespace: TopicName, queues: &[QueueStatus]) -> Self {
+        let (mut messages, mut ready_for) = ([0; 4], Duration::ZERO);
+        for QueueStatus { queue, ready, delayed, leased, ready_for: since, .. } in queues {
+            if queue.ends_with(DEAD_SUFFIX) {
+                messages[3] += ready + delayed + leased;
+                continue;
+            }
+            messages[0] += ready;
+            messages[1] += delayed;
+            messages[2] += leased;
+            ready_for = ready_for.max(since.unwrap_or_default());
+        }
+        Self { namespace, messages, ready_for }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_letters_count_apart_and_the_longest_wait_is_shown() {
+        let status = |queue: &str, ready, seconds| QueueStatus {
+            queue: queue.into(),
+            ready,
+            delayed: 1,
+            leased: 2,
+            waiting_workers: 0,
+            ready_for: Some(Duration::from_secs(seconds)),
+            next_in: None,
+        };
+        let queues = [status("a", 5, 1), status("b", 6, 9), status("a.dead", 7, 100)];
+        let reading = Reading::of(TopicName::new("n").unwrap(), &queues);
+        assert_eq!((reading.messages, reading.ready_for.as_secs()), ([11, 2, 4, 10], 9));
+    }
+}

@@ -1,0 +1,31 @@
+//! Which logs the housekeeping actor looks after.
+
+use super::Registry;
+use crate::actors::housekeeping::{self, HousekeepingActor, Tended};
+use crate::node::cluster::ClusterHome;
+use crate::supervision::{ActorThread, Supervisor};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often retention and checkpoints are due.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Starts regular housekeeping for the logs of all partitions and of the controller.
+pub(crate) fn below(root: &Supervisor, partitions: Registry, home: Option<Arc<ClusterHome>>) {
+    let tended: housekeeping::ListTended = Arc::new(move || {
+        let (all, controller) = (partitions.all(), home.as_ref().and_then(|home| home.group()));
+        let planted = all.iter().filter_map(|(_, _, local)| local.planted());
+        let tended = planted.chain(&controller).map(|partition| Tended {
+            log: partition.log.clone(),
+            handle: partition.handle.clone(),
+            has_age_limit: {
+                let options = &partition.plan.options;
+                options.retention_age_max.is_some() || options.segment_age_max.is_some()
+            },
+        });
+        tended.collect()
+    });
+    let _ = root.child(housekeeping::spec(), ActorThread::Control, move |_, env| {
+        HousekeepingActor::new(env, Arc::clone(&tended), INTERVAL)
+    });
+}

@@ -1,0 +1,548 @@
+//! The replicas of this node, and how they follow the catalogue. A replica is recorded before anything is
+//! written to its log. After a restart the recorded replicas start before the node has heard from others.
+
+pub(super) mod ends;
+pub(super) mod files;
+pub(super) mod housekeeping;
+pub(super) mod partition;
+pub(super) mod plugins;
+mod readers;
+pub(super) mod reconcile;
+mod registry;
+pub(super) mod topic_settings;
+pub(super) mod topics;
+
+use super::supervisor;
+use super::task::blocking;
+use crate::actors::absent::{self, AbsentActor};
+use crate::actors::handle::PartitionHandle;
+use crate::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement, ReplicaState, TopicSettings};
+use crate::model::{Disposition, FIRST_TOPIC, GroupId, NodeId, ReplicaId, TopicName};
+use crate::ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord, Replicas};
+use crate::supervision::{
+    ActorPath, ActorThread, Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError,
+    TreeHandle,
+};
+use files::Mark;
+use futures_util::future::join_all;
+use partition::{Partition, PartitionContext, PartitionPlan};
+use registry::Table;
+pub(super) use registry::{Growth, Here, Local, Registry};
+use slog::{Logger, info, o, warn};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a replica may take to close its log before this is left to a later attempt.
+const CLOSE_MAX: Duration = Duration::from_secs(30);
+/// Directories of replicas that are made or removed at a time.
+const CHANGED_AT_ONCE: usize = 16;
+/// Replicas that are stopped at a time.
+const UPROOTED_AT_ONCE: usize = 256;
+const CLOSE_LOOK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Why the node's replicas are not what the catalogue says.
+#[derive(Debug, thiserror::Error)]
+pub enum PlantError {
+    /// The record of replicas cannot be read or written.
+    #[error(transparent)]
+    Record(#[from] DataDirError),
+    /// A replica's directory cannot be made or removed.
+    #[error("the directory of {replica} cannot be changed")]
+    Directory {
+        /// Which partition.
+        replica: String,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// The tree has ended, or the name is taken.
+    #[error(transparent)]
+    Tree(#[from] TreeError),
+    /// A log was not closed in time. The remaining changes wait until it is closed.
+    #[error("{replica} did not close its log within {}s", CLOSE_MAX.as_secs())]
+    Closing {
+        /// Which partition.
+        replica: String,
+    },
+}
+
+impl PlantError {
+    /// Who must act: the node tries again by itself.
+    pub fn disposition(&self) -> Disposition {
+        Disposition::RebuildActor
+    }
+}
+
+/// The replicas of a node. Cheap to clone; callable from any thread.
+#[derive(Debug, Clone)]
+pub struct Partitions(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    context: PartitionContext,
+    data_dir: Arc<DataDir>,
+    parent: Supervisor,
+    registry: Registry,
+    /// The recorded replicas. Locked during a change, so that changes run one after another.
+    record: tokio::sync::Mutex<Replicas>,
+    logger: Logger,
+}
+
+impl Partitions {
+    /// Starts the recorded replicas. Blocks: it is called before anything runs.
+    ///
+    /// # Errors
+    /// The record cannot be read.
+    pub(super) fn plant_recorded(
+        root: &Supervisor,
+        context: PartitionContext,
+        data_dir: Arc<DataDir>,
+    ) -> Result<Self, DataDirError> {
+        let record = data_dir.replicas()?;
+        let settings = Arc::clone(&context.settings);
+        let spec = supervisor("partitions", Strategy::OneForOne, Exhausted::Escalate, &settings);
+        // Partitions do not depend on each other, and there may be thousands.
+        let parent = root.supervisor(SupervisorSpec { order: Order::Together, ..spec });
+        let logger = context.logger.new(o!("actor" => parent.path().to_string()));
+        let mut table = Table::new();
+        for known in &record.replicas {
+            let plan = plan_of(known);
+            let local = recover(&parent, &context, plan);
+            table.entry(known.topic.clone()).or_default().insert(known.partition, local);
+        }
+        let registry = Registry::new(table);
+        let record = tokio::sync::Mutex::new(record);
+        Ok(Self(Arc::new(Inner { context, data_dir, parent, registry, record, logger })))
+    }
+
+    /// Creates the first partition of a node that founds a cluster, or adopts the log of a node from before
+    /// there were clusters. Blocks: it is called before anything runs.
+    ///
+    /// # Errors
+    /// It cannot be recorded.
+    pub(super) fn found(&self) -> Result<(), DataDirError> {
+        let mut record = self.0.record.try_lock().expect("nothing runs yet");
+        if record.seen_incarnation >= ReplicaId::FIRST.incarnation() {
+            return Ok(());
+        }
+        let first = ReplicaRecord {
+            group: GroupId::LOG,
+            topic: TopicName::new(FIRST_TOPIC).expect("a valid name"),
+            partition: 0,
+            replica: ReplicaId::FIRST,
+            founders: vec![ReplicaId::FIRST],
+            settings: BTreeMap::new(),
+        };
+        let Inner { context, parent, .. } = &*self.0;
+        let plan = plan_of(&first);
+        let directory = plan.directory(&context.settings);
+        files::refuse_links(&context.settings.data_dir, &directory)
+            .map_err(|source| DataDirError::at(directory.clone(), source))?;
+        // If the mark cannot be written, the log will fail too. Start it all the
+        // same: the log actor reports the error best.
+        let marked = Mark::new(first.group, first.replica).write(&*context.disk, &directory);
+        if let Err(error) = &marked {
+            warn!(self.0.logger, "a replica's directory cannot be marked"; "error" => %error);
+            self.0.registry.put(vec![(first.topic, 0, plant(parent, context, plan))]);
+            return Ok(());
+        }
+        let next = Replicas {
+            seen_incarnation: first.replica.incarnation(),
+            replicas: vec![first.clone()],
+        };
+        self.0.data_dir.set_replicas(&next)?;
+        *record = next;
+        self.0.registry.put(vec![(first.topic, 0, plant(parent, context, plan))]);
+        Ok(())
+    }
+
+    /// The partition, if its replica on this node was started.
+    pub fn get(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
+        self.0.registry.get(topic, partition)
+    }
+
+    /// All replicas assigned to this node: topic, partition and replica.
+    pub fn list(&self) -> Vec<(TopicName, u32, ReplicaId)> {
+        let all = self.0.registry.all();
+        all.into_iter().map(|(topic, partition, local)| (topic, partition, local.plan.me)).collect()
+    }
+
+    /// The table of replicas, for code that only reads it.
+    pub(super) fn registry(&self) -> &Registry {
+        &self.0.registry
+    }
+
+    /// Makes the node's replicas match the catalogue: starts new ones, stops and deletes those that are no longer
+    /// listed, restarts those with changed settings, and sends each group the members that it should have.
+    ///
+    /// The catalogue may be an old one, read on the way to the newest. So replicas that are newer than it
+    /// stay, and replicas that were dropped since are not created again.
+    ///
+    /// # Errors
+    /// The first change that failed. The others are made where possible, and another call does the rest.
+    pub async fn follow(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), PlantError> {
+        if catalogue.cluster_id.is_empty() {
+            return Ok(());
+        }
+        let mut record = self.0.record.lock().await;
+        let wanted: BTreeMap<ReplicaId, Hosted<'_>> =
+            catalogue.hosted_by(me).map(|hosted| (hosted.replica.id, hosted)).collect();
+        let placements: BTreeMap<GroupId, &Placement> =
+            catalogue.partitions().map(|(group, _, _, placement)| (group, placement)).collect();
+        let (mut unlisted, mut changed) = (Vec::new(), Vec::new());
+        for here in self.0.registry.all() {
+            let (_, _, local) = &here;
+            match wanted.get(&local.plan.me) {
+                None if local.plan.me.incarnation() > catalogue.last_incarnation => {}
+                None => {
+                    readers::end(local, Some(catalogue));
+                    unlisted.push(here);
+                }
+                Some(hosted) if *hosted.settings != local.plan.settings => {
+                    if local.planted().is_some() {
+                        changed.push((here, hosted.settings.clone()));
+                    }
+                }
+                Some(_) => {}
+            }
+        }
+        let dropped = self.drop_replicas(&mut record, unlisted, &placements).await;
+        // After dropping, which makes room on a full disk, and before a setting is recorded that older programs ignore.
+        if catalogue.protocol >= CLEANUP_SINCE {
+            self.0.data_dir.raise_format(FORMAT_VERSION)?;
+        }
+        let resettled = self.resettle(&mut record, changed).await;
+        let mut failed = dropped.and(resettled);
+        let is_new =
+            |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > record.seen_incarnation;
+        let new: Vec<PartitionPlan> =
+            wanted.values().filter(is_new).map(|hosted| plan_from(hosted, catalogue)).collect();
+        // A replica that was not closed keeps its files. While one blocks a new replica of
+        // the same partition, none are added: `add` records all incarnations so far as seen,
+        // and the blocked one would never be created.
+        let is_taken = |plan: &PartitionPlan| {
+            let place = plan.place.as_ref();
+            place.is_some_and(|(topic, n)| self.0.registry.local(topic.as_str(), *n).is_some())
+        };
+        if !new.is_empty() && !new.iter().any(is_taken) {
+            failed = failed.and(self.add(&mut record, catalogue.last_incarnation, new).await);
+        }
+        drop(record);
+        for (_, _, local) in self.0.registry.all() {
+            if let (Some(planted), Some(placement)) =
+                (local.planted(), placements.get(&local.plan.group))
+            {
+                planted.handle.published().delete_before(placement.start);
+                self.desire(local.plan.group, placement);
+            }
+        }
+        failed
+    }
+
+    /// Sends a replica the members that its group should have.
+    fn desire(&self, group: GroupId, placement: &Placement) {
+        if let Some(here) = self.0.context.groups.get(group) {
+            here.desire(placement.wanted());
+        }
+    }
+
+    /// Marks the directories, records the replicas, then starts them.
+    async fn add(
+        &self,
+        record: &mut Replicas,
+        seen_incarnation: u32,
+        new: Vec<PartitionPlan>,
+    ) -> Result<(), PlantError> {
+        let mut next = record.clone();
+        next.seen_incarnation = next.seen_incarnation.max(seen_incarnation);
+        next.replicas.extend(new.iter().filter_map(record_of));
+        self.write(record, next, new.clone(), PartitionPlan::prepare).await?;
+        let planted = new.into_iter().filter_map(|plan| {
+            info!(self.0.logger, "a replica was given to this node"; "partition" => plan.name(),
+                "replica" => %plan.me);
+            let (topic, partition) = plan.place.clone()?;
+            Some((topic, partition, plant(&self.0.parent, &self.0.context, plan)))
+        });
+        self.0.registry.put(planted.collect());
+        Ok(())
+    }
+
+    /// Stops replicas, deletes their files and their records. A replica that does not close
+    /// its log in time is left for the next attempt.
+    async fn drop_replicas(
+        &self,
+        record: &mut Replicas,
+        unlisted: Vec<Here>,
+        placements: &BTreeMap<GroupId, &Placement>,
+    ) -> Result<(), PlantError> {
+        for (_, _, local) in &unlisted {
+            info!(self.0.logger, "a replica leaves this node"; "partition" => local.plan.name(),
+                "replica" => %local.plan.me);
+        }
+        let (closed, uprooted) = self.uproot(unlisted, |here| here).await;
+        if closed.is_empty() {
+            return uprooted;
+        }
+        let gone: BTreeSet<ReplicaId> = closed.iter().map(|(_, _, local)| local.plan.me).collect();
+        let mut next = record.clone();
+        next.replicas.retain(|known| !gone.contains(&known.replica));
+        let plans = closed.iter().map(|(_, _, local)| local.plan.clone()).collect();
+        self.write(record, next, plans, PartitionPlan::remove).await?;
+        for (_, _, local) in &closed {
+            // If the group lives on elsewhere, keep its leader: other nodes report that only once.
+            if !placements.contains_key(&local.plan.group) {
+                self.0.context.leadership.forget(local.plan.group);
+            }
+        }
+        self.0.registry.take(&closed);
+        uprooted
+    }
+
+    /// Restarts replicas with new settings.
+    async fn resettle(
+        &self,
+        record: &mut Replicas,
+        changed: Vec<(Here, TopicSettings)>,
+    ) -> Result<(), PlantError> {
+        for ((_, _, local), _) in &changed {
+            info!(self.0.logger, "a partition starts again with other settings";
+                "partition" => local.plan.name());
+        }
+        let (closed, uprooted) = self.uproot(changed, |(here, _)| here).await;
+        if closed.is_empty() {
+            return uprooted;
+        }
+        let settings: BTreeMap<ReplicaId, &TopicSettings> =
+            closed.iter().map(|((_, _, local), settings)| (local.plan.me, settings)).collect();
+        let mut next = record.clone();
+        for known in &mut next.replicas {
+            if let Some(settings) = settings.get(&known.replica) {
+                known.settings.clone_from(&settings.0);
+            }
+        }
+        self.write(record, next, Vec::new(), |_, _| Ok(())).await?;
+        let planted = closed.into_iter().map(|((topic, partition, local), settings)| {
+            let plan = PartitionPlan { settings, ..local.plan.clone() };
+            (topic, partition, plant(&self.0.parent, &self.0.context, plan))
+        });
+        self.0.registry.put(planted.collect());
+        uprooted
+    }
+
+    /// Changes the directories of some replicas, then records those that the node has from now on.
+    async fn write(
+        &self,
+        record: &mut Replicas,
+        next: Replicas,
+        plans: Vec<PartitionPlan>,
+        change: fn(&PartitionPlan, &PartitionContext) -> io::Result<()>,
+    ) -> Result<(), PlantError> {
+        let (context, data_dir) = (self.0.context.clone(), Arc::clone(&self.0.data_dir));
+        let written = next.clone();
+        blocking(move || {
+            at_once(&plans, |plan| change(plan, &context))?;
+            data_dir.set_replicas(&written).map_err(PlantError::from)
+        })
+        .await?;
+        *record = next;
+        Ok(())
+    }
+
+    /// Removes replicas from the tree and waits until they have closed their logs. Returns those
+    /// that have, and the first error of the others.
+    async fn uproot<T>(
+        &self,
+        all: Vec<T>,
+        here: impl Fn(&T) -> &Here,
+    ) -> (Vec<T>, Result<(), PlantError>) {
+        let (mut closed, mut outcome) = (Vec::with_capacity(all.len()), Ok(()));
+        let mut left = all.into_iter();
+        loop {
+            let some: Vec<T> = left.by_ref().take(UPROOTED_AT_ONCE).collect();
+            if some.is_empty() {
+                return (closed, outcome);
+            }
+            let ended = join_all(some.iter().map(|one| self.uproot_one(here(one)))).await;
+            for (one, ended) in some.into_iter().zip(ended) {
+                match ended {
+                    Ok(()) => closed.push(one),
+                    Err(error) => outcome = outcome.and(Err(error)),
+                }
+            }
+        }
+    }
+
+    async fn uproot_one(&self, (topic, partition, local): &Here) -> Result<(), PlantError> {
+        let Inner { context, parent, .. } = &*self.0;
+        let (path, plan) = match &local.growth {
+            Growth::Planted(planted) => (&planted.path, Some(&planted.plan)),
+            Growth::Absent(path, _) => (path, None),
+        };
+        readers::end(local, None);
+        context.groups.remove(local.plan.group);
+        match parent.handle().remove(path).await {
+            // Unknown: an earlier attempt removed it, but its log was not closed in time.
+            Ok(()) | Err(TreeError::Unknown { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let closed = async {
+            while plan.is_some_and(|plan| !plan.is_closed()) {
+                tokio::time::sleep(CLOSE_LOOK_INTERVAL).await;
+            }
+        };
+        let in_time = tokio::time::timeout(CLOSE_MAX, closed).await;
+        in_time.map_err(|_| PlantError::Closing { replica: format!("{topic}/{partition}") })
+    }
+
+    /// Objects that must be gone once the node has stopped, with their names.
+    pub fn traces(&self) -> Vec<super::Trace> {
+        let mut traces: Vec<super::Trace> =
+            vec![("the registry of partitions", Arc::downgrade(&self.0) as _)];
+        for (_, _, local) in self.0.registry.all() {
+            let Some(planted) = local.planted() else { continue };
+            // Held by the flush threads as well.
+            let plan = Arc::downgrade(&planted.plan);
+            traces.push(("the log's plan, or a flush thread", plan as _));
+            let published = Arc::downgrade(planted.handle.published());
+            traces.push(("what the partition published, or a handle on it", published as _));
+        }
+        traces
+    }
+}
+
+/// The plan that a recorded replica is restarted from.
+fn plan_of(known: &ReplicaRecord) -> PartitionPlan {
+    PartitionPlan {
+        group: known.group,
+        place: Some((known.topic.clone(), known.partition)),
+        me: known.replica,
+        founders: known.founders.clone(),
+        settings: TopicSettings(known.settings.clone()),
+    }
+}
+
+fn record_of(plan: &PartitionPlan) -> Option<ReplicaRecord> {
+    let (topic, partition) = plan.place.clone()?;
+    Some(ReplicaRecord {
+        group: plan.group,
+        topic,
+        partition,
+        replica: plan.me,
+        founders: plan.founders.clone(),
+        settings: plan.settings.0.clone(),
+    })
+}
+
+pub(super) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> PartitionPlan {
+    let id = hosted.replica.id;
+    let founders = match catalogue.placement(hosted.group) {
+        Some(placement) if !placement.founders.is_empty() => placement.founders.clone(),
+        // Without a list of founders (before protocol 2) the replica with the lowest incarnation
+        // founds the group alone. The others join through it.
+        Some(placement) if hosted.replica.state == ReplicaState::Member => {
+            let mut others = placement.replicas.iter();
+            let is_first = others.all(|other| other.id.incarnation() >= id.incarnation());
+            if is_first { vec![id] } else { Vec::new() }
+        }
+        _ => Vec::new(),
+    };
+    PartitionPlan {
+        group: hosted.group,
+        place: Some((hosted.topic.clone(), hosted.partition)),
+        me: id,
+        founders,
+        settings: hosted.settings.clone(),
+    }
+}
+
+/// Changes the directories of replicas in parallel: most of the time goes into syncs, and
+/// the disk merges those that run at once. Blocks.
+fn at_once(
+    plans: &[PartitionPlan],
+    change: impl Fn(&PartitionPlan) -> io::Result<()> + Sync,
+) -> Result<(), PlantError> {
+    let change = |plan: &PartitionPlan| {
+        change(plan).map_err(|source| PlantError::Directory { replica: plan.name(), source })
+    };
+    let share = plans.len().div_ceil(CHANGED_AT_ONCE).max(1);
+    std::thread::scope(|scope| {
+        let parts = plans.chunks(share);
+        let threads: Vec<_> =
+            parts.map(|part| scope.spawn(move || part.iter().try_for_each(change))).collect();
+        threads.into_iter().try_for_each(|thread| {
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    })
+}
+
+/// Starts a recorded replica, if its files are there. Blocks.
+fn recover(parent: &Supervisor, context: &PartitionContext, plan: PartitionPlan) -> Arc<Local> {
+    let directory = plan.directory(&context.settings);
+    let wanted = Mark::new(plan.group, plan.me);
+    let links = files::refuse_links(&context.settings.data_dir, &directory);
+    let reason = match links.and_then(|()| Mark::read(&*context.disk, &directory)) {
+        Ok(Some(mark)) if mark == wanted => return plant(parent, context, plan),
+        Ok(Some(_)) => format!("{} holds the files of another replica", directory.display()),
+        Ok(None) => format!("its files are gone ({})", directory.display()),
+        Err(error) => format!("{} cannot be read: {error}", directory.display()),
+    };
+    let node = plan.me.node();
+    let reason = format!(
+        "{reason}: a replica without its vote must not vote; put the files back, or type \
+         `duramen node replace {node}` at another node"
+    );
+    warn!(context.logger, "a replica is not started"; "partition" => plan.name(), "reason" => &reason);
+    let path = absent_below(parent, context, &plan, reason.clone());
+    Arc::new(Local { growth: Growth::Absent(path, reason), plan })
+}
+
+fn absent_below(
+    parent: &Supervisor,
+    context: &PartitionContext,
+    plan: &PartitionPlan,
+    reason: String,
+) -> ActorPath {
+    let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, &context.settings);
+    let path = parent.path().child(&plan.name());
+    if let Ok(supervisor) = parent.try_supervisor(spec.named(plan.name())) {
+        let _ = supervisor.child(absent::spec(), ActorThread::Control, move |_, env| {
+            AbsentActor::new(env, reason.clone())
+        });
+    }
+    path
+}
+
+fn plant(parent: &Supervisor, context: &PartitionContext, plan: PartitionPlan) -> Arc<Local> {
+    let growth = match Partition::plant(parent, context, &plan) {
+        Ok(partition) => Growth::Planted(partition),
+        Err(error) => {
+            let path = parent.path().child(&plan.name());
+            warn!(context.logger, "a replica is not started"; "partition" => plan.name(),
+                "error" => %error);
+            Growth::Absent(path, format!("it has no place in the tree: {error}"))
+        }
+    };
+    Arc::new(Local { plan, growth })
+}
+
+/// For tests: the tree that replicas are started in, and where partitions are on disk.
+impl Partitions {
+    /// The tree.
+    pub fn tree(&self) -> TreeHandle {
+        self.0.parent.handle()
+    }
+
+    /// Whether a partition's log is open and no thread works on it.
+    pub fn is_at_rest(&self, topic: &str, partition: u32) -> bool {
+        let local = self.0.registry.local(topic, partition);
+        local.is_some_and(|local| local.planted().is_some_and(|one| one.plan.is_at_rest()))
+    }
+
+    /// Where the files of a partition are.
+    pub fn directory(&self, topic: &str, partition: u32) -> Option<PathBuf> {
+        let local = self.0.registry.local(topic, partition)?;
+        Some(local.plan.directory(&self.0.context.settings))
+    }
+}

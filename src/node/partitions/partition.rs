@@ -1,0 +1,316 @@
+//! One replica of a Raft group on this node: its place in the tree, its directory and its settings. The group
+//! is a partition's or the controller's, which differ only in name and settings.
+
+use super::files::{self, Mark};
+use super::plugins;
+use super::topic_settings::overridden;
+use crate::actors::gather::GatherOptions;
+use crate::actors::groups::{Groups, Here, Wanted};
+use crate::actors::handle::PartitionHandle;
+use crate::actors::log::{self as log_actor, Crew, Lives, LogActor, LogPlan};
+use crate::actors::peers::PeerPost;
+use crate::actors::plugins::Plugins;
+use crate::actors::published::Published;
+use crate::actors::raft::{self as raft_actor, RaftActor, RaftOptions, RaftPlan};
+use crate::api::leadership::Leadership;
+use crate::cluster::{INTERNAL, TopicSettings};
+use crate::guards::tls::ClientTls;
+use crate::log::batch::BatchLimits;
+use crate::log::disk::Disk;
+use crate::log::{LogOptions, frame};
+use crate::model::{Clock, Durability, GroupId, ReplicaId, TopicName};
+use crate::node::supervisor;
+use crate::observe::Instruments;
+use crate::observe::metrics::LogMetrics;
+use crate::ops::data_dir::remove_empty;
+use crate::ops::settings::{ByteSize, LogSettings, Settings};
+use crate::supervision::{
+    ActorPath, ActorRef, ActorThread, Admission, ChildSpec, Exhausted, Strategy, Supervisor,
+    TreeError,
+};
+use slog::{Logger, o};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// An entry accepts no further proposal beyond this many bytes.
+const ENTRY_BYTES_MAX: usize = 8 << 20;
+
+/// Approximate size of one message to a peer (unit: bytes).
+const MESSAGE_BYTES_MAX: u64 = 1 << 20;
+/// Messages with entries in flight to one peer, per group.
+const MESSAGES_IN_FLIGHT_MAX: usize = 16;
+/// Persisted entries that are kept in memory for peers, per group.
+const TAIL_BYTES_MAX: u64 = 2 << 20;
+
+/// What all replicas of a node are built from.
+#[derive(Debug, Clone)]
+pub(crate) struct PartitionContext {
+    pub settings: Arc<Settings>,
+    pub disk: Arc<dyn Disk>,
+    pub clock: Arc<dyn Clock>,
+    pub logger: Logger,
+    pub instruments: Instruments,
+    pub shard: ActorThread,
+    pub crew: Arc<Crew>,
+    pub groups: Arc<Groups>,
+    pub leadership: Arc<Leadership>,
+    pub post: Arc<dyn PeerPost>,
+    pub plugins: Arc<Plugins>,
+    /// What connections to other nodes are secured with.
+    pub tls: Option<ClientTls>,
+    pub seed: u64,
+}
+
+/// What a replica is started from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PartitionPlan {
+    pub group: GroupId,
+    /// Topic and partition; `None` for the controller's group.
+    pub place: Option<(TopicName, u32)>,
+    pub me: ReplicaId,
+    /// The group's first voters. Empty if the replica learns them from the group's log.
+    pub founders: Vec<ReplicaId>,
+    /// What differs from the node's own settings.
+    pub settings: TopicSettings,
+}
+
+impl PartitionPlan {
+    /// Its name below its parent in the tree.
+    pub fn name(&self) -> String {
+        match &self.place {
+            Some((topic, partition)) => format!("{topic}/{partition}"),
+            None => "group".into(),
+        }
+    }
+
+    /// Where its files are.
+    pub fn directory(&self, settings: &Settings) -> PathBuf {
+        match &self.place {
+            Some((topic, partition)) => {
+                let topic = settings.data_dir.join("partitions").join(topic.as_str());
+                topic.join(partition.to_string())
+            }
+            None => settings.data_dir.join("controller"),
+        }
+    }
+
+    fn log_settings(&self, own: &Settings, logger: &Logger) -> LogSettings {
+        let settings = overridden(own, &self.settings, logger);
+        match self.place {
+            None => of_controller(settings),
+            Some(_) if self.settings.0.contains_key(INTERNAL) => of_service(settings),
+            Some(_) => settings,
+        }
+    }
+
+    /// Marks the directory of a new replica as its own, after deleting what another replica left there. Blocks.
+    pub fn prepare(&self, context: &PartitionContext) -> io::Result<()> {
+        let (disk, directory) = (&*context.disk, self.directory(&context.settings));
+        files::refuse_links(&context.settings.data_dir, &directory)?;
+        let mark = Mark::new(self.group, self.me);
+        if Mark::read(disk, &directory)? != Some(mark) {
+            files::wipe(disk, &directory)?;
+            mark.write(disk, &directory)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the directory of a replica that leaves this node. Blocks.
+    pub fn remove(&self, context: &PartitionContext) -> io::Result<()> {
+        let directory = self.directory(&context.settings);
+        files::refuse_links(&context.settings.data_dir, &directory)?;
+        files::wipe(&*context.disk, &directory)?;
+        remove_empty(&directory);
+        Ok(())
+    }
+}
+
+/// A replica that was started.
+#[derive(Debug, Clone)]
+pub(crate) struct Partition {
+    pub path: ActorPath,
+    pub handle: PartitionHandle,
+    pub log: ActorRef<LogActor>,
+    pub plan: Arc<LogPlan>,
+    pub metrics: Arc<LogMetrics>,
+}
+
+impl Partition {
+    /// Adds the replica's supervisor below `parent`, with its actors on the shard.
+    /// From then on it gets messages from peers.
+    pub fn plant(
+        parent: &Supervisor,
+        context: &PartitionContext,
+        wanted: &PartitionPlan,
+    ) -> Result<Self, TreeError> {
+        let PartitionContext { settings, disk, clock, logger, instruments, shard, .. } = context;
+        // One-for-all: a Raft core must never restart on a log that was not recovered with it.
+        let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, settings);
+        let supervisor = parent.try_supervisor(spec.named(wanted.name()))?;
+        let path = supervisor.path().clone();
+        let partition_logger = logger.new(o!("actor" => path.clone()));
+        let log_settings = wanted.log_settings(settings, &partition_logger);
+        let options = log_options(&log_settings);
+        let limits = options.batch;
+        let published = Arc::new(Published::default());
+        let metrics = Arc::new(LogMetrics::default());
+        let plan = Arc::new(LogPlan {
+            disk: Arc::clone(disk),
+            clock: Arc::clone(clock),
+            me: wanted.me,
+            directory: wanted.directory(settings),
+            options,
+            durability: log_settings.durability,
+            sync_interval: log_settings.sync_interval,
+            published: Arc::clone(&published),
+            logger: logger.new(o!("actor" => path.child("log"))),
+            instruments: instruments.clone(),
+            metrics: Arc::clone(&metrics),
+            crew: Arc::clone(&context.crew),
+            is_urgent: wanted.place.is_none(),
+            lives: Lives::default(),
+        });
+        let log = log_below(&supervisor, context, &plan)?;
+        let members = Wanted::default();
+        let raft = {
+            let log = log.clone();
+            let plan = Arc::new(RaftPlan {
+                group: wanted.group,
+                me: wanted.me,
+                founders: wanted.founders.clone(),
+                published: Arc::clone(&published),
+                leadership: Arc::clone(&context.leadership),
+                wanted: Arc::clone(&members),
+                post: Arc::clone(&context.post),
+                options: raft_options(settings, &log_settings, context.seed),
+                instruments: instruments.clone(),
+                metrics: Arc::clone(&metrics),
+            });
+            supervisor.try_child(raft_spec(settings), shard.clone(), move |_, env| {
+                RaftActor::new(env, log.clone(), Arc::clone(&plan))
+            })?
+        };
+        let here = Here { replica: wanted.me, raft: raft.clone(), wanted: members };
+        context.groups.add(wanted.group, here);
+        let handle = PartitionHandle::new(
+            raft.clone(),
+            published,
+            Arc::clone(clock),
+            limits,
+            log_settings.durability,
+            partition_logger,
+            instruments.clone(),
+        );
+        handle.enforce(wanted.settings.record_rules(), log_settings.retention_age.is_some());
+        plugins::guard(&handle, &supervisor, context, wanted, &log_settings, limits)?;
+        Ok(Self { path, handle, log, plan, metrics })
+    }
+}
+
+fn log_below(
+    supervisor: &Supervisor,
+    context: &PartitionContext,
+    plan: &Arc<LogPlan>,
+) -> Result<ActorRef<LogActor>, TreeError> {
+    let hang_after = context.settings.supervision.hang_after;
+    let (spec, plan) = (ChildSpec { hang_after, ..log_actor::spec() }, Arc::clone(plan));
+    supervisor.try_child(spec, context.shard.clone(), move |context, env| {
+        LogActor::new(context, env, Arc::clone(&plan))
+    })
+}
+
+pub(crate) fn admission(settings: &Settings) -> Admission {
+    Admission {
+        messages_max: settings.admission.messages_max as usize,
+        bytes_max: settings.admission.bytes_max.len(),
+    }
+}
+
+fn raft_spec(settings: &Settings) -> ChildSpec {
+    let admission = admission(settings);
+    let hang_after = settings.supervision.hang_after;
+    let mailbox_len_max = admission.messages_max;
+    ChildSpec { hang_after, admission, mailbox_len_max, ..raft_actor::spec() }
+}
+
+/// The settings of an internal topic's log. It is always `fsync`, and has no retention: only its service knows which
+/// records are still needed. Its segments are small, because a segment is removed or read again as a whole.
+fn of_service(own: LogSettings) -> LogSettings {
+    let segment_bytes_max = own.segment_bytes_max;
+    let settings = of_controller(own);
+    let segment_bytes_max = ByteSize(2 * settings.batch_bytes_max.0)
+        .min(segment_bytes_max.max(settings.segment_bytes_max));
+    LogSettings { segment_bytes_max, ..settings }
+}
+
+/// The settings of the controller's log. It is always `fsync`, and has no retention: only the
+/// controller knows which entries are still needed.
+fn of_controller(own: LogSettings) -> LogSettings {
+    // Every node must be able to read what another one wrote, so its limits are never below the defaults.
+    let least = LogSettings::default();
+    LogSettings {
+        durability: Durability::Fsync,
+        retention_bytes: None,
+        retention_age: None,
+        plugins: Vec::new(),
+        record_bytes_max: own.record_bytes_max.max(least.record_bytes_max),
+        batch_bytes_max: own.batch_bytes_max.max(least.batch_bytes_max),
+        segment_bytes_max: own.segment_bytes_max.max(least.segment_bytes_max),
+        ..own
+    }
+}
+
+pub(crate) fn log_options(log: &LogSettings) -> LogOptions {
+    let defaults = LogOptions::default();
+    // A frame holds one request or many small ones. It may need a batch for each record, if
+    // their timestamps are too far apart to share one.
+    let frame_bytes_max = log.batch_bytes_max.bytes().saturating_mul(2).saturating_add(1 << 20);
+    LogOptions {
+        segment_bytes_max: log.segment_bytes_max.bytes(),
+        segment_age_max: log.segment_age_max,
+        batch: batch_limits(log),
+        frame_bytes_max: frame_bytes_max.min(1 << 30).min(log.segment_bytes_max.bytes()),
+        retention_bytes_max: log.retention_bytes.map(|bytes| bytes.bytes()),
+        retention_age_max: log.retention_age,
+        reserve_free_bytes: log.reserve_free_bytes.bytes(),
+        ..defaults
+    }
+}
+
+fn batch_limits(log: &LogSettings) -> BatchLimits {
+    let batch_bytes_max = log.batch_bytes_max.len();
+    BatchLimits {
+        batch_bytes_max,
+        record_bytes_max: log.record_bytes_max.len(),
+        // Checking a compressed batch takes this much extra memory, so decompressed it
+        // may be no larger than any other batch.
+        decompressed_bytes_max: batch_bytes_max,
+    }
+}
+
+fn raft_options(settings: &Settings, log: &LogSettings, seed: u64) -> RaftOptions {
+    #[allow(clippy::cast_possible_truncation, reason = "a share between 0 and 1")]
+    let fraction = log.gather_fraction as f32;
+    let frame_bytes_max = usize::try_from(log_options(log).frame_bytes_max).unwrap_or(usize::MAX);
+    let payload_bytes_max = frame_bytes_max - frame::HEADER_BYTES;
+    RaftOptions {
+        gather: GatherOptions {
+            fraction,
+            wait_max: log.gather_wait_max,
+            ..GatherOptions::default()
+        },
+        // Half, because each small record may need the header of a batch.
+        entry_bytes_max: ENTRY_BYTES_MAX.min(log.batch_bytes_max.len()).min(payload_bytes_max / 2),
+        payload_bytes_max,
+        limits: batch_limits(log),
+        durability: log.durability,
+        tick: settings.cluster.tick,
+        election_ticks: settings.cluster.election_ticks as usize,
+        heartbeat_ticks: settings.cluster.heartbeat_ticks as usize,
+        message_bytes_max: MESSAGE_BYTES_MAX,
+        inflight_max: MESSAGES_IN_FLIGHT_MAX,
+        tail_bytes_max: TAIL_BYTES_MAX,
+        seed,
+    }
+}

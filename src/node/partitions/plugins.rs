@@ -1,0 +1,85 @@
+//! The plugins in the tree: an actor for each one of the settings, and one in each partition that uses any.
+
+use super::partition::{PartitionContext, PartitionPlan, admission};
+use crate::access::AUDIT_TOPIC;
+use crate::actors::frontend::{self, FrontendActor, Serve};
+use crate::actors::handle::PartitionHandle;
+use crate::actors::plugins::{Chain, PluginQueue, Plugins, Program};
+use crate::log::batch::BatchLimits;
+use crate::node::task::until_stopped;
+use crate::node::{FAREWELL, supervisor};
+use crate::ops::settings::{LogSettings, Settings, WhenUnavailable};
+use crate::supervision::{ActorThread, Exhausted, Order, Strategy, Supervisor, TreeError};
+use futures_util::FutureExt;
+use parking_lot::Mutex;
+use slog::{Logger, o};
+use std::sync::Arc;
+
+/// Adds the plugins below `root`. Added before the partitions and the front ends, they stop after them.
+pub(crate) fn below(root: &Supervisor, settings: &Settings, logger: &Logger) -> Arc<Plugins> {
+    let (wanted, bytes_max) = (&settings.plugins, settings.rpc.message_bytes_max.len());
+    let mut plugins = Plugins::new(settings.rpc.request_deadline);
+    if wanted.programs.0.is_empty() && wanted.servers.0.is_empty() {
+        return Arc::new(plugins);
+    }
+    let mut spec = supervisor("plugins", Strategy::OneForOne, Exhausted::Quarantine, settings);
+    (spec.order, spec.intensity.restarts_max) = (Order::Together, wanted.restarts_max);
+    let parent = root.supervisor(spec);
+    let add = |name: &str, serve: Serve| {
+        let _ = parent.child(Program::spec(name), ActorThread::Control, move |_, env| {
+            FrontendActor::new(env, serve.clone())
+        });
+    };
+    for (name, command) in &wanted.programs.0 {
+        let program = Program {
+            plugin: plugins.add(name, bytes_max),
+            command: command.words(),
+            start_timeout: wanted.start_timeout,
+            logger: logger.new(o!("actor" => parent.path().child(name))),
+        };
+        add(name, Serve::new(move |draining| Box::pin(program.clone().run(draining))));
+    }
+    for (name, address) in &wanted.servers.0 {
+        let (plugin, address) = (plugins.add(name, bytes_max), address.to_string());
+        let attach = || async move {
+            let _attachment = plugin.attach(address, None)?;
+            std::future::pending().await
+        };
+        add(name, Serve::new(move |draining| until_stopped(draining, attach.clone()())));
+    }
+    Arc::new(plugins)
+}
+
+/// If a partition has plugins, adds their actor below its supervisor, and makes its appends pass them.
+pub(crate) fn guard(
+    partition: &PartitionHandle,
+    parent: &Supervisor,
+    context: &PartitionContext,
+    plan: &PartitionPlan,
+    log: &LogSettings,
+    limits: BatchLimits,
+) -> Result<(), TreeError> {
+    let place = plan.place.as_ref().filter(|(topic, _)| topic.as_str() != AUDIT_TOPIC);
+    let Some(place) = place.filter(|_| !log.plugins.is_empty()) else { return Ok(()) };
+    let chain = Chain {
+        plugins: Arc::clone(&context.plugins),
+        names: log.plugins.clone(),
+        place: place.clone(),
+        deadline: log.plugin_deadline,
+        skips: log.plugin_unavailable == WhenUnavailable::Skip,
+        limits,
+        failures: Mutex::default(),
+    };
+    let queue = Arc::new(PluginQueue::new(chain, admission(&context.settings)));
+    partition.pass_through(Arc::clone(&queue));
+    let partition = partition.clone();
+    let serve = Serve::new(move |draining| {
+        until_stopped(draining, Arc::clone(&queue).serve(partition.clone()).map(Ok))
+    });
+    let spec = frontend::spec("transform", FAREWELL);
+    parent
+        .try_child(spec, context.shard.clone(), move |_, env| {
+            FrontendActor::new(env, serve.clone())
+        })
+        .map(drop)
+}

@@ -1,0 +1,50 @@
+//! Keeps the node's replicas in line with the catalogue: a task on the control thread, supervised like a front end.
+
+use super::Partitions;
+use crate::api::control::ControlApi;
+use crate::model::with_causes;
+use crate::node::task;
+use crate::supervision::Supervisor;
+use slog::{Logger, warn};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Pause before failed changes are tried again.
+const AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// Puts the task below `root`.
+pub(crate) fn below(
+    root: &Supervisor,
+    partitions: Partitions,
+    control: Arc<dyn ControlApi>,
+    logger: Logger,
+) {
+    task::below(root, "planter", move || {
+        follow(partitions.clone(), Arc::clone(&control), logger.clone())
+    });
+}
+
+async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Logger) {
+    let mut catalogues = control.watch();
+    loop {
+        let catalogue = catalogues.borrow_and_update().clone();
+        let followed = match control.node() {
+            Some(me) => partitions.follow(&catalogue, me).await,
+            None => Ok(()),
+        };
+        let again = async {
+            match &followed {
+                Ok(()) => std::future::pending().await,
+                Err(error) => {
+                    warn!(logger, "the node's replicas are not yet as planned";
+                        "error" => with_causes(error));
+                    tokio::time::sleep(AGAIN_AFTER).await;
+                }
+            }
+        };
+        tokio::select! {
+            changed = catalogues.changed() => if changed.is_err() { return },
+            () = again => {}
+        }
+    }
+}

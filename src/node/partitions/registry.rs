@@ -1,0 +1,201 @@
+//! A table of the replicas on this node, for code that only reads it.
+
+use super::partition::{Partition, PartitionPlan};
+use crate::actors::handle::PartitionHandle;
+use crate::api::partition::PartitionState;
+use crate::api::topics::LocalReplicas;
+use crate::cluster::INTERNAL;
+use crate::model::{GroupId, TopicName};
+use crate::supervision::ActorPath;
+use arc_swap::ArcSwap;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+const STATE_LOOK_INTERVAL: Duration = Duration::from_micros(500);
+
+/// The replicas on this node. Code that runs on the shard may hold this, but not `Partitions`, which holds the shard.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Registry(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    table: ArcSwap<Table>,
+    /// See [`Registry::has_recovered`].
+    has_recovered: AtomicBool,
+}
+
+pub(crate) type Table = BTreeMap<TopicName, BTreeMap<u32, Arc<Local>>>;
+
+/// A replica and where it is: topic and partition.
+pub(crate) type Here = (TopicName, u32, Arc<Local>);
+
+/// A replica that was assigned to this node.
+#[derive(Debug)]
+pub(crate) struct Local {
+    pub plan: PartitionPlan,
+    pub growth: Growth,
+}
+
+/// Whether the replica was started.
+#[derive(Debug)]
+pub(crate) enum Growth {
+    /// It was started.
+    Planted(Partition),
+    /// It was not started: its path in the tree, and the reason.
+    Absent(ActorPath, String),
+}
+
+impl Local {
+    /// The replica, if it was started.
+    pub fn planted(&self) -> Option<&Partition> {
+        match &self.growth {
+            Growth::Planted(partition) => Some(partition),
+            Growth::Absent(..) => None,
+        }
+    }
+
+    /// Whether the replica should serve soon, without help. One that waits for free file
+    /// descriptors does not count, because that can take long.
+    pub fn is_under_way(&self) -> bool {
+        let (state, _) = self.state();
+        matches!(state, PartitionState::Recovering | PartitionState::Restarting)
+            && !self.is_short_of_files()
+    }
+
+    /// Whether its log is not open yet because the process has too many files open.
+    pub fn is_short_of_files(&self) -> bool {
+        self.planted().is_some_and(|one| one.handle.published().is_short_of_files())
+    }
+
+    /// The state, and the reason if something is wrong.
+    pub fn state(&self) -> (PartitionState, String) {
+        match &self.growth {
+            Growth::Planted(partition) => partition.handle.state(),
+            Growth::Absent(_, reason) => (PartitionState::Quarantined, reason.clone()),
+        }
+    }
+}
+
+impl Registry {
+    pub fn new(table: Table) -> Self {
+        Self(Arc::new(Shared { table: ArcSwap::from_pointee(table), ..Shared::default() }))
+    }
+
+    /// The partition, if its replica on this node was started.
+    pub fn get(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
+        let table = self.0.table.load();
+        let local = table.get(topic)?.get(&partition)?;
+        local.planted().map(|planted| planted.handle.clone())
+    }
+
+    /// As [`Registry::get`], for clients: an internal topic can only be read.
+    pub fn get_for_clients(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
+        let table = self.0.table.load();
+        let local = table.get(topic)?.get(&partition)?;
+        let handle = local.planted()?.handle.clone();
+        if !local.plan.settings.0.contains_key(INTERNAL) {
+            return Some(handle);
+        }
+        Some(handle.read_only("only the node itself appends to an internal topic".into()))
+    }
+
+    pub fn local(&self, topic: &str, partition: u32) -> Option<Arc<Local>> {
+        self.0.table.load().get(topic)?.get(&partition).cloned()
+    }
+
+    pub fn all(&self) -> Vec<Here> {
+        let table = self.0.table.load();
+        let of = |(topic, partitions): (&TopicName, &BTreeMap<u32, Arc<Local>>)| {
+            let topic = topic.clone();
+            let each = partitions.iter();
+            each.map(move |(n, local)| (topic.clone(), *n, Arc::clone(local))).collect::<Vec<_>>()
+        };
+        table.iter().flat_map(of).collect()
+    }
+
+    pub fn of_group(&self, group: GroupId) -> Option<Arc<Local>> {
+        let table = self.0.table.load();
+        let here = table.values().flat_map(BTreeMap::values);
+        here.into_iter().find(|local| local.plan.group == group).cloned()
+    }
+
+    pub fn of_topic(&self, topic: &str) -> Vec<(u32, Arc<Local>)> {
+        let table = self.0.table.load();
+        let here = table.get(topic).into_iter().flatten();
+        here.map(|(n, local)| (*n, Arc::clone(local))).collect()
+    }
+
+    /// Adds all at once, because each call copies the whole table.
+    pub fn put(&self, planted: Vec<Here>) {
+        // Noted now: afterwards the new replicas would look like an unfinished start of the node.
+        self.has_recovered();
+        self.0.table.rcu(|table| {
+            let mut table = Table::clone(table);
+            for (topic, partition, local) in &planted {
+                table.entry(topic.clone()).or_default().insert(*partition, Arc::clone(local));
+            }
+            table
+        });
+    }
+
+    pub fn take(&self, gone: &[Here]) {
+        self.0.table.rcu(|table| {
+            let mut table = Table::clone(table);
+            for (topic, partition, _) in gone {
+                if let Some(partitions) = table.get_mut(topic) {
+                    partitions.remove(partition);
+                }
+            }
+            table.retain(|_, partitions| !partitions.is_empty());
+            table
+        });
+    }
+
+    /// Whether the node's start is over: at some time since then, no replica was under way.
+    pub fn has_recovered(&self) -> bool {
+        let flag = &self.0.has_recovered;
+        if !flag.load(Ordering::Relaxed) && !self.all().iter().any(|here| here.2.is_under_way()) {
+            flag.store(true, Ordering::Relaxed);
+        }
+        flag.load(Ordering::Relaxed)
+    }
+
+    /// Waits until each replica has recovered, is out of service, or waits for free file descriptors.
+    pub(crate) async fn settled(&self) {
+        let is_under_way = |(_, _, local): &Here| local.is_under_way();
+        loop {
+            // Wait for each replica, then look again: others may have restarted meanwhile.
+            let under_way: Vec<_> = self.all().into_iter().filter(is_under_way).collect();
+            if under_way.is_empty() {
+                self.0.has_recovered.store(true, Ordering::Relaxed);
+                return;
+            }
+            for here in under_way {
+                while is_under_way(&here) {
+                    tokio::time::sleep(STATE_LOOK_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    /// The state of each replica.
+    pub fn states(&self) -> Vec<PartitionState> {
+        self.all().iter().map(|(_, _, local)| local.state().0).collect()
+    }
+
+    /// True when all logs are closed and no flush thread is left.
+    pub fn are_closed(&self) -> bool {
+        let all = self.all();
+        all.iter().all(|(_, _, local)| local.planted().is_none_or(|one| one.plan.is_closed()))
+    }
+}
+
+impl LocalReplicas for Registry {
+    fn quarantined(&self) -> Vec<String> {
+        let is_out = |(.., local): &Here| local.state().0 == PartitionState::Quarantined;
+        let out = self.all().into_iter().filter(is_out);
+        out.map(|(topic, number, _)| format!("{topic}/{number}")).collect()
+    }
+}

@@ -1,0 +1,125 @@
+//! A topic's own settings. They have the names, types and limits of the node's section `log`, and are read by
+//! that declaration: once before a client's values are proposed, and again when a replica starts.
+
+use super::partition::log_options;
+use crate::cluster::{
+    INTERNAL, TopicSettings, UNLIMITED, is_storable, is_topic_only, renamed, topic_setting_names,
+};
+use crate::ops::settings::fields::{self, Field};
+use crate::ops::settings::{LogSettings, Settings};
+use slog::{Logger, warn};
+
+/// Released versions gave these settings of a topic no limits, so they keep every value with which a log works.
+const WITHOUT_LIMITS: [&str; 4] =
+    ["retention_age", "retention_bytes", "segment_age_max", "segment_bytes_max"];
+
+fn declaration(name: &str) -> Option<&'static Field> {
+    fields::find(&format!("log.{name}")).filter(|_| topic_setting_names().contains(&name))
+}
+
+/// A client's value as the catalogue stores it: unchanged if possible, else in the node's own spelling. Empty
+/// values and unknown names are left to the catalogue.
+///
+/// # Errors
+/// The value is not of the setting's type or not within its limits; the text says which values are.
+pub(crate) fn to_store(name: &str, value: &str) -> Result<String, String> {
+    if let Some(ours) = renamed(name) {
+        return Err(format!("{name} is Kafka's name: set {ours}, with a unit"));
+    }
+    let Some(field) = declaration(name).filter(|_| !value.is_empty()) else {
+        return Ok(value.into());
+    };
+    let mut settings = Settings::default();
+    if !(field.set)(&mut settings, value) {
+        return Err(format!("{name} is {value:?}: expected {}", field.expected));
+    }
+    let works = WITHOUT_LIMITS.contains(&name) && log_options(&settings.log).validate().is_ok();
+    if !works && !(field.within_limits)(&settings) {
+        let limits = (field.limits)().unwrap_or_default();
+        return Err(format!("{name} is {value}: allowed is {limits}"));
+    }
+    Ok(match UNLIMITED.iter().find(|(of, _)| *of == name) {
+        Some((_, unlimited)) if value == "none" => (*unlimited).into(),
+        _ if is_storable(name, value) => value.into(),
+        _ => (field.show)(&settings),
+    })
+}
+
+/// The node's settings of the log, overridden by those of the topic. A value that this node cannot read is logged and
+/// ignored, so that the replica still starts.
+pub(crate) fn overridden(own: &Settings, topic: &TopicSettings, logger: &Logger) -> LogSettings {
+    if topic.0.is_empty() {
+        return own.log.clone();
+    }
+    let mut settings = own.clone();
+    for (name, value) in
+        topic.0.iter().filter(|(name, _)| *name != INTERNAL && !is_topic_only(name))
+    {
+        if !declaration(name).is_some_and(|field| (field.set)(&mut settings, value)) {
+            warn!(logger, "this node cannot read a setting of the topic and uses its own value";
+                "key" => name, "bytes" => value.len());
+        }
+    }
+    if !topic.has_retention() {
+        (settings.log.retention_age, settings.log.retention_bytes) = (None, None);
+    }
+    settings.log
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_setting_that_a_topic_may_have_changes_its_log() {
+        let (own, logger) = (Settings::default(), Logger::root(slog::Discard, slog::o!()));
+        for name in topic_setting_names() {
+            let changes = |value: &&str| {
+                let topic = TopicSettings([(name.to_owned(), (*value).to_owned())].into());
+                overridden(&own, &topic, &logger) != own.log
+            };
+            assert!(["3MiB", "3h", "os", "skip"].iter().any(changes), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_topic_accepts_the_spellings_of_a_node() {
+        for (name, value, stored) in [
+            ("retention_age", "1h30m", "90m"),
+            ("retention_age", "none", "36500d"),
+            ("retention_bytes", "10 gib", "10GiB"),
+            ("retention_bytes", "none", "1048576TiB"),
+            ("segment_bytes_max", "5368709120B", "5GiB"),
+        ] {
+            assert_eq!(to_store(name, value).unwrap(), stored);
+            assert!(is_storable(name, stored), "{stored}");
+        }
+    }
+
+    #[test]
+    fn values_that_worked_in_earlier_versions_are_stored_as_they_are() {
+        for (name, value) in [
+            ("retention_age", "60s"),
+            ("retention_age", "1ms"),
+            ("retention_age", ""),
+            ("retention_bytes", "1.5GB"),
+            ("retention_bytes", "0B"),
+            ("segment_bytes_max", "4KiB"),
+            ("plugins", "schema, redact"),
+        ] {
+            assert_eq!(to_store(name, value).unwrap(), value);
+        }
+    }
+
+    #[test]
+    fn a_value_that_cannot_work_is_rejected_with_those_that_do() {
+        for (name, value, advice) in [
+            ("segment_bytes_max", "1KiB", "allowed is 64KiB to 64GiB"),
+            ("plugin_deadline", "0s", "allowed is 1ms to 1h"),
+            ("retention_bytes", "1000", "a size with its unit"),
+        ] {
+            let rejected = to_store(name, value).unwrap_err();
+            assert!(rejected.starts_with(name) && rejected.contains(advice), "{rejected}");
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! The node's readiness, for probes. Asks no actor, so it answers even while a shard hangs.
+
+use crate::api::partition::PartitionState;
+use crate::api::readiness::{Condition, Readiness, SubsystemStatus};
+use crate::cluster::NodeState;
+use crate::model::GroupId;
+use crate::node::cluster::group_health::GroupSight;
+use crate::node::partitions::{Local, Registry};
+use std::time::Duration;
+
+/// How long after its start a node is not ready because it lacks the cluster's catalogue. It gets that from a
+/// leader, which needs a majority of nodes. If nodes are started one by one, each once the one before is
+/// ready, the first must become ready without the others.
+pub(crate) const CATALOGUE_PATIENCE: Duration = Duration::from_secs(5);
+
+/// See the module.
+pub(crate) struct NodeReadiness {
+    partitions: Registry,
+    groups: GroupSight,
+    /// When the node started (monotonic time).
+    started: Duration,
+}
+
+impl NodeReadiness {
+    /// For a node that starts now.
+    pub fn new(partitions: Registry, groups: GroupSight) -> Self {
+        let started = groups.clock.monotonic();
+        Self { partitions, groups, started }
+    }
+
+    /// The worst condition that one partition may report. Once all partitions have worked, a failed one only
+    /// degrades the node. The node is not ready while it starts, or if no partition works.
+    fn worst_allowed(&self, conditions: impl Iterator<Item = Condition>) -> Condition {
+        // With no partition there is nothing to wait for.
+        let best = conditions.min().unwrap_or(Condition::Ready);
+        let serves = best != Condition::NotReady && self.partitions.has_recovered();
+        if serves { Condition::Degraded } else { Condition::NotReady }
+    }
+
+    /// How well the node knows which topics and nodes there are.
+    fn catalogue(&self) -> Condition {
+        let control = &self.groups.view.control;
+        if self.groups.is_new || control.is_current() && control.catalogue().is_founded() {
+            return Condition::Ready;
+        }
+        let since = self.groups.clock.monotonic().saturating_sub(self.started);
+        if since < CATALOGUE_PATIENCE { Condition::NotReady } else { Condition::Degraded }
+    }
+
+    /// Why the node is no member of its cluster. A load balancer must send it no clients then.
+    fn outside(&self) -> Option<&'static str> {
+        let control = &self.groups.view.control;
+        if control.joining().is_some() {
+            return Some("joining: the node is not a member of a cluster yet");
+        }
+        let is_removed =
+            control.catalogue().nodes.get(&control.node()?)?.state == NodeState::Removed;
+        is_removed.then_some("removed: the node can join again only with an empty data directory")
+    }
+
+    /// A partition that has no leader accepts no records. That does not make its node unready: no other node
+    /// would serve better, and a rolling restart would wait for ever.
+    fn of_partition(&self, local: &Local) -> (Condition, String) {
+        let (state, reason) = local.state();
+        let condition = condition_of(local, state, &reason);
+        if !reason.is_empty() {
+            return (condition, format!("{}: {reason}", state.name()));
+        }
+        match self.groups.trouble_of(local).filter(|_| condition == Condition::Ready) {
+            Some(trouble) => {
+                (Condition::Degraded, format!("{}: {}", trouble.reason.code(), trouble.sentence))
+            }
+            None => (condition, String::new()),
+        }
+    }
+
+    /// The status of the controller and its catalogue; `None` if they are well.
+    fn of_controller(&self) -> Option<SubsystemStatus> {
+        let led = self.groups.controller.get();
+        let trouble = led.and_then(|replica| self.groups.trouble(GroupId::CONTROLLER, replica));
+        let trouble = trouble.map(|known| format!("{}: {}", known.reason.code(), known.sentence));
+        let subsystem = "controller".into();
+        match (self.catalogue(), trouble) {
+            (Condition::Ready, None) => None,
+            (Condition::Ready, Some(reason)) => {
+                Some(SubsystemStatus { subsystem, condition: Condition::Degraded, reason })
+            }
+            (condition, trouble) => {
+                let behind =
+                    "catalogue_behind: not all topics and nodes of the cluster are known yet";
+                let because = trouble.map(|trouble| format!("; {trouble}")).unwrap_or_default();
+                Some(SubsystemStatus { subsystem, condition, reason: format!("{behind}{because}") })
+            }
+        }
+    }
+}
+
+impl Readiness for NodeReadiness {
+    fn readiness(&self) -> Vec<SubsystemStatus> {
+        let all = self.partitions.all();
+        let mut parts: Vec<SubsystemStatus> = all
+            .into_iter()
+            .map(|(topic, partition, local)| {
+                let (condition, reason) = self.of_partition(&local);
+                let subsystem = format!("partitions/{topic}/{partition}");
+                SubsystemStatus { subsystem, condition, reason }
+            })
+            .collect();
+        let worst = self.worst_allowed(parts.iter().map(|part| part.condition));
+        for part in &mut parts {
+            part.condition = part.condition.min(worst);
+        }
+        parts.extend(self.of_controller());
+        parts.extend(self.outside().map(|reason| SubsystemStatus {
+            subsystem: "membership".into(),
+            condition: Condition::NotReady,
+            reason: reason.into(),
+        }));
+        parts
+    }
+
+    fn is_ready(&self) -> bool {
+        let all = self.partitions.all();
+        let conditions = all.iter().map(|(_, _, local)| {
+            let (state, reason) = local.state();
+            condition_of(local, state, &reason)
+        });
+        self.worst_allowed(conditions) != Condition::NotReady
+            && self.catalogue() != Condition::NotReady
+            && self.outside().is_none()
+    }
+}
+
+fn condition_of(local: &Local, state: PartitionState, reason: &str) -> Condition {
+    match state {
+        // Other partitions go on working, and this may last long.
+        _ if local.is_short_of_files() => Condition::Degraded,
+        PartitionState::Serving if reason.is_empty() => Condition::Ready,
+        PartitionState::Serving | PartitionState::Quarantined => Condition::Degraded,
+        PartitionState::Recovering | PartitionState::Restarting | PartitionState::Stopped => {
+            Condition::NotReady
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The node's settings, crash reports and registered services as JSON, for the HTTP port.
+
+use crate::api::directory::{DirectoryApi, Registration};
+use crate::frontends::http::{Report, Reports};
+use crate::model::with_causes;
+use crate::node::Node;
+use crate::ops::crash::{self, CrashFileError};
+use crate::ops::settings::fields::FIELDS;
+use crate::ops::settings::{Loaded, Settings};
+use arc_swap::ArcSwapOption;
+use serde_json::{Value, json};
+use std::io;
+use std::sync::Arc;
+
+/// See the module.
+pub(crate) struct NodeReports {
+    pub settings: Arc<Settings>,
+    /// See [`Node::show_settings`].
+    pub loaded: Arc<ArcSwapOption<Loaded>>,
+    pub directory: Option<Arc<dyn DirectoryApi>>,
+}
+
+impl Node {
+    /// Has `/observe/settings` show these settings with their origin. Until then it shows those of the start.
+    pub fn show_settings(&self, loaded: &Loaded) {
+        self.loaded.store(Some(Arc::new(loaded.clone())));
+    }
+}
+
+impl NodeReports {
+    fn settings(&self) -> Value {
+        let (loaded, defaults) = (self.loaded.load_full(), Settings::default());
+        let settings = loaded.as_ref().map_or(&*self.settings, |loaded| &loaded.settings);
+        let shown = FIELDS.iter().map(|field| {
+            json!({
+                "key": field.key,
+                "value": field.show_redacted(settings),
+                "default": field.show_redacted(&defaults),
+                "origin": loaded.as_ref().map(|loaded| loaded.origin(field.key).to_string()),
+                "sentence": field.sentence.trim(),
+            })
+        });
+        shown.collect()
+    }
+
+    fn services(&self) -> Value {
+        let all = self.directory.iter().flat_map(|directory| directory.list());
+        let shown = all.map(|Registration { service, address, left }| {
+            json!({"name": service, "address": address, "ends_in_ms": left.as_millis() as u64})
+        });
+        shown.collect()
+    }
+}
+
+impl Reports for NodeReports {
+    fn json(&self, report: Report) -> io::Result<String> {
+        let crashes = crash::directory(&self.settings.data_dir);
+        let value = match report {
+            Report::Settings => json!({"settings": self.settings()}),
+            Report::Services => json!({"services": self.services()}),
+            Report::Crashes => json!({"crashes": crash::list(&crashes).map_err(unread)?}),
+            Report::Crash(name) => return crash::read(&crashes, &name).map_err(unread),
+        };
+        Ok(value.to_string())
+    }
+}
+
+fn unread(error: CrashFileError) -> io::Error {
+    match error {
+        CrashFileError::Io { .. } => io::Error::other(with_causes(&error)),
+        _ => io::Error::new(io::ErrorKind::NotFound, error),
+    }
+}

@@ -1,0 +1,302 @@
+//! Consumer groups on this node. Each group belongs to a partition of an internal topic, and the node that leads
+//! the partition coordinates the group. The topic is created when a client first asks for a group.
+
+use super::hosts::Hosts;
+use crate::api::ends::EndsApi;
+use crate::api::groups::{
+    Answering, Asker, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
+};
+use crate::api::topics::TopicsApi;
+use crate::cluster::{Catalogue, INTERNAL_SINCE, Topic};
+use crate::model::{Clock, GroupId, NodeId, Term, TopicId, TopicName, with_causes};
+use crate::node::metrics::groups::GroupReadings;
+use crate::node::partitions::topics::NodeTopics;
+use crate::node::task;
+use crate::services::groups::{Answer, Groups, Options, Request, Topics, TopicsVersion};
+use crate::services::host::NotServed;
+use crate::supervision::Supervisor;
+use futures_util::future::join_all;
+use slog::{Logger, warn};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Names for the internal topic. Users may own the first one, which Kafka's tools know.
+const NAMES: [&str; 2] = ["__consumer_offsets", "__duramen_groups"];
+/// Marks the internal topic as the one of consumer groups.
+const SERVICE: &str = "groups";
+/// Partitions of the internal topic. They decide which group belongs where, so their number never changes.
+const PARTITIONS: u32 = 8;
+/// Replicas of each, as far as there are nodes.
+const REPLICATION_FACTOR: u32 = 3;
+/// Pause after the internal topic could not be created. Clients ask for their groups all the time.
+const REJECTED_PAUSE: Duration = Duration::from_secs(5);
+/// The first protocol whose nodes read positions with the number of their topic.
+const NUMBERED_SINCE: u32 = 7;
+/// How long a list of groups waits for coordinators that are loading or being elected …
+const LOADING_MAX: Duration = Duration::from_secs(1);
+/// … and how often it asks them meanwhile.
+const LOADING_LOOK: Duration = Duration::from_millis(50);
+/// How long to wait for the controller to confirm the catalogue.
+const CONFIRM_MAX: Duration = Duration::from_secs(1);
+
+/// See the module. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct NodeGroups(Arc<Inner>);
+
+struct Inner {
+    topics: NodeTopics,
+    logger: Logger,
+    /// The coordinators on this node.
+    hosts: Arc<Hosts<Groups>>,
+    /// A client has asked for a group, and there is no internal topic yet.
+    wanted: Notify,
+    readings: Arc<GroupReadings>,
+}
+
+impl fmt::Debug for NodeGroups {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "NodeGroups({} partitions)", self.0.hosts.all().len())
+    }
+}
+
+impl NodeGroups {
+    pub fn new(
+        topics: NodeTopics,
+        clock: Arc<dyn Clock>,
+        seed: u64,
+        logger: Logger,
+        readings: Arc<GroupReadings>,
+    ) -> Self {
+        let (wall, rebalances) = (Arc::clone(&clock), Arc::clone(&readings.rebalances));
+        let known: Arc<dyn Topics> = Arc::new(topics.clone());
+        // Each coordinator in turn needs a seed of its own: member ids are made from it.
+        let create = move |_, partition: u32| {
+            let seed = seed ^ u64::from(partition) ^ wall.wall().0 as u64;
+            Groups::new(Options::default(), Arc::clone(&known), seed, Arc::clone(&rebalances))
+        };
+        let hosts = Hosts::new(SERVICE, topics.clone(), clock, create);
+        Self(Arc::new(Inner { topics, logger, hosts, wanted: Notify::new(), readings }))
+    }
+
+    /// Runs the coordinators below `root`. `ends` is for their metrics.
+    pub fn below(&self, root: &Supervisor, ends: Arc<dyn EndsApi>) {
+        let groups = self.clone();
+        task::below(root, "coordinator", move || {
+            let (groups, ends) = (groups.clone(), Arc::clone(&ends));
+            async move {
+                let readings = groups.0.readings.run(&groups, &*ends);
+                tokio::select! {
+                    () = Arc::clone(&groups.0.hosts).run() => {}
+                    () = groups.clone().run() => {}
+                    () = readings => {}
+                }
+            }
+        });
+    }
+
+    /// Creates the internal topic when it is needed. Has the coordinators clean up when they begin to lead, and when
+    /// topics are deleted.
+    async fn run(self) {
+        let Inner { topics, wanted, .. } = &*self.0;
+        let mut catalogues = topics.control().watch();
+        let mut leaders = topics.groups.view.leadership.changes();
+        let mut cleaned = None;
+        loop {
+            let catalogue = catalogues.borrow_and_update().clone();
+            leaders.mark_unchanged();
+            let TopicsVersion { deleted, stores_numbers, .. } = topics.version();
+            let now = (self.led_here(&catalogue), deleted, stores_numbers);
+            let is_clean = cleaned.as_ref() == Some(&now) || self.clean_up(&now.0).await;
+            cleaned = is_clean.then_some(now);
+            tokio::select! {
+                changed = catalogues.changed() => if changed.is_err() { return },
+                changed = leaders.changed() => if changed.is_err() { return },
+                () = wanted.notified() => self.create_topic(&catalogue).await,
+                () = sleep(CONFIRM_MAX), if !is_clean => {}
+            }
+        }
+    }
+
+    /// The partitions of the internal topic that this node leads, with the terms.
+    fn led_here(&self, catalogue: &Catalogue) -> Vec<(TopicId, u32, Term)> {
+        let Some((_, topic)) = self.topic(catalogue) else { return Vec::new() };
+        let leadership = &self.0.topics.groups.view.leadership;
+        let led = (0..topic.partitions.len() as u32).filter_map(|partition| {
+            let known = leadership.of(GroupId::partition_of(topic.id, partition))?;
+            known.led_here.is_some().then_some((topic.id, partition, known.term))
+        });
+        led.collect()
+    }
+
+    /// Has the catalogue confirmed, and these coordinators compare their groups with it. Returns whether all do.
+    async fn clean_up(&self, led: &[(TopicId, u32, Term)]) -> bool {
+        let Inner { topics, hosts, .. } = &*self.0;
+        if led.is_empty() {
+            return true;
+        }
+        if !matches!(timeout(CONFIRM_MAX, topics.control().confirm()).await, Ok(Ok(()))) {
+            return false;
+        }
+        let asked = led.iter().map(|&(topic, partition, _)| async move {
+            hosts.get(topic, partition)?.ask(Request::CleanUp).await.ok()
+        });
+        join_all(asked).await.iter().all(Option::is_some)
+    }
+
+    async fn create_topic(&self, catalogue: &Catalogue) {
+        if self.topic(catalogue).is_some() || !self.0.topics.control().is_current() {
+            return;
+        }
+        let names = NAMES.iter().filter_map(|name| TopicName::new(name).ok());
+        let Some(name) = { names }.find(|name| !catalogue.topics.contains_key(name)) else {
+            return;
+        };
+        let created = self.0.hosts.create_topic(name, PARTITIONS, REPLICATION_FACTOR, None).await;
+        if let Err(error) = created {
+            warn!(self.0.logger, "consumer groups cannot be used: their topic was not created";
+                "error" => with_causes(&error));
+            sleep(REJECTED_PAUSE).await;
+        }
+    }
+
+    /// The groups that this node coordinates, and whether these are all: each partition with a replica here has
+    /// answered, or is led by another node.
+    async fn listed(&self) -> (Vec<ListedGroup>, bool) {
+        let Inner { topics, hosts, .. } = &*self.0;
+        if topics.read_only.is_some() || !hosts.knows_all() {
+            return (Vec::new(), topics.read_only.is_some());
+        }
+        let (catalogue, me) = (topics.control().catalogue(), topics.control().node());
+        let Some((_, topic)) = self.topic(&catalogue) else { return (Vec::new(), true) };
+        let mut asked = Vec::new();
+        for (partition, placement) in (0..).zip(&topic.partitions) {
+            if me.is_some_and(|me| placement.on(me).is_some()) {
+                asked.push(self.listed_in(topic.id, partition));
+            }
+        }
+        let answers = join_all(asked).await;
+        let is_whole = answers.iter().all(Option::is_some);
+        (answers.into_iter().flatten().flatten().collect(), is_whole)
+    }
+
+    /// The groups of a partition that this node coordinates; `None` if it may be about to.
+    async fn listed_in(&self, topic: TopicId, partition: u32) -> Option<Vec<ListedGroup>> {
+        let Inner { topics, hosts, .. } = &*self.0;
+        if let Some(coordinator) = hosts.get(topic, partition)
+            && let Ok(Answer::Groups(groups)) = coordinator.ask(Request::List).await
+        {
+            return Some(groups);
+        }
+        let (leader, _) = topics.groups.view.leader(GroupId::partition_of(topic, partition));
+        (leader.is_some() && leader != topics.control().node()).then(Vec::new)
+    }
+
+    /// Why this node will not find a coordinator however often it is asked, if that is so.
+    fn never(&self) -> Option<GroupError> {
+        let (catalogue, read_only) =
+            (self.0.topics.control().catalogue(), &self.0.topics.read_only);
+        let is_known = self.0.hosts.knows_all();
+        let why = match () {
+            () if read_only.is_some() => "a mirror has no consumer groups: use those of its source",
+            () if is_known && catalogue.protocol < INTERNAL_SINCE => {
+                "consumer groups cannot be used yet: upgrade all nodes, then type `duramen cluster \
+                 finish-upgrade`"
+            }
+            () => return None,
+        };
+        Some(GroupError::NoGroups { why })
+    }
+
+    fn topic<'c>(&self, catalogue: &'c Catalogue) -> Option<(&'c TopicName, &'c Topic)> {
+        self.0.hosts.topics_in(catalogue).next()
+    }
+
+    /// The partition of the internal topic that the group belongs to.
+    fn place(&self, group: &str) -> Option<(TopicName, TopicId, u32)> {
+        let catalogue = self.0.topics.control().catalogue();
+        let Some((name, topic)) = self.topic(&catalogue) else {
+            self.0.wanted.notify_one();
+            return None;
+        };
+        let partitions = topic.partitions.len().max(1) as u32;
+        Some((name.clone(), topic.id, crc32c::crc32c(group.as_bytes()) % partitions))
+    }
+}
+
+impl GroupsApi for NodeGroups {
+    fn ask(&self, group: &str, request: GroupRequest, by: Asker) -> Answering<GroupAnswer> {
+        let place = self.place(group);
+        let coordinator = place.as_ref().and_then(|(_, id, n)| self.0.hosts.get(*id, *n));
+        let never = if place.is_none() { self.never() } else { None };
+        let control = self.0.topics.control();
+        // A coordinator with an old catalogue would take topics for deleted.
+        let behind = (!self.0.hosts.knows_all()).then(|| match self.coordinator(group) {
+            node if node.is_some() && node == control.node() => GroupError::Loading,
+            _ => GroupError::NotCoordinator,
+        });
+        // The topic may have been created anew just now. Without a controller that cannot happen, and consumers go on.
+        let confirmed = matches!(request, GroupRequest::Fetch(Some(_))).then(|| control.confirm());
+        let request = Request::Group { group: group.to_owned(), request, by };
+        Box::pin(async move {
+            let Some(coordinator) = coordinator else {
+                return Err(match place {
+                    Some(_) => GroupError::NotCoordinator,
+                    None => never.unwrap_or(GroupError::Loading),
+                });
+            };
+            if let Some(error) = behind {
+                return Err(error);
+            }
+            if let Some(confirmed) = confirmed {
+                let _ = timeout(CONFIRM_MAX, confirmed).await;
+            }
+            match coordinator.ask(request).await {
+                Ok(Answer::Group(answer)) => answer,
+                Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator),
+                Err(NotServed::Busy) => Err(GroupError::Loading),
+            }
+        })
+    }
+
+    fn list(&self) -> Answering<Vec<ListedGroup>> {
+        let groups = self.clone();
+        Box::pin(async move {
+            let until = Instant::now() + LOADING_MAX;
+            loop {
+                match groups.listed().await {
+                    (listed, true) => return Ok(listed),
+                    _ if Instant::now() >= until => return Err(GroupError::Loading),
+                    _ => sleep(LOADING_LOOK).await,
+                }
+            }
+        })
+    }
+
+    fn list_loaded(&self) -> Answering<Vec<ListedGroup>> {
+        let groups = self.clone();
+        Box::pin(async move { Ok(groups.listed().await.0) })
+    }
+
+    fn coordinator(&self, group: &str) -> Option<NodeId> {
+        let (name, _, partition) = self.place(group)?;
+        self.0.topics.leader(name.as_str(), partition).map(|leader| leader.node)
+    }
+}
+
+impl Topics for NodeTopics {
+    fn number(&self, name: &TopicName) -> Option<TopicId> {
+        self.control().catalogue().topics.get(name).map(|topic| topic.id)
+    }
+
+    fn version(&self) -> TopicsVersion {
+        let catalogue = self.control().catalogue();
+        TopicsVersion {
+            newest: TopicId(catalogue.last_topic),
+            deleted: (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len()),
+            stores_numbers: catalogue.protocol >= NUMBERED_SINCE,
+        }
+    }
+}

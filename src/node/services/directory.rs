@@ -1,0 +1,132 @@
+//! The services of users on this node. The registrations are in an internal topic, which most nodes have a copy of.
+
+use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated};
+use crate::api::directory::{
+    DIRECTORY_TOPIC, DirectoryAnswer, DirectoryApi, DirectoryError, DirectoryRequest, Registration,
+};
+use crate::api::topics::TopicsApi;
+use crate::model::{Clock, TopicId, TopicName};
+use crate::node::partitions::topics::NodeTopics;
+use crate::node::task;
+use crate::services::directory::{Directory, Registrations};
+use crate::supervision::Supervisor;
+use std::fmt;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Marks the internal topic.
+const SERVICE: &str = "directory";
+const PARTITION: u32 = 0;
+/// As many copies as a partition can have: a node with a copy answers without asking another one.
+const REPLICATION_FACTOR: u32 = 7;
+/// How long the first registration may take until its topic can be used.
+const CREATION_MAX: Duration = Duration::from_secs(10);
+
+/// See the module. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct NodeDirectory {
+    topics: NodeTopics,
+    hosts: Arc<Hosts<Directory>>,
+    known: Registrations,
+    clock: Arc<dyn Clock>,
+}
+
+impl fmt::Debug for NodeDirectory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("NodeDirectory")
+    }
+}
+
+impl NodeDirectory {
+    pub fn new(topics: NodeTopics, clock: Arc<dyn Clock>) -> Self {
+        let known = Registrations::default();
+        let of_host = known.clone();
+        let create = move |_, _| Directory::new(of_host.clone());
+        let hosts = Hosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
+        Self { topics, hosts, known, clock }
+    }
+
+    /// Runs the service below `root`.
+    pub fn below(&self, root: &Supervisor) {
+        let hosts = Arc::clone(&self.hosts);
+        task::below(root, "directory", move || Arc::clone(&hosts).run());
+    }
+
+    /// The internal topic, if there is one.
+    fn topic(&self) -> Option<TopicId> {
+        let catalogue = self.topics.control().catalogue();
+        let topic = catalogue.topics.get(DIRECTORY_TOPIC)?;
+        (topic.internal() == Some(SERVICE)).then_some(topic.id)
+    }
+
+    async fn create(&self) -> Result<(), DirectoryError> {
+        let name = TopicName::new(DIRECTORY_TOPIC)
+            .map_err(|error| DirectoryError::NotNow(error.to_string()))?;
+        let created = self.hosts.create_topic(name, 1, REPLICATION_FACTOR, None).await;
+        created.map(drop).map_err(|error| {
+            DirectoryError::NotNow(match error {
+                NotCreated::TooEarly => format!("services cannot be registered yet: {error}"),
+                NotCreated::NameTaken => format!(
+                    "the topic {DIRECTORY_TOPIC} is not internal: delete it, as registrations need its name"
+                ),
+                NotCreated::Refused(error) => error.to_string(),
+            })
+        })
+    }
+
+    /// Asks this node's replica, as soon as it is known which node leads.
+    async fn ask_leader(&self, request: DirectoryRequest) -> DirectoryAnswer {
+        if self.topic().is_none() {
+            if matches!(request, DirectoryRequest::Register { .. }) {
+                self.create().await?;
+            } else {
+                // Without the topic nothing was ever registered, but this node may not have heard of it yet.
+                self.topics.control().confirm().await.map_err(|_| DirectoryError::Busy)?;
+                if self.topic().is_none() {
+                    return Ok(Vec::new());
+                }
+            }
+        }
+        loop {
+            let leader = self.topics.leader(DIRECTORY_TOPIC, PARTITION);
+            let me = self.topics.control().node();
+            if let Some(leader) = leader.filter(|leader| Some(leader.node) != me) {
+                return Err(DirectoryError::Elsewhere(leader));
+            }
+            let host = self.topic().and_then(|topic| self.hosts.get(topic, PARTITION));
+            if let Some(host) = host
+                && let Ok(answer) = host.ask(request.clone()).await
+            {
+                return answer;
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    }
+}
+
+impl DirectoryApi for NodeDirectory {
+    fn ask(
+        &self,
+        request: DirectoryRequest,
+    ) -> Pin<Box<dyn Future<Output = DirectoryAnswer> + Send>> {
+        let directory = self.clone();
+        Box::pin(async move {
+            let asked = directory.ask_leader(request);
+            let answered = tokio::time::timeout(CREATION_MAX, asked).await;
+            answered.unwrap_or(Err(DirectoryError::Busy))
+        })
+    }
+
+    fn find(&self, service: &str) -> Option<Vec<SocketAddr>> {
+        // Without the topic, nothing was ever registered.
+        let Some(topic) = self.topic() else { return Some(Vec::new()) };
+        self.hosts.get(topic, PARTITION)?;
+        Some(self.known.find(service, self.clock.wall()))
+    }
+
+    fn list(&self) -> Vec<Registration> {
+        self.known.list(None, self.clock.wall())
+    }
+}

@@ -1,0 +1,52 @@
+//! Stops enqueueing before the disk is full. Acknowledgements are records too: without room for them, a queue that
+//! has filled the disk could never be emptied.
+
+use crate::api::queue::{NewMessage, QueueError};
+use crate::log::disk::Disk;
+use crate::node::partitions::partition::PartitionContext;
+use crate::node::task;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// How much may be enqueued before the file system is asked again.
+const REFRESH_BYTES: u64 = 1 << 20;
+/// About what a stored message takes beside its payload and metadata.
+const OVERHEAD_BYTES: usize = 256;
+
+/// See the module.
+pub(crate) struct Headroom {
+    disk: Arc<dyn Disk>,
+    directory: PathBuf,
+    /// Twice the reserve at which all appends are rejected.
+    kept_bytes: u64,
+    /// Bytes that are known to fit.
+    budget_bytes: AtomicU64,
+}
+
+impl Headroom {
+    pub fn new(PartitionContext { settings, disk, .. }: &PartitionContext) -> Self {
+        Self {
+            disk: Arc::clone(disk),
+            directory: settings.data_dir.clone(),
+            kept_bytes: settings.log.reserve_free_bytes.bytes().saturating_mul(2),
+            budget_bytes: AtomicU64::new(0),
+        }
+    }
+
+    /// Rejects messages that would leave too little free space.
+    pub async fn admit(&self, messages: &[NewMessage]) -> Result<(), QueueError> {
+        let size = |new: &NewMessage| new.payload.0.len() + new.metadata.0.len() + OVERHEAD_BYTES;
+        let needed = messages.iter().map(size).sum::<usize>() as u64;
+        if self.budget_bytes.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(needed)).is_ok()
+        {
+            return Ok(());
+        }
+        let (disk, directory) = (Arc::clone(&self.disk), self.directory.clone());
+        // If the file system does not answer, the append reports why.
+        let free = task::blocking(move || disk.free_bytes(&directory).unwrap_or(u64::MAX)).await;
+        let left = free.saturating_sub(self.kept_bytes).checked_sub(needed);
+        self.budget_bytes.store(left.unwrap_or(0).min(REFRESH_BYTES), Relaxed);
+        left.map(drop).ok_or(QueueError::DiskFull)
+    }
+}

@@ -1,0 +1,66 @@
+//! The partitions to which results of the work queue keep failing to be appended, for the log and for `explain`.
+
+use crate::actors::explain::ResultFacts;
+use crate::model::Seldom;
+use crate::services::queue::Target;
+use parking_lot::{Mutex, MutexGuard};
+use slog::{Logger, warn};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Shorter failures are ordinary, as at a change of leaders.
+const REPORTED_AFTER: Duration = Duration::from_secs(2);
+/// How often a series of failures is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A shard's number, and the partition that its results go to.
+type Key = (u32, Target);
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct ResultFailures(Mutex<BTreeMap<Key, ResultFacts>>);
+
+impl ResultFailures {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, ResultFacts>> {
+        self.0.lock()
+    }
+
+    /// The series that are reported now.
+    pub fn list(&self) -> Vec<ResultFacts> {
+        self.lock().values().cloned().collect()
+    }
+
+    /// Begins a series at this monotonic time.
+    pub fn begin(self: &Arc<Self>, key: Key, since: Duration) -> Series {
+        Series { all: Arc::clone(self), key, since, logged: Seldom::default() }
+    }
+}
+
+/// Failures without a success between them. Dropping it ends the report.
+pub(crate) struct Series {
+    all: Arc<ResultFailures>,
+    key: Key,
+    since: Duration,
+    logged: Seldom,
+}
+
+impl Series {
+    pub fn add(&mut self, partition: String, error: String, now: Duration, logger: &Logger) {
+        let lasts = now.saturating_sub(self.since);
+        if lasts < REPORTED_AFTER {
+            return;
+        }
+        if self.logged.take(now, LOG_INTERVAL) {
+            warn!(logger, "results of the work queue cannot be appended, and wait";
+                "partition" => &partition, "seconds" => lasts.as_secs(), "error" => &error);
+        }
+        self.all.lock().insert(self.key, ResultFacts { partition, error, lasts });
+    }
+}
+
+impl Drop for Series {
+    fn drop(&mut self) {
+        self.all.lock().remove(&self.key);
+    }
+}

@@ -1,0 +1,275 @@
+//! Appends the results of finished messages to their topics. The leader of a shard does so as an idempotent producer,
+//! and numbers the results in the shard's log: one that is sent again after a crash is stored once.
+//!
+//! Each shard and target partition has a task of its own while results wait, so a partition that hangs delays no other.
+
+use super::hosts::Hosts;
+use super::queue_failures::{ResultFailures, Series};
+use crate::api::partition::{PendingAck, ProduceError, SequenceFault};
+use crate::api::queue::Xid;
+use crate::frontends::route::{NotTaken, Route, ToAppend};
+use crate::log::batch::BatchBuilder;
+use crate::model::{Chance, Clock, Record, TopicName, with_causes};
+use crate::node::partitions::topics::NodeTopics;
+use crate::services::host::ServiceHandle;
+use crate::services::queue::{Answer, Cause, Outgoing, Progress, Refused, Request, Shard, Target};
+use futures_util::future::join_all;
+use slog::{Logger, warn};
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+/// How often a leader looks for results that an earlier leader has left, and tries again what failed.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a leader may take to answer. Then the result is sent again, with the same number.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// Tasks that may ask their shards at a time. Clients' requests wait in the same mailbox.
+const ASKING_MAX: usize = 1_000;
+/// Keeps the ids of these producers apart from other numbers that are drawn from small seeds.
+const PRODUCERS: u64 = 0x7175_6575_6500_0000;
+/// The cluster protocol from which an epoch of results may begin at any number.
+const FIRST_NUMBER_SINCE: u32 = 7;
+/// Why a new epoch does not help before that protocol.
+const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait for the cluster's protocol to \
+                            allow that: upgrade all nodes, then type `duramen cluster finish-upgrade`";
+
+/// See the module.
+#[derive(Clone)]
+pub(crate) struct QueueResults {
+    pub hosts: Arc<Hosts<Shard>>,
+    pub route: Route<NodeTopics>,
+    /// A message was finished with a result.
+    pub wanted: Arc<Notify>,
+    pub failures: Arc<ResultFailures>,
+    pub clock: Arc<dyn Clock>,
+    pub logger: Logger,
+}
+
+/// Appends the results of one shard to one partition.
+struct Appender {
+    results: QueueResults,
+    host: ServiceHandle<Shard>,
+    asking: Arc<Semaphore>,
+    shard: u32,
+    target: Target,
+}
+
+/// Why a result was not appended.
+#[derive(Debug, thiserror::Error)]
+enum NotAppended {
+    #[error("its topic was deleted")]
+    Deleted,
+    #[error("this node does not know its topic yet")]
+    NotKnownYet,
+    #[error("it is too large for a record")]
+    TooLarge,
+    #[error(transparent)]
+    NotTaken(#[from] NotTaken),
+}
+
+impl NotAppended {
+    fn is_invalid_timestamp(&self) -> bool {
+        matches!(self, Self::NotTaken(NotTaken::Produce(error)) if error.is_invalid_timestamp())
+    }
+
+    /// `None`: the same result may be accepted later.
+    fn cause(&self) -> Option<Cause> {
+        use ProduceError::{Denied, Invalid, Sequence, TooLarge};
+        match self {
+            _ if self.is_invalid_timestamp() => None,
+            Self::Deleted => Some(Cause::Deleted),
+            Self::TooLarge => Some(Cause::Rejected),
+            Self::NotTaken(NotTaken::Produce(error)) => match error {
+                Denied { .. } | Invalid { .. } | TooLarge { .. } => Some(Cause::Rejected),
+                Sequence { fault: SequenceFault::Fenced, .. } => Some(Cause::Fenced),
+                Sequence { .. } => Some(Cause::OutOfSequence),
+                _ => None,
+            },
+            Self::NotKnownYet | Self::NotTaken(_) => None,
+        }
+    }
+}
+
+impl QueueResults {
+    /// Appends results for as long as the node runs.
+    pub async fn run(self) {
+        let (mut tasks, mut running) = (JoinSet::new(), HashSet::new());
+        let asking = Arc::new(Semaphore::new(ASKING_MAX));
+        loop {
+            let hosts = self.hosts.all();
+            let answers = join_all(hosts.iter().map(|host| host.ask(Request::Targets))).await;
+            for (host, answer) in hosts.into_iter().zip(answers) {
+                // An error means that another node leads the shard.
+                let Ok(Answer::Targets(shard, targets)) = answer else { continue };
+                for target in targets.into_iter().filter(|target| running.insert((shard, *target)))
+                {
+                    let (results, host, asking) = (self.clone(), host.clone(), Arc::clone(&asking));
+                    tasks.spawn(async move {
+                        Appender { results, host, asking, shard, target }.run().await;
+                        (shard, target)
+                    });
+                }
+            }
+            let first = tokio::select! {
+                // A result may have come while its task ended.
+                Some(ended) = tasks.join_next() => Some(ended),
+                () = self.wanted.notified() => None,
+                () = sleep(LOOK_INTERVAL) => None,
+            };
+            for ended in first.into_iter().chain(std::iter::from_fn(|| tasks.try_join_next())) {
+                match ended {
+                    Ok(task) => drop(running.remove(&task)),
+                    Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+                    Err(_) => return,
+                }
+            }
+        }
+    }
+}
+
+impl Appender {
+    /// Runs until no result waits, or the shard does not answer.
+    async fn run(self) {
+        let QueueResults { failures, clock, logger, .. } = &self.results;
+        let (mut appended, mut refused) = (Vec::new(), None);
+        let (mut series, mut is_renumbered) = (None::<Series>, false);
+        loop {
+            let next = self.advance(std::mem::take(&mut appended), refused.take()).await;
+            let Some(next) = next else { return sleep(LOOK_INTERVAL).await };
+            let Some(first) = next.first() else { return };
+            let began = clock.monotonic();
+            let error = match self.append_some(&next).await {
+                Ok(count) => {
+                    appended = next[..count].iter().map(|outgoing| outgoing.id.xid).collect();
+                    (series, is_renumbered) = (None, false);
+                    continue;
+                }
+                Err(error) => error,
+            };
+            let (cause, mut error) = (error.cause(), with_causes(&error));
+            let renumbers = matches!(cause, Some(Cause::OutOfSequence | Cause::Fenced));
+            if cause == Some(Cause::Rejected) {
+                warn!(logger, "the result of a message is dropped";
+                    "partition" => self.partition(), "message" => %first.id, "error" => error);
+                series = None;
+            } else if cause == Some(Cause::Deleted) {
+                warn!(logger, "the results that wait for a partition are dropped";
+                    "partition" => self.partition(), "first" => %first.id, "error" => error);
+                series = None;
+            } else if !renumbers || is_renumbered {
+                if renumbers && !self.is_upgraded() {
+                    error = NOT_UPGRADED.into();
+                }
+                let begin = || failures.begin((self.shard, self.target), began);
+                series.get_or_insert_with(begin).add(
+                    self.partition(),
+                    error,
+                    clock.monotonic(),
+                    logger,
+                );
+                sleep(LOOK_INTERVAL).await;
+            }
+            is_renumbered = renumbers;
+            refused = cause.map(|cause| Refused { id: first.id.xid, epoch: first.epoch, cause });
+        }
+    }
+
+    /// Tells the shard what became of results. Returns the next ones; `None` if it does not answer.
+    async fn advance(&self, appended: Vec<Xid>, refused: Option<Refused>) -> Option<Vec<Outgoing>> {
+        let _permit = self.asking.acquire().await.ok()?;
+        let is_upgraded = self.is_upgraded();
+        let progress = Progress { target: self.target, appended, refused, is_upgraded };
+        match self.host.ask(Request::Appended(progress)).await {
+            Ok(Answer::Outgoing(next)) => Some(next),
+            _ => None,
+        }
+    }
+
+    fn is_upgraded(&self) -> bool {
+        self.results.route.topics.control().catalogue().protocol >= FIRST_NUMBER_SINCE
+    }
+
+    /// Appends results, and returns how many of the first ones are stored. The error is that of the very first: the
+    /// others may be stored or fail because of it, and are judged when it is their turn.
+    async fn append_some(&self, next: &[Outgoing]) -> Result<usize, NotAppended> {
+        let (mut outcome, mut next) = (self.append_together(next).await, Cow::Borrowed(next));
+        // They have waited longer than the topic permits. By its number, one that is stored already is still recognised.
+        if outcome.as_ref().is_err_and(NotAppended::is_invalid_timestamp) {
+            let now = self.results.clock.wall();
+            for outgoing in next.to_mut() {
+                outgoing.at = now;
+            }
+            outcome = self.append_together(&next).await;
+        }
+        match outcome {
+            // A rejection may be meant for another result in the same write.
+            Err(error) if next.len() > 1 && error.cause() == Some(Cause::Rejected) => {
+                self.append_together(&next[..1]).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn append_together(&self, next: &[Outgoing]) -> Result<usize, NotAppended> {
+        let topic = self.topic()?;
+        let mut pending = Vec::new();
+        for outgoing in next {
+            match self.begin(&topic, outgoing) {
+                Ok(ack) => pending.push(timeout(ANSWER_MAX, ack)),
+                Err(error) if pending.is_empty() => return Err(error),
+                Err(_) => break,
+            }
+        }
+        let mut stored = 0;
+        for answer in join_all(pending).await {
+            match answer.unwrap_or(Err(ProduceError::Deadline)) {
+                Ok(_) => stored += 1,
+                Err(error) if stored == 0 => return Err(NotTaken::from(error).into()),
+                Err(_) => break,
+            }
+        }
+        Ok(stored)
+    }
+
+    fn begin(&self, topic: &TopicName, outgoing: &Outgoing) -> Result<PendingAck, NotAppended> {
+        let Outgoing { id, produce, at, sequence, .. } = outgoing;
+        let (number, epoch) = outgoing.producer();
+        let seed = PRODUCERS ^ u64::from(id.shard) ^ (u64::from(number) << 32);
+        let producer = (Chance::new(seed).next_u64() >> 1) as i64;
+        let mut batch = BatchBuilder::new().with_producer(producer, epoch, *sequence);
+        let record = Record {
+            key: produce.key.clone(),
+            value: produce.value.clone(),
+            timestamp: *at,
+            headers: Vec::new(),
+        };
+        let batch = batch.push(&record).ok().and_then(|()| batch.finish());
+        let what = ToAppend::Batches(batch.ok_or(NotAppended::TooLarge)?.into_bytes());
+        let forward_for = Some(produce.on_behalf_of.as_str());
+        Ok(self.results.route.append(topic.as_str(), produce.partition, what, forward_for, None)?)
+    }
+
+    fn topic(&self) -> Result<TopicName, NotAppended> {
+        let (catalogue, number) = (self.results.route.topics.control().catalogue(), self.target.0);
+        match catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number) {
+            Some((name, _)) => Ok(name.clone()),
+            // Numbers are given out in order, and never again.
+            None if number <= catalogue.last_topic => Err(NotAppended::Deleted),
+            None => Err(NotAppended::NotKnownYet),
+        }
+    }
+
+    /// The target, for people.
+    fn partition(&self) -> String {
+        let (topic, partition) = self.target;
+        match self.topic() {
+            Ok(name) => format!("{name}/{partition}"),
+            Err(_) => format!("{partition} of topic number {topic}"),
+        }
+    }
+}

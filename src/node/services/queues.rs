@@ -1,0 +1,479 @@
+//! The work queue on this node: each namespace is an internal topic, and the leader of each partition serves a shard.
+
+use super::headroom::Headroom;
+use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated};
+use super::queue_results::QueueResults;
+use crate::api::control::ControlError;
+use crate::api::partition::{LeaderHint, PartitionApi};
+use crate::api::queue::{
+    Answering, Delivery, Dequeue, Enqueued, Look, MessageId, Namespace, NewMessage, Offer,
+    QueueApi, QueueError, QueueStatus, Settle, Sweep, Xid,
+};
+use crate::api::topics::TopicsApi;
+use crate::cluster::{Catalogue, Command, OnBehalf, SHARDS_SINCE, Topic};
+use crate::frontends::route::Route;
+use crate::model::{Clock, TopicId, TopicName};
+use crate::node::metrics::queues::QueueReadings;
+use crate::node::partitions::topics::NodeTopics;
+use crate::node::task;
+use crate::services::queue::{Answer, Leased, Recent, Request, Shard, SweepCursor};
+use crate::supervision::{ActorThread, Supervisor};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use slog::Logger;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// Marks the internal topics of namespaces.
+const SERVICE: &str = "queue";
+/// How often the leader of a draining shard checks whether it is empty.
+const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
+/// Replicas of a namespace, as far as there are nodes.
+const REPLICATION_FACTOR: u32 = 3;
+/// How long a new namespace may take until it can be used.
+const CREATION_MAX: Duration = Duration::from_secs(10);
+/// How long a request waits for this node to catch up with the catalogue.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+/// Messages read from the log at a time, and about how many bytes of them.
+const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);
+/// A message can be moved within the log while it is read; then it is looked for again, so often.
+const READS_MAX: usize = 3;
+
+/// A namespace's topic, and the number of a shard.
+type ShardAt = (TopicId, u32);
+
+/// See the module. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct NodeQueues {
+    topics: NodeTopics,
+    hosts: Arc<Hosts<Shard>>,
+    headroom: Arc<Headroom>,
+    /// Messages that were read from the log.
+    ahead: Arc<Mutex<Recent>>,
+    /// A message was finished with a result that is to be appended.
+    results_wanted: Arc<Notify>,
+}
+
+impl fmt::Debug for NodeQueues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "NodeQueues({} shards)", self.hosts.all().len())
+    }
+}
+
+impl NodeQueues {
+    pub fn new(topics: NodeTopics, headroom: Headroom, clock: Arc<dyn Clock>, seed: u64) -> Self {
+        let wall = Arc::clone(&clock);
+        // Each leader in turn needs a seed of its own: ids are made from it.
+        let create = move |topic: TopicId, partition| {
+            let number = MessageId::shard(topic.0, partition).unwrap_or_default();
+            Shard::new(number, seed ^ u64::from(number) << 32 ^ wall.wall().0 as u64)
+        };
+        let hosts = Hosts::new(SERVICE, topics.clone(), clock, create);
+        let headroom = Arc::new(headroom);
+        Self { topics, hosts, headroom, ahead: Arc::default(), results_wanted: Arc::default() }
+    }
+
+    /// What appends the results of finished messages.
+    pub fn results(
+        &self,
+        route: Route<NodeTopics>,
+        readings: &QueueReadings,
+        clock: Arc<dyn Clock>,
+        logger: Logger,
+    ) -> QueueResults {
+        let (hosts, wanted) = (Arc::clone(&self.hosts), Arc::clone(&self.results_wanted));
+        let failures = Arc::clone(&readings.failures);
+        QueueResults { hosts, route, wanted, failures, clock, logger }
+    }
+
+    /// Runs the namespaces below `root`. On the shard's thread, a request changes threads on its way only if it
+    /// came by HTTP.
+    pub fn below(
+        &self,
+        root: &Supervisor,
+        shard: ActorThread,
+        results: QueueResults,
+        readings: &Arc<QueueReadings>,
+    ) {
+        let (queues, readings) = (self.clone(), Arc::clone(readings));
+        task::on(root, "queues", shard, move || {
+            let (queues, readings) = (queues.clone(), Arc::clone(&readings));
+            let results = results.clone();
+            async move {
+                tokio::select! {
+                    () = results.run() => {}
+                    () = Arc::clone(&queues.hosts).run() => {}
+                    () = readings.run(&queues) => {}
+                    () = queues.retire_drained() => {}
+                }
+            }
+        });
+    }
+
+    async fn ask(&self, at: ShardAt, request: Request) -> Result<Answer, QueueError> {
+        let host = self.hosts.get(at.0, at.1).ok_or(QueueError::Busy)?;
+        let answer = host.ask(request).await;
+        answer.map_err(|_| QueueError::Busy)
+    }
+
+    /// The deliveries of messages. Those that cannot be read now are ready again at once, if they were leased.
+    async fn deliveries(
+        &self,
+        at: ShardAt,
+        messages: Vec<Leased>,
+        are_leased: bool,
+    ) -> Result<Vec<Delivery>, QueueError> {
+        let (mut deliveries, mut undelivered) = (Vec::new(), Vec::new());
+        for mut message in messages {
+            let stored = match message.stored.take() {
+                None => self.stored(at, message.id.xid).await,
+                stored => stored,
+            };
+            match stored {
+                // A message that a newer program has stored is left to it: the lease ends by itself.
+                Some(stored) => deliveries.extend(message.delivery(stored)),
+                None => undelivered.push(message.id.xid),
+            }
+        }
+        let is_unread = !undelivered.is_empty();
+        if are_leased && is_unread {
+            self.ask(at, Request::Undelivered(undelivered)).await?;
+        }
+        if is_unread && deliveries.is_empty() { Err(QueueError::Busy) } else { Ok(deliveries) }
+    }
+
+    /// Reads a message from the log, with those behind it: as a rule, these are delivered next.
+    async fn stored(&self, at: ShardAt, id: Xid) -> Option<Bytes> {
+        let ahead = || self.ahead.lock();
+        let found = ahead().take(id);
+        if found.is_some() {
+            return found;
+        }
+        let name = by_number(&self.topics.control().catalogue(), at.0.0)?.name;
+        let partition = self.topics.partitions.get(name.as_str(), at.1)?;
+        let host = self.hosts.get(at.0, at.1)?;
+        for _ in 0..READS_MAX {
+            let offset = host.locate(vec![id]).await.ok()?.pop()??;
+            let (records, bytes) = READ_AT_ONCE;
+            // An error means that the message has been moved since.
+            let read = partition.read_records(offset, records, bytes).await;
+            let mut found = None;
+            for (place, record) in read.unwrap_or_default() {
+                if let (Some(key), Some(value)) = (record.key, record.value) {
+                    match Xid::from(&key.0[..]) {
+                        known if known == id && place == offset => found = Some(value.0),
+                        other => ahead().add(other, value.0),
+                    }
+                }
+            }
+            if found.is_some() {
+                return found;
+            }
+        }
+        None
+    }
+
+    /// Retires the draining shards that this node leads, once they are empty.
+    async fn retire_drained(&self) {
+        let control = self.topics.control();
+        let mut catalogues = control.watch();
+        loop {
+            let mut is_draining = false;
+            for Namespace { id, shards, .. } in all_in(&control.catalogue()) {
+                let Some(shard) = shards.next_to_retire() else { continue };
+                is_draining = true;
+                let (topic, generation) = (TopicId(id), shards.generation);
+                let sealed = self.ask((topic, shard), Request::Seal(generation)).await;
+                if matches!(sealed, Ok(Answer::Sealed(true))) {
+                    // If this fails, the next round tries again.
+                    let _ = control.change(Command::RetireShard { topic, shard, generation }).await;
+                }
+            }
+            if is_draining {
+                tokio::time::sleep(RETIRE_INTERVAL).await;
+            } else if catalogues.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Resolves when a namespace has been resized since it was found.
+    async fn resized(&self, name: &TopicName, generation: u64) {
+        let is_newer = |topic: &Topic| topic.shards().generation > generation;
+        let mut catalogues = self.topics.control().watch();
+        // An error means that the node stops.
+        let _ = catalogues.wait_for(|now| now.topics.get(name).is_some_and(is_newer)).await;
+    }
+
+    async fn create(
+        &self,
+        name: TopicName,
+        shards: u32,
+        by: Option<OnBehalf>,
+    ) -> Result<Namespace, QueueError> {
+        while !self.hosts.knows_all() {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+        if shards > 1 && self.topics.control().catalogue().protocol < SHARDS_SINCE {
+            let advice = NotCreated::TooEarly;
+            return Err(QueueError::NotNow(format!("several shards cannot be used yet: {advice}")));
+        }
+        let created = self.hosts.create_topic(name.clone(), shards, REPLICATION_FACTOR, by).await;
+        created.map_err(|error| match error {
+            NotCreated::NameTaken => QueueError::NameTaken,
+            NotCreated::TooEarly => {
+                QueueError::NotNow(format!("the work queue cannot be used yet: {error}"))
+            }
+            NotCreated::Refused(error) => not_changed(error),
+        })?;
+        self.started(&name).await
+    }
+
+    /// A namespace, once each of its shards has a leader.
+    async fn started(&self, name: &TopicName) -> Result<Namespace, QueueError> {
+        let namespace = self.namespace(name.as_str())?;
+        for shard in 0..namespace.shards.active {
+            while self.leader_elsewhere(&namespace, shard).is_none()
+                && self.queues(&namespace, shard).await.is_err()
+            {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+            }
+        }
+        Ok(namespace)
+    }
+}
+
+/// Why a namespace was not created, resized or deleted.
+fn not_changed(error: ControlError) -> QueueError {
+    match error {
+        // Asking again does no harm.
+        ControlError::Unavailable { .. } | ControlError::Unknown { .. } => QueueError::Busy,
+        error => QueueError::NotNow(error.to_string()),
+    }
+}
+
+/// A topic as a namespace, if it is one.
+fn namespace((name, topic): (&TopicName, &Topic)) -> Option<Namespace> {
+    let is_one = topic.internal() == Some(SERVICE);
+    is_one.then(|| Namespace { id: topic.id.0, name: name.clone(), shards: topic.shards() })
+}
+
+fn all_in(catalogue: &Catalogue) -> Vec<Namespace> {
+    catalogue.topics.iter().filter_map(namespace).collect()
+}
+
+fn by_number(catalogue: &Catalogue, number: u32) -> Option<Namespace> {
+    catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number).and_then(namespace)
+}
+
+impl QueueApi for NodeQueues {
+    fn create_namespace(
+        &self,
+        name: TopicName,
+        shards: u32,
+        by: Option<OnBehalf>,
+    ) -> Answering<Namespace> {
+        let queues = self.clone();
+        Box::pin(async move {
+            let created = tokio::time::timeout(CREATION_MAX, queues.create(name, shards, by));
+            created.await.unwrap_or(Err(QueueError::Busy))
+        })
+    }
+
+    fn resize_namespace(
+        &self,
+        name: TopicName,
+        shards: u32,
+        by: Option<OnBehalf>,
+    ) -> Answering<Namespace> {
+        let queues = self.clone();
+        Box::pin(async move {
+            let command = Command::ResizeNamespace { name: name.clone(), shards };
+            queues.topics.control().change_for(by, command).await.map_err(not_changed)?;
+            let started = tokio::time::timeout(CREATION_MAX, queues.started(&name)).await;
+            started.unwrap_or_else(|_| queues.namespace(name.as_str()))
+        })
+    }
+
+    fn delete_namespace(&self, name: TopicName, by: Option<OnBehalf>) -> Answering<()> {
+        let queues = self.clone();
+        Box::pin(async move {
+            queues.namespace(name.as_str())?;
+            let changing = queues.topics.control().change_for(by, Command::DeleteTopic { name });
+            changing.await.map(drop).map_err(not_changed)
+        })
+    }
+
+    fn catch_up(&self) -> Answering<()> {
+        let queues = self.clone();
+        Box::pin(async move {
+            let confirming = queues.topics.control().confirm();
+            match tokio::time::timeout(CATCH_UP_MAX, confirming).await {
+                Ok(Ok(())) if queues.hosts.knows_all() => Ok(()),
+                _ => Err(QueueError::NotKnownYet),
+            }
+        })
+    }
+
+    fn namespaces(&self) -> Result<Vec<Namespace>, QueueError> {
+        let all = || all_in(&self.topics.control().catalogue());
+        self.hosts.knows_all().then(all).ok_or(QueueError::NotKnownYet)
+    }
+
+    fn namespace(&self, asked: &str) -> Result<Namespace, QueueError> {
+        // Asked first: the catalogue may catch up between the two.
+        let knows_all = self.hosts.knows_all();
+        let catalogue = self.topics.control().catalogue();
+        let named = catalogue.topics.get_key_value(asked).and_then(namespace);
+        match named.or_else(|| by_number(&catalogue, asked.parse().ok()?)) {
+            Some(namespace) => Ok(namespace),
+            None if knows_all => Err(QueueError::UnknownNamespace),
+            None => Err(QueueError::NotKnownYet),
+        }
+    }
+
+    fn namespace_of(&self, id: MessageId) -> Option<Namespace> {
+        let catalogue = self.topics.control().catalogue();
+        let namespace = by_number(&catalogue, id.namespace())?;
+        catalogue.topics.get(&namespace.name)?.partitions.get(id.partition() as usize)?;
+        Some(namespace)
+    }
+
+    fn target(&self, topic: &str) -> Option<(u32, u32)> {
+        let catalogue = self.topics.control().catalogue();
+        let topic = catalogue.topics.get(topic).filter(|topic| topic.internal().is_none())?;
+        Some((topic.id.0, topic.partitions.len() as u32))
+    }
+
+    fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint> {
+        let leader = self.topics.leader(namespace.name.as_str(), shard)?;
+        let is_elsewhere = Some(leader.node) != self.topics.control().node();
+        Some(leader).filter(|leader| is_elsewhere && !leader.rpc_addr.is_empty())
+    }
+
+    fn enqueue(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        messages: Vec<NewMessage>,
+    ) -> Answering<Vec<Enqueued>> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        let shards = namespace.shards;
+        let is_served = || {
+            let replica = self.topics.partitions.get(namespace.name.as_str(), shard);
+            replica.is_some_and(|replica| replica.leads().is_some())
+                && self.hosts.get(at.0, shard).is_some()
+        };
+        let accepts = shard < shards.active && (shards.active == 1 || is_served());
+        Box::pin(async move {
+            if !accepts {
+                return Err(QueueError::NotNow(format!("shard {shard} accepts no messages now")));
+            }
+            queues.headroom.admit(&messages).await?;
+            match queues.ask(at, Request::Enqueue(messages, shards.generation)).await? {
+                Answer::Enqueued(enqueued) => enqueued,
+                _ => Err(QueueError::Busy),
+            }
+        })
+    }
+
+    fn dequeue(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        dequeue: Dequeue,
+    ) -> Answering<Vec<Delivery>> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        let (name, generation) = (namespace.name.clone(), namespace.shards.generation);
+        Box::pin(async move {
+            let waits = !dequeue.wait.is_zero();
+            let answer = tokio::select! {
+                biased;
+                answer = queues.ask(at, Request::Dequeue(dequeue)) => answer?,
+                () = queues.resized(&name, generation), if waits => return Ok(Vec::new()),
+            };
+            match answer {
+                Answer::Leased(leased) => queues.deliveries(at, leased, true).await,
+                _ => Err(QueueError::Busy),
+            }
+        })
+    }
+
+    fn offer(&self, namespace: &Namespace, shard: u32, look: Look) -> Answering<Offer> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        Box::pin(async move {
+            match queues.ask(at, Request::Look(look)).await? {
+                Answer::Offered(offer) => Ok(offer),
+                _ => Err(QueueError::Busy),
+            }
+        })
+    }
+
+    fn peek(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        queue: String,
+        limit: usize,
+    ) -> Answering<Vec<Delivery>> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        Box::pin(async move {
+            match queues.ask(at, Request::Peek(queue, limit)).await? {
+                Answer::Peeked(peeked) => queues.deliveries(at, peeked, false).await,
+                _ => Err(QueueError::Busy),
+            }
+        })
+    }
+
+    fn settle(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        messages: Vec<Settle>,
+    ) -> Answering<Vec<bool>> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        Box::pin(async move {
+            let has_results = messages.iter().any(|message| message.produce.is_some());
+            match queues.ask(at, Request::Settle(messages)).await? {
+                Answer::Settled(settled) => {
+                    if has_results {
+                        queues.results_wanted.notify_one();
+                    }
+                    settled
+                }
+                _ => Err(QueueError::Busy),
+            }
+        })
+    }
+
+    fn queues(&self, namespace: &Namespace, shard: u32) -> Answering<Vec<QueueStatus>> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        Box::pin(async move {
+            match queues.ask(at, Request::Queues).await? {
+                Answer::Queues(queues) => Ok(queues),
+                _ => Err(QueueError::Busy),
+            }
+        })
+    }
+
+    fn sweep(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        queue: String,
+        sweep: Sweep,
+    ) -> Answering<usize> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        Box::pin(async move {
+            let (mut swept, mut next) = (0, Some(SweepCursor::default()));
+            while let Some(cursor) = next {
+                let step = queues.ask(at, Request::Sweep(queue.clone(), sweep, cursor)).await?;
+                let Answer::Swept(count, rest) = step else { return Err(QueueError::Busy) };
+                (swept, next) = (swept + count, rest);
+            }
+            Ok(swept)
+        })
+    }
+}

@@ -1,0 +1,61 @@
+//! What a start expects of a data directory beside the stores, for `duramen segment verify`. Blocks; changes nothing.
+
+use super::has_controller;
+use crate::log::disk::RealDisk;
+use crate::log::{LogError, stable};
+use crate::model::ReplicaId;
+use crate::node::partitions::files::Mark;
+use crate::ops::data_dir::{DataDirError, recorded};
+use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// Where a data directory keeps the log of the catalogue …
+pub const CONTROLLER: &str = "controller";
+/// … and those of the topics, each in `TOPIC/NUMBER`.
+pub const PARTITIONS: &str = "partitions";
+
+/// The logs that a node would look for, each with the reason if it would not find the log's files. `found` are the
+/// directories that exist; those that a member was still creating or removing are left out.
+pub fn expected_logs(
+    data_dir: &Path,
+    found: Vec<PathBuf>,
+) -> Result<BTreeMap<PathBuf, Option<String>>, DataDirError> {
+    let (cluster, record) = recorded(data_dir)?;
+    let controller = data_dir.join(CONTROLLER);
+    let is_log = |log: &PathBuf| {
+        cluster.is_none() || *log == controller || !matches!(Mark::read(&RealDisk, log), Ok(None))
+    };
+    let mut logs: BTreeMap<_, _> =
+        found.into_iter().filter(is_log).map(|log| (log, None)).collect();
+    if has_controller(&RealDisk, data_dir, cluster.as_ref()).is_err() {
+        logs.insert(controller, Some("its files are gone".to_owned()));
+    }
+    for known in record.replicas {
+        let topic = data_dir.join(PARTITIONS).join(known.topic.as_str());
+        let log = topic.join(known.partition.to_string());
+        let lack = match Mark::read(&RealDisk, &log) {
+            Ok(Some(mark)) if mark == Mark::new(known.group, known.replica) => None,
+            Ok(Some(_)) => Some("it holds the files of another replica".to_owned()),
+            Ok(None) => {
+                Some("replicas.json lists it, but its file `replica` is gone or damaged".to_owned())
+            }
+            Err(error) => Some(format!("its file `replica` cannot be read: {error}")),
+        };
+        logs.insert(log, lack);
+    }
+    Ok(logs)
+}
+
+/// Decodes the vote of a log. A replica that has not voted yet has none.
+pub fn check_vote(log: &Path) -> Result<(), LogError> {
+    let path = log.join(HARD_STATE_FILE);
+    let (version, bytes) =
+        match stable::read(&RealDisk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
+            Err(LogError::FileMissing { .. }) => return Ok(()),
+            read => read?,
+        };
+    HardState::decode(version, ReplicaId::FIRST, &bytes).map(drop).map_err(|error| {
+        LogError::FileDamaged { file: path.display().to_string(), reason: error.to_string() }
+    })
+}
