@@ -55,7 +55,7 @@ mod tests {
     use std::io::Write;
 
     #[tokio::test]
-    async fn a_job_that_nobody_cancels_returns_its_result() {
+    async fn a_job_that_is_not_cancelled_returns_its_result() {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let connection = TcpStream::connect(server.local_addr().unwrap()).unwrap();
         server.accept().unwrap().0.write_all(b"hello").unwrap();

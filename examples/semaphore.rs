@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_gives_up_takes_no_permit() {
+    async fn a_task_that_gives_up_takes_no_permit() {
         let printers = Semaphore::new(1);
         let permit = printers.try_acquire().unwrap();
         assert_eq!(print(&printers, 1).await, Err(Busy));

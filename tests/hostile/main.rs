@@ -1,8 +1,8 @@
 //! A node under attack: rung D1 of the ladder. Hostile clients mutate over a corpus of valid
 //! conversations and play scripted attacks, while a healthy client goes on with its work.
 //!
-//!     cargo test --test hostile                                    each listener for a moment
-//!     cargo test --test hostile -- --gate                          each for a quarter of a minute
+//!     cargo test --test hostile                                    only the test of the verdict
+//!     cargo test --test hostile -- --gate                          each listener for a quarter of a minute
 //!     cargo test --release --test hostile -- grpc --cpu-seconds 1800
 //!     cargo test --test hostile -- http --seconds 20 --seed 7
 //!
@@ -10,7 +10,9 @@
 
 #![allow(clippy::disallowed_methods, reason = "drives processes in real time, on real files")]
 
-#[path = "../it/strangers/forge.rs"]
+#[path = "../harness/arguments.rs"]
+mod arguments;
+#[path = "../it/untrusted/forge.rs"]
 mod forge;
 mod gossip;
 mod grpc;
@@ -23,11 +25,17 @@ mod multicast;
 mod mutate;
 mod node;
 mod peer;
+#[allow(dead_code, reason = "shared with other test programs")]
+#[path = "../harness/port.rs"]
+mod port;
+#[allow(dead_code, reason = "shared with other test programs")]
+#[path = "../harness/process.rs"]
+mod process;
 mod tls;
 mod verdict;
 mod wire;
 
-use duramen::testing::Chance;
+use duramen::testing::{Chance, eventually};
 use healthy::Healthy;
 use machine::{Machine, cpu_of};
 use node::{Node, Target};
@@ -194,7 +202,7 @@ fn wishes() -> Result<Wishes, String> {
     let seed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
     let (listeners, seconds) = (Vec::new(), SECONDS_SHORT);
     let mut wishes = Wishes { listeners, seconds, cpu_seconds: None, seed, hang_max };
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = arguments::own();
     while let Some(argument) = arguments.next() {
         let mut number = || {
             let value = arguments.next().ok_or(format!("{argument} needs a number"))?;
@@ -228,6 +236,12 @@ fn main() -> ExitCode {
         }
     };
     verdict::prove();
+    if arguments::own().next().is_none() {
+        println!(
+            "the verdict works; `-- --gate`, `-- --seconds N` or the name of a listener attacks"
+        );
+        return ExitCode::SUCCESS;
+    }
     let mut failed = Vec::new();
     for listener in LISTENERS {
         let is_named = wishes.listeners.iter().any(|name| name == listener.name);
@@ -296,15 +310,10 @@ fn play(listener: &Listener, wishes: &Wishes) -> bool {
     let (lasted, cpu) = (begun.elapsed(), cpu());
     (observed.longest, observed.starved) = (healthy.take_longest(), healthy.longest_starved());
     observed.machine = machine.longest_stall();
-    let settling = Instant::now();
-    loop {
+    eventually(SETTLES, || {
         observed.sockets_after = node.sockets();
-        let is_settled = observed.sockets_after <= observed.sockets_before;
-        if is_settled || settling.elapsed() > SETTLES {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        (observed.sockets_after <= observed.sockets_before).then_some(())
+    });
     healthy.until_acknowledged();
     observed.memory_most = node.memory_most();
     observed.is_alive = node.is_running();

@@ -17,6 +17,7 @@ fn quick(settings: &mut Settings) {
 }
 
 fn active(node: &TestNode, kind: &str, subject: &str) -> Option<pb::Alert> {
+    // Each look opens a connection, and alerts change only once a round.
     std::thread::sleep(ROUND / 4);
     let mut client =
         block_on(ObserveClient::connect(format!("http://{}", node.rpc_addr()))).unwrap();
@@ -37,7 +38,9 @@ fn append(node: &TestNode, records: usize) -> (u16, String) {
     http(&node.http_addr().to_string(), "POST", "/v1/topics/log/records", &body)
 }
 
+/// A soak: it runs for a fixed time, and needs flushes that are usually fast.
 #[test]
+#[ignore = "soak: run by .ci/nightly"]
 fn a_node_leads_nothing_while_its_disk_is_slow() {
     let (mut cluster, disk) = (Cluster::start(2), SimDisk::new());
     let reacts =
@@ -76,7 +79,9 @@ fn the_leader_reports_a_follower_until_it_has_caught_up() {
     cluster.until("its end", |cluster| !is_reported(cluster));
 }
 
+/// A soak: it runs for a fixed time, and needs a steady thousand records a second.
 #[test]
+#[ignore = "soak: run by .ci/nightly"]
 fn a_flood_names_its_client_and_slows_it_down_only_if_that_is_turned_on() {
     for throttles in [false, true] {
         let builder = TestNode::builder().sim_disk(&SimDisk::new()).settings(|settings| {

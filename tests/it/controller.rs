@@ -19,13 +19,11 @@ use duramen::raft::Membership;
 use duramen::supervision::{
     Environment, Exhausted, Strategy, Supervisor, SupervisorSpec, TreeHandle,
 };
-use duramen::testing::TestNode;
+use duramen::testing::{PATIENCE, TestNode, until_async, until_ok_async};
 use slog::{Logger, o};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The nodes by address.
 #[derive(Debug, Default)]
@@ -187,13 +185,16 @@ impl Member {
         member
     }
 
-    async fn until(&self, what: &str, holds: impl Fn(&Catalogue) -> bool) -> Arc<Catalogue> {
-        let mut catalogue = self.control.watch();
-        let found = tokio::time::timeout(PATIENCE, catalogue.wait_for(|c| holds(c.as_ref()))).await;
-        match found {
-            Ok(found) => Arc::clone(&found.unwrap()),
-            Err(_) => panic!("not within {PATIENCE:?}: {what}: {:?}", self.control.catalogue()),
-        }
+    async fn catalogue_when(
+        &self,
+        what: &str,
+        holds: impl Fn(&Catalogue) -> bool,
+    ) -> Arc<Catalogue> {
+        until_ok_async(what, async || {
+            let catalogue = self.control.catalogue();
+            if holds(&catalogue) { Ok(catalogue) } else { Err(catalogue) }
+        })
+        .await
     }
 
     async fn change(&self, command: Command) -> Result<Outcome, ControlError> {
@@ -204,17 +205,6 @@ impl Member {
         let ended = tokio::time::timeout(PATIENCE, self.tree.shutdown()).await;
         ended.expect("it ends in time").expect("nothing escalates");
     }
-}
-
-/// Waits for a condition that no event announces.
-async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let looking = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let found = tokio::time::timeout(PATIENCE, looking).await;
-    assert!(found.is_ok(), "not within {PATIENCE:?}: {what}");
 }
 
 fn create(name: &str, partitions: u32) -> Command {
@@ -236,18 +226,20 @@ fn a_lone_node_founds_a_cluster_and_finds_it_again_after_a_restart() {
     on_control_thread(async move {
         let network = Arc::new(Network::default());
         let member = Member::founder(&node, &network);
-        member.until("founded", Catalogue::is_founded).await;
+        member.catalogue_when("founded", Catalogue::is_founded).await;
         assert_eq!(member.change(create("orders", 3)).await, Ok(Outcome::Done));
         let twice = member.change(create("orders", 3)).await.unwrap_err();
         assert!(matches!(&twice, ControlError::Rejected(no) if no.kind == RejectionKind::Exists));
         let before = member
-            .until("its members are reported", |c| c.controller.voters == [ReplicaId::FIRST])
+            .catalogue_when("its members are reported", |c| {
+                c.controller.voters == [ReplicaId::FIRST]
+            })
             .await;
-        eventually("group 0 is told whom it consists of", || {
+        until_async("group 0 is told whom it consists of", async || {
             *member.acts.0.lock().unwrap() == [ReplicaId::FIRST]
         })
         .await;
-        eventually("it is written down", || member.home.cluster().is_some()).await;
+        until_async("it is written down", async || member.home.cluster().is_some()).await;
         assert_eq!(member.home.cluster(), Some(("cluster-1".into(), NodeId(1))));
         member.end().await;
 
@@ -255,19 +247,19 @@ fn a_lone_node_founds_a_cluster_and_finds_it_again_after_a_restart() {
         let known = Some(("cluster-1".into(), NodeId(1)));
         let moved = NodeSelf { rpc_addr: "127.0.0.1:77".into(), ..told(1) };
         let member = Member::start(&node, &network, moved, false, known);
-        let after = member.until("read again", |c| c.topics.len() == 2).await;
+        let after = member.catalogue_when("read again", |c| c.topics.len() == 2).await;
         assert_eq!(after.topics, before.topics);
         assert_eq!(*member.home.planted.lock().unwrap(), [(ReplicaId::FIRST, Formation::Known)]);
         let members = Arc::new(Membership::lone(ReplicaId::FIRST));
         member.leadership.leads_here(GroupId::CONTROLLER, Term(2), ReplicaId::FIRST, members);
         let moved = |c: &Catalogue| c.nodes[&NodeId(1)].rpc_addr == "127.0.0.1:77";
-        member.until("the new address is known", moved).await;
+        member.catalogue_when("the new address is known", moved).await;
         member.end().await;
     });
 }
 
 #[test]
-fn whoever_asks_before_the_cluster_is_founded_is_answered_when_it_is() {
+fn a_request_before_the_cluster_is_founded_is_answered_afterwards() {
     let node = TestNode::start();
     on_control_thread(async move {
         let member = Member::founder(&node, &Arc::new(Network::default()));
@@ -286,16 +278,17 @@ fn a_node_joins_gets_replicas_and_changes_the_catalogue_through_the_leader() {
         let network = Arc::new(Network::default());
         let second = Member::joiner(&node, &network, told(2));
         let first = Member::founder(&node, &network);
-        second.until("it knows the catalogue", |c| c.nodes.contains_key(&NodeId(2))).await;
-        eventually("it is written down", || second.home.cluster().is_some()).await;
+        second.catalogue_when("it knows the catalogue", |c| c.nodes.contains_key(&NodeId(2))).await;
+        until_async("it is written down", async || second.home.cluster().is_some()).await;
         assert_eq!(second.home.cluster(), Some(("cluster-1".into(), NodeId(2))));
         let me = ReplicaId::new(NodeId(2), 1);
         assert_eq!(*second.home.planted.lock().unwrap(), [(me, Formation::Join)]);
         let wanted = [ReplicaId::FIRST, me];
-        eventually("group 0 is told of it", || *first.acts.0.lock().unwrap() == wanted).await;
+        until_async("group 0 is told of it", async || *first.acts.0.lock().unwrap() == wanted)
+            .await;
 
         let spread = first
-            .until("the first topic is spread", |c| {
+            .catalogue_when("the first topic is spread", |c| {
                 c.placement(GroupId::LOG).is_some_and(|p| p.replicas.len() == 2)
             })
             .await;
@@ -305,7 +298,7 @@ fn a_node_joins_gets_replicas_and_changes_the_catalogue_through_the_leader() {
         let members = Arc::new(Membership { voters, ..Membership::default() });
         first.leadership.leads_here(GroupId::LOG, Term(1), ReplicaId::FIRST, members);
         second
-            .until("what the group's leader tells is known everywhere", |c| {
+            .catalogue_when("what the group's leader tells is known everywhere", |c| {
                 let replicas = &c.placement(GroupId::LOG).unwrap().replicas;
                 replicas.get(1).is_some_and(|replica| replica.state == ReplicaState::Member)
             })
@@ -327,14 +320,16 @@ fn a_leaving_node_hands_over_and_is_taken_out() {
     on_control_thread(async move {
         let network = Arc::new(Network::default());
         let first = Member::founder(&node, &network);
-        first.until("founded", Catalogue::is_founded).await;
+        first.catalogue_when("founded", Catalogue::is_founded).await;
         let second = Member::joiner(&node, &network, told(2));
-        first.until("it has a replica", |c| c.hosted_by(NodeId(2)).next().is_some()).await;
+        first.catalogue_when("it has a replica", |c| c.hosted_by(NodeId(2)).next().is_some()).await;
         first.change(Command::Leave { node: NodeId(2) }).await.unwrap();
         // The group's leader still reports only itself: the other replica never became a voter.
         let members = Arc::new(Membership::lone(ReplicaId::FIRST));
         first.leadership.leads_here(GroupId::LOG, Term(1), ReplicaId::FIRST, members);
-        first.until("it is out", |c| c.nodes[&NodeId(2)].state == NodeState::Removed).await;
+        first
+            .catalogue_when("it is out", |c| c.nodes[&NodeId(2)].state == NodeState::Removed)
+            .await;
         let back = second.change(Command::Leave { node: NodeId(9) }).await.unwrap_err();
         assert!(matches!(back, ControlError::Rejected(_)), "{back:?}");
         first.end().await;
@@ -343,12 +338,12 @@ fn a_leaving_node_hands_over_and_is_taken_out() {
 }
 
 #[test]
-fn who_is_not_of_this_cluster_does_not_join() {
+fn a_node_of_another_cluster_does_not_join() {
     let node = TestNode::start();
     on_control_thread(async move {
         let network = Arc::new(Network::default());
         let first = Member::founder(&node, &network);
-        first.until("founded", Catalogue::is_founded).await;
+        first.catalogue_when("founded", Catalogue::is_founded).await;
         let refused = async |asked: JoinAsked| {
             let refused = first.control.join_here(asked).await.unwrap_err();
             let ControlError::Rejected(no) = refused else { panic!("{refused:?}") };
@@ -372,7 +367,7 @@ fn a_member_that_is_silent_gets_nothing_new() {
     on_control_thread(async move {
         let network = Arc::new(Network::default());
         let first = Member::founder(&node, &network);
-        first.until("founded", Catalogue::is_founded).await;
+        first.catalogue_when("founded", Catalogue::is_founded).await;
         let present = |number: u32, seen| Present {
             uuid: format!("uuid-{number}"),
             node: Some(NodeId(number)),
@@ -409,7 +404,7 @@ fn a_record_of_a_newer_program_stops_the_catalogue_and_says_so() {
     on_control_thread(async move {
         let network = Arc::new(Network::default());
         let member = Member::founder(&node, &network);
-        member.until("founded", Catalogue::is_founded).await;
+        member.catalogue_when("founded", Catalogue::is_founded).await;
         let newer = Record::of_value(br#"{"v":9,"command":{}}"#.to_vec(), Timestamp(1));
         node.log().propose_records(vec![newer]).unwrap().await.unwrap();
         let refused = member.change(create("orders", 1)).await.unwrap_err();

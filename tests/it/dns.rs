@@ -2,8 +2,9 @@
 
 mod resolvers;
 
-use crate::harness::PATIENCE;
-use crate::harness::binary::{Binary, http, run, serve};
+use crate::harness::binary::{Binary, EXE, http, run, serve};
+use crate::harness::port::Subnet;
+use duramen::testing::{PATIENCE, until};
 use hickory_proto::op::{Edns, Message, MessageType, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, SOA};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -116,14 +117,6 @@ fn query(name: &str, kind: RecordType) -> Message {
     query.metadata.recursion_desired = true;
     query.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
     query
-}
-
-fn until(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 #[test]
@@ -299,8 +292,9 @@ fn rules_spoil_answers_until_they_are_deleted() {
     assert_eq!(client.ask_within(Duration::from_millis(200), &whole), None);
     fault(&["clear"]);
     fault(&["add", name, "--delay", "300ms"]);
-    assert_eq!(client.ask_within(Duration::from_millis(100), &whole), None);
+    let asked = Instant::now();
     assert_eq!(client.data(name, RecordType::A), ["127.0.0.1"]);
+    assert!(asked.elapsed() >= Duration::from_millis(300), "{:?}", asked.elapsed());
     assert_eq!(fault(&["list"]), 1);
     let odd = ["dns", "fault", "add", name, "--drop", "--share", "2", "--addr", &node.rpc];
     let refused = run(&odd, b"");
@@ -398,13 +392,14 @@ fn a_checked_service_is_found_while_it_accepts_connections() {
     let node = Binary::start_with(directory.path(), &["--dns-addr", "127.0.0.1:0"]);
     let client = Client::of(directory.path());
     // An address of its own, at which no other test takes the port while it is closed.
-    let service = TcpListener::bind("127.0.53.1:0").unwrap();
+    let host = Subnet::allocate().host(1);
+    let service = TcpListener::bind((&*host, 0)).unwrap();
     let address = service.local_addr().unwrap().to_string();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_duramen"));
+    let mut command = Command::new(EXE);
     command.args(["service", "register", "web", &address, "--ttl", "2s", "--check", "tcp"]);
     command.args(["--addr", &node.rpc]).stdout(Stdio::null()).stderr(Stdio::null());
     let _checker = Checker(command.spawn().unwrap());
-    let is_found = || client.data("web.service.duramen.", RecordType::A) == ["127.0.53.1"];
+    let is_found = || client.data("web.service.duramen.", RecordType::A) == [host.as_str()];
     until("it is registered", is_found);
     drop(service);
     until("its registration has ended", || !is_found());

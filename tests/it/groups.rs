@@ -2,13 +2,13 @@
 
 use crate::harness::binary::{Binary, EXE, run, signal_to};
 use duramen::supervision::Fault;
-use duramen::testing::Cluster;
+use duramen::testing::{Cluster, until};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A node with the topic `orders`.
 struct World {
@@ -93,14 +93,6 @@ fn text(bytes: &[u8]) -> String {
 
 fn lines(output: &Path) -> Vec<String> {
     fs::read_to_string(output).unwrap().lines().map(str::to_owned).collect()
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !holds() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 #[test]

@@ -1,12 +1,12 @@
 // What a node logs about its messages, and how to change that while it runs.
 
 use crate::harness::binary::{Binary, run, signal_to};
+use duramen::testing::{until, until_ok};
 use serde_json::Value;
 use std::fs::File;
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 const LOG: &str = "node/partitions/log/0/log";
 const CANARY: &str = "user-bytes-that-nobody-else-may-see";
@@ -20,14 +20,7 @@ fn lines(file: &Path) -> Vec<Value> {
 }
 
 fn wait_for(file: &Path, what: &str, is_it: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
-        if let Some(line) = lines(file).into_iter().find(|line| is_it(line)) {
-            return line;
-        }
-        assert!(Instant::now() < deadline, "no line: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    until_ok(what, || lines(file).into_iter().find(|line| is_it(line)).ok_or("no such line"))
 }
 
 fn actor(line: &Value) -> &str {
@@ -69,14 +62,10 @@ fn levels_hold_for_actors_messages_and_libraries_and_change_with_sighup() {
     let mut stream = TcpStream::connect(&node.http).unwrap();
     stream.write_all(format!("{CANARY}\r\n\r\n").as_bytes()).unwrap();
     let mistake = "it does not speak HTTP/1.1";
-    let deadline = Instant::now() + Duration::from_secs(20);
-    let told = loop {
+    let told = until_ok("the mistake is noted", || {
         let (_, told) = node.http("GET", "/observe/explain", "");
-        if told.contains(mistake) {
-            break told;
-        }
-        assert!(Instant::now() < deadline, "not noted: {told}");
-    };
+        if told.contains(mistake) { Ok(told) } else { Err(told) }
+    });
     assert!(told.contains("bad_client") && !told.contains(CANARY), "{told}");
 
     let append = wait_for(&log, "an append", |line| line["message"] == "Append");
@@ -105,11 +94,7 @@ fn levels_hold_for_actors_messages_and_libraries_and_change_with_sighup() {
     spec("info");
     signal_to(node.pid(), "HUP");
     let reloads = |line: &&Value| line["taken_over"] == "logger.spec";
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while lines(&log).iter().filter(reloads).count() < 2 {
-        assert!(Instant::now() < deadline, "no second reload");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    until("the second reload", || lines(&log).iter().filter(reloads).count() >= 2);
     // The logger's thread writes lines in order: all from before the change are in the file by now.
     let before = lines(&log).len();
     produce(&node);

@@ -6,12 +6,13 @@
 
 mod access;
 mod alerts;
-mod asking;
 mod bad_days;
 mod bench;
 mod cluster;
+mod confirmation;
 mod controller;
 mod crash_reports;
+mod diagnosis;
 mod dns;
 mod dry_run;
 mod duplicates;
@@ -38,12 +39,11 @@ mod queue_workers;
 mod readers;
 mod real_input;
 mod services;
-mod stories;
-mod strangers;
 mod telemetry;
 mod tidy;
 mod tls;
 mod typed;
+mod untrusted;
 mod upgrade;
 mod verify;
 mod wildcard;

@@ -1,14 +1,14 @@
 //! A mirror is a read-only copy, with the same offsets and batches as its source. It resumes
 //! after either node was down, and stops with a reason when it could no longer be an exact copy.
 
-use crate::harness::{on_a_system, settings, silent, until};
+use crate::harness::{on_a_system, settings, silent};
 use duramen::api::partition::{PartitionApi, ProduceError};
 use duramen::model::{Offset, TopicName};
 use duramen::node::{MirrorPlan, Node, NodeError, Surroundings};
 use duramen::ops::data_dir::DataDirError;
 use duramen::ops::settings::ByteSize;
 use duramen::supervision::State;
-use duramen::testing::TestNode;
+use duramen::testing::{TestNode, until_async};
 use duramen::wire::client::{
     Bearer, Client, ClientError, ClientOptions, ClusterClient, ClusterOptions, Consistency,
     FetchOptions, Place, Position, ProducerOptions, Target,
@@ -39,7 +39,7 @@ fn end(node: &Node, topic: &str, partition: u32) -> u64 {
 async fn stopped(node: &Node, topic: &str) -> String {
     let mut told = String::new();
     let path = format!("node/mirror/{topic}").as_str().into();
-    until("the mirror stops", || {
+    until_async("the mirror stops", async || {
         let status = node.tree().status();
         let place = status.find(&path).expect("it has a place in the tree");
         match &place.state {
@@ -118,8 +118,10 @@ fn a_mirror_copies_all_partitions_serves_them_and_takes_nothing() {
         }
         let node = mirror(directory.path(), &from, "orders");
         let own = node.rpc_addr().to_string();
-        until("all is copied", || end(&node, "orders", 0) == 26 && end(&node, "orders", 1) == 14)
-            .await;
+        until_async("all is copied", async || {
+            end(&node, "orders", 0) == 26 && end(&node, "orders", 1) == 14
+        })
+        .await;
         for partition in [0, 1] {
             let copied = batches(&own, "orders", partition).await;
             assert!(!copied.1.is_empty());
@@ -134,7 +136,7 @@ fn a_mirror_copies_all_partitions_serves_them_and_takes_nothing() {
         let mut late = cluster.producer("orders", ProducerOptions::default());
         late.send(Place::Partition(2), sent.clone()).await.unwrap().await.unwrap();
         late.send(Place::Partition(0), sent.clone()).await.unwrap().await.unwrap();
-        until("the new partition is copied", || {
+        until_async("the new partition is copied", async || {
             end(&node, "orders", 2) == 1 && end(&node, "orders", 0) == 27
         })
         .await;
@@ -167,7 +169,7 @@ fn a_mirror_copies_all_partitions_serves_them_and_takes_nothing() {
 }
 
 #[test]
-fn a_mirror_goes_on_where_it_stood_whoever_was_away() {
+fn a_mirror_resumes_after_either_node_was_down() {
     let source =
         TestNode::builder().settings(|it| it.rpc.addr = "127.0.0.1:9801".parse().unwrap()).start();
     let from = source.rpc_addr().to_string();
@@ -177,7 +179,7 @@ fn a_mirror_goes_on_where_it_stood_whoever_was_away() {
     }
     on_a_system(async {
         let node = mirror(directory.path(), &from, "log");
-        until("the first ten are copied", || end(&node, "log", 0) == 10).await;
+        until_async("the first ten are copied", async || end(&node, "log", 0) == 10).await;
         node.shutdown(GRACE).await;
     });
     for number in 0..10 {
@@ -185,7 +187,7 @@ fn a_mirror_goes_on_where_it_stood_whoever_was_away() {
     }
     let stopped = on_a_system(async {
         let node = mirror(directory.path(), &from, "log");
-        until("the next ten are copied", || end(&node, "log", 0) == 20).await;
+        until_async("the next ten are copied", async || end(&node, "log", 0) == 20).await;
         let stopped = tokio::task::spawn_blocking(move || source.crash()).await.unwrap();
         // The mirror serves its copy without the source.
         let own = node.rpc_addr().to_string();
@@ -196,7 +198,8 @@ fn a_mirror_goes_on_where_it_stood_whoever_was_away() {
             source
         });
         let source = source.await.unwrap();
-        until("what came after the crash is copied", || end(&node, "log", 0) == 21).await;
+        until_async("what came after the crash is copied", async || end(&node, "log", 0) == 21)
+            .await;
         assert_eq!(batches(&own, "log", 0).await, batches(&from, "log", 0).await);
         node.shutdown(GRACE).await;
         source
@@ -226,7 +229,7 @@ fn a_copy_begins_where_the_source_begins_and_never_has_a_gap() {
     let directory = TempDir::new().unwrap();
     let copied = on_a_system(async {
         let node = mirror(directory.path(), &from, "log");
-        until("the rest is copied", || end(&node, "log", 0) == 60).await;
+        until_async("the rest is copied", async || end(&node, "log", 0) == 60).await;
         let here = node.partitions().get("log", 0).unwrap();
         let (start, bytes) = batches(&node.rpc_addr().to_string(), "log", 0).await;
         assert!(start > 0 && here.start_offset() == Offset(start));
@@ -254,7 +257,7 @@ fn a_copy_begins_where_the_source_begins_and_never_has_a_gap() {
 }
 
 #[test]
-fn a_topic_that_was_made_anew_and_another_cluster_are_not_what_was_copied() {
+fn a_mirror_refuses_a_recreated_topic_and_another_cluster() {
     let source = TestNode::start();
     let from = source.rpc_addr().to_string();
     let other = TestNode::start();
@@ -272,7 +275,7 @@ fn a_topic_that_was_made_anew_and_another_cluster_are_not_what_was_copied() {
         let mut producer = cluster.producer("orders", ProducerOptions::default());
         producer.send(Place::Any, batch(&["one"])).await.unwrap().await.unwrap();
         let node = mirror(directory.path(), &from, "orders");
-        until("it is copied", || end(&node, "orders", 0) == 1).await;
+        until_async("it is copied", async || end(&node, "orders", 0) == 1).await;
         node.shutdown(GRACE).await;
         let node = mirror(directory.path(), &other.rpc_addr().to_string(), "orders");
         let told = stopped(&node, "orders").await;

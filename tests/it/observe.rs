@@ -1,10 +1,11 @@
 // The commands that look inside a node, each against a real node under load. A tap must never slow down anything.
 
 use crate::harness::binary::{Binary, EXE, run};
-use crate::harness::{PATIENCE, client, on_a_system, one_record, settings, silent, until};
+use crate::harness::{client, on_a_system, one_record, settings, silent};
 use duramen::api::observe::Action;
 use duramen::node::Node;
-use duramen::observe::Mishap;
+use duramen::observe::{Mishap, Outcome};
+use duramen::testing::{until, until_async, until_ok, until_ok_async};
 use duramen::wire::client::{Client, ClientOptions};
 use duramen::wire::pb::duramen::v1::log_client::LogClient;
 use duramen::wire::pb::duramen::v1::{ProduceRequest, TapRequest};
@@ -14,7 +15,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_stream::StreamExt;
 
@@ -100,14 +101,10 @@ fn every_command_shows_a_node_under_load() {
     let _load = Load::on(&node, 3);
 
     // The tree, with what its actors and their workers do.
-    let deadline = Instant::now() + PATIENCE;
-    let tree = loop {
+    let tree = until_ok("records are flushed", || {
         let tree = json(&node, &["ps"]);
-        if place(&tree, FLUSH)["handled"].as_u64().unwrap() > 20 {
-            break tree;
-        }
-        assert!(Instant::now() < deadline, "nothing is ever flushed: {tree}");
-    };
+        if place(&tree, FLUSH)["handled"].as_u64().unwrap() > 20 { Ok(tree) } else { Err(tree) }
+    });
     assert_eq!(
         (&place(&tree, "node")["kind"], &place(&tree, FLUSH)["kind"]),
         (&Value::from("supervisor"), &Value::from("worker"))
@@ -198,12 +195,10 @@ fn a_partition_is_taken_out_of_service_and_brought_back() {
     assert!(acted["next"].as_str().unwrap().contains("it stops and starts again;"), "{acted}");
 
     told(&node, &["actor", "release", "raft"]);
-    let deadline = Instant::now() + PATIENCE;
-    while place(&json(&node, &["ps"]), RAFT)["state"] != "running"
-        || node.describe()["state"] != "serving"
-    {
-        assert!(Instant::now() < deadline, "it does not come back");
-    }
+    until("it comes back", || {
+        place(&json(&node, &["ps"]), RAFT)["state"] == "running"
+            && node.describe()["state"] == "serving"
+    });
     let output = run(&["produce", "log", "--rpc-addr", &node.rpc], b"taken\n");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(node.high_watermark(), 1, "what was refused is not there");
@@ -231,7 +226,7 @@ fn log_levels_are_shown_and_changed_while_the_node_runs() {
 }
 
 #[test]
-fn what_is_not_there_is_told_with_what_may_be_meant() {
+fn an_unknown_path_is_refused_with_a_suggestion() {
     let directory = tempfile::tempdir().unwrap();
     let node = Binary::start(directory.path());
     let long = "x".repeat(5000);
@@ -269,7 +264,7 @@ fn what_is_not_there_is_told_with_what_may_be_meant() {
 }
 
 #[test]
-fn a_tap_that_nobody_reads_holds_nobody_up() {
+fn an_unread_tap_blocks_no_request() {
     const RECORDS: u64 = 20_000;
     let directory = tempfile::tempdir().unwrap();
     let node = Binary::start(directory.path());
@@ -308,10 +303,7 @@ fn a_tap_that_nobody_reads_holds_nobody_up() {
         drop((unread, read));
     });
     drop(runtime);
-    let deadline = Instant::now() + PATIENCE;
-    while json(&node, &["ps"])["taps"] != 0 {
-        assert!(Instant::now() < deadline, "a tap outlives its client");
-    }
+    until("the taps end with their clients", || json(&node, &["ps"])["taps"] == 0);
     // With a tap open a node still ends in order.
     let mut tapping = Command::new(EXE)
         .args(["tap", "**", "--rpc-addr", &node.rpc])
@@ -319,9 +311,7 @@ fn a_tap_that_nobody_reads_holds_nobody_up() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    while json(&node, &["ps"])["taps"] != 1 {
-        assert!(Instant::now() < deadline, "the tap is never open");
-    }
+    until("the tap is open", || json(&node, &["ps"])["taps"] == 1);
     assert_eq!(node.stop("TERM").code(), Some(0));
     assert!(!tapping.wait().unwrap().success(), "it is told that the node stops");
 }
@@ -331,23 +321,34 @@ fn the_inside_is_seen_while_the_shard_hangs() {
     let directory = tempfile::tempdir().unwrap();
     on_a_system(async {
         let mut settings = settings(directory.path());
-        settings.supervision.hang_after = PATIENCE;
+        settings.supervision.hang_after = Duration::from_secs(3600);
         let node = Node::start(&settings, silent()).unwrap();
         node.ready().await;
         let mut log = client(&node).await;
         log.produce_once(one_record("before")).await.unwrap();
         let recorders = node.hub().recorders();
         let raft = recorders.iter().find(|recorder| &**recorder.path_text() == RAFT).unwrap();
-        raft.plan(Some("Propose"), Mishap::Delay(Duration::from_secs(2)), 1);
-        let asked = actix_rt::spawn(async move { log.produce_once(one_record("slow")).await });
-        until("its handler runs", || raft.reading().handling.is_some()).await;
-
-        let body = get(node.http_addr(), "/observe/tree?pattern=raft").await;
-        let tree: Value = serde_json::from_str(&body).unwrap();
-        assert_eq!(place(&tree, RAFT)["handling"]["message"], "Propose", "{tree}");
-        assert!(raft.reading().handling.is_some(), "the answer came while it hung");
-        assert!(node.observer().tree(None).is_ok());
-        asked.await.unwrap().unwrap();
+        // A hang that ends before the answer shows nothing, so each is twice as long as the one before.
+        let mut hang = Duration::from_millis(250);
+        until_ok_async("the tree is shown during a hang", async || {
+            hang *= 2;
+            raft.plan(Some("Propose"), Mishap::Delay(hang), 1);
+            let mut log = log.clone();
+            let asked = actix_rt::spawn(async move { log.produce_once(one_record("slow")).await });
+            let hangs = || {
+                let ring = raft.ring();
+                ring.iter().any(|one| one.message == "Propose" && one.outcome == Outcome::Handling)
+            };
+            until_async("its handler runs", async || hangs() || asked.is_finished()).await;
+            let body = get(node.http_addr(), "/observe/tree?pattern=raft").await;
+            assert!(node.observer().tree(None).is_ok());
+            let hung_throughout = hangs();
+            asked.await.unwrap().unwrap();
+            let tree: Value = serde_json::from_str(&body).unwrap();
+            let is_shown = place(&tree, RAFT)["handling"]["message"] == "Propose";
+            if hung_throughout && is_shown { Ok(()) } else { Err(tree) }
+        })
+        .await;
 
         // The same API, without a network.
         let acted = node.observer().act(Action::Restart, "raft".into(), "a test".into()).await;

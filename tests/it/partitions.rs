@@ -116,7 +116,7 @@ fn a_restart_brings_all_of_them_back_before_any_catalogue_is_known() {
         serves(&node, "orders", partition);
         append(&node, "orders", partition, "kept");
     }
-    let node = node.stop().start();
+    let node = node.stop().start_unsettled();
     assert_eq!(here(&node), ["log/0", "orders/0", "orders/1"]);
     serves(&node, "orders", 1);
     assert_eq!(values(&node, "orders", 1), ["kept"]);
@@ -179,7 +179,7 @@ fn hundreds_of_partitions_are_given_changed_and_taken_away_at_once() {
 }
 
 #[test]
-fn an_old_catalogue_neither_takes_away_what_is_newer_nor_brings_back_what_was_dropped() {
+fn an_old_catalogue_neither_removes_newer_partitions_nor_restores_dropped_ones() {
     let node = TestNode::start();
     let oldest = catalogue();
     let mut old = oldest.clone();

@@ -1,14 +1,14 @@
 // Plugins see records before they are stored, and are supervised. `.ci/plugins` runs the samples with real clients.
 
 use crate::harness::binary::{Binary, run, signal_to};
-use crate::harness::{PATIENCE, one_record};
+use crate::harness::one_record;
 use duramen::api::partition::{PartitionApi, PendingAck, ProduceError};
 use duramen::log::batch::{BatchBuilder, BatchHeader, Compression};
 use duramen::log::disk::SimDisk;
 use duramen::model::{Offset, Record, Timestamp};
 use duramen::ops::settings::{Settings, Value as _, WhenUnavailable};
 use duramen::supervision::{Fault, State};
-use duramen::testing::{Cluster, TestNode, block_on, runtime, until};
+use duramen::testing::{Cluster, PATIENCE, TestNode, block_on, runtime, until};
 use duramen::wire::client::{ClusterClient, ClusterOptions, JobResult};
 use duramen::wire::pb::duramen::plugin::v1 as pb;
 use duramen::wire::pb::duramen::v1::log_client::LogClient;
@@ -245,24 +245,24 @@ fn in_a_cluster_only_the_leader_calls_the_plugin() {
 
 #[test]
 fn a_program_that_cannot_start_is_taken_out_of_service_with_the_reason() {
-    let programs = "gone=/no/such/program,fails=sh -c 'echo no schema >&2; exit 3',mute=sleep 60";
-    let node = node("a", |settings| {
-        settings.plugins.programs = <_>::read(programs).unwrap();
-        (settings.plugins.restarts_max, settings.plugins.start_timeout) =
-            (0, Duration::from_secs(2));
-    });
-    for (name, expected) in [
-        ("gone", "cannot start /no/such/program"),
-        ("fails", "(exit status: 3); its last line: no schema"),
-        ("mute", "printed no address within 2s"),
+    let (hour, brief) = (Duration::from_secs(3600), Duration::from_millis(100));
+    for (program, start_timeout, expected) in [
+        ("/no/such/program", hour, "cannot start /no/such/program"),
+        ("sh -c 'echo no schema >&2; exit 3'", hour, "(exit status: 3); its last line: no schema"),
+        ("sleep 60", brief, "printed no address within 100ms"),
     ] {
-        let reason = node.until_some("it is quarantined", |node| match node.place(name).state {
-            State::Quarantined { reason, .. } => Some(reason),
-            _ => None,
+        let node = node("a", |settings| {
+            settings.plugins.programs = <_>::read(&format!("broken={program}")).unwrap();
+            (settings.plugins.restarts_max, settings.plugins.start_timeout) = (0, start_timeout);
         });
+        let reason =
+            node.until_some("it is quarantined", |node| match node.place("broken").state {
+                State::Quarantined { reason, .. } => Some(reason),
+                _ => None,
+            });
         assert!(reason.contains(expected), "{reason}");
+        node.append("others go on").unwrap();
     }
-    node.append("others go on").unwrap();
 }
 
 /// Method: the program only prints the address of a server in this process, and ignores SIGTERM and its input.

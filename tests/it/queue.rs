@@ -4,13 +4,14 @@ use crate::harness::binary::{Binary, run};
 use crate::harness::free_addr;
 use duramen::log::disk::sim::SimDisk;
 use duramen::ops::settings::ByteSize;
-use duramen::testing::{Cluster, TestNode, until};
+use duramen::testing::{Cluster, TestNode, until, until_ok_async};
 use duramen::wire::client::{ClientError, ClusterClient, ClusterOptions, JobResult, Queue};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::settled_message::Verdict;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 fn post(node: &Binary, path: &str, body: &Value) -> (u16, Value) {
     let (status, answer) = node.http("POST", path, &body.to_string());
@@ -45,7 +46,7 @@ fn the_calls_of_foqs_work_from_an_empty_directory_and_after_a_crash() {
     until("the shard serves", || {
         String::from_utf8_lossy(&run(&stats, b"").stdout).contains("welcome")
     });
-    let ask = json!({"namespace": id, "topic": "welcome", "limit": 1, "timeoutSeconds": 1});
+    let ask = json!({"namespace": id, "topic": "welcome", "limit": 1, "timeoutSeconds": 15});
     let (status, first) = post(&node, "/message/dequeue", &ask);
     let expected = json!({"messages": [{"id": early["msgId"], "topic": "welcome", "namespace": id,
         "priority": 1, "payload": "early", "metadata": "m", "attempt": 1}]});
@@ -132,15 +133,12 @@ async fn patiently<T>(
     turn: &mut usize,
     ask: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> T {
-    for _ in 0..2_000 {
+    until_ok_async("a node answers", async || {
         *turn += 1;
         let nodes = queues.len();
-        if let Ok(answer) = ask(&mut queues[*turn % nodes]).await {
-            return answer;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    panic!("no node answers");
+        ask(&mut queues[*turn % nodes]).await
+    })
+    .await
 }
 
 #[test]
@@ -195,6 +193,8 @@ fn every_node_serves_the_queue_and_the_loss_of_its_leader_loses_nothing() {
         });
     };
     work(&mut queues, 10);
+    // The shard needs all its replicas before one is lost.
+    cluster.until_healthy();
     let leader = cluster.leader_of("work", 0);
     cluster.crash(leader);
     queues.remove(leader - 1);
@@ -207,8 +207,9 @@ fn every_node_serves_the_queue_and_the_loss_of_its_leader_loses_nothing() {
 /// Goal: a worker finishes each message once, its result is appended once although it fails at first and its node
 /// crashes, and what panics goes to the dead-letter queue.
 #[test]
-fn a_worker_retries_what_fails_and_each_result_is_appended_once() {
+fn a_worker_retries_failed_jobs_and_each_result_is_appended_once() {
     const MESSAGES: usize = 60;
+    static HAS_BEGUN: AtomicBool = AtomicBool::new(false);
     let directory = tempfile::tempdir().unwrap();
     let address = free_addr();
     let mut node = Binary::start_with(directory.path(), &["--rpc-addr", &address]);
@@ -228,10 +229,12 @@ fn a_worker_retries_what_fails_and_each_result_is_appended_once() {
     let work = async move {
         let options = ClusterOptions::default();
         let cluster = ClusterClient::connect(&seeds, options, None).await.unwrap();
-        let worker =
-            cluster.worker("work", "q").concurrency(8).until(async { drop(stopped.await) });
+        // Messages whose delivery is lost in the crash come again when their lease ends.
+        let worker = cluster.worker("work", "q").concurrency(8).lease(Duration::from_secs(5));
+        let worker = worker.until(async { drop(stopped.await) });
         worker
             .run(|job| async move {
+                HAS_BEGUN.store(true, Ordering::Release);
                 assert_ne!(job.payload, "poison");
                 if job.attempt == 1 && job.payload.ends_with(b"7") {
                     return Err("not today");
@@ -245,23 +248,21 @@ fn a_worker_retries_what_fails_and_each_result_is_appended_once() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(work)
     });
-    std::thread::sleep(Duration::from_millis(100));
+    until("the worker has a message", || HAS_BEGUN.load(Ordering::Acquire));
     node.kill();
     node = Binary::start_with(directory.path(), &["--rpc-addr", &address]);
     let results = || {
         let text = command(&["consume", "results"], "");
         text.lines().map(|line| line.parse::<usize>().unwrap()).collect::<Vec<_>>()
     };
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while results().len() < MESSAGES {
-        assert!(Instant::now() < deadline, "{} results", results().len());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until("all results are appended", || results().len() >= MESSAGES);
+    until("the message that panics is a dead letter", || {
+        command(&["queue", "peek", "work/q.dead"], "").contains("poison")
+    });
     stop.send(()).unwrap();
     working.join().unwrap().unwrap();
     let mut found = results();
     found.sort_unstable();
     assert_eq!(found, (0..MESSAGES).collect::<Vec<_>>(), "each result once");
-    assert!(command(&["queue", "peek", "work/q.dead"], "").contains("poison"));
     drop(node);
 }

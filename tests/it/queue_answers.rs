@@ -154,7 +154,7 @@ fn a_shard_that_is_away_does_not_count_as_empty() {
 }
 
 #[test]
-fn an_answer_fits_what_grpc_clients_accept() {
+fn an_answer_fits_the_size_limit_of_grpc_clients() {
     for shards in [1, 3] {
         let directory = tempfile::tempdir().unwrap();
         let site = Site::start(directory.path(), shards);
@@ -331,7 +331,7 @@ fn results_that_have_become_too_old_for_their_topic_arrive_with_the_present_time
 }
 
 #[test]
-fn http_does_not_decode_what_it_ignores_and_names_no_field_that_it_knows() {
+fn http_does_not_decode_ignored_fields_and_names_no_known_field() {
     let directory = tempfile::tempdir().unwrap();
     let site = Site::start(directory.path(), 1);
     let post = |path: &str, body: &Value, expected: u16| {

@@ -1,12 +1,11 @@
 // Namespaces of the work queue with several shards, and the stream of messages.
 
 use crate::harness::binary::{Binary, run};
-use duramen::testing::Cluster;
+use duramen::testing::{Cluster, block_on, until, until_async, until_ok_async};
 use duramen::wire::client::{Client, ClientOptions, Queue};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::settled_message::Verdict;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// A client of the queue `work/q`.
 #[derive(Clone)]
@@ -18,16 +17,6 @@ fn message(priority: i32, key: &str) -> pb::QueueMessage {
 
 fn shard_of(id: &str) -> u32 {
     id.split_once('-').unwrap().0.parse::<u32>().unwrap() % 256
-}
-
-async fn until<T>(what: &str, mut find: impl AsyncFnMut() -> Option<T>) -> T {
-    for _ in 0..3_000 {
-        if let Some(found) = find().await {
-            return found;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    panic!("in vain: {what}");
 }
 
 fn command(node: &Binary, line: &str) -> String {
@@ -47,7 +36,7 @@ impl Work {
 
     async fn add(&mut self, messages: Vec<pb::QueueMessage>) -> Vec<String> {
         let request = pb::EnqueueRequest { namespace: "work".into(), messages };
-        let added = until("enqueue", async || self.0.enqueue(request.clone()).await.ok()).await;
+        let added = until_ok_async("enqueue", async || self.0.enqueue(request.clone()).await).await;
         added.messages.into_iter().map(|message| message.id).collect()
     }
 
@@ -56,11 +45,21 @@ impl Work {
         self.add((0..count).map(|number| message(number, &number.to_string())).collect()).await
     }
 
+    /// Leases messages for longer than a test runs.
     async fn take(&mut self, limit: u32) -> Vec<String> {
+        self.lease(limit, 3_600_000).await
+    }
+
+    /// Waits for messages, and leases them. An election ends a wait without any.
+    async fn lease(&mut self, limit: u32, lease_ms: u64) -> Vec<String> {
         let (namespace, queue) = ("work".into(), "q".into());
-        let request = pb::DequeueRequest { namespace, queue, limit, wait_ms: 30_000, lease_ms: 0 };
-        let taken = until("dequeue", async || self.0.dequeue(request.clone()).await.ok()).await;
-        taken.messages.into_iter().map(|message| message.id).collect()
+        let request = pb::DequeueRequest { namespace, queue, limit, wait_ms: 30_000, lease_ms };
+        let taken =
+            until_ok_async("dequeue", async || match self.0.dequeue(request.clone()).await {
+                Ok(taken) if !taken.messages.is_empty() => Ok(taken),
+                other => Err(other),
+            });
+        taken.await.messages.into_iter().map(|message| message.id).collect()
     }
 
     async fn finish(&mut self, ids: &[String], produce: Option<pb::ProducedResult>) {
@@ -71,7 +70,7 @@ impl Work {
         };
         let messages = ids.iter().map(|id| pb::SettledMessage { id: id.clone(), ..done.clone() });
         let request = pb::SettleRequest { messages: messages.collect() };
-        until("settle", async || self.0.settle(request.clone()).await.ok()).await;
+        until_ok_async("settle", async || self.0.settle(request.clone()).await).await;
     }
 
     async fn stats_when(
@@ -79,8 +78,11 @@ impl Work {
         holds: impl Fn(&pb::DescribeQueuesResponse) -> bool,
     ) -> pb::DescribeQueuesResponse {
         let request = pb::DescribeQueuesRequest { namespace: "work".into() };
-        until("stats", async || self.0.describe_queues(request.clone()).await.ok().filter(&holds))
-            .await
+        until_ok_async("stats", async || match self.0.describe_queues(request.clone()).await {
+            Ok(stats) if holds(&stats) => Ok(stats),
+            other => Err(other),
+        })
+        .await
     }
 }
 
@@ -113,13 +115,10 @@ async fn shards_are_added_and_drained_while_priorities_keys_and_results_hold() {
     };
     work.finish(&ids, Some(result)).await;
     assert_eq!(work.stats_when(|stats| stats.shards.len() == 2).await.queues, []);
-    until("results", async || {
-        (command(&node, "consume results") == "x\n".repeat(60)).then_some(())
-    })
-    .await;
+    until("results", || command(&node, "consume results") == "x\n".repeat(60));
     command(&node, "queue namespace resize work --shards 3");
-    until("a retired shard is used again", async || {
-        (shard_of(&work.add(vec![message(0, "")]).await[0]) == 2).then_some(())
+    until_async("a retired shard is used again", async || {
+        shard_of(&work.add(vec![message(0, "")]).await[0]) == 2
     })
     .await;
     command(&node, "queue purge work/q --yes");
@@ -164,25 +163,26 @@ async fn large_messages_of_many_shards_come_in_several_answers_and_lose_no_attem
 
 #[test]
 fn every_node_serves_all_shards_and_the_loss_of_one_node_loses_nothing() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut cluster = Cluster::start(3);
     let mut at: Vec<Work> = (1..=3).map(|n| Work(cluster.client(n).queue())).collect();
-    let mut left = runtime.block_on(async {
+    let mut left = block_on(async {
         let request = pb::CreateNamespaceRequest { name: "work".into(), shards: 3 };
-        until("create", async || at[0].0.create_namespace(request.clone()).await.ok()).await;
+        until_ok_async("create", async || at[0].0.create_namespace(request.clone()).await).await;
         let ids = at[1].add_keyed(60).await;
         assert_eq!(at[2].add_keyed(60).await, ids);
         BTreeSet::from_iter(ids)
     });
+    // Each shard needs all its replicas before one is lost.
+    cluster.until_healthy();
     let leader = cluster.leader_of("work", 1);
     cluster.crash(leader);
     at.remove(leader - 1);
-    runtime.block_on(until("all are delivered", async || {
-        let ids = at[0].take(10).await;
+    while !left.is_empty() {
+        // Messages whose delivery is lost in an election come again when their lease ends.
+        let ids = block_on(at[0].lease(10, 10_000));
         assert!(ids.iter().all(|id| left.remove(id)), "none comes twice");
-        at[1].finish(&ids, None).await;
-        left.is_empty().then_some(())
-    }));
+        block_on(at[1].finish(&ids, None));
+    }
 }
 
 #[tokio::test]

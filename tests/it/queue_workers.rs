@@ -1,8 +1,7 @@
 //! Workers that wait for a message lock nobody out.
 
-use crate::harness::PATIENCE;
 use crate::harness::binary::{Binary, http};
-use duramen::testing::{Cluster, block_on, runtime, until};
+use duramen::testing::{Cluster, PATIENCE, block_on, runtime, until};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::queue_client::QueueClient;
 use std::io::{Read, Write};

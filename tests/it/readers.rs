@@ -5,7 +5,7 @@ use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::free_addr;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Offset, Record, Timestamp};
-use duramen::testing::{Cluster, block_on};
+use duramen::testing::{Cluster, PATIENCE, block_on};
 use duramen::wire::client::{
     ClusterClient, ClusterOptions, Consistency, FetchOptions, Place, Position, ProducerOptions,
     Target,
@@ -16,10 +16,8 @@ use pb::fetch_request::Position as At;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
 use tonic::{Code, Request};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const FOLLOW: FetchOptions = FetchOptions {
     position: Position::End,
     chunk_bytes_max: 0,
@@ -168,7 +166,7 @@ fn a_planned_restart_does_not_end_a_reader_that_follows() {
 }
 
 #[test]
-fn a_topic_that_is_deleted_ends_all_who_read_it() {
+fn deleting_a_topic_ends_all_its_readers() {
     let (_directory, node) = node();
     done(&node, &["topic", "create", "t"], "");
     done(&node, &["produce", "t", "old"], "");
@@ -228,7 +226,7 @@ fn the_end_stays_where_it_was_when_the_leader_dies_before_the_first_record() {
 }
 
 #[test]
-fn the_end_of_a_young_cluster_is_behind_all_that_was_acknowledged_whoever_is_asked() {
+fn every_node_of_a_young_cluster_reports_an_end_after_all_acknowledged_records() {
     let cluster = Cluster::start(3);
     cluster.create_topic("t", 1, 3);
     let addresses: Vec<_> = cluster.nodes().map(|(_, n)| n.rpc_addr().to_string()).collect();

@@ -2,6 +2,7 @@
 // middle, and every line back in order, byte for byte.
 
 use crate::harness::binary::{Binary, EXE, run};
+use duramen::testing::until;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -49,7 +50,7 @@ fn a_real_file_survives_a_kill_in_the_middle_line_by_line() {
     // Feed it through a pipe that stays open, so that the kill is in the middle however fast it is.
     let node = Binary::start(&data_dir);
     let mut producer = Command::new(EXE)
-        .args(["produce", "log", "-f", "-", "--deadline", "1s", "--rpc-addr", &node.rpc])
+        .args(["produce", "log", "-f", "-", "--deadline", "10s", "--rpc-addr", &node.rpc])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
@@ -58,9 +59,7 @@ fn a_real_file_survives_a_kill_in_the_middle_line_by_line() {
     let mut pipe = producer.stdin.take().unwrap();
     let half = text.len() / 2;
     pipe.write_all(&text[..half]).unwrap();
-    while node.high_watermark() < lines.len() as u64 / 8 {
-        std::thread::sleep(std::time::Duration::from_millis(5));
-    }
+    until("a part is stored", || node.high_watermark() >= lines.len() as u64 / 8);
     let seen = node.high_watermark();
     node.kill();
     let _ = pipe.write_all(&text[half..]);

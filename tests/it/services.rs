@@ -8,7 +8,7 @@ use duramen::model::SystemClock;
 use duramen::ops::settings::ByteSize;
 use duramen::services::fold::{Change, Moment, Service, Step, Ticket};
 use duramen::services::host::{self, NotServed, ServiceHandle};
-use duramen::testing::{Cluster, TestNode};
+use duramen::testing::{Cluster, TestNode, until_async, until_ok};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +67,7 @@ pub fn serve<P: PartitionApi>(partition: P) -> ServiceHandle<Counters> {
 }
 
 #[tokio::test]
-async fn a_replica_that_begins_to_lead_goes_on_from_what_was_stored() {
+async fn a_replica_that_begins_to_lead_continues_from_the_stored_state() {
     let partition = MemoryPartition::new();
     let first = serve(partition.clone());
     assert_eq!(first.ask(Add { counter: "a", by: 2 }).await, Ok(2));
@@ -101,12 +101,13 @@ async fn requests_that_wait_together_are_stored_together() {
         tokio::spawn(async move { counters.ask(Add { counter: "a", by }).await })
     };
     let first = ask(1);
-    super::frontends::server::until("the first is proposed", || partition.proposals() == 1).await;
+    until_async("the first is proposed", async || partition.proposals() == 1).await;
     let others: Vec<_> = (0..20).map(|_| ask(1)).collect();
-    while !others.iter().all(tokio::task::JoinHandle::is_finished) {
+    until_async("all are answered", async || {
         partition.release();
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+        others.iter().all(tokio::task::JoinHandle::is_finished)
+    })
+    .await;
     assert_eq!(first.await.unwrap(), Ok(1));
     assert!(partition.proposals() <= 4, "{} proposals", partition.proposals());
 }
@@ -123,16 +124,12 @@ fn counters_survive_the_loss_of_their_leader_and_a_short_log_is_enough() {
         .collect();
     let mut count = 0;
     let mut add = |handles: &BTreeMap<usize, ServiceHandle<Counters>>| {
-        for handle in handles.values().cycle() {
-            match runtime.block_on(handle.ask(Add { counter: "a", by: 1 })) {
-                Ok(now) => {
-                    assert!(now > count, "{now} after {count}");
-                    count = now;
-                    return;
-                }
-                Err(_) => std::thread::sleep(Duration::from_millis(5)),
-            }
-        }
+        let mut handles = handles.values().cycle();
+        let now = until_ok("a leader adds", || {
+            runtime.block_on(handles.next().unwrap().ask(Add { counter: "a", by: 1 }))
+        });
+        assert!(now > count, "{now} after {count}");
+        count = now;
     };
     (0..50).for_each(|_| add(&handles));
     let leader = cluster.leader_of("counters", 0);

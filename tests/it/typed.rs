@@ -63,7 +63,7 @@ fn commands_that_only_read_files_do_not_mind_where_clients_find_nodes() {
 }
 
 #[test]
-fn whoever_gives_a_command_the_http_port_is_told_which_one_to_give() {
+fn a_command_given_the_http_port_names_the_right_port() {
     let directory = tempfile::tempdir().unwrap();
     let node = Binary::start(directory.path());
     for line in ["consume log", "produce log", "topic list", "ps", "tap log -n 1", "explain node"] {
@@ -76,7 +76,7 @@ fn whoever_gives_a_command_the_http_port_is_told_which_one_to_give() {
 }
 
 #[test]
-fn whoever_gives_a_command_the_http_port_within_tls_is_told_which_one_to_give() {
+fn a_command_given_the_http_port_within_tls_names_the_right_port() {
     let directory = tempfile::tempdir().unwrap();
     let tls = directory.path().join("tls").display().to_string();
     let made = run(&["tls", "init", "--dir", &tls, "--node-name", "n1"], b"");

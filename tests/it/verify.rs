@@ -48,7 +48,7 @@ fn changed(data_dir: &Path, command: &str) -> TempDir {
 }
 
 #[test]
-fn what_a_node_would_refuse_is_named_as_damaged() {
+fn data_that_a_node_would_refuse_is_reported_as_damaged() {
     let (directory, node) = node_with_orders();
     assert!(node.stop("TERM").success());
     assert_whole(directory.path());
@@ -77,7 +77,7 @@ fn what_a_node_would_refuse_is_named_as_damaged() {
 }
 
 #[test]
-fn what_a_killed_node_leaves_behind_is_whole() {
+fn the_data_of_a_killed_node_verifies() {
     let (directory, node) = node_with_orders();
     node.kill();
     assert_whole(directory.path());

@@ -39,7 +39,7 @@ fn duramen(arguments: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn what_each_node_noted_is_in_the_topic_and_a_file_that_was_made_anew_shows() {
+fn the_topic_has_the_entries_of_each_node_and_reveals_a_recreated_file() {
     let issuer = Issuer::new();
     let cluster = start(&issuer);
     issuer.enforce(cluster.node(1).rpc_addr(), "p, olga, *, observe");
@@ -155,7 +155,7 @@ fn lines_that_are_missing_at_an_end_show_and_a_node_that_lost_some_goes_on_copyi
 }
 
 #[test]
-fn nobody_but_nodes_writes_the_topic_and_only_observers_see_it() {
+fn only_nodes_write_the_topic_and_only_observers_see_it() {
     let issuer = Issuer::new();
     let cluster = start(&issuer);
     let address = cluster.node(1).rpc_addr();

@@ -2,13 +2,13 @@
 // name in a token, and only a certificate proves that a caller is a node.
 
 use super::cluster::forwarded;
-use super::ports::refusal;
+use super::ports::{assert_permitted, refusal};
 use super::raw::{OPEN_TO_THE_KNOWN, methods};
 use super::{Issuer, batch, change, code, raw};
 use crate::tls::{Pki, Port, issued, options};
 use duramen::guards::tls::{ClientTls, TlsFiles};
 use duramen::model::FIRST_TOPIC;
-use duramen::testing::{Cluster, TestNode, block_on, until};
+use duramen::testing::{Cluster, PATIENCE, TestNode, block_on, until};
 use duramen::wire::client::{Admin, Bearer, Client, ClientOptions, Target};
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
 use duramen::wire::peer::PeerProof;
@@ -89,16 +89,14 @@ fn a_certificate_without_rights_gets_nothing_by_any_method_and_one_with_them_doe
     enforce(&mut client(node.rpc_addr(), options(&root)).admin(), "");
     raw::create_group(client(node.rpc_addr(), options(&root)).groups());
     let [root, canary] = [root, canary].map(|dir| tls(&dir, "client"));
-    let told = |path: &str, tls| refusal(raw::secured(node.rpc_addr(), tls), path, None);
+    let told = |path: &str, tls| refusal(raw::secured(node.rpc_addr(), tls), path, None, PATIENCE);
     for path in methods() {
         let expected = (!OPEN_TO_THE_KNOWN.contains(&&*path))
             .then(|| (Code::PermissionDenied, lacking(&path)));
         assert_eq!(told(&path, &canary), expected, "{path}");
-        // The control: `root` is let through, but its request makes no sense and may fail for that.
+        // The control.
         if !path.starts_with("/duramen.v1.Peer/") && !path.ends_with("LeaveNode") {
-            let told = told(&path, &root).map(|(code, _)| code);
-            let refused = [Some(Code::PermissionDenied), Some(Code::Unauthenticated)];
-            assert!(!refused.contains(&told), "{path}: {told:?}");
+            assert_permitted(raw::secured(node.rpc_addr(), &root), &path, None);
         }
     }
     assert_eq!(told("/grpc.health.v1.Health/Check", &canary), None);
@@ -168,7 +166,7 @@ fn the_http_port_judges_certificates_and_the_tokens_that_come_with_them() {
 }
 
 #[test]
-fn a_token_within_tls_says_who_asks() {
+fn a_token_within_tls_identifies_the_client() {
     let (pki, issuer) = (Pki::new(), Issuer::new());
     let node = node(&pki, &issuer);
     let canary = options(&pki.client("canary"));
@@ -196,7 +194,7 @@ fn a_token_within_tls_says_who_asks() {
 }
 
 #[test]
-fn a_node_joins_by_its_certificate_and_is_believed_for_whom_it_passes_on() {
+fn a_node_joins_by_its_certificate_and_is_trusted_to_name_the_clients_it_forwards() {
     let (pki, issuer) = (Rc::new(Pki::new()), Issuer::new());
     let of_nodes = Rc::clone(&pki);
     let trusted = issuer.trusted();
@@ -247,7 +245,7 @@ fn a_node_joins_by_its_certificate_and_is_believed_for_whom_it_passes_on() {
 }
 
 #[test]
-fn within_tls_the_key_of_gossip_makes_nobody_a_node() {
+fn within_tls_the_gossip_key_does_not_authenticate_a_node() {
     let pki = Pki::new();
     let key: Vec<u8> = (0..32).collect();
     let dir = pki.node("n1");

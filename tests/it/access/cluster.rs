@@ -4,7 +4,7 @@ use super::{Issuer, batch, code, raw};
 use duramen::access::Action;
 use duramen::model::FIRST_TOPIC;
 use duramen::ops::settings::{Settings, Value};
-use duramen::testing::{Cluster, block_on, until};
+use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen::wire::client::{Consistency, FetchOptions, Position, Target};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::change_access_request::Change;
@@ -50,6 +50,19 @@ pub fn start_with(
 
 pub fn addresses(cluster: &Cluster) -> Vec<SocketAddr> {
     cluster.nodes().map(|(_, node)| node.rpc_addr()).collect()
+}
+
+/// Puts a policy in force and waits until every node applies it. Until then a node permits everything, so a
+/// request that succeeds does not show that the policy has arrived.
+pub fn enforce_everywhere(issuer: &Issuer, cluster: &Cluster, policy: &str) {
+    issuer.enforce(cluster.node(1).rpc_addr(), policy);
+    for address in addresses(cluster) {
+        let mut unknown = issuer.client(address, "unknown");
+        // Each node answers this call itself; it would forward an append.
+        until("the node applies the policy", || {
+            code(&block_on(unknown.describe(FIRST_TOPIC))) == Some(Code::PermissionDenied)
+        });
+    }
 }
 
 /// A client without permission that tries its calls on every node, again and again.
@@ -152,13 +165,7 @@ async fn tries(issuer: &Issuer, who: &str, aim: SocketAddr) -> Vec<&'static str>
 fn a_canary_gets_nothing_through_crashes_new_leaders_reloads_and_a_node_that_joins() {
     let issuer = Arc::new(Issuer::new());
     let mut cluster = start(&issuer, 3);
-    issuer.enforce(cluster.node(1).rpc_addr(), "p, alice, log, *\np, *, secret, *, deny");
-    cluster.until("every node has the policy in force", |cluster| {
-        cluster.nodes().all(|(_, node)| {
-            let mut nobody = issuer.client(node.rpc_addr(), "nobody");
-            code(&block_on(nobody.produce_once(&log(), batch("x")))) == Some(Code::PermissionDenied)
-        })
-    });
+    enforce_everywhere(&issuer, &cluster, "p, alice, log, *\np, *, secret, *, deny");
     let canary = Canary::start(&issuer, "canary", addresses(&cluster));
     canary.await_rounds(1);
 
@@ -167,7 +174,7 @@ fn a_canary_gets_nothing_through_crashes_new_leaders_reloads_and_a_node_that_joi
     cluster.crash(leader);
     canary.aim(addresses(&cluster));
     canary.await_rounds(2);
-    cluster.restart(leader);
+    cluster.restart_unsettled(leader);
     canary.aim(addresses(&cluster));
     canary.await_rounds(2);
     cluster.until_healthy();
@@ -207,11 +214,11 @@ fn a_canary_gets_nothing_through_crashes_new_leaders_reloads_and_a_node_that_joi
 }
 
 #[test]
-fn a_right_that_is_taken_on_one_node_is_gone_on_all() {
+fn a_permission_revoked_at_one_node_is_revoked_on_all() {
     let issuer = Issuer::new();
     let cluster = start(&issuer, 3);
     let first = cluster.node(1).rpc_addr();
-    issuer.enforce(first, "p, alice, log, produce");
+    enforce_everywhere(&issuer, &cluster, "p, alice, log, produce");
     for address in addresses(&cluster) {
         let mut alice = issuer.client(address, "alice");
         until("alice may", || block_on(alice.produce_once(&log(), batch("alice"))).is_ok());
@@ -247,11 +254,12 @@ pub async fn forwarded(
 }
 
 #[test]
-fn what_is_passed_on_is_judged_as_who_asked_and_only_nodes_are_believed() {
+fn a_forwarded_request_is_authorized_as_its_client_and_only_nodes_may_forward() {
     let issuer = Issuer::new();
-    let cluster = start(&issuer, 3);
+    // A node that doubts its policy would answer `Unavailable` instead of the refusals below.
+    let cluster = start_with(&issuer, 3, |settings| settings.access.stale_after = None);
+    enforce_everywhere(&issuer, &cluster, &format!("p, alice, log, {}", Action::Produce));
     let leader = cluster.leader_of(FIRST_TOPIC, 0);
-    issuer.enforce(cluster.node(1).rpc_addr(), &format!("p, alice, log, {}", Action::Produce));
     let follower = cluster.nodes().find(|(number, _)| *number != leader).unwrap().1.rpc_addr();
     let mut alice = issuer.client(follower, "alice");
     until("a follower passes on for alice", || {
@@ -259,7 +267,9 @@ fn what_is_passed_on_is_judged_as_who_asked_and_only_nodes_are_believed() {
     });
     let aim = cluster.node(cluster.leader_of(FIRST_TOPIC, 0)).rpc_addr();
     let passed_on = ("duramen-forwarded", "1".to_owned());
-    let forwarded = |metadata| async move { forwarded(raw::channel(aim).await, metadata).await };
+    let forwarded_to =
+        |to, metadata| async move { forwarded(raw::channel(to).await, metadata).await };
+    let forwarded = |metadata| forwarded_to(aim, metadata);
     let stranger = block_on(forwarded(vec![passed_on.clone()]));
     assert_eq!(stranger.unwrap_err().code(), Code::Unauthenticated);
     let mallory = ("authorization", format!("Bearer {}", issuer.token("mallory")));
@@ -275,7 +285,14 @@ fn what_is_passed_on_is_judged_as_who_asked_and_only_nodes_are_believed() {
     duramen::wire::peer::PeerProof::of(&key).show(&mut request);
     let proof = request.metadata().get("duramen-peer-proof").unwrap().to_str().unwrap().to_owned();
     let believed = vec![passed_on, ("duramen-peer-proof", proof)];
-    assert_eq!(block_on(forwarded(believed)).unwrap(), None);
+    until_ok("the leader, which may have changed, stores the record", || {
+        let leader = cluster.node(cluster.leader_of(FIRST_TOPIC, 0)).rpc_addr();
+        let error = block_on(forwarded_to(leader, believed.clone())).unwrap();
+        error.map_or(Ok(()), |error| {
+            assert_ne!(error.code, Code::PermissionDenied as i32, "{error:?}");
+            Err(error)
+        })
+    });
     // A caller without proof cannot join as a node.
     let change = raw::call;
     let join = block_on(async {

@@ -3,8 +3,7 @@
 use super::kafka::signed_in;
 use super::{Issuer, code, raw};
 use crate::frontends::kafka_groups as kafka;
-use crate::harness::PATIENCE;
-use duramen::testing::{TestNode, block_on, until};
+use duramen::testing::{PATIENCE, TestNode, block_on, until};
 use duramen::wire::client::{
     Bearer, ClientError, ClientOptions, ClusterClient, ClusterOptions, GroupEvent,
 };
@@ -35,7 +34,7 @@ fn commit(client: &ClusterClient) -> Result<(), ClientError> {
 }
 
 #[test]
-fn positions_are_shown_set_and_deleted_only_by_those_who_may_read_the_topic() {
+fn positions_are_shown_set_and_deleted_only_by_clients_that_may_read_the_topic() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
     issuer.enforce(node.rpc_addr(), "p, alice, log, consume\np, bob, other, consume");

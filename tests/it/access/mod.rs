@@ -4,15 +4,15 @@ mod audit;
 mod certificates;
 mod cluster;
 mod groups;
-mod held;
 mod kafka;
 mod node;
-mod not_known;
 mod ports;
 pub mod raw;
+mod revocation;
 mod stale;
 mod switch;
 mod tokens;
+mod unknown_policy;
 mod without_rules;
 
 use duramen::access::{KeyKind, Secret, TokenTerms, new_token};

@@ -46,7 +46,7 @@ fn a_right_that_is_taken_ends_open_streams_also_those_that_wait() {
 }
 
 #[test]
-fn a_token_ends_what_it_began() {
+fn a_stream_ends_when_its_token_expires() {
     let issuer = Issuer::new();
     let node = TestNode::builder()
         .settings(|settings| {
@@ -185,7 +185,7 @@ fn a_canary_gets_nothing_while_the_node_crashes_and_starts_again() {
     let canary = Canary::start(&issuer, Arc::clone(&address));
     for _ in 0..3 {
         canary.await_tries(3);
-        node = node.crash().start();
+        node = node.crash().start_unsettled();
         *address.lock().unwrap() = node.rpc_addr();
         canary.await_tries(3);
         // A permitted client succeeds again, so the canary is refused for lack of permission.
@@ -203,7 +203,7 @@ fn a_canary_gets_nothing_while_the_node_crashes_and_starts_again() {
 }
 
 #[test]
-fn what_was_denied_and_what_was_done_is_noted_and_a_change_of_it_shows() {
+fn the_audit_log_records_denials_and_actions_and_reveals_tampering() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
     issuer.enforce(node.rpc_addr(), "p, alice, log, consume");
@@ -235,7 +235,7 @@ fn what_was_denied_and_what_was_done_is_noted_and_a_change_of_it_shows() {
 }
 
 #[test]
-fn nobody_is_locked_out_by_mistake_and_what_would_be_decided_can_be_asked() {
+fn no_administrator_is_locked_out_by_mistake_and_decisions_can_be_tested() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
     let mut root = issuer.admin(node.rpc_addr());

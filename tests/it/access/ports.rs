@@ -4,10 +4,11 @@ use super::raw::OPEN_TO_THE_KNOWN;
 use super::{Issuer, raw};
 use crate::harness::binary;
 use bytes::Bytes;
-use duramen::testing::{TestNode, block_on};
+use duramen::testing::{PATIENCE, TestNode, block_on};
 use duramen::wire::pb::duramen::v1::ProduceResponse;
 use prost::Message;
 use std::net::SocketAddr;
+use std::time::Duration;
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -29,21 +30,29 @@ fn message(path: &str) -> Bytes {
 
 fn outcome(node: &TestNode, path: &str, token: Option<&str>) -> Option<Code> {
     let channel = raw::channel(node.rpc_addr());
-    refusal(channel, path, token).map(|(code, _)| code)
+    refusal(channel, path, token, PATIENCE).map(|(code, _)| code)
 }
 
-/// How a call is refused over a connection.
+/// Asserts that a call passes access control. It may still fail, because its request makes no sense.
+pub fn assert_permitted(channel: impl Future<Output = Channel>, path: &str, token: Option<&str>) {
+    // A permitted stream may send nothing until there is data, so silence counts as permission.
+    let code = refusal(channel, path, token, Duration::from_secs(2)).map(|(code, _)| code);
+    let refused = [Some(Code::PermissionDenied), Some(Code::Unauthenticated)];
+    assert!(!refused.contains(&code), "{path}: {code:?}");
+}
+
+/// How a call is refused over a connection; `None` if it succeeds, or is silent for `wait`.
 pub fn refusal(
     channel: impl Future<Output = Channel>,
     path: &str,
     token: Option<&str>,
+    wait: Duration,
 ) -> Option<(Code, String)> {
     let metadata: Vec<_> =
         token.iter().map(|token| ("authorization", format!("Bearer {token}"))).collect();
     let called = block_on(async {
         let call = raw::call(channel.await, path, &metadata, message(path));
-        // Some streams send nothing until there is data.
-        tokio::time::timeout(std::time::Duration::from_secs(2), call).await
+        tokio::time::timeout(wait, call).await
     });
     match called {
         // This stream stays open when a request on it is refused. The error is in the response.
@@ -59,7 +68,7 @@ pub fn refusal(
 }
 
 #[test]
-fn no_method_lets_anybody_pass_who_may_not() {
+fn every_method_refuses_a_client_without_permission() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
     issuer.enforce(node.rpc_addr(), "");
@@ -78,11 +87,9 @@ fn no_method_lets_anybody_pass_who_may_not() {
             let told = outcome(&node, &path, Some(&damaged));
             assert_eq!(told, Some(Code::Unauthenticated), "{path}");
         }
-        // The control: `root` is let through, but its request makes no sense and may fail for that.
+        // The control.
         if !is_of_nodes && !path.ends_with("LeaveNode") {
-            let told = outcome(&node, &path, Some(&root));
-            let refused = [Some(Code::PermissionDenied), Some(Code::Unauthenticated)];
-            assert!(!refused.contains(&told), "{path}: {told:?}");
+            assert_permitted(raw::channel(node.rpc_addr()), &path, Some(&root));
         }
     }
     assert_eq!(outcome(&node, "/grpc.health.v1.Health/Check", None), None);
@@ -141,7 +148,7 @@ fn the_http_port_asks_as_well() {
 }
 
 #[test]
-fn who_fails_to_authenticate_again_and_again_is_no_longer_listened_to() {
+fn a_client_that_keeps_failing_to_authenticate_is_throttled() {
     let issuer = Issuer::new();
     let good = issuer.token("root");
     for scheme in ["Bearer", "Basic"] {

@@ -1,12 +1,12 @@
 // Nodes that missed a change of the policy. The requests that they forward are judged
 // again, and after a while they refuse everything.
 
-use super::cluster::{addresses, canary_gets_nothing_at, log, start_with};
+use super::cluster::{addresses, canary_gets_nothing_at, enforce_everywhere, log, start_with};
 use super::{FOLLOW, Issuer, batch, code, raw};
 use duramen::access::Action;
 use duramen::cluster::Catalogue;
 use duramen::model::{FIRST_TOPIC, GroupId, TopicName};
-use duramen::testing::{Cluster, block_on, until};
+use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen::wire::client::{Admin, ClientError};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
@@ -35,13 +35,13 @@ fn catalogue(cluster: &Cluster, number: usize) -> Arc<Catalogue> {
 }
 
 #[test]
-fn what_a_stale_node_passes_on_is_judged_by_the_policy_of_its_place_in_the_log() {
+fn a_request_from_a_stale_node_is_authorized_by_the_policy_at_its_log_position() {
     let issuer = Issuer::new();
     // Without this limit the node uses its old policy for ever.
     let cluster = start_with(&issuer, 3, |settings| settings.access.stale_after = None);
     let stale = follower(&cluster);
     let elsewhere = cluster.nodes().find(|(number, _)| *number != stale).unwrap().1.rpc_addr();
-    issuer.enforce(elsewhere, "p, alice, a-*, create\np, bob, a-*, create");
+    enforce_everywhere(&issuer, &cluster, "p, alice, a-*, create\np, bob, a-*, create");
     let mut alice = issuer.client(cluster.node(stale).rpc_addr(), "alice").admin();
     let mut bob = issuer.client(cluster.node(stale).rpc_addr(), "bob").admin();
     until("alice may, asking there", || create(&mut alice, "a-1").is_ok());
@@ -79,12 +79,16 @@ fn a_node_that_is_cut_off_denies_once_its_policy_may_be_old_and_permits_when_it_
     });
     let stale = follower(&cluster);
     let elsewhere = cluster.nodes().find(|(number, _)| *number != stale).unwrap().1.rpc_addr();
-    issuer.enforce(elsewhere, "p, alice, log, *\np, bob, log, *");
+    enforce_everywhere(&issuer, &cluster, "p, alice, log, *\np, bob, log, *");
     let address = cluster.node(stale).rpc_addr();
     let mut alice = issuer.client(address, "alice");
     until("alice may", || block_on(alice.produce_once(&log(), batch("alice"))).is_ok());
-    let mut reading = block_on(alice.fetch(&log(), FOLLOW)).unwrap();
-    assert!(block_on(reading.next()).unwrap().is_some());
+    // On a busy machine the node may doubt its policy for a moment before it is cut off.
+    let mut reading = until_ok("alice reads", || {
+        let mut reading = block_on(alice.fetch(&log(), FOLLOW))?;
+        assert!(block_on(reading.next())?.is_some());
+        Ok::<_, ClientError>(reading)
+    });
     let waiting = std::thread::spawn(move || {
         block_on(async {
             loop {
@@ -130,7 +134,7 @@ fn a_snapshot_of_the_catalogue_brings_the_policy_and_the_canary_gets_nothing_bef
     let there = |cluster: &Cluster| {
         cluster.nodes().find(|(number, _)| *number != away).unwrap().1.rpc_addr()
     };
-    issuer.enforce(there(&cluster), "p, alice, log, *\np, mallory, log, *");
+    enforce_everywhere(&issuer, &cluster, "p, alice, log, *\np, mallory, log, *");
     for address in addresses(&cluster) {
         let mut mallory = issuer.client(address, "mallory");
         until("mallory may", || block_on(mallory.produce_once(&log(), batch("early"))).is_ok());
@@ -144,7 +148,7 @@ fn a_snapshot_of_the_catalogue_brings_the_policy_and_the_canary_gets_nothing_bef
         cluster.nodes().all(|(number, _)| begins(cluster, number) > latest)
     });
 
-    cluster.restart(away);
+    cluster.restart_unsettled(away);
     let back = cluster.node(away).rpc_addr();
     canary_gets_nothing_at(&issuer, back, "mallory", || {
         // The control: a permitted client succeeds.

@@ -20,7 +20,7 @@ fn acl(issuer: &Issuer, rpc: &str, who: Option<&str>, words: &[&str]) -> (i32, S
 }
 
 #[test]
-fn whoever_would_be_shut_out_does_not_put_the_policy_in_force() {
+fn a_client_cannot_enable_a_policy_that_locks_it_out() {
     let issuer = Issuer::new();
     let directory = tempfile::tempdir().unwrap();
     let keys = issuer.keys_file().display().to_string();
@@ -77,7 +77,7 @@ fn where_no_administrator_is_left_a_nodes_settings_let_one_in() {
 }
 
 #[test]
-fn what_a_node_goes_by_is_told_also_where_the_policy_is_not_in_force() {
+fn a_node_reports_its_rules_also_while_the_policy_is_not_in_force() {
     let issuer = Issuer::new();
     let keys = issuer.keys_file();
     let enabled = TestNode::builder().settings(move |settings| {

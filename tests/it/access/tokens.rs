@@ -1,6 +1,7 @@
 // Token keys are replaced with commands alone, and a command sends the token that it was given.
 
 use crate::harness::binary::{Binary, EXE};
+use duramen::testing::{until, until_ok};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -45,11 +46,7 @@ impl Owner<'_> {
     }
 
     fn until_taken(&self, file: &str, expected: bool) {
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
-        while self.is_taken(file) != expected {
-            assert!(std::time::Instant::now() < deadline, "{file}: not {expected}");
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
+        until(&format!("{file} is accepted: {expected}"), || self.is_taken(file) == expected);
     }
 }
 
@@ -140,11 +137,10 @@ fn a_node_that_starts_warns_of_its_keys_once() {
         Binary::start_logging_to(&dir.join("data"), &flags, std::fs::File::create(&log).unwrap());
     let told = || std::fs::read_to_string(&log).unwrap();
     // By then the node has read its files for the second time.
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
-    while !told().contains("the access policy was loaded") {
-        assert!(std::time::Instant::now() < deadline, "{}", told());
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
+    until_ok("the policy is loaded", || {
+        let text = told();
+        if text.contains("the access policy was loaded") { Ok(()) } else { Err(text) }
+    });
     drop(node);
     let warned = told().lines().filter(|line| line.contains("can make tokens")).count();
     assert_eq!(warned, 1, "{}", told());

@@ -58,7 +58,7 @@ fn a_linearizable_read_sees_everything_at_a_follower_and_is_refused_at_an_isolat
 }
 
 #[test]
-fn what_an_isolated_leader_takes_is_not_acknowledged_and_not_read() {
+fn a_record_at_an_isolated_leader_is_neither_acknowledged_nor_read() {
     let cluster = Cluster::start(3);
     let old = cluster.leader_of(FIRST_TOPIC, 0);
     let kept = append(&cluster, "kept");
@@ -134,6 +134,7 @@ fn leadership_is_handed_over_when_asked_for_and_stays_there() {
 /// Method: the group is idle for long enough to become quiet, which only the silence of one follower prevents. That
 /// follower becomes the preferred leader, and then answers again.
 #[test]
+#[ignore = "soak: run by .ci/nightly"]
 fn a_group_does_not_become_quiet_before_its_preferred_replica_leads() {
     const TICK: Duration = Duration::from_millis(20);
     let cluster = Cluster::start_with(3, |settings| settings.cluster.tick = TICK);
@@ -184,7 +185,7 @@ fn a_node_is_not_removed_where_that_would_leave_no_majority() {
 }
 
 #[test]
-fn whoever_is_killed_is_missed_at_once_by_everybody_who_talked_to_it() {
+fn the_peers_of_a_killed_node_report_it_as_soon_as_its_connection_ends() {
     let mut cluster = Cluster::start(3);
     cluster.crash(3);
     for (_, node) in cluster.nodes() {

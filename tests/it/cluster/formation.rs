@@ -2,7 +2,7 @@
 
 use super::{small, status};
 use duramen::model::{FIRST_TOPIC, NodeId};
-use duramen::testing::{Cluster, block_on};
+use duramen::testing::{Cluster, PATIENCE, block_on, until_async};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::log::v1::Server;
 use std::collections::BTreeSet;
@@ -38,14 +38,14 @@ fn the_topic_of_a_node_that_began_alone_is_spread_with_the_records_it_had() {
 #[test]
 fn any_server_lists_all_servers_and_one_leader() {
     let cluster = Cluster::start(3);
-    let leader = cluster.leader_of(FIRST_TOPIC, 0);
     for number in 1..=3 {
         let client = cluster.client(number);
-        let wanted: BTreeSet<(String, String, bool)> = cluster
-            .nodes()
-            .map(|(n, node)| (format!("n{n}"), node.rpc_addr().to_string(), n == leader))
-            .collect();
-        cluster.until("the list is as it should be", |_| {
+        cluster.until("the list is as it should be", |cluster| {
+            let leader = cluster.leader_of(FIRST_TOPIC, 0);
+            let wanted: BTreeSet<(String, String, bool)> = cluster
+                .nodes()
+                .map(|(n, node)| (format!("n{n}"), node.rpc_addr().to_string(), n == leader))
+                .collect();
             let told = block_on(client.servers()).unwrap();
             let told = told
                 .into_iter()
@@ -61,7 +61,7 @@ fn state_of(cluster: &Cluster, at: usize, node: u32) -> String {
 }
 
 #[test]
-fn a_node_that_leaves_hands_over_what_it_leads_and_is_taken_out() {
+fn a_node_that_leaves_hands_over_its_partitions_and_is_removed() {
     let cluster = Cluster::start(4);
     cluster.create_topic("orders", 4, 3);
     let load = cluster.load("orders", small());
@@ -82,7 +82,7 @@ fn a_node_that_leaves_hands_over_what_it_leads_and_is_taken_out() {
 
 /// A removed node is never sent the record of its removal, so another node tells it.
 #[test]
-fn whoever_is_removed_hears_of_it_also_the_first_to_lead_and_one_that_was_away() {
+fn a_removed_node_learns_of_it_even_if_it_was_the_first_leader_or_down() {
     let mut cluster = Cluster::start(4);
     let asked = pb::LeaveNodeRequest { node: "n1".into() };
     block_on(cluster.admin(2).leave_node(asked)).unwrap();
@@ -104,7 +104,7 @@ fn whoever_is_removed_hears_of_it_also_the_first_to_lead_and_one_that_was_away()
 }
 
 #[test]
-fn a_node_comes_back_under_another_address_with_what_it_had() {
+fn a_node_comes_back_under_another_address_with_its_data() {
     let mut cluster = Cluster::start(3);
     let load = cluster.load(FIRST_TOPIC, small());
     load.await_acknowledged(20);
@@ -128,17 +128,17 @@ fn a_node_comes_back_under_another_address_with_what_it_had() {
 }
 
 #[test]
-fn a_node_that_nobody_lets_in_explains_what_it_waits_for() {
+fn a_node_that_cannot_join_explains_why() {
     use duramen::actors::explain::{Reason, Subject};
     let directory = tempfile::tempdir().unwrap();
     let mut settings = crate::harness::settings(directory.path());
-    let nobody = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
-    settings.gossip.join = vec![nobody.into()];
+    let unused: std::net::SocketAddr = crate::harness::free_addr().parse().unwrap();
+    settings.gossip.join = vec![unused.into()];
     actix_rt::System::new().block_on(async {
         let node = duramen::node::Node::start(&settings, crate::harness::silent()).unwrap();
         let told = |subject| node.observer().explain(subject).unwrap();
         let waits = || told(Subject::Node).reason == Reason::Joining;
-        crate::harness::until("it says that it waits to join", waits).await;
+        until_async("it says that it waits to join", async || waits()).await;
         let whole = told(Subject::Node);
         assert!(whole.sentence.contains("it knows no node that it could ask"), "{whole:?}");
         assert!(whole.since.is_some() && whole.advice.contains("--join"), "{whole:?}");
@@ -149,7 +149,7 @@ fn a_node_that_nobody_lets_in_explains_what_it_waits_for() {
 }
 
 #[test]
-fn whoever_has_waited_for_a_new_topic_finds_each_partition_led() {
+fn a_client_that_waits_for_a_new_topic_finds_each_partition_led() {
     let cluster = Cluster::start(3);
     let make = |name: &str, patience| {
         let name = name.into();
@@ -157,7 +157,7 @@ fn whoever_has_waited_for_a_new_topic_finds_each_partition_led() {
             pb::CreateTopicRequest { name, partitions: 8, replication_factor: 3, settings: None };
         block_on(cluster.admin(2).create_led_topic(asked, patience)).unwrap()
     };
-    let made = make("orders", Duration::from_secs(60));
+    let made = make("orders", PATIENCE);
     assert_eq!(made.partitions.len(), 8);
     assert!(made.partitions.iter().all(|partition| partition.leader != 0), "{made:?}");
     assert_eq!(make("hasty", Duration::ZERO).partitions.len(), 8, "made, whoever leads");

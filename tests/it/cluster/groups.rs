@@ -1,8 +1,7 @@
 // Consumer groups in a cluster: any node is asked, one coordinates.
 
-use super::super::harness::PATIENCE;
 use duramen::model::Offset;
-use duramen::testing::{Cluster, block_on};
+use duramen::testing::{Cluster, PATIENCE, block_on, until_async, until_ok, until_ok_async};
 use duramen::wire::client::{ClusterClient, ClusterOptions, GroupEvent, GroupMember, Target};
 use duramen::wire::pb::duramen::v1::groups_client::GroupsClient;
 use duramen::wire::pb::duramen::v1::member_event::Event;
@@ -10,9 +9,10 @@ use duramen::wire::pb::duramen::v1::member_request::{JoinAs, Request};
 use duramen::wire::pb::duramen::v1::{
     DeleteTopicRequest, GroupDescription, MemberRequest, PartitionPosition,
 };
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
 const PARTITIONS: u32 = 6;
@@ -36,47 +36,80 @@ async fn assigned(member: &mut GroupMember) -> Vec<(Target, Option<Offset>)> {
     }
 }
 
+/// Commits the start of these partitions. A new coordinator repeats the assignment, and may not have got the commit.
+async fn commit_start(member: &mut GroupMember, partitions: &[(Target, Option<Offset>)]) {
+    loop {
+        let positions = partitions.iter().map(|(at, _)| (at.clone(), Offset(0))).collect();
+        member.commit(positions).await;
+        match member.next().await.unwrap() {
+            GroupEvent::Committed(outcome) => return outcome.unwrap(),
+            GroupEvent::Assigned(_) => {}
+            GroupEvent::Revoked => {
+                member.release().await;
+                assigned(member).await;
+            }
+        }
+    }
+}
+
+/// The group, once every node shows it as stable, with the ends of all partitions and the same coordinator.
+async fn shown_by_all(addresses: &[String], member: &mut GroupMember) -> GroupDescription {
+    until_ok_async("every node shows the whole group", async || {
+        // A member follows a coordinator that has moved only while it is polled.
+        drop(timeout(Duration::ZERO, assigned(member)).await);
+        let mut groups = Vec::new();
+        for address in addresses {
+            groups.push(described(&client_of(std::slice::from_ref(address)).await).await);
+        }
+        // A description leaves out the ends that a node did not report in time.
+        let is_whole = groups.iter().all(|group| {
+            let ends = group.partitions.iter().filter(|at| at.end == Some(0)).count();
+            (&*group.state, group.lag, ends) == ("Stable", Some(0), PARTITIONS as usize)
+                && group.coordinator == groups[0].coordinator
+        });
+        if is_whole { Ok(groups.remove(0)) } else { Err(groups) }
+    })
+    .await
+}
+
 #[test]
 fn every_node_shows_a_group_whose_members_outlive_its_coordinator() {
     let mut cluster = Cluster::start(3);
     // Each partition is on one node, so no node knows all their ends by itself.
     cluster.create_topic("orders", PARTITIONS, 1);
     let addresses: Vec<_> = cluster.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
-    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-    let client = runtime.block_on(client_of(&addresses));
+    let client = block_on(client_of(&addresses));
     let mut member = client.member("billing", vec!["orders".into()], "test", PATIENCE);
-    let coordinator = runtime.block_on(async {
-        let partitions = assigned(&mut member).await;
-        assert_eq!(partitions.len(), PARTITIONS as usize);
-        assert!(partitions.iter().all(|(_, position)| position.is_none()));
-        let positions = partitions.into_iter().map(|(at, _)| (at, Offset(0))).collect();
-        assert!(member.commit(positions).await);
-        assert_eq!(member.next().await.unwrap(), GroupEvent::Committed(Ok(())));
-        let mut coordinators = Vec::new();
-        for address in &addresses {
-            let group = described(&client_of(std::slice::from_ref(address)).await).await;
-            assert_eq!((&*group.state, group.lag), ("Stable", Some(0)));
-            let ends = group.partitions.iter().filter(|at| at.end == Some(0));
-            assert_eq!(ends.count(), PARTITIONS as usize, "{group:?}");
-            coordinators.push(group.coordinator);
-        }
-        coordinators.dedup();
-        assert_eq!(coordinators.len(), 1);
-        let listed = client.groups().await.unwrap();
-        assert_eq!((listed.groups.len(), listed.missing.len()), (1, 0));
-        coordinators[0]
+    let partitions = block_on(assigned(&mut member));
+    assert_eq!(partitions.len(), PARTITIONS as usize);
+    assert!(partitions.iter().all(|(_, position)| position.is_none()));
+    // The first member creates the topic of the groups, which needs all its replicas before a node is lost.
+    cluster.until_healthy();
+    block_on(commit_start(&mut member, &partitions));
+    until_ok("every node has listed its groups", || {
+        let listed = block_on(client.groups()).unwrap();
+        let counts = (listed.groups.len(), listed.missing.len());
+        if counts == (1, 0) { Ok(()) } else { Err(counts) }
     });
-    let id = runtime.block_on(described(&client)).members[0].id.clone();
-    cluster.crash(coordinator as usize);
-    runtime.block_on(async {
-        let partitions = assigned(&mut member).await;
+    let before = block_on(shown_by_all(&addresses, &mut member));
+    cluster.crash(before.coordinator as usize);
+    block_on(async {
+        let mut partitions = Vec::new();
+        let group = until_ok_async("the member has joined another coordinator", async || {
+            if let Ok(again) = timeout(Duration::ZERO, assigned(&mut member)).await {
+                partitions = again;
+            }
+            let group = described(&client).await;
+            let has_joined = !partitions.is_empty() && group.state == "Stable";
+            if has_joined { Ok(group) } else { Err(group) }
+        })
+        .await;
         assert_eq!(partitions.len(), PARTITIONS as usize);
         assert!(partitions.iter().all(|(_, position)| *position == Some(Offset(0))));
-        let group = described(&client).await;
-        assert_ne!(group.coordinator, coordinator);
-        assert_eq!(group.members[0].id, id, "it has kept its place");
+        assert_ne!(group.coordinator, before.coordinator);
+        assert_eq!(group.members[0].id, before.members[0].id, "it has kept its id");
         member.leave().await;
-        assert_eq!(described(&client).await.members.len(), 0);
+        until_async("it has left", async || described(&client).await.members.is_empty()).await;
     });
 }
 
@@ -88,14 +121,8 @@ fn a_member_joins_even_if_it_is_never_waited_for_long() {
     Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let client = client_of(&addresses).await;
         let mut member = client.member("billing", vec!["orders".into()], "test", PATIENCE);
-        let deadline = Instant::now() + PATIENCE;
-        let event = loop {
-            if let Ok(event) = tokio::time::timeout(Duration::ZERO, member.next()).await {
-                break event.unwrap();
-            }
-            assert!(Instant::now() < deadline, "it has not joined");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        };
+        let look = async || timeout(Duration::ZERO, member.next()).await;
+        let event = until_ok_async("it has joined", look).await.unwrap();
         assert!(matches!(event, GroupEvent::Assigned(partitions) if partitions.len() == 1));
     });
 }
@@ -142,7 +169,7 @@ fn positions_do_not_outlive_a_topic_that_was_created_anew_while_no_coordinator_r
     block_on(cluster.admin(1).delete_topic(DeleteTopicRequest { name: "orders".into() })).unwrap();
     cluster.create_topic("orders", 1, 1);
     cluster.crash(1);
-    cluster.restart(1);
+    cluster.restart_unsettled(1);
     let group = cluster.until_some("the group has a coordinator", |cluster| {
         block_on(cluster.client(1).groups().describe("billing")).ok()
     });

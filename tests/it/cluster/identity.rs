@@ -7,7 +7,7 @@ use duramen::model::{FIRST_TOPIC, SystemClock};
 use duramen::node::NodeError;
 use duramen::ops::logger::{LoggerHandle, start_on};
 use duramen::ops::settings::LogFormat;
-use duramen::testing::{Cluster, TestNode, block_on};
+use duramen::testing::{Cluster, TestNode, block_on, until_async};
 use slog::Logger;
 use std::fs;
 use std::sync::Arc;
@@ -127,9 +127,9 @@ fn a_node_of_another_cluster_does_not_join() {
         let node = duramen::node::Node::start(&settings, logger).unwrap();
         let wanted =
             format!("is a node of another cluster ({theirs}), this one is of {own}: start");
-        crate::harness::until("the log tells why", || lines.text().contains(&wanted)).await;
+        until_async("the log tells why", async || lines.text().contains(&wanted)).await;
         let known = || node.cluster().control.catalogue().nodes.len();
-        crate::harness::until("it reads its own catalogue", || known() > 0).await;
+        until_async("it reads its own catalogue", async || known() > 0).await;
         assert_eq!(known(), 1);
         node.shutdown(std::time::Duration::ZERO).await;
     });
@@ -188,7 +188,7 @@ fn a_directory_in_use_is_not_taken_over() {
 }
 
 #[test]
-fn a_node_of_a_later_protocol_is_told_so_and_stays_out() {
+fn a_node_of_a_later_protocol_is_rejected_with_the_reason() {
     use duramen::api::control::{ControlError, JoinAsked};
     use duramen::cluster::{NodeSelf, PROTOCOL};
     let cluster = Cluster::start(1);

@@ -2,8 +2,7 @@
 
 use crate::frontends::kafka::Client;
 use crate::frontends::kafka_groups as kafka;
-use crate::harness::PATIENCE;
-use duramen::testing::{Cluster, block_on};
+use duramen::testing::{Cluster, PATIENCE, block_on};
 use duramen::wire::client::{ClientError, ClusterClient, ClusterOptions, Place, ProducerOptions};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::log::v1::GetServersRequest;

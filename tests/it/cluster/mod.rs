@@ -8,10 +8,10 @@ mod identity;
 mod minority;
 mod orchestrated;
 mod order;
+mod reports;
 mod routing;
 mod shortened;
 mod small_segments;
-mod told;
 
 use duramen::api::partition::PartitionApi;
 use duramen::model::{Offset, Record, Timestamp};

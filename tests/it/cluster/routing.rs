@@ -61,7 +61,7 @@ fn has_leader(refused: &tonic::Status, address: &str) -> bool {
 }
 
 #[test]
-fn a_follower_shows_only_what_is_committed() {
+fn a_follower_shows_only_committed_records() {
     let cluster = Cluster::start(3);
     let leader = cluster.leader_of(FIRST_TOPIC, 0);
     let first = append(&cluster, "committed");

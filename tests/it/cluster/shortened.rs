@@ -90,7 +90,7 @@ fn until_agreed(cluster: &Cluster) -> Catalogue {
 }
 
 #[test]
-fn the_controllers_log_is_shortened_and_whoever_was_away_or_is_new_knows_all_the_same() {
+fn returning_and_new_nodes_get_the_catalogue_after_the_controllers_log_is_shortened() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("often", 1, 3);
     let mut round = 0;

@@ -1,7 +1,8 @@
 //! What resolvers and caches need from answers, and what other servers send.
 
-use super::{Client, query, until};
+use super::{Client, query};
 use crate::harness::binary::{Binary, run};
+use duramen::testing::until;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{A, NULL};
 use hickory_proto::rr::{RData, Record, RecordType};

@@ -3,10 +3,11 @@
 
 use super::http_server::HttpServer;
 use super::memory::MemoryPartition;
-use super::server::{Server, until};
+use super::server::Server;
 use bytes::Bytes;
 use duramen::api::partition::ProduceError;
 use duramen::frontends::grpc::RpcLimits;
+use duramen::testing::{until_async, until_ok_async};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::log::v1 as book;
 use std::time::Duration;
@@ -45,7 +46,7 @@ fn no_forward() -> RpcLimits {
 }
 
 #[tokio::test]
-async fn what_another_node_leads_is_passed_on_and_answered_in_order() {
+async fn requests_for_another_leader_are_forwarded_and_answered_in_order() {
     let (follower, leader) = follower_and_leader(RpcLimits::default()).await;
     let requests = tokio_stream::iter((0..100).map(|id| produce("log", 0, id)));
     let responses = follower.duramen().await.produce(requests).await.unwrap().into_inner();
@@ -60,7 +61,7 @@ async fn what_another_node_leads_is_passed_on_and_answered_in_order() {
 }
 
 #[tokio::test]
-async fn what_was_passed_on_is_never_passed_on_again() {
+async fn a_forwarded_request_is_never_forwarded_again() {
     let (first, second) = follower_and_leader(RpcLimits::default()).await;
     // Each takes the other for the leader.
     second.partition.follows();
@@ -80,7 +81,7 @@ async fn what_was_passed_on_is_never_passed_on_again() {
 }
 
 #[tokio::test]
-async fn a_request_that_must_not_be_passed_on_is_told_who_leads() {
+async fn a_request_that_must_not_be_forwarded_is_refused_with_the_leaders_address() {
     let (follower, leader) = follower_and_leader(RpcLimits::default()).await;
     let request = pb::ProduceRequest { no_forward: true, ..produce("log", 0, 5) };
     let requests = tokio_stream::iter([request]);
@@ -95,7 +96,7 @@ async fn a_request_that_must_not_be_passed_on_is_told_who_leads() {
 }
 
 #[tokio::test]
-async fn with_forwarding_off_the_book_s_clients_are_told_what_the_book_s_server_says() {
+async fn with_forwarding_off_log_v1_clients_get_the_original_error() {
     let (follower, leader) = follower_and_leader(no_forward()).await;
     let mut client = follower.book().await;
     let unary = client.produce(record("x")).await.unwrap_err();
@@ -116,16 +117,16 @@ async fn a_leader_that_is_gone_is_a_definite_refusal_and_one_that_goes_is_an_unk
         let mut client = client.clone();
         tokio::spawn(async move { client.produce_once(produce("log", 0, 1)).await })
     };
-    until("it is at the leader", || leader.partition.proposals() == 1).await;
+    until_async("it is at the leader", async || leader.partition.proposals() == 1).await;
     leader.serving.abort();
     let unknown = asking.await.unwrap().unwrap_err();
     assert_eq!(unknown.code(), Code::Unknown, "{unknown:?}");
-    let told = async || client.clone().produce_once(produce("log", 0, 2)).await.unwrap_err();
-    let mut gone = told().await;
     // The old connection may accept one more request before it is known to be closed.
-    while gone.code() == Code::Unknown {
-        gone = told().await;
-    }
+    let gone = until_ok_async("the connection is known to be closed", async || {
+        let status = client.produce_once(produce("log", 0, 2)).await.unwrap_err();
+        if status.code() == Code::Unknown { Err(status) } else { Ok(status) }
+    })
+    .await;
     let info = gone.get_details_error_info().unwrap();
     assert_eq!((gone.code(), &*info.metadata["definite"]), (Code::Unavailable, "true"));
     assert!(gone.message().contains("node 2 at"), "{}", gone.message());
@@ -185,7 +186,7 @@ async fn one_stream_carries_several_partitions_and_a_pause_of_one_holds_up_no_ot
 }
 
 #[tokio::test]
-async fn a_reader_at_a_node_without_a_replica_is_told_who_has_one() {
+async fn a_node_without_a_replica_refers_a_reader_to_one_that_has_it() {
     let server = Server::start().await;
     server.topics.node(2, "two", "10.0.0.2:8400");
     server.topics.put("orders", 0, None);
@@ -209,7 +210,7 @@ async fn a_reader_of_a_partition_that_is_being_created_can_retry() {
 }
 
 #[tokio::test]
-async fn a_linearizable_read_waits_until_the_replica_has_what_was_acknowledged() {
+async fn a_linearizable_read_waits_until_the_replica_has_all_acknowledged_records() {
     let server = Server::start().await;
     server.partition.fill(&["a"]);
     server.partition.read_index_is(2);
@@ -230,7 +231,7 @@ async fn a_linearizable_read_waits_until_the_replica_has_what_was_acknowledged()
 }
 
 #[tokio::test]
-async fn a_linearizable_read_that_cannot_be_told_in_time_is_an_error_and_not_a_stale_answer() {
+async fn a_linearizable_read_that_times_out_is_an_error_and_not_a_stale_answer() {
     let limits = RpcLimits { request_deadline: Duration::from_millis(20), ..RpcLimits::default() };
     let server = Server::start_with(limits).await;
     server.partition.read_index_is(1);
@@ -245,7 +246,7 @@ async fn a_linearizable_read_that_cannot_be_told_in_time_is_an_error_and_not_a_s
 }
 
 #[tokio::test]
-async fn all_nodes_are_told_with_the_leader_of_the_first_partition() {
+async fn get_servers_lists_all_nodes_and_marks_the_leader_of_the_first_partition() {
     let (follower, leader) = follower_and_leader(RpcLimits::default()).await;
     let servers = follower.book().await.get_servers(book::GetServersRequest {}).await.unwrap();
     let servers = servers.into_inner().servers;

@@ -1,11 +1,12 @@
 //! The book's clients get what the book's server gave them.
 
 use super::raw_http2;
-use super::server::{Server, until};
+use super::server::Server;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
 use duramen::api::partition::ProduceError;
+use duramen::testing::until_async;
 use duramen::wire::pb::log::v1 as pb;
 use prost::Message;
 use tokio_stream::StreamExt;
@@ -94,8 +95,7 @@ async fn status_404_also_comes_behind_messages() {
         );
     let partition = server.partition.clone();
     // The stream has sent the first record and waits. Now retention deletes the next one.
-    until("the stream waits at the end", || server.counters.open() == 1).await;
-    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    until_async("the stream has read the first record", async || partition.reads() > 0).await;
     partition.forget_below(2);
     partition.fill(&["b", "c"]);
     let reply = calling.await.unwrap();

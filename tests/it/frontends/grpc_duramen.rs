@@ -2,11 +2,12 @@
 
 use super::memory::fake_batch;
 use super::raw_http2;
-use super::server::{NOW_MS, Server, until};
+use super::server::{NOW_MS, Server};
 use bytes::Bytes;
 use duramen::api::partition::{PartitionState, ProduceError, ReadError};
 use duramen::frontends::grpc::RpcLimits;
 use duramen::observe::metrics::Outcome;
+use duramen::testing::until_async;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::log::v1 as book;
 use pb::fetch_request::Position;
@@ -67,12 +68,12 @@ async fn a_stream_stops_reading_when_enough_is_outstanding_and_reads_on_when_it_
     let mut client = server.duramen().await;
     let requests = tokio_stream::iter((0..10).map(|id| produce(id, &["x"])));
     let mut responses = client.produce(requests).await.unwrap().into_inner();
-    until("three are outstanding", || server.partition.proposals() == 3).await;
+    until_async("three are outstanding", async || server.partition.proposals() == 3).await;
     // If the server had read further requests, it would show after this round trip.
     server.duramen().await.describe(pb::DescribeRequest { topic: "log".into() }).await.unwrap();
     assert_eq!(server.partition.proposals(), 3);
     for id in 0..10 {
-        until("one is held", || server.partition.release()).await;
+        until_async("one is held", async || server.partition.release()).await;
         assert_eq!(responses.message().await.unwrap().unwrap().correlation_id, id);
     }
     assert!(responses.message().await.unwrap().is_none());
@@ -86,7 +87,7 @@ async fn an_acknowledgement_that_never_came_is_an_unknown_outcome() {
     let (sender, receiver) = mpsc::channel(1);
     sender.send(produce(7, &["x"])).await.unwrap();
     let responses = client.produce(ReceiverStream::new(receiver)).await.unwrap();
-    until("it is proposed", || server.partition.proposals() == 1).await;
+    until_async("it is proposed", async || server.partition.proposals() == 1).await;
     server.partition.lose();
     let response = responses.into_inner().message().await.unwrap().unwrap();
     let error = response.error.unwrap();
@@ -144,7 +145,7 @@ async fn a_request_must_hold_records_or_batches_and_name_the_one_partition() {
 }
 
 #[tokio::test]
-async fn a_deadline_that_passes_before_the_acknowledgement_is_told_as_such() {
+async fn a_deadline_that_passes_before_the_acknowledgement_is_deadline_exceeded() {
     let server = Server::start().await;
     server.partition.hold();
     let path = "/duramen.v1.Log/ProduceOnce";
@@ -228,7 +229,7 @@ async fn a_following_fetch_waits_for_records_and_gets_them_as_they_come() {
     let mut responses = client.fetch(request.clone()).await.unwrap().into_inner();
     let mut once_client = client.clone();
     let once = tokio::spawn(async move { once_client.fetch_once(request).await });
-    until("the unary call waits too", || server.counters.open() == 1).await;
+    until_async("the unary call waits too", async || server.counters.open() == 1).await;
     for (base, value) in ["a", "b", "c"].into_iter().enumerate() {
         server.partition.fill(&[value]);
         let response = responses.message().await.unwrap().unwrap();
@@ -269,7 +270,7 @@ async fn damaged_data_is_data_loss_and_says_which() {
 }
 
 #[tokio::test]
-async fn describe_tells_the_partitions_state_and_its_reason() {
+async fn describe_shows_the_partitions_state_and_its_reason() {
     let server = Server::start().await;
     server.partition.fill(&["a", "b"]);
     server.partition.report(PartitionState::Quarantined, "fdatasync failed");
@@ -322,21 +323,21 @@ async fn a_unary_produce_waits_no_longer_than_the_node_allows() {
 }
 
 #[tokio::test]
-async fn what_was_pipelined_behind_a_refusal_for_now_does_not_overtake_it() {
+async fn pipelined_requests_do_not_overtake_a_temporarily_refused_one() {
     let server = Server::start().await;
     server.partition.hold();
     let mut client = server.duramen().await;
     let (sender, receiver) = mpsc::channel(8);
     sender.send(produce(1, &["first"])).await.unwrap();
     let mut responses = client.produce(ReceiverStream::new(receiver)).await.unwrap().into_inner();
-    until("it is proposed", || server.partition.proposals() == 1).await;
+    until_async("it is proposed", async || server.partition.proposals() == 1).await;
     let retry_after = Duration::from_millis(40);
     let message = "64 MiB wait".to_owned();
     server.partition.refuse_next(ProduceError::Overloaded { message, retry_after });
     for id in [2, 3, 4] {
         sender.send(produce(id, &["x"])).await.unwrap();
     }
-    until("the second is refused", || server.partition.proposals() == 2).await;
+    until_async("the second is refused", async || server.partition.proposals() == 2).await;
     assert!(server.partition.release());
     assert!(responses.message().await.unwrap().unwrap().error.is_none());
     for id in [2, 3, 4] {
@@ -347,13 +348,13 @@ async fn what_was_pipelined_behind_a_refusal_for_now_does_not_overtake_it() {
     assert_eq!(server.partition.proposals(), 2, "what followed never reached the partition");
     tokio::time::sleep(retry_after).await;
     sender.send(produce(5, &["again"])).await.unwrap();
-    until("it is taken again", || server.partition.release()).await;
+    until_async("it is taken again", async || server.partition.release()).await;
     let response = responses.message().await.unwrap().unwrap();
     assert!(response.error.is_none() && response.base_offset == 1);
 }
 
 #[tokio::test]
-async fn what_its_client_does_not_wait_for_is_counted_as_cancelled() {
+async fn a_request_that_its_client_abandons_is_counted_as_cancelled() {
     let server = Server::start().await;
     server.partition.hold();
     let cancelled = |method| server.requests(method, Outcome::Cancelled);
@@ -361,20 +362,20 @@ async fn what_its_client_does_not_wait_for_is_counted_as_cancelled() {
 
     let mut waiting = client.clone();
     let call = tokio::spawn(async move { waiting.produce_once(produce(0, &["a"])).await });
-    until("it is proposed", || server.partition.proposals() == 1).await;
+    until_async("it is proposed", async || server.partition.proposals() == 1).await;
     assert_eq!(cancelled("produce_once"), 0);
     call.abort();
-    until("the call is counted", || cancelled("produce_once") == 1).await;
+    until_async("the call is counted", async || cancelled("produce_once") == 1).await;
 
     let (sender, receiver) = mpsc::channel(8);
     for id in 1..=2 {
         sender.send(produce(id, &["b"])).await.unwrap();
     }
     let responses = client.produce(ReceiverStream::new(receiver)).await.unwrap();
-    until("both are proposed", || server.partition.proposals() == 3).await;
+    until_async("both are proposed", async || server.partition.proposals() == 3).await;
     assert_eq!(cancelled("produce"), 0);
     drop((responses, sender));
-    until("each request of the stream is counted", || cancelled("produce") == 2).await;
+    until_async("each request of the stream is counted", async || cancelled("produce") == 2).await;
     assert_eq!(server.requests("produce", Outcome::Ok), 0);
 }
 

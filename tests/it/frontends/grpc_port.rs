@@ -1,8 +1,9 @@
 //! The gRPC port itself: health, reflection, limits and shutdown.
 
-use super::server::{Server, until};
+use super::server::Server;
 use duramen::api::readiness::Condition;
 use duramen::frontends::grpc::RpcLimits;
+use duramen::testing::{PATIENCE, until_async};
 use duramen::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -49,19 +50,23 @@ async fn health_knows_every_service_that_is_served_and_keeps_the_watch_of_an_unk
     let mut watching = client.watch(request("orders")).await.unwrap().into_inner();
     let told = watching.message().await.unwrap().unwrap().status();
     assert_eq!(told, ServingStatus::ServiceUnknown);
-    let ended = tokio::time::timeout(Duration::from_millis(50), watching.message()).await;
+    // The end of the watch would arrive before the answer to a later call on the same connection.
+    client.check(request("grpc.health.v1.Health")).await.unwrap();
+    let ended = tokio::time::timeout(Duration::ZERO, watching.message()).await;
     assert!(ended.is_err(), "{ended:?}");
 }
 
 #[tokio::test]
 async fn a_connection_that_has_said_nothing_does_not_hold_a_drain() {
-    let server = Server::start().await;
+    let hour = Duration::from_secs(3600);
+    let limits = RpcLimits { grace: hour, handshake_max: hour, ..RpcLimits::default() };
+    let server = Server::start_with(limits).await;
     let mut silent = TcpStream::connect(server.address).await.unwrap();
-    until("it is open", || server.counters.open() == 1).await;
+    until_async("it is open", async || server.counters.open() == 1).await;
     server.drain.begin();
-    let closed = silent.read(&mut [0; 8]).await;
+    let closed = tokio::time::timeout(PATIENCE, silent.read(&mut [0; 8])).await.unwrap();
     assert!(matches!(closed, Ok(0) | Err(_)), "{closed:?}");
-    let ended = tokio::time::timeout(Duration::from_secs(5), server.serving).await;
+    let ended = tokio::time::timeout(PATIENCE, server.serving).await;
     ended.expect("long before the grace time is over").unwrap().unwrap();
 }
 
@@ -92,7 +97,7 @@ async fn an_unknown_service_or_method_is_unimplemented() {
 }
 
 #[tokio::test]
-async fn a_client_that_speaks_http_1_is_told_that_this_is_the_wrong_port() {
+async fn an_http_1_client_gets_an_answer_that_this_is_the_wrong_port() {
     let server = Server::start().await;
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
@@ -114,7 +119,7 @@ async fn a_connection_that_says_nothing_is_closed() {
         let closed = stream.read(&mut [0; 8]).await;
         assert!(matches!(closed, Ok(0) | Err(_)), "{closed:?}");
     }
-    until("both are forgotten", || server.counters.open() == 0).await;
+    until_async("both are forgotten", async || server.counters.open() == 0).await;
 }
 
 #[tokio::test]
@@ -131,12 +136,12 @@ async fn connections_over_the_limit_are_closed_and_counted_and_the_others_go_on(
     assert_eq!((server.counters.open(), server.counters.refused()), (2, 1));
     first.describe(describe()).await.unwrap();
     drop(second);
-    until("a place is free", || server.counters.open() == 1).await;
+    until_async("a place is free", async || server.counters.open() == 1).await;
     server.duramen().await.describe(describe()).await.unwrap();
 }
 
 #[tokio::test]
-async fn connections_without_calls_hold_no_place_that_a_client_needs() {
+async fn connections_without_calls_lock_no_client_out() {
     let server = Server::start_with(RpcLimits { connections_max: 4, ..RpcLimits::default() }).await;
     let mut first = server.duramen().await;
     first.describe(describe()).await.unwrap();
@@ -172,7 +177,7 @@ fn describe() -> pb::DescribeRequest {
 }
 
 #[tokio::test]
-async fn a_drain_answers_what_is_under_way_ends_endless_streams_and_then_the_port() {
+async fn a_drain_answers_open_requests_ends_endless_streams_and_then_the_port() {
     let server = Server::start().await;
     server.partition.hold();
     let mut client = server.duramen().await;
@@ -185,7 +190,7 @@ async fn a_drain_answers_what_is_under_way_ends_endless_streams_and_then_the_por
     let follow = pb::FetchRequest { topic: "log".into(), follow: true, ..Default::default() };
     let mut following = client.fetch(follow).await.unwrap().into_inner();
     assert!(following.next().await.unwrap().is_ok(), "the record can be read");
-    until("a request waits for its answer", || server.partition.proposals() == 1).await;
+    until_async("a request waits for its answer", async || server.partition.proposals() == 1).await;
 
     server.drain.begin();
     assert_eq!(following.message().await.unwrap_err().code(), Code::Unavailable);
@@ -208,7 +213,7 @@ async fn the_grace_time_bounds_a_drain() {
     let request =
         pb::ProduceRequest { topic: "log".into(), records: vec![record], ..Default::default() };
     let waiting = tokio::spawn(async move { client.produce_once(request).await });
-    until("it is proposed", || server.partition.proposals() == 1).await;
+    until_async("it is proposed", async || server.partition.proposals() == 1).await;
     server.drain.begin();
     server.serving.await.unwrap().unwrap();
     assert!(waiting.await.unwrap().is_err(), "it was never acknowledged");

@@ -34,7 +34,7 @@ async fn an_offset_past_the_end_is_not_found() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_decoded_is_a_bad_request_with_the_decoders_words() {
+async fn a_body_that_cannot_be_decoded_is_a_bad_request_with_the_decoders_error() {
     let server = HttpServer::start().await;
     let cases = [
         ("POST", ""),
@@ -81,7 +81,7 @@ async fn other_methods_are_not_allowed_other_paths_not_found_other_failures_500(
 }
 
 #[tokio::test]
-async fn what_is_refused_for_now_is_counted_as_that_though_the_book_knows_one_status() {
+async fn a_temporary_refusal_is_counted_as_such_though_all_errors_share_one_status() {
     let server = HttpServer::start().await;
     let counted = || Outcome::ALL.map(|outcome| server.requests("book", outcome));
     let (message, retry_after) = ("not now".to_owned(), Duration::from_millis(5));

@@ -9,7 +9,7 @@ fn get(headers: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_browser_gets_the_console_and_programs_get_what_they_always_got() {
+async fn a_browser_gets_the_console_and_programs_get_the_api() {
     let server = HttpServer::start().await;
     server.partition.fill(&["only"]);
     let of_browsers = "accept: text/html,application/xhtml+xml,*/*;q=0.8\r\n";

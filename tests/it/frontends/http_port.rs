@@ -1,9 +1,9 @@
 //! The HTTP port itself: health, limits and shutdown.
 
 use super::http_server::{HttpServer, read_answer};
-use super::server::until;
 use duramen::api::readiness::Condition;
 use duramen::frontends::http::HttpLimits;
+use duramen::testing::until_async;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -75,21 +75,21 @@ async fn a_silent_connection_is_closed() {
         HttpServer::start_with(HttpLimits { header_read_max, ..HttpLimits::default() }).await;
     let connect = async || TcpStream::connect(server.address).await.unwrap();
     let (mut silent, _other) = (connect().await, connect().await);
-    until("both are open", || server.counters.open() == 2).await;
+    until_async("both are accepted", async || server.counters.accepted() == 2).await;
     silent.write_all(b"GET /livez HTTP/1.1\r\n").await.unwrap();
     let mut rest = Vec::new();
     let _ = silent.read_to_end(&mut rest).await;
-    until("the silent ones are gone", || server.counters.open() == 0).await;
+    until_async("the silent ones are gone", async || server.counters.open() == 0).await;
     assert_eq!(server.send("GET", "/livez", "").await.status, 200);
 }
 
 #[tokio::test]
-async fn connections_are_bounded_and_those_without_requests_give_way() {
+async fn at_the_connection_limit_idle_connections_are_closed_first() {
     let limits = HttpLimits { connections_max: 2, ..HttpLimits::default() };
     let server = Arc::new(HttpServer::start_with(limits).await);
     let connect = async || TcpStream::connect(server.address).await.unwrap();
     let mut silent = [connect().await, connect().await];
-    until("both are open", || server.counters.open() == 2).await;
+    until_async("both are open", async || server.counters.open() == 2).await;
     server.partition.hold();
     let append = || {
         let server = Arc::clone(&server);
@@ -99,7 +99,7 @@ async fn connections_are_bounded_and_those_without_requests_give_way() {
         })
     };
     let appending = [append(), append()];
-    until("both are proposed", || server.partition.proposals() == 2).await;
+    until_async("both are proposed", async || server.partition.proposals() == 2).await;
     for silent in &mut silent {
         assert!(matches!(silent.read(&mut [0; 8]).await, Ok(0) | Err(_)));
     }
@@ -127,19 +127,19 @@ async fn a_drain_lets_a_request_finish_ends_a_wait_and_takes_no_more() {
         let body = r#"{"records":[{"value":"a"}]}"#;
         poster.send("POST", "/v1/topics/log/records", body).await
     });
-    until("it is proposed", || server.partition.proposals() == 1).await;
+    until_async("it is proposed", async || server.partition.proposals() == 1).await;
     let reader = Arc::clone(&server);
     let waiting = tokio::spawn(async move {
         reader.send("GET", "/v1/topics/log/records?offset=1&wait_ms=25000", "").await
     });
-    until("the reader is connected", || server.counters.open() == 3).await;
+    until_async("the reader is connected", async || server.counters.open() == 3).await;
     server.drain.begin();
     assert_eq!(waiting.await.unwrap().status, 200);
     assert!(!server.serving.is_finished(), "a request is still under way");
     assert!(server.partition.release());
     assert_eq!(posting.await.unwrap().status, 200);
     drop(kept);
-    until("the port has ended", || server.serving.is_finished()).await;
+    until_async("the port has ended", async || server.serving.is_finished()).await;
     assert!(TcpStream::connect(server.address).await.is_err(), "the port is closed");
 }
 
@@ -148,7 +148,7 @@ async fn a_node_that_drains_is_not_ready() {
     let server = HttpServer::start().await;
     let mut kept = TcpStream::connect(server.address).await.unwrap();
     kept.write_all(b"GET /readyz?verbose HTTP/1.1\r\nhost: x\r\n").await.unwrap();
-    until("it is connected", || server.counters.open() == 1).await;
+    until_async("it is connected", async || server.counters.open() == 1).await;
     server.drain.begin();
     kept.write_all(b"connection: close\r\n\r\n").await.unwrap();
     let answer = read_answer(kept).await;

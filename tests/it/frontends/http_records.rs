@@ -1,10 +1,11 @@
 //! Records as JSON: what goes in comes out, and errors say what to do.
 
 use super::http_server::HttpServer;
-use super::server::{NOW_MS, until};
+use super::server::NOW_MS;
 use duramen::api::partition::{ProduceError, ReadError, SequenceFault};
 use duramen::frontends::http::HttpLimits;
 use duramen::model::Offset;
+use duramen::testing::until_async;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +64,7 @@ async fn a_read_begins_at_an_offset_a_time_or_the_start_and_keeps_to_its_limits(
 }
 
 #[tokio::test]
-async fn a_read_at_the_end_waits_as_long_as_it_was_told_to() {
+async fn a_read_at_the_end_waits_as_long_as_its_request_says() {
     let server = Arc::new(HttpServer::start().await);
     let empty = server.send("GET", &format!("{RECORDS}?offset=0&wait_ms=1"), "").await.json();
     assert_eq!(empty["records"], json!([]));
@@ -71,13 +72,13 @@ async fn a_read_at_the_end_waits_as_long_as_it_was_told_to() {
     let waiting = tokio::spawn(async move {
         reader.send("GET", &format!("{RECORDS}?offset=0&wait_ms=20000"), "").await
     });
-    until("the reader is connected", || server.counters.accepted() == 2).await;
+    until_async("the reader is connected", async || server.counters.accepted() == 2).await;
     server.partition.fill(&["late"]);
     assert_eq!(waiting.await.unwrap().json()["records"][0]["value"], "late");
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused_in_json_and_stores_nothing() {
+async fn an_invalid_request_is_refused_in_json_and_stores_nothing() {
     let server = HttpServer::start().await;
     let post = [
         (RECORDS, "", 400, "invalid"),

@@ -3,7 +3,6 @@
 
 use super::memory::{MemoryPartition, fake_batch};
 use super::peer_nodes::{Controller, N1};
-use super::server::until;
 use super::topics::MemoryTopics;
 use bytes::{Bytes, BytesMut};
 use duramen::api::groups::{
@@ -16,6 +15,7 @@ use duramen::model::{ManualClock, NodeId, Record, Timestamp};
 use duramen::net::drain::{Drain, DrainSwitch};
 use duramen::net::quota::{QuotaLimits, Quotas};
 use duramen::observe::Complaints;
+use duramen::testing::{PATIENCE, until_async};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -68,6 +68,10 @@ impl Server {
     }
 
     fn start_with_quotas(quotas: Quotas) -> Self {
+        Self::start_with(KafkaLimits::default(), quotas)
+    }
+
+    fn start_with(limits: KafkaLimits, quotas: Quotas) -> Self {
         let (partition, socket) =
             (MemoryPartition::new(), TcpListener::bind("127.0.0.1:0").unwrap());
         let address = socket.local_addr().unwrap();
@@ -77,7 +81,7 @@ impl Server {
             backend: Backend { quotas, ..backend },
             control: Arc::new(Controller::of_nodes(&[N1])),
             groups: Arc::new(NoGroups),
-            limits: KafkaLimits { request_bytes_max: 10_000, ..KafkaLimits::default() },
+            limits: KafkaLimits { request_bytes_max: 10_000, ..limits },
         };
         let (switch, drain) = Drain::channel();
         tokio::spawn(frontend.serve(socket, drain));
@@ -248,7 +252,7 @@ async fn a_position_from_before_a_change_of_leaders_is_still_valid() {
 }
 
 #[tokio::test]
-async fn a_newer_client_is_told_the_versions_in_the_oldest_form() {
+async fn a_newer_client_gets_the_versions_in_the_oldest_form() {
     let server = Server::start();
     let mut client = server.client().await;
     let newer = [&[0, 18, 0, 99, 0, 0, 0, 7][..], &[9; 30]].concat();
@@ -268,7 +272,7 @@ async fn records_are_proposed_at_once_and_answers_leave_in_order() {
         client.send(9, number, &produce(-1, "x")).await;
     }
     client.send(9, 3, &MetadataRequest::default().with_topics(None)).await;
-    until("all three are proposed", || server.partition.proposals() == 3).await;
+    until_async("all three are proposed", async || server.partition.proposals() == 3).await;
     for number in 0..3 {
         assert!(server.partition.release());
         let answer = client.answer::<ProduceRequest>(9, number).await;
@@ -315,7 +319,7 @@ async fn the_timeout_of_a_producer_counts_only_if_it_asks_for_all_replicas() {
     let (mut one, mut all) = (server.client().await, server.client().await);
     server.partition.hold();
     one.send(9, 1, &produce(1, "x").with_timeout_ms(0)).await;
-    until("it is proposed", || server.partition.proposals() == 1).await;
+    until_async("it is proposed", async || server.partition.proposals() == 1).await;
     let late = all.ask(9, &produce(-1, "x").with_timeout_ms(5)).await;
     assert_eq!(produced(&late).0, Code::RequestTimedOut.code());
     assert!(server.partition.release());
@@ -351,12 +355,12 @@ async fn a_fetch_waits_for_the_next_record_and_no_longer_than_its_client_or_the_
     let server = Server::start();
     let mut client = server.client().await;
     client.send(11, 1, &fetch(0, 20_000)).await;
-    until("the request waits", || server.partition.is_watched()).await;
+    until_async("the request waits", async || server.partition.is_watched()).await;
     server.partition.fill(&["new"]);
     assert_eq!(fetched(&client.answer::<FetchRequest>(11, 1).await), (0, 1, 64));
     assert_eq!(fetched(&client.ask(11, &fetch(1, 1)).await), (0, 1, 0), "the time is over");
     client.send(11, 2, &fetch(1, 20_000)).await;
-    until("the request waits", || server.partition.is_watched()).await;
+    until_async("the request waits", async || server.partition.is_watched()).await;
     server.drain.begin();
     assert_eq!(fetched(&client.answer::<FetchRequest>(11, 2).await), (0, 1, 0));
     assert!(client.is_closed().await);
@@ -364,15 +368,16 @@ async fn a_fetch_waits_for_the_next_record_and_no_longer_than_its_client_or_the_
 
 #[tokio::test]
 async fn a_fetch_does_not_wait_for_its_minimum_behind_a_backlog() {
-    let server = Server::start();
+    let request_deadline = Duration::from_secs(3600);
+    let limits = KafkaLimits { request_deadline, ..KafkaLimits::default() };
+    let server = Server::start_with(limits, Quotas::default());
     for value in ["a", "b", "c"] {
         server.partition.fill(&[value]);
     }
     let mut request = fetch(0, i32::MAX).with_min_bytes(100);
     request.topics[0].partitions[0].partition_max_bytes = 63;
     let mut client = server.client().await;
-    let soon = KafkaLimits::default().request_deadline / 2;
-    let answer = tokio::time::timeout(soon, client.ask(11, &request)).await.unwrap();
+    let answer = tokio::time::timeout(PATIENCE, client.ask(11, &request)).await.unwrap();
     assert!(matches!(fetched(&answer), (0, 3, 1..100)), "{:?}", fetched(&answer));
 }
 
@@ -401,7 +406,7 @@ async fn consumers_are_checked_against_the_leader_epoch_that_they_know() {
 }
 
 #[tokio::test]
-async fn consumers_start_over_only_if_their_offset_is_outside_of_what_is_written() {
+async fn consumers_start_over_only_if_their_offset_is_outside_the_written_log() {
     let server = Server::start();
     let mut client = server.client().await;
     server.partition.fill(&["a", "b", "c"]);
@@ -416,7 +421,7 @@ async fn consumers_start_over_only_if_their_offset_is_outside_of_what_is_written
 }
 
 #[tokio::test]
-async fn a_client_over_its_quota_is_told_to_pause_and_is_served_after_that() {
+async fn a_client_over_its_quota_is_throttled_and_served_after_the_pause() {
     let limits = QuotaLimits { requests: None, bytes: Some(1000) };
     let server = Server::start_with_quotas(Quotas::new(limits, Arc::<ManualClock>::default()));
     let mut client = server.client().await;
@@ -450,14 +455,17 @@ async fn a_request_that_cannot_be_read_ends_its_connection_alone() {
         let mut client = server.client().await;
         client.0.write_all(&bad).await.unwrap();
         assert!(client.is_closed().await, "{told}");
-        until(told, || server.complaints.list().iter().any(|one| one.reason.contains(told))).await;
+        until_async(told, async || {
+            server.complaints.list().iter().any(|one| one.reason.contains(told))
+        })
+        .await;
     }
     assert!(!versions(&mut good).await.api_keys.is_empty());
     // What came before is answered.
     server.partition.hold();
     good.send(9, 1, &produce(-1, "x")).await;
     good.0.write_all(&framed(header(200, 0))).await.unwrap();
-    until("it is proposed", || server.partition.proposals() == 1).await;
+    until_async("it is proposed", async || server.partition.proposals() == 1).await;
     assert!(server.partition.release());
     assert_eq!(produced(&good.answer::<ProduceRequest>(9, 1).await), (0, 0));
     assert!(good.is_closed().await);

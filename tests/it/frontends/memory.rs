@@ -29,6 +29,7 @@ struct State {
     /// `Some`: acknowledgements wait for the test to release them.
     held: Option<VecDeque<(AckSender, Ack)>>,
     proposals: usize,
+    reads: usize,
     follows: bool,
     term: u64,
     read_index: Option<u64>,
@@ -83,6 +84,11 @@ impl MemoryPartition {
     /// How many proposals have reached the partition.
     pub fn proposals(&self) -> usize {
         self.state.lock().unwrap().proposals
+    }
+
+    /// How often records were read.
+    pub fn reads(&self) -> usize {
+        self.state.lock().unwrap().reads
     }
 
     /// Forgets everything below `start`, as retention does.
@@ -166,6 +172,7 @@ impl MemoryPartition {
         if let Some(error) = state.read_errors.pop_front() {
             return Err(error);
         }
+        state.reads += 1;
         let (start, end) = (Offset(state.start), *self.end.borrow());
         if from < start || from > end {
             return Err(ReadError::OutOfRange { offset: from, start, end });

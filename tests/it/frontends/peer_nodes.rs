@@ -1,7 +1,7 @@
 //! Nodes that talk to each other: the real replicators and the real gRPC front end, a
 //! scripted controller, and replicas that only record what they receive.
 
-use super::server::{Server, until};
+use super::server::Server;
 use bytes::Bytes;
 use duramen::actors::groups::Undelivered;
 use duramen::actors::peers::{Outgoing, PeerPost};
@@ -24,8 +24,9 @@ use duramen::node::peers::replicators_below;
 use duramen::observe::metrics::Snapshot;
 use duramen::observe::{Hub, HubLimits};
 use duramen::supervision::{
-    Environment, Exhausted, Place, Strategy, Supervisor, SupervisorSpec, TreeHandle,
+    Environment, Exhausted, ActorThread, Strategy, Supervisor, SupervisorSpec, TreeHandle,
 };
+use duramen::testing::{PATIENCE, until_async};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::net::{SocketAddr, TcpListener};
@@ -33,7 +34,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
-pub const LONG: Duration = Duration::from_secs(20);
 pub const N1: NodeId = NodeId(1);
 pub const N2: NodeId = NodeId(2);
 pub const N3: NodeId = NodeId(3);
@@ -252,7 +252,7 @@ impl Sender {
             seed: 1,
         };
         let peers = Arc::<Peers>::default();
-        peers.set(&BTreeSet::from([to]), &above, &Place::Control, &parts).await.unwrap();
+        peers.set(&BTreeSet::from([to]), &above, &ActorThread::Control, &parts).await.unwrap();
         Self { peers, lost, leadership, presence, tree }
     }
 
@@ -262,7 +262,7 @@ impl Sender {
             let messages = vec![Outgoing { message: message.clone(), log: None }];
             self.peers.post(to, messages)
         };
-        until("the message is taken", taken).await;
+        until_async("the message is taken", async || taken()).await;
     }
 
     /// Posts again and again until the message arrives: it can be lost together with its connection.
@@ -271,7 +271,7 @@ impl Sender {
             self.peers.post(to, vec![Outgoing { message: message.clone(), log: None }]);
             arrived.all().contains(message)
         };
-        until("the message arrived", is_there).await;
+        until_async("the message arrived", async || is_there()).await;
     }
 
     /// A counter or gauge of the connection to a node.
@@ -285,8 +285,9 @@ impl Sender {
 }
 
 pub fn quick() -> ReplicatorOptions {
-    let mut options = ReplicatorOptions { connect_timeout: LONG, ..ReplicatorOptions::default() };
-    options.silence_max = LONG;
+    let mut options =
+        ReplicatorOptions { connect_timeout: PATIENCE, ..ReplicatorOptions::default() };
+    options.silence_max = PATIENCE;
     options.backoff.min = Duration::from_millis(1);
     options.backoff.max = Duration::from_millis(20);
     options
@@ -312,6 +313,6 @@ pub fn append(index: u64) -> PeerMessage {
 
 pub fn on_system(test: impl Future<Output = ()> + 'static) {
     actix_rt::System::new().block_on(async {
-        tokio::time::timeout(4 * LONG, test).await.expect("the test ends");
+        tokio::time::timeout(4 * PATIENCE, test).await.expect("the test ends");
     });
 }

@@ -2,7 +2,6 @@
 //! end on the other, over loopback. Only the replicas behind them are scripted.
 
 use super::peer_nodes::*;
-use super::server::until;
 use bytes::Bytes;
 use duramen::actors::peers::{Outgoing, PeerPost};
 use duramen::actors::replicator::{OutboxLimits, ReplicatorOptions};
@@ -20,6 +19,7 @@ use duramen::model::{
 };
 use duramen::raft::Membership;
 use duramen::supervision::Fault;
+use duramen::testing::{PATIENCE, until_async};
 use duramen::wire::client::ClientError;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::peer::{Denial, PeerClient};
@@ -30,7 +30,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 #[test]
-fn messages_arrive_whole_and_in_order_and_so_does_who_leads() {
+fn messages_and_news_of_leaders_arrive_whole_and_in_order() {
     on_system(async {
         let controller = Controller::of_nodes(&[N1, N2]);
         let receiver = Receiver::start(identity(N2), &controller);
@@ -41,14 +41,17 @@ fn messages_arrive_whole_and_in_order_and_so_does_who_leads() {
         for message in &sent {
             sender.post(N2, message).await;
         }
-        until("all arrived", || receiver.arrived.count() == sent.len()).await;
+        until_async("all arrived", async || receiver.arrived.count() == sent.len()).await;
         assert_eq!(receiver.arrived.all(), sent);
         let leader = || receiver.leadership.of(GroupId::LOG).and_then(|known| known.leader);
-        until("the leader is known", || leader() == Some(me)).await;
+        until_async("the leader is known", async || leader() == Some(me)).await;
         let me = ReplicaId::new(N1, 9);
         sender.leadership.leads_here(GroupId::LOG, Term(4), me, Arc::new(Membership::lone(me)));
-        until("the next one is, too", || leader() == Some(me)).await;
-        until("nothing waits", || sender.reading("duramen_peer_queue_messages", N2) == 0).await;
+        until_async("the next one is, too", async || leader() == Some(me)).await;
+        until_async("nothing waits", async || {
+            sender.reading("duramen_peer_queue_messages", N2) == 0
+        })
+        .await;
         assert_eq!(sender.reading("duramen_peer_queue_bytes", N2), 0);
         assert!(!sender.peers.post(N3, vec![]), "nobody leads there");
     });
@@ -61,14 +64,14 @@ fn the_heartbeats_of_a_thousand_groups_are_a_few_frames() {
         let receiver = Receiver::start(identity(N2), &controller);
         let sender = Sender::start(&controller, quick(), N2).await;
         sender.post(N2, &beat(0)).await;
-        until("there is a connection", || receiver.arrived.count() == 1).await;
+        until_async("there is a connection", async || receiver.arrived.count() == 1).await;
         let frames = || sender.reading("duramen_peer_frames_total", N2);
         let before = frames();
         for partition in 0..1000 {
             let messages = vec![Outgoing { message: beat(partition), log: None }];
             assert!(sender.peers.post(N2, messages));
         }
-        until("all arrived", || receiver.arrived.count() == 1001).await;
+        until_async("all arrived", async || receiver.arrived.count() == 1001).await;
         assert_eq!(sender.reading("duramen_peer_messages_total", N2), 1001);
         assert!(frames() - before <= 10, "{} frames", frames() - before);
         // The control: with pauses between them, each message gets its own frame.
@@ -76,7 +79,7 @@ fn the_heartbeats_of_a_thousand_groups_are_a_few_frames() {
         for partition in 0..20 {
             let count = receiver.arrived.count();
             sender.post(N2, &beat(partition)).await;
-            until("it arrived", || receiver.arrived.count() > count).await;
+            until_async("it arrived", async || receiver.arrived.count() > count).await;
         }
         assert_eq!(frames() - before, 20);
     });
@@ -89,9 +92,9 @@ fn a_peer_that_dies_and_comes_back_elsewhere_is_found_by_catalogue_and_by_gossip
         let receiver = Receiver::start(identity(N2), &controller);
         let sender = Sender::start(&controller, quick(), N2).await;
         sender.post(N2, &append(1)).await;
-        until("it arrived", || receiver.arrived.count() == 1).await;
+        until_async("it arrived", async || receiver.arrived.count() == 1).await;
         receiver.die();
-        until("the loss is told", || sender.lost.count() == 1).await;
+        until_async("the loss is told", async || sender.lost.count() == 1).await;
         let receiver = Receiver::start(identity(N2), &controller);
         sender.bring(N2, &append(2), &receiver.arrived).await;
         assert_eq!(*sender.lost.0.lock().unwrap(), [N2], "told once, however often it was tried");
@@ -127,10 +130,10 @@ fn a_crash_of_a_replicator_costs_a_connection() {
         let receiver = Receiver::start(identity(N2), &controller);
         let sender = Sender::start(&controller, quick(), N2).await;
         sender.post(N2, &append(1)).await;
-        until("it arrived", || receiver.arrived.count() == 1).await;
+        until_async("it arrived", async || receiver.arrived.count() == 1).await;
         let actor = sender.peers.actor(N2).unwrap();
         sender.tree.inject(actor.path(), Fault::Panic("test".into())).await.unwrap();
-        until("it is back", || actor.generation() == 2).await;
+        until_async("it is back", async || actor.generation() == 2).await;
         sender.bring(N2, &append(2), &receiver.arrived).await;
         assert_eq!(sender.reading("duramen_peer_connections_total", N2), 2);
     });
@@ -154,13 +157,13 @@ async fn introduce(
     address: SocketAddr,
     introduction: pb::Introduction,
 ) -> Result<(mpsc::Sender<pb::PeerFrame>, duramen::wire::peer::Notices), ClientError> {
-    let mut client = PeerClient::connect(&address.to_string(), LONG, None).await.unwrap();
+    let mut client = PeerClient::connect(&address.to_string(), PATIENCE, None).await.unwrap();
     let (frames, receiver) = mpsc::channel(1);
     client.exchange(introduction, receiver).await.map(|notices| (frames, notices))
 }
 
 #[test]
-fn strangers_are_turned_away_and_told_why() {
+fn unknown_peers_are_rejected_with_the_reason() {
     on_system(async {
         let controller = Controller::of_nodes(&[N1, N2]);
         let receiver = Receiver::start(identity(N2), &controller);
@@ -209,13 +212,13 @@ fn strangers_are_turned_away_and_told_why() {
 }
 
 #[test]
-fn a_replicator_of_another_cluster_delivers_nothing_and_its_replicas_are_told() {
+fn a_replicator_of_another_cluster_delivers_nothing_and_notifies_its_replicas() {
     on_system(async {
         let controller = Controller::of_nodes(&[N1, N2]);
         let of_oak = LocalIdentity { cluster_id: "oak".into(), ..identity(N2) };
         let receiver = Receiver::start(of_oak, &controller);
         let sender = Sender::start(&controller, quick(), N2).await;
-        until("the refusal is told", || sender.lost.count() == 1).await;
+        until_async("the refusal is told", async || sender.lost.count() == 1).await;
         assert_eq!(sender.reading("duramen_peer_connections_total", N2), 0);
         assert_eq!(receiver.arrived.count(), 0);
     });
@@ -247,7 +250,7 @@ fn a_member_that_speaks_for_another_node_is_cut_off() {
 }
 
 #[test]
-fn what_waits_for_a_silent_peer_is_bounded_and_what_is_refused_is_counted() {
+fn the_queue_for_a_silent_peer_is_bounded_and_refused_messages_are_counted() {
     on_system(async {
         let controller = Controller::of_nodes(&[N1, N2]);
         // A node that accepts connections and never responds.
@@ -282,9 +285,9 @@ fn a_peer_that_accepts_and_takes_nothing_is_given_up_and_tried_again() {
         let options = ReplicatorOptions { silence_max: Duration::from_millis(50), ..quick() };
         let sender = Sender::start(&controller, options, N2).await;
         sender.post(N2, &append(1)).await;
-        until("it is given up", || sender.lost.count() >= 1).await;
+        until_async("it is given up", async || sender.lost.count() >= 1).await;
         let connections = || sender.reading("duramen_peer_connections_total", N2);
-        until("it is tried again", || connections() >= 2).await;
+        until_async("it is tried again", async || connections() >= 2).await;
         serving.abort();
     });
 }
@@ -362,7 +365,7 @@ fn entries_that_only_lie_in_the_log_are_read_there_and_keep_their_order() {
         let mut stale = message(GroupId::LOG, PeerKind::Append, 1);
         stale.entries = vec![stored(2, 2)];
         sender.post(N2, &beat(9)).await;
-        until("there is a connection", || receiver.arrived.count() == 1).await;
+        until_async("there is a connection", async || receiver.arrived.count() == 1).await;
         let dropped = || sender.reading("duramen_peer_dropped_messages_total", N2);
         let before = dropped();
         let log = || Some(Arc::clone(&view));
@@ -374,7 +377,7 @@ fn entries_that_only_lie_in_the_log_are_read_there_and_keep_their_order() {
                 Outgoing { message: append(3), log: None },
             ]
         ));
-        until("two arrived", || receiver.arrived.count() == 3).await;
+        until_async("two arrived", async || receiver.arrived.count() == 3).await;
         let arrived = receiver.arrived.all();
         let filled: Vec<_> = arrived[1].entries.iter().map(|entry| &entry.payload).collect();
         let PeerPayload::Internal(noop) = filled[0] else { panic!("{filled:?}") };
@@ -385,18 +388,21 @@ fn entries_that_only_lie_in_the_log_are_read_there_and_keep_their_order() {
         }
         assert_eq!(arrived[2], append(3), "what was appended behind it came behind it");
         assert_eq!(dropped() - before, 1, "the stale one");
-        until("nothing waits", || sender.reading("duramen_peer_queue_messages", N2) == 0).await;
+        until_async("nothing waits", async || {
+            sender.reading("duramen_peer_queue_messages", N2) == 0
+        })
+        .await;
     });
 }
 
 #[test]
-fn a_node_asks_to_join_and_to_change_and_learns_what_kind_of_no_it_gets() {
+fn a_node_asks_to_join_and_to_change_and_learns_the_kind_of_each_refusal() {
     on_system(async {
         let controller = Controller::of_nodes(&[N1, N2]);
         let receiver = Receiver::start(identity(N2), &controller);
         let address = receiver.server.address.to_string();
-        let mut client = PeerClient::connect(&address, LONG, None).await.unwrap();
-        let mut stranger = PeerClient::connect(&address, LONG, None).await.unwrap();
+        let mut client = PeerClient::connect(&address, PATIENCE, None).await.unwrap();
+        let mut stranger = PeerClient::connect(&address, PATIENCE, None).await.unwrap();
         let asked = pb::JoinRequest {
             name: "n3".into(),
             labels: [("rack".to_owned(), "a".to_owned())].into(),
@@ -452,7 +458,7 @@ fn clients_however_many_lock_no_node_out() {
 }
 
 #[test]
-fn whom_the_catalogue_does_not_know_yet_a_node_knows_as_it_was_told() {
+fn a_node_uses_the_reported_address_of_a_peer_that_the_catalogue_lacks() {
     let controller = Controller(Arc::new(watch::Sender::default()));
     let addresses = Addresses::new(Arc::new(controller.clone()), PresenceBoard::default());
     assert!(addresses.members().is_empty() && addresses.of(N1).is_none());

@@ -46,7 +46,7 @@ fn counted(quotas: &Quotas, protocol: &'static Protocol, quota: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_grpc_client_over_its_quota_is_rejected_until_the_time_that_it_is_told() {
+async fn a_grpc_client_over_its_quota_is_rejected_until_its_retry_time() {
     let (quotas, clock) = quotas(Some(2), None);
     let server = Server::start_with_quotas(quotas.clone()).await;
     let (mut client, mut book) = (server.duramen().await, server.book().await);

@@ -17,7 +17,6 @@ use duramen::wire::pb::duramen::v1::log_client::LogClient as DuramenClient;
 use duramen::wire::pb::log::v1::log_client::LogClient as BookClient;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 
@@ -115,15 +114,4 @@ pub fn backend(partition: &MemoryPartition, address: SocketAddr) -> Backend<Memo
         tls: None,
         logger,
     }
-}
-
-/// Waits until a condition holds; fails when it does not within a generous time.
-pub async fn until(what: &str, condition: impl Fn() -> bool) {
-    let polling = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(20), polling).await;
-    assert!(waited.is_ok(), "waited in vain until {what}");
 }

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use duramen::frontends::grpc::RpcLimits;
 use duramen::frontends::http::HttpLimits;
 use duramen::net::request_body::RequestBudget;
+use duramen::testing::{PATIENCE, until_async};
 use futures_channel::mpsc::{UnboundedSender, unbounded};
 use futures_util::StreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::net::TcpStream as StdStream;
-use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
@@ -51,7 +51,7 @@ async fn begun(server: &Server, bytes: usize) -> (UnboundedSender<Bytes>, JoinHa
 }
 
 #[tokio::test]
-async fn messages_that_are_not_whole_hold_so_much_and_the_oldest_gives_way() {
+async fn incomplete_messages_share_a_budget_and_the_oldest_is_dropped() {
     // Room for twice the largest message of either interface: 8 MiB.
     let limits = RpcLimits {
         message_bytes_max: 4 * MIB,
@@ -61,7 +61,7 @@ async fn messages_that_are_not_whole_hold_so_much_and_the_oldest_gives_way() {
     let server = Server::start_with(limits).await;
     let (_oldest_body, oldest) = begun(&server, 3 * MIB).await;
     let (body, second) = begun(&server, 3 * MIB).await;
-    super::server::until("both have come", || received(&server) >= 6 * MIB as u64).await;
+    until_async("both have come", async || received(&server) >= 6 * MIB as u64).await;
     let (_third_body, third) = begun(&server, 3 * MIB).await;
     assert_eq!(oldest.await.unwrap(), "8", "it gave way: RESOURCE_EXHAUSTED");
     assert!(!second.is_finished() && !third.is_finished(), "there is room for two");
@@ -76,7 +76,7 @@ fn received(server: &Server) -> u64 {
 }
 
 #[tokio::test]
-async fn bodies_that_are_not_whole_hold_so_much_and_the_oldest_gives_way() {
+async fn incomplete_bodies_share_a_budget_and_the_oldest_is_dropped() {
     let limits = HttpLimits {
         body_bytes_max: 100_000,
         request_budget: RequestBudget::new(200_000),
@@ -112,11 +112,12 @@ fn a_burst_of_connections_waits_and_none_is_dropped() {
     signal_to(node.pid(), "STOP");
     for address in [&node.rpc, &node.http] {
         let address = address.parse().unwrap();
-        // A dropped connection would be tried again after a second, and be dropped again.
-        let connect = || StdStream::connect_timeout(&address, Duration::from_millis(900));
-        let waiting: Vec<_> = (0..400).map(|_| connect()).collect();
-        let dropped = waiting.iter().filter(|connected| connected.is_err()).count();
-        assert_eq!(dropped, 0, "of 400 connections to {address}");
+        // The system sends a dropped connection again, and drops it again while the node is stopped.
+        let connect = |number| {
+            StdStream::connect_timeout(&address, PATIENCE)
+                .unwrap_or_else(|error| panic!("connection {number} to {address}: {error}"))
+        };
+        let _waiting: Vec<_> = (0..400).map(connect).collect();
     }
     signal_to(node.pid(), "CONT");
 }

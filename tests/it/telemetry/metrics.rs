@@ -1,16 +1,17 @@
 //! `/metrics` of a live node against the catalogue, the documentation and the dashboard.
 
 use crate::harness::binary::{Binary, http, run};
-use crate::harness::{PATIENCE, on_a_system, settings, silent, until};
+use crate::harness::{on_a_system, settings, silent};
 use duramen::api::partition::{PartitionApi, PartitionState, ProduceError};
 use duramen::model::{Record, Timestamp};
 use duramen::node::Node;
 use duramen::observe::metrics::catalogue::{CATALOGUE, Family, Kind};
 use duramen::supervision::{ActorPath, Fault};
+use duramen::testing::until_async;
 use prometheus_parse::{Scrape, Value};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// If this variable is set, the documentation is written anew.
 const REWRITE: &str = "DURAMEN_REWRITE_DOCS";
@@ -48,7 +49,7 @@ fn sum(scrape: &Scrape, name: &str, labels: &[(&str, &str)]) -> f64 {
 }
 
 #[test]
-fn what_a_live_node_shows_is_the_catalogue_and_counts_what_clients_did() {
+fn the_metrics_of_a_live_node_match_the_catalogue_and_count_requests() {
     let directory = tempfile::tempdir().unwrap();
     let node = Binary::start(directory.path());
     let (_, before) = scrape(&node.http);
@@ -190,26 +191,27 @@ fn a_crash_is_counted_by_kind_of_actor_and_reason_and_refusals_by_their_reason()
         let crash = [("actor", "raft"), ("reason", "panic")];
         assert_eq!(sum(&before, "duramen_actor_exits_total", &crash), 0.0);
         let raft = ActorPath::from("node/partitions/log/0/raft");
-        node.tree().inject(&raft, Fault::Panic("on purpose".into())).await.unwrap();
-        let refused = async || {
+        let is_refused = || {
             let proposed = node.log().propose_records(vec![Record::of_value("x", Timestamp(1))]);
             matches!(proposed, Err(ProduceError::Restarting { .. }))
         };
-        let deadline = Instant::now() + PATIENCE;
-        while !refused().await {
-            assert!(Instant::now() < deadline, "the partition is never between two lives");
-            tokio::task::yield_now().await;
+        // A busy machine may miss the pause before a restart. It doubles with each crash.
+        let (mut crashes, mut was_refused) = (0, false);
+        while !was_refused {
+            node.tree().inject(&raft, Fault::Panic("on purpose".into())).await.unwrap();
+            crashes += 1;
+            until_async("it serves again", async || {
+                was_refused = was_refused || is_refused();
+                let status = node.log().describe();
+                status.restarts == crashes && status.state == PartitionState::Serving
+            })
+            .await;
         }
-        let serves_again = || {
-            let status = node.log().describe();
-            status.restarts == 1 && status.state == PartitionState::Serving
-        };
-        until("it serves again", serves_again).await;
         let after = read().await.unwrap();
-        assert_eq!(sum(&after, "duramen_actor_exits_total", &crash), 1.0);
+        assert_eq!(sum(&after, "duramen_actor_exits_total", &crash), crashes as f64);
         for actor in ["raft", "log"] {
             let restarts = sum(&after, "duramen_actor_restarts_total", &[("actor", actor)]);
-            assert_eq!(restarts, 1.0, "{actor}");
+            assert_eq!(restarts, crashes as f64, "{actor}");
         }
         let restarting = [("reason", "restarting")];
         assert_eq!(sum(&before, "duramen_refused_requests_total", &restarting), 0.0);

@@ -1,17 +1,18 @@
 //! Traces, from a client to the flush; and what happens to them without a collector.
 
 use super::collector::Collector;
-use crate::harness::binary::{self, Binary, EXE, signal_to};
+use crate::harness::binary::{self, Binary, EXE};
 use crate::harness::free_addr;
-use crate::harness::{PATIENCE, client, on_a_system, one_record, settings, silent};
+use crate::harness::{client, on_a_system, one_record, settings, silent};
 use duramen::node::Node;
 use duramen::observe::metrics::catalogue::CATALOGUE;
 use duramen::ops::settings::{Settings, fields};
+use duramen::testing::until_ok;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 use tonic::Request;
 
 const TRACE_ID: u128 = 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c;
@@ -189,13 +190,11 @@ fn a_collector_that_is_away_costs_spans_and_nothing_else() {
             value.parse::<f64>().unwrap()
         };
         // Each request has five spans. Another thread asks, because the HTTP front end runs on this one.
-        let deadline = Instant::now() + PATIENCE;
         let counted = tokio::task::spawn_blocking(move || {
-            while dropped() < 100.0 {
-                assert!(Instant::now() < deadline, "{} spans dropped", dropped());
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            dropped()
+            until_ok("all spans are dropped", || match dropped() {
+                count if count < 100.0 => Err(count),
+                count => Ok(count),
+            })
         });
         assert_eq!(counted.await.unwrap(), 100.0);
         node.shutdown(Duration::from_secs(5)).await;
@@ -250,25 +249,10 @@ fn the_debug_flag_leaves_files_of_metrics_and_traces_with_content() {
     let temporary = directory.path().join("tmp");
     std::fs::create_dir(&temporary).unwrap();
     let data_dir = directory.path().join("data");
-    let mut server = binary::serve(&data_dir, &["--debug"])
-        .env("TMPDIR", &temporary)
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    let ports = data_dir.join("ports.json");
-    let deadline = Instant::now() + PATIENCE;
-    let rpc = loop {
-        let text = std::fs::read_to_string(&ports).unwrap_or_default();
-        if let Ok(ports) = serde_json::from_str::<serde_json::Value>(&text) {
-            break ports["rpc"].as_str().unwrap().to_owned();
-        }
-        assert!(Instant::now() < deadline, "the node was not ready in time");
-        std::thread::sleep(Duration::from_millis(2));
-    };
-    let produced = binary::run(&["produce", "--rpc-addr", &rpc], b"a secret\n");
+    let node = Binary::start_in(&data_dir, &["--debug"], ("TMPDIR", temporary.to_str().unwrap()));
+    let produced = binary::run(&["produce", "--rpc-addr", &node.rpc], b"a secret\n");
     assert!(produced.status.success());
-    signal_to(server.id(), "TERM");
-    assert!(server.wait().unwrap().success());
+    assert!(node.stop("TERM").success());
     let content = |prefix: &str| -> String {
         let files = std::fs::read_dir(&temporary).unwrap().map(|file| file.unwrap().path());
         let mut ours = files.filter(|path| {

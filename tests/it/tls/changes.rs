@@ -1,9 +1,9 @@
 // Certificates change while a node runs: new connections get the new one, old connections
 // may stay for a while, and those with a revoked certificate are closed at once.
 
-use super::{PATIENCE, Pki, Port, Told, issued, knock, options, replace, until_closed};
+use super::{LoggedNode, Pki, Port, issued, knock, options, replace, until_closed};
 use duramen::guards::tls::{Reloaded, Tls, TlsFiles};
-use duramen::testing::block_on;
+use duramen::testing::{PATIENCE, block_on};
 use duramen::wire::client::{
     Client, ClientError, ClientOptions, Consistency, FetchOptions, Position, Target,
 };
@@ -19,11 +19,11 @@ const FOLLOW: FetchOptions = FetchOptions {
 };
 
 #[test]
-fn whoever_is_revoked_is_put_out_at_once_and_comes_back_by_no_door() {
+fn a_revoked_client_is_disconnected_and_rejected_on_every_port() {
     let pki = Pki::new();
     let dir = pki.node("n1");
     let (ada, bob) = (pki.client("ada"), pki.client("bob"));
-    let told = Told::start(&dir, |_| {});
+    let told = LoggedNode::start(&dir, |_| {});
     let address = told.node.rpc_addr().to_string();
     block_on(async {
         let mut streams = Vec::new();
@@ -46,29 +46,32 @@ fn whoever_is_revoked_is_put_out_at_once_and_comes_back_by_no_door() {
             until_closed(stream).await;
             assert!(knock(port, port.of(&told.node), config).await.is_err(), "{port:?}");
         }
-        told.tells("a client was disconnected", 2).await;
+        told.until_logged("a client was disconnected", 2).await;
         other.describe("log").await.expect("nobody else is touched");
     });
     assert_eq!(told.count("a connection made with earlier certificates is closed"), 0);
 }
 
 #[test]
-fn a_server_that_is_revoked_is_left_by_whoever_reads_its_files_again() {
+fn a_client_that_reloads_its_files_leaves_a_revoked_server() {
     let pki = Pki::new();
     let dir = pki.node("n1");
     let (ada, bob) = (pki.client("ada"), pki.client("bob"));
-    let told = Told::start(&dir, |_| {});
+    let told = LoggedNode::start(&dir, |_| {});
     let address = told.node.rpc_addr().to_string();
     let tls = Tls::open(TlsFiles::in_dir(&ada, "client"), None).unwrap();
     let renewed = ClientOptions { tls: Some(tls.client()), ..ClientOptions::default() };
     block_on(async {
         let mut client = Client::connect(&address, renewed).await.unwrap();
         let mut once = Client::connect(&address, options(&ada)).await.unwrap();
-        let mut chunks = client.fetch(&Target::topic("log"), FOLLOW).await.unwrap();
+        let (log, all) =
+            (Target::topic("log"), FetchOptions { position: Position::Start, ..FOLLOW });
+        let mut chunks = client.fetch(&log, all).await.unwrap();
         pki.revoke(&bob, &ada);
         assert_eq!(tls.reload(false).unwrap(), Reloaded::Changed);
-        let waited = tokio::time::timeout(Duration::from_millis(300), chunks.next()).await;
-        assert!(waited.is_err(), "a list without it changes nothing: {waited:?}");
+        once.produce_once(&log, super::nodes::batch(b"later")).await.unwrap();
+        let read = tokio::time::timeout(PATIENCE, chunks.next()).await.expect("the record arrives");
+        assert!(matches!(read, Ok(Some(_))), "a list without it changes nothing: {read:?}");
 
         pki.revoke_file(&dir.join("node.pem"), &ada);
         assert_eq!(tls.reload(false).unwrap(), Reloaded::Changed);
@@ -81,11 +84,11 @@ fn a_server_that_is_revoked_is_left_by_whoever_reads_its_files_again() {
 }
 
 #[test]
-fn a_new_certificate_is_shown_to_whoever_comes_and_old_connections_have_a_while() {
+fn new_connections_get_a_new_certificate_and_old_ones_a_grace_time() {
     let pki = Pki::new();
     let dir = pki.node("n1");
     let ada = pki.client("ada");
-    let told = Told::start(&dir, |settings| {
+    let told = LoggedNode::start(&dir, |settings| {
         settings.tls.rotation_grace = Duration::from_millis(300);
     });
     let shown = |stream: &tokio_rustls::client::TlsStream<tokio::net::TcpStream>| {
@@ -101,7 +104,7 @@ fn a_new_certificate_is_shown_to_whoever_comes_and_old_connections_have_a_while(
             let before = shown(&old);
             let in_force = told.count("certificates are in force");
             pki.node("n1");
-            told.tells("certificates are in force", in_force).await;
+            told.until_logged("certificates are in force", in_force).await;
             let new = connect().await;
             assert_ne!(shown(&new), before);
             until_closed(old).await;
@@ -110,16 +113,16 @@ fn a_new_certificate_is_shown_to_whoever_comes_and_old_connections_have_a_while(
 }
 
 #[test]
-fn what_cannot_be_used_is_told_and_changes_nothing() {
+fn an_unusable_certificate_is_logged_and_changes_nothing() {
     let pki = Pki::new();
     let dir = pki.node("n1");
     let ada = pki.client("ada");
-    let told = Told::start(&dir, |_| {});
+    let told = LoggedNode::start(&dir, |_| {});
     let address = told.node.rpc_addr().to_string();
     block_on(async {
         let mut client = Client::connect(&address, options(&ada)).await.unwrap();
         replace(&dir.join("node.pem"), "half a fi");
-        told.tells("those before stay in force", 0).await;
+        told.until_logged("those before stay in force", 0).await;
         client.describe("log").await.expect("old connections go on");
         let mut another = Client::connect(&address, options(&ada)).await.unwrap();
         another.describe("log").await.expect("new ones too");

@@ -2,6 +2,7 @@
 // can read keys, and certificates from other tools work.
 
 use crate::harness::binary::{Binary, EXE, run, signal_to};
+use duramen::testing::until;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -27,7 +28,7 @@ fn refused(arguments: &[&str], code: i32) -> String {
 }
 
 #[test]
-fn from_nothing_to_a_node_that_asks_everybody_who_they_are() {
+fn from_nothing_to_a_node_that_authenticates_every_client() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("tls");
     let at = dir.to_str().unwrap();
@@ -78,11 +79,8 @@ fn from_nothing_to_a_node_that_asks_everybody_who_they_are() {
     );
     assert!(list["issuer"].as_str().unwrap().contains("CN="), "{list}");
     assert!(list["next_update"].is_string(), "{list}");
-    let deadline = std::time::Instant::now() + super::PATIENCE;
     let consume = ["consume", "log", to[0], to[1], "--tls-dir", ada.to_str().unwrap()];
-    while run(&consume, b"").status.success() {
-        assert!(std::time::Instant::now() < deadline, "the list is not honoured");
-    }
+    until("the list is honoured", || !run(&consume, b"").status.success());
     duramen(&["consume", "log", to[0], to[1], "--tls-dir", at], b"");
     drop(node);
     let logged = std::fs::read_to_string(&log).unwrap();
@@ -107,16 +105,9 @@ fn a_hangup_reads_the_files_again_also_where_none_has_changed() {
         std::fs::File::create(&log).unwrap(),
     );
     let told = |text: &str, times: usize| {
-        let deadline = std::time::Instant::now() + super::PATIENCE;
-        loop {
-            let log = std::fs::read_to_string(&log).unwrap();
-            match log.matches(text).count() {
-                found if found == times => break,
-                found => assert!(found < times, "told {found} times: {text}"),
-            }
-            assert!(std::time::Instant::now() < deadline, "not told {times} times: {text}");
-            std::thread::sleep(std::time::Duration::from_millis(10));
-        }
+        let count = || std::fs::read_to_string(&log).unwrap().matches(text).count();
+        until(&format!("{times} lines with {text:?}"), || count() >= times);
+        assert_eq!(count(), times, "{text}");
     };
     told("certificates are in force", 1);
     signal_to(node.pid(), "HUP");
@@ -172,7 +163,7 @@ fn files_that_do_not_fit_are_named_before_a_port_is_opened() {
 }
 
 #[test]
-fn certificates_that_nobody_would_take_are_told_of_by_a_check_and_by_a_start() {
+fn a_check_and_a_start_report_certificates_that_clients_would_reject() {
     let directory = tempfile::tempdir().unwrap();
     let (dir, data) = (directory.path().join("tls"), directory.path().join("data"));
     let at = dir.to_str().unwrap();
@@ -401,7 +392,7 @@ fn openssl_finds_no_renegotiation_no_resumption_and_no_old_version() {
 }
 
 #[test]
-fn a_node_within_tls_is_measured_by_who_shows_a_certificate() {
+fn a_client_with_a_certificate_can_measure_a_node_within_tls() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join("tls");
     let at = dir.to_str().unwrap();

@@ -1,7 +1,7 @@
 // Certificates as people have them: made with openssl's shortest command, of an expired
 // CA, or concatenated with `cat`.
 
-use super::{Pki, Port, Told, issued, knock, now, replace};
+use super::{LoggedNode, Pki, Port, issued, knock, now, replace};
 use crate::harness::binary::{run, serve};
 use duramen::guards::tls::{Authority, Wanted};
 use duramen::model::Timestamp;
@@ -28,7 +28,7 @@ fn openssl(dir: &Path, line: &str) {
 }
 
 #[tokio::test]
-async fn a_certificate_of_version_1_is_refused_in_words_that_tell_what_to_type() {
+async fn a_certificate_of_version_1_is_refused_with_the_command_to_type() {
     let pki = Pki::new();
     let client = pki.client("ada");
     replace(&client.join("ca-key.pem"), &pki.ca.key);
@@ -40,7 +40,7 @@ async fn a_certificate_of_version_1_is_refused_in_words_that_tell_what_to_type()
     let (code, verified) = tls("verify", &client);
     assert_eq!(code, Some(78), "{verified}");
     let (_, shown) = tls("show", &client.join("client.pem"));
-    let node = Told::start(&pki.node("n1"), |_| {});
+    let node = LoggedNode::start(&pki.node("n1"), |_| {});
     // Our own clients report it before they connect; for others the node logs it.
     for port in Port::ALL {
         let to = port.of(&node.node);
@@ -50,7 +50,7 @@ async fn a_certificate_of_version_1_is_refused_in_words_that_tell_what_to_type()
         other.args(line.split(' ')).current_dir(&client).stdin(Stdio::null());
         other.output().unwrap();
     }
-    node.tells("X.509 version 1", 1).await;
+    node.until_logged("X.509 version 1", 1).await;
     for text in [verified, shown, node.lines.text()] {
         assert!(text.contains("version 1") && text.contains("-extfile FILE"), "{text}");
     }
@@ -86,8 +86,8 @@ async fn an_expired_ca_fails_a_check_and_a_dry_run_and_a_running_node_goes_on_tr
     for text in [verified, told(&dry), tls("show", &dir.join("ca.pem")).1] {
         assert!(text.contains("expired on") && text.contains(&date), "{text}");
     }
-    let node = Told::start(dir, |_| {});
-    node.tells("a CA has expired", 0).await;
+    let node = LoggedNode::start(dir, |_| {});
+    node.until_logged("a CA has expired", 0).await;
     let mut pki = Pki::new();
     pki.ca.certificate.clone_from(&ca);
     let config = pki.config(Some(&issued(dir, "client")), Port::Http.protocol());

@@ -1,18 +1,16 @@
 // TLS handshakes do not run on the thread that serves.
 
-use super::{Pki, Port, Told, issued};
+use super::{LoggedNode, Pki, Port, issued};
 use duramen::api::partition::PartitionApi;
 use duramen::model::{Record, Timestamp};
 use duramen::observe::{Mishap, Outcome};
-use duramen::testing::block_on;
+use duramen::testing::{block_on, runtime, until};
 use rustls::pki_types::ServerName;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 const RAFT: &str = "node/partitions/log/0/raft";
-/// Longer than a handshake takes on any machine.
-const HANG: Duration = Duration::from_secs(10);
 
 /// Goal: handshakes take no time of a partition's thread. Method: clients make handshakes
 /// while that thread sleeps within a message, which is still being handled when they are done.
@@ -21,7 +19,9 @@ const HANG: Duration = Duration::from_secs(10);
 fn clients_shake_hands_while_the_thread_that_serves_hangs() {
     let pki = Pki::new();
     let dir = pki.node("n1");
-    let told = Told::start(&dir, |settings| settings.supervision.hang_after = 6 * HANG);
+    let told = LoggedNode::start(&dir, |settings| {
+        settings.supervision.hang_after = Duration::from_secs(3600)
+    });
     told.node.ready();
     let ada = issued(&pki.client("ada"), "client");
     let shake = || async {
@@ -32,17 +32,23 @@ fn clients_shake_hands_while_the_thread_that_serves_hangs() {
     };
     // The port is served.
     block_on(shake());
-    told.node.on_message(RAFT, "Propose", 1, Mishap::Delay(HANG));
-    let pending = told.node.log().propose_records(vec![Record::of_value("held up", Timestamp(0))]);
-    told.node.await_message(RAFT, "Propose", Outcome::Handling);
-    block_on(async {
+    let hangs = || {
+        let ring = told.node.recorder(RAFT).ring();
+        ring.iter().any(|entry| entry.message == "Propose" && entry.outcome == Outcome::Handling)
+    };
+    // A hang that ends before the handshakes shows nothing, so each is twice as long as the one before.
+    let mut hang = Duration::from_millis(250);
+    until("handshakes end during a hang", || {
+        hang *= 2;
+        told.node.on_message(RAFT, "Propose", 1, Mishap::Delay(hang));
+        let record = Record::of_value("held up", Timestamp(0));
+        let stored = runtime().spawn(told.node.log().propose_records(vec![record]).unwrap());
+        until("the handler runs", || hangs() || stored.is_finished());
         for _ in 0..3 {
-            shake().await;
+            block_on(shake());
         }
+        let hung_throughout = hangs();
+        block_on(stored).unwrap().unwrap();
+        hung_throughout
     });
-    let in_hand = told.node.recorder(RAFT).ring();
-    let hangs =
-        |entry: &_| matches!(entry, duramen::observe::Entry { outcome: Outcome::Handling, .. });
-    assert!(in_hand.iter().any(hangs), "the thread hangs still: {in_hand:?}");
-    block_on(pending.unwrap()).unwrap();
 }

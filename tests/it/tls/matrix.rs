@@ -1,8 +1,8 @@
 // All clients that must be refused, on every port: the reason is logged, and later clients are not affected.
 
-use super::{Odd, PATIENCE, Pki, Port, Told, issued, knock, now, options, until_closed};
+use super::{LoggedNode, Odd, Pki, Port, issued, knock, now, options, until_closed};
 use duramen::guards::tls::{Issued, Wanted};
-use duramen::testing::block_on;
+use duramen::testing::{PATIENCE, block_on};
 use duramen::wire::client::{Client, ClientError, ClientOptions};
 use duramen::wire::peer::PeerClient;
 use rcgen::ExtendedKeyUsagePurpose;
@@ -39,21 +39,21 @@ async fn say(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     answer
 }
 
-async fn refused(told: &Told, port: Port, pki: &Pki, shown: Option<&Issued>, reason: &str) {
+async fn refused(told: &LoggedNode, port: Port, pki: &Pki, shown: Option<&Issued>, reason: &str) {
     let before = told.count(reason);
     let config = pki.config(shown, port.protocol());
     let knocked = knock(port, port.of(&told.node), config).await;
     assert!(knocked.is_err(), "{port:?}: {reason}");
-    told.tells(reason, before).await;
+    told.until_logged(reason, before).await;
 }
 
 #[test]
-fn whoever_is_not_to_be_let_in_is_refused_on_every_port_and_told_in_the_log() {
+fn an_untrusted_client_is_refused_on_every_port_and_logged() {
     let (pki, other) = (Pki::new(), Pki::new());
     let dir = pki.node("n1");
     let gone = pki.client("gone");
     pki.revoke(&gone, &dir);
-    let told = Told::start(&dir, |_| {});
+    let told = LoggedNode::start(&dir, |_| {});
     let impostor = pki.impostor().issue(&Wanted::Client { name: "ada".into() }, now(), 30).unwrap();
     let (good, gone) = (issued(&pki.client("ada"), "client"), issued(&gone, "client"));
     let stranger = issued(&other.client("ada"), "client");
@@ -85,7 +85,7 @@ fn whoever_is_not_to_be_let_in_is_refused_on_every_port_and_told_in_the_log() {
                 let before = told.count("neither TLS 1.3 nor 1.2");
                 let answer = say(address, &old_greeting(version)).await;
                 assert_eq!(answer.first(), Some(&21), "an alert: {answer:?}");
-                told.tells("neither TLS 1.3 nor 1.2", before).await;
+                told.until_logged("neither TLS 1.3 nor 1.2", before).await;
             }
             let plain = "it speaks without TLS on a TLS port";
             for (bytes, answered) in [
@@ -96,15 +96,15 @@ fn whoever_is_not_to_be_let_in_is_refused_on_every_port_and_told_in_the_log() {
                 let before = told.count(plain);
                 let answer = String::from_utf8_lossy(&say(address, bytes).await).into_owned();
                 assert!(answer.contains(answered), "{answer}");
-                told.tells(plain, before).await;
+                told.until_logged(plain, before).await;
             }
             let before = told.count("what it says is not TLS");
             say(address, b"\x16nonsense that is no record of TLS").await;
-            told.tells("what it says is not TLS", before).await;
+            told.until_logged("what it says is not TLS", before).await;
             let before = told.count("another protocol");
             let config = pki.config(Some(&good), b"smtp");
             assert!(knock(port, address, config).await.is_err());
-            told.tells("another protocol", before).await;
+            told.until_logged("another protocol", before).await;
             // The control: a valid client is accepted.
             knock(port, address, pki.config(Some(&good), port.protocol())).await.unwrap();
         }
@@ -115,7 +115,7 @@ fn whoever_is_not_to_be_let_in_is_refused_on_every_port_and_told_in_the_log() {
 #[test]
 fn a_client_without_tls_and_one_with_the_wrong_host_or_ca_find_out_themselves() {
     let (pki, other) = (Pki::new(), Pki::new());
-    let told = Told::start(&pki.node("n1"), |_| {});
+    let told = LoggedNode::start(&pki.node("n1"), |_| {});
     let address = told.node.rpc_addr().to_string();
     let ada = pki.client("ada");
     block_on(async {
@@ -137,7 +137,7 @@ fn a_client_without_tls_and_one_with_the_wrong_host_or_ca_find_out_themselves() 
 fn a_node_is_no_client_and_a_client_is_no_node() {
     let pki = Pki::new();
     let dir = pki.node("n1");
-    let told = Told::start(&dir, |_| {});
+    let told = LoggedNode::start(&dir, |_| {});
     let address = told.node.rpc_addr().to_string();
     let as_client = |dir: &std::path::Path, who: &str| {
         let files = duramen::guards::tls::TlsFiles::in_dir(dir, who);
@@ -197,9 +197,9 @@ fn a_node_is_no_client_and_a_client_is_no_node() {
 }
 
 #[test]
-fn five_thousand_that_only_hold_a_place_keep_nobody_out() {
+fn five_thousand_idle_connections_lock_no_client_out() {
     let pki = Pki::new();
-    let told = Told::start(&pki.node("n1"), |_| {});
+    let told = LoggedNode::start(&pki.node("n1"), |_| {});
     let good = issued(&pki.client("ada"), "client");
     block_on(async {
         for port in Port::ALL {
@@ -218,7 +218,7 @@ fn five_thousand_that_only_hold_a_place_keep_nobody_out() {
                     knock(port, address, config).await.unwrap();
                 }
             }
-            told.tells("was dropped for newer ones", 0).await;
+            told.until_logged("was dropped for newer ones", 0).await;
             drop(held);
             let config = pki.config(Some(&good), port.protocol());
             until_closed_after(knock(port, address, config).await.unwrap()).await;
@@ -231,7 +231,7 @@ fn five_thousand_that_only_hold_a_place_keep_nobody_out() {
 #[test]
 fn half_a_greeting_is_waited_for_and_not_for_ever() {
     let pki = Pki::new();
-    let told = Told::start(&pki.node("n1"), |_| {});
+    let told = LoggedNode::start(&pki.node("n1"), |_| {});
     block_on(async {
         let mut held = Vec::new();
         for port in Port::ALL {
@@ -239,7 +239,7 @@ fn half_a_greeting_is_waited_for_and_not_for_ever() {
             stream.write_all(&old_greeting(3)[..20]).await.unwrap();
             held.push(stream);
         }
-        told.tells("it did not finish within 10s", 1).await;
+        told.until_logged("it did not finish within 10s", 1).await;
         for mut stream in held {
             // A reset is an end too.
             assert!(matches!(stream.read(&mut [0; 64]).await, Ok(0) | Err(_)), "it is closed");

@@ -7,14 +7,14 @@ mod foreign;
 mod handshakes;
 mod matrix;
 mod nodes;
-mod turned_away;
+mod rejected;
 
 use crate::harness::Lines;
 use duramen::guards::tls::{Authority, ClientTls, Issued, TlsFiles, Wanted, describe};
 use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::ops::logger::{LoggerHandle, start_on};
 use duramen::ops::settings::{LogFormat, Settings};
-use duramen::testing::TestNode;
+use duramen::testing::{PATIENCE, TestNode, until_ok_async};
 use duramen::wire::client::ClientOptions;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 use rustls::crypto::ring;
@@ -24,13 +24,10 @@ use rustls::{ClientConfig, RootCertStore};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-
-pub const PATIENCE: Duration = Duration::from_secs(30);
 
 pub fn now() -> Timestamp {
     SystemClock::new().wall()
@@ -185,13 +182,13 @@ pub fn options(dir: &Path) -> ClientOptions {
 }
 
 /// A node with TLS, and what it logs.
-pub struct Told {
+pub struct LoggedNode {
     pub node: TestNode,
     lines: Lines,
     _handle: LoggerHandle,
 }
 
-impl Told {
+impl LoggedNode {
     pub fn start(dir: &Path, change: impl FnOnce(&mut Settings)) -> Self {
         let lines = Lines::default();
         let clock = Arc::new(SystemClock::new());
@@ -211,12 +208,11 @@ impl Told {
     }
 
     /// Waits until more than `before` lines contain this text.
-    pub async fn tells(&self, text: &str, before: usize) {
-        let deadline = Instant::now() + PATIENCE;
-        while self.count(text) <= before {
-            assert!(Instant::now() < deadline, "no line {text:?} in:\n{}", self.lines.text());
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+    pub async fn until_logged(&self, text: &str, before: usize) {
+        until_ok_async(&format!("a line with {text:?}"), async || {
+            if self.count(text) > before { Ok(()) } else { Err(self.lines.text()) }
+        })
+        .await;
     }
 }
 

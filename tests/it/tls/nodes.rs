@@ -1,6 +1,6 @@
 // Nodes that authenticate each other.
 
-use super::{Pki, Told, options};
+use super::{LoggedNode, Pki, options};
 use bytes::Bytes;
 use duramen::api::partition::PartitionApi;
 use duramen::log::batch::BatchBuilder;
@@ -106,7 +106,17 @@ fn a_node_that_is_revoked_gets_nothing_more() {
     for value in [&b"secret"[..], b"later"] {
         append(&with_others, &ada, value);
     }
-    std::thread::sleep(std::time::Duration::from_millis(500));
+    // The leader's next attempt to connect would have brought it the records.
+    let replicator = cluster.node(leader).recorder(&format!("replicators/n{revoked}"));
+    let last_failure = || {
+        let ring = replicator.ring();
+        ring.iter().rfind(|entry| entry.message == "ConnectionLost").map(|entry| entry.id)
+    };
+    let before = last_failure();
+    cluster.until("the leader has tried to connect again", |_| {
+        last_failure().is_some_and(|failure| Some(failure) != before)
+    });
+    cluster.until("the leader has both records", |_| end(leader) >= 3);
     assert_eq!((end(leader), end(revoked)), (3, 1));
 }
 
@@ -116,13 +126,13 @@ fn a_node_with_the_certificate_of_another_becomes_no_member_until_it_has_its_own
     let cluster = cluster(&pki, 1);
     let join = cluster.join_addr(1);
     let dir = pki.node("n7");
-    let told = Told::start(&dir, |settings| {
+    let told = LoggedNode::start(&dir, |settings| {
         settings.node.name = Some("n2".into());
         settings.gossip.join = vec![join];
     });
     block_on(async {
-        told.tells("its certificate does not say that it is this node", 0).await;
-        told.tells("the certificate is that of the node n7", 0).await;
+        told.until_logged("its certificate does not say that it is this node", 0).await;
+        told.until_logged("the certificate is that of the node n7", 0).await;
     });
     assert!(told.node.cluster().control.node().is_none(), "it is no member");
     let n2 = pki.node("n2");

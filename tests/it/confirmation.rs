@@ -3,7 +3,7 @@
 use crate::harness::binary::{Binary, run};
 
 #[test]
-fn a_script_that_deletes_a_topic_is_told_that_nobody_was_asked() {
+fn deleting_a_topic_without_a_terminal_says_that_it_was_not_confirmed() {
     let directory = tempfile::tempdir().unwrap();
     let node = Binary::start(directory.path());
     let duramen = |arguments: &[&str]| {
@@ -45,7 +45,7 @@ fn a_lone_node_that_is_ready_knows_its_topics() {
     assert!(made.status.success());
     drop(node);
     for _ in 0..10 {
-        let node = Binary::start(directory.path());
+        let node = Binary::start_unsettled(directory.path());
         assert_eq!((node.http("GET", "/readyz", "").0, list(&node)), (200, 2));
         node.stop("TERM");
     }

@@ -2,15 +2,14 @@
 // and do not retry until their deadline. If one node accepts them, they use it.
 
 use super::nodes::batch;
-use super::{PATIENCE, Pki, Told, options};
+use super::{LoggedNode, Pki, options};
 use crate::harness::binary::{Binary, EXE, run};
-use duramen::testing::block_on;
+use duramen::testing::{block_on, until};
 use duramen::wire::client::{ClusterClient, ClusterOptions, Place, ProducerOptions};
 use std::process::Stdio;
-use std::time::Instant;
 
 /// The error message of a command that ends with 69.
-fn turned_away(arguments: &[&str]) -> String {
+fn rejection(arguments: &[&str]) -> String {
     let output = run(arguments, b"hello\n");
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(69), "{arguments:?}: {told}");
@@ -18,7 +17,7 @@ fn turned_away(arguments: &[&str]) -> String {
 }
 
 #[test]
-fn whoever_is_let_in_nowhere_ends_with_the_reason_and_what_to_do() {
+fn a_command_that_every_node_rejects_ends_with_the_reason_and_advice() {
     let (pki, other) = (Pki::new(), Pki::new());
     let dir = pki.node("n1");
     let (gone, stranger) = (pki.client("gone"), other.client("ada"));
@@ -36,7 +35,7 @@ fn whoever_is_let_in_nowhere_ends_with_the_reason_and_what_to_do() {
         (&plain, &gone, "does not speak TLS", "remove --tls-dir"),
     ] {
         for command in [&["produce", "log"][..], &["consume", "log", "--follow"], &["ps"]] {
-            let told = turned_away(&[command, &["--rpc-addr", &at.rpc], shown].concat());
+            let told = rejection(&[command, &["--rpc-addr", &at.rpc], shown].concat());
             assert!(told.contains(why) && told.contains(advice), "{command:?}: {told}");
         }
     }
@@ -63,11 +62,7 @@ fn a_reader_that_waits_ends_when_its_certificate_is_revoked() {
     std::io::Read::read_exact(reader.stdout.as_mut().unwrap(), &mut read).unwrap();
     assert_eq!(&read, b"hello\n");
     pki.revoke(&ada, &dir);
-    let deadline = Instant::now() + PATIENCE;
-    while reader.try_wait().unwrap().is_none() && Instant::now() < deadline {
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
-    let _late = reader.kill();
+    until("the reader ends", || reader.try_wait().unwrap().is_some());
     let ended = reader.wait_with_output().unwrap();
     let told = String::from_utf8_lossy(&ended.stderr);
     assert_eq!(ended.status.code(), Some(69), "{told}");
@@ -75,11 +70,11 @@ fn a_reader_that_waits_ends_when_its_certificate_is_revoked() {
 }
 
 #[test]
-fn where_one_node_turns_a_client_away_and_another_lets_it_in_it_goes_there() {
+fn a_client_that_one_node_rejects_uses_another_that_accepts_it() {
     let pki = Pki::new();
     let (first, second, ada) = (pki.node("n1"), pki.node("n2"), pki.client("ada"));
     pki.revoke(&ada, &first);
-    let nodes = [Told::start(&first, |_| {}), Told::start(&second, |_| {})];
+    let nodes = [LoggedNode::start(&first, |_| {}), LoggedNode::start(&second, |_| {})];
     let addresses = nodes.each_ref().map(|told| told.node.rpc_addr().to_string());
     let at = |addresses: &[String]| {
         let options = ClusterOptions { client: options(&ada), ..ClusterOptions::default() };

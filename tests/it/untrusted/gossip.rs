@@ -4,9 +4,10 @@
 use super::forge::{self, Forge, OPEN};
 use super::{KEY, standing, with_key};
 use crate::harness::binary::http;
+use crate::harness::free_addr;
 use duramen::api::presence::Seen;
 use duramen::model::NodeId;
-use duramen::testing::{Cluster, TestNode, until};
+use duramen::testing::{Cluster, PATIENCE, TestNode, until};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
@@ -50,7 +51,7 @@ fn all_see_all(cluster: &Cluster) {
 
 /// False news: a node is dead or elsewhere, and another one exists that does not.
 fn rumours(victim: &str, at: SocketAddr) -> Vec<Vec<forge::Said>> {
-    let ghost = forge::alive(GHOST, "127.0.0.1:9".parse().unwrap(), 1, &forge::meta("", "ghost"));
+    let ghost = forge::alive(GHOST, free_addr().parse().unwrap(), 1, &forge::meta("", "ghost"));
     vec![
         vec![forge::dead(victim, "somebody", 1_000)],
         vec![forge::dead(victim, victim, 1_000)],
@@ -64,7 +65,7 @@ fn rumours(victim: &str, at: SocketAddr) -> Vec<Vec<forge::Said>> {
 /// Sends a message on a new connection; returns the response, which may be empty.
 fn tell(to: SocketAddr, message: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(to).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut answer = Vec::new();
     // A reset counts as a response.
     let _ = stream.write_all(message).and_then(|()| stream.read_to_end(&mut answer));
@@ -90,7 +91,7 @@ fn rumours_without_the_key_are_not_heard_and_with_it_they_are_answered() {
             socket.send_to(&forge.packet(said), to).unwrap();
             sent += 1;
         }
-        let ghost = [(GHOST.to_owned(), "127.0.0.1:9".parse().unwrap())];
+        let ghost = [(GHOST.to_owned(), free_addr().parse().unwrap())];
         let answer = tell(to, &forge.message(forge::join(ghost.into_iter(), &[])));
         assert!(answer.is_empty(), "nothing is said to a stranger: {} bytes", answer.len());
         sent += 1;
@@ -188,7 +189,7 @@ fn gossip_that_was_captured_and_is_sent_again_changes_nothing_for_good() {
         }
     }
     // After all of them, a message whose arrival can be seen.
-    let ghost = forge::alive(GHOST, "127.0.0.1:9".parse().unwrap(), 1, &forge::meta("", "ghost"));
+    let ghost = forge::alive(GHOST, free_addr().parse().unwrap(), 1, &forge::meta("", "ghost"));
     for to in nodes {
         socket.send_to(&WITH_KEY.packet(vec![ghost.clone()]), to).unwrap();
     }
@@ -201,7 +202,7 @@ fn gossip_that_was_captured_and_is_sent_again_changes_nothing_for_good() {
 }
 
 #[test]
-fn without_a_key_answers_are_short_and_those_who_are_known_are_counted() {
+fn without_a_key_answers_are_short_and_the_number_of_known_nodes_is_bounded() {
     let node = TestNode::start();
     let (to, own) = (gossip_addr(&node), node.node_id().to_owned());
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -218,7 +219,7 @@ fn without_a_key_answers_are_short_and_those_who_are_known_are_counted() {
     };
     until("it answers", || ask().0 > 0);
     // Many nodes that responses can mention, which makes them long.
-    let far: SocketAddr = "127.0.0.1:9".parse().unwrap();
+    let far: SocketAddr = free_addr().parse().unwrap();
     let crowd = |from: usize| {
         let nodes = (from..from + 1000).map(move |number| (format!("ghost-{number}"), far));
         OPEN.message(forge::join(nodes, &forge::meta("", "ghost")))

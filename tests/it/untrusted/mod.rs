@@ -1,4 +1,4 @@
-// Strangers at the ports for nodes, and names that would lead out of a directory.
+// Untrusted peers at the ports for nodes, and names that would lead out of a directory.
 
 mod forge;
 mod gossip;

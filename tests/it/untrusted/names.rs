@@ -9,7 +9,6 @@ use duramen::wire::peer::{PROTOCOL_MAX, PeerClient};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 use tonic::Code;
 
 /// Texts that are not valid names.
@@ -153,7 +152,7 @@ fn open_files(pid: u32) -> Vec<PathBuf> {
 }
 
 #[test]
-fn what_is_no_name_is_refused_on_every_way_and_nothing_is_opened_for_it() {
+fn every_interface_refuses_an_invalid_name_and_opens_no_file_for_it() {
     let outer = tempfile::tempdir().unwrap();
     let outer = outer.path().canonicalize().unwrap();
     let (data, work) = (outer.join("data"), outer.join("work"));
@@ -310,7 +309,8 @@ fn a_link_in_place_of_a_topics_directory_starts_nothing_and_wipes_nothing() {
     // The control: without the link the topic is there again.
     std::fs::remove_file(data.join("partitions/orders")).unwrap();
     std::fs::rename(&elsewhere, data.join("partitions/orders")).unwrap();
-    let node = Binary::start(&data);
+    // The topic `fresh` still has a link, and gets no replica.
+    let node = Binary::start_unsettled(&data);
     until("it takes records again", || command(&node, &["produce", "orders"]));
 }
 
@@ -358,7 +358,7 @@ fn a_node_with_such_a_name_becomes_no_member() {
     };
     let address = node.rpc_addr().to_string();
     block_on(async {
-        let long = Duration::from_secs(20);
+        let long = duramen::testing::PATIENCE;
         let mut client = PeerClient::connect(&address, long, None).await.unwrap();
         for name in no_names().into_iter().filter(|name| name.len() != 250) {
             let refused = code(client.join(asked(&name)).await);

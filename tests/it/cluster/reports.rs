@@ -24,7 +24,7 @@ fn readyz(node: &TestNode) -> (u16, String) {
 /// Goal: no command says that all is well while producers time out.
 /// Method: two of three nodes are killed; then one comes back.
 #[test]
-fn a_partition_without_a_majority_is_told_by_explain_readyz_describe_and_health() {
+fn a_partition_without_a_majority_is_reported_by_explain_readyz_describe_and_health() {
     let mut cluster = Cluster::start(3);
     let (status, text) = readyz(cluster.node(1));
     assert!(status == 200 && !text.contains("[~]"), "{text}");
@@ -86,7 +86,7 @@ fn a_node_that_does_not_know_its_topics_yet_says_try_again_and_never_that_there_
     let told = json(cluster.node(1), &["explain", "node"]).to_string();
     assert!(told.contains("catalogue_behind"), "{told}");
     cluster.node(1).until("it is ready without the others", |node| readyz(node).0 == 200);
-    cluster.restart(2);
+    cluster.restart_unsettled(2);
     cluster.until("it knows them all", |cluster| {
         list(cluster).is_ok_and(|listed| {
             assert_eq!(listed.topics.len(), 2, "all or none");
@@ -98,7 +98,7 @@ fn a_node_that_does_not_know_its_topics_yet_says_try_again_and_never_that_there_
 /// Goal: the book's clients can connect to each server that they are told of.
 /// Method: one of three nodes is killed, and comes back.
 #[test]
-fn the_books_clients_are_told_of_nodes_that_are_there() {
+fn get_servers_lists_only_live_nodes() {
     let mut cluster = Cluster::start(3);
     let servers = |cluster: &Cluster| {
         let servers = block_on(cluster.client(1).servers()).unwrap();

@@ -4,7 +4,7 @@
 use super::{FOLLOW, Issuer, batch, code, raw};
 use bytes::Bytes;
 use duramen::access::{KeyKind, Secret};
-use duramen::testing::{TestNode, block_on, until};
+use duramen::testing::{PATIENCE, TestNode, block_on, until};
 use duramen::wire::client::{Answer, Target};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
@@ -15,9 +15,6 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
-
-/// How long to wait for what should happen at once.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 fn bearer(token: &str) -> Vec<(&'static str, String)> {
     vec![("authorization", format!("Bearer {token}"))]
@@ -82,7 +79,7 @@ fn a_call_whose_message_comes_late_is_judged_when_it_has_come() {
 /// Sends the head of a request, and waits until the node asks for the body.
 fn begun(address: std::net::SocketAddr, target: &str, token: &str, bytes: usize) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let head = format!(
         "POST {target} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\nconnection: close\r\n\
          expect: 100-continue\r\ncontent-length: {bytes}\r\n\r\n"
@@ -253,7 +250,7 @@ fn a_name_that_no_topic_has_is_not_repeated() {
 }
 
 #[test]
-fn nobody_writes_the_audit_log_of_a_cluster_through_a_node_that_asks_nobody() {
+fn no_client_writes_the_audit_log_through_a_node_without_access_control() {
     let node = TestNode::start();
     let address = node.rpc_addr().to_string();
     let refused = block_on(async {

@@ -6,18 +6,16 @@ use crate::tls::Pki;
 use duramen::cluster::{CatalogueRecord, Command, TopicSettings};
 use duramen::guards::tls::{ClientTls, TlsFiles};
 use duramen::model::{FIRST_TOPIC, GroupId, NodeId, TopicName};
-use duramen::testing::{Cluster, LoadPlan, block_on};
+use duramen::testing::{Cluster, LoadPlan, PATIENCE, block_on};
 use duramen::wire::client::ClientError;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::peer::{PROTOCOL_MAX, PeerClient, PeerProof};
 use pb::PeerKind;
 use std::path::Path;
 use std::rc::Rc;
-use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::Code;
 
-const LONG: Duration = Duration::from_secs(20);
 const LOAD: LoadPlan = LoadPlan { producers: 4, consumers: 1, records: 1, value_bytes: 100 };
 
 /// A client with the proofs that it has.
@@ -35,7 +33,7 @@ fn shows(directory: &Path, who: &str) -> Caller {
 impl Caller {
     async fn at(&self, cluster: &Cluster, number: usize) -> PeerClient {
         let address = cluster.node(number).rpc_addr().to_string();
-        let connected = PeerClient::connect(&address, LONG, self.tls.as_ref()).await;
+        let connected = PeerClient::connect(&address, PATIENCE, self.tls.as_ref()).await;
         connected.unwrap().proving(&self.proof)
     }
 }
@@ -211,7 +209,7 @@ fn a_node_moves_a_term(cluster: &Cluster, node: &Caller) {
 }
 
 #[test]
-fn without_the_key_nobody_moves_a_term_a_leader_or_a_member() {
+fn a_peer_without_the_key_changes_no_term_leader_or_member() {
     let cluster = Cluster::start_with(3, with_key);
     let (stranger, guesses) =
         (Caller::default(), Caller { proof: PeerProof::of(&[8; 32]), ..Caller::default() });

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tonic::Code;
 
 #[test]
-fn without_a_majority_no_client_is_told_that_it_has_no_permission_or_no_topics() {
+fn without_a_majority_a_node_neither_denies_permission_nor_lists_no_topics() {
     let issuer = Issuer::new();
     let mut cluster = start_with(&issuer, 3, |settings| {
         settings.access.stale_after = Some(Duration::from_secs(2));
