@@ -264,7 +264,6 @@ impl Cluster {
             })
         });
         self.until_healthy();
-        self.until_settled();
     }
 
     /// Begins to produce to and consume from partition 0 of a topic, through the nodes in turn.

@@ -17,7 +17,7 @@ use crate::log::disk::SimDisk;
 use crate::log::disk::sim::CrashMode;
 use crate::model::{Offset, Record, Timestamp};
 use crate::node::{ClusterView, Partitions};
-use crate::observe::{Entry, Hub, Mishap, Outcome, Recorder};
+use crate::observe::{Entry, Hub, MessageFault, Outcome, Recorder};
 use crate::ops::settings::Settings;
 use crate::supervision::{
     ActorPath, Event, ExitReason, Fault, Kind, State, TreeError, TreeHandle, TreeStatus,
@@ -388,7 +388,7 @@ impl TestNode {
     ///
     /// # Panics
     /// When there is no such actor.
-    pub fn on_message(&self, path: &str, message: &str, n: u32, mishap: Mishap) {
+    pub fn on_message(&self, path: &str, message: &str, n: u32, mishap: MessageFault) {
         self.recorder(path).plan_nth(Some(message), mishap, n);
     }
 

@@ -4,7 +4,7 @@ use super::node::{TestNode, places};
 use super::wait::eventually;
 use crate::api::partition::{PartitionApi, PartitionState};
 use crate::cluster::{Catalogue, NodeState, PROTOCOL, Placement, ReplicaState, Topic};
-use crate::model::{GroupId, NodeId, TopicName};
+use crate::model::{FIRST_TOPIC, GroupId, NodeId, TopicName};
 use crate::supervision::State;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,7 +38,7 @@ fn can_settle(node: &TestNode, nodes: &[&TestNode], running: &BTreeSet<NodeId>) 
         entry.is_some_and(|entry| entry.state == NodeState::Removed)
             || control.is_current() && !voters.is_empty() && !is_majority(&voters, running)
     });
-    let is_full = node.log_if_here().is_some_and(|log| {
+    let is_full = node.partitions().get(FIRST_TOPIC, 0).is_some_and(|log| {
         let (state, reason) = log.state();
         state == PartitionState::Serving && !reason.is_empty()
     });

@@ -4,7 +4,7 @@ use super::*;
 use crate::api::partition::{PartitionApi, ProduceError};
 use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault as DiskFault, SimDisk};
 use crate::model::{Record, Timestamp};
-use crate::observe::{Mishap, Outcome};
+use crate::observe::{MessageFault, Outcome};
 use crate::supervision::{Fault, Load as Bound, State};
 use std::time::Duration;
 
@@ -140,7 +140,7 @@ fn a_power_cut_leaves_what_was_acknowledged() {
 fn a_fault_hits_the_nth_message_of_a_type_and_is_recorded() {
     let node = TestNode::start();
     node.append("first").unwrap();
-    node.on_message(RAFT, "Propose", 2, Mishap::Panic("planned".into()));
+    node.on_message(RAFT, "Propose", 2, MessageFault::Panic("planned".into()));
     node.append("second").unwrap();
     let mark = node.mark();
     let died = node.append("third").unwrap_err();
@@ -153,11 +153,11 @@ fn a_fault_hits_the_nth_message_of_a_type_and_is_recorded() {
     assert!(exit.contains("planned"), "{exit}");
     node.ready();
 
-    node.on_message(RAFT, "Propose", 1, Mishap::Drop);
+    node.on_message(RAFT, "Propose", 1, MessageFault::Drop);
     let dropped = node.append("dropped").unwrap_err();
     assert!(matches!(dropped, ProduceError::Unknown { .. }), "{dropped:?}");
     node.await_message(RAFT, "Propose", Outcome::Dropped);
-    node.on_message(RAFT, "Propose", 1, Mishap::Delay(Duration::from_millis(20)));
+    node.on_message(RAFT, "Propose", 1, MessageFault::Delay(Duration::from_millis(20)));
     node.append("delayed").unwrap();
     let slow = node.await_message(RAFT, "Propose", Outcome::Done);
     assert_eq!(slow.message, "Propose");
@@ -219,7 +219,7 @@ fn a_crash_returns_when_the_threads_of_the_node_are_gone() {
     const FLUSH: &str = "log/0/log/flush";
     let node = TestNode::start();
     node.append("kept").unwrap();
-    node.on_message(FLUSH, "Write", 1, Mishap::Delay(Duration::from_millis(500)));
+    node.on_message(FLUSH, "Write", 1, MessageFault::Delay(Duration::from_millis(500)));
     let record = Record::of_value("in hand", Timestamp(0));
     let pending = node.log().propose_records(vec![record]).unwrap();
     node.await_message(FLUSH, "Write", Outcome::Handling);

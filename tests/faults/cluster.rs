@@ -1,10 +1,10 @@
 //! Real nodes in processes of their own: on loopback, or each in a network namespace of its own.
 
 use crate::port::free_port;
+use crate::process::{EXE, Process};
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
 /// Names the program of a released version, for the rung of upgrades.
 pub const RELEASED: &str = "DURAMEN_RELEASED";
@@ -24,7 +24,7 @@ pub struct Node {
     pub kafka: String,
     pub gossip: String,
     directory: PathBuf,
-    child: Option<Child>,
+    process: Option<Process>,
     pub is_paused: bool,
 }
 
@@ -79,7 +79,7 @@ pub fn mounts_missing() -> Option<String> {
 
 /// The program under test: the one that `DURAMEN_FAULTS_EXE` names, or that of this build.
 pub fn exe() -> String {
-    std::env::var("DURAMEN_FAULTS_EXE").unwrap_or_else(|_| env!("CARGO_BIN_EXE_duramen").into())
+    std::env::var("DURAMEN_FAULTS_EXE").unwrap_or_else(|_| EXE.into())
 }
 
 /// The program of a released version, where one is named.
@@ -142,7 +142,7 @@ impl Cluster {
                 gossip: format!("{host}:{}", port(8401)),
                 directory: directory.join(&name),
                 name,
-                child: None,
+                process: None,
                 is_paused: false,
             });
         }
@@ -164,10 +164,11 @@ impl Cluster {
         let log = self.directory.join(format!("n{}.log", number + 1));
         let log = File::options().create(true).append(true).open(log).expect("a log file");
         let node = &mut self.nodes[number];
-        assert!(node.child.is_none(), "{} runs", node.name);
+        assert!(node.process.is_none(), "{} runs", node.name);
         let mut command = match self.net {
             Net::Loopback => Command::new(&self.exe),
             Net::Namespaces => {
+                // `ip netns exec` replaces itself with the node, so signals reach the node.
                 let mut command = Command::new("ip");
                 command.args(["netns", "exec", &namespace(number + 1), &self.exe]);
                 command
@@ -190,40 +191,27 @@ impl Cluster {
         }
         command.args(&self.flags);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        node.child = Some(command.spawn().expect("the node's program starts"));
+        node.process = Some(Process::spawn(&mut command));
         node.is_paused = false;
     }
 
     pub fn is_up(&self, number: usize) -> bool {
-        self.nodes[number].child.is_some() && !self.nodes[number].is_paused
+        self.nodes[number].process.is_some() && !self.nodes[number].is_paused
     }
 
     pub fn addresses(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.rpc.clone()).collect()
     }
 
-    /// The node's process ID. `ip netns exec` does not change it: it replaces itself with the node.
-    pub fn pid(&self, number: usize) -> Option<u32> {
-        self.nodes[number].child.as_ref().map(Child::id)
-    }
-
     /// `kill -9`.
     pub fn kill(&mut self, number: usize) {
-        if let Some(mut child) = self.nodes[number].child.take() {
-            child.kill().expect("it is ours");
-            child.wait().expect("it is ours");
-        }
+        self.nodes[number].process = None;
     }
 
     /// SIGTERM, and waits for the end.
     pub fn stop(&mut self, number: usize) {
-        self.signal(number, "TERM");
-        if let Some(mut child) = self.nodes[number].child.take() {
-            let begun = Instant::now();
-            while child.try_wait().expect("it is ours").is_none() {
-                assert!(begun.elapsed() < Duration::from_secs(30), "the node does not stop");
-                std::thread::sleep(Duration::from_millis(10));
-            }
+        if let Some(process) = self.nodes[number].process.take() {
+            process.stop("TERM");
         }
     }
 
@@ -238,14 +226,14 @@ impl Cluster {
     }
 
     fn signal(&self, number: usize, signal: &str) {
-        if let Some(pid) = self.pid(number) {
-            assert!(run(&format!("kill -{signal} {pid}")), "no {signal} to {pid}");
+        if let Some(process) = &self.nodes[number].process {
+            process.signal(signal);
         }
     }
 
     /// Deletes the node's directory, as if its disk were lost.
     pub fn wipe(&mut self, number: usize) {
-        assert!(self.nodes[number].child.is_none(), "only the directory of a dead node is wiped");
+        assert!(self.nodes[number].process.is_none(), "only the directory of a dead node is wiped");
         let _ = std::fs::remove_dir_all(&self.nodes[number].directory);
     }
 
@@ -295,7 +283,7 @@ impl Cluster {
     pub fn restore(&mut self) {
         self.heal();
         for number in 0..self.nodes.len() {
-            if self.nodes[number].child.is_none() {
+            if self.nodes[number].process.is_none() {
                 self.start_node(number);
             } else if self.nodes[number].is_paused {
                 self.resume(number);

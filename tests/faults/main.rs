@@ -1,6 +1,6 @@
 //! Clusters of real processes under load and under faults: rungs C1 to C16 of the ladder, and K1 to K3.
 //!
-//!     cargo test --test faults                       a few episodes of the shortest rung
+//!     cargo test --test faults                       only the tests of the checkers
 //!     cargo test --test faults -- --gate             the subset that gates each change
 //!     cargo test --release --test faults -- --full   all rungs at their full counts
 //!     cargo test --test faults -- C4 --episodes 30 --seed 7
@@ -10,14 +10,19 @@
 #![allow(clippy::disallowed_methods, reason = "drives processes in real time, on real files")]
 #![allow(clippy::unwrap_used, reason = "a rung that cannot go on has failed")]
 
+#[path = "../harness/arguments.rs"]
+mod arguments;
 mod canary;
 mod checker;
 mod clients;
 mod cluster;
 mod load;
-#[allow(dead_code, reason = "nodes here differ by their ports or namespaces, not by subnets")]
-#[path = "../it/harness/port.rs"]
+#[allow(dead_code, reason = "shared with other test programs")]
+#[path = "../harness/port.rs"]
 mod port;
+#[allow(dead_code, reason = "shared with other test programs")]
+#[path = "../harness/process.rs"]
+mod process;
 #[allow(dead_code, reason = "what needs certificates is not called here")]
 #[path = "../it/access/raw.rs"]
 mod raw;
@@ -60,7 +65,7 @@ struct Wishes {
 
 fn wishes() -> Result<Wishes, String> {
     let mut wishes = Wishes::default();
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = arguments::own();
     while let Some(argument) = arguments.next() {
         let mut number = || {
             let value = arguments.next().ok_or(format!("{argument} needs a number"))?;
@@ -98,26 +103,27 @@ fn main() -> ExitCode {
     checker::prove();
     show::prove();
     clients::prove();
+    if arguments::own().next().is_none() {
+        println!(
+            "the checkers work; `-- --gate`, `-- --full` or the name of a rung injects faults"
+        );
+        return ExitCode::SUCCESS;
+    }
     let begun = Instant::now();
     let seed = wishes.seed.unwrap_or_else(|| {
         let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         since.as_nanos() as u64
     });
-    let is_short = !wishes.gate && !wishes.full && wishes.rungs.is_empty();
     let mut failed = Vec::new();
     let is_named = |name: &str| wishes.rungs.iter().any(|rung| rung == name);
-    if is_named(SHOW) || wishes.rungs.is_empty() && !is_short {
+    if is_named(SHOW) || wishes.rungs.is_empty() {
         let kills = wishes.episodes.unwrap_or(if wishes.full { SHOW_FULL } else { SHOW_GATE });
         if !std::thread::spawn(move || show(kills)).join().unwrap_or(false) {
             failed.push(SHOW);
         }
     }
     for rung in &RUNGS {
-        let is_wanted = match wishes.rungs.is_empty() {
-            true => !is_short || rung.name == "C1",
-            false => is_named(rung.name),
-        };
-        if !is_wanted {
+        if !wishes.rungs.is_empty() && !is_named(rung.name) {
             continue;
         }
         if let Some(missing) = rung.needs.missing() {
@@ -125,7 +131,7 @@ fn main() -> ExitCode {
             continue;
         }
         let count = if wishes.full { rung.full } else { rung.gate };
-        let count = wishes.episodes.unwrap_or(if is_short { 3 } else { count });
+        let count = wishes.episodes.unwrap_or(count);
         // On its own thread: a panic fails this rung only, and its nodes are killed.
         let is_gate = !wishes.full;
         let played = std::thread::spawn(move || play(rung, count, seed, is_gate)).join();
@@ -137,7 +143,7 @@ fn main() -> ExitCode {
         let count = wishes.episodes.unwrap_or(if wishes.full { rung.full } else { rung.gate });
         let is_gate = !wishes.full;
         let play = move || play_clients(rung, count, seed, is_gate);
-        let is_wanted = is_named(rung.name) || wishes.rungs.is_empty() && !is_short;
+        let is_wanted = is_named(rung.name) || wishes.rungs.is_empty();
         if is_wanted && !std::thread::spawn(play).join().unwrap_or(false) {
             failed.push(rung.name);
         }

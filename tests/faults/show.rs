@@ -4,11 +4,12 @@
 use crate::checker::{self, Copy};
 use crate::cluster::{Cluster, Net};
 use crate::load::Load;
+use crate::process::Process;
 use crate::stage::{Stage, TOPIC};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -24,22 +25,22 @@ const PIECE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The client, and the thread that feeds it its part of the file.
 struct Produce {
-    child: Child,
+    process: Process,
     feeder: JoinHandle<()>,
 }
 
 impl Produce {
     /// Starts `duramen produce` and feeds it a part of the file, spread over the time `lasts`.
     fn start(addresses: &str, partition: u32, part: Vec<u8>, lasts: Duration) -> Self {
-        let mut child = Command::new(crate::cluster::exe())
+        let mut command = Command::new(crate::cluster::exe());
+        command
             .args(["produce", TOPIC, "--json", "--rpc-addr", addresses])
             .args(["--partition", &partition.to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the client starts");
-        let mut input = child.stdin.take().expect("it is piped");
+            .stderr(Stdio::piped());
+        let mut process = Process::spawn(&mut command);
+        let mut input = process.stdin();
         let feeder = std::thread::spawn(move || {
             let pieces = (lasts.as_millis() / PIECE_INTERVAL.as_millis()).max(1) as usize;
             let begun = Instant::now();
@@ -52,13 +53,13 @@ impl Produce {
                 }
             }
         });
-        Self { child, feeder }
+        Self { process, feeder }
     }
 
     /// How many records the client reports as acknowledged, or its error.
     fn finish(self) -> Result<u64, String> {
         self.feeder.join().map_err(|_| "the feeder panicked")?;
-        let output = self.child.wait_with_output().map_err(|error| error.to_string())?;
+        let output = self.process.output();
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).into_owned());
         }

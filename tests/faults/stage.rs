@@ -6,10 +6,11 @@ use crate::cluster::{Cluster, Node, exe};
 use crate::load::Load;
 use crate::read::{replica_of, span_of};
 use crate::rights;
+use duramen::testing::eventually;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long a condition may take to come true.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -30,18 +31,14 @@ impl Stage {
 
     /// Waits until `holds` is true. If that takes too long, panics with the nodes' last log lines.
     pub fn until(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
-        let begun = Instant::now();
-        while !holds(self) {
-            if begun.elapsed() > PATIENCE {
-                for number in 0..self.cluster.nodes.len() {
-                    let name = &self.cluster.nodes[number].name;
-                    eprintln!("--- {name}\n{}", self.cluster.last_lines(number, 25));
-                }
-                let directory = self.cluster.directory.display();
-                panic!("not within {PATIENCE:?}: {what}; the nodes' logs are in {directory}");
-            }
-            std::thread::sleep(Duration::from_millis(20));
+        if eventually(PATIENCE, || holds(self).then_some(())).is_some() {
+            return;
         }
+        for (number, node) in self.cluster.nodes.iter().enumerate() {
+            eprintln!("--- {}\n{}", node.name, self.cluster.last_lines(number, 25));
+        }
+        let directory = self.cluster.directory.display();
+        panic!("not within {PATIENCE:?}: {what}; the nodes' logs are in {directory}");
     }
 
     /// Waits until each partition acknowledges again.

@@ -4,7 +4,7 @@
 use crate::Deadline;
 use crate::mutate::{mutated, random};
 use crate::node::Target;
-use duramen::testing::Chance;
+use duramen::testing::{Chance, eventually};
 use socket2::{Domain, Socket, Type};
 use std::io::Result;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -58,16 +58,11 @@ pub fn announcements(target: &Target, chance: &mut Chance, deadline: &Deadline) 
 /// Whether the node receives what is sent to the group on this machine.
 pub fn is_heard(group: SocketAddr, log: &Path) -> bool {
     let nobody = b"duramen/1 127.0.0.1:9 nobody";
-    let until = Instant::now() + HEARD_WITHIN;
-    while Instant::now() < until {
-        let said = speaking(Ipv4Addr::LOCALHOST).and_then(|socket| socket.send_to(nobody, group));
-        std::thread::sleep(PAUSE);
-        let told = std::fs::read_to_string(log).unwrap_or_default();
-        if said.is_ok() && told.contains("a node looks for others") {
-            return true;
-        }
-    }
-    false
+    let heard = eventually(HEARD_WITHIN, || {
+        speaking(Ipv4Addr::LOCALHOST).and_then(|socket| socket.send_to(nobody, group)).ok()?;
+        std::fs::read_to_string(log).ok()?.contains("a node looks for others").then_some(())
+    });
+    heard.is_some()
 }
 
 fn burst(

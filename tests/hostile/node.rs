@@ -1,8 +1,10 @@
 //! The node under attack: the real program in its own process, and what can be observed of it.
 
+use crate::port::free_port;
+use crate::process::{EXE, Process};
 use duramen::guards::tls::{Authority, ClientTls, Issued, TlsFiles, Wanted};
 use duramen::model::{Clock, SystemClock};
-use duramen::testing::{block_on, until};
+use duramen::testing::{block_on, until_ok_async};
 use duramen::wire::client::{Client, ClientOptions};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
@@ -11,9 +13,8 @@ use rustls::{ClientConfig, RootCertStore};
 use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 /// The node's name, also in its certificate.
 pub const NAME: &str = "n1";
@@ -26,7 +27,6 @@ const GOSSIP_KEY: [u8; 32] = *b"a key that all of its nodes know";
 pub const NO_KEY: &str = "no gossip key";
 /// Among flags: the node looks for others by multicast.
 pub const DISCOVERS: &str = "discovers";
-const READY_MAX: Duration = Duration::from_secs(60);
 
 /// What hostile clients know of a node.
 pub struct Target {
@@ -49,12 +49,12 @@ pub struct Target {
 
 /// The program: what was built beside this one, or what `DURAMEN_HOSTILE_EXE` names.
 pub fn program() -> PathBuf {
-    let built = || env!("CARGO_BIN_EXE_duramen").into();
+    let built = || EXE.into();
     std::env::var_os("DURAMEN_HOSTILE_EXE").map_or_else(built, PathBuf::from)
 }
 
 pub struct Node {
-    child: Child,
+    process: Process,
     data_dir: PathBuf,
     options: ClientOptions,
     target: Target,
@@ -124,29 +124,16 @@ pub fn speaking(config: &Arc<ClientConfig>, protocol: &[u8]) -> Arc<ClientConfig
 
 /// A multicast group that nothing else on this machine uses.
 fn free_group() -> SocketAddr {
-    let free = std::net::UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
-    SocketAddr::from(([239, 255, 84, 1], free.expect("a free port").port()))
+    SocketAddr::from(([239, 255, 84, 1], free_port()))
 }
 
 /// Runs a node until it has founded a cluster.
 fn found(command: &mut Command, log: &Path) {
-    let mut child = command.spawn().expect("the node's program starts");
-    until("it founds a cluster", || {
-        std::fs::read_to_string(log)
-            .is_ok_and(|text| text.contains("\"formed a cluster of one node\""))
-    });
-    let pid = rustix::process::Pid::from_child(&child);
-    rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it is ours");
-    child.wait().expect("it is ours");
+    let mut process = Process::spawn(command);
+    process.until_logged(log, "formed a cluster of one node");
+    process.stop("TERM");
     // The ports in its log are no longer right.
     File::create(log).expect("a log file");
-}
-
-/// The gossip address of a node on a free port, from its log.
-fn gossips_at(log: &Path) -> Option<SocketAddr> {
-    let text = std::fs::read_to_string(log).ok()?;
-    let line = text.lines().find(|line| line.contains("\"gossips\""))?;
-    serde_json::from_str::<serde_json::Value>(line).ok()?["addr"].as_str()?.parse().ok()
 }
 
 impl Node {
@@ -185,21 +172,13 @@ impl Node {
             found(&mut command, &directory.join("node.log"));
             command.env("DURAMEN_GOSSIP_MULTICAST", group.to_string());
         }
-        let mut child = command.spawn().expect("the node's program starts");
-        let deadline = Instant::now() + READY_MAX;
-        let [rpc, http] = loop {
-            if let Some(ports) = ports(&data_dir) {
-                break ports;
-            }
-            let ended = child.try_wait().expect("it is ours");
-            let log = directory.join("node.log");
-            assert!(ended.is_none(), "the node ended before it served: {}", log.display());
-            assert!(Instant::now() < deadline, "the node does not serve: {}", log.display());
-            std::thread::sleep(Duration::from_millis(10));
-        };
+        let (mut process, ports) = Process::spawn_node(&mut command, &data_dir);
+        let log = directory.join("node.log");
+        let line = process.until_logged(&log, "gossips");
+        let [rpc, http, gossip] =
+            [&*ports.rpc, &*ports.http, line["addr"].as_str().unwrap_or_default()]
+                .map(|address: &str| address.parse().expect("an address"));
         let (cluster_id, uuid) = (String::new(), String::new());
-        // A placeholder: the gossip address is read from the log below.
-        let gossip = rpc;
         let gossip_key = GOSSIP_KEY;
         let target = Target {
             rpc,
@@ -214,16 +193,8 @@ impl Node {
             healthy_topic: 0,
             hostile_topic: 0,
         };
-        let mut node = Self { child, data_dir, options, target };
+        let mut node = Self { process, data_dir, options, target };
         node.make_topics(is_tls);
-        let log = directory.join("node.log");
-        until("it tells where it gossips", || match gossips_at(&log) {
-            Some(at) => {
-                node.target.gossip = at;
-                true
-            }
-            None => false,
-        });
         let is_heard = |group: &SocketAddr| crate::multicast::is_heard(*group, &log);
         node.target.multicast = multicast.filter(is_heard);
         node
@@ -242,11 +213,10 @@ impl Node {
                 let wanted =
                     pb::CreateTopicRequest { name, partitions: 1, replication_factor: 1, settings };
                 // The node may not have founded its cluster yet.
-                let until = Instant::now() + READY_MAX;
-                while let Err(error) = admin.create_topic(wanted.clone()).await {
-                    assert!(Instant::now() < until, "no topic can be made: {error}");
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
+                until_ok_async("a topic is made", async || {
+                    admin.create_topic(wanted.clone()).await
+                })
+                .await;
             }
             if is_tls {
                 for action in ["produce", "consume", "describe"] {
@@ -284,11 +254,11 @@ impl Node {
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.pid()
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.child.try_wait().expect("it is ours").is_none()
+        self.process.is_running()
     }
 
     /// How many sockets the node has open.
@@ -337,21 +307,6 @@ impl Node {
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// The addresses of the gRPC and HTTP ports, once the node serves.
-fn ports(data_dir: &Path) -> Option<[SocketAddr; 2]> {
-    let text = std::fs::read_to_string(data_dir.join("ports.json")).ok()?;
-    let ports: serde_json::Value = serde_json::from_str(&text).ok()?;
-    let address = |name: &str| ports[name].as_str()?.parse().ok();
-    Some([address("rpc")?, address("http")?])
 }

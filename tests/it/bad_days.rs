@@ -6,7 +6,7 @@ use duramen::api::partition::{PartitionApi, PartitionState, PendingAck, ProduceE
 use duramen::log::disk::sim::{CrashMode, DiskCall, Errno, Fault, SimDisk};
 use duramen::model::{Durability, Offset, Record, Timestamp};
 use duramen::ops::settings::ByteSize;
-use duramen::testing::{TestNode, What, block_on};
+use duramen::testing::{TestNode, What, block_on, until};
 use std::path::Path;
 use std::time::Duration;
 
@@ -127,11 +127,13 @@ fn the_level_interval_syncs_at_its_interval_also_under_load() {
         .start();
     let store = "00000000000000000000.store";
     let syncs = disk.calls_on(DiskCall::Sync, store);
-    let mut appended = 0;
-    node.until("three intervals passed", |node| {
-        appended += 1;
-        drop(propose(node, format!("{appended}")).unwrap());
-        disk.calls_on(DiskCall::Sync, store) >= syncs + 3
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| {
+            until("three intervals passed", || disk.calls_on(DiskCall::Sync, store) >= syncs + 3);
+        });
+        while !waiting.is_finished() {
+            block_on(propose(&node, "x").unwrap()).unwrap();
+        }
     });
     node.stop().assert_nothing_left();
 }

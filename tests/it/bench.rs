@@ -1,18 +1,14 @@
 //! `duramen bench` with the smallest load: the tests check what it prints, not how fast it is.
 
+use crate::harness::binary::run;
 use serde_json::Value;
-use std::process::Command;
 
 /// Measures for long enough that a debug build on a busy machine answers some requests.
 fn bench(arguments: &[&str]) -> Vec<Value> {
     let home = tempfile::tempdir().unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_duramen"))
-        .args(["bench", "--json", "--size", "100", "--seconds", "1.5", "--warmup", "0.05"])
-        .args(["--connections", "4", "--dir"])
-        .arg(home.path())
-        .args(arguments)
-        .output()
-        .unwrap();
+    let common = ["bench", "--json", "--size", "100", "--seconds", "1.5", "--warmup", "0.05"];
+    let place = ["--connections", "4", "--dir", home.path().to_str().unwrap()];
+    let output = run(&[&common[..], &place, arguments].concat(), b"");
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
     assert_eq!(std::fs::read_dir(home.path()).unwrap().count(), 0, "it takes its files away");
@@ -26,6 +22,7 @@ fn median(row: &Value, figure: &str) -> Option<f64> {
 /// Goal: the figures of one node and of three are printed on one line, with their ratio.
 /// Method: real processes; every replica's flushes show that it stored the records.
 #[test]
+#[ignore = "measures for a fixed time: .ci/nightly runs it"]
 fn a_row_on_a_cluster_is_printed_beside_the_same_on_a_node_alone() {
     let rows = bench(&["p64-sync", "p1-pipe", "--cluster", "3"]);
     assert_eq!(rows.len(), 2);
@@ -52,6 +49,7 @@ fn without_a_cluster_no_figure_of_one_is_printed() {
 /// Goal: guarded nodes are measured beside plain ones under the same load, and the floor for their ratio is
 /// printed too. Method: real processes; `bench` itself checks that its nodes refuse what no rule permits.
 #[test]
+#[ignore = "measures for a fixed time: .ci/nightly runs it"]
 fn a_row_on_guarded_nodes_is_printed_beside_the_same_on_a_plain_one() {
     let rows = bench(&["p64-sync", "p1-pipe", "--guarded"]);
     assert_eq!(rows.len(), 2);
@@ -69,6 +67,7 @@ fn a_row_on_guarded_nodes_is_printed_beside_the_same_on_a_plain_one() {
 }
 
 #[test]
+#[ignore = "measures for a fixed time: .ci/nightly runs it"]
 fn what_connections_cost_is_counted_in_connections_and_in_what_another_client_waits() {
     let rows = bench(&["connect"]);
     let names: Vec<_> = rows.iter().map(|row| row["case"].as_str().unwrap()).collect();
@@ -82,11 +81,7 @@ fn what_connections_cost_is_counted_in_connections_and_in_what_another_client_wa
 #[test]
 fn nodes_of_others_are_not_guarded_by_the_benchmark() {
     let refused = |arguments: &[&str]| {
-        let output = Command::new(env!("CARGO_BIN_EXE_duramen"))
-            .args(["bench", "p1-sync", "--guarded"])
-            .args(arguments)
-            .output()
-            .unwrap();
+        let output = run(&[&["bench", "p1-sync", "--guarded"], arguments].concat(), b"");
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     for arguments in [&["--rpc-addr", "127.0.0.1:1"][..], &["--cluster", "3"]] {

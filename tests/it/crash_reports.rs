@@ -2,18 +2,19 @@
 // user data. Reports do not fill the disk.
 
 use crate::harness::binary::run;
-use crate::harness::{Lines, client, on_a_system, one_record, settings, silent, until};
+use crate::harness::{Lines, client, on_a_system, one_record, settings, silent};
 use duramen::api::partition::PartitionState;
 use duramen::model::SystemClock;
 use duramen::node::{Node, Surroundings};
-use duramen::observe::{CrashSink, Hub, HubLimits, Mishap};
+use duramen::observe::{CrashSink, Hub, HubLimits, MessageFault};
 use duramen::ops::crash::{self, CrashStore};
 use duramen::ops::logger;
 use duramen::ops::settings::{LogFormat, Settings};
 use duramen::supervision::{
-    ActorPath, Backoff, ChildSpec, Environment, Exhausted, Fault, Intensity, Place, State,
+    ActorPath, ActorThread, Backoff, ChildSpec, Environment, Exhausted, Fault, Intensity, State,
     Strategy, Supervisor, SupervisorSpec,
 };
+use duramen::testing::until_async;
 use serde_json::Value;
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use std::time::Duration;
 const RAFT: &str = "node/partitions/log/0/raft";
 const CANARY: &str = "user-bytes-that-nobody-else-may-see";
 
-fn plan(node: &Node, path: &str, message: Option<&str>, mishap: Mishap) {
+fn plan(node: &Node, path: &str, message: Option<&str>, mishap: MessageFault) {
     let recorders = node.hub().recorders();
     let recorder = recorders.iter().find(|recorder| &**recorder.path_text() == path);
     recorder.unwrap_or_else(|| panic!("no recorder of {path}")).plan(message, mishap, 1);
@@ -37,7 +38,7 @@ fn reports(data_dir: &Path) -> Vec<Value> {
 }
 
 async fn written(node: &Node, count: usize) {
-    until("the reports are written", || {
+    until_async("the reports are written", async || {
         node.crashes().is_idle() && node.crashes().counts().written >= count as u64
     })
     .await;
@@ -51,7 +52,7 @@ fn cli(arguments: &[&str], data_dir: &Path) -> String {
 }
 
 #[test]
-fn a_panic_in_a_handler_is_told_with_the_messages_before_it_and_without_a_users_bytes() {
+fn the_report_of_a_panic_has_the_messages_before_it_and_no_user_data() {
     let directory = tempfile::tempdir().unwrap();
     let (lines, data_dir) = (Lines::default(), directory.path());
     let (logger, handle) = logger::start_on(
@@ -72,7 +73,7 @@ fn a_panic_in_a_handler_is_told_with_the_messages_before_it_and_without_a_users_
         assert!(!crash::directory(data_dir).exists(), "nothing has crashed");
         assert_eq!(cli(&["crash", "list"], data_dir), "{\"reports\":[]}\n");
 
-        plan(&node, RAFT, Some("Pump"), Mishap::Panic("injected".into()));
+        plan(&node, RAFT, Some("Pump"), MessageFault::Panic("injected".into()));
         client.produce_once(one_record(CANARY)).await.unwrap_err();
         written(&node, 1).await;
 
@@ -89,9 +90,9 @@ fn a_panic_in_a_handler_is_told_with_the_messages_before_it_and_without_a_users_
     assert_eq!((&report["event"], &report["reason"]["kind"]), (&"exit".into(), &"panic".into()));
     assert!(report["reason"]["text"].as_str().unwrap().ends_with("injected"), "{report}");
     let location = report["reason"]["location"].as_str().unwrap();
-    assert!(location.contains("supervision/envelope.rs:"), "{location}");
+    assert!(location.contains("supervision/src/envelope.rs:"), "{location}");
     let frames = report["reason"]["backtrace"].as_array().unwrap();
-    let ours = |frame: &&Value| frame["function"].as_str().unwrap().contains("duramen::");
+    let ours = |frame: &&Value| frame["function"].as_str().unwrap().contains("duramen");
     assert!(frames.iter().any(|frame| ours(&frame)), "{frames:#?}");
     assert_eq!(report["in_hand"]["message"], "Pump");
     assert!(report["in_flight"].as_u64().unwrap() >= 1, "the record that was being produced");
@@ -158,7 +159,7 @@ fn a_quarantine_has_a_report_with_the_exits_that_led_to_it() {
 }
 
 #[test]
-fn a_panic_of_a_worker_is_told_in_its_actors_report_with_the_way_there() {
+fn a_panic_of_a_worker_is_in_its_actors_report_with_a_backtrace() {
     on_a_system(async {
         let directory = tempfile::tempdir().unwrap();
         let settings = settings(directory.path());
@@ -168,7 +169,7 @@ fn a_panic_of_a_worker_is_told_in_its_actors_report_with_the_way_there() {
         let mut client = client(&node).await;
         // From here on only clients cause writes.
         client.produce_once(one_record("first")).await.unwrap();
-        plan(&node, worker, Some("Write"), Mishap::Panic("injected".into()));
+        plan(&node, worker, Some("Write"), MessageFault::Panic("injected".into()));
         client.produce_once(one_record("x")).await.unwrap_err();
         written(&node, 1).await;
         let reports = reports(directory.path());
@@ -186,19 +187,19 @@ fn a_panic_of_a_worker_is_told_in_its_actors_report_with_the_way_there() {
 }
 
 #[test]
-fn a_hang_is_told_with_the_message_that_hangs_and_bystanders_have_no_report() {
+fn the_report_of_a_hang_names_the_message_and_other_actors_have_none() {
     on_a_system(async {
         let directory = tempfile::tempdir().unwrap();
         let mut settings = settings(directory.path());
-        settings.supervision.hang_after = Duration::from_millis(200);
+        settings.supervision.hang_after = Duration::from_secs(1);
         let node = Node::start(&settings, silent()).unwrap();
         node.ready().await;
-        plan(&node, RAFT, Some("Pump"), Mishap::Delay(Duration::from_secs(5)));
+        plan(&node, RAFT, Some("Pump"), MessageFault::Delay(Duration::from_secs(5)));
         let mut client = client(&node).await;
         // The client's connection is on the thread that is abandoned.
         client.produce_once(one_record("x")).await.unwrap_err();
         written(&node, 1).await;
-        until("the partition serves again", || {
+        until_async("the partition serves again", async || {
             let status = node.tree().status();
             status.find(&ActorPath::from(RAFT)).unwrap().state == State::Running
         })
@@ -244,7 +245,7 @@ fn a_storm_of_crashes_leaves_few_reports_and_each_crash_is_counted() {
         let root = Supervisor::new(spec, environment);
         let backoff = Backoff { min: Duration::ZERO, max: Duration::ZERO, jitter: 0.0 };
         let spec = ChildSpec { backoff, ..ChildSpec::new("idle") };
-        let idle = root.child(spec, Place::Control, |_, _| Idle);
+        let idle = root.child(spec, ActorThread::Control, |_, _| Idle);
         let tree = root.start();
         tree.ready().await.unwrap();
         let life = || {
@@ -253,11 +254,11 @@ fn a_storm_of_crashes_leaves_few_reports_and_each_crash_is_counted() {
             (place.state == State::Running).then_some(place.generation)
         };
         for crash in 1..=CRASHES {
-            until("it lives", || life() == Some(crash)).await;
+            until_async("it lives", async || life() == Some(crash)).await;
             tree.inject(idle.path(), Fault::Panic("storm".into())).await.unwrap();
         }
-        until("it lives again", || life() == Some(CRASHES + 1)).await;
-        until("all is written", || store.is_idle()).await;
+        until_async("it lives again", async || life() == Some(CRASHES + 1)).await;
+        until_async("all is written", async || store.is_idle()).await;
         let counts = store.counts();
         assert_eq!(counts.written + counts.suppressed, CRASHES, "{counts:?}");
         assert!((1..=CRASHES / 2).contains(&counts.written), "{counts:?}");

@@ -3,21 +3,22 @@
 mod forwarding;
 mod visitors;
 
-use crate::harness::PATIENCE;
-use crate::harness::binary::{Binary, EXE, run, signal_to};
+use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::free_addr;
+use crate::harness::process::Process;
 use duramen::guards::tls::{Authority, Host, Wanted};
 use duramen::model::{Clock, SystemClock};
+use duramen::testing::{PATIENCE, until};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::{NamedTempFile, TempDir};
 
 trait Duplex: Read + Write + Send {}
@@ -128,7 +129,7 @@ fn reply(status: u16, headers: &str, body: &str) -> String {
 
 /// `duramen edge` as a process. Killed when dropped.
 struct Edge {
-    child: Child,
+    process: Process,
     address: String,
     log: NamedTempFile,
 }
@@ -137,21 +138,15 @@ impl Edge {
     /// An edge that follows the purges of the node at `addr`; port 1 has none.
     fn start(origin: &str, addr: &str, flags: &[&str]) -> Self {
         let log = NamedTempFile::new().unwrap();
-        let child = Command::new(EXE)
+        let mut command = Command::new(EXE);
+        command
             .args(["edge", "--origin", origin, "--listen", "127.0.0.1:0", "--addr", addr])
             .args(flags)
             .stdin(Stdio::null())
-            .stderr(log.reopen().unwrap())
-            .spawn()
-            .unwrap();
-        let mut edge = Self { child, address: String::new(), log };
-        wait("the edge is ready", || {
-            let log = edge.log();
-            let address = log.split("\"listen\":\"").nth(1).and_then(|rest| rest.split('"').next());
-            edge.address = address.unwrap_or_default().into();
-            !edge.address.is_empty()
-        });
-        edge
+            .stderr(log.reopen().unwrap());
+        let mut process = Process::spawn(&mut command);
+        let address = process.until_logged(log.path(), "ready")["listen"].as_str().unwrap().into();
+        Self { process, address, log }
     }
 
     fn alone(origin: &Origin) -> Self {
@@ -184,13 +179,6 @@ impl Edge {
     }
 }
 
-impl Drop for Edge {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// A request or an answer. The head is in lower case.
 #[derive(Debug, Clone)]
 struct Message {
@@ -208,14 +196,6 @@ impl Message {
         let lines = self.head.lines().filter_map(|line| line.split_once(": "));
         let values: Vec<_> = lines.filter(|line| line.0 == name).map(|line| line.1).collect();
         (!values.is_empty()).then(|| values.join("\n"))
-    }
-}
-
-fn wait(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "waited for {PATIENCE:?}, and still not: {what}");
-        std::thread::sleep(Duration::from_millis(5));
     }
 }
 
@@ -299,9 +279,7 @@ fn without_its_origin_an_edge_gives_what_the_headers_permit() {
     assert_eq!(failed.body, "the origin cannot be reached; try again later\n");
     assert!(edge.log().contains("Connection refused"), "the log has the reason: {}", edge.log());
     assert!(edge.log().contains("purges do not arrive"), "{}", edge.log());
-    signal_to(edge.child.id(), "TERM");
-    let mut edge = edge;
-    assert!(edge.child.wait().unwrap().success());
+    assert!(edge.process.stop("TERM").success());
 }
 
 #[test]
@@ -309,7 +287,7 @@ fn a_stale_answer_is_given_while_a_new_one_is_fetched() {
     let origin = Origin::start("cache-control: max-age=0, stale-while-revalidate=600\r\n");
     let edge = Edge::alone(&origin);
     assert_eq!((edge.get("/"), edge.get("/")), (pair("miss", "1"), pair("stale", "1")));
-    wait("a later request gets the new answer", || edge.get("/").1 != "1");
+    until("a later request gets the new answer", || edge.get("/").1 != "1");
 }
 
 #[test]
@@ -351,7 +329,7 @@ fn a_purge_reaches_all_edges_also_after_their_node_was_away() {
     let arrives = |before: &[(String, String); 2], target: &str| {
         assert!(before.iter().all(|(_, second)| second == "hit"), "{before:?}");
         for (edge, (old, _)) in edges.iter().zip(before) {
-            wait("the purge arrives", || edge.get(target).1 != *old);
+            until("the purge arrives", || edge.get(target).1 != *old);
         }
     };
     let (first, other) = (fill("/a?b"), fill("/other"));
@@ -360,12 +338,12 @@ fn a_purge_reaches_all_edges_also_after_their_node_was_away() {
     node.kill();
     let second = fill("/a?b");
     for edge in &edges {
-        wait("the log says so", || edge.log().contains("purges do not arrive"));
+        until("the log says so", || edge.log().contains("purges do not arrive"));
     }
     let late = Edge::start(&origin.url(), &addr, &[]);
     let (_, of_late) = late.get("/other");
     let _node = Binary::start_with(directory.path(), &["--rpc-addr", &addr]);
-    wait("it forgets what it served before it knew of purges", || late.get("/other").1 != of_late);
+    until("it forgets what it served before it knew of purges", || late.get("/other").1 != of_late);
     purge("/a?b");
     arrives(&second, "/a?b");
     for (edge, (old, _)) in edges.iter().zip(&other) {

@@ -3,13 +3,15 @@
 //! the test says so; `log::tests::copy_on_write` tests the same on the simulated disk.
 
 use crate::harness::binary::{EXE, run, serve};
+use crate::harness::process::Process;
+use duramen::testing::until;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PARTITIONS: usize = 40;
 const PRODUCERS: usize = 12;
@@ -74,26 +76,16 @@ impl Drop for Btrfs {
 }
 
 struct Node {
-    child: Child,
+    process: Process,
     rpc: String,
 }
 
 impl Node {
     /// Reads the node's address from its log: a full disk has no room for `ports.json`.
     fn start(data_dir: &Path, log: &Path) -> Self {
-        let mut child = serve(data_dir, &[]).stderr(File::create(log).unwrap()).spawn().unwrap();
-        let deadline = Instant::now() + Duration::from_secs(60);
-        loop {
-            let text = fs::read_to_string(log).unwrap();
-            let lines = text.lines().filter_map(|line| serde_json::from_str(line).ok());
-            let ready = lines.into_iter().find(|line: &serde_json::Value| line["msg"] == "ready");
-            if let Some(rpc) = ready.and_then(|line| line["rpc"].as_str().map(str::to_owned)) {
-                return Self { child, rpc };
-            }
-            assert_eq!(child.try_wait().unwrap(), None, "it ended before it was ready: {text}");
-            assert!(Instant::now() < deadline, "it was not ready in time: {text}");
-            sleep(Duration::from_millis(20));
-        }
+        let mut process = Process::spawn(serve(data_dir, &[]).stderr(File::create(log).unwrap()));
+        let rpc = process.until_logged(log, "ready")["rpc"].as_str().unwrap().to_owned();
+        Self { process, rpc }
     }
 
     /// The first record of each partition.
@@ -122,25 +114,18 @@ impl Node {
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// Appends a few lines at a time to one partition after another.
 fn produce(rpc: &str, first: usize, is_over: &AtomicBool) {
     let lines = "a line as programs write it when they log what they have been doing\n".repeat(20);
     for partition in (first..PARTITIONS).step_by(PRODUCERS).cycle() {
-        let mut child = Command::new(EXE)
+        let mut command = Command::new(EXE);
+        command
             .args(["produce", "q", "--partition", &partition.to_string(), "--rpc-addr", rpc])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let mut stdin = child.stdin.take().unwrap();
+            .stderr(Stdio::null());
+        let mut process = Process::spawn(&mut command);
+        let mut stdin = process.stdin();
         for _ in 0..25 {
             if stdin.write_all(lines.as_bytes()).is_err() {
                 break;
@@ -148,7 +133,7 @@ fn produce(rpc: &str, first: usize, is_over: &AtomicBool) {
             sleep(Duration::from_millis(20));
         }
         drop(stdin);
-        child.wait().unwrap();
+        process.output();
         if is_over.load(Ordering::Relaxed) {
             return;
         }
@@ -156,6 +141,7 @@ fn produce(rpc: &str, first: usize, is_over: &AtomicBool) {
 }
 
 #[test]
+#[ignore = "writes for a fixed time: .ci/nightly runs it"]
 fn a_node_outlives_a_full_btrfs_and_starts_on_it_for_reading() {
     let Some(disk) = Btrfs::mounted() else { return };
     let (data_dir, log) = (disk.path().join("data"), disk.directory.path().join("log"));
@@ -177,7 +163,7 @@ fn a_node_outlives_a_full_btrfs_and_starts_on_it_for_reading() {
         }
         is_over.store(true, Ordering::Relaxed);
     });
-    assert_eq!(node.child.try_wait().unwrap(), None, "the full disk ended the process");
+    assert!(node.process.is_running(), "the full disk ended the process");
     let stored = node.first_records();
     assert!(stored.iter().all(|record| record.starts_with("a line")), "{stored:?}");
 
@@ -188,13 +174,9 @@ fn a_node_outlives_a_full_btrfs_and_starts_on_it_for_reading() {
     disk.make_room();
     for partition in 0..PARTITIONS {
         let partition = partition.to_string();
-        let written = || {
-            let to = ["produce", "q", "--partition", &partition, "--rpc-addr", &node.rpc];
+        let to = ["produce", "q", "--partition", &partition, "--rpc-addr", &node.rpc];
+        until(&format!("partition {partition} takes records again"), || {
             run(&to, b"after\n").status.success()
-        };
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !written() {
-            assert!(Instant::now() < deadline, "partition {partition} takes no records again");
-        }
+        });
     }
 }

@@ -1,10 +1,9 @@
 //! A process that reaches its limit of open files recovers, and no partition leaves service.
 
-use crate::harness::PATIENCE;
 use crate::harness::binary::{Binary, run};
+use duramen::testing::{until, until_ok};
 use std::io::Write;
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
 
 /// The first bytes of a gRPC client. The clients here send nothing else.
 const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -17,11 +16,9 @@ fn produce(node: &Binary, topic: &str, partition: &str, value: &str) -> Result<(
 }
 
 fn until_produced(node: &Binary, topic: &str, partition: &str, value: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while let Err(said) = produce(node, topic, partition, value) {
-        assert!(Instant::now() < deadline, "{topic}/{partition} takes nothing: {said}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until_ok(&format!("{topic}/{partition} takes a record"), || {
+        produce(node, topic, partition, value)
+    });
 }
 
 /// The sum of a metric's series that hold `label`.
@@ -69,16 +66,11 @@ fn connections_that_use_up_the_open_files_take_none_from_the_logs() {
 fn partitions_beyond_the_open_files_wait_and_open_by_themselves() {
     let home = tempfile::tempdir().unwrap();
     let node = Binary::start_with_files(home.path(), 128);
-    for (topic, partitions) in [("many", "90"), ("late", "1")] {
-        let (all_lead, said) =
-            admin(&node, &["topic", "create", topic, "--partitions", partitions]);
-        assert!(!all_lead && said.contains("no leader"), "{said}");
-    }
-    let deadline = Instant::now() + PATIENCE;
-    while metric(&node, "duramen_logs_short_of_files", "") < 30.0 {
-        assert!(Instant::now() < deadline, "each log found files");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let (all_lead, said) = admin(&node, &["topic", "create", "many", "--partitions", "90"]);
+    assert!(!all_lead && said.contains("no leader"), "{said}");
+    let (is_created, said) = admin(&node, &["topic", "create", "late", "--no-wait"]);
+    assert!(is_created, "{said}");
+    until("logs are short of files", || metric(&node, "duramen_logs_short_of_files", "") >= 30.0);
     until_produced(&node, "log", "0", "others go on");
     until_produced(&node, "many", "0", "so does what was opened");
     assert_eq!(node.http("GET", "/readyz", "").0, 200, "most of the node works");
@@ -86,15 +78,10 @@ fn partitions_beyond_the_open_files_wait_and_open_by_themselves() {
     assert!(!refused.is_empty());
     assert_eq!(metric(&node, "duramen_actors_quarantined", ""), 0.0);
     // With so few files left, a connection may be refused for a moment.
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    until_ok("the large topic is deleted", || {
         let (is_deleted, said) = admin(&node, &["topic", "delete", "many", "--yes"]);
-        if is_deleted || said.contains("there is no topic") {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{said}");
-        eprintln!("{said}");
-    }
+        if is_deleted || said.contains("there is no topic") { Ok(()) } else { Err(said) }
+    });
     until_produced(&node, "late", "0", "now");
     assert_eq!(metric(&node, "duramen_logs_short_of_files", ""), 0.0);
     assert_eq!(metric(&node, "duramen_actor_restarts_total", ""), 0.0);

@@ -1,17 +1,16 @@
-// Every kind of actor is crashed again and again under load. `DURAMEN_STORM=200` sets how often;
-// with `--nocapture` the figures are printed.
+//! Every kind of actor is crashed under load: twice in `cargo test`, and again and again in `.ci/nightly`.
+//! `DURAMEN_STORM=200` sets how often; with `--nocapture` the figures are printed.
 
 use duramen::actors::handle::PartitionHandle;
 use duramen::api::partition::PartitionApi;
 use duramen::model::{Record, Timestamp};
-use duramen::observe::Mishap;
+use duramen::observe::MessageFault;
 use duramen::supervision::{Event, EventKind, Fault};
-use duramen::testing::{LoadPlan, TestNode, What, block_on, until};
+use duramen::testing::{LoadPlan, PATIENCE, TestNode, What, block_on, until};
 use duramen::wire::client::{Client, ClientOptions};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -147,7 +146,7 @@ fn livez(connection: &mut Option<TcpStream>, addr: SocketAddr) -> std::io::Resul
         none => {
             let stream = TcpStream::connect(addr)?;
             stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(Duration::from_secs(20)))?;
+            stream.set_read_timeout(Some(PATIENCE))?;
             none.insert(stream)
         }
     };
@@ -180,6 +179,11 @@ impl Onlookers {
         }
     }
 
+    fn are_answered(&self) -> bool {
+        let all = [&self.http, &self.describe, &self.partition];
+        all.iter().all(|probe| !probe.seen.lock().unwrap().took_us.is_empty())
+    }
+
     fn take(&self) -> [(&'static str, Seen); 3] {
         [
             ("http livez", self.http.take()),
@@ -203,7 +207,7 @@ fn crash(node: &TestNode, victim: &str) {
     let actor = if victim == FLUSH { LOG } else { victim };
     let before = node.generation(actor);
     if victim == FLUSH {
-        node.recorder(FLUSH).plan(Some("Write"), Mishap::Panic("storm".into()), 1);
+        node.recorder(FLUSH).plan(Some("Write"), MessageFault::Panic("storm".into()), 1);
     } else {
         node.inject(victim, Fault::Panic("storm".into()));
     }
@@ -260,6 +264,7 @@ fn round(node: &TestNode, victim: Option<&str>, count: u32) -> [(&'static str, S
         }
     }
     let took = begun.elapsed();
+    until("each probe is answered", || onlookers.are_answered());
     let seen = onlookers.take();
     drop(onlookers);
     let ledger = load.finish();
@@ -294,39 +299,50 @@ fn round(node: &TestNode, victim: Option<&str>, count: u32) -> [(&'static str, S
         .collect();
     assert!(strangers.is_empty(), "{victim}: {strangers:?}");
     for (onlooker, seen) in &seen {
-        assert!(!seen.took_us.is_empty(), "{victim}: {onlooker} saw nothing at all");
         if is_untouched(onlooker, victim) {
             assert!(seen.errors.is_empty(), "{victim}: {onlooker} saw {:?}", seen.errors);
         }
     }
-    let told = |errors: &BTreeMap<String, u64>| -> bool { !errors.is_empty() };
+    let is_felt = |errors: &BTreeMap<String, u64>| -> bool { !errors.is_empty() };
     // One or two crashes may fall between two requests.
     let is_short = count < FELT_FROM;
     match victim {
         // No client loses its connection when a partition crashes.
         LOG | RAFT | FLUSH => {
             let all = ledger.errors();
-            assert!(told(all) || is_short, "{victim}: no crash was felt, so nothing was tested");
+            assert!(is_felt(all) || is_short, "{victim}: no crash was felt, so nothing was tested");
             assert!(all.keys().all(|kind| kind.starts_with("refused")), "{victim}: {all:?}");
         }
-        GRPC => assert!(told(ledger.errors()) || is_short, "{victim}: no crash was felt"),
+        GRPC => assert!(is_felt(ledger.errors()) || is_short, "{victim}: no crash was felt"),
         _ => {
-            assert!(!told(ledger.errors()), "{victim}: {:?}", ledger.errors());
-            assert!(!told(ledger.consumer_errors()), "{victim}: {:?}", ledger.consumer_errors());
+            assert!(!is_felt(ledger.errors()), "{victim}: {:?}", ledger.errors());
+            assert!(!is_felt(ledger.consumer_errors()), "{victim}: {:?}", ledger.consumer_errors());
         }
     }
     seen
 }
 
-/// Goal: however often an actor crashes, no acknowledged record is lost, no other part is affected, and
-/// nothing leaks. Method: real panics under load of 64 producers and 8 consumers, in a process of its own.
+fn start() -> TestNode {
+    let node = TestNode::builder()
+        .settings(|settings| {
+            // With this short window crashes do not add up, so that backoffs stay short.
+            settings.supervision.window = Duration::from_millis(1);
+            settings.supervision.restarts_max = 1000;
+        })
+        .start();
+    for path in ACTORS {
+        node.await_life_after(path, 0);
+    }
+    node
+}
+
 #[test]
-fn a_panic_storm_loses_nothing_touches_nobody_else_and_leaves_nothing_behind() {
-    let alone = ["panic_storm::alone", "--exact", "--ignored", "--nocapture"];
-    let output = Command::new(std::env::current_exe().unwrap()).args(alone).output().unwrap();
-    println!("{}", String::from_utf8_lossy(&output.stdout));
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "it was run");
+fn a_crash_under_load_loses_no_record_and_affects_no_other_actor() {
+    let node = start();
+    for victim in VICTIMS {
+        round(&node, Some(victim), 2);
+    }
+    node.stop().assert_nothing_left();
 }
 
 /// Crashes all victims in turn until memory stops growing.
@@ -346,21 +362,12 @@ fn warm_up(node: &TestNode) {
     panic!("memory still grows after {WARM_UPS_MAX} warm-ups");
 }
 
+/// Goal: however often an actor crashes, no acknowledged record is lost, no other part is affected, and
+/// nothing leaks. Method: real panics under load of 64 producers and 8 consumers.
 #[test]
-#[ignore = "run by the test above, in a process of its own"]
-fn alone() {
-    let count = crashes();
-    let node = TestNode::builder()
-        .settings(|settings| {
-            // With this short window crashes do not add up, so that backoffs stay short.
-            settings.supervision.window = Duration::from_millis(1);
-            settings.supervision.restarts_max = 1000;
-        })
-        .start();
-    node.ready();
-    for path in ACTORS {
-        node.await_life_after(path, 0);
-    }
+#[ignore = "measures the memory of its process, so it must run alone: .ci/nightly does that"]
+fn a_panic_storm_loses_no_record_affects_no_other_actor_and_leaks_nothing() {
+    let (node, count) = (start(), crashes());
     // Create whatever is made on first use before the baseline is taken.
     warm_up(&node);
     let calm = round(&node, None, 10 + count / 4);

@@ -2,21 +2,20 @@
 //! response was lost. A batch that cannot be the producer's next one is refused.
 
 use crate::harness::binary::{Binary, http, run};
-use crate::harness::port::Subnet;
+use crate::harness::cluster::BinaryCluster;
 use bytes::Bytes;
 use duramen::api::partition::{Ack, PartitionApi, ProduceError};
 use duramen::log::batch::{BatchBuilder, BatchLimits, records};
 use duramen::log::producers::PRODUCERS_MAX;
 use duramen::model::{Record, Timestamp};
-use duramen::observe::Mishap;
-use duramen::testing::{TestNode, block_on, runtime, until};
+use duramen::observe::MessageFault;
+use duramen::testing::{TestNode, block_on, runtime, until, until_ok};
 use duramen::wire::client::{
     Client, ClientError, ClientOptions, ClusterClient, ClusterOptions, ClusterProducer,
     Consistency, FetchOptions, Place, Position, ProducerOptions, Target,
 };
-use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tonic::Code;
 
@@ -90,7 +89,7 @@ fn an_answer_that_was_lost_with_the_partitions_life_is_given_by_the_next_one() {
     let node = TestNode::start();
     send(&node, &batch(5, 0, &["a"])).unwrap();
     let generation = node.generation(RAFT);
-    node.on_message(RAFT, "Persisted", 1, Mishap::Panic("before the answer".into()));
+    node.on_message(RAFT, "Persisted", 1, MessageFault::Panic("before the answer".into()));
     let two = batch(5, 1, &["b"]);
     let lost = send(&node, &two).unwrap_err();
     assert!(matches!(lost, ProduceError::Unknown { .. }), "{lost:?}");
@@ -135,7 +134,7 @@ fn a_table_that_was_saved_and_the_entries_behind_it_are_known_after_a_restart() 
 }
 
 #[test]
-fn a_producer_that_is_no_longer_remembered_is_told_so() {
+fn a_forgotten_producer_gets_an_error_that_says_so() {
     let node = TestNode::start();
     let old = batch(0, 0, &["old"]);
     send(&node, &old).unwrap();
@@ -161,19 +160,18 @@ fn plain(value: &str) -> Bytes {
     builder.finish().unwrap().into_bytes()
 }
 
-/// Sends the values `0..count`, one per batch, the last one after `may_end`; returns the errors.
+/// Sends the values 0, 1 and so on, one per batch, until `is_last` is true for one; returns the errors.
 async fn stream(
     mut producer: ClusterProducer,
-    count: usize,
     sent: Arc<AtomicUsize>,
-    may_end: impl Future<Output = ()>,
+    is_last: impl Fn(usize) -> bool,
+    before_last: impl Future<Output = ()>,
 ) -> Vec<ClientError> {
-    let (mut receipts, mut failed, mut may_end) = (Vec::new(), Vec::new(), Some(may_end));
-    for number in 0..count {
-        if number + 1 == count
-            && let Some(may_end) = may_end.take()
-        {
-            may_end.await;
+    let (mut receipts, mut failed, mut before_last) = (Vec::new(), Vec::new(), Some(before_last));
+    while before_last.is_some() {
+        let number = receipts.len();
+        if let Some(before_last) = before_last.take_if(|_| is_last(number)) {
+            before_last.await;
         }
         let receipt = producer.send(Place::Partition(0), plain(&number.to_string())).await;
         receipts.push(receipt.unwrap());
@@ -195,32 +193,32 @@ fn a_stream_through_a_dying_partition_is_stored_once_and_in_order() {
             .start();
         let address = node.rpc_addr().to_string();
         let sent = Arc::new(AtomicUsize::new(0));
-        let told = Arc::clone(&sent);
+        let has_died_enough = Arc::new(AtomicBool::new(false));
+        let (counter, may_end) = (Arc::clone(&sent), Arc::clone(&has_died_enough));
         let sending = runtime().spawn(async move {
             let producer = producer(&[address], "log", idempotent).await;
-            stream(producer, 300, told, async {}).await
+            let is_last = |number| number >= 299 && may_end.load(Ordering::Acquire);
+            stream(producer, counter, is_last, async {}).await
         });
-        let is_over = || sent.load(Ordering::Acquire) == 300;
         let mut deaths = 0;
-        while deaths < 10 && !is_over() {
+        while deaths < 3 || deaths < 10 && sent.load(Ordering::Acquire) < 299 {
             let generation = node.generation(RAFT);
-            node.on_message(RAFT, "Persisted", 5, Mishap::Panic("before the answers".into()));
-            node.until("it dies, or all is sent", |node| {
-                node.generation(RAFT) > generation || is_over()
-            });
-            deaths += u32::from(node.generation(RAFT) > generation);
+            node.on_message(RAFT, "Persisted", 5, MessageFault::Panic("before the answers".into()));
+            node.until("it dies", |node| node.generation(RAFT) > generation);
+            deaths += 1;
         }
+        has_died_enough.store(true, Ordering::Release);
         let failed = block_on(sending).unwrap();
-        assert!(deaths > 2, "{deaths} deaths");
         node.ready();
-        let wanted: Vec<_> = (0..300).map(|number| number.to_string()).collect();
+        let count = sent.load(Ordering::Acquire);
+        let wanted: Vec<_> = (0..count).map(|number| number.to_string()).collect();
         let is_exact = failed.is_empty() && values(&node) == wanted;
         assert_eq!(is_exact, idempotent, "{deaths} deaths: {:?}, {:?}", failed, values(&node));
     }
 }
 
 #[test]
-fn a_client_is_told_with_a_code_that_nobody_retries() {
+fn a_wrong_sequence_gets_a_code_that_clients_do_not_retry() {
     let node = TestNode::start();
     let answer = block_on(async {
         let address = node.rpc_addr().to_string();
@@ -232,43 +230,22 @@ fn a_client_is_told_with_a_code_that_nobody_retries() {
     assert!(refusal.leader.is_none() && refusal.retry_after.is_none());
 }
 
-/// One of three nodes. Each one gossips on its own loopback address.
-fn member(directory: &Path, network: Subnet, number: usize) -> Binary {
-    member_at(directory, network, number, "127.0.0.1:0")
-}
-
-/// A node of a cluster, with its gRPC port at this address.
-pub fn member_at(directory: &Path, network: Subnet, number: usize, rpc: &str) -> Binary {
-    let gossip = |number: usize| format!("{}:8501", network.host(number));
-    let (own, first, name) = (gossip(number), gossip(1), format!("n{number}"));
-    let mut flags = vec!["--gossip-addr", &own, "--node-name", &name, "--rpc-addr", rpc];
-    if number > 1 {
-        flags.extend(["--join", &first]);
-    }
-    Binary::start_with(&directory.join(&name), &flags)
-}
-
 fn json(arguments: &[&str]) -> serde_json::Value {
     serde_json::from_slice(&run(arguments, b"").stdout).unwrap_or_default()
 }
 
 /// The leader of partition 0 of `orders`, once all three replicas are voters.
 fn leader(asked: &Binary) -> Option<usize> {
-    let told = json(&["describe", "orders", "--json", "--addr", &asked.rpc]);
-    let partition = &told["partitions"][0];
+    let described = json(&["describe", "orders", "--json", "--addr", &asked.rpc]);
+    let partition = &described["partitions"][0];
     let replicas = partition["replicas"].as_array()?;
     let voters = replicas.iter().filter(|replica| replica["role"] == "voter").count();
     let leader = partition["leader"].as_u64().filter(|leader| *leader > 0)?;
     (voters == 3).then_some(leader as usize)
 }
 
-fn leader_in_time(nodes: &[Binary]) -> usize {
-    let mut found = None;
-    until("orders has a leader and three voters", || {
-        found = nodes.iter().find_map(leader);
-        found.is_some()
-    });
-    found.unwrap()
+fn leader_in_time(cluster: &BinaryCluster) -> usize {
+    until_ok("orders has a leader and three voters", || cluster.nodes().find_map(leader).ok_or(()))
 }
 
 async fn stored(cluster: &ClusterClient, topic: &str) -> Vec<String> {
@@ -297,29 +274,30 @@ async fn stored(cluster: &ClusterClient, topic: &str) -> Vec<String> {
 fn a_stream_through_killed_leaders_is_stored_once_and_in_order() {
     const COUNT: usize = 600;
     let directory = tempfile::tempdir().unwrap();
-    let network = Subnet::allocate();
-    let mut nodes: Vec<_> = (1..=3).map(|n| member(directory.path(), network, n)).collect();
-    until("orders is made", || {
-        run(&["topic", "create", "orders", "--addr", &nodes[0].rpc], b"").status.success()
-    });
+    let mut nodes = BinaryCluster::start(directory.path(), 3, &[]);
+    let addresses = nodes.addresses();
+    let created = run(&["topic", "create", "orders", "--addr", &addresses[0]], b"");
+    assert!(created.status.success(), "{created:?}");
     leader_in_time(&nodes);
-    let addresses: Vec<_> = nodes.iter().map(|node| node.rpc.clone()).collect();
     let sent = Arc::new(AtomicUsize::new(0));
-    let (told, seeds) = (Arc::clone(&sent), addresses.clone());
+    let (counter, seeds) = (Arc::clone(&sent), addresses.clone());
     let (killed, both_killed) = tokio::sync::oneshot::channel::<()>();
     let sending = runtime().spawn(async move {
         let producer = producer(&seeds, "orders", true).await;
-        stream(producer, COUNT, told, async { both_killed.await.unwrap() }).await
+        stream(producer, counter, |number| number + 1 == COUNT, async {
+            both_killed.await.unwrap()
+        })
+        .await
     });
     for kill_at in [COUNT / 4, COUNT / 2] {
         until("so many are sent", || sent.load(Ordering::Acquire) >= kill_at);
         let number = leader_in_time(&nodes);
-        nodes.remove(number - 1).kill();
-        nodes.insert(number - 1, member(directory.path(), network, number));
+        nodes.take(number).kill();
+        // The next kill is to come in the middle of the stream, too.
+        nodes.restart_unsettled(number);
     }
     killed.send(()).unwrap();
     let failed = block_on(sending).unwrap();
-    let addresses: Vec<_> = nodes.iter().map(|node| node.rpc.clone()).collect();
     let found = block_on(async {
         let options = ClusterOptions::default();
         let cluster = ClusterClient::connect(&addresses, options, None).await.unwrap();

@@ -1,12 +1,10 @@
-// The work queue on three nodes while workers and nodes are killed, and then while the nodes are restarted in turn.
-// `DURAMEN_QUEUE_SECONDS` says for how long; .ci/nightly gives it two minutes. The namespace begins with
-// `DURAMEN_QUEUE_SHARDS` shards (3), and two more are added and drained all the time.
+//! The work queue on three nodes while workers and nodes are killed, and then while the nodes are restarted in turn.
+//! `DURAMEN_QUEUE_SECONDS` says for how long; .ci/nightly gives it two minutes. The namespace begins with
+//! `DURAMEN_QUEUE_SHARDS` shards (3), and two more are added and drained all the time.
 
-use crate::harness::binary::Binary;
-use crate::harness::free_addr;
-use crate::harness::port::Subnet;
-use crate::producers::member_at;
+use crate::harness::cluster::BinaryCluster;
 use duramen::model::Chance;
+use duramen::testing::eventually;
 use duramen::wire::client::{ClusterClient, ClusterOptions, JobResult};
 use duramen::wire::pb::duramen::v1 as pb;
 use std::collections::BTreeMap;
@@ -139,30 +137,23 @@ fn play(seeds: Vec<String>, shards: u32, score: Arc<Score>) {
 
 /// Waits until everything that was enqueued before now is processed.
 fn catch_up(score: &Score) {
-    let (enqueued, deadline) = (score.enqueued.load(Ordering::Acquire), Instant::now() + PATIENCE);
-    loop {
-        let processed = score.processed.lock().unwrap().range(..enqueued).count();
-        if processed == enqueued {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{processed} of {enqueued} messages are processed");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let enqueued = score.enqueued.load(Ordering::Acquire);
+    let processed = || score.processed.lock().unwrap().range(..enqueued).count();
+    eventually(PATIENCE, || (processed() == enqueued).then_some(()));
+    assert_eq!(processed(), enqueued, "messages that are processed");
 }
 
 #[test]
+#[ignore = "runs for a fixed time: .ci/nightly runs it"]
 fn killed_workers_and_nodes_lose_no_message_and_a_rolling_restart_repeats_none() {
     let seconds = std::env::var("DURAMEN_QUEUE_SECONDS").map_or(6, |text| text.parse().unwrap());
     let shards = std::env::var("DURAMEN_QUEUE_SHARDS").map_or(3, |text| text.parse().unwrap());
     let directory = tempfile::tempdir().unwrap();
-    let network = Subnet::allocate();
-    let start = |number, rpc: &str| member_at(directory.path(), network, number, rpc);
-    let mut nodes: Vec<Binary> = (1..=3).map(|number| start(number, &free_addr())).collect();
-    let seeds: Vec<String> = nodes.iter().map(|node| node.rpc.clone()).collect();
+    let mut cluster = BinaryCluster::start(directory.path(), 3, &[]);
     let score = Arc::new(Score::default());
     score.is_rough.store(true, Ordering::Release);
     let playing = std::thread::spawn({
-        let (seeds, score) = (seeds.clone(), Arc::clone(&score));
+        let (seeds, score) = (cluster.addresses(), Arc::clone(&score));
         move || play(seeds, shards, score)
     });
     let end = Instant::now() + Duration::from_secs(seconds);
@@ -171,21 +162,18 @@ fn killed_workers_and_nodes_lose_no_message_and_a_rolling_restart_repeats_none()
             break;
         }
         std::thread::sleep(BETWEEN_KILLS);
-        nodes.remove(number - 1).kill();
-        nodes.insert(number - 1, start(number, &seeds[number - 1]));
+        cluster.take(number).kill();
+        cluster.restart_unsettled(number);
     }
     score.is_rough.store(false, Ordering::Release);
     catch_up(&score);
-    let deadline = Instant::now() + PATIENCE;
-    while score.steady.load(Ordering::Acquire) < WORKERS {
-        assert!(Instant::now() < deadline, "a worker has given up");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let are_steady = || (score.steady.load(Ordering::Acquire) >= WORKERS).then_some(());
+    eventually(PATIENCE, are_steady).expect("no worker has given up");
     // One message may be under way.
     let first_steady = score.enqueued.load(Ordering::Acquire) + 1;
     for number in 1..=3 {
-        nodes.remove(number - 1).stop("TERM");
-        nodes.insert(number - 1, start(number, &seeds[number - 1]));
+        cluster.take(number).stop("TERM");
+        cluster.restart_unsettled(number);
         catch_up(&score);
     }
     let (twice, twice_since) = (score.twice(0), score.twice(first_steady));

@@ -8,6 +8,7 @@ use super::history::{
 use super::roles::{self, Progress, Shared};
 use crate::cluster::{Cluster, Node};
 use crate::stage::Stage;
+use duramen::testing::eventually;
 use duramen::wire::client::{Client, ClientOptions};
 use futures_util::{StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,6 @@ use tokio::task::JoinHandle;
 
 /// How long clients may stand still before that counts as for ever. They need seconds, or minutes on an overloaded machine.
 const PATIENCE: Duration = Duration::from_secs(300);
-const POLL: Duration = Duration::from_millis(20);
 /// The clients' pause between two steps. The gate shares its processors with builds.
 const PAUSE_GATE: Duration = Duration::from_millis(500);
 const PAUSE_FULL: Duration = Duration::from_millis(150);
@@ -53,15 +53,8 @@ pub struct Scene {
 }
 
 /// Tries until there is a value.
-fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> Waited<T> {
-    let begun = Instant::now();
-    while begun.elapsed() < PATIENCE {
-        if let Some(found) = attempt() {
-            return Ok(found);
-        }
-        std::thread::sleep(POLL);
-    }
-    Err(Stall(format!("not within {PATIENCE:?}: {what}")))
+fn until<T>(what: &str, attempt: impl FnMut() -> Option<T>) -> Waited<T> {
+    eventually(PATIENCE, attempt).ok_or_else(|| Stall(format!("not within {PATIENCE:?}: {what}")))
 }
 
 fn stop(runtime: &Runtime, tasks: &mut Tasks) {

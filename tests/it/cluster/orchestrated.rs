@@ -1,19 +1,10 @@
 // What an orchestrator needs: the same settings for all nodes, probes that tell members apart, and shrinking.
 
 use super::{small, status};
-use crate::harness::PATIENCE;
 use crate::harness::binary::{Binary, http, run};
-use duramen::testing::Cluster;
+use crate::harness::settle::until_settled;
+use duramen::testing::{Cluster, until};
 use std::fs;
-use std::time::{Duration, Instant};
-
-fn until(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 #[test]
 fn founders_form_one_cluster_and_the_first_founds_no_other_after_it_lost_its_disk() {
@@ -34,24 +25,16 @@ fn founders_form_one_cluster_and_the_first_founds_no_other_after_it_lost_its_dis
         run(&[&["health", "--addr", &node.rpc], flags].concat(), b"").status.success()
     };
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let b = start("b", "b", &silent.local_addr().unwrap().to_string());
-    until("b gossips", || logged("b", "\"gossips\"").is_some());
-    let line: serde_json::Value =
-        serde_json::from_str(&logged("b", "\"gossips\"").unwrap()).unwrap();
+    let mut b = start("b", "b", &silent.local_addr().unwrap().to_string());
+    let line = b.until_logged(&path("b.log"), "gossips");
     let join = line["addr"].as_str().unwrap();
     let a = start("a", "a", join);
     until("a waits for c alone", || logged("a", "cluster.founders: c").is_some());
     assert!(!health(&a, &[]) && health(&a, &["--live"]));
     let c = start("c", "c", join);
     until("all are ready", || [&a, &b, &c].iter().all(|node| health(node, &[])));
+    until_settled(&[&a.rpc, &b.rpc, &c.rpc]);
 
-    until("b and c vote", || {
-        let listed = run(&["node", "list", "--table", "--addr", &b.rpc], b"").stdout;
-        String::from_utf8(listed).unwrap().matches("voter").count() == 3
-    });
-    until("the first topic has its three replicas", || {
-        run(&["cluster", "health", "--addr", &b.rpc], b"").status.success()
-    });
     a.kill();
     let a = start("a", "empty", join);
     until("a is refused", || logged("empty", "the name a belongs to node").is_some());
@@ -90,9 +73,8 @@ fn all_nodes_leave_but_those_to_keep_and_are_not_ready_then() {
 
 #[test]
 fn a_quarantined_replica_makes_the_cluster_unhealthy_at_every_address() {
-    let cluster = duramen::testing::Cluster::start(3);
+    let cluster = Cluster::start(3);
     cluster.create_topic("orders", 1, 3);
-    cluster.until_healthy();
     let at = |node, arguments: &[&str]| {
         run(&[arguments, &["--addr", &cluster.node(node).rpc_addr().to_string()]].concat(), b"")
     };
@@ -112,7 +94,6 @@ fn a_quarantined_replica_makes_the_cluster_unhealthy_at_every_address() {
 #[test]
 fn explain_passes_over_an_address_that_never_answers() {
     let node = duramen::testing::TestNode::start();
-    node.ready();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let both = format!("{},{}", silent.local_addr().unwrap(), node.rpc_addr());
     let output = run(&["explain", "node", "--addr", &both], b"");

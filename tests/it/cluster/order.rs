@@ -1,81 +1,37 @@
 // The messages of a fail-over, from three nodes and in one order: live, and afterwards from the nodes' logs.
 
-use crate::harness::binary::{EXE, run};
-use crate::harness::port::Subnet;
+use crate::harness::binary::{Binary, EXE, run};
+use crate::harness::cluster::BinaryCluster;
+use crate::harness::process::Process;
 use duramen::testing::{block_on, until};
 use duramen::wire::client::{Client, ClientOptions};
 use duramen::wire::pb::duramen::v1 as pb;
 use std::fs::File;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
-/// A node in its own process, on its own loopback address.
-struct Process {
-    child: Child,
-    host: String,
-    log: PathBuf,
+/// Partition 0 of the topic `log`, as a node sees it.
+fn partition(node: &Binary) -> Option<pb::PartitionPlacement> {
+    let status = block_on(async {
+        let client = Client::connect(&node.rpc, ClientOptions::default()).await.ok()?;
+        client.admin().cluster_status(pb::ClusterStatusRequest {}).await.ok()
+    });
+    status?.topics.first()?.partitions.first().cloned()
 }
 
-impl Process {
-    fn start(directory: &Path, network: Subnet, number: u8) -> Self {
-        let host = network.host(number.into());
-        let log = directory.join(format!("n{number}.log"));
-        let config = directory.join("node.toml");
-        let spec = "[logger]\nspec = \"info,partitions/**:trace,replicators/**:trace\"\nformat = \"json\"\n";
-        std::fs::write(&config, spec).unwrap();
-        let mut command = Command::new(EXE);
-        command.arg("serve").arg("--config").arg(&config);
-        command.arg("--data-dir").arg(directory.join(format!("n{number}")));
-        command.args(["--node-name", &format!("n{number}")]);
-        for (flag, port) in [("--rpc-addr", 8400), ("--http-addr", 8080), ("--gossip-addr", 8401)] {
-            command.args([flag, &format!("{host}:{port}")]);
-        }
-        if number > 1 {
-            command.args(["--join", &format!("{}:8401", network.host(1))]);
-        }
-        let child = command.stdin(Stdio::null()).stderr(File::create(&log).unwrap()).spawn();
-        let process = Self { child: child.unwrap(), host, log };
-        until("the node is a member", || process.status().is_some_and(|status| status.node > 0));
-        process
-    }
-
-    fn rpc(&self) -> String {
-        format!("{}:8400", self.host)
-    }
-
-    fn status(&self) -> Option<pb::ClusterStatus> {
-        block_on(async {
-            let client = Client::connect(&self.rpc(), ClientOptions::default()).await.ok()?;
-            client.admin().cluster_status(pb::ClusterStatusRequest {}).await.ok()
-        })
-    }
-
-    fn partition(&self) -> Option<pb::PartitionPlacement> {
-        self.status()?.topics.first()?.partitions.first().cloned()
-    }
-
-    /// The leader of the topic `log`, and its term.
-    fn leader(&self) -> Option<(u32, u64)> {
-        let partition = self.partition()?;
-        (partition.leader > 0).then_some((partition.leader, partition.term))
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+/// The leader of the topic `log`, and its term.
+fn leader_at(node: &Binary) -> Option<(u32, u64)> {
+    let partition = partition(node)?;
+    (partition.leader > 0).then_some((partition.leader, partition.term))
 }
 
 /// The leader of the topic `log` and its term, once that is the preferred one: any other is about to hand over.
-fn settled_leader(nodes: &[Process]) -> (u32, u64) {
-    let mut known = None;
+fn preferred_leader(cluster: &BinaryCluster) -> (u32, u64) {
+    let (first, mut known) = (cluster.nodes().next().unwrap(), None);
     until("the preferred replica leads", || {
-        known = nodes[0].leader();
-        let preferred = nodes[0].partition().map(|partition| partition.replicas[0].node);
+        known = leader_at(first);
+        let preferred = partition(first).map(|partition| partition.replicas[0].node);
         known.is_some_and(|(node, _)| Some(node) == preferred)
-            && nodes[1..].iter().all(|node| node.leader() == known)
+            && cluster.nodes().all(|node| leader_at(node) == known)
     });
     known.unwrap()
 }
@@ -127,23 +83,16 @@ fn fail_over(winner: u32, voter: u32, term: u64) -> Vec<Step> {
 #[test]
 fn every_message_of_a_fail_over_is_read_in_order_from_three_nodes_and_from_their_logs() {
     let directory = tempfile::tempdir().unwrap();
-    let network = Subnet::allocate();
-    let mut nodes: Vec<Process> =
-        (1..=3).map(|number| Process::start(directory.path(), network, number)).collect();
-    until("the cluster is well", || {
-        nodes.iter().all(|node| {
-            node.status().is_some_and(|s| s.healthy && s.nodes.iter().all(|n| n.controller_voter))
-        })
-    });
-    let addresses: Vec<String> = nodes.iter().map(Process::rpc).collect();
-    let told = directory.path().join("told");
-    let mut tap = Command::new(EXE)
-        .args(["tap", "**", "--table", "-m", "Carry", "-m", "Carried", "--addr"])
-        .arg(addresses.join(","))
-        .stdout(File::create(&told).unwrap())
-        .spawn()
-        .unwrap();
-    let read = || std::fs::read_to_string(&told).unwrap();
+    let flags = ["--log", "info,partitions/**:trace,replicators/**:trace", "--log-format", "json"];
+    let mut cluster = BinaryCluster::start(directory.path(), 3, &flags);
+    let (addresses, tapped) = (cluster.addresses(), directory.path().join("tapped"));
+    let tap = Process::spawn(
+        Command::new(EXE)
+            .args(["tap", "**", "--table", "-m", "Carry", "-m", "Carried", "--addr"])
+            .arg(addresses.join(","))
+            .stdout(File::create(&tapped).unwrap()),
+    );
+    let read = || std::fs::read_to_string(&tapped).unwrap();
     until("all three are tapped", || {
         // The replicas of an idle partition send nothing.
         run(&["produce", "log", "wake up", "--addr", &addresses[0]], b"");
@@ -151,16 +100,14 @@ fn every_message_of_a_fail_over_is_read_in_order_from_three_nodes_and_from_their
         (1..=3).all(|number| shown.contains(&format!("  n{number}  ")))
     });
 
-    let (leader, before) = settled_leader(&nodes);
-    let dead = nodes.remove(leader as usize - 1);
-    let logs = (1..=3).map(|n| directory.path().join(format!("n{n}.log")).display().to_string());
-    let logs = logs.collect::<Vec<_>>().join(",");
-    assert!(dead.log.exists());
-    drop(dead);
+    let (leader, before) = preferred_leader(&cluster);
+    cluster.take(leader as usize).kill();
+    let logs = [1, 2, 3].map(|number| cluster.log(number).display().to_string()).join(",");
+    let survivor = cluster.nodes().next().unwrap();
     let mut election = None;
     until("the tap shows a whole election, in order", || {
         // The winner may have handed over since, which needs no pre-vote.
-        let (shown, latest) = (read(), nodes[0].leader().map_or(0, |(_, term)| term));
+        let (shown, latest) = (read(), leader_at(survivor).map_or(0, |(_, term)| term));
         let terms =
             |winner| (before + 1..=latest).map(move |term| (winner, 6 - winner - leader, term));
         let mut possible = (1..=3).filter(|node| *node != leader).flat_map(terms);
@@ -171,8 +118,7 @@ fn every_message_of_a_fail_over_is_read_in_order_from_three_nodes_and_from_their
     });
     let (winner, voter, term) = election.unwrap();
     let steps = fail_over(winner, voter, term);
-    tap.kill().unwrap();
-    tap.wait().unwrap();
+    tap.kill();
 
     // Messages that were not sent count as missing, and so do messages in another order.
     let mut reversed = steps.clone();
@@ -182,12 +128,12 @@ fn every_message_of_a_fail_over_is_read_in_order_from_three_nodes_and_from_their
     assert!(missing(&election, &reversed).is_some(), "{election}");
 
     let from_logs = || {
-        let told = run(
+        let output = run(
             &["tap", "**", "--table", "-m", "Carry", "-m", "Carried", "--from-log", &logs],
             b"",
         );
-        assert!(told.status.success(), "{}", String::from_utf8_lossy(&told.stderr));
-        String::from_utf8(told.stdout).unwrap()
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
     };
     until("the logs tell the same", || missing(&from_logs(), &steps).is_none());
     let drawn = run(&["tap", "**", "--sequence", "--from-log", &logs], b"");

@@ -1,7 +1,8 @@
 //! The origin learns who asked under which name, and its redirects lead to that name.
 
-use super::{Edge, Origin, reply, wait};
+use super::{Edge, Origin, reply};
 use crate::harness::binary::run;
+use duramen::testing::until;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -71,7 +72,7 @@ fn each_public_name_has_its_own_answer_and_a_purge_covers_all() {
     let before = bodies();
     assert_eq!(origin.asked(), names.len());
     assert!(run(&["edge", "purge", "http://a/", "--addr", &node.rpc], b"").status.success());
-    wait("all are new", || bodies().iter().all(|body| !before.contains(body)));
+    until("all are new", || bodies().iter().all(|body| !before.contains(body)));
 }
 
 #[test]
@@ -107,20 +108,20 @@ fn a_redirect_with_the_public_protocol_and_the_origins_host_is_rewritten() {
 }
 
 #[test]
-fn nobody_waits_for_a_request_under_another_name() {
+fn a_request_does_not_wait_for_one_under_another_public_name() {
     let is_served = Arc::new(AtomicBool::new(false));
     let may_fail = Arc::clone(&is_served);
     let origin = Origin::answering(move |request, _| {
         if request.header("x-forwarded-host").as_deref() != Some("junk") {
             return reply(200, "", "page");
         }
-        wait("the other visitor is served", || may_fail.load(Ordering::SeqCst));
+        until("the other visitor is served", || may_fail.load(Ordering::SeqCst));
         String::new()
     });
     let edge = Edge::alone(&origin);
     std::thread::scope(|scope| {
         let junk = scope.spawn(|| edge.ask("GET", "/", "x-forwarded-host: junk\r\n"));
-        wait("the origin has the first request", || origin.asked() == 1);
+        until("the origin has the first request", || origin.asked() == 1);
         assert_eq!(edge.ask("GET", "/", "").body, "page");
         is_served.store(true, Ordering::SeqCst);
         assert_eq!(junk.join().unwrap().status(), "502");

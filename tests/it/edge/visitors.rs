@@ -1,6 +1,7 @@
 //! Nobody gets a body or a cookie that the origin gave to another visitor and did not permit sharing.
 
-use super::{Edge, Message, Origin, pair, reply, wait};
+use super::{Edge, Message, Origin, pair, reply};
+use duramen::testing::until;
 use duramen::testing::{Chance, SEED_VARIABLE, seed};
 use std::sync::{Arc, Mutex};
 
@@ -65,7 +66,7 @@ fn no_stale_copy_is_given_after_the_origin_refused() {
         });
         let edge = Edge::alone(&origin);
         assert_eq!(edge.get("/"), pair("miss", "old"));
-        wait("the origin's word arrives", || edge.ask("GET", "/", request).body == "new");
+        until("the origin's word arrives", || edge.ask("GET", "/", request).body == "new");
         assert_eq!(edge.get("/"), pair("miss", "new"), "{status} {request}");
     }
 }

@@ -1,15 +1,19 @@
-// The real binary as a process: started, asked, killed.
+//! A node of the real binary, and the commands and HTTP requests that tests send to it.
 
+use super::PATIENCE;
+use super::process::{Ports, Process, run_command};
+use super::settle::{settles_alone, until_settled};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Output, Stdio};
 
-pub const EXE: &str = env!("CARGO_BIN_EXE_duramen");
+pub use super::process::{EXE, signal_to};
 
 /// A node in a process of its own. Killed when dropped.
 pub struct Binary {
-    child: Child,
+    process: Process,
+    /// The node's, also if the process is a tracer that runs it.
+    pid: u32,
     data_dir: PathBuf,
     pub rpc: String,
     pub http: String,
@@ -17,7 +21,7 @@ pub struct Binary {
 }
 
 impl Binary {
-    /// Starts a node on free ports and waits until it is ready.
+    /// Starts a node on free ports and waits until it is ready, and settled if it [`settles_alone`].
     pub fn start(data_dir: &Path) -> Self {
         Self::start_with(data_dir, &[])
     }
@@ -46,43 +50,49 @@ impl Binary {
         Self::start_as(data_dir, command.stdin(Stdio::null()).stderr(Stdio::null()))
     }
 
-    fn start_as(data_dir: &Path, command: &mut Command) -> Self {
-        // A ports file of an earlier run does not hold for this one.
-        let _ = std::fs::remove_file(data_dir.join("ports.json"));
-        let mut child = command.spawn().unwrap();
-        let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
-            if let Some([rpc, http, kafka]) = ports(data_dir) {
-                return Self { child, data_dir: data_dir.to_path_buf(), rpc, http, kafka };
-            }
-            if let Some(status) = child.try_wait().unwrap() {
-                panic!("the node ended with {status} before it was ready");
-            }
-            assert!(Instant::now() < deadline, "the node was not ready in time");
-            std::thread::sleep(Duration::from_millis(2));
+    /// The same with a command of the test's own, usually from [`serve`].
+    pub fn start_as(data_dir: &Path, command: &mut Command) -> Self {
+        let node = Self::start_unsettled_as(data_dir, command);
+        if settles_alone(command) {
+            until_settled(&[&node.rpc]);
         }
+        node
+    }
+
+    /// Waits only until the node is ready: for a test of its first moments, or of a node that cannot settle.
+    pub fn start_unsettled(data_dir: &Path) -> Self {
+        Self::start_unsettled_as(data_dir, serve(data_dir, &[]).stderr(Stdio::null()))
+    }
+
+    pub fn start_unsettled_as(data_dir: &Path, command: &mut Command) -> Self {
+        let (process, Ports { pid, rpc, http, kafka }) = Process::spawn_node(command, data_dir);
+        Self { process, pid, data_dir: data_dir.to_path_buf(), rpc, http, kafka }
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.pid
     }
 
     /// `kill -9`.
-    pub fn kill(mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+    pub fn kill(self) {
+        self.process.kill();
     }
 
     /// Sends a signal by name and waits for the end.
     pub fn stop(mut self, signal: &str) -> std::process::ExitStatus {
-        signal_to(self.pid(), signal);
-        let status = self.child.wait().unwrap();
+        signal_to(self.pid, signal);
+        let status = self.process.wait();
         assert!(!self.data_dir.join("ports.json").exists(), "ports.json is removed at a stop");
         status
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.child.try_wait().unwrap().is_none()
+        self.process.is_running()
+    }
+
+    /// Waits for a line with this message in the node's log, and returns the line.
+    pub fn until_logged(&mut self, log: &Path, message: &str) -> serde_json::Value {
+        self.process.until_logged(log, message)
     }
 
     /// `duramen describe log --json`, the first partition.
@@ -103,18 +113,6 @@ impl Binary {
     }
 }
 
-impl Drop for Binary {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-pub fn signal_to(pid: u32, signal: &str) {
-    let sent = Command::new("kill").args([&format!("-{signal}"), &pid.to_string()]).status();
-    assert!(sent.unwrap().success());
-}
-
 pub fn serve(data_dir: &Path, flags: &[&str]) -> Command {
     let mut command = Command::new(EXE);
     command
@@ -128,32 +126,9 @@ pub fn serve(data_dir: &Path, flags: &[&str]) -> Command {
     command
 }
 
-/// The addresses of gRPC, HTTP and Kafka, once the node has written them.
-fn ports(data_dir: &Path) -> Option<[String; 3]> {
-    let text = std::fs::read_to_string(data_dir.join("ports.json")).ok()?;
-    let ports: serde_json::Value = serde_json::from_str(&text).ok()?;
-    let addr = |name: &str| ports[name].as_str().map(str::to_owned);
-    Some([addr("rpc")?, addr("http")?, addr("kafka")?])
-}
-
 /// Runs a subcommand to its end with bytes on standard input.
 pub fn run(arguments: &[&str], input: &[u8]) -> Output {
-    let mut child = Command::new(EXE)
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut stdin = child.stdin.take().unwrap();
-    let input = input.to_vec();
-    let feeder = std::thread::spawn(move || {
-        // A command that ends early closes its input. The test judges that.
-        let _ = stdin.write_all(&input);
-    });
-    let output = child.wait_with_output().unwrap();
-    feeder.join().unwrap();
-    output
+    run_command(Command::new(EXE).args(arguments), input)
 }
 
 pub fn http(addr: &str, method: &str, target: &str, body: &str) -> (u16, String) {
@@ -170,7 +145,7 @@ pub fn http_with(
 ) -> (u16, String) {
     use std::io::Read;
     let mut stream = std::net::TcpStream::connect(addr).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let request = format!(
         "{method} {target} HTTP/1.1\r\nhost: {addr}\r\nconnection: close\r\n\
          content-type: application/x-www-form-urlencoded\r\ncontent-length: {}\r\n{headers}\r\n{body}",

@@ -1,10 +1,17 @@
-// Helpers that `duramen::testing` does not have: the real binary, and a node on the
-// actix system of the test itself, for tests that choose what it is started with.
+//! Helpers that `duramen::testing` does not have: the real binary, and a node on the
+//! actix system of the test itself, for tests that choose what it is started with.
 
 #![allow(dead_code, reason = "each test takes what it needs")]
 
 pub mod binary;
+pub mod cluster;
+#[path = "../../harness/port.rs"]
 pub mod port;
+#[path = "../../harness/process.rs"]
+pub mod process;
+pub mod settle;
+
+pub use duramen::testing::PATIENCE;
 
 use duramen::node::Node;
 use duramen::ops::settings::Settings;
@@ -14,11 +21,8 @@ use slog::{Logger, o};
 use std::io::Write;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tonic::transport::Channel;
-
-/// How long a condition may take to come true before a test gives up. Not a promise of speed.
-pub const PATIENCE: Duration = Duration::from_secs(20);
 
 /// An address that stays free while its node is down.
 pub fn free_addr() -> String {
@@ -42,14 +46,6 @@ pub fn settings(data_dir: &Path) -> Settings {
 /// Runs a test on an actix system, where nodes live.
 pub fn on_a_system<T>(test: impl Future<Output = T>) -> T {
     actix_rt::System::new().block_on(test)
-}
-
-pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "waited for {PATIENCE:?}, and still not: {what}");
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
 }
 
 pub async fn client(node: &Node) -> LogClient<Channel> {

@@ -1,16 +1,19 @@
 // Which ports a node opens, what they allow without authentication, and which files it opens.
 
-use super::until;
-use crate::harness::binary::{Binary, EXE, run, signal_to};
+use crate::harness::binary::{Binary, EXE, run, serve};
 use crate::harness::port::free_port;
 use duramen::ops::settings::fields::FIELDS;
+use duramen::testing::until;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// How long a data directory must stay unchanged until the work that follows a start counts as done.
+const QUIET: Duration = Duration::from_secs(4);
 
 /// A node with TLS, access control, a gossip key and known ports.
 struct Guarded {
@@ -131,7 +134,7 @@ fn a_node_listens_where_the_documentation_says_and_nowhere_else() {
     ];
     let expected: BTreeSet<_> =
         ports.iter().map(|(_, protocol, port)| (*protocol, *port)).collect();
-    until("all ports are open", || (listening(node.pid()).len() >= ports.len()).then_some(()));
+    until("all ports are open", || listening(node.pid()).len() >= ports.len());
     assert_eq!(listening(node.pid()), expected);
     let mut rows: BTreeSet<_> = ports
         .iter()
@@ -157,7 +160,7 @@ fn a_node_listens_where_the_documentation_says_and_nowhere_else() {
 }
 
 #[test]
-fn bytes_of_those_who_prove_nothing_change_nothing_on_any_port() {
+fn unauthenticated_clients_change_nothing_on_any_port() {
     let guarded = Guarded::new();
     let node = guarded.start();
     let (ok, told) = guarded.run(&node.rpc, &["produce", "log"]);
@@ -169,14 +172,16 @@ fn bytes_of_those_who_prove_nothing_change_nothing_on_any_port() {
         let topics = guarded.run(&node.rpc, &["topic", "list", "--json"]).1;
         (offsets, topics, guarded.run(&node.rpc, &["acl", "list"]).1)
     };
-    until("all ports are open", || (listening(node.pid()).len() >= 5).then_some(()));
-    // Wait until the work after a start is done.
+    until("all ports are open", || listening(node.pid()).len() >= 5);
+    until("the node is healthy", || guarded.run(&node.rpc, &["cluster", "health"]).0);
     let data_dir = guarded.data_dir();
-    let mut last = (listing(&data_dir), 0);
-    until("the directory rests", || {
+    let mut last = (listing(&data_dir), Instant::now());
+    until("the directory no longer changes", || {
         let now = listing(&data_dir);
-        last = if now == last.0 { (now, last.1 + 1) } else { (now, 0) };
-        (last.1 > 600).then_some(())
+        if now != last.0 {
+            last = (now, Instant::now());
+        }
+        last.1.elapsed() > QUIET
     });
     let before = (listing(&data_dir), state());
     let gossip = format!("127.0.0.1:{}", guarded.gossip);
@@ -230,7 +235,7 @@ fn bytes_of_those_who_prove_nothing_change_nothing_on_any_port() {
     let (ok, told) = guarded.run(&node.rpc, &["topic", "create", "others"]);
     assert!(ok, "{told}");
     assert_ne!(state(), before.1);
-    until("its files are there", || (listing(&data_dir) != before.0).then_some(()));
+    until("its files are there", || listing(&data_dir) != before.0);
 }
 
 /// What a node may read besides its own files, like any program on this machine.
@@ -271,7 +276,7 @@ fn is_allowed(path: &Path, writes: bool, guarded: &Guarded) -> bool {
 }
 
 #[test]
-fn a_node_writes_below_its_data_directory_only_and_reads_what_it_is_told_to() {
+fn a_node_writes_below_its_data_directory_only_and_reads_only_configured_files() {
     let guarded = Guarded::new();
     let trace = guarded.directory.path().join("trace");
     let probe =
@@ -297,21 +302,16 @@ fn a_node_writes_below_its_data_directory_only_and_reads_what_it_is_told_to() {
         }
         return;
     }
-    let mut child = Command::new("strace")
+    let mut strace = Command::new("strace");
+    strace
         .args(["-f", "-qq", "-s", "4096", "-o", trace.to_str().unwrap()])
         .args(["-e", "trace=open,openat,creat,mkdir,mkdirat,rename,renameat,renameat2,unlink,unlinkat,link,linkat,symlink,symlinkat"])
-        .args([EXE, "serve", "--data-dir", guarded.data_dir().to_str().unwrap()])
-        .args(["--rpc-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0"])
+        .arg(EXE)
+        .args(serve(&guarded.data_dir(), &[]).get_args())
         .args(&guarded.flags)
         .stdin(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    let (rpc, pid) = until("it is ready", || {
-        let text = fs::read_to_string(guarded.data_dir().join("ports.json")).ok()?;
-        let ports: serde_json::Value = serde_json::from_str(&text).ok()?;
-        Some((ports["rpc"].as_str()?.to_owned(), ports["pid"].as_u64()? as u32))
-    });
+        .stderr(Stdio::null());
+    let node = Binary::start_as(&guarded.data_dir(), &mut strace);
     for arguments in [
         &["produce", "log"][..],
         &["topic", "create", "others"],
@@ -320,10 +320,9 @@ fn a_node_writes_below_its_data_directory_only_and_reads_what_it_is_told_to() {
         &["topic", "delete", "others"],
         &["acl", "add", "alice", "*", "*"],
     ] {
-        guarded.run(&rpc, arguments);
+        guarded.run(&node.rpc, arguments);
     }
-    signal_to(pid, "TERM");
-    child.wait().unwrap();
+    node.stop("TERM");
     let text = fs::read_to_string(&trace).unwrap();
     let all = opened(&text);
     let written = all.iter().filter(|(path, writes)| *writes && path.is_absolute()).count();

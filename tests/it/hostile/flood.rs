@@ -1,14 +1,15 @@
 // Many clients that read no responses, never finish a request, or send a byte now and
 // then. What they can use up is limited, and other clients are served meanwhile.
 
-use super::{PATIENCE, Unread, framed, metric, resident, start, until};
+use super::{Unread, framed, metric, resident, start};
 use crate::harness::binary::{Binary, run};
+use duramen::testing::until;
 use duramen::wire::pb::duramen::v1 as pb;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Runs an attack, and asserts that another client can append all the time.
 fn while_others_are_served(node: &Binary, attack: impl FnOnce()) {
@@ -36,19 +37,22 @@ fn while_others_are_served(node: &Binary, attack: impl FnOnce()) {
     });
 }
 
-/// The most memory that a node uses within this time (unit: bytes).
-fn highest_for(node: &Binary, time: Duration) -> u64 {
-    let until = Instant::now() + time;
+/// The most memory that a node uses until a counter of bytes stops growing (unit: bytes).
+fn highest_until_stalled(node: &Binary, counter: &str) -> u64 {
     let mut highest = resident(node.pid());
-    while Instant::now() < until {
-        std::thread::sleep(Duration::from_millis(100));
+    let mut last = (metric(node, counter), 0);
+    until("all buffers are full", || {
         highest = highest.max(resident(node.pid()));
-    }
+        let now = metric(node, counter);
+        // The healthy client still causes a few bytes.
+        last = if now - last.0 < 65_536.0 { (now, last.1 + 1) } else { (now, 0) };
+        last.1 > 40
+    });
     highest
 }
 
 #[test]
-fn ten_thousand_calls_that_nobody_ends_are_ended_by_the_node() {
+fn ten_thousand_unfinished_calls_are_ended_by_the_node() {
     let directory = tempfile::tempdir().unwrap();
     let node = start(
         directory.path(),
@@ -65,7 +69,7 @@ fn ten_thousand_calls_that_nobody_ends_are_ended_by_the_node() {
         ..pb::ProduceRequest::default()
     };
     resting.data(1, &framed(&request), false);
-    until("it is stored", || (node.high_watermark() == 1).then_some(()));
+    until("it is stored", || node.high_watermark() == 1);
     let late = || metric(&node, "duramen_incoming_refused_total{protocol=\"grpc\",reason=\"time\"");
     let before = resident(node.pid());
     let mut highest = before;
@@ -81,7 +85,7 @@ fn ten_thousand_calls_that_nobody_ends_are_ended_by_the_node() {
         }
         until("each has had its time", || {
             highest = highest.max(resident(node.pid()));
-            (late() >= 10_000.0).then_some(())
+            late() >= 10_000.0
         });
     });
     let grown = (highest - before) >> 20;
@@ -89,12 +93,12 @@ fn ten_thousand_calls_that_nobody_ends_are_ended_by_the_node() {
     assert!(grown < 192, "{grown} MiB more");
     let end = node.high_watermark();
     resting.data(1, &framed(&request), false);
-    until("who rested goes on", || (node.high_watermark() == end + 1).then_some(()));
+    until("the paused stream goes on", || node.high_watermark() == end + 1);
     assert_eq!(late(), 10_000.0);
 }
 
 #[test]
-fn a_frame_that_is_never_whole_takes_little_memory_whatever_it_says_it_will_be() {
+fn an_unfinished_frame_takes_little_memory_whatever_length_it_declares() {
     let directory = tempfile::tempdir().unwrap();
     let node = start(directory.path(), "");
     let before = resident(node.pid());
@@ -110,7 +114,8 @@ fn a_frame_that_is_never_whole_takes_little_memory_whatever_it_says_it_will_be()
             }
             highest = highest.max(resident(node.pid()));
         }
-        highest = highest.max(highest_for(&node, Duration::from_secs(1)));
+        let received = "duramen_network_received_bytes_total{protocol=\"grpc\"}";
+        highest = highest.max(highest_until_stalled(&node, received));
     });
     let grown = (highest - before) >> 20;
     println!("frames that are never whole: {grown} MiB more at most");
@@ -129,18 +134,15 @@ fn a_byte_now_and_then_holds_neither_port_longer_than_its_time() {
             "POST /v1/topics/log/records HTTP/1.1\r\nhost: x\r\ncontent-length: 1000\r\n\r\n";
         http.write_all(head.as_bytes()).unwrap();
         http.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
-        let (mut answer, begun) = (Vec::new(), Instant::now());
-        while !answer.starts_with(b"HTTP/1.1 408") {
-            assert!(begun.elapsed() < PATIENCE, "{}", String::from_utf8_lossy(&answer));
-            // The node closes the connection after its response.
-            if http.write_all(b" ").is_err() {
-                break;
-            }
+        let mut answer = Vec::new();
+        until("the node responds or closes the connection", || {
+            let is_closed = http.write_all(b" ").is_err();
             let mut part = [0; 512];
             if let Ok(read) = http.read(&mut part) {
                 answer.extend(&part[..read]);
             }
-        }
+            is_closed || answer.starts_with(b"HTTP/1.1 408")
+        });
         assert!(answer.starts_with(b"HTTP/1.1 408"), "{}", String::from_utf8_lossy(&answer));
         // A message over gRPC, alone and within a stream.
         let late =
@@ -155,14 +157,14 @@ fn a_byte_now_and_then_holds_neither_port_longer_than_its_time() {
                 if late() < count {
                     client.data(1, b"x", false);
                 }
-                (late() == count).then_some(())
+                late() == count
             });
         }
     });
 }
 
 #[test]
-fn readers_that_do_not_read_take_a_bounded_part_of_memory_and_nobodys_place() {
+fn stalled_readers_take_bounded_memory_and_block_no_other_client() {
     const READERS: usize = 100;
     let directory = tempfile::tempdir().unwrap();
     let node = start(directory.path(), "");
@@ -186,16 +188,8 @@ fn readers_that_do_not_read_take_a_bounded_part_of_memory_and_nobodys_place() {
             reader.data(1, &framed(&request), true);
             readers.push(reader);
         }
-        let sent = || metric(&node, "duramen_network_sent_bytes_total{protocol=\"grpc\"}");
-        let mut last = (sent(), 0);
-        // Wait until all buffers are full.
-        until("they are stuck", || {
-            highest = highest.max(resident(node.pid()));
-            let now = sent();
-            // The other client still causes a few bytes.
-            last = if now - last.0 < 65_536.0 { (now, last.1 + 1) } else { (now, 0) };
-            (last.1 > 20).then_some(())
-        });
+        let sent = "duramen_network_sent_bytes_total{protocol=\"grpc\"}";
+        highest = highest.max(highest_until_stalled(&node, sent));
     });
     let grown = (highest - before) >> 20;
     println!("{READERS} readers that do not read: {grown} MiB more at most");
@@ -204,5 +198,5 @@ fn readers_that_do_not_read_take_a_bounded_part_of_memory_and_nobodys_place() {
     let open = || metric(&node, "duramen_connections_open{protocol=\"grpc\"}");
     assert!(open() >= READERS as f64);
     drop(readers);
-    until("their places are free", || (open() < 3.0).then_some(()));
+    until("their places are free", || open() < 3.0);
 }

@@ -1,13 +1,13 @@
 // Text from clients in log lines, in the audit log, in metrics and on terminals: it
 // cannot add lines, control a terminal or create metric series.
 
-use super::{metric, start, until};
+use super::{metric, start};
 use crate::harness::Lines;
 use crate::harness::binary::{Binary, EXE, http, run};
 use duramen::model::SystemClock;
 use duramen::ops::logger::start_on;
 use duramen::ops::settings::LogFormat;
-use duramen::testing::block_on;
+use duramen::testing::{block_on, until};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::duramen::v1::log_client::LogClient;
 use serde_json::Value;
@@ -138,7 +138,7 @@ fn what_clients_send_forges_no_line_of_a_nodes_log_or_audit() {
         .concat();
         let node = Binary::start_logging_to(&data_dir, &flags, File::create(&log).unwrap());
         attack(&node);
-        until("denials are noted", || audited(&data_dir).contains("POST ").then_some(()));
+        until("denials are noted", || audited(&data_dir).contains("POST "));
         let tail =
             run(&["audit", "tail", "-n", "1000", "--data-dir", data_dir.to_str().unwrap()], b"");
         let tail = String::from_utf8(tail.stdout).unwrap();
@@ -239,5 +239,5 @@ fn names_that_clients_make_up_make_no_series() {
     // The control: a topic that exists gets series of its own.
     let created = run(&["topic", "create", "of-its-own", "--rpc-addr", &node.rpc], b"");
     assert!(created.status.success(), "{created:?}");
-    until("it has series", || (series() > after + 10).then_some(()));
+    until("it has series", || series() > after + 10);
 }

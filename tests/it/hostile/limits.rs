@@ -1,13 +1,12 @@
 // Requests that are too large, too many or out of range: they are refused with advice
 // and counted, and other clients lose nothing.
 
-use super::{Unread, framed, metric, resident, start, until};
-use crate::harness::PATIENCE;
+use super::{Unread, framed, metric, resident, start};
 use crate::harness::binary::{Binary, http, http_with, run};
 use bytes::Bytes;
 use duramen::cluster::{Catalogue, Command, NodeSelf, RejectionKind, TopicSettings};
 use duramen::model::TopicName;
-use duramen::testing::block_on;
+use duramen::testing::{PATIENCE, block_on, until, until_async, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::duramen::v1::admin_client::AdminClient;
 use duramen::wire::pb::duramen::v1::log_client::LogClient;
@@ -15,7 +14,6 @@ use duramen::wire::pb::log::v1 as book;
 use pb::fetch_request::Position;
 use serde_json::Value;
 use std::io::{Read, Write};
-use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
@@ -109,7 +107,7 @@ fn a_head_by_http_has_so_many_bytes_at_most() {
     let beyond = format!("{begin}{}", "v".repeat((64 << 10) - begin.len()));
     for (head, status) in [(within, "HTTP/1.1 200"), (beyond, "HTTP/1.1 431")] {
         let mut client = std::net::TcpStream::connect(&node.http).unwrap();
-        client.set_read_timeout(Some(super::PATIENCE)).unwrap();
+        client.set_read_timeout(Some(PATIENCE)).unwrap();
         client.write_all(head.as_bytes()).unwrap();
         let mut answer = [0; 12];
         client.read_exact(&mut answer).unwrap();
@@ -169,9 +167,9 @@ fn no_offset_time_or_partition_is_too_odd_to_be_answered() {
         });
         assert!(consumed.as_mut().is_err_and(|status| status.message().contains("out of range")));
     }
-    let odd = super::until("the node knows all topics", || {
+    let odd = until_ok("the node knows all topics", || {
         let (code, ..) = told(ask(Position::Start(true), u32::MAX));
-        (code != Code::Unavailable).then_some(code)
+        (code != Code::Unavailable).then_some(code).ok_or(code)
     });
     assert_eq!(odd, Code::NotFound);
     for (position, found) in [
@@ -292,7 +290,7 @@ fn requests_for_more_partitions_than_there_can_be_cost_the_cluster_nothing() {
 }
 
 #[test]
-fn of_what_is_half_way_in_the_oldest_gives_way_and_others_are_served() {
+fn the_oldest_incomplete_request_is_dropped_and_the_others_are_served() {
     let directory = tempfile::tempdir().unwrap();
     let small = "[log]\nrecord_bytes_max = \"256KiB\"\nbatch_bytes_max = \"440KiB\"\n\
         [rpc]\nmessage_bytes_max = \"512KiB\"\n[http]\nbody_bytes_max = \"512KiB\"\n\
@@ -310,7 +308,7 @@ fn of_what_is_half_way_in_the_oldest_gives_way_and_others_are_served() {
         content-length: 300000\r\n\r\n";
     oldest.write_all(head.as_bytes()).unwrap();
     oldest.write_all(&[b' '; 200_000]).unwrap();
-    until("it is half-way in", || (incoming() == 200_000.0).then_some(()));
+    until("it is half-way in", || incoming() == 200_000.0);
     let mut held: Vec<Unread> = Vec::new();
     for at in 1..=4 {
         let mut client = Unread::connect(&node.rpc);
@@ -318,14 +316,14 @@ fn of_what_is_half_way_in_the_oldest_gives_way_and_others_are_served() {
         client.data(1, &message[..message.len() - 1], false);
         held.push(client);
         let wanted = (200_000 + at * (message.len() - 1)) as f64;
-        until("it is half-way in", || (incoming() == wanted).then_some(()));
+        until("it is half-way in", || incoming() == wanted);
     }
     assert_eq!((gave_way("http"), gave_way("grpc")), (0.0, 0.0));
     // One more request is accepted. The oldest one is dropped for it, with a response.
     let mut late = Unread::connect(&node.rpc);
     late.begin(1, "/duramen.v1.Log/ProduceOnce");
     late.data(1, &message[..message.len() - 1], false);
-    until("the oldest gave way", || (gave_way("http") == 1.0).then_some(()));
+    until("the oldest gave way", || gave_way("http") == 1.0);
     let mut answer = String::new();
     oldest.set_read_timeout(Some(super::PATIENCE)).unwrap();
     // The connection may be reset after the response, as its data was not read.
@@ -339,7 +337,7 @@ fn of_what_is_half_way_in_the_oldest_gives_way_and_others_are_served() {
     for client in held.iter_mut().chain([&mut late]) {
         client.data(1, &message[message.len() - 1..], true);
     }
-    until("all are in", || (node.high_watermark() == 6).then_some(()));
+    until("all are in", || node.high_watermark() == 6);
     assert_eq!((incoming(), gave_way("grpc")), (0.0, 0.0));
 }
 
@@ -372,7 +370,7 @@ fn fields_of_a_request_that_are_too_long_are_refused_on_both_ports() {
 }
 
 #[test]
-fn where_all_calls_are_taken_whoever_has_few_is_served_and_whoever_has_many_is_told() {
+fn at_the_call_limit_a_client_with_few_calls_is_served_and_one_with_many_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let node = start(directory.path(), "[rpc]\ncalls_max = 40\n");
     let hold = |client: &mut LogClient<Channel>| {
@@ -405,14 +403,14 @@ fn where_all_calls_are_taken_whoever_has_few_is_served_and_whoever_has_many_is_t
         }
         assert_eq!(hold(&mut modest).await.unwrap_err().code(), Code::ResourceExhausted);
         drop((held, greedy));
-        until("they are free again", || (metric(&node, "duramen_calls_open") == 8.0).then_some(()));
+        until("they are free again", || metric(&node, "duramen_calls_open") == 8.0);
         hold(&mut modest).await.unwrap();
     });
     assert_serves(&node);
 }
 
 #[test]
-fn a_connection_that_nobody_calls_on_ends_and_its_client_comes_again_by_itself() {
+fn an_idle_connection_is_closed_and_its_client_reconnects() {
     let directory = tempfile::tempdir().unwrap();
     let node =
         start(directory.path(), "[rpc]\nidle_timeout = \"1s\"\n[shutdown]\ngrace = \"1s\"\n");
@@ -431,11 +429,7 @@ fn a_connection_that_nobody_calls_on_ends_and_its_client_comes_again_by_itself()
         let mut coming = waiting.fetch(follow).await.unwrap().into_inner();
         calling.produce_once(records(vec![record(1)])).await.unwrap();
         assert_eq!(open(), 3.0);
-        let begun = Instant::now();
-        while open() != 1.0 {
-            assert!(begun.elapsed() < PATIENCE, "{} connections are open", open());
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        until_async("the idle connections are closed", async || open() == 1.0).await;
         calling.produce_once(records(vec![record(1)])).await.unwrap();
         while coming.message().await.unwrap().unwrap().records.is_empty() {}
     });

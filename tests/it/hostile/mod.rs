@@ -7,25 +7,11 @@ mod limits;
 mod secrets;
 
 use crate::harness::binary::{Binary, http};
+use duramen::testing::PATIENCE;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::time::{Duration, Instant};
-
-pub const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Waits until `find` returns something.
-pub fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "waited for {PATIENCE:?}, and still not: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
 
 /// A node with these lines of settings.
 pub fn start(directory: &Path, toml: &str) -> Binary {

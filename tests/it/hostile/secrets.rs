@@ -1,8 +1,8 @@
 // Keys, tokens and records do not appear in anything that a node and its commands write, print or send.
 
-use super::until;
 use crate::harness::Lines;
 use crate::harness::binary::{Binary, EXE, run};
+use crate::harness::process::{Process, run_command};
 use crate::telemetry::collector::Collector;
 use crate::tls::{Pki, issued};
 use base64::Engine;
@@ -13,7 +13,7 @@ use duramen::model::SystemClock;
 use duramen::ops::logger::start_on;
 use duramen::ops::settings::{LogFormat, Settings, fields};
 use duramen::supervision::Fault;
-use duramen::testing::{TestNode, block_on};
+use duramen::testing::{TestNode, block_on, until};
 use duramen::wire::client::Bearer;
 use rustls::pki_types::ServerName;
 use std::fs;
@@ -247,19 +247,13 @@ impl Secrets {
 
     /// Runs a command as a client with this token.
     fn command(&self, rpc: &str, token: &str, arguments: &[&str]) -> (bool, Vec<u8>) {
-        let mut child = Command::new(EXE)
+        let mut command = Command::new(EXE);
+        command
             .args(arguments)
             .env("DURAMEN_RPC_ADDR", rpc)
             .env("DURAMEN_TLS_DIR", &self.client)
-            .env("DURAMEN_TOKEN", token)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        // A command that takes no records may have ended.
-        let _ = child.stdin.take().unwrap().write_all(PAYLOAD);
-        let out = child.wait_with_output().unwrap();
+            .env("DURAMEN_TOKEN", token);
+        let out = run_command(&mut command, PAYLOAD);
         (out.status.success(), [out.stdout, out.stderr].concat())
     }
 
@@ -376,13 +370,13 @@ fn a_nodes_life_leaves_its_secrets_in_no_output() {
         command.args(["tap", "node/**", "--count", "50", "--json"]);
         command.env("DURAMEN_RPC_ADDR", rpc).env("DURAMEN_TOKEN", token);
         command.env("DURAMEN_TLS_DIR", &secrets.client).stdin(Stdio::null());
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+        Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()))
     };
     secrets.use_it(&node.rpc, &node.http, &data_dir, &mut outputs);
-    let tapped = tap.wait_with_output().unwrap();
+    let tapped = tap.output();
     assert!(tapped.stdout.len() > 1000, "{}", String::from_utf8_lossy(&tapped.stderr));
     outputs.add("tap", [tapped.stdout, tapped.stderr].concat());
-    until("it is exported", || (exported.lock().unwrap().len() > 10_000).then_some(()));
+    until("it is exported", || exported.lock().unwrap().len() > 10_000);
     assert!(node.stop("TERM").success());
     let logged = fs::read(&err).unwrap();
     assert!(
@@ -409,7 +403,7 @@ fn a_nodes_life_leaves_its_secrets_in_no_output() {
 }
 
 #[test]
-fn faults_of_keys_tokens_and_files_are_told_without_what_is_in_them() {
+fn errors_about_keys_tokens_and_files_do_not_show_their_content() {
     let secrets = Secrets::new();
     let mut outputs = Outputs::default();
     let directory = tempfile::tempdir().unwrap();
@@ -476,7 +470,7 @@ fn faults_of_keys_tokens_and_files_are_told_without_what_is_in_them() {
     let flags = ["--token-keys-file", &keys];
     let node = Binary::start_logging_to(data.as_ref(), &flags, fs::File::create(&log).unwrap());
     until("it has read them", || {
-        fs::read_to_string(&log).unwrap().contains("no token is accepted").then_some(())
+        fs::read_to_string(&log).unwrap().contains("no token is accepted")
     });
     for token in [&secrets.token, &secrets.bad_token, &"not a token at all".to_owned()] {
         for arguments in [
@@ -538,7 +532,7 @@ fn crashes_of_all_parts_and_the_debug_forms_of_settings_hold_no_secret() {
     secrets.use_it(&rpc, &http, &data_dir, &mut outputs);
     until("reports are written", || {
         let found = fs::read_dir(&reports).map(|entries| entries.count()).unwrap_or(0);
-        (found >= 5).then_some(())
+        found >= 5
     });
     outputs.add_files(node.data_dir());
     drop(node);
@@ -549,7 +543,7 @@ fn crashes_of_all_parts_and_the_debug_forms_of_settings_hold_no_secret() {
         assert!((join.set)(settings, &gossiper.to_string()));
     });
     let seeking = seeking.start();
-    until("it gossips", || (heard.lock().unwrap().len() > 50).then_some(()));
+    until("it gossips", || heard.lock().unwrap().len() > 50);
     outputs.add("gossip", heard.lock().unwrap().clone());
     drop(seeking);
     drop(handle);

@@ -1,8 +1,8 @@
 // Directories with topics, groups and queues in use (tests/fixtures/make-kafka), and what Kafka's clients do to the
 // settings of topics after an upgrade.
 
+use super::start_cluster;
 use super::{ask, assert_whole_but_for_new_topics, expected, fixture, lines, numbers, records};
-use super::{start_cluster, until_upgraded};
 use crate::frontends::kafka_settings::{Admin, SET};
 use crate::harness::binary::{Binary, run};
 use duramen::testing::until;
@@ -65,7 +65,6 @@ fn assert_services_continue(node: &Binary, fixture: &Path) {
 
 fn opens_whole_and_loses_nothing(nodes: &[Binary], fixture: &Path) {
     for node in nodes {
-        until_upgraded(node);
         assert_kept(node, fixture);
         let topics = json(node, &["topic", "list", "--json"]);
         assert_eq!(numbers(&topics), numbers(&file(fixture, "topics.json")));
@@ -115,7 +114,7 @@ fn a_node_of_3a22a1c_opens_whole_with_its_configuration_and_loses_nothing() {
 #[test]
 fn a_cluster_of_3a22a1c_opens_whole_and_loses_nothing() {
     let fixture = fixture("3a22a1c/cluster");
-    let (_network, nodes) = start_cluster(fixture.path());
+    let nodes = start_cluster(fixture.path());
     opens_whole_and_loses_nothing(&nodes, fixture.path());
 }
 
@@ -123,13 +122,11 @@ fn a_cluster_of_3a22a1c_opens_whole_and_loses_nothing() {
 fn topics_of_the_first_release_lose_nothing_when_their_settings_are_written_back() {
     let fixture = fixture("0.1.0/stopped");
     let node = Binary::start(&fixture.path().join("n0"));
-    until_upgraded(&node);
     let (admin, topics) = (Admin(node.kafka.parse().unwrap()), ["orders", "kept", "many"]);
     write_back(admin, &topics);
     ask(&node, &["cluster", "finish-upgrade"]);
     write_back(admin, &topics);
     assert!(node.stop("TERM").success());
     let node = Binary::start(&fixture.path().join("n0"));
-    until_upgraded(&node);
     assert_whole_but_for_new_topics(&node, fixture.path());
 }

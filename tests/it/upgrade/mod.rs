@@ -7,14 +7,13 @@ mod writer;
 
 use crate::harness::binary::{Binary, run};
 use crate::harness::port::Subnet;
+use crate::harness::settle::until_settled;
 use duramen::cluster::PROTOCOL;
 use duramen::guards::tls::{Tls, TlsFiles};
 use duramen::ops::data_dir::DataDir;
-use duramen::testing::until;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 const PLACES: [(&str, u32); 5] =
@@ -93,28 +92,10 @@ fn numbers(told: &Value) -> Vec<(Value, Value, Value, Vec<Value>)> {
         .collect()
 }
 
-fn until_healthy(node: &Binary) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let told = run(&["cluster", "health", "--rpc-addr", &node.rpc], b"");
-        if told.status.success() {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{}", String::from_utf8_lossy(&told.stdout));
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// The protocol of the node's cluster, and the newest one that all its nodes speak.
 fn protocols(node: &Binary) -> (u64, u64) {
     let status = &lines(&ask(node, &["cluster", "status", "--json"]))[0];
     (status["protocol"].as_u64().unwrap(), status["protocol_available"].as_u64().unwrap())
-}
-
-/// A node records its new version in the catalogue shortly after its start.
-fn until_upgraded(node: &Binary) {
-    until_healthy(node);
-    until("the catalogue has the node's version", || protocols(node).1 == u64::from(PROTOCOL));
 }
 
 /// Opens a directory twice: the second start reads what the first one wrote.
@@ -122,7 +103,6 @@ fn opens_whole(name: &str) {
     let fixture = fixture(name);
     for _ in 0..2 {
         let node = Binary::start(&fixture.path().join("n0"));
-        until_healthy(&node);
         assert_whole(&node, fixture.path());
         assert!(node.stop("TERM").success());
     }
@@ -156,10 +136,9 @@ fn a_directory_of_the_first_release_that_was_killed_opens_whole() {
 }
 
 #[test]
-fn an_upgraded_cluster_keeps_its_protocol_until_it_is_told_to_finish() {
+fn an_upgraded_cluster_keeps_its_protocol_until_the_upgrade_is_finished() {
     let fixture = fixture("0.1.0/stopped");
     let node = Binary::start(&fixture.path().join("n0"));
-    until_upgraded(&node);
     let aged = ["topic", "create", "aged", "--set", "segment_age_max=1h", "--rpc-addr", &node.rpc];
     assert_eq!(protocols(&node), (3, u64::from(PROTOCOL)));
     let early = run(&aged, b"");
@@ -178,7 +157,7 @@ fn assert_whole_but_for_new_topics(node: &Binary, fixture: &Path) {
     }
 }
 
-fn start_cluster(fixture: &Path) -> (Subnet, Vec<Binary>) {
+fn start_cluster(fixture: &Path) -> Vec<Binary> {
     let network = Subnet::allocate();
     let gossip = |n: usize| format!("{}:8401", network.host(n + 1));
     let directory = |n: usize| -> PathBuf { fixture.join(format!("n{n}")) };
@@ -195,15 +174,15 @@ fn start_cluster(fixture: &Path) -> (Subnet, Vec<Binary>) {
         });
         started.into_iter().map(|node| node.join().unwrap()).collect()
     });
-    (network, nodes)
+    until_settled(&nodes.iter().map(|node| node.rpc.as_str()).collect::<Vec<_>>());
+    nodes
 }
 
 #[test]
 fn a_cluster_of_the_first_release_opens_whole_on_every_node() {
     let fixture = fixture("0.1.0/cluster");
-    let (_network, nodes) = start_cluster(fixture.path());
+    let nodes = start_cluster(fixture.path());
     for node in &nodes {
-        until_healthy(node);
         assert_whole(node, fixture.path());
     }
 }
@@ -235,7 +214,6 @@ fn a_program_written_for_the_first_release_still_works() {
 fn groups_and_queues_of_the_second_release_continue_also_with_more_shards() {
     let fixture = fixture("0.2.0/services");
     let node = Binary::start(&fixture.path().join("n0"));
-    until_upgraded(&node);
     assert_eq!(ask(&node, &["consume", "log", "--group", "billing"]), b"unread\n");
     let next = || lines(&ask(&node, &["queue", "dequeue", "mail/a", "--ack"])).remove(0);
     assert_eq!(next()["payload"], "first");

@@ -1,4 +1,4 @@
-// Ports and loopback addresses that a test must know before a node listens on them.
+//! Ports and loopback addresses that a test must know before a node listens on them.
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
