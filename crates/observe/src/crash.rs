@@ -53,7 +53,6 @@ pub struct CrashReport {
     pub event: CrashEvent,
     /// The actor's generation, which grows with each start.
     pub generation: u64,
-    /// The reason.
     pub reason: CrashReason,
     /// Crashes of the same path since the last report that had no report of their own.
     pub suppressed: u64,
@@ -291,7 +290,7 @@ mod tests {
     use crate::{Answer, MessageId, Outcome};
 
     #[test]
-    fn a_backtrace_is_taken_apart_into_functions_and_places() {
+    fn a_backtrace_is_split_into_functions_and_locations() {
         let text = "   0: duramen::exit::hook\n             at ./src/exit.rs:1:2\n   1: main\n";
         let frames = frames_of(text);
         assert_eq!(frames.len(), 2);

@@ -5,18 +5,18 @@
 //! readings and two uncontended locks (`benches/observe.rs`).
 
 pub mod alerts;
-mod book;
 mod call;
-mod complaints;
 mod crash;
+mod invalid_requests;
 mod mailbox;
 mod message;
+mod message_log;
 pub mod metrics;
 mod path;
 mod pattern;
 mod recorder;
+mod ring;
 mod scope;
-mod scribe;
 mod span;
 mod tap;
 #[cfg(test)]
@@ -24,19 +24,25 @@ mod tests;
 mod wait;
 
 pub use call::{Call, TraceContext};
-pub use complaints::{Complaint, Complaints};
 pub use crash::{
     CrashEvent, CrashReason, CrashReport, CrashSink, Frames, InHand, PastExit, REPORT_EXITS_MAX,
     REPORT_MESSAGES_MAX, REPORT_RECORDERS_MAX, RecorderDump,
 };
+pub use invalid_requests::{InvalidRequestLog, InvalidRequests};
 pub use mailbox::{Mailbox, Posted};
 pub use message::{Mail, MailLoad, MessageId, Stamp};
 pub use path::PathId;
 pub use pattern::Pattern;
 pub use recorder::{
-    Answer, Entry, Handled, KindStats, Mishap, Outcome, Reading, Receipt, Recorder,
+    Answer, Entry, Handled, KindStats, MessageFault, Outcome, Reading, Receipt, Recorder,
 };
 pub use scope::{Scope, ScopeGuard, current, enter};
 pub use span::{Attribute, Begun, Instruments, SpanKind, SpanRecord, SpanSink, Tracer};
-pub use tap::{Attention, Hub, HubLimits, MessageFilter, Seen, Tap, TapFilter, TooManyTaps};
+pub use tap::{
+    Attention, Hub, HubLimits, MessageFilter, Tap, TapFilter, TappedMessage, TooManyTaps,
+};
 pub use wait::{Wait, WaitCell};
+
+// Former names: `duramen::node` and `duramen::testing` reach these types.
+#[doc(hidden)]
+pub use {MessageFault as Mishap, TappedMessage as Seen};

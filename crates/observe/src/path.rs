@@ -36,7 +36,7 @@ impl PathId {
         if let Some(id) = table.ids.get(path) {
             return Self(*id);
         }
-        let id = u32::try_from(table.paths.len()).expect("fewer than four billion places");
+        let id = u32::try_from(table.paths.len()).expect("fewer than four billion paths");
         let path: Arc<str> = path.into();
         table.paths.push(Arc::clone(&path));
         table.ids.insert(path, id);
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_path_has_the_same_number_and_nobody_has_none() {
+    fn the_same_path_has_the_same_number_and_the_empty_path_has_the_default() {
         let raft = PathId::of("node/partitions/log/0/raft");
         assert_eq!(PathId::of("node/partitions/log/0/raft"), raft);
         assert_eq!(&*raft.path(), "node/partitions/log/0/raft");

@@ -2,13 +2,13 @@
 //!
 //! It is always on and survives restarts of the actor. The actor's thread writes it; any thread may read it.
 
-use super::book::{Book, Kept};
-use super::tap::{Hub, Interest, Seen};
+use super::ring::{PackedEntry, RecorderState};
+use super::tap::{Hub, Interest, TappedMessage};
 use super::{
     MailLoad, MessageId, PathId, Scope, ScopeGuard, Stamp, Wait, WaitCell, current, enter,
 };
 use duramen_model::Clock;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -125,7 +125,7 @@ impl Receipt {
 
 /// A fault that a test injects before a message is handled, or instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Mishap {
+pub enum MessageFault {
     /// A panic with this text.
     Panic(String),
     /// The thread sleeps for this time, then the message is handled.
@@ -135,9 +135,9 @@ pub enum Mishap {
 }
 
 #[derive(Debug)]
-struct Planned {
+struct PlannedFault {
     message: Option<String>,
-    mishap: Mishap,
+    fault: MessageFault,
     times: u32,
     /// Matching messages to skip first.
     skip: u32,
@@ -173,7 +173,7 @@ pub struct Reading {
     pub kinds: Vec<KindStats>,
 }
 
-/// See the module.
+/// Records the messages of one actor, across its restarts.
 pub struct Recorder {
     path: PathId,
     text: Arc<str>,
@@ -184,8 +184,8 @@ pub struct Recorder {
     mailbox: Mutex<Arc<AtomicI64>>,
     wait: OnceLock<Arc<WaitCell>>,
     has_planned: AtomicBool,
-    planned: Mutex<Vec<Planned>>,
-    book: Mutex<Book>,
+    planned: Mutex<Vec<PlannedFault>>,
+    state: Mutex<RecorderState>,
 }
 
 impl Recorder {
@@ -202,7 +202,7 @@ impl Recorder {
             wait: OnceLock::new(),
             has_planned: AtomicBool::new(false),
             planned: Mutex::default(),
-            book: Mutex::default(),
+            state: Mutex::default(),
         })
     }
 
@@ -257,10 +257,10 @@ impl Recorder {
     ) -> Handled<'_> {
         let taken_ns = self.now_ns();
         let (slot, kind, interest) = {
-            let mut book = self.book();
-            book.handling = Some((message, stamp.id, taken_ns));
-            let (kind, interest) = book.kind(message, &self.hub, &self.text);
-            let kept = Kept {
+            let mut state = self.state.lock();
+            state.handling = Some((message, stamp.id, taken_ns));
+            let (kind, interest) = state.kind(message, &self.hub, &self.text);
+            let packed = PackedEntry {
                 id: stamp.id,
                 cause: stamp.cause,
                 request: stamp.call.request,
@@ -275,7 +275,7 @@ impl Recorder {
                 outcome: Outcome::Handling,
                 answer: None,
             };
-            let slot = book.keep(kept, self.entries_max.min(self.hub.entries_each()));
+            let slot = state.keep(packed, self.entries_max.min(self.hub.entries_each()));
             (slot, kind, interest)
         };
         let (interest, is_shown) = self.hub.choose(self.hub.admit(interest, taken_ns));
@@ -287,84 +287,81 @@ impl Recorder {
             slot: slot as u32,
             call: stamp.call,
         });
-        let at = Some(At { slot, kind, id: stamp.id, taken_ns, interest, shown });
+        let at = Some(InProgress { slot, kind, id: stamp.id, taken_ns, interest, shown });
         Handled { at, recorder: self, _scope: scope }
     }
 
     /// Records the answers to requests, all given at `now` (monotonic time).
     pub fn answered(&self, now: Duration, answers: impl IntoIterator<Item = (Receipt, Answer)>) {
         let now_ns = nanos(now);
-        let mut book = self.book();
+        let mut state = self.state.lock();
         for (Receipt { slot, id }, answer) in answers {
-            let Some(kept) = book.ring.get_mut(slot as usize).filter(|kept| kept.id == id) else {
+            let Some(packed) = state.ring.get_mut(slot as usize).filter(|packed| packed.id == id)
+            else {
                 continue; // overwritten since
             };
-            (kept.answer, kept.answered_ns) = (Some(answer), now_ns.saturating_sub(kept.sent_ns));
-            let kept = *kept;
-            let entry = book.entry(&kept);
-            let (_, interest) = book.kind(entry.message, &self.hub, &self.text);
+            (packed.answer, packed.answered_ns) =
+                (Some(answer), now_ns.saturating_sub(packed.sent_ns));
+            let packed = *packed;
+            let entry = state.entry(&packed);
+            let (_, interest) = state.kind(entry.message, &self.hub, &self.text);
             let (interest, _) = self.hub.choose(self.hub.admit(interest, now_ns));
             if interest.any() {
                 let (path, shown) = (Arc::clone(&self.text), String::new());
-                self.hub.tell(interest, Seen { path, entry, shown });
+                self.hub.publish(interest, TappedMessage { path, entry, shown });
             }
         }
     }
 
     /// The messages that it still has, the oldest first.
     pub fn ring(&self) -> Vec<Entry> {
-        let book = self.book();
-        let (newer, older) = book.ring.split_at(book.next.min(book.ring.len()));
-        older.iter().chain(newer).map(|kept| book.entry(kept)).collect()
+        let state = self.state.lock();
+        let (newer, older) = state.ring.split_at(state.next.min(state.ring.len()));
+        older.iter().chain(newer).map(|packed| state.entry(packed)).collect()
     }
 
     /// The current work of the actor, and its statistics.
     pub fn reading(&self) -> Reading {
         let now_ns = self.now_ns();
-        let book = self.book();
+        let state = self.state.lock();
         Reading {
             mailbox: self.waiting(),
-            handled: book.handled,
-            per_second: book.window.read(now_ns),
-            handling: book.handling,
-            slowest: book.slowest.read(),
-            kinds: book.kinds.iter().map(|kind| kind.stats).collect(),
+            handled: state.handled,
+            per_second: state.window.read(now_ns),
+            handling: state.handling,
+            slowest: state.slowest.read(),
+            kinds: state.kinds.iter().map(|kind| kind.stats).collect(),
         }
     }
 
     /// For tests: injects a fault into the next `times` messages of this name, or of any name.
-    pub fn plan(&self, message: Option<&str>, mishap: Mishap, times: u32) {
-        self.schedule(Planned { message: message.map(str::to_owned), mishap, times, skip: 0 });
+    pub fn plan(&self, message: Option<&str>, fault: MessageFault, times: u32) {
+        self.schedule(PlannedFault { message: message.map(str::to_owned), fault, times, skip: 0 });
     }
 
     /// As [`Recorder::plan`], but only for the `n`-th matching message from now on, counted from 1.
-    pub fn plan_nth(&self, message: Option<&str>, mishap: Mishap, n: u32) {
+    pub fn plan_nth(&self, message: Option<&str>, fault: MessageFault, n: u32) {
         let (message, skip) = (message.map(str::to_owned), n.saturating_sub(1));
-        self.schedule(Planned { message, mishap, times: 1, skip });
+        self.schedule(PlannedFault { message, fault, times: 1, skip });
     }
 
-    fn schedule(&self, planned: Planned) {
-        self.planned().push(planned);
+    fn schedule(&self, planned: PlannedFault) {
+        self.planned.lock().push(planned);
         self.has_planned.store(true, Ordering::Release);
-    }
-
-    /// How many messages will still get a fault.
-    pub fn planned_left(&self) -> u32 {
-        self.planned().iter().map(|plan| plan.times).sum()
     }
 
     /// Removes all planned faults.
     pub fn unplan(&self) {
-        self.planned().clear();
+        self.planned.lock().clear();
         self.has_planned.store(false, Ordering::Release);
     }
 
     /// Takes the fault that is planned for a message of this name, if any.
-    pub fn mishap(&self, message: &str) -> Option<Mishap> {
+    pub fn mishap(&self, message: &str) -> Option<MessageFault> {
         if !self.has_planned.load(Ordering::Acquire) {
             return None;
         }
-        let mut planned = self.planned();
+        let mut planned = self.planned.lock();
         let found = planned
             .iter_mut()
             .find(|plan| plan.message.as_ref().is_none_or(|wanted| wanted == message))?;
@@ -373,49 +370,44 @@ impl Recorder {
             return None;
         }
         found.times = found.times.saturating_sub(1);
-        let mishap = found.mishap.clone();
+        let fault = found.fault.clone();
         planned.retain(|plan| plan.times > 0);
         self.has_planned.store(!planned.is_empty(), Ordering::Release);
-        Some(mishap)
+        Some(fault)
     }
 
-    fn ended(&self, at: At, outcome: Outcome) {
+    fn ended(&self, at: InProgress, outcome: Outcome) {
         let now_ns = self.now_ns();
-        let At { slot, kind, id, taken_ns, interest, shown } = at;
+        let InProgress { slot, kind, id, taken_ns, interest, shown } = at;
         let handled_ns = now_ns.saturating_sub(taken_ns);
-        let mut book = self.book();
+        let mut state = self.state.lock();
         // An abandoned thread may get here long after the actor was restarted.
-        book.handling = book.handling.filter(|(_, handled, _)| *handled != id);
-        book.handled += 1;
-        book.window.count(now_ns);
-        let stats = &mut book.kinds[kind].stats;
+        state.handling = state.handling.filter(|(_, handled, _)| *handled != id);
+        state.handled += 1;
+        state.window.count(now_ns);
+        let stats = &mut state.kinds[kind].stats;
         stats.handled += 1;
         stats.busy_ns += handled_ns;
         stats.slowest_ns = stats.slowest_ns.max(handled_ns);
         let message = stats.message;
-        book.slowest.note(message, handled_ns, now_ns);
-        let Some(kept) = book.ring.get_mut(slot).filter(|kept| kept.id == id) else { return };
-        (kept.handled_ns, kept.outcome) = (handled_ns, outcome);
+        state.slowest.note(message, handled_ns, now_ns);
+        let Some(packed) = state.ring.get_mut(slot).filter(|packed| packed.id == id) else {
+            return;
+        };
+        (packed.handled_ns, packed.outcome) = (handled_ns, outcome);
         if interest.any() {
             // The result of the handler only: the answer is reported separately.
-            let kept = *kept;
-            let entry = Entry { answer: None, ..book.entry(&kept) };
-            drop(book);
+            let packed = *packed;
+            let entry = Entry { answer: None, ..state.entry(&packed) };
+            drop(state);
             let shown = shown.unwrap_or_else(|| entry.size());
-            self.hub.tell(interest, Seen { path: Arc::clone(&self.text), entry, shown });
+            self.hub
+                .publish(interest, TappedMessage { path: Arc::clone(&self.text), entry, shown });
         }
     }
 
     fn now_ns(&self) -> u64 {
         nanos(self.clock.monotonic())
-    }
-
-    fn book(&self) -> MutexGuard<'_, Book> {
-        self.book.lock()
-    }
-
-    fn planned(&self) -> MutexGuard<'_, Vec<Planned>> {
-        self.planned.lock()
     }
 }
 
@@ -431,7 +423,7 @@ impl fmt::Debug for Recorder {
     }
 }
 
-struct At {
+struct InProgress {
     slot: usize,
     kind: usize,
     id: MessageId,
@@ -444,7 +436,7 @@ struct At {
 /// A message that is being handled. If its handler panics, the guard records that when it is dropped.
 #[must_use = "the message counts as handled when this is dropped"]
 pub struct Handled<'a> {
-    at: Option<At>,
+    at: Option<InProgress>,
     recorder: &'a Recorder,
     _scope: ScopeGuard,
 }

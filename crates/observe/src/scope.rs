@@ -4,7 +4,7 @@
 use super::{Call, MessageId, PathId};
 use std::cell::Cell;
 
-/// See the module.
+/// The actor, message and request that a thread works for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Scope {
     /// The actor that is working.

@@ -143,7 +143,7 @@ impl Tracer {
 
     /// The context of a new span below `incoming`, or of the first span of a
     /// new trace, with the id of its parent. `None` if the span is not sampled.
-    fn place(&self, incoming: Option<TraceContext>) -> Option<(TraceContext, u64)> {
+    fn new_context(&self, incoming: Option<TraceContext>) -> Option<(TraceContext, u64)> {
         self.sink.as_ref()?;
         let (trace_id, parent_id) = match incoming {
             Some(TraceContext { trace_id, span_id, sampled }) => {
@@ -161,8 +161,8 @@ impl Tracer {
 
     /// Begins a request that came with this context.
     pub fn begin(&self, method: usize, incoming: Option<TraceContext>) -> Begun {
-        let placed = self.place(incoming);
-        let (trace, parent_id) = placed.unzip();
+        let context = self.new_context(incoming);
+        let (trace, parent_id) = context.unzip();
         let parent_id = parent_id.unwrap_or(0);
         Begun { call: Call::begin(trace), method, parent_id, at: self.now() }
     }
@@ -201,7 +201,7 @@ impl Tracer {
 
     /// The context of the first span of a new trace; `None` if it is not sampled.
     pub fn root(&self) -> Option<TraceContext> {
-        self.place(None).map(|(place, _)| place)
+        self.new_context(None).map(|(context, _)| context)
     }
 
     #[allow(clippy::too_many_arguments, reason = "each is a field of the record")]
@@ -321,16 +321,16 @@ mod tests {
     const SEND: usize = 0;
 
     #[derive(Default)]
-    struct Kept(Mutex<Vec<SpanRecord>>);
+    struct RecordedSpans(Mutex<Vec<SpanRecord>>);
 
-    impl SpanSink for Kept {
+    impl SpanSink for RecordedSpans {
         fn submit(&self, span: SpanRecord) {
             self.0.lock().push(span);
         }
     }
 
-    fn traced(ratio: f64) -> (Instruments, Arc<Kept>) {
-        let kept = Arc::<Kept>::default();
+    fn traced(ratio: f64) -> (Instruments, Arc<RecordedSpans>) {
+        let kept = Arc::<RecordedSpans>::default();
         let clock = Arc::new(ManualClock::default());
         let tracer = Tracer::new(Arc::clone(&kept) as _, ratio, 7, clock);
         (Instruments { tracer: Arc::new(tracer), ..Instruments::default() }, kept)
@@ -342,12 +342,12 @@ mod tests {
 
     /// A clock whose wall time can be adjusted.
     #[derive(Debug, Default)]
-    struct SetRight {
+    struct AdjustableClock {
         ticking: ManualClock,
         by_ms: std::sync::atomic::AtomicI64,
     }
 
-    impl Clock for SetRight {
+    impl Clock for AdjustableClock {
         fn monotonic(&self) -> Duration {
             self.ticking.monotonic()
         }
@@ -359,7 +359,7 @@ mod tests {
 
     #[test]
     fn a_span_has_the_wall_time_that_holds_when_it_is_recorded() {
-        let (kept, clock) = (Arc::<Kept>::default(), Arc::<SetRight>::default());
+        let (kept, clock) = (Arc::<RecordedSpans>::default(), Arc::<AdjustableClock>::default());
         let tracer = Tracer::new(Arc::clone(&kept) as _, 1.0, 7, Arc::clone(&clock) as _);
         let instruments = Instruments { tracer: Arc::new(tracer), ..Instruments::default() };
         clock.by_ms.store(5_000, Ordering::SeqCst);

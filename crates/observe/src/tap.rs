@@ -2,7 +2,7 @@
 //!
 //! A tap never slows the node down: messages that do not fit its queue are dropped and counted.
 
-use super::scribe::Scribe;
+use super::message_log::MessageLog;
 use super::{Entry, Pattern, Recorder};
 use duramen_model::Clock;
 use parking_lot::Mutex;
@@ -42,7 +42,7 @@ pub trait MessageFilter: Send + Sync + 'static {
 
 /// A handled message or an answered request, for taps and the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct TappedMessage {
     /// The path of the actor.
     pub path: Arc<str>,
     /// What its recorder knows about it.
@@ -84,16 +84,16 @@ impl TapFilter {
     }
 }
 
-struct Line {
+struct TapSender {
     number: u64,
     /// Its bit in [`Interest::taps`].
     bit: u16,
     filter: TapFilter,
-    queue: mpsc::Sender<Arc<Seen>>,
+    queue: mpsc::Sender<Arc<TappedMessage>>,
     counts: Arc<Counts>,
 }
 
-impl Line {
+impl TapSender {
     /// Whether the next matching message belongs to the tap's sample.
     fn samples(&self) -> bool {
         let number = self.counts.seen.fetch_add(1, Ordering::Relaxed);
@@ -110,14 +110,14 @@ struct Counts {
 /// The receiving end of a tap. Dropping it closes the tap.
 pub struct Tap {
     number: u64,
-    queue: mpsc::Receiver<Arc<Seen>>,
+    queue: mpsc::Receiver<Arc<TappedMessage>>,
     counts: Arc<Counts>,
     hub: Arc<Hub>,
 }
 
 impl Tap {
     /// Waits for the next message.
-    pub async fn next(&mut self) -> Option<Arc<Seen>> {
+    pub async fn next(&mut self) -> Option<Arc<TappedMessage>> {
         self.queue.recv().await
     }
 
@@ -135,7 +135,7 @@ impl fmt::Debug for Tap {
 
 impl Drop for Tap {
     fn drop(&mut self) {
-        self.hub.lines().retain(|line| line.number != self.number);
+        self.hub.taps.lock().retain(|tap| tap.number != self.number);
         self.hub.attention.changed();
     }
 }
@@ -205,13 +205,12 @@ pub struct Hub {
     limits: HubLimits,
     rate: LineRate,
     /// Starts with the first message that is logged.
-    scribe: OnceLock<io::Result<Scribe>>,
+    message_log: OnceLock<io::Result<MessageLog>>,
     recorders: Mutex<BTreeMap<Arc<str>, Weak<Recorder>>>,
     /// The limit for each recorder at the current number of recorders.
     entries_each: AtomicUsize,
-    taps: Mutex<Vec<Line>>,
+    taps: Mutex<Vec<TapSender>>,
     taps_opened: AtomicU64,
-    taps_max: usize,
     dropped: AtomicU64,
 }
 
@@ -222,7 +221,6 @@ const TAPS_MAX: usize = u16::BITS as usize;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{max} taps are open already: close one of them")]
 pub struct TooManyTaps {
-    /// The limit.
     pub max: usize,
 }
 
@@ -240,12 +238,11 @@ impl Hub {
             attention,
             limits,
             rate: LineRate::default(),
-            scribe: OnceLock::new(),
+            message_log: OnceLock::new(),
             recorders: Mutex::default(),
             entries_each: AtomicUsize::new(usize::MAX),
             taps: Mutex::default(),
             taps_opened: AtomicU64::new(0),
-            taps_max: TAPS_MAX,
             dropped: AtomicU64::new(0),
         })
     }
@@ -258,14 +255,14 @@ impl Hub {
         let (sender, queue) = mpsc::channel(filter.queue_len.max(1));
         let counts = Arc::<Counts>::default();
         let number = self.taps_opened.fetch_add(1, Ordering::Relaxed);
-        let mut lines = self.lines();
-        if lines.len() >= self.taps_max {
-            return Err(TooManyTaps { max: self.taps_max });
+        let mut senders = self.taps.lock();
+        if senders.len() >= TAPS_MAX {
+            return Err(TooManyTaps { max: TAPS_MAX });
         }
-        let taken = lines.iter().fold(0_u16, |taken, line| taken | line.bit);
+        let taken = senders.iter().fold(0_u16, |taken, tap| taken | tap.bit);
         let bit = 1 << taken.trailing_ones();
-        lines.push(Line { number, bit, filter, queue: sender, counts: Arc::clone(&counts) });
-        drop(lines);
+        senders.push(TapSender { number, bit, filter, queue: sender, counts: Arc::clone(&counts) });
+        drop(senders);
         self.attention.changed();
         Ok(Tap { number, queue, counts, hub: Arc::clone(self) })
     }
@@ -316,7 +313,7 @@ impl Hub {
 
     /// How many taps are open.
     pub fn taps(&self) -> usize {
-        self.lines().len()
+        self.taps.lock().len()
     }
 
     /// How many messages did not fit the queue of a tap, since the beginning.
@@ -334,9 +331,9 @@ impl Hub {
             Some(filter) => filter.wants(path, message),
             None => self.logger.is_trace_enabled(),
         };
-        let lines = self.lines();
-        let wanting = lines.iter().filter(|line| line.filter.wants(path, message));
-        Interest { log, taps: wanting.fold(0, |taps, line| taps | line.bit) }
+        let senders = self.taps.lock();
+        let wanting = senders.iter().filter(|tap| tap.filter.wants(path, message));
+        Interest { log, taps: wanting.fold(0, |taps, tap| taps | tap.bit) }
     }
 
     /// Lets the taps that sample choose whether they want this message. Returns the remaining
@@ -345,11 +342,11 @@ impl Hub {
     pub(super) fn choose(&self, interest: Interest) -> (Interest, bool) {
         let (mut taps, mut is_shown) = (0, interest.log);
         if interest.taps != 0 {
-            for line in self.lines().iter().filter(|line| line.bit & interest.taps != 0) {
-                if !line.filter.slower_than.is_zero() {
-                    taps |= line.bit;
-                } else if line.samples() {
-                    taps |= line.bit;
+            for tap in self.taps.lock().iter().filter(|tap| tap.bit & interest.taps != 0) {
+                if !tap.filter.slower_than.is_zero() {
+                    taps |= tap.bit;
+                } else if tap.samples() {
+                    taps |= tap.bit;
                     is_shown = true;
                 }
             }
@@ -386,7 +383,7 @@ impl Hub {
     }
 
     /// Passes a message to the log and taps that want it, after [`Hub::choose`].
-    pub(super) fn tell(&self, interest: Interest, seen: Seen) {
+    pub(super) fn publish(&self, interest: Interest, seen: TappedMessage) {
         match (interest.log, interest.taps) {
             (true, 0) => return self.log(seen),
             (false, 0) => return,
@@ -395,31 +392,26 @@ impl Hub {
         }
         let took = Duration::from_nanos(seen.entry.took_ns());
         let seen = Arc::new(seen);
-        for line in self.lines().iter().filter(|line| line.bit & interest.taps != 0) {
+        for tap in self.taps.lock().iter().filter(|tap| tap.bit & interest.taps != 0) {
             // Another tap may have taken the bit of one that was closed meanwhile.
-            if !line.filter.wants(&seen.path, seen.entry.message) || took < line.filter.slower_than
-            {
+            if !tap.filter.wants(&seen.path, seen.entry.message) || took < tap.filter.slower_than {
                 continue;
             }
-            if !line.filter.slower_than.is_zero() && !line.samples() {
+            if !tap.filter.slower_than.is_zero() && !tap.samples() {
                 continue;
             }
-            if line.queue.try_send(Arc::clone(&seen)).is_err() {
-                line.counts.dropped.fetch_add(1, Ordering::Relaxed);
+            if tap.queue.try_send(Arc::clone(&seen)).is_err() {
+                tap.counts.dropped.fetch_add(1, Ordering::Relaxed);
                 self.dropped.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
 
-    fn log(&self, seen: Seen) {
-        let started = self.scribe.get_or_init(|| Scribe::start(self.logger.clone()));
-        if !started.as_ref().is_ok_and(|scribe| scribe.take(seen)) {
+    fn log(&self, seen: TappedMessage) {
+        let started = self.message_log.get_or_init(|| MessageLog::start(self.logger.clone()));
+        if !started.as_ref().is_ok_and(|message_log| message_log.take(seen)) {
             self.rate.refuse();
         }
-    }
-
-    fn lines(&self) -> parking_lot::MutexGuard<'_, Vec<Line>> {
-        self.taps.lock()
     }
 }
 

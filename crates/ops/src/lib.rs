@@ -11,4 +11,5 @@ pub mod logger;
 pub mod notify;
 pub mod settings;
 pub mod signals;
+pub mod suggest;
 pub mod telemetry;

@@ -1,14 +1,14 @@
 //! The envelope of every message between actors. Here alone a message
 //! is stamped when it is sent, and recorded when it is handled.
 
-use super::seat::Child;
+use super::env::Child;
 use actix::Handler;
-use duramen_observe::{Mail, Mailbox, Mishap, Posted, Stamp};
+use duramen_observe::{Mail, Mailbox, MessageFault, Posted, Stamp};
 use std::fmt;
 use std::sync::Arc;
 
 /// A message that is sent to one actor. Created only by senders: [`super::ActorRef`],
-/// [`super::Line`], [`super::Seat::notify`]. Opened by the code that `receives!` generates.
+/// [`super::InstanceAddr`], [`super::ActorEnv::notify`]. Opened by the code that `receives!` generates.
 pub struct Envelope<M> {
     stamp: Stamp,
     /// Counts it in its mailbox.
@@ -40,9 +40,9 @@ impl<M: Mail> Envelope<M> {
         let handled = recorder.begin(&stamp, M::NAME, message.load(), show);
         match recorder.mishap(M::NAME) {
             None => {}
-            Some(Mishap::Panic(text)) => panic!("{text}"),
-            Some(Mishap::Delay(time)) => std::thread::sleep(time),
-            Some(Mishap::Drop) => return handled.dropped(),
+            Some(MessageFault::Panic(text)) => panic!("{text}"),
+            Some(MessageFault::Delay(time)) => std::thread::sleep(time),
+            Some(MessageFault::Drop) => return handled.dropped(),
         }
         actor.handle(message, context);
     }
@@ -78,7 +78,7 @@ macro_rules! receives {
     )+};
 }
 
-/// Names messages without a payload after their types.
+/// Implements [`Mail`] for message types: each is named after its type, and reports no payload size.
 #[macro_export]
 macro_rules! mail {
     ($($message:ident),+ $(,)?) => {$(

@@ -170,14 +170,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_contained_panic_keeps_its_text_its_place_and_the_way_there() {
+    fn a_contained_panic_keeps_its_text_location_and_backtrace() {
         install_hook();
         let reason = contain(|| panic!("boom {}", 7)).unwrap_err();
         let ExitReason::Panic { message, location, backtrace } = &reason else {
             panic!("not a panic: {reason:?}")
         };
         assert_eq!(message, "boom 7");
-        assert!(location.contains("supervision/exit.rs:"), "{location}");
+        assert!(location.contains(concat!(file!(), ":")), "{location}");
         assert!(backtrace.is_some() && reason.is_crash() && !reason.forbids_restart());
         assert_eq!(contain(|| 3), Ok(3));
     }

@@ -5,7 +5,6 @@
 //! writer first [advances](Fence::advance) the fence. From then on older generations are
 //! rejected for ever, and the new one gets its pass only when no older guard is held.
 
-use super::slot::locked;
 use parking_lot::{Condvar, Mutex};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -52,13 +51,6 @@ pub enum FenceError {
     },
 }
 
-impl FenceError {
-    /// Who must act: the rejected writer's actor ends, and the tree decides about a restart.
-    pub fn disposition(&self) -> duramen_model::Disposition {
-        duramen_model::Disposition::RebuildActor
-    }
-}
-
 impl Fence {
     /// A fence that no generation has passed.
     pub fn new() -> Arc<Self> {
@@ -77,7 +69,7 @@ impl Fence {
         generation: u64,
         wait: Duration,
     ) -> Result<FencePass, FenceError> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         if generation <= state.current {
             return Err(FenceError::Fenced { generation, current: state.current });
         }
@@ -102,7 +94,7 @@ impl Fence {
     /// [`FenceError::Fenced`] unless this generation was the last to
     /// advance; [`FenceError::Busy`] while an earlier one is inside.
     pub fn enter(&self, generation: u64) -> Result<FenceGuard<'_>, FenceError> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         if generation != state.current {
             return Err(FenceError::Fenced { generation, current: state.current });
         }
@@ -147,7 +139,7 @@ pub struct FenceGuard<'a> {
 
 impl Drop for FenceGuard<'_> {
     fn drop(&mut self) {
-        let mut state = locked(&self.fence.state);
+        let mut state = self.fence.state.lock();
         state.held -= 1;
         // Only a newer generation can be waiting. Notifying is a system call, also if none is.
         if state.held == 0 && state.current != state.holder {
@@ -163,7 +155,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::sync::mpsc;
 
-    const LONG: Duration = Duration::from_secs(10);
+    const LONG: Duration = Duration::from_secs(30);
 
     #[test]
     fn only_the_last_generation_to_advance_may_enter() {

@@ -1,25 +1,92 @@
 //! Erlang/OTP's supervision for actix actors: a tree of supervisors, restart
-//! policy, references that survive restarts, and replacement of whatever hangs.
+//! policies, references that survive restarts, and replacement of actors that hang.
 //!
-//! actix's own `Supervisor` restarts neither after a panic nor with fresh state, so it is not used
-//! here. The pure [`policy`] decides who restarts, when, and when to give up; the tree carries it out.
-//! Actors use [`ActorRef`], [`Reply`] and [`Seat`]; the node uses [`Supervisor`] and [`TreeHandle`].
+//! actix's own `Supervisor` restarts neither after a panic nor with fresh state. Here a
+//! [`Supervisor`] holds a factory for each child, and builds a new instance after a crash:
+//!
+//! ```
+//! use actix::{Actor, Context, Handler, Message, System};
+//! use duramen_supervision::{
+//!     ActorThread, AskError, ChildSpec, Environment, EventKind, Exhausted, Reply, Strategy,
+//!     Supervisor, SupervisorSpec, mail, receives,
+//! };
+//! use std::time::Duration;
+//!
+//! struct Counter(u8);
+//!
+//! impl Actor for Counter {
+//!     type Context = Context<Self>;
+//! }
+//!
+//! #[derive(Debug)]
+//! struct Add(u8, Reply<u8>);
+//!
+//! impl Message for Add {
+//!     type Result = ();
+//! }
+//!
+//! impl Handler<Add> for Counter {
+//!     type Result = ();
+//!
+//!     fn handle(&mut self, Add(amount, reply): Add, _: &mut Context<Self>) {
+//!         self.0 = self.0.checked_add(amount).expect("the sum fits a byte");
+//!         reply.send(self.0);
+//!     }
+//! }
+//!
+//! mail!(Add);
+//! receives!(Counter: Add);
+//!
+//! fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     System::new().block_on(async {
+//!         let spec = SupervisorSpec::new("app", Strategy::OneForOne, Exhausted::Escalate);
+//!         let root = Supervisor::new(spec, Environment::default());
+//!         let counter =
+//!             root.child(ChildSpec::new("counter"), ActorThread::Control, |_, _| Counter(0));
+//!         let tree = root.start();
+//!         tree.ready().await?;
+//!
+//!         let deadline = Duration::from_secs(30);
+//!         let add = |amount| counter.ask(1, deadline, move |reply| Add(amount, reply));
+//!         assert_eq!(add(200).await?, 200);
+//!
+//!         // The handler panics, and the caller learns that the outcome is unknown.
+//!         let mut events = tree.subscribe();
+//!         assert!(matches!(add(200).await, Err(AskError::Died { .. })));
+//!
+//!         // After the restart the same reference reaches a new instance.
+//!         while events.recv().await?.kind != EventKind::Started {}
+//!         assert_eq!((add(1).await?, counter.restarts()), (1, 1));
+//!         Ok(tree.shutdown().await?)
+//!     })
+//! }
+//! ```
+//!
+//! - Callers use an [`ActorRef`]. It limits the requests in progress, and its errors
+//!   say whether a request may have had an effect ([`AskError`]).
+//! - An actor gets an [`ActorEnv`] from its factory, and answers through a [`Reply`].
+//! - [`ChildSpec`] and [`SupervisorSpec`] say which children restart, when, and how often.
+//! - An actor that may block belongs on a [`Shard`], whose thread is replaced if it hangs.
+//! - A [`TreeHandle`] inspects and controls the running tree.
+//!
+//! The first [`Supervisor::start`] installs a panic hook for the process. It records
+//! panics of supervised actors, and passes all others to the previous hook.
 
 #![warn(missing_docs)]
 
+mod env;
 mod envelope;
 mod error;
 mod exit;
 mod fence;
-mod life;
-mod line;
+mod instance;
+mod instance_addr;
 mod path;
-mod place;
-pub mod policy;
+mod policy;
 mod reference;
 mod reply;
 mod run;
-mod seat;
+mod shard;
 mod slot;
 mod spec;
 mod status;
@@ -33,17 +100,17 @@ mod tests;
 
 pub use duramen_model as model;
 pub use duramen_observe as observe;
+pub use env::{ActorEnv, Child};
 pub use envelope::{Envelope, Receives};
 pub use error::{AskError, Escalation, Load, Refused, TreeError};
 pub use exit::{ExitReason, PanicTrace, contain};
 pub use fence::{Fence, FenceError, FenceGuard, FencePass};
-pub use life::Fault;
-pub use line::Line;
+pub use instance::Fault;
+pub use instance_addr::InstanceAddr;
 pub use path::ActorPath;
-pub use place::{Place, Shard, ShardThreads};
 pub use reference::ActorRef;
 pub use reply::{Pending, Reply};
-pub use seat::{Child, Seat};
+pub use shard::{ActorThread, Shard, ShardThreads};
 pub use slot::Permit;
 pub use spec::{
     Admission, Backoff, ChildSpec, Exhausted, Intensity, Order, Restart, Strategy, SupervisorSpec,
@@ -52,3 +119,7 @@ pub use status::{Event, EventKind, Kind, State, TreeStatus};
 pub use supervisor::{Environment, Supervisor};
 pub use tally::Tally;
 pub use tree::TreeHandle;
+
+// Former names: `duramen::testing` reaches these types through `TreeHandle`.
+#[doc(hidden)]
+pub use {ActorEnv as Seat, ActorThread as Place, InstanceAddr as Line};

@@ -1,7 +1,7 @@
 //! The reference to an actor: valid through restarts, from any thread, with limits before the mailbox.
 
+use super::env::Child;
 use super::reply::{Pending, Reply};
-use super::seat::Child;
 use super::slot::{Permit, Slot};
 use super::status::State;
 use super::{ActorPath, Admission, AskError, Envelope, Load, Receives, Refused};
@@ -26,7 +26,7 @@ impl<A: Child> Clone for ActorRef<A> {
 
 impl<A: Child> fmt::Debug for ActorRef<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ActorRef({})", self.slot.vitals.path)
+        write!(f, "ActorRef({})", self.slot.state.path)
     }
 }
 
@@ -48,7 +48,7 @@ impl<A: Child> ActorRef<A> {
         self.slot.reach(false, |live| {
             live.account
                 .admit(bytes, self.slot.admission)
-                .map_err(|what| self.slot.vitals.overloaded(what))
+                .map_err(|what| self.slot.state.overloaded(what))
         })
     }
 
@@ -57,7 +57,7 @@ impl<A: Child> ActorRef<A> {
     /// # Errors
     /// As [`ActorRef::admit`].
     pub fn open<R>(&self, bytes: usize) -> Result<(Reply<R>, Pending<R>), Refused> {
-        Ok(Reply::new(self.admit(bytes)?, self.slot.vitals.path.clone()))
+        Ok(Reply::new(self.admit(bytes)?, self.slot.state.path.clone()))
     }
 
     /// Puts a message into the mailbox, without waiting. Its
@@ -72,8 +72,8 @@ impl<A: Child> ActorRef<A> {
         self.slot.reach(false, |live| {
             let envelope = Envelope::seal(message, &live.mailbox);
             live.addr.try_send(envelope).map_err(|error| match error {
-                SendError::Full(_) => self.slot.vitals.overloaded(Load::Mailbox),
-                SendError::Closed(_) => self.slot.vitals.refusal(),
+                SendError::Full(_) => self.slot.state.overloaded(Load::Mailbox),
+                SendError::Closed(_) => self.slot.state.refusal(),
             })
         })
     }
@@ -93,7 +93,7 @@ impl<A: Child> ActorRef<A> {
     {
         self.slot.reach(true, |live| {
             if live.account.has_ended() || !live.addr.connected() {
-                return Err(self.slot.vitals.refusal());
+                return Err(self.slot.state.refusal());
             }
             live.addr.do_send(Envelope::seal(message, &live.mailbox));
             Ok(())
@@ -125,27 +125,27 @@ impl<A: Child> ActorRef<A> {
 
     /// The actor's path.
     pub fn path(&self) -> &ActorPath {
-        &self.slot.vitals.path
+        &self.slot.state.path
     }
 
     /// The generation of its newest instance; 0 before the first. It never decreases.
     pub fn generation(&self) -> u64 {
-        self.slot.vitals.facts().generation
+        self.slot.state.lifecycle().generation
     }
 
     /// How often it was restarted.
     pub fn restarts(&self) -> u64 {
-        self.slot.vitals.facts().restarts
+        self.slot.state.lifecycle().restarts
     }
 
     /// Its present state.
     pub fn state(&self) -> State {
-        self.slot.vitals.facts().state.clone()
+        self.slot.state.lifecycle().state.clone()
     }
 
     /// How many messages were rejected so far.
     pub fn refused(&self) -> u64 {
-        self.slot.vitals.refused()
+        self.slot.state.refused()
     }
 
     /// The limit for requests in progress.
@@ -155,11 +155,11 @@ impl<A: Child> ActorRef<A> {
 
     /// The bytes of all admitted requests that are not yet answered.
     pub fn in_flight_bytes(&self) -> usize {
-        self.slot.vitals.in_flight_bytes()
+        self.slot.state.in_flight_bytes()
     }
 
     /// How many admitted requests are not yet answered.
     pub fn in_flight(&self) -> usize {
-        self.slot.vitals.in_flight()
+        self.slot.state.in_flight()
     }
 }

@@ -1,6 +1,6 @@
 //! The answer to a request, and the wait for it.
 
-use super::place::thread_is_abandoned;
+use super::shard::thread_is_abandoned;
 use super::slot::{Account, Permit};
 use super::{ActorPath, Admission, AskError};
 use std::fmt;

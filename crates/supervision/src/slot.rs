@@ -4,8 +4,8 @@
 //! The account belongs to one instance, not to the actor: an abandoned thread keeps its
 //! mailbox for ever, and the messages in it must not count against the next instance.
 
-use super::place::thread_is_abandoned;
-use super::seat::Child;
+use super::env::Child;
+use super::shard::thread_is_abandoned;
 use super::status::State;
 use super::{ActorPath, Admission, ExitReason, Load, Refused};
 use actix::Addr;
@@ -29,8 +29,8 @@ thread_local! {
 }
 
 /// Marks the instance that this thread runs, until the guard is dropped.
-pub(super) fn run_as(life: u64) -> RunningGuard {
-    RunningGuard { before: RUNNING.replace(life) }
+pub(super) fn run_as(instance_id: u64) -> RunningGuard {
+    RunningGuard { before: RUNNING.replace(instance_id) }
 }
 
 /// See [`run_as`].
@@ -48,7 +48,7 @@ impl Drop for RunningGuard {
 #[derive(Default)]
 pub(super) struct Account {
     /// Identifies the instance in the whole process.
-    life: u64,
+    instance_id: u64,
     messages: AtomicUsize,
     bytes: AtomicUsize,
     /// Requests that the instance itself has finished: a sign that it is not hung.
@@ -62,12 +62,12 @@ pub(super) struct Account {
 
 impl Account {
     pub(super) fn open() -> Arc<Self> {
-        static LIVES: AtomicU64 = AtomicU64::new(1);
-        Arc::new(Self { life: LIVES.fetch_add(1, Ordering::Relaxed), ..Self::default() })
+        static NEXT_ID: AtomicU64 = AtomicU64::new(1);
+        Arc::new(Self { instance_id: NEXT_ID.fetch_add(1, Ordering::Relaxed), ..Self::default() })
     }
 
-    pub(super) fn life(&self) -> u64 {
-        self.life
+    pub(super) fn instance_id(&self) -> u64 {
+        self.instance_id
     }
 
     pub(super) fn admit(self: &Arc<Self>, bytes: usize, by: Admission) -> Result<Permit, Load> {
@@ -86,10 +86,10 @@ impl Account {
     }
 
     /// Adds to the requests in progress until the returned value is dropped.
-    pub(super) fn burden(self: &Arc<Self>, messages: usize, bytes: usize) -> Ballast {
+    pub(super) fn inject_load(self: &Arc<Self>, messages: usize, bytes: usize) -> InjectedLoad {
         self.messages.fetch_add(messages, Ordering::AcqRel);
         self.bytes.fetch_add(bytes, Ordering::AcqRel);
-        Ballast { account: Arc::clone(self), messages, bytes }
+        InjectedLoad { account: Arc::clone(self), messages, bytes }
     }
 
     pub(super) fn in_flight(&self) -> usize {
@@ -120,28 +120,28 @@ impl Account {
     pub(super) fn end(&self) {
         self.close();
         self.ended.store(true, Ordering::Release);
-        let wakers = std::mem::take(&mut locked(&self.waiters).wakers);
+        let wakers = std::mem::take(&mut self.waiters.lock().wakers);
         wakers.into_iter().flatten().for_each(Waker::wake);
     }
 
     /// Registers a waiter, or renews its waker. Returns its key.
     pub(super) fn wait(&self, key: Option<usize>, waker: &Waker) -> usize {
-        locked(&self.waiters).put(key, waker)
+        self.waiters.lock().put(key, waker)
     }
 
     pub(super) fn forget(&self, key: usize) {
-        locked(&self.waiters).remove(key);
+        self.waiters.lock().remove(key);
     }
 }
 
-/// See [`Account::burden`].
-pub(super) struct Ballast {
+/// See [`Account::inject_load`].
+pub(super) struct InjectedLoad {
     account: Arc<Account>,
     messages: usize,
     bytes: usize,
 }
 
-impl Drop for Ballast {
+impl Drop for InjectedLoad {
     fn drop(&mut self) {
         self.account.messages.fetch_sub(self.messages, Ordering::AcqRel);
         self.account.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
@@ -199,7 +199,7 @@ impl Drop for Permit {
     fn drop(&mut self) {
         // Only permits that the actor itself drops are its progress:
         // a caller whose message is rejected drops permits as well.
-        if RUNNING.get() == self.account.life {
+        if RUNNING.get() == self.account.instance_id {
             self.account.note_progress();
         }
         self.account.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
@@ -215,7 +215,7 @@ impl fmt::Debug for Permit {
 
 /// What is known of an actor or supervisor; written by the tree, read by anyone.
 #[derive(Debug, Clone)]
-pub(super) struct Facts {
+pub(super) struct Lifecycle {
     pub(super) state: State,
     pub(super) generation: u64,
     pub(super) restarts: u64,
@@ -225,21 +225,21 @@ pub(super) struct Facts {
 }
 
 /// The untyped part of a slot.
-pub(super) struct Vitals {
+pub(super) struct SlotState {
     pub(super) path: ActorPath,
     pub(super) clock: Arc<dyn Clock>,
     hub: Arc<Hub>,
     /// Created when something is recorded: supervisors receive no messages.
     recorder: OnceLock<Arc<Recorder>>,
-    facts: Mutex<Facts>,
+    lifecycle: Mutex<Lifecycle>,
     refused: AtomicU64,
     account: ArcSwapOption<Account>,
 }
 
-impl Vitals {
+impl SlotState {
     pub(super) fn new(path: ActorPath, clock: Arc<dyn Clock>, hub: &Arc<Hub>) -> Arc<Self> {
         let hub = Arc::clone(hub);
-        let facts = Facts {
+        let lifecycle = Lifecycle {
             state: State::Starting,
             generation: 0,
             restarts: 0,
@@ -251,7 +251,7 @@ impl Vitals {
             clock,
             hub,
             recorder: OnceLock::new(),
-            facts: Mutex::new(facts),
+            lifecycle: Mutex::new(lifecycle),
             refused: AtomicU64::new(0),
             account: ArcSwapOption::empty(),
         })
@@ -261,8 +261,8 @@ impl Vitals {
         self.recorder.get_or_init(|| self.hub.recorder(self.path.as_str(), &self.clock))
     }
 
-    pub(super) fn facts(&self) -> MutexGuard<'_, Facts> {
-        locked(&self.facts)
+    pub(super) fn lifecycle(&self) -> MutexGuard<'_, Lifecycle> {
+        self.lifecycle.lock()
     }
 
     pub(super) fn refused(&self) -> u64 {
@@ -285,7 +285,7 @@ impl Vitals {
     pub(super) fn refusal(&self) -> Refused {
         self.refused.fetch_add(1, Ordering::Relaxed);
         let path = self.path.clone();
-        match &self.facts().state {
+        match &self.lifecycle().state {
             State::Stopped | State::Stopping => Refused::Stopped { path },
             State::Quarantined { reason, since } => {
                 Refused::Quarantined { path, reason: reason.clone(), since: *since }
@@ -316,14 +316,14 @@ pub(super) struct Live<A: Child> {
 
 /// What every reference to an actor shares.
 pub(super) struct Slot<A: Child> {
-    pub(super) vitals: Arc<Vitals>,
+    pub(super) state: Arc<SlotState>,
     pub(super) admission: Admission,
     live: ArcSwapOption<Live<A>>,
 }
 
 impl<A: Child> Slot<A> {
-    pub(super) fn new(vitals: Arc<Vitals>, admission: Admission) -> Arc<Self> {
-        Arc::new(Self { vitals, admission, live: ArcSwapOption::empty() })
+    pub(super) fn new(state: Arc<SlotState>, admission: Admission) -> Arc<Self> {
+        Arc::new(Self { state, admission, live: ArcSwapOption::empty() })
     }
 
     /// Makes an instance reachable, unless there is a newer one or it was given up.
@@ -339,7 +339,7 @@ impl<A: Child> Slot<A> {
         if account.has_ended() {
             self.retract(generation);
         } else if self.live.load().as_ref().is_some_and(|live| live.generation == generation) {
-            self.vitals.set_account(Some(account));
+            self.state.set_account(Some(account));
         }
     }
 
@@ -356,16 +356,11 @@ impl<A: Child> Slot<A> {
     ) -> Result<T, Refused> {
         // An abandoned thread may wake again: nothing that it sends may arrive.
         if thread_is_abandoned() {
-            return Err(Refused::Stopped { path: self.vitals.path.clone() });
+            return Err(Refused::Stopped { path: self.state.path.clone() });
         }
         match &*self.live.load() {
             Some(live) if completing || !live.account.is_closing() => with(live),
-            _ => Err(self.vitals.refusal()),
+            _ => Err(self.state.refusal()),
         }
     }
-}
-
-/// Locks and ignores poison: a panic under these locks leaves no half-changed value.
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

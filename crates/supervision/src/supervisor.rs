@@ -1,17 +1,18 @@
 //! Builds the tree: supervisors and their children.
 
 use super::exit::install_hook;
-use super::life::Typed;
+use super::instance::TypedRunner;
 use super::run::{Command, Input, Tree};
-use super::slot::{Slot, locked};
+use super::slot::Slot;
 use super::tree::Shared;
 use super::{
-    ActorPath, ActorRef, Child, ChildSpec, Kind, Place, Seat, SupervisorSpec, TreeError, TreeHandle,
+    ActorEnv, ActorPath, ActorRef, ActorThread, Child, ChildSpec, Kind, SupervisorSpec, TreeError,
+    TreeHandle,
 };
 use actix::Context;
-use duramen_model::Clock;
-use duramen_observe::{CrashSink, Hub};
-use slog::Logger;
+use duramen_model::{Clock, SystemClock};
+use duramen_observe::{CrashSink, Hub, HubLimits};
+use slog::{Discard, Logger, o};
 use std::sync::Arc;
 
 /// What the tree needs from outside.
@@ -29,6 +30,15 @@ pub struct Environment {
     pub crashes: Option<Arc<dyn CrashSink>>,
 }
 
+impl Default for Environment {
+    /// The system's clock and a fixed seed; no log and no crash reports.
+    fn default() -> Self {
+        let logger = Logger::root(Discard, o!());
+        let hub = Hub::new(logger.clone(), None, HubLimits::default());
+        Self { clock: Arc::new(SystemClock::new()), seed: 0, logger, hub, crashes: None }
+    }
+}
+
 /// A supervisor, before and after the start of the tree. Children can be added
 /// at any time, and start at once if their supervisor runs. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -43,11 +53,11 @@ impl Supervisor {
     pub fn new(spec: SupervisorSpec, environment: Environment) -> Self {
         let shared = Shared::new(environment);
         let path = ActorPath::root(&spec.name);
-        let (id, vitals) = shared
+        let (id, slot_state) = shared
             .register(&path, None, Kind::Supervisor, spec.is_one_domain())
             .expect("the first name is free");
         let (parent, spec) = (None, Box::new(spec));
-        shared.inbox.send(Input::Command(Command::AddSupervisor { id, parent, spec, vitals }));
+        shared.inbox.send(Input::Command(Command::AddSupervisor { id, parent, spec, slot_state }));
         Self { shared, id, path }
     }
 
@@ -66,14 +76,19 @@ impl Supervisor {
     pub fn try_supervisor(&self, spec: SupervisorSpec) -> Result<Self, TreeError> {
         let path = self.path.child(&spec.name);
         let parent = Some(self.id);
-        let (id, vitals) =
+        let (id, slot_state) =
             self.shared.register(&path, parent, Kind::Supervisor, spec.is_one_domain())?;
         let spec = Box::new(spec);
-        self.shared.inbox.send(Input::Command(Command::AddSupervisor { id, parent, spec, vitals }));
+        self.shared.inbox.send(Input::Command(Command::AddSupervisor {
+            id,
+            parent,
+            spec,
+            slot_state,
+        }));
         Ok(Self { shared: Arc::clone(&self.shared), id, path })
     }
 
-    /// Adds an actor. `factory` is called on the thread of `place` at each start; a panic in it
+    /// Adds an actor. `factory` is called on `thread` at each start; a panic in it
     /// counts as a crash. It must not block longer than the child's `hang_after`.
     ///
     /// # Panics
@@ -81,10 +96,10 @@ impl Supervisor {
     pub fn child<A: Child>(
         &self,
         spec: ChildSpec,
-        place: Place,
-        factory: impl Fn(&mut Context<A>, Seat<A>) -> A + Send + Sync + 'static,
+        thread: ActorThread,
+        factory: impl Fn(&mut Context<A>, ActorEnv<A>) -> A + Send + Sync + 'static,
     ) -> ActorRef<A> {
-        self.try_child(spec, place, factory).expect("names below one supervisor differ")
+        self.try_child(spec, thread, factory).expect("names below one supervisor differ")
     }
 
     /// Adds an actor, as [`Supervisor::child`].
@@ -94,18 +109,18 @@ impl Supervisor {
     pub fn try_child<A: Child>(
         &self,
         spec: ChildSpec,
-        place: Place,
-        factory: impl Fn(&mut Context<A>, Seat<A>) -> A + Send + Sync + 'static,
+        thread: ActorThread,
+        factory: impl Fn(&mut Context<A>, ActorEnv<A>) -> A + Send + Sync + 'static,
     ) -> Result<ActorRef<A>, TreeError> {
         let path = self.path.child(&spec.name);
         let parent = self.id;
-        let (id, vitals) = self.shared.register(&path, Some(parent), Kind::Actor, false)?;
-        let slot = Slot::<A>::new(Arc::clone(&vitals), spec.admission);
+        let (id, slot_state) = self.shared.register(&path, Some(parent), Kind::Actor, false)?;
+        let slot = Slot::<A>::new(Arc::clone(&slot_state), spec.admission);
         let actor = ActorRef::new(Arc::clone(&slot));
         let (mailbox_len_max, factory) = (spec.mailbox_len_max, Arc::new(factory));
-        let runner = Typed { slot, mailbox_len_max, place, factory };
+        let runner = TypedRunner { slot, mailbox_len_max, thread, factory };
         let (spec, runner) = (Box::new(spec), Box::new(runner));
-        let command = Command::AddActor { id, parent, spec, vitals, runner };
+        let command = Command::AddActor { id, parent, spec, slot_state, runner };
         self.shared.inbox.send(Input::Command(command));
         Ok(actor)
     }
@@ -126,7 +141,7 @@ impl Supervisor {
     /// When the tree was started before, or there is no actix system on this thread.
     pub fn start(&self) -> TreeHandle {
         install_hook();
-        let unread = locked(&self.shared.unread).take().expect("a tree is started once");
+        let unread = self.shared.unread.lock().take().expect("a tree is started once");
         actix_rt::spawn(Tree::new(Arc::clone(&self.shared), unread).run());
         self.handle()
     }

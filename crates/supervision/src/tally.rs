@@ -3,7 +3,7 @@
 use super::{ActorPath, ExitReason};
 use std::collections::BTreeMap;
 
-/// See the module. A kind is the last part of an actor's path; the program has a fixed number of them.
+/// Exits and restarts by kind of actor. A kind is the last part of an actor's path; the program has a fixed number of them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tally {
     exits: BTreeMap<String, [u64; ExitReason::KINDS.len()]>,

@@ -1,7 +1,7 @@
 //! The handle of a running tree: to inspect it, to control it, and to wait for its end.
 
 use super::run::{Command, Inbox, Input};
-use super::slot::{Vitals, locked};
+use super::slot::SlotState;
 use super::{
     ActorPath, Environment, Escalation, Event, EventKind, Fault, Kind, Supervisor, Tally,
     TreeError, TreeStatus,
@@ -52,18 +52,18 @@ pub(super) struct Member {
     kind: Kind,
     /// Whether its children are quarantined together.
     is_one_domain: bool,
-    vitals: Arc<Vitals>,
+    slot_state: Arc<SlotState>,
 }
 
 impl Registry {
     pub(super) fn remove(&mut self, id: u64) {
         if let Some(member) = self.members.remove(&id) {
-            self.by_path.remove(&member.vitals.path);
+            self.by_path.remove(&member.slot_state.path);
         }
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Vitals>> {
-        self.members.values().map(|member| &member.vitals)
+    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<SlotState>> {
+        self.members.values().map(|member| &member.slot_state)
     }
 }
 
@@ -84,27 +84,27 @@ impl Shared {
         })
     }
 
-    /// Reserves a path. Returns the new member's id and vitals.
+    /// Reserves a path. Returns the new member's id and state.
     pub(super) fn register(
         &self,
         path: &ActorPath,
         parent: Option<u64>,
         kind: Kind,
         is_one_domain: bool,
-    ) -> Result<(u64, Arc<Vitals>), TreeError> {
-        let mut registry = locked(&self.registry);
+    ) -> Result<(u64, Arc<SlotState>), TreeError> {
+        let mut registry = self.registry.lock();
         if registry.by_path.contains_key(path) {
             return Err(TreeError::Exists { path: path.clone() });
         }
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
-        let vitals = {
+        let slot_state = {
             let Environment { clock, hub, .. } = &self.environment;
-            Vitals::new(path.clone(), Arc::clone(clock), hub)
+            SlotState::new(path.clone(), Arc::clone(clock), hub)
         };
         registry.by_path.insert(path.clone(), id);
-        let member = Member { parent, kind, is_one_domain, vitals: Arc::clone(&vitals) };
+        let member = Member { parent, kind, is_one_domain, slot_state: Arc::clone(&slot_state) };
         registry.members.insert(id, member);
-        Ok((id, vitals))
+        Ok((id, slot_state))
     }
 
     pub(super) fn emit(&self, path: &ActorPath, generation: u64, kind: EventKind) {
@@ -114,7 +114,7 @@ impl Shared {
     }
 
     fn find(&self, path: &ActorPath) -> Result<(u64, Kind), TreeError> {
-        let registry = locked(&self.registry);
+        let registry = self.registry.lock();
         let id = registry.by_path.get(path).copied();
         let found = id.and_then(|id| Some((id, registry.members.get(&id)?.kind)));
         found.ok_or_else(|| TreeError::Unknown { path: path.clone() })
@@ -122,24 +122,24 @@ impl Shared {
 
     fn status(&self) -> Option<TreeStatus> {
         let now = self.environment.clock.monotonic();
-        let registry = locked(&self.registry);
+        let registry = self.registry.lock();
         let mut below: HashMap<u64, Vec<TreeStatus>> = HashMap::new();
         // Children have greater ids than their parents. In descending
         // order, all children of a member are complete when it is reached.
         for (id, member) in registry.members.iter().rev() {
-            let facts = member.vitals.facts().clone();
+            let lifecycle = member.slot_state.lifecycle().clone();
             let mut children = below.remove(id).unwrap_or_default();
             children.reverse();
             let status = TreeStatus {
-                path: member.vitals.path.clone(),
+                path: member.slot_state.path.clone(),
                 kind: member.kind,
-                state: facts.state,
-                generation: facts.generation,
-                restarts: facts.restarts,
-                last_exit: facts.last_exit.map(|exit| *exit),
-                uptime: facts.started_at.map(|at| now.saturating_sub(at)),
-                in_flight: member.vitals.in_flight(),
-                refused: member.vitals.refused(),
+                state: lifecycle.state,
+                generation: lifecycle.generation,
+                restarts: lifecycle.restarts,
+                last_exit: lifecycle.last_exit.map(|exit| *exit),
+                uptime: lifecycle.started_at.map(|at| now.saturating_sub(at)),
+                in_flight: member.slot_state.in_flight(),
+                refused: member.slot_state.refused(),
                 children,
             };
             match member.parent {
@@ -171,13 +171,13 @@ impl TreeHandle {
 
     /// How often actors ended and were restarted so far. Works as `status` does.
     pub fn tally(&self) -> Tally {
-        locked(&self.shared.tally).clone()
+        self.shared.tally.lock().clone()
     }
 
     /// The path of all that is quarantined together with this one: for an actor
     /// whose siblings depend on one another its supervisor, else the path itself.
     pub fn fault_domain(&self, path: &ActorPath) -> ActorPath {
-        let registry = locked(&self.shared.registry);
+        let registry = self.shared.registry.lock();
         let member = |id: &u64| registry.members.get(id);
         let above = registry
             .by_path
@@ -187,7 +187,7 @@ impl TreeHandle {
             .and_then(|member| member.parent)
             .and_then(|parent| member(&parent))
             .filter(|parent| parent.is_one_domain);
-        above.map_or_else(|| path.clone(), |parent| parent.vitals.path.clone())
+        above.map_or_else(|| path.clone(), |parent| parent.slot_state.path.clone())
     }
 
     /// All events from now on. A reader that falls behind loses the oldest ones, and learns how many.
@@ -257,7 +257,7 @@ impl TreeHandle {
     /// By name, what must be freed when the tree has ended and its handles are dropped.
     pub fn traces(&self) -> Vec<(&'static str, Weak<dyn Any + Send + Sync>)> {
         let shared = Arc::downgrade(&self.shared);
-        let watchdog = locked(&self.shared.watchdog).clone();
+        let watchdog = self.shared.watchdog.lock().clone();
         vec![("the supervision tree", shared), ("the watchdog's thread", watchdog)]
     }
 

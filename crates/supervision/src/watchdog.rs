@@ -6,7 +6,7 @@
 //! it also finished no request in that time, and one more condition holds: it is inside one call,
 //! or it was run and could not answer (it waits for itself), or its whole thread made no progress.
 
-use super::life::Pulse;
+use super::instance::Progress;
 use slog::Logger;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
@@ -15,13 +15,13 @@ use std::time::Duration;
 
 /// Checks without progress before an actor counts as hung. Time alone
 /// proves nothing, because the watchdog itself may have been delayed.
-pub(super) const LOOKS: u32 = 4;
+pub(super) const CHECKS: u32 = 4;
 
 /// An actor that was not run since its last ping is pinged only once in so many checks, its
 /// neighbours at others. Only its thread can block it, and pings of other actors show that.
-const IDLE_LOOKS: u64 = 8;
+const IDLE_CHECKS: u64 = 8;
 /// How often an actor's task is run to answer a ping.
-const SIGN_POLLS: u64 = 2;
+const PING_POLLS: u64 = 2;
 
 /// What can be seen of an actor at a moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,9 +41,8 @@ pub(super) struct Reading {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// Send the next ping, with this number.
-    Ask(u64),
-    /// Wait.
-    Patience,
+    Ping(u64),
+    Wait,
     /// Its thread runs, but the actor does not: aborting the actor is enough.
     Stuck(Duration),
     /// Its thread is blocked.
@@ -52,23 +51,23 @@ pub(super) enum Verdict {
 
 /// A value that should change, and since when it has not changed.
 #[derive(Debug)]
-struct Still<T> {
+struct Unchanged<T> {
     value: Option<T>,
     since: Duration,
-    looks: u32,
+    checks: u32,
 }
 
-impl<T: PartialEq> Still<T> {
-    const UNSEEN: Self = Self { value: None, since: Duration::ZERO, looks: 0 };
+impl<T: PartialEq> Unchanged<T> {
+    const UNSEEN: Self = Self { value: None, since: Duration::ZERO, checks: 0 };
 
     /// Returns for how long, and over how many checks, the value has not changed.
-    fn look(&mut self, value: T, now: Duration) -> (Duration, u32) {
+    fn check(&mut self, value: T, now: Duration) -> (Duration, u32) {
         if self.value.as_ref() == Some(&value) {
-            self.looks += 1;
+            self.checks += 1;
         } else {
-            *self = Self { value: Some(value), since: now, looks: 0 };
+            *self = Self { value: Some(value), since: now, checks: 0 };
         }
-        (now.saturating_sub(self.since), self.looks)
+        (now.saturating_sub(self.since), self.checks)
     }
 }
 
@@ -78,11 +77,11 @@ pub(super) struct Watch {
     hang_after: Duration,
     asked: u64,
     polls_when_asked: u64,
-    /// Counts checks: after `IDLE_LOOKS` of them the actor is pinged even if it is idle.
-    idle_looks: u64,
-    sign: Still<(u64, u64)>,
-    call: Still<(bool, u64)>,
-    thread: Still<u64>,
+    /// Counts checks: after `IDLE_CHECKS` of them the actor is pinged even if it is idle.
+    idle_checks: u64,
+    answer: Unchanged<(u64, u64)>,
+    call: Unchanged<(bool, u64)>,
+    thread: Unchanged<u64>,
 }
 
 impl Watch {
@@ -92,57 +91,58 @@ impl Watch {
             hang_after,
             asked: 0,
             polls_when_asked: 0,
-            idle_looks: id % IDLE_LOOKS,
-            sign: Still::UNSEEN,
-            call: Still::UNSEEN,
-            thread: Still::UNSEEN,
+            idle_checks: id % IDLE_CHECKS,
+            answer: Unchanged::UNSEEN,
+            call: Unchanged::UNSEEN,
+            thread: Unchanged::UNSEEN,
         }
     }
 
     pub(super) fn interval(&self) -> Duration {
-        (self.hang_after / LOOKS).max(Duration::from_millis(1))
+        (self.hang_after / CHECKS).max(Duration::from_millis(1))
     }
 
-    pub(super) fn look(&mut self, reading: Reading, now: Duration) -> Verdict {
-        let sign = self.sign.look((reading.answered, reading.finished), now);
-        let call = self.call.look((reading.in_poll, reading.polls), now);
-        let thread = self.thread.look(reading.thread_polls, now);
+    pub(super) fn check(&mut self, reading: Reading, now: Duration) -> Verdict {
+        let answer = self.answer.check((reading.answered, reading.finished), now);
+        let call = self.call.check((reading.in_poll, reading.polls), now);
+        let thread = self.thread.check(reading.thread_polls, now);
         if reading.answered >= self.asked {
             let polls = reading.polls.saturating_sub(self.polls_when_asked);
-            let is_idle = self.asked > 0 && !reading.in_poll && polls <= SIGN_POLLS;
-            self.idle_looks += 1;
-            if is_idle && self.idle_looks < IDLE_LOOKS {
-                return Verdict::Patience;
+            let is_idle = self.asked > 0 && !reading.in_poll && polls <= PING_POLLS;
+            self.idle_checks += 1;
+            if is_idle && self.idle_checks < IDLE_CHECKS {
+                return Verdict::Wait;
             }
-            self.idle_looks %= IDLE_LOOKS;
+            self.idle_checks %= IDLE_CHECKS;
             self.asked = reading.answered + 1;
             self.polls_when_asked = reading.polls;
             // The time to answer begins now, even if the last ping was long ago.
-            self.sign = Still { since: now, looks: 0, value: self.sign.value.take() };
-            return Verdict::Ask(self.asked);
+            self.answer = Unchanged { since: now, checks: 0, value: self.answer.value.take() };
+            return Verdict::Ping(self.asked);
         }
-        let too_long = |(still, looks): (Duration, u32)| looks >= LOOKS && still >= self.hang_after;
-        if !too_long(sign) {
-            Verdict::Patience
+        let too_long =
+            |(still, checks): (Duration, u32)| checks >= CHECKS && still >= self.hang_after;
+        if !too_long(answer) {
+            Verdict::Wait
         } else if (reading.in_poll && too_long(call)) || too_long(thread) {
-            Verdict::Hung(sign.0)
+            Verdict::Hung(answer.0)
         } else if !reading.in_poll && reading.polls > self.polls_when_asked {
-            Verdict::Stuck(sign.0)
+            Verdict::Stuck(answer.0)
         } else {
             // Its neighbours keep the thread busy; if one of them hangs, its own checks show that.
-            Verdict::Patience
+            Verdict::Wait
         }
     }
 }
 
 impl Reading {
-    pub(super) fn take(pulse: &Pulse, finished: u64) -> Self {
+    pub(super) fn take(progress: &Progress, finished: u64) -> Self {
         Self {
-            answered: pulse.answered.load(Ordering::Acquire),
+            answered: progress.answered.load(Ordering::Acquire),
             finished,
-            polls: pulse.polls.load(Ordering::Acquire),
-            in_poll: pulse.in_poll.load(Ordering::Acquire),
-            thread_polls: pulse.thread_polls.load(Ordering::Acquire),
+            polls: progress.polls.load(Ordering::Acquire),
+            in_poll: progress.in_poll.load(Ordering::Acquire),
+            thread_polls: progress.thread_polls.load(Ordering::Acquire),
         }
     }
 }
@@ -201,97 +201,97 @@ mod tests {
     /// Checks the same reading until there is a verdict, at the watch's own interval.
     fn judge(reading: Reading) -> Verdict {
         let mut watch = Watch::new(SILENT, 0);
-        assert_eq!(watch.look(WELL, Duration::ZERO), Verdict::Ask(1));
-        for look in 1..=LOOKS {
-            let verdict = watch.look(reading, watch.interval() * look);
-            assert!(look == LOOKS || verdict == Verdict::Patience, "too early: {verdict:?}");
+        assert_eq!(watch.check(WELL, Duration::ZERO), Verdict::Ping(1));
+        for check in 1..=CHECKS {
+            let verdict = watch.check(reading, watch.interval() * check);
+            assert!(check == CHECKS || verdict == Verdict::Wait, "too early: {verdict:?}");
         }
-        watch.look(reading, watch.interval() * (LOOKS + 1))
+        watch.check(reading, watch.interval() * (CHECKS + 1))
     }
 
     const SILENT: Duration = Duration::from_secs(4);
     const LONG: Duration = Duration::from_secs(5);
 
     #[test]
-    fn a_life_that_gives_its_sign_is_asked_for_the_next() {
+    fn an_instance_that_answers_a_ping_gets_the_next() {
         let mut watch = Watch::new(SILENT, 0);
-        for sign in 0..20 {
-            let reading = Reading { answered: sign, polls: 10 + 5 * sign, ..WELL };
-            let now = watch.interval() * u32::try_from(sign).unwrap();
-            assert_eq!(watch.look(reading, now), Verdict::Ask(sign + 1));
+        for ping in 0..20 {
+            let reading = Reading { answered: ping, polls: 10 + 5 * ping, ..WELL };
+            let now = watch.interval() * u32::try_from(ping).unwrap();
+            assert_eq!(watch.check(reading, now), Verdict::Ping(ping + 1));
         }
     }
 
     #[test]
-    fn an_idle_life_is_asked_now_and_then_and_its_neighbours_at_other_looks() {
-        let mut asked = [0; IDLE_LOOKS as usize * 4];
-        for id in 0..IDLE_LOOKS {
+    fn an_idle_instance_is_pinged_now_and_then_and_its_neighbours_at_other_checks() {
+        let mut asked = [0; IDLE_CHECKS as usize * 4];
+        for id in 0..IDLE_CHECKS {
             let mut watch = Watch::new(SILENT, id);
             let mut reading = WELL;
-            for (look, asked) in (1..).zip(&mut asked) {
-                if let Verdict::Ask(number) = watch.look(reading, watch.interval() * look) {
+            for (check, asked) in (1..).zip(&mut asked) {
+                if let Verdict::Ping(number) = watch.check(reading, watch.interval() * check) {
                     (reading.answered, reading.polls) = (number, reading.polls + 1);
                     *asked += 1;
                 }
             }
         }
-        assert_eq!(asked[0], IDLE_LOOKS, "each is asked as it begins");
-        let settled = &asked[IDLE_LOOKS as usize..];
+        assert_eq!(asked[0], IDLE_CHECKS, "each is asked as it begins");
+        let settled = &asked[IDLE_CHECKS as usize..];
         assert!(settled.iter().all(|count| *count == 1), "{asked:?}");
     }
 
     #[test]
-    fn a_life_that_enters_a_call_and_stays_there_is_hung() {
+    fn an_instance_that_stays_in_one_call_is_hung() {
         let inside = Reading { in_poll: true, polls: 11, thread_polls: 51, ..WELL };
         assert_eq!(judge(inside), Verdict::Hung(LONG));
     }
 
     #[test]
-    fn a_thread_that_stands_still_is_hung_whoever_holds_it() {
+    fn a_thread_without_progress_is_hung_whichever_task_blocks_it() {
         assert_eq!(judge(WELL), Verdict::Hung(LONG));
     }
 
     #[test]
-    fn a_life_that_runs_but_cannot_answer_is_stuck_and_its_thread_is_not() {
+    fn an_instance_that_runs_but_cannot_answer_is_stuck_and_its_thread_is_not() {
         let mut watch = Watch::new(SILENT, 0);
-        watch.look(WELL, Duration::ZERO);
+        watch.check(WELL, Duration::ZERO);
         let verdicts: Vec<_> = (1..=5)
-            .map(|look| {
-                let polls = WELL.polls + u64::from(look);
+            .map(|check| {
+                let polls = WELL.polls + u64::from(check);
                 let reading = Reading { polls, thread_polls: polls + 40, ..WELL };
-                watch.look(reading, watch.interval() * look)
+                watch.check(reading, watch.interval() * check)
             })
             .collect();
         assert_eq!(verdicts[4], Verdict::Stuck(LONG), "{verdicts:?}");
     }
 
     #[test]
-    fn a_life_starved_by_its_neighbours_is_not_blamed() {
+    fn an_instance_starved_by_its_neighbours_is_not_blamed() {
         let mut watch = Watch::new(SILENT, 0);
-        watch.look(WELL, Duration::ZERO);
-        for look in 1..40 {
-            let reading = Reading { thread_polls: 50 + u64::from(look), ..WELL };
-            assert_eq!(watch.look(reading, watch.interval() * look), Verdict::Patience);
+        watch.check(WELL, Duration::ZERO);
+        for check in 1..40 {
+            let reading = Reading { thread_polls: 50 + u64::from(check), ..WELL };
+            assert_eq!(watch.check(reading, watch.interval() * check), Verdict::Wait);
         }
     }
 
     #[test]
-    fn a_flooded_life_that_finishes_requests_is_not_hung() {
+    fn a_flooded_instance_that_finishes_requests_is_not_hung() {
         let mut watch = Watch::new(SILENT, 0);
-        watch.look(WELL, Duration::ZERO);
-        for look in 1..40 {
-            let finished = u64::from(look);
+        watch.check(WELL, Duration::ZERO);
+        for check in 1..40 {
+            let finished = u64::from(check);
             let busy = Reading { finished, in_poll: true, polls: 11, ..WELL };
-            assert_eq!(watch.look(busy, watch.interval() * look), Verdict::Patience);
+            assert_eq!(watch.check(busy, watch.interval() * check), Verdict::Wait);
         }
     }
 
     #[test]
-    fn a_judge_that_was_held_up_itself_condemns_nobody_at_once() {
+    fn a_watchdog_that_was_delayed_itself_reports_no_hang_at_once() {
         let mut watch = Watch::new(SILENT, 0);
-        watch.look(WELL, Duration::ZERO);
-        assert_eq!(watch.look(WELL, SILENT * 100), Verdict::Patience);
+        watch.check(WELL, Duration::ZERO);
+        assert_eq!(watch.check(WELL, SILENT * 100), Verdict::Wait);
         let well_again = Reading { answered: 1, polls: 20, ..WELL };
-        assert_eq!(watch.look(well_again, SILENT * 101), Verdict::Ask(2));
+        assert_eq!(watch.check(well_again, SILENT * 101), Verdict::Ping(2));
     }
 }

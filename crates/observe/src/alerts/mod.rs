@@ -59,7 +59,6 @@ impl Cause {
 pub struct Finding {
     /// What it points to.
     pub cause: Cause,
-    /// The partition.
     pub partition: PartitionName,
     /// The values.
     pub departure: Departure,

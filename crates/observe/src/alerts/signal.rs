@@ -64,7 +64,6 @@ impl Quantity {
 /// A quantity that has left its usual values.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Departure {
-    /// The quantity.
     pub quantity: Quantity,
     /// Its latest unusual value.
     pub value: f32,
@@ -76,7 +75,6 @@ pub struct Departure {
     pub threshold: f32,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Signal {
     latest: Departure,

@@ -64,7 +64,6 @@ impl Outcome {
 /// The metrics of one protocol.
 #[derive(Debug)]
 pub struct ProtocolMetrics {
-    /// The protocol.
     pub protocol: &'static Protocol,
     /// Bytes read from connections.
     pub received: Counter,

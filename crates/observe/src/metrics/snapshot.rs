@@ -25,11 +25,9 @@ pub struct Sample {
     pub family: &'static Family,
     /// One value for each of its labels.
     pub labels: Vec<String>,
-    /// Its value.
     pub value: Value,
 }
 
-/// See the module.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Snapshot {
     samples: Vec<Sample>,

@@ -52,7 +52,7 @@ const DENIED: &str = "denied";
 const FILE_BYTES_MAX: u64 = 16 << 20;
 const FILES_MAX: usize = 64;
 
-/// See the module. Clones share it.
+/// The writing end of the audit log. Clones share it.
 #[derive(Debug, Clone)]
 pub struct AuditLog(Arc<Shared>);
 

@@ -135,7 +135,7 @@ pub fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
         }
     }
     // Closed files by number, then `current`.
-    found.sort();
+    found.sort_unstable();
     Ok(found)
 }
 

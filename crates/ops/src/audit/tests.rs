@@ -57,10 +57,10 @@ fn numbers(place: &Path) -> Result<Vec<u64>, (PathBuf, usize, String)> {
 fn the_chain_goes_on_from_file_to_file_over_restarts_and_a_file_that_is_missing_shows() {
     let directory = tempfile::tempdir().unwrap();
     let place = directory.path().join(DIRECTORY);
-    for life in 0..3 {
+    for start in 0..3 {
         let log = turning(directory.path(), 64);
         for what in ["a", "b"] {
-            log.note(note(&format!("{what}{life}")));
+            log.note(note(&format!("{what}{start}")));
             assert!(log.flush(Duration::from_secs(30)));
         }
     }
@@ -167,7 +167,7 @@ fn more_than_there_is_room_for_is_counted() {
 }
 
 #[test]
-fn who_asks_for_ever_other_things_pushes_nobody_out_and_acts_are_all_noted() {
+fn a_client_with_ever_new_requests_displaces_no_other_and_all_actions_are_logged() {
     let directory = tempfile::tempdir().unwrap();
     let log = log(directory.path());
     for i in 0..5_000 {
@@ -225,7 +225,7 @@ fn a_tail_reads_each_line_once_from_one_file_to_the_next_also_while_they_are_wri
 }
 
 #[test]
-fn what_could_not_be_stored_is_told_once_it_can_be() {
+fn lost_entries_are_reported_once_writing_works_again() {
     let directory = tempfile::tempdir().unwrap();
     let place = directory.path().join(DIRECTORY);
     fs::write(&place, "in the way").unwrap();

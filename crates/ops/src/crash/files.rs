@@ -3,7 +3,6 @@
 //! A name consists of letters, digits, `.`, `_` and `-`, so
 //! that a name from outside cannot lead to another directory.
 
-use duramen_model::Disposition;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
@@ -66,11 +65,6 @@ pub enum CrashFileError {
 }
 
 impl CrashFileError {
-    /// Who must act: always the caller.
-    pub fn disposition(&self) -> Disposition {
-        Disposition::TellCaller
-    }
-
     fn at(path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::Io { path, source }
@@ -181,7 +175,7 @@ fn found(directory: &Path) -> Result<Vec<(String, u64)>, CrashFileError> {
             found.push((name, facts.len()));
         }
     }
-    found.sort();
+    found.sort_unstable();
     Ok(found)
 }
 

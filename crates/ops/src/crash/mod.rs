@@ -62,20 +62,20 @@ pub struct CrashStore {
 struct State {
     queue: VecDeque<CrashReport>,
     is_writing: bool,
-    lately: HashMap<(Box<str>, CrashEvent), Lately>,
+    throttles: HashMap<(Box<str>, CrashEvent), Throttle>,
     counts: CrashCounts,
     /// Dropped reports that were not logged yet.
     unreported: u64,
 }
 
 #[derive(Debug)]
-struct Lately {
+struct Throttle {
     /// When the last report was made; `None` if there was none yet.
     at: Option<Duration>,
     suppressed: u64,
 }
 
-impl Lately {
+impl Throttle {
     fn is_over(&self, now: Duration) -> bool {
         self.at.is_none_or(|at| now.saturating_sub(at) >= INTERVAL)
     }
@@ -203,25 +203,25 @@ impl CrashSink for CrashStore {
     fn admit(&self, path: &str, event: CrashEvent, now: Duration) -> Option<u64> {
         let mut state = self.state();
         let is_full = state.queue.len() >= QUEUE_MAX;
-        if state.lately.len() >= PATHS_MAX {
-            state.lately.retain(|_, lately| !lately.is_over(now));
+        if state.throttles.len() >= PATHS_MAX {
+            state.throttles.retain(|_, throttle| !throttle.is_over(now));
         }
-        let has_place = state.lately.len() < PATHS_MAX;
+        let has_room = state.throttles.len() < PATHS_MAX;
         let key = (Box::<str>::from(path), event);
-        if !has_place && !state.lately.contains_key(&key) || is_full {
+        if !has_room && !state.throttles.contains_key(&key) || is_full {
             state.counts.dropped += 1;
             state.unreported += 1;
-            if let Some(lately) = state.lately.get_mut(&key) {
-                lately.suppressed += 1;
+            if let Some(throttle) = state.throttles.get_mut(&key) {
+                throttle.suppressed += 1;
             }
             return None;
         }
-        let lately = state.lately.entry(key).or_insert(Lately { at: None, suppressed: 0 });
-        if lately.is_over(now) {
-            lately.at = Some(now);
-            return Some(std::mem::take(&mut lately.suppressed));
+        let throttle = state.throttles.entry(key).or_insert(Throttle { at: None, suppressed: 0 });
+        if throttle.is_over(now) {
+            throttle.at = Some(now);
+            return Some(std::mem::take(&mut throttle.suppressed));
         }
-        lately.suppressed += 1;
+        throttle.suppressed += 1;
         state.counts.suppressed += 1;
         None
     }

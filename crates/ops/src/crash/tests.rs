@@ -41,7 +41,7 @@ fn store(data_dir: &Path, reports_max: u32, bytes_max: u64) -> Arc<CrashStore> {
 fn settle(store: &CrashStore) {
     let begun = Instant::now();
     while !store.is_idle() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "not written in time");
+        assert!(begun.elapsed() < Duration::from_secs(30), "not written in time");
         std::thread::yield_now();
     }
 }
@@ -149,7 +149,7 @@ fn a_storm_over_many_paths_is_remembered_within_bounds() {
         paths.filter_map(|path| store.admit(&path, CrashEvent::Exit, now)).count()
     };
     assert_eq!(storm(SECOND), PATHS_MAX);
-    assert!(store.state().lately.len() <= PATHS_MAX);
+    assert!(store.state().throttles.len() <= PATHS_MAX);
     assert_eq!(store.counts().dropped, 5000 - PATHS_MAX as u64);
     assert_eq!(storm(3 * SECOND), PATHS_MAX, "there is room again");
 }

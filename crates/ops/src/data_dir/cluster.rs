@@ -31,9 +31,7 @@ pub struct ReplicaRecord {
     /// Its group.
     #[serde(serialize_with = "group_to_number", deserialize_with = "group_from_number")]
     pub group: GroupId,
-    /// The topic.
     pub topic: TopicName,
-    /// The partition.
     pub partition: u32,
     /// The replica's id.
     pub replica: ReplicaId,
@@ -50,7 +48,6 @@ pub struct Replicas {
     /// The newest incarnation that the cluster had assigned when this was written. A replica that is not
     /// newer and not listed here was dropped: an old catalogue that still lists it must not create it again.
     pub seen_incarnation: u32,
-    /// The replicas.
     pub replicas: Vec<ReplicaRecord>,
 }
 
@@ -59,7 +56,6 @@ pub struct Replicas {
 pub struct MirrorOf {
     /// The id of the source cluster.
     pub cluster_id: String,
-    /// The topic.
     pub topic: TopicName,
     /// The topic's number there. If the topic is created again, it has another one.
     pub topic_id: u32,

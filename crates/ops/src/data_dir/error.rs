@@ -43,10 +43,7 @@ pub enum DataDirError {
     },
     /// The path is not a directory.
     #[error("{} is not a directory", path.display())]
-    NotADirectory {
-        /// The path.
-        path: PathBuf,
-    },
+    NotADirectory { path: PathBuf },
     /// It contains a symbolic link.
     #[error(
         "{} is a symbolic link, and a node opens nothing outside of its data directory",
@@ -59,7 +56,6 @@ pub enum DataDirError {
     /// A file of the node has invalid content.
     #[error("{} does not hold {holds}", file.display())]
     Damaged {
-        /// The file.
         file: PathBuf,
         /// The expected content.
         holds: &'static str,
@@ -101,7 +97,6 @@ pub enum DataDirError {
     OfAMirror {
         /// The directory.
         path: PathBuf,
-        /// The topic.
         topic: String,
     },
     /// It belongs to an ordinary node, so a mirror cannot use it.

@@ -104,7 +104,6 @@ impl DataDir {
         Ok(data_dir)
     }
 
-    /// Its path.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -53,7 +53,7 @@ fn the_node_id_stays() {
 }
 
 #[test]
-fn a_second_node_is_refused_and_told_who_is_there() {
+fn a_second_node_is_refused_with_the_holder_of_the_lock() {
     let base = temporary();
     let first = DataDir::open(base.path()).unwrap();
     let before = contents(base.path());
@@ -138,7 +138,7 @@ fn a_damaged_identity_or_version_is_an_error_and_never_replaced() {
 }
 
 #[test]
-fn a_file_in_its_place_is_told_as_such() {
+fn a_file_instead_of_the_directory_is_reported_as_such() {
     let base = temporary();
     let path = base.path().join("file");
     fs::write(&path, "").unwrap();
@@ -149,7 +149,7 @@ fn a_file_in_its_place_is_told_as_such() {
 }
 
 #[test]
-fn ports_are_told_whole_and_a_killed_nodes_ports_are_forgotten() {
+fn ports_are_published_whole_and_a_killed_nodes_ports_are_forgotten() {
     let base = temporary();
     let data_dir = DataDir::open(base.path()).unwrap();
     let (rpc, http) = addresses();
@@ -170,7 +170,7 @@ fn ports_are_told_whole_and_a_killed_nodes_ports_are_forgotten() {
 }
 
 #[test]
-fn system_errors_are_sorted_by_who_can_mend_them() {
+fn system_errors_are_classified_by_their_remedy() {
     let at = |errno| DataDirError::at("x".into(), io::Error::from(errno));
     assert!(matches!(at(rustix::io::Errno::ROFS), DataDirError::NotWritable { .. }));
     assert!(matches!(at(rustix::io::Errno::NOSPC), DataDirError::NotWritable { .. }));
@@ -187,7 +187,7 @@ fn looking_at_a_directory_that_is_not_there_makes_none() {
 }
 
 #[test]
-fn a_disk_too_full_to_say_who_holds_the_lock_does_not_refuse_the_start() {
+fn a_disk_too_full_to_record_the_holder_of_the_lock_does_not_refuse_the_start() {
     let base = temporary();
     drop(DataDir::open(base.path()).unwrap());
     fs::remove_file(base.path().join(LOCK)).unwrap();
@@ -259,7 +259,7 @@ fn a_damaged_cluster_file_is_an_error_and_never_replaced() {
 }
 
 #[test]
-fn the_record_of_replicas_is_read_back_and_its_loss_in_a_cluster_is_told() {
+fn the_record_of_replicas_is_read_back_and_its_loss_in_a_cluster_is_reported() {
     let base = temporary();
     let data_dir = DataDir::open(base.path()).unwrap();
     assert_eq!(data_dir.replicas().unwrap(), Replicas::default());
@@ -287,7 +287,7 @@ fn the_record_of_replicas_is_read_back_and_its_loss_in_a_cluster_is_told() {
 }
 
 #[test]
-fn a_look_tells_whose_a_directory_is_and_a_mirrors_is_no_nodes() {
+fn a_directory_shows_its_owner_and_a_node_refuses_that_of_a_mirror() {
     let base = temporary();
     let data_dir = DataDir::open(base.path()).unwrap();
     data_dir.set_cluster(&member("c1", 2)).unwrap();

@@ -91,7 +91,7 @@ impl Subscriber for Library {
 
     fn event(&self, event: &Event<'_>) {
         let metadata = event.metadata();
-        let mut line = Line::default();
+        let mut line = EventFields::default();
         event.record(&mut line);
         line.actor = path(metadata.target());
         let location = RecordLocation {
@@ -120,15 +120,15 @@ impl Subscriber for Library {
 
 /// An event, as a log line.
 #[derive(Default)]
-struct Line {
+struct EventFields {
     actor: String,
     message: String,
     fields: Vec<(&'static str, String)>,
 }
 
-impl Visit for Line {
+impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        let mut text = Cut(String::new());
+        let mut text = TruncatedText(String::new());
         // An error means only that the text was cut.
         let _ = write!(text, "{value:?}");
         match field.name() {
@@ -146,7 +146,7 @@ impl Visit for Line {
     }
 }
 
-impl KV for Line {
+impl KV for EventFields {
     fn serialize(&self, _: &Record<'_>, serializer: &mut dyn Serializer) -> slog::Result {
         debug_assert!(self.fields.iter().all(|(name, _)| *name != MESSAGE_KEY));
         for (name, value) in self.fields.iter().rev() {
@@ -157,9 +157,9 @@ impl KV for Line {
 }
 
 /// Text that is cut at [`VALUE_BYTES_MAX`].
-struct Cut(String);
+struct TruncatedText(String);
 
-impl fmt::Write for Cut {
+impl fmt::Write for TruncatedText {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let mut room = VALUE_BYTES_MAX.saturating_sub(self.0.len()).min(text.len());
         while !text.is_char_boundary(room) {

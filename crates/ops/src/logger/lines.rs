@@ -55,7 +55,7 @@ impl<W: Write> Drain for Text<W> {
     type Err = io::Error;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> io::Result<()> {
-        let (time, pairs) = (time_of(record), Line::collect(record, values).pairs);
+        let (time, pairs) = (time_of(record), Pairs::collect(record, values).pairs);
         let level = record.level().as_short_str();
         let mut line = format!("{time} {level} ");
         line.push_str(&one_line(&record.msg().to_string()));
@@ -84,7 +84,7 @@ impl<W: Write> Drain for Logfmt<W> {
     type Err = io::Error;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> io::Result<()> {
-        let (time, pairs) = (time_of(record), Line::collect(record, values).pairs);
+        let (time, pairs) = (time_of(record), Pairs::collect(record, values).pairs);
         let level = record.level().as_str().to_ascii_lowercase();
         let mut line = format!("ts={time} level={level} msg=");
         push_value(&mut line, &record.msg().to_string());
@@ -115,11 +115,11 @@ fn push_value(line: &mut String, value: &str) {
 
 /// A line's values in the order in which they were given, those of the outermost logger first.
 #[derive(Default)]
-struct Line {
+struct Pairs {
     pairs: Vec<(Key, String)>,
 }
 
-impl Line {
+impl Pairs {
     fn collect(record: &Record<'_>, values: &OwnedKVList) -> Self {
         let mut line = Self::default();
         // slog returns both lists in reverse order. Collecting text cannot fail.
@@ -130,7 +130,7 @@ impl Line {
     }
 }
 
-impl Serializer for Line {
+impl Serializer for Pairs {
     fn emit_arguments(&mut self, key: Key, value: &fmt::Arguments<'_>) -> slog::Result {
         self.pairs.push((key, value.to_string()));
         Ok(())

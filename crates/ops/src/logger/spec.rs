@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_level_holds_for_everyone() {
+    fn a_lone_level_holds_for_all_actors() {
         assert_eq!(level("debug", "node/http"), "debug");
         assert_eq!(level("warn", ""), "warning");
         assert!(!"debug".parse::<LevelSpec>().unwrap().has_patterns());

@@ -200,7 +200,7 @@ fn libraries_write_below_their_name_and_only_what_is_asked_for() {
 }
 
 #[test]
-fn a_broadcast_whose_end_nobody_waited_for_is_no_error() {
+fn a_broadcast_whose_end_is_not_awaited_is_no_error() {
     let text = written("info", LogFormat::Text, |logger, handle| {
         let events = || {
             tracing::error!(target: "memberlist_core::broadcast", "nobody heard");
@@ -220,7 +220,7 @@ fn a_broadcast_whose_end_nobody_waited_for_is_no_error() {
 }
 
 #[test]
-fn a_library_whose_lines_nobody_wants_is_not_even_asked_to_make_them() {
+fn a_library_does_not_even_format_lines_that_are_filtered_out() {
     let made = std::cell::Cell::new(0);
     let make = || {
         made.set(made.get() + 1);
@@ -240,7 +240,7 @@ fn a_library_whose_lines_nobody_wants_is_not_even_asked_to_make_them() {
 }
 
 #[test]
-fn who_sets_the_levels_at_once_leaves_one_spec_with_its_own_level() {
+fn concurrent_changes_of_the_levels_leave_one_spec_with_its_own_level() {
     let clock = Arc::new(ManualClock::at(Timestamp(0)));
     let (logger, handle) =
         start_on(std::io::sink(), LogFormat::Text, "info".parse().unwrap(), clock);
@@ -288,7 +288,7 @@ impl Write for Stuck {
 }
 
 #[test]
-fn a_reader_that_stalls_stops_nobody_and_what_it_missed_is_counted() {
+fn a_stalled_reader_blocks_no_thread_and_dropped_lines_are_counted() {
     let (entered, has_entered): (Sender<()>, Receiver<()>) = channel();
     let (open, output) = (Arc::new((Mutex::new(false), Condvar::new())), Written::default());
     let stuck = Stuck { entered, open: Arc::clone(&open), output: output.clone() };

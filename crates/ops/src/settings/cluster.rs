@@ -115,7 +115,6 @@ fn parts(text: &str) -> impl Iterator<Item = &str> {
 pub struct GossipKey([u8; 32]);
 
 impl GossipKey {
-    /// Its bytes.
     pub fn bytes(&self) -> [u8; 32] {
         self.0
     }

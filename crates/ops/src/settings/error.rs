@@ -1,7 +1,6 @@
 //! Errors in settings. Each names its origin, and all are reported at once.
 
 use super::Origin;
-use duramen_model::Disposition;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -13,13 +12,11 @@ pub enum Fault {
     Unreadable {
         /// The requested file.
         file: PathBuf,
-        /// The cause.
         source: std::io::Error,
     },
     /// The file is not valid TOML, or YAML if its name says so.
     #[error("{}:{line}: {message}", file.display())]
     Syntax {
-        /// The file.
         file: PathBuf,
         /// The line, counted from 1.
         line: usize,
@@ -29,7 +26,6 @@ pub enum Fault {
     /// The file contains an unknown key.
     #[error("{}:{line}: unknown key \"{key}\"{}", file.display(), did_you_mean(nearest))]
     UnknownKey {
-        /// The file.
         file: PathBuf,
         /// The line, counted from 1.
         line: usize,
@@ -57,7 +53,6 @@ pub enum Fault {
         origin: Origin,
         /// The dotted key.
         key: &'static str,
-        /// The value.
         value: String,
         /// What would be allowed.
         rule: String,
@@ -72,20 +67,6 @@ pub enum Fault {
         /// The value of the variable.
         value: String,
     },
-}
-
-impl Fault {
-    /// Who must act: always the author of the settings.
-    pub fn disposition(&self) -> Disposition {
-        match self {
-            Self::Unreadable { .. }
-            | Self::Syntax { .. }
-            | Self::UnknownKey { .. }
-            | Self::WrongKind { .. }
-            | Self::Forbidden { .. }
-            | Self::ForClients { .. } => Disposition::TellCaller,
-        }
-    }
 }
 
 /// All errors in the settings.

@@ -10,18 +10,17 @@ use toml::de::{DeTable, DeValue};
 
 /// A key and its value in a file.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Said {
+pub struct FileEntry {
     /// The dotted key.
     pub key: String,
     /// The line, counted from 1.
     pub line: usize,
-    /// The value.
-    pub value: Given,
+    pub value: FileValue,
 }
 
 /// A value, by its type in the file.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Given {
+pub enum FileValue {
     /// A string.
     Text(String),
     /// A whole number, as written.
@@ -37,7 +36,7 @@ pub enum Given {
 }
 
 /// The values in a file, in their order.
-pub fn read(file: &Path, text: &str) -> Result<Vec<Said>, Fault> {
+pub fn read(file: &Path, text: &str) -> Result<Vec<FileEntry>, Fault> {
     let is_yaml = file.extension().is_some_and(|ending| {
         ending.eq_ignore_ascii_case("yaml") || ending.eq_ignore_ascii_case("yml")
     });
@@ -54,7 +53,7 @@ fn dotted(prefix: &str, name: &str) -> String {
     if prefix.is_empty() { name.to_owned() } else { format!("{prefix}.{name}") }
 }
 
-fn from_toml(text: &str) -> Result<Vec<Said>, (usize, String)> {
+fn from_toml(text: &str) -> Result<Vec<FileEntry>, (usize, String)> {
     let line_of = |at: usize| 1 + text[..at.min(text.len())].matches('\n').count();
     let table = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
@@ -63,7 +62,7 @@ fn from_toml(text: &str) -> Result<Vec<Said>, (usize, String)> {
     let mut found = Vec::new();
     flatten_toml("", table.get_ref(), &line_of, &mut found);
     // By line, so that errors are reported in the order of the file.
-    found.sort_by_key(|said| said.line);
+    found.sort_by_key(|entry| entry.line);
     Ok(found)
 }
 
@@ -71,7 +70,7 @@ fn flatten_toml(
     prefix: &str,
     table: &DeTable<'_>,
     line_of: &impl Fn(usize) -> usize,
-    found: &mut Vec<Said>,
+    found: &mut Vec<FileEntry>,
 ) {
     for (name, value) in table {
         let key = dotted(prefix, name.get_ref());
@@ -80,17 +79,17 @@ fn flatten_toml(
                 flatten_toml(&key, inner, line_of, found);
                 continue;
             }
-            DeValue::String(text) => Given::Text(text.to_string()),
-            DeValue::Integer(number) => Given::Integer(number.as_str().to_owned()),
-            DeValue::Float(number) => Given::Float(number.as_str().to_owned()),
-            DeValue::Boolean(truth) => Given::Boolean(*truth),
+            DeValue::String(text) => FileValue::Text(text.to_string()),
+            DeValue::Integer(number) => FileValue::Integer(number.as_str().to_owned()),
+            DeValue::Float(number) => FileValue::Float(number.as_str().to_owned()),
+            DeValue::Boolean(truth) => FileValue::Boolean(*truth),
             DeValue::Array(parts) => {
                 let texts = parts.iter().map(|part| part.get_ref().as_str().map(str::to_owned));
-                texts.collect::<Option<_>>().map_or(Given::Other("array"), Given::List)
+                texts.collect::<Option<_>>().map_or(FileValue::Other("array"), FileValue::List)
             }
-            other => Given::Other(other.type_str()),
+            other => FileValue::Other(other.type_str()),
         };
-        found.push(Said { key, line: line_of(name.span().start), value });
+        found.push(FileEntry { key, line: line_of(name.span().start), value });
     }
 }
 
@@ -98,7 +97,7 @@ fn flatten_toml(
 /// bytes). Settings need a few, and dropping a document uses some stack for each level.
 const YAML_DEPTH_MAX: usize = 100;
 
-fn from_yaml(text: &str) -> Result<Vec<Said>, (usize, String)> {
+fn from_yaml(text: &str) -> Result<Vec<FileEntry>, (usize, String)> {
     let depth_of = |line: &str| line.bytes().take_while(|byte| b" -?:".contains(byte)).count();
     if let Some(line) = text.lines().position(|line| depth_of(line) > YAML_DEPTH_MAX) {
         return Err((line + 1, "nested deeper than any setting".into()));
@@ -119,7 +118,7 @@ fn from_yaml(text: &str) -> Result<Vec<Said>, (usize, String)> {
 fn flatten_yaml(
     prefix: &str,
     node: &MarkedYaml<'_>,
-    found: &mut Vec<Said>,
+    found: &mut Vec<FileEntry>,
 ) -> Result<(), (usize, String)> {
     let YamlData::Mapping(mapping) = &node.data else {
         // A file with nothing but comments is valid and empty.
@@ -146,22 +145,22 @@ fn flatten_yaml(
                     YamlData::Value(Scalar::String(text)) => Some(text.to_string()),
                     _ => None,
                 });
-                texts.collect::<Option<_>>().map_or(Given::Other("sequence"), Given::List)
+                texts.collect::<Option<_>>().map_or(FileValue::Other("sequence"), FileValue::List)
             }
-            _ => Given::Other("mapping"),
+            _ => FileValue::Other("mapping"),
         };
-        found.push(Said { key, line, value });
+        found.push(FileEntry { key, line, value });
     }
     Ok(())
 }
 
-fn of_scalar(scalar: &Scalar<'_>) -> Given {
+fn of_scalar(scalar: &Scalar<'_>) -> FileValue {
     match scalar {
-        Scalar::Null => Given::Other("null"),
-        Scalar::Boolean(truth) => Given::Boolean(*truth),
-        Scalar::Integer(number) => Given::Integer(number.to_string()),
-        Scalar::FloatingPoint(number) => Given::Float(number.to_string()),
-        Scalar::String(text) => Given::Text(text.to_string()),
+        Scalar::Null => FileValue::Other("null"),
+        Scalar::Boolean(truth) => FileValue::Boolean(*truth),
+        Scalar::Integer(number) => FileValue::Integer(number.to_string()),
+        Scalar::FloatingPoint(number) => FileValue::Float(number.to_string()),
+        Scalar::String(text) => FileValue::Text(text.to_string()),
     }
 }
 
@@ -173,8 +172,8 @@ mod tests {
     fn the_ending_says_yaml_in_capitals_too() {
         let text = "log:\n  durability: os\n";
         for name in ["node.yaml", "node.YAML", "node.yml", "node.Yml"] {
-            let said = read(Path::new(name), text).unwrap();
-            assert_eq!(said[0].key, "log.durability", "{name}");
+            let entries = read(Path::new(name), text).unwrap();
+            assert_eq!(entries[0].key, "log.durability", "{name}");
         }
         assert!(read(Path::new("node.toml"), text).is_err());
     }

@@ -4,16 +4,17 @@
 
 use super::error::{Fault, SettingsError};
 use super::fields::{self, FIELDS, Field};
-use super::file::{self, Given, Said};
+use super::file::{self, FileEntry, FileValue};
 use super::value::TomlKind;
 use super::{HostPort, Settings, Value, home, proglog, rules};
+use crate::suggest::nearest;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 /// The variable that names the configuration file if no flag does.
-pub const CONFIG_VARIABLE: &str = "DURAMEN_CONFIG";
+pub(super) const CONFIG_VARIABLE: &str = "DURAMEN_CONFIG";
 /// The variable with the nodes that client commands connect to.
 pub const CLIENTS_VARIABLE: &str = "DURAMEN_ADDR";
 /// The variable with the address on which a node serves gRPC.
@@ -31,7 +32,6 @@ pub enum Origin {
     Default,
     /// The configuration file.
     File {
-        /// The file.
         file: PathBuf,
         /// The line, counted from 1.
         line: usize,
@@ -86,7 +86,6 @@ pub struct Sources {
 /// Valid settings, and where each came from.
 #[derive(Debug, Clone)]
 pub struct Loaded {
-    /// The settings.
     pub settings: Settings,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
@@ -204,13 +203,6 @@ fn read_file(path: &Path) -> Result<(PathBuf, String), SettingsError> {
     }
 }
 
-/// The known name that is most similar to `name`, if any is similar enough.
-fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let scored = known.map(|candidate| (strsim::jaro_winkler(name, candidate), candidate));
-    let best = scored.max_by(|left, right| left.0.total_cmp(&right.0))?;
-    (best.0 >= SIMILAR_ENOUGH).then_some(best.1)
-}
-
 #[derive(Default)]
 struct Layers {
     home: Option<PathBuf>,
@@ -262,54 +254,54 @@ impl Layers {
         let known: Vec<String> = FIELDS.iter().map(Field::variable).collect();
         let names = known.iter().map(String::as_str).chain([CONFIG_VARIABLE]);
         let names = names.chain(CLIENT_VARIABLES);
-        let hint = nearest(variable, names)
+        let hint = nearest(variable, names, SIMILAR_ENOUGH)
             .map_or_else(String::new, |name| format!("; did you mean {name}?"));
         self.warnings.push(format!("unknown environment variable {variable} is ignored{hint}"));
     }
 
     fn take_file(&mut self, file: &Path, text: &str) {
-        let said = match file::read(file, text) {
-            Ok(said) => said,
+        let entries = match file::read(file, text) {
+            Ok(entries) => entries,
             Err(fault) => return self.faults.push(fault),
         };
-        let said = proglog::translated(file, said, &mut self.faults, &mut self.warnings);
-        for said in said {
-            self.take_file_value(file, said);
+        let entries = proglog::translated(file, entries, &mut self.faults, &mut self.warnings);
+        for entry in entries {
+            self.take_file_value(file, entry);
         }
     }
 
-    fn take_file_value(&mut self, file: &Path, Said { key, line, value }: Said) {
+    fn take_file_value(&mut self, file: &Path, FileEntry { key, line, value }: FileEntry) {
         let Some(field) = fields::find(&key) else {
-            let nearest = nearest(&key, FIELDS.iter().map(|field| field.key));
+            let nearest = nearest(&key, FIELDS.iter().map(|field| field.key), SIMILAR_ENOUGH);
             let file = file.to_owned();
             return self.faults.push(Fault::UnknownKey { file, line, key, nearest });
         };
         let origin = Origin::File { file: file.to_owned(), line };
         match (field.toml, value) {
-            (TomlKind::Text | TomlKind::Path | TomlKind::List, Given::Text(text))
-            | (TomlKind::Integer | TomlKind::Number, Given::Integer(text))
-            | (TomlKind::Number, Given::Float(text)) => self.take(field, &text, origin),
-            (TomlKind::Integer, Given::Text(text)) if text == "none" => {
+            (TomlKind::Text | TomlKind::Path | TomlKind::List, FileValue::Text(text))
+            | (TomlKind::Integer | TomlKind::Number, FileValue::Integer(text))
+            | (TomlKind::Number, FileValue::Float(text)) => self.take(field, &text, origin),
+            (TomlKind::Integer, FileValue::Text(text)) if text == "none" => {
                 self.take(field, &text, origin);
             }
             // A comma within a part would split it in two.
-            (TomlKind::List, Given::List(parts)) if !parts.iter().any(|p| p.contains(',')) => {
+            (TomlKind::List, FileValue::List(parts)) if !parts.iter().any(|p| p.contains(',')) => {
                 self.take(field, &parts.join(","), origin);
             }
-            (TomlKind::Boolean, Given::Boolean(truth)) => {
+            (TomlKind::Boolean, FileValue::Boolean(truth)) => {
                 self.take(field, if truth { "true" } else { "false" }, origin);
             }
-            (_, Given::Integer(number)) => {
+            (_, FileValue::Integer(number)) => {
                 self.wrong_kind(field, format!("the number {number}"), origin);
             }
             (_, other) => {
                 let found = match other {
-                    Given::Text(_) => "string",
-                    Given::Integer(_) => "integer",
-                    Given::Float(_) => "float",
-                    Given::Boolean(_) => "boolean",
-                    Given::List(_) => "array",
-                    Given::Other(name) => name,
+                    FileValue::Text(_) => "string",
+                    FileValue::Integer(_) => "integer",
+                    FileValue::Float(_) => "float",
+                    FileValue::Boolean(_) => "boolean",
+                    FileValue::List(_) => "array",
+                    FileValue::Other(name) => name,
                 };
                 self.wrong_kind(field, format!("of type {found}"), origin);
             }

@@ -2,7 +2,7 @@
 
 use super::Origin;
 use super::error::Fault;
-use super::file::{Given, Said};
+use super::file::{FileEntry, FileValue};
 use std::path::Path;
 
 /// Keys that correspond to one of ours, with the same value.
@@ -26,41 +26,43 @@ const SAME: [(&str, &str); 13] = [
 /// The values in a file, with the book's keys replaced by ours.
 pub fn translated(
     file: &Path,
-    said: Vec<Said>,
+    entries: Vec<FileEntry>,
     faults: &mut Vec<Fault>,
     warnings: &mut Vec<String>,
-) -> Vec<Said> {
-    let host = said.iter().find_map(|said| match &said.value {
-        Given::Text(text) if said.key == "bind-addr" => Some(text.rsplit_once(':')?.0.to_owned()),
+) -> Vec<FileEntry> {
+    let host = entries.iter().find_map(|entry| match &entry.value {
+        FileValue::Text(text) if entry.key == "bind-addr" => {
+            Some(text.rsplit_once(':')?.0.to_owned())
+        }
         _ => None,
     });
-    let joins = said.iter().any(|said| {
-        let is_list = matches!(&said.value, Given::List(list) if !list.is_empty());
-        said.key == "start-join-addrs" && is_list
+    let joins = entries.iter().any(|entry| {
+        let is_list = matches!(&entry.value, FileValue::List(list) if !list.is_empty());
+        entry.key == "start-join-addrs" && is_list
     });
-    let mut ours = Vec::with_capacity(said.len());
-    for mut said in said {
-        let origin = || Origin::File { file: file.to_owned(), line: said.line };
-        if let Some((_, key)) = SAME.iter().find(|(theirs, _)| *theirs == said.key) {
+    let mut ours = Vec::with_capacity(entries.len());
+    for mut entry in entries {
+        let origin = || Origin::File { file: file.to_owned(), line: entry.line };
+        if let Some((_, key)) = SAME.iter().find(|(theirs, _)| *theirs == entry.key) {
             // In the book's files, an empty file name means none.
-            if key.ends_with("_file") && said.value == Given::Text(String::new()) {
+            if key.ends_with("_file") && entry.value == FileValue::Text(String::new()) {
                 continue;
             }
-            said.key = (*key).to_owned();
-        } else if said.key == "rpc-port" {
+            entry.key = (*key).to_owned();
+        } else if entry.key == "rpc-port" {
             let host = host.as_deref().unwrap_or("127.0.0.1");
-            said.key = "rpc.addr".into();
-            if let Given::Integer(port) = &said.value {
-                said.value = Given::Text(format!("{host}:{port}"));
+            entry.key = "rpc.addr".into();
+            if let FileValue::Integer(port) = &entry.value {
+                entry.value = FileValue::Text(format!("{host}:{port}"));
             }
-        } else if said.key == "bootstrap" {
-            match said.value {
-                Given::Boolean(true) if joins => warnings.push(format!(
+        } else if entry.key == "bootstrap" {
+            match entry.value {
+                FileValue::Boolean(true) if joins => warnings.push(format!(
                     "{}: bootstrap is true and there are addresses to join: the node joins them",
                     origin()
                 )),
                 // Without addresses to join, an empty directory founds a cluster anyway.
-                Given::Boolean(_) => {}
+                FileValue::Boolean(_) => {}
                 _ => faults.push(Fault::WrongKind {
                     origin: origin(),
                     key: "bootstrap",
@@ -70,7 +72,7 @@ pub fn translated(
             }
             continue;
         }
-        ours.push(said);
+        ours.push(entry);
     }
     ours
 }

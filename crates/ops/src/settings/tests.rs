@@ -70,7 +70,7 @@ fn an_unknown_variable_is_a_warning_with_the_nearest_name() {
 }
 
 #[test]
-fn where_commands_find_nodes_is_no_place_for_a_node_to_listen() {
+fn an_address_meant_for_clients_is_refused_as_a_listen_address() {
     let nodes = "10.0.0.7:8400,n2.example.net:8400";
     let environment = vec![("DURAMEN_RPC_ADDR".into(), nodes.into())];
     let mut sources = Sources { environment, ..Sources::default() };
@@ -106,7 +106,7 @@ fn a_tilde_in_any_setting_that_is_a_path_is_the_home_directory() {
 }
 
 #[test]
-fn every_fault_is_told_at_once() {
+fn all_faults_are_reported_at_once() {
     let mut sources = file("[log]\ndurability = \"never\"\nnonsense = 1\n");
     sources.environment = vec![("DURAMEN_SHUTDOWN_GRACE".into(), "10".into())];
     let text = faults(&sources);
@@ -367,7 +367,7 @@ fn the_books_access_files_are_read_under_both_of_its_spellings() {
 }
 
 #[test]
-fn an_administrator_that_nobody_can_be_is_refused() {
+fn an_administrator_that_no_client_can_be_is_refused() {
     for nobody in ["*", "role:ops", "a#b"] {
         let text = faults(&file(&format!("[access]\nadmins = [\"root\", \"{nobody}\"]\n")));
         assert!(text.contains("access.admins") && text.contains("is no name"), "{text}");
@@ -405,7 +405,7 @@ fn a_file_that_cannot_be_read_is_named() {
 }
 
 #[test]
-fn changes_are_told_by_key() {
+fn changes_are_listed_by_key() {
     let loaded = Sources::default().layer().unwrap();
     let mut newer = Settings::default();
     newer.logger.spec = "debug".parse().unwrap();

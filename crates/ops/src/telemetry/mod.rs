@@ -62,7 +62,6 @@ pub enum TelemetryError {
          \"none\""
     )]
     DebugDir {
-        /// The directory.
         directory: PathBuf,
         /// The system's error.
         source: std::io::Error,

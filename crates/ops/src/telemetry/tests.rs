@@ -37,9 +37,11 @@ fn nowhere() -> TelemetryOptions {
 
 #[tokio::test]
 async fn while_the_collector_is_away_every_span_is_dropped_and_counted() {
-    // A port that was free a moment ago, so that no process listens there.
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let options = TelemetryOptions { otlp_endpoint: Some(format!("http://{free}")), ..nowhere() };
+    // Bound but not listening: connections are refused, and no other process gets the port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let closed = socket.local_addr().unwrap();
+    let options = TelemetryOptions { otlp_endpoint: Some(format!("http://{closed}")), ..nowhere() };
     let (telemetry, counts) = start(&options);
     let submitted = 2 * QUEUE_MAX as u64;
     for _ in 0..submitted {

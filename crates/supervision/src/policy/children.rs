@@ -17,7 +17,7 @@ pub(super) struct Children {
 #[derive(Debug, Default)]
 struct Sums {
     /// What each child adds to the sums.
-    known: BTreeMap<ChildId, Standing>,
+    known: BTreeMap<ChildId, Contribution>,
     /// Children whose entry in `known` may be outdated.
     touched: Vec<ChildId>,
     /// Children whose view may have changed since the last [`Children::take_changed`].
@@ -33,7 +33,7 @@ struct Sums {
 
 /// What one child adds to the sums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Standing {
+struct Contribution {
     /// An instance runs, or may run.
     is_active: bool,
     /// A stop would change its state.
@@ -43,7 +43,7 @@ struct Standing {
     due: Option<Duration>,
 }
 
-impl Standing {
+impl Contribution {
     fn of(record: &Record) -> Self {
         let is_idle = record.state == State::Idle && record.quarantine.is_none();
         Self {
@@ -140,7 +140,7 @@ impl Children {
     fn sums(&mut self) -> Option<&mut Sums> {
         let sums = self.sums.as_mut()?;
         for child in std::mem::take(&mut sums.touched) {
-            let now = self.records.get(&child).map(|record| Standing::of(record));
+            let now = self.records.get(&child).map(|record| Contribution::of(record));
             let before = match now {
                 Some(now) => sums.known.insert(child, now),
                 None => sums.known.remove(&child),

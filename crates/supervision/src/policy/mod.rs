@@ -11,7 +11,7 @@ mod child;
 mod children;
 mod decision;
 #[cfg(test)]
-mod story_tests;
+mod random_tests;
 #[cfg(test)]
 mod tests;
 

@@ -111,7 +111,7 @@ fn rest_for_one_takes_those_after_it_down_in_reverse_and_up_in_order() {
 }
 
 #[test]
-fn one_for_all_takes_everyone_down() {
+fn one_for_all_stops_all_children() {
     let mut policy = running(&spec(Strategy::OneForAll, Exhausted::Escalate, 3), 3);
     assert_eq!(policy.exited(2, 1, &crash(), 0.0, at(10)), [timer(2, 11), stop(3)]);
     assert_eq!(policy.exited(3, 1, &ExitReason::Normal, 0.0, at(10)), [stop(1)]);
@@ -201,12 +201,12 @@ fn spent_restarts_escalate_once_everything_is_down() {
 #[test]
 fn crashes_further_apart_than_the_window_are_never_too_many() {
     let mut policy = running(&spec(Strategy::OneForOne, Exhausted::Escalate, 1), 1);
-    for life in 1..20 {
-        let now = WINDOW * 2 * u32::try_from(life).unwrap();
-        let decisions = policy.exited(1, life, &crash(), 0.0, now);
+    for generation in 1..20 {
+        let now = WINDOW * 2 * u32::try_from(generation).unwrap();
+        let decisions = policy.exited(1, generation, &crash(), 0.0, now);
         assert!(matches!(decisions[..], [Decision::ArmTimer { .. }]), "{decisions:?}");
-        assert_eq!(policy.wake(now + at(1)), [start(1, life + 1)]);
-        policy.started(1, life + 1, now + at(1));
+        assert_eq!(policy.wake(now + at(1)), [start(1, generation + 1)]);
+        policy.started(1, generation + 1, now + at(1));
     }
 }
 
@@ -269,7 +269,7 @@ fn an_exit_that_forbids_a_restart_counts_also_while_its_group_goes_down() {
 }
 
 #[test]
-fn exits_and_starts_of_past_lives_change_nothing() {
+fn exits_and_starts_of_past_instances_change_nothing() {
     let mut policy = running(&spec(Strategy::OneForOne, Exhausted::Escalate, 0), 1);
     assert_eq!(policy.exited(1, 0, &crash(), 0.0, at(0)), []);
     assert_eq!(policy.exited(7, 1, &crash(), 0.0, at(0)), []);
@@ -280,12 +280,15 @@ fn exits_and_starts_of_past_lives_change_nothing() {
 #[test]
 fn an_operators_restart_is_not_counted() {
     let mut policy = running(&spec(Strategy::RestForOne, Exhausted::Escalate, 0), 2);
-    for life in 1..5 {
+    for generation in 1..5 {
         assert_eq!(policy.restart(Some(1), at(0)), [stop(2)]);
-        assert_eq!(policy.exited(2, life, &ExitReason::Normal, 0.0, at(0)), [stop(1)]);
-        assert_eq!(policy.exited(1, life, &ExitReason::Normal, 0.0, at(0)), [start(1, life + 1)]);
-        assert_eq!(policy.started(1, life + 1, at(0)), [start(2, life + 1)]);
-        policy.started(2, life + 1, at(0));
+        assert_eq!(policy.exited(2, generation, &ExitReason::Normal, 0.0, at(0)), [stop(1)]);
+        assert_eq!(
+            policy.exited(1, generation, &ExitReason::Normal, 0.0, at(0)),
+            [start(1, generation + 1)]
+        );
+        assert_eq!(policy.started(1, generation + 1, at(0)), [start(2, generation + 1)]);
+        policy.started(2, generation + 1, at(0));
     }
 }
 

@@ -4,15 +4,16 @@ use super::*;
 use crate::{Backoff, Restart};
 
 impl Tree {
-    pub(super) fn obey(&mut self, command: Command) {
+    pub(super) fn execute(&mut self, command: Command) {
         match command {
-            Command::AddSupervisor { id, parent, spec, vitals } => {
-                self.add_supervisor(id, parent, &spec, vitals);
+            Command::AddSupervisor { id, parent, spec, slot_state } => {
+                self.add_supervisor(id, parent, &spec, slot_state);
             }
-            Command::AddActor { id, parent, spec, vitals, runner } => {
+            Command::AddActor { id, parent, spec, slot_state, runner } => {
                 let ChildSpec { restart, backoff, hang_after, shutdown_grace, .. } = *spec;
-                let body = Body::Actor { runner, hang_after, shutdown_grace, life: None, ended: 0 };
-                self.add(id, parent, vitals, body, restart, backoff);
+                let body =
+                    Body::Actor { runner, hang_after, shutdown_grace, instance: None, ended: 0 };
+                self.add(id, parent, slot_state, body, restart, backoff);
             }
             Command::Remove { id, done } => self.remove(id, done),
             Command::Inject { id, fault, done } => {
@@ -33,7 +34,7 @@ impl Tree {
             }
             Command::Shutdown => {
                 if let Some(root) = self.nodes.get(self.root) {
-                    root.vitals.facts().state = State::Stopping;
+                    root.slot_state.lifecycle().state = State::Stopping;
                 }
                 self.decide(self.root, Policy::stop);
             }
@@ -45,19 +46,19 @@ impl Tree {
         id: u64,
         parent: Option<u64>,
         spec: &SupervisorSpec,
-        vitals: Arc<Vitals>,
+        slot_state: Arc<SlotState>,
     ) {
         let policy = Policy::new(spec);
         let body = Body::Supervisor { policy, blame: None };
         match parent {
             Some(parent) => {
-                self.add(id, parent, vitals, body, Restart::Permanent, spec.backoff);
+                self.add(id, parent, slot_state, body, Restart::Permanent, spec.backoff);
             }
             None => {
                 self.root = id;
                 let quarantined_at = Timestamp::default();
                 let exits = VecDeque::new();
-                self.nodes.insert(id, Node { parent, vitals, quarantined_at, exits, body });
+                self.nodes.insert(id, Node { parent, slot_state, quarantined_at, exits, body });
             }
         }
     }
@@ -66,20 +67,20 @@ impl Tree {
         &mut self,
         id: u64,
         parent: u64,
-        vitals: Arc<Vitals>,
+        slot_state: Arc<SlotState>,
         body: Body,
         restart: Restart,
         backoff: Backoff,
     ) {
         if self.nodes.get(parent).is_none() {
             // Its supervisor was removed meanwhile.
-            vitals.facts().state = State::Stopped;
-            return locked(&self.shared.registry).remove(id);
+            slot_state.lifecycle().state = State::Stopped;
+            return self.shared.registry.lock().remove(id);
         }
         let floor = self.generation_floor;
         let (parent_id, quarantined_at, exits) =
             (Some(parent), Timestamp::default(), VecDeque::new());
-        let node = Node { parent: parent_id, vitals, quarantined_at, exits, body };
+        let node = Node { parent: parent_id, slot_state, quarantined_at, exits, body };
         self.nodes.insert(id, node);
         self.decide(parent, |policy, now| policy.add(id, restart, backoff, floor, now));
     }
@@ -88,8 +89,8 @@ impl Tree {
         match self.nodes.get(id) {
             None => TreeError::Ended,
             Some(node) => {
-                let (path, facts) = (node.vitals.path.clone(), node.vitals.facts());
-                TreeError::NotNow { path, verb, state: facts.state.to_string() }
+                let (path, lifecycle) = (node.slot_state.path.clone(), node.slot_state.lifecycle());
+                TreeError::NotNow { path, verb, state: lifecycle.state.to_string() }
             }
         }
     }
@@ -106,16 +107,18 @@ impl Tree {
 
     fn inject(&mut self, id: u64, fault: Fault) -> Result<(), TreeError> {
         let refusal = self.refuse(id, "inject a fault into");
-        let Some(Node { body: Body::Actor { life: Some((hold, _)), .. }, .. }) = self.nodes.get(id)
+        let Some(Node { body: Body::Actor { instance: Some((handle, _)), .. }, .. }) =
+            self.nodes.get(id)
         else {
             return Err(refusal);
         };
-        hold.orders.unbounded_send(Order::Suffer(fault)).map_err(|_| refusal)
+        handle.control.unbounded_send(Control::Inject(fault)).map_err(|_| refusal)
     }
 
     fn restart(&mut self, id: u64) -> Result<(), TreeError> {
         let Some(node) = self.nodes.get(id) else { return Err(TreeError::Ended) };
-        if matches!(node.vitals.facts().state, State::Quarantined { .. } | State::Stopping) {
+        if matches!(node.slot_state.lifecycle().state, State::Quarantined { .. } | State::Stopping)
+        {
             return Err(self.refuse(id, "restart"));
         }
         match (&node.body, node.parent) {
@@ -160,7 +163,7 @@ impl Tree {
         }
         // The root has no supervisor that publishes its state.
         if supervisor == self.root && child.is_none() {
-            self.nodes[self.root].vitals.facts().state = State::Running;
+            self.nodes[self.root].slot_state.lifecycle().state = State::Running;
         }
         self.stale.extend(above.map(|above| (above, supervisor)));
         self.emit(id, EventKind::Released);

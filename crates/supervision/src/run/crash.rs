@@ -1,7 +1,7 @@
 //! Crash reports: collected here from the tree and the recorders, written elsewhere.
 
 use super::*;
-use crate::life::LastReading;
+use crate::instance::LastReading;
 use duramen_observe::{
     CrashEvent, CrashReason, CrashReport, Frames, InHand, Outcome, REPORT_EXITS_MAX,
     REPORT_RECORDERS_MAX, RecorderDump,
@@ -18,7 +18,7 @@ impl Tree {
         node.exits.push_back(PastExit {
             at,
             at_ns,
-            path: node.vitals.path.to_string(),
+            path: node.slot_state.path.to_string(),
             generation,
             kind: reason.kind(),
             text: CrashReason::new(reason.kind(), reason).text,
@@ -50,7 +50,7 @@ impl Tree {
     /// Reports that a fault domain was quarantined.
     pub(super) fn report_quarantine(&self, id: u64, reason: &str) {
         let Some(node) = self.nodes.get(id) else { return };
-        let generation = node.vitals.facts().generation;
+        let generation = node.slot_state.lifecycle().generation;
         let crash_reason = || CrashReason::new("quarantined", &reason);
         self.report(id, generation, CrashEvent::Quarantine, crash_reason, None);
     }
@@ -65,26 +65,28 @@ impl Tree {
     ) {
         let Some(sink) = &self.shared.environment.crashes else { return };
         let Some(node) = self.nodes.get(id) else { return };
-        let vitals = &node.vitals;
-        let Some(suppressed) = sink.admit(vitals.path.as_str(), event, self.now()) else { return };
+        let slot_state = &node.slot_state;
+        let Some(suppressed) = sink.admit(slot_state.path.as_str(), event, self.now()) else {
+            return;
+        };
         let (at, at_ns) = self.moment();
         let last = last.unwrap_or_else(|| LastReading {
-            reading: vitals.recorder().reading(),
-            in_flight: vitals.in_flight(),
+            reading: slot_state.recorder().reading(),
+            in_flight: slot_state.in_flight(),
         });
         let (recorders, recorders_left_out) = self.recorders_around(id, at, at_ns);
         sink.take(CrashReport {
             at,
             at_ns,
-            path: vitals.path.to_string(),
+            path: slot_state.path.to_string(),
             event,
             generation,
             reason: reason(),
             suppressed,
-            restarts: vitals.facts().restarts,
+            restarts: slot_state.lifecycle().restarts,
             mailbox: last.reading.mailbox,
             in_flight: last.in_flight as u64,
-            in_hand: in_hand(&last, recorders.first(), life_since_ns(node)),
+            in_hand: in_hand(&last, recorders.first(), instance_since_ns(node)),
             exits: self.exits_below(id),
             recorders,
             recorders_left_out,
@@ -100,13 +102,13 @@ impl Tree {
     /// in the same fault domain. Also returns how many were left out.
     fn recorders_around(&self, id: u64, at: Timestamp, at_ns: u64) -> (Vec<RecorderDump>, usize) {
         let Some(node) = self.nodes.get(id) else { return (Vec::new(), 0) };
-        let own = &node.vitals.path;
+        let own = &node.slot_state.path;
         let above = node.parent.and_then(|parent| self.nodes.get(parent));
         let domain = above.filter(|above| match &above.body {
             Body::Supervisor { policy, .. } => policy.is_one_domain(),
             Body::Actor { .. } => false,
         });
-        let widest = domain.map_or(own, |above| &above.vitals.path);
+        let widest = domain.map_or(own, |above| &above.slot_state.path);
         let recorders = self.shared.environment.hub.recorders_within(widest.as_str());
         let mut near: Vec<_> = recorders
             .into_iter()
@@ -115,7 +117,7 @@ impl Tree {
                 let distance = match path {
                     path if path == *own => 0,
                     path if path.is_within(own) => 1,
-                    path if domain.is_some_and(|above| path.is_within(&above.vitals.path)) => 2,
+                    path if domain.is_some_and(|above| path.is_within(&above.slot_state.path)) => 2,
                     _ => return None,
                 };
                 Some((distance, recorder))
@@ -133,11 +135,11 @@ impl Tree {
 
     /// The last exits of `id` and of all below it, the oldest first.
     fn exits_below(&self, id: u64) -> Vec<PastExit> {
-        let (mut exits, mut places) = (Vec::new(), vec![id]);
-        while let Some(node) = places.pop().and_then(|id| self.nodes.get(id)) {
+        let (mut exits, mut pending) = (Vec::new(), vec![id]);
+        while let Some(node) = pending.pop().and_then(|id| self.nodes.get(id)) {
             exits.extend(node.exits.iter().cloned());
             if let Body::Supervisor { policy, .. } = &node.body {
-                places.extend(policy.children());
+                pending.extend(policy.children());
             }
         }
         exits.sort_by_key(|exit| exit.at_ns);
@@ -147,7 +149,7 @@ impl Tree {
 }
 
 /// The earliest time at which the ended instance can have started: the exit of the one before it.
-fn life_since_ns(node: &Node) -> u64 {
+fn instance_since_ns(node: &Node) -> u64 {
     node.exits.iter().rev().nth(1).map_or(0, |exit| exit.at_ns)
 }
 

@@ -1,16 +1,16 @@
 //! The running tree: one task on the control thread that receives
 //! events, asks each supervisor's policy, and carries out its decisions.
 
-mod carry;
 mod commands;
 mod crash;
+mod decisions;
 mod nodes;
 
 use super::exit::contain;
-use super::life::{Hold, Order, Runner};
-use super::place::Shard;
+use super::instance::{Control, InstanceHandle, Runner};
 use super::policy::{Changed, ChildId, Decision, Policy, View};
-use super::slot::{Vitals, locked};
+use super::shard::Shard;
+use super::slot::SlotState;
 use super::tree::{Shared, Stage};
 use super::watchdog::{CONTROL_BEAT, ControlWatch, Reading, Verdict, Watch};
 use super::{
@@ -55,13 +55,13 @@ pub(super) enum Command {
         id: u64,
         parent: Option<u64>,
         spec: Box<SupervisorSpec>,
-        vitals: Arc<Vitals>,
+        slot_state: Arc<SlotState>,
     },
     AddActor {
         id: u64,
         parent: u64,
         spec: Box<ChildSpec>,
-        vitals: Arc<Vitals>,
+        slot_state: Arc<SlotState>,
         runner: Box<dyn Runner>,
     },
     Remove {
@@ -91,7 +91,7 @@ pub(super) enum Command {
 
 struct Node {
     parent: Option<u64>,
-    vitals: Arc<Vitals>,
+    slot_state: Arc<SlotState>,
     /// Since when it is quarantined by its own policy or its parent's.
     quarantined_at: Timestamp,
     /// Its last exits, the oldest first.
@@ -109,7 +109,7 @@ enum Body {
         runner: Box<dyn Runner>,
         hang_after: Duration,
         shutdown_grace: Duration,
-        life: Option<(Hold, Watch)>,
+        instance: Option<(InstanceHandle, Watch)>,
         /// The last generation whose exit was seen.
         ended: u64,
     },
@@ -122,7 +122,7 @@ enum Timer {
     /// An instance should have ended by now.
     Overdue { id: u64, generation: u64, aborted: bool },
     /// Time to check an instance for progress.
-    Look { id: u64, generation: u64 },
+    Check { id: u64, generation: u64 },
     /// Time for the control thread's own heartbeat.
     Beat,
 }
@@ -150,12 +150,12 @@ pub(super) struct Tree {
 }
 
 /// Reports the end of the tree, however its task ends.
-struct LastWord {
+struct OutcomeGuard {
     shared: Arc<Shared>,
     outcome: Result<(), Escalation>,
 }
 
-impl LastWord {
+impl OutcomeGuard {
     fn new(shared: Arc<Shared>) -> Self {
         let path = ActorPath::root("tree");
         let reason = "the task that runs the tree ended".to_owned();
@@ -163,12 +163,12 @@ impl LastWord {
     }
 }
 
-impl Drop for LastWord {
+impl Drop for OutcomeGuard {
     fn drop(&mut self) {
-        for vitals in locked(&self.shared.registry).all() {
-            let mut facts = vitals.facts();
-            if !matches!(facts.state, State::Quarantined { .. }) {
-                facts.state = State::Stopped;
+        for slot_state in self.shared.registry.lock().all() {
+            let mut lifecycle = slot_state.lifecycle();
+            if !matches!(lifecycle.state, State::Quarantined { .. }) {
+                lifecycle.state = State::Stopped;
             }
         }
         self.shared.stage.send_replace(Stage::Over(self.outcome.clone()));
@@ -178,7 +178,7 @@ impl Drop for LastWord {
 impl Tree {
     pub(super) fn new(shared: Arc<Shared>, inbox: mpsc::UnboundedReceiver<Input>) -> Self {
         let watch = ControlWatch::start(shared.environment.logger.clone());
-        *locked(&shared.watchdog) = watch.trace();
+        *shared.watchdog.lock() = watch.trace();
         Self {
             chance: Chance::new(shared.environment.seed),
             shared,
@@ -197,19 +197,19 @@ impl Tree {
 
     /// Runs until the root is done or gives up.
     pub(super) async fn run(mut self) {
-        let mut last_word = LastWord::new(Arc::clone(&self.shared));
+        let mut outcome_guard = OutcomeGuard::new(Arc::clone(&self.shared));
         // All that was added before the start is in the inbox already; the root comes first.
         while let Ok(input) = self.inbox.try_recv() {
-            self.learn(input);
+            self.receive(input);
         }
         self.arm(CONTROL_BEAT, Timer::Beat);
         let now = self.now();
-        self.nodes[self.root].vitals.facts().generation = 1;
+        self.nodes[self.root].slot_state.lifecycle().generation = 1;
         self.decide(self.root, |policy, _| policy.start(now));
         loop {
             self.settle();
             if let Some(outcome) = self.outcome.take() {
-                last_word.outcome = outcome;
+                outcome_guard.outcome = outcome;
                 return;
             }
             let now = self.now();
@@ -221,7 +221,7 @@ impl Tree {
                 biased;
                 input = self.inbox.recv() => {
                     if let Some(input) = input {
-                        self.learn(input);
+                        self.receive(input);
                     }
                 }
                 () = tokio::time::sleep(wait) => {}
@@ -239,9 +239,9 @@ impl Tree {
         self.timers.push(Reverse((at, timer)));
     }
 
-    fn learn(&mut self, input: Input) {
+    fn receive(&mut self, input: Input) {
         match input {
-            Input::Command(command) => self.obey(command),
+            Input::Command(command) => self.execute(command),
             Input::Started { id, generation } => self.actor_started(id, generation),
             Input::Exited { id, generation, reason } => self.actor_exited(id, generation, reason),
         }
@@ -295,7 +295,7 @@ impl Tree {
                 Timer::Overdue { id, generation, aborted } => {
                     self.overdue(id, generation, aborted);
                 }
-                Timer::Look { id, generation } => self.look(id, generation),
+                Timer::Check { id, generation } => self.check(id, generation),
                 Timer::Beat => {
                     self.watch.beat();
                     self.arm(CONTROL_BEAT, Timer::Beat);
@@ -321,7 +321,7 @@ impl Tree {
             return;
         };
         let Body::Supervisor { policy, .. } = &node.body else { return };
-        let mine = node.vitals.facts().state.clone();
+        let mine = node.slot_state.lifecycle().state.clone();
         let since = match &mine {
             State::Quarantined { since, .. } => *since,
             _ => child.quarantined_at,
@@ -347,9 +347,9 @@ impl Tree {
             state = State::Quarantined { reason, since };
         }
         let changed = {
-            let mut facts = child.vitals.facts();
-            let changed = facts.state != state;
-            facts.state = state;
+            let mut lifecycle = child.slot_state.lifecycle();
+            let changed = lifecycle.state != state;
+            lifecycle.state = state;
             changed
         };
         if changed {

@@ -1,9 +1,11 @@
 //! Hung actors are noticed, abandoned and replaced; if they wake, nothing that they do reaches anyone.
 
 use super::*;
+use duramen_model::{ManualClock, Timestamp};
 
+/// Soon counts as hung, but not merely because its thread waits for a processor on a busy machine.
 fn impatient(name: &'static str) -> ChildSpec {
-    ChildSpec { hang_after: Duration::from_millis(80), ..spec(name) }
+    ChildSpec { hang_after: Duration::from_secs(2), ..spec(name) }
 }
 
 /// Goal: a hung thread is abandoned with all its actors while it still sleeps. When it wakes, it can
@@ -13,24 +15,24 @@ fn a_hung_shard_is_abandoned_and_what_wakes_there_is_fenced_off() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        let hangs = root.child(impatient("hangs"), Place::Shard(Arc::clone(&shard)), adder());
-        let sibling = root.child(spec("sibling"), Place::Shard(Arc::clone(&shard)), adder());
-        let other = root.child(spec("other"), Place::Control, adder());
-        let mut seen = Seen::start(&root).await;
+        let hangs = root.child(impatient("hangs"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let sibling = root.child(spec("sibling"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let other = root.child(spec("other"), ActorThread::Control, adder());
+        let mut watched = WatchedTree::start(&root).await;
         let fence = Fence::new();
         let old = fence.advance(hangs.generation(), LONG).unwrap();
         let (owed, answer) = sibling.open::<u64>(1).unwrap();
         sibling.tell(Ask::Owe(owed)).unwrap();
 
         let (outcome, received) = std::sync::mpsc::channel();
-        let asleep = Duration::from_millis(600);
-        hangs.tell(Ask::BlockThenTell(asleep, other.clone(), outcome)).unwrap();
-        let reason = seen.exit_of(hangs.path()).await;
+        let (closed, gate) = gate();
+        hangs.tell(Ask::BlockThenTell(gate, other.clone(), outcome)).unwrap();
+        let reason = watched.exit_of(hangs.path()).await;
         assert!(matches!(reason, ExitReason::Hung { .. }), "{reason}");
-        assert_eq!(seen.exit_of(sibling.path()).await, ExitReason::Abandoned);
+        assert_eq!(watched.exit_of(sibling.path()).await, ExitReason::Abandoned);
         let died = answer.await.unwrap_err();
         assert!(matches!(died, AskError::Died { .. }), "asked of the abandoned: {died}");
-        while hangs.generation() < 2 || sibling.state() != State::Running {
+        while [&hangs, &sibling].iter().any(|actor| actor.state() != State::Running) {
             tokio::task::yield_now().await;
         }
         assert_eq!(add(&sibling, 1).await, Ok(1));
@@ -39,59 +41,62 @@ fn a_hung_shard_is_abandoned_and_what_wakes_there_is_fenced_off() {
 
         fence.advance(hangs.generation(), LONG).unwrap();
         assert!(matches!(old.enter(), Err(FenceError::Fenced { current: 2, .. })));
+        drop(closed);
         let received = tokio::task::spawn_blocking(move || received.recv().unwrap()).await.unwrap();
         assert!(matches!(received, Err(Refused::Stopped { .. })), "{received:?}");
         assert_eq!((hangs.generation(), sibling.generation(), other.generation()), (2, 2, 1));
-        let abandoned = seen.count(hangs.path(), &EventKind::Abandoned);
+        let abandoned = watched.count(hangs.path(), &EventKind::Abandoned);
         assert_eq!(abandoned, 1);
-        seen.tree.shutdown().await.unwrap();
+        watched.tree.shutdown().await.unwrap();
     });
 }
 
 /// Goal: messages in the mailbox of an abandoned instance are not counted as the next one's.
 /// Method: messages behind one that blocks, counted while the old thread still sleeps.
 #[test]
-fn what_lies_in_an_abandoned_mailbox_is_not_counted_as_the_next_lifes() {
+fn messages_in_an_abandoned_mailbox_do_not_count_for_the_next_instance() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        let hangs = root.child(impatient("hangs"), Place::Shard(Arc::clone(&shard)), adder());
-        let other = root.child(spec("other"), Place::Control, adder());
-        let mut seen = Seen::start(&root).await;
-        let recorder = Arc::clone(hangs.slot().vitals.recorder());
+        let hangs = root.child(impatient("hangs"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let other = root.child(spec("other"), ActorThread::Control, adder());
+        let mut watched = WatchedTree::start(&root).await;
+        let recorder = Arc::clone(hangs.slot().state.recorder());
         let (outcome, received) = std::sync::mpsc::channel();
-        hangs.tell(Ask::BlockThenTell(Duration::from_secs(2), other, outcome)).unwrap();
+        let (_closed, gate) = gate();
+        hangs.tell(Ask::BlockThenTell(gate, other, outcome)).unwrap();
         for _ in 0..3 {
             hangs.tell(Ask::Forget).unwrap();
         }
         assert!(recorder.reading().mailbox >= 3, "{:?}", recorder.reading());
-        let reason = seen.exit_of(hangs.path()).await;
+        let reason = watched.exit_of(hangs.path()).await;
         assert!(matches!(reason, ExitReason::Hung { .. }), "{reason}");
-        seen.started(&hangs, 2).await;
+        watched.started(&hangs, 2).await;
         assert_eq!(add(&hangs, 1).await, Ok(1));
         assert_eq!(recorder.reading().mailbox, 0);
         assert!(received.try_recv().is_err(), "the old thread still sleeps on its messages");
-        seen.tree.shutdown().await.unwrap();
+        watched.tree.shutdown().await.unwrap();
     });
 }
 
 /// Goal: the actor that blocks the thread is blamed, not the one noticed
 /// first. Method: the actor that is watched closely is not the one that hangs.
 #[test]
-fn who_sits_in_the_call_is_blamed_for_the_hang_and_not_who_is_noticed_first() {
+fn the_blocking_actor_is_blamed_for_a_hang_and_not_the_one_noticed_first() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        let noticed = root.child(impatient("noticed"), Place::Shard(Arc::clone(&shard)), adder());
-        let hangs = root.child(spec("hangs"), Place::Shard(shard), adder());
-        let mut seen = Seen::start(&root).await;
-        let fault = Fault::Hang(Duration::from_millis(600));
-        seen.tree.inject(hangs.path(), fault).await.unwrap();
+        let noticed =
+            root.child(impatient("noticed"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let hangs = root.child(spec("hangs"), ActorThread::Shard(shard), adder());
+        let mut watched = WatchedTree::start(&root).await;
+        let fault = Fault::Hang(LONG);
+        watched.tree.inject(hangs.path(), fault).await.unwrap();
         // The exit of the older one is reported first.
-        assert_eq!(seen.exit_of(noticed.path()).await, ExitReason::Abandoned);
-        let reason = seen.exit_of(hangs.path()).await;
+        assert_eq!(watched.exit_of(noticed.path()).await, ExitReason::Abandoned);
+        let reason = watched.exit_of(hangs.path()).await;
         assert!(matches!(reason, ExitReason::Hung { .. }), "{reason}");
-        seen.tree.shutdown().await.unwrap();
+        watched.tree.shutdown().await.unwrap();
     });
 }
 
@@ -100,13 +105,13 @@ fn a_hang_that_is_injected_is_found_too() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        let actor = root.child(impatient("a"), Place::Shard(shard), adder());
-        let mut seen = Seen::start(&root).await;
-        let fault = Fault::Hang(Duration::from_millis(500));
-        seen.tree.inject(actor.path(), fault).await.unwrap();
-        seen.started(&actor, 2).await;
+        let actor = root.child(impatient("a"), ActorThread::Shard(shard), adder());
+        let mut watched = WatchedTree::start(&root).await;
+        let fault = Fault::Hang(LONG);
+        watched.tree.inject(actor.path(), fault).await.unwrap();
+        watched.started(&actor, 2).await;
         assert_eq!(add(&actor, 1).await, Ok(1));
-        seen.tree.shutdown().await.unwrap();
+        watched.tree.shutdown().await.unwrap();
     });
 }
 
@@ -116,26 +121,29 @@ fn a_factory_that_hangs_is_found_too() {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
         let (back, returned) = std::sync::mpsc::channel();
-        let actor = root.child(impatient("a"), Place::Shard(shard), move |ctx, seat| {
-            if seat.generation() == 1 {
-                std::thread::sleep(Duration::from_millis(500));
+        let (closed, gate) = gate();
+        let gate = Mutex::new(gate);
+        let actor = root.child(impatient("a"), ActorThread::Shard(shard), move |ctx, env| {
+            if env.generation() == 1 {
+                gate.lock().recv().ok();
                 back.send(()).unwrap();
             }
-            adder()(ctx, seat)
+            adder()(ctx, env)
         });
-        let mut seen = Seen::start(&root).await;
+        let mut watched = WatchedTree::start(&root).await;
         while actor.generation() < 2 || actor.state() != State::Running {
-            seen.started(&actor, 2).await;
+            watched.started(&actor, 2).await;
         }
         assert_eq!(add(&actor, 1).await, Ok(1));
         // The first factory returns on its abandoned thread: its actor must not be reachable.
+        drop(closed);
         let returned = tokio::task::spawn_blocking(move || returned.recv().unwrap()).await;
         returned.unwrap();
         for sum in 2..200 {
             assert_eq!(add(&actor, 1).await, Ok(sum));
         }
         assert_eq!(actor.generation(), 2);
-        seen.tree.shutdown().await.unwrap();
+        watched.tree.shutdown().await.unwrap();
     });
 }
 
@@ -144,41 +152,46 @@ fn an_actor_that_waits_on_itself_is_aborted_and_its_thread_kept() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        // A thread that gets no processor for a while must not count as hung.
-        let patient = |name| ChildSpec { hang_after: Duration::from_millis(500), ..spec(name) };
-        let stuck = root.child(patient("stuck"), Place::Shard(Arc::clone(&shard)), adder());
-        let sibling = root.child(patient("sibling"), Place::Shard(Arc::clone(&shard)), adder());
-        let control = root.child(patient("control"), Place::Control, adder());
-        let mut seen = Seen::start(&root).await;
+        let stuck = root.child(impatient("stuck"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let sibling =
+            root.child(impatient("sibling"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let control = root.child(impatient("control"), ActorThread::Control, adder());
+        let mut watched = WatchedTree::start(&root).await;
         stuck.tell(Ask::Deadlock).unwrap();
-        let reason = seen.exit_of(stuck.path()).await;
+        let reason = watched.exit_of(stuck.path()).await;
         assert!(matches!(reason, ExitReason::Hung { .. }), "{reason}");
-        seen.started(&stuck, 2).await;
+        watched.started(&stuck, 2).await;
         assert_eq!((shard.abandoned(), sibling.generation()), (0, 1));
         control.tell(Ask::Deadlock).unwrap();
-        seen.started(&control, 2).await;
+        watched.started(&control, 2).await;
         assert_eq!((add(&stuck, 1).await, add(&control, 1).await), (Ok(1), Ok(1)));
-        seen.tree.shutdown().await.unwrap();
+        watched.tree.shutdown().await.unwrap();
     });
 }
 
+/// Method: a manual clock passes `hang_after` ten times, one check of the watchdog at a time.
 #[test]
 fn an_idle_or_busy_actor_is_not_taken_for_a_hung_one() {
     on_system(async {
-        let root = root(plan("node", Strategy::OneForOne, 0));
+        let clock = Arc::new(ManualClock::at(Timestamp(0)));
+        let environment = Environment { clock: Arc::clone(&clock) as _, ..Environment::default() };
+        let root = Supervisor::new(plan("node", Strategy::OneForOne, 0), environment);
         let shard = Shard::new("shard-0");
-        let spec = |name| ChildSpec { hang_after: Duration::from_millis(250), ..spec(name) };
-        let busy = root.child(spec("busy"), Place::Shard(Arc::clone(&shard)), adder());
-        let idle = root.child(spec("idle"), Place::Shard(shard), adder());
-        let seen = Seen::start(&root).await;
-        let clock = SystemClock::new();
-        use duramen_model::Clock;
-        while clock.monotonic() < Duration::from_millis(900) {
-            let short = Duration::from_millis(2);
-            busy.ask(1, LONG, |reply| Ask::Block(short, reply)).await.unwrap();
+        let busy = root.child(impatient("busy"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let idle = root.child(impatient("idle"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let watched = WatchedTree::start(&root).await;
+        for _ in 0..10 * watchdog::CHECKS {
+            clock.advance(impatient("idle").hang_after / watchdog::CHECKS);
+            // Any command makes the tree fire the timers that are due.
+            watched.tree.release(idle.path()).await.unwrap_err();
+            add(&busy, 1).await.unwrap();
+            // No time passes until the shard's event loop has turned.
+            let (turned, has_turned) = tokio::sync::oneshot::channel();
+            shard.current().1.spawn_fn(move || turned.send(()).unwrap());
+            has_turned.await.unwrap();
         }
-        assert_eq!((busy.generation(), idle.generation()), (1, 1));
-        seen.tree.shutdown().await.unwrap();
+        assert_eq!((busy.generation(), idle.generation(), shard.abandoned()), (1, 1, 0));
+        watched.tree.shutdown().await.unwrap();
     });
 }
 
@@ -187,18 +200,26 @@ fn a_stop_that_is_refused_becomes_an_abort_and_one_that_hangs_an_abandonment() {
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
         let shard = Shard::new("shard-0");
-        let refuses =
-            root.child(spec("refuses"), Place::Control, adder_that(OnStop::Refuse, Arc::default()));
-        let hangs = root.child(spec("hangs"), Place::Shard(Arc::clone(&shard)), adder());
-        let mut seen = Seen::start(&root).await;
+        let spec = |name| ChildSpec { shutdown_grace: Duration::from_millis(50), ..spec(name) };
+        let refuses = root.child(
+            spec("refuses"),
+            ActorThread::Control,
+            adder_that(OnStop::Refuse, Arc::default()),
+        );
+        let hangs = root.child(spec("hangs"), ActorThread::Shard(Arc::clone(&shard)), adder());
+        let mut watched = WatchedTree::start(&root).await;
         let (reply, answer) = hangs.open(1).unwrap();
-        hangs.tell(Ask::Block(Duration::from_secs(2), reply)).unwrap();
-        seen.tree.shutdown().await.unwrap();
+        let (_closed, gate) = gate();
+        hangs.tell(Ask::Block(gate, reply)).unwrap();
+        while hangs.slot().state.recorder().reading().handling.is_none() {
+            tokio::task::yield_now().await;
+        }
+        watched.tree.shutdown().await.unwrap();
         assert!(matches!(answer.await, Err(AskError::Died { .. })));
         assert_eq!(shard.abandoned(), 1);
-        seen.catch_up();
+        watched.catch_up();
         let exit = |path: &ActorPath| {
-            let mut exits = seen.events.iter().filter(|event| event.path == *path);
+            let mut exits = watched.events.iter().filter(|event| event.path == *path);
             exits.find_map(|event| match &event.kind {
                 EventKind::Exited { reason } => Some(reason.clone()),
                 _ => None,

@@ -8,8 +8,7 @@ mod trees;
 
 use super::*;
 use actix::{Actor, ActorContext, Context, Handler, Message, System};
-use duramen_model::{Disposition, SystemClock};
-use duramen_observe::{Hub, HubLimits};
+use duramen_model::Disposition;
 use parking_lot::Mutex;
 use std::future::Future;
 use std::sync::Arc;
@@ -17,12 +16,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::broadcast;
 
-const LONG: Duration = Duration::from_secs(10);
+const LONG: Duration = Duration::from_secs(30);
+
+/// Blocks a thread until the test drops the sending end.
+type Gate = std::sync::mpsc::Receiver<()>;
+
+fn gate() -> (std::sync::mpsc::Sender<()>, Gate) {
+    std::sync::mpsc::channel()
+}
 
 /// Adds numbers. On request it does everything that actors should not do.
 struct Adder {
     sum: u64,
-    seat: Seat<Adder>,
+    env: ActorEnv<Adder>,
     owed: Vec<Reply<u64>>,
     on_stop: OnStop,
     stops: Arc<Mutex<Vec<String>>>,
@@ -46,7 +52,7 @@ impl Actor for Adder {
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
-        self.stops.lock().push(self.seat.path().to_string());
+        self.stops.lock().push(self.env.path().to_string());
         assert!(self.on_stop != OnStop::Panic, "panic in stopped");
     }
 }
@@ -58,12 +64,12 @@ enum Ask {
     Owe(Reply<u64>),
     Panic(Reply<u64>),
     PanicLater(Reply<u64>),
-    Block(Duration, Reply<u64>),
+    Block(Gate, Reply<u64>),
     /// Waits for itself for ever.
     Deadlock,
     Fail(&'static str, Disposition),
     /// Sends to another actor after blocking: an abandoned thread must not succeed.
-    BlockThenTell(Duration, ActorRef<Adder>, std::sync::mpsc::Sender<Result<(), Refused>>),
+    BlockThenTell(Gate, ActorRef<Adder>, std::sync::mpsc::Sender<Result<(), Refused>>),
     Forget,
 }
 
@@ -94,8 +100,8 @@ impl Handler<Ask> for Adder {
                 };
                 ctx.spawn(later.into_actor(self));
             }
-            Ask::Block(time, reply) => {
-                std::thread::sleep(time);
+            Ask::Block(gate, reply) => {
+                gate.recv().ok();
                 reply.send(0);
             }
             Ask::Deadlock => {
@@ -103,11 +109,11 @@ impl Handler<Ask> for Adder {
                 ctx.wait(std::future::pending::<()>().into_actor(self));
             }
             Ask::Fail(reason, disposition) => {
-                self.seat.fail(reason, disposition);
+                self.env.fail(reason, disposition);
                 ctx.stop();
             }
-            Ask::BlockThenTell(time, other, outcome) => {
-                std::thread::sleep(time);
+            Ask::BlockThenTell(gate, other, outcome) => {
+                gate.recv().ok();
                 outcome.send(other.complete(Ask::Forget)).ok();
             }
             Ask::Forget => self.owed.clear(),
@@ -115,22 +121,21 @@ impl Handler<Ask> for Adder {
     }
 }
 
-fn adder() -> impl Fn(&mut Context<Adder>, Seat<Adder>) -> Adder + Send + Sync + 'static {
+fn adder() -> impl Fn(&mut Context<Adder>, ActorEnv<Adder>) -> Adder + Send + Sync + 'static {
     adder_that(OnStop::Obey, Arc::default())
 }
 
 fn adder_that(
     on_stop: OnStop,
     stops: Arc<Mutex<Vec<String>>>,
-) -> impl Fn(&mut Context<Adder>, Seat<Adder>) -> Adder + Send + Sync + 'static {
-    move |_, seat| Adder { sum: 0, seat, owed: Vec::new(), on_stop, stops: Arc::clone(&stops) }
+) -> impl Fn(&mut Context<Adder>, ActorEnv<Adder>) -> Adder + Send + Sync + 'static {
+    move |_, env| Adder { sum: 0, env, owed: Vec::new(), on_stop, stops: Arc::clone(&stops) }
 }
 
 fn spec(name: &'static str) -> ChildSpec {
     let backoff =
         Backoff { min: Duration::from_millis(1), max: Duration::from_millis(20), jitter: 0.0 };
-    let grace = Duration::from_millis(50);
-    ChildSpec { backoff, shutdown_grace: grace, ..ChildSpec::new(name) }
+    ChildSpec { backoff, shutdown_grace: LONG, hang_after: LONG, ..ChildSpec::new(name) }
 }
 
 fn plan(name: &'static str, strategy: Strategy, restarts_max: u32) -> SupervisorSpec {
@@ -141,26 +146,23 @@ fn plan(name: &'static str, strategy: Strategy, restarts_max: u32) -> Supervisor
 }
 
 fn root(plan: SupervisorSpec) -> Supervisor {
-    let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let hub = Hub::new(logger.clone(), None, HubLimits::default());
-    let clock = Arc::new(SystemClock::new());
-    Supervisor::new(plan, Environment { clock, seed: 7, logger, hub, crashes: None })
+    Supervisor::new(plan, Environment::default())
 }
 
 /// A running tree and all its events.
-struct Seen {
+struct WatchedTree {
     tree: TreeHandle,
     news: broadcast::Receiver<Event>,
     events: Vec<Event>,
 }
 
-impl Seen {
+impl WatchedTree {
     async fn start(root: &Supervisor) -> Self {
         let tree = root.start();
-        let mut seen = Self { news: tree.subscribe(), tree, events: Vec::new() };
-        seen.tree.ready().await.unwrap();
-        seen.catch_up();
-        seen
+        let mut watched = Self { news: tree.subscribe(), tree, events: Vec::new() };
+        watched.tree.ready().await.unwrap();
+        watched.catch_up();
+        watched
     }
 
     fn catch_up(&mut self) {

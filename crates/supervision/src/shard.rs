@@ -1,6 +1,5 @@
 //! Where actors run: on the control thread, or on a shard, whose thread can be abandoned and replaced.
 
-use super::slot::locked;
 use actix_rt::{Arbiter, ArbiterHandle};
 use parking_lot::Mutex;
 use std::cell::OnceCell;
@@ -10,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 /// Where an actor runs.
 #[derive(Clone, Debug)]
-pub enum Place {
+pub enum ActorThread {
     /// On the thread that runs the tree. Nothing can be done about an actor that hangs there.
     Control,
     /// On a shard, with other actors.
@@ -22,7 +21,7 @@ thread_local! {
 }
 
 /// Whether the shard has abandoned the calling thread: nothing that it still does may reach anybody.
-pub fn thread_is_abandoned() -> bool {
+pub(super) fn thread_is_abandoned() -> bool {
     FENCE.with(|fence| fence.get().is_some_and(|fence| fence.load(Ordering::Acquire)))
 }
 
@@ -71,7 +70,7 @@ impl Shard {
     /// # Panics
     /// When the calling thread belongs to no actix system, or a thread cannot be started.
     pub fn current(&self) -> (u64, ArbiterHandle) {
-        let mut current = locked(&self.current);
+        let mut current = self.current.lock();
         if current.thread.as_ref().is_some_and(|thread| !thread.arbiter.alive()) {
             current.generation += 1;
             current.thread = None;
@@ -87,14 +86,14 @@ impl Shard {
 
     /// The count of supervised calls on the present thread.
     pub(super) fn polls(&self) -> Arc<AtomicU64> {
-        let current = locked(&self.current);
+        let current = self.current.lock();
         current.thread.as_ref().map(|thread| Arc::clone(&thread.polls)).unwrap_or_default()
     }
 
     /// Abandons the thread of this generation; the next [`Shard::current`]
     /// starts another. Returns false if it was abandoned before.
     pub fn abandon(&self, generation: u64) -> bool {
-        let mut current = locked(&self.current);
+        let mut current = self.current.lock();
         if current.generation != generation {
             return false;
         }
@@ -120,7 +119,7 @@ impl Shard {
 
     /// Ends the thread at the next turn of its event loop; its actors are killed.
     pub fn stop(&self) {
-        let mut current = locked(&self.current);
+        let mut current = self.current.lock();
         if let Some(thread) = current.thread.take() {
             current.generation += 1;
             thread.arbiter.stop();
@@ -134,14 +133,14 @@ pub struct ShardThreads(Arc<Mutex<Vec<Weak<AtomicBool>>>>);
 
 impl ShardThreads {
     fn note(&self, fence: &Arc<AtomicBool>) {
-        let mut threads = locked(&self.0);
+        let mut threads = self.0.lock();
         threads.retain(|thread| thread.strong_count() > 0);
         threads.push(Arc::downgrade(fence));
     }
 
     /// How many still run. A thread holds its fence until its very end.
     pub fn alive(&self) -> usize {
-        locked(&self.0).iter().filter(|thread| thread.strong_count() > 0).count()
+        self.0.lock().iter().filter(|thread| thread.strong_count() > 0).count()
     }
 }
 

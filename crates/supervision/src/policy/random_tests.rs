@@ -40,7 +40,7 @@ struct World {
     policy: Policy,
     now: Duration,
     /// Each child's generation, whether it has started, and whether it was asked to stop.
-    lives: BTreeMap<ChildId, (u64, bool, bool)>,
+    instances: BTreeMap<ChildId, (u64, bool, bool)>,
     newest: BTreeMap<ChildId, u64>,
     timers: Vec<Duration>,
     granted: Vec<Duration>,
@@ -52,7 +52,7 @@ struct World {
 
 impl World {
     /// Checks that every child whose view differs is reported as changed.
-    fn look(&mut self) {
+    fn check(&mut self) {
         let changed = self.policy.take_changed();
         for child in 1..=5 {
             let view = self.policy.view(child);
@@ -72,7 +72,7 @@ impl World {
         for decision in decisions {
             match decision {
                 Decision::Start { child, generation } => {
-                    assert!(!self.lives.contains_key(&child), "two lives of {child}");
+                    assert!(!self.instances.contains_key(&child), "two instances of {child}");
                     let newest = self.newest.insert(child, generation);
                     assert!(newest.is_none_or(|newest| generation > newest), "{child} goes back");
                     assert!(
@@ -80,16 +80,23 @@ impl World {
                         "{child} starts in quarantine"
                     );
                     if self.strategy != Strategy::OneForOne {
-                        let elders = self.lives.range(..child);
-                        assert!(elders.clone().all(|(_, life)| life.1), "{child} overtakes");
-                        assert!(self.lives.range(child..).next().is_none(), "{child} is too late");
+                        let elders = self.instances.range(..child);
+                        assert!(
+                            elders.clone().all(|(_, instance)| instance.1),
+                            "{child} overtakes"
+                        );
+                        assert!(
+                            self.instances.range(child..).next().is_none(),
+                            "{child} is too late"
+                        );
                     }
-                    self.lives.insert(child, (generation, false, false));
+                    self.instances.insert(child, (generation, false, false));
                 }
                 Decision::Stop { child } => {
-                    let life = self.lives.get_mut(&child).expect("only the living are stopped");
-                    assert!(!life.2, "{child} is reported twice");
-                    life.2 = true;
+                    let instance =
+                        self.instances.get_mut(&child).expect("only running children are stopped");
+                    assert!(!instance.2, "{child} is reported twice");
+                    instance.2 = true;
                 }
                 Decision::ArmTimer { until, .. } => {
                     assert!(until >= self.now);
@@ -97,7 +104,7 @@ impl World {
                     self.timers.push(until);
                 }
                 Decision::Done | Decision::Escalate { .. } => {
-                    assert!(self.lives.is_empty(), "down, and somebody lives");
+                    assert!(self.instances.is_empty(), "down, and a child runs");
                     self.granted.clear();
                 }
                 Decision::Quarantine { .. } | Decision::Up | Decision::Removed { .. } => {}
@@ -113,12 +120,12 @@ impl World {
         let id = |index: usize| index as u64 + 1;
         let decisions = match played {
             Move::Begin(index) => {
-                let Some(life) = self.lives.get_mut(&id(index)) else { return };
-                life.1 = true;
-                self.policy.started(id(index), life.0, now)
+                let Some(instance) = self.instances.get_mut(&id(index)) else { return };
+                instance.1 = true;
+                self.policy.started(id(index), instance.0, now)
             }
             Move::End(index, how) => {
-                let Some((generation, ..)) = self.lives.remove(&id(index)) else { return };
+                let Some((generation, ..)) = self.instances.remove(&id(index)) else { return };
                 let reason = match how {
                     0 => ExitReason::Normal,
                     1 => fatal(),
@@ -146,17 +153,19 @@ impl World {
             Move::Start => self.policy.start(now),
         };
         self.carry_out(decisions);
-        self.look();
+        self.check();
     }
 
     /// Lets everything settle: stopped children end, started ones begin to run.
     fn rest(&mut self) {
         for _ in 0..200 {
-            let ended = self.lives.iter().find(|(_, life)| life.2).map(|(&child, _)| child);
-            let begun = self.lives.iter().find(|(_, life)| !life.1).map(|(&child, _)| child);
+            let ended =
+                self.instances.iter().find(|(_, instance)| instance.2).map(|(&child, _)| child);
+            let begun =
+                self.instances.iter().find(|(_, instance)| !instance.1).map(|(&child, _)| child);
             match (ended, begun, self.timers.is_empty()) {
                 (Some(child), ..) => {
-                    let (generation, ..) = self.lives.remove(&child).unwrap();
+                    let (generation, ..) = self.instances.remove(&child).unwrap();
                     let normal = ExitReason::Normal;
                     let decisions = self.policy.exited(child, generation, &normal, 0.3, self.now);
                     self.carry_out(decisions);
@@ -176,7 +185,7 @@ proptest! {
     /// Goal: no sequence leads to two instances of a child, a start out of order,
     /// too many restarts, or a forgotten child. Method: the model in `World`.
     #[test]
-    fn no_story_breaks_the_promises(
+    fn no_sequence_of_events_breaks_an_invariant(
         moves in moves(),
         strategy in prop::sample::select(
             vec![Strategy::OneForOne, Strategy::RestForOne, Strategy::OneForAll]
@@ -190,7 +199,7 @@ proptest! {
         let mut world = World {
             policy: Policy::new(&spec),
             now: Duration::ZERO,
-            lives: BTreeMap::new(),
+            instances: BTreeMap::new(),
             newest: BTreeMap::new(),
             timers: Vec::new(),
             granted: Vec::new(),
@@ -208,13 +217,13 @@ proptest! {
         }
         world.rest();
         for child in 1..=5 {
-            let lives = world.lives.contains_key(&child);
+            let runs = world.instances.contains_key(&child);
             let should = match world.policy.view(child) {
                 View::Running => true,
                 View::Stopped | View::Quarantined { .. } => false,
                 other => panic!("{child} is {other:?} for ever"),
             };
-            prop_assert_eq!(lives, should, "child {}", child);
+            prop_assert_eq!(runs, should, "child {}", child);
         }
     }
 }

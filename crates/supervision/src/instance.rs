@@ -1,13 +1,13 @@
-//! One life of an actor: a single instance, from the factory call to the report of its exit.
+//! One instance of an actor, from the factory call to the report of its exit.
 //!
 //! Our own future drives the actor's context, not actix's `start`. So a panic is caught with its reason,
 //! and an abort is possible. The exit is always reported, because dropping the last field does it.
 
+use super::env::{ActorEnv, Child};
 use super::exit::contain;
-use super::place::{Place, Shard};
 use super::run::{Inbox, Input};
-use super::seat::{Child, Seat};
-use super::slot::{Account, Live, Slot, locked, run_as};
+use super::shard::{ActorThread, Shard};
+use super::slot::{Account, Live, Slot, run_as};
 use super::{ActorRef, Admission, ExitReason, Load};
 use actix::dev::ContextFut;
 use actix::fut::{ActorStreamExt, wrap_stream};
@@ -42,15 +42,15 @@ pub enum Fault {
     },
 }
 
-/// An order from the tree to an instance. Never more than a stop, one ping and what tests inject.
-pub(super) enum Order {
+/// A message from the tree to an instance. Never more than a stop, one ping and what tests inject.
+pub(super) enum Control {
     Stop,
-    GiveSign(u64),
-    Suffer(Fault),
+    Ping(u64),
+    Inject(Fault),
 }
 
-/// Notes on one instance, by itself and by the tree.
-pub(super) struct Notes {
+/// What the instance and the tree both record about it.
+pub(super) struct InstanceState {
     pub(super) account: Arc<Account>,
     // Both boxed: empty until the instance ends.
     reason: Mutex<Option<Box<ExitReason>>>,
@@ -64,64 +64,64 @@ pub(super) struct LastReading {
     pub(super) in_flight: usize,
 }
 
-impl Notes {
-    /// Notes why the instance ends, unless a reason is known.
-    pub(super) fn settle(&self, reason: ExitReason) {
-        locked(&self.reason).get_or_insert_with(|| Box::new(reason));
+impl InstanceState {
+    /// Records why the instance ends, unless a reason is known.
+    pub(super) fn set_reason(&self, reason: ExitReason) {
+        self.reason.lock().get_or_insert_with(|| Box::new(reason));
     }
 
-    /// Notes the present reading, unless there is one.
-    pub(super) fn witness(&self, recorder: &Recorder) {
-        locked(&self.last).get_or_insert_with(|| {
+    /// Records the present reading, unless there is one.
+    pub(super) fn save_reading(&self, recorder: &Recorder) {
+        self.last.lock().get_or_insert_with(|| {
             let (reading, in_flight) = (recorder.reading(), self.account.in_flight());
             Box::new(LastReading { reading, in_flight })
         });
     }
 
     pub(super) fn last(&self) -> Option<LastReading> {
-        locked(&self.last).as_deref().cloned()
+        self.last.lock().as_deref().cloned()
     }
 
     fn reason(&self) -> ExitReason {
-        locked(&self.reason).as_deref().cloned().unwrap_or(ExitReason::Killed)
+        self.reason.lock().as_deref().cloned().unwrap_or(ExitReason::Killed)
     }
 }
 
 /// Signs of progress that other threads can see.
 #[derive(Default)]
-pub(super) struct Pulse {
+pub(super) struct Progress {
     pub(super) answered: AtomicU64,
     pub(super) polls: AtomicU64,
     pub(super) in_poll: AtomicBool,
     pub(super) thread_polls: Arc<AtomicU64>,
 }
 
-impl Pulse {
+impl Progress {
     fn enter(&self) -> InPoll<'_> {
         self.polls.fetch_add(1, Ordering::AcqRel);
         self.thread_polls.fetch_add(1, Ordering::AcqRel);
         self.in_poll.store(true, Ordering::Release);
-        InPoll { pulse: self }
+        InPoll { progress: self }
     }
 }
 
 struct InPoll<'a> {
-    pulse: &'a Pulse,
+    progress: &'a Progress,
 }
 
 impl Drop for InPoll<'_> {
     fn drop(&mut self) {
-        self.pulse.in_poll.store(false, Ordering::Release);
+        self.progress.in_poll.store(false, Ordering::Release);
     }
 }
 
 /// How the tree controls an instance.
-pub(super) struct Hold {
+pub(super) struct InstanceHandle {
     pub(super) generation: u64,
-    pub(super) orders: mpsc::UnboundedSender<Order>,
+    pub(super) control: mpsc::UnboundedSender<Control>,
     pub(super) kill: Option<oneshot::Sender<()>>,
-    pub(super) notes: Arc<Notes>,
-    pub(super) pulse: Arc<Pulse>,
+    pub(super) state: Arc<InstanceState>,
+    pub(super) progress: Arc<Progress>,
     /// The thread that it runs on, if that can be abandoned.
     pub(super) thread: Option<(Arc<Shard>, u64)>,
 }
@@ -129,71 +129,71 @@ pub(super) struct Hold {
 /// A child of any type, as the tree starts it.
 pub(super) trait Runner: Send {
     /// Starts an instance; its exit is sent to the inbox.
-    fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> Hold;
+    fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> InstanceHandle;
     /// Makes an instance unreachable.
     fn retract(&self, generation: u64);
 }
 
-type Factory<A> = dyn Fn(&mut Context<A>, Seat<A>) -> A + Send + Sync;
+type Factory<A> = dyn Fn(&mut Context<A>, ActorEnv<A>) -> A + Send + Sync;
 
 /// A child of a known type.
-pub(super) struct Typed<A: Child> {
+pub(super) struct TypedRunner<A: Child> {
     pub(super) slot: Arc<Slot<A>>,
     pub(super) mailbox_len_max: usize,
-    pub(super) place: Place,
+    pub(super) thread: ActorThread,
     pub(super) factory: Arc<Factory<A>>,
 }
 
-impl<A: Child> Runner for Typed<A> {
-    fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> Hold {
-        let host = match &self.place {
-            Place::Control => None,
-            Place::Shard(shard) => Some((Arc::clone(shard), shard.current())),
+impl<A: Child> Runner for TypedRunner<A> {
+    fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> InstanceHandle {
+        let host = match &self.thread {
+            ActorThread::Control => None,
+            ActorThread::Shard(shard) => Some((Arc::clone(shard), shard.current())),
         };
         let polls = match &host {
             None => Arc::default(),
             Some((shard, _)) => shard.polls(),
         };
-        let notes = Arc::new(Notes {
+        let state = Arc::new(InstanceState {
             account: Account::open(),
             reason: Mutex::new(None),
             last: Mutex::new(None),
         });
-        let pulse = Arc::new(Pulse { thread_polls: polls, ..Pulse::default() });
-        // Not tokio's channel: it keeps room for 32 orders, which a thousand idle actors never need.
-        let (orders, obeyed) = mpsc::unbounded();
+        let progress = Arc::new(Progress { thread_polls: polls, ..Progress::default() });
+        // Not tokio's channel: it keeps room for 32 messages, which a thousand idle actors never need.
+        let (control, received) = mpsc::unbounded();
         let (kill, killed) = oneshot::channel();
-        let birth = Box::new(Birth {
-            notice: Notice {
+        let init = Box::new(InstanceInit {
+            exit_guard: ExitGuard {
                 id,
                 generation,
                 slot: Arc::clone(&self.slot),
-                notes: Arc::clone(&notes),
+                state: Arc::clone(&state),
                 inbox: inbox.clone(),
             },
-            mailbox: Mailbox::of_new_life(self.slot.vitals.recorder()),
-            orders: obeyed,
+            mailbox: Mailbox::of_new_life(self.slot.state.recorder()),
+            control: received,
             killed,
-            pulse: Arc::clone(&pulse),
+            progress: Arc::clone(&progress),
             factory: Arc::clone(&self.factory),
             mailbox_len_max: self.mailbox_len_max,
             logger: logger
-                .new(o!("actor" => self.slot.vitals.path.clone(), "generation" => generation)),
+                .new(o!("actor" => self.slot.state.path.clone(), "generation" => generation)),
         });
         let thread = match host {
             None => {
-                actix_rt::spawn(birth.live());
+                actix_rt::spawn(init.run());
                 None
             }
             Some((shard, (thread, handle))) => {
-                // A dead thread drops the closure and the notice in it, which reports the exit.
+                // A dead thread drops the closure and the exit guard in it, which reports the exit.
                 handle.spawn_fn(move || {
-                    actix_rt::spawn(birth.live());
+                    actix_rt::spawn(init.run());
                 });
                 Some((shard, thread))
             }
         };
-        Hold { generation, orders, kill: Some(kill), notes, pulse, thread }
+        InstanceHandle { generation, control, kill: Some(kill), state, progress, thread }
     }
 
     fn retract(&self, generation: u64) {
@@ -202,91 +202,101 @@ impl<A: Child> Runner for Typed<A> {
 }
 
 /// Reports the end of the instance to the tree when it is dropped.
-struct Notice<A: Child> {
+struct ExitGuard<A: Child> {
     id: u64,
     generation: u64,
     slot: Arc<Slot<A>>,
-    notes: Arc<Notes>,
+    state: Arc<InstanceState>,
     inbox: Inbox,
 }
 
-impl<A: Child> Drop for Notice<A> {
+impl<A: Child> Drop for ExitGuard<A> {
     fn drop(&mut self) {
         self.slot.retract(self.generation);
-        self.notes.account.close();
+        self.state.account.close();
         self.inbox.send(Input::Exited {
             id: self.id,
             generation: self.generation,
-            reason: self.notes.reason(),
+            reason: self.state.reason(),
         });
     }
 }
 
 /// All that an instance needs to start, sent to its thread.
-struct Birth<A: Child> {
-    notice: Notice<A>,
+struct InstanceInit<A: Child> {
+    exit_guard: ExitGuard<A>,
     mailbox: Arc<Mailbox>,
-    orders: mpsc::UnboundedReceiver<Order>,
+    control: mpsc::UnboundedReceiver<Control>,
     killed: oneshot::Receiver<()>,
-    pulse: Arc<Pulse>,
+    progress: Arc<Progress>,
     factory: Arc<Factory<A>>,
     mailbox_len_max: usize,
     logger: Logger,
 }
 
-impl<A: Child> Birth<A> {
+impl<A: Child> InstanceInit<A> {
     /// Boxed, and consumed at the first step: a task keeps room for its arguments until it ends.
-    async fn live(self: Box<Self>) {
-        // With `if let`, each actor's task would keep room for two lives.
-        let Some(life) = self.begin() else { return };
-        life.await;
+    async fn run(self: Box<Self>) {
+        // With `if let`, each actor's task would keep room for two instances.
+        let Some(instance) = self.begin() else { return };
+        instance.await;
     }
 
-    /// Builds the actor; `None` if that fails. The notice is
+    /// Builds the actor; `None` if that fails. The exit guard is
     /// dropped last, when all the rest of the instance is gone.
-    fn begin(self) -> Option<Life<A>> {
-        let Self { notice, mailbox, orders, killed, pulse, factory, mailbox_len_max, logger } =
-            self;
-        let notes = Arc::clone(&notice.notes);
+    fn begin(self) -> Option<Instance<A>> {
+        let Self {
+            exit_guard,
+            mailbox,
+            control,
+            killed,
+            progress,
+            factory,
+            mailbox_len_max,
+            logger,
+        } = self;
+        let state = Arc::clone(&exit_guard.state);
         let bounds = Bounds {
-            account: Arc::clone(&notes.account),
-            admission: notice.slot.admission,
+            account: Arc::clone(&state.account),
+            admission: exit_guard.slot.admission,
             mailbox_len_max,
         };
-        let seat = Seat {
-            me: ActorRef::new(Arc::clone(&notice.slot)),
-            generation: notice.generation,
-            notes: Arc::clone(&notes),
+        let env = ActorEnv {
+            me: ActorRef::new(Arc::clone(&exit_guard.slot)),
+            generation: exit_guard.generation,
+            state: Arc::clone(&state),
             mailbox: Arc::clone(&mailbox),
-            clock: Arc::clone(&notice.slot.vitals.clock),
+            clock: Arc::clone(&exit_guard.slot.state.clock),
             logger,
         };
         let built = contain(|| {
-            let _run = run_as(notes.account.life());
+            let _run = run_as(state.account.instance_id());
             let _scope =
-                duramen_observe::enter(Scope::of_actor(notice.slot.vitals.recorder().path()));
-            let _in = pulse.enter();
+                duramen_observe::enter(Scope::of_actor(exit_guard.slot.state.recorder().path()));
+            let _in = progress.enter();
             let mut ctx = Context::<A>::new();
             ctx.set_mailbox_capacity(mailbox_len_max);
-            let pulse = Arc::clone(&pulse);
+            let progress = Arc::clone(&progress);
             ctx.spawn(
-                wrap_stream::<_, A>(orders)
-                    .map(move |order, _, ctx: &mut Context<A>| obey(order, ctx, &pulse, &bounds))
+                wrap_stream::<_, A>(control)
+                    .map(move |control, _, ctx: &mut Context<A>| {
+                        apply(control, ctx, &progress, &bounds)
+                    })
                     .finish(),
             );
-            let actor = factory(&mut ctx, seat);
+            let actor = factory(&mut ctx, env);
             (ctx.address(), Box::new(ctx.into_future(actor)))
         });
         match built {
             Err(reason) => {
-                notes.settle(reason);
+                state.set_reason(reason);
                 None
             }
             Ok((addr, actor)) => {
-                let (generation, account) = (notice.generation, Arc::clone(&notes.account));
-                notice.slot.publish(Live { generation, addr, account, mailbox });
+                let (generation, account) = (exit_guard.generation, Arc::clone(&state.account));
+                exit_guard.slot.publish(Live { generation, addr, account, mailbox });
                 let (actor, killed) = (Some(actor), Some(killed));
-                Some(Life { actor, killed, pulse, begun: false, notice })
+                Some(Instance { actor, killed, progress, begun: false, exit_guard })
             }
         }
     }
@@ -302,47 +312,47 @@ struct Bounds {
 impl Bounds {
     fn fill<A: Child>(&self, what: Load, time: Duration, ctx: &mut Context<A>) {
         let Admission { messages_max, bytes_max } = self.admission;
-        let ballast = match what {
-            Load::Messages => self.account.burden(messages_max, 0),
-            Load::Bytes => self.account.burden(0, bytes_max),
+        let injected = match what {
+            Load::Messages => self.account.inject_load(messages_max, 0),
+            Load::Bytes => self.account.inject_load(0, bytes_max),
             Load::Mailbox => {
                 ctx.set_mailbox_capacity(1);
-                self.account.burden(0, 0)
+                self.account.inject_load(0, 0)
             }
         };
         let mailbox_len_max = self.mailbox_len_max;
         ctx.run_later(time, move |_, ctx| {
             ctx.set_mailbox_capacity(mailbox_len_max);
-            drop(ballast);
+            drop(injected);
         });
     }
 }
 
-fn obey<A: Child>(order: Order, ctx: &mut Context<A>, pulse: &Pulse, bounds: &Bounds) {
-    match order {
-        Order::Stop | Order::Suffer(Fault::Exit) => ctx.stop(),
-        Order::GiveSign(number) => pulse.answered.store(number, Ordering::Release),
-        Order::Suffer(Fault::Panic(text)) => panic!("{text}"),
-        Order::Suffer(Fault::Hang(time)) => std::thread::sleep(time),
-        Order::Suffer(Fault::Fill { what, time }) => bounds.fill(what, time, ctx),
+fn apply<A: Child>(control: Control, ctx: &mut Context<A>, progress: &Progress, bounds: &Bounds) {
+    match control {
+        Control::Stop | Control::Inject(Fault::Exit) => ctx.stop(),
+        Control::Ping(number) => progress.answered.store(number, Ordering::Release),
+        Control::Inject(Fault::Panic(text)) => panic!("{text}"),
+        Control::Inject(Fault::Hang(time)) => std::thread::sleep(time),
+        Control::Inject(Fault::Fill { what, time }) => bounds.fill(what, time, ctx),
     }
 }
 
 /// Drives the actor; completes when nothing of it is left.
-struct Life<A: Child> {
+struct Instance<A: Child> {
     /// Boxed: the other fields are moved, and would take its size twice.
     actor: Option<Box<ContextFut<A, Context<A>>>>,
     killed: Option<oneshot::Receiver<()>>,
-    pulse: Arc<Pulse>,
+    progress: Arc<Progress>,
     begun: bool,
     /// The last field, so that it is dropped last.
-    notice: Notice<A>,
+    exit_guard: ExitGuard<A>,
 }
 
-impl<A: Child> Life<A> {
+impl<A: Child> Instance<A> {
     fn ends(&mut self, reason: ExitReason) -> Poll<()> {
-        let reason = self.bury(reason);
-        self.notice.notes.settle(reason);
+        let reason = self.drop_actor(reason);
+        self.exit_guard.state.set_reason(reason);
         Poll::Ready(())
     }
 
@@ -360,9 +370,9 @@ impl<A: Child> Life<A> {
 
     /// Drops what is left of the actor. After a crash its `stopping` and
     /// `stopped` are not called, because its state may be half changed.
-    fn bury(&mut self, reason: ExitReason) -> ExitReason {
+    fn drop_actor(&mut self, reason: ExitReason) -> ExitReason {
         let Some(mut actor) = self.actor.take() else { return reason };
-        self.notice.notes.witness(self.notice.slot.vitals.recorder());
+        self.exit_guard.state.save_reading(self.exit_guard.slot.state.recorder());
         let dropped = contain(|| {
             if reason.is_crash() {
                 actor.ctx().terminate();
@@ -376,16 +386,16 @@ impl<A: Child> Life<A> {
     }
 }
 
-impl<A: Child> Future for Life<A> {
+impl<A: Child> Future for Instance<A> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<()> {
         let this = &mut *self;
-        let _run = run_as(this.notice.notes.account.life());
+        let _run = run_as(this.exit_guard.state.account.instance_id());
         let _scope =
-            duramen_observe::enter(Scope::of_actor(this.notice.slot.vitals.recorder().path()));
-        let pulse = Arc::clone(&this.pulse);
-        let _in = pulse.enter();
+            duramen_observe::enter(Scope::of_actor(this.exit_guard.slot.state.recorder().path()));
+        let progress = Arc::clone(&this.progress);
+        let _in = progress.enter();
         if this.is_killed(cx) {
             return this.ends(ExitReason::Killed);
         }
@@ -396,8 +406,8 @@ impl<A: Child> Future for Life<A> {
             Ok(Poll::Pending) => {
                 if !this.begun {
                     this.begun = true;
-                    let (id, generation) = (this.notice.id, this.notice.generation);
-                    this.notice.inbox.send(Input::Started { id, generation });
+                    let (id, generation) = (this.exit_guard.id, this.exit_guard.generation);
+                    this.exit_guard.inbox.send(Input::Started { id, generation });
                 }
                 Poll::Pending
             }
@@ -405,12 +415,12 @@ impl<A: Child> Future for Life<A> {
     }
 }
 
-impl<A: Child> Drop for Life<A> {
+impl<A: Child> Drop for Instance<A> {
     fn drop(&mut self) {
         if self.actor.is_some() {
             // Its thread ends before the actor.
-            let reason = self.bury(ExitReason::Killed);
-            self.notice.notes.settle(reason);
+            let reason = self.drop_actor(ExitReason::Killed);
+            self.exit_guard.state.set_reason(reason);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! An address of exactly one instance of an actor, for messages that must not reach a later one.
 
-use super::seat::Child;
+use super::env::Child;
 use super::{Envelope, Receives};
 use actix::Addr;
 use duramen_observe::{Mail, Mailbox};
@@ -10,12 +10,12 @@ use std::sync::Arc;
 /// An address that does *not* follow an actor's restarts: messages to an ended instance are
 /// dropped. It is for completions of work that the instance started: after a log is
 /// recovered, an older flush says nothing about it. Cheap to clone; callable from any thread.
-pub struct Line<A: Child> {
+pub struct InstanceAddr<A: Child> {
     addr: Addr<A>,
     mailbox: Arc<Mailbox>,
 }
 
-impl<A: Child> Line<A> {
+impl<A: Child> InstanceAddr<A> {
     pub(super) fn new(addr: Addr<A>, mailbox: Arc<Mailbox>) -> Self {
         Self { addr, mailbox }
     }
@@ -33,14 +33,14 @@ impl<A: Child> Line<A> {
     }
 }
 
-impl<A: Child> Clone for Line<A> {
+impl<A: Child> Clone for InstanceAddr<A> {
     fn clone(&self) -> Self {
         Self { addr: self.addr.clone(), mailbox: Arc::clone(&self.mailbox) }
     }
 }
 
-impl<A: Child> fmt::Debug for Line<A> {
+impl<A: Child> fmt::Debug for InstanceAddr<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Line")
+        f.write_str("InstanceAddr")
     }
 }

@@ -1,7 +1,7 @@
 //! Clients that send invalid requests: how often, and why the last one was rejected. Bounded.
 
 use duramen_model::escape::one_line;
-use duramen_model::{Clock, Seldom};
+use duramen_model::{Clock, LogThrottle};
 use parking_lot::Mutex;
 use slog::{Logger, debug, warn};
 use std::collections::HashMap;
@@ -21,7 +21,7 @@ const REASON_CHARS_MAX: usize = 200;
 
 /// The invalid requests of one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Complaint {
+pub struct InvalidRequests {
     /// The client's address, with the port of its last connection. Clients are distinguished by IP address only.
     pub peer: SocketAddr,
     /// How many of its requests were rejected as invalid.
@@ -35,33 +35,33 @@ pub struct Complaint {
 }
 
 #[derive(Debug)]
-struct Known {
-    complaint: Complaint,
+struct ClientEntry {
+    invalid: InvalidRequests,
     /// When the log last mentioned this client.
-    last_logged: Seldom,
+    last_logged: LogThrottle,
     unlogged: u64,
 }
 
 #[derive(Debug, Default)]
-struct Notes {
-    known: HashMap<IpAddr, Known>,
+struct Clients {
+    known: HashMap<IpAddr, ClientEntry>,
     /// When the log last mentioned any client.
-    last_logged: Seldom,
+    last_logged: LogThrottle,
     /// Invalid requests of all clients since then.
     unlogged: u64,
 }
 
-/// See the module.
-pub struct Complaints {
+/// Counts invalid requests by client, and logs them at a limited rate.
+pub struct InvalidRequestLog {
     clock: Arc<dyn Clock>,
     logger: Logger,
-    notes: Mutex<Notes>,
+    clients: Mutex<Clients>,
 }
 
-impl Complaints {
+impl InvalidRequestLog {
     /// An empty list. Warnings go to the logger.
     pub fn new(clock: Arc<dyn Clock>, logger: Logger) -> Arc<Self> {
-        Arc::new(Self { clock, logger, notes: Mutex::default() })
+        Arc::new(Self { clock, logger, clients: Mutex::default() })
     }
 
     /// Notes that a request of this client was refused for this reason.
@@ -70,29 +70,29 @@ impl Complaints {
         let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
         let reason = one_line(&reason).into_owned();
         debug!(self.logger, "a request makes no sense"; "peer" => %peer, "reason" => &reason);
-        let mut notes = self.notes.lock();
-        let Notes { known, last_logged, unlogged } = &mut *notes;
+        let mut clients = self.clients.lock();
+        let Clients { known, last_logged, unlogged } = &mut *clients;
         let client = peer.ip().to_canonical();
         if known.len() >= CLIENTS_MAX && !known.contains_key(&client) {
-            let quiet = known.iter().min_by_key(|(_, known)| known.complaint.last);
+            let quiet = known.iter().min_by_key(|(_, known)| known.invalid.last);
             if let Some(quiet) = quiet.map(|(client, _)| *client) {
                 known.remove(&quiet);
             }
         }
-        let entry = known.entry(client).or_insert_with(|| Known {
-            complaint: Complaint {
+        let entry = known.entry(client).or_insert_with(|| ClientEntry {
+            invalid: InvalidRequests {
                 peer,
                 requests: 0,
                 since: now,
                 last: now,
                 reason: String::new(),
             },
-            last_logged: Seldom::default(),
+            last_logged: LogThrottle::default(),
             unlogged: 0,
         });
-        entry.complaint.peer = peer;
-        entry.complaint.requests += 1;
-        entry.complaint.last = now;
+        entry.invalid.peer = peer;
+        entry.invalid.requests += 1;
+        entry.invalid.last = now;
         entry.unlogged += 1;
         *unlogged += 1;
         if entry.last_logged.is_due(now, LOG_AGAIN) && last_logged.take(now, LOG_INTERVAL) {
@@ -102,21 +102,21 @@ impl Complaints {
             entry.last_logged.tell(now);
             (entry.unlogged, *unlogged) = (0, 0);
         }
-        entry.complaint.reason = reason;
+        entry.invalid.reason = reason;
     }
 
     /// All that is remembered, the newest first.
-    pub fn list(&self) -> Vec<Complaint> {
-        let notes = self.notes.lock();
-        let mut list: Vec<_> = notes.known.values().map(|known| known.complaint.clone()).collect();
-        list.sort_by_key(|complaint| std::cmp::Reverse(complaint.last));
+    pub fn list(&self) -> Vec<InvalidRequests> {
+        let clients = self.clients.lock();
+        let mut list: Vec<_> = clients.known.values().map(|known| known.invalid.clone()).collect();
+        list.sort_unstable_by_key(|invalid| std::cmp::Reverse(invalid.last));
         list
     }
 }
 
-impl fmt::Debug for Complaints {
+impl fmt::Debug for InvalidRequestLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Complaints({})", self.list().len())
+        write!(f, "InvalidRequestLog({})", self.list().len())
     }
 }
 
@@ -143,11 +143,11 @@ mod tests {
         }
     }
 
-    fn noted() -> (Arc<Complaints>, Arc<ManualClock>, Arc<Warnings>) {
+    fn noted() -> (Arc<InvalidRequestLog>, Arc<ManualClock>, Arc<Warnings>) {
         let (clock, warnings) =
             (Arc::new(ManualClock::at(Timestamp(0))), Arc::<Warnings>::default());
         let logger = Logger::root(Arc::clone(&warnings), o!());
-        (Complaints::new(Arc::clone(&clock) as _, logger), clock, warnings)
+        (InvalidRequestLog::new(Arc::clone(&clock) as _, logger), clock, warnings)
     }
 
     fn peer(host: u8, port: u16) -> SocketAddr {
@@ -156,38 +156,38 @@ mod tests {
 
     #[test]
     fn a_client_is_remembered_with_its_last_reason_and_the_quietest_makes_room() {
-        let (complaints, clock, _) = noted();
-        complaints.note(peer(1, 1), "first");
-        complaints.note(peer(1, 1), "second");
-        let list = complaints.list();
+        let (log, clock, _) = noted();
+        log.note(peer(1, 1), "first");
+        log.note(peer(1, 1), "second");
+        let list = log.list();
         assert_eq!((list[0].requests, list[0].reason.as_str()), (2, "second"));
         for host in 2..=(CLIENTS_MAX as u8 + 1) {
             clock.advance(Duration::from_millis(1));
-            complaints.note(peer(host, 1), "x");
+            log.note(peer(host, 1), "x");
         }
-        let list = complaints.list();
+        let list = log.list();
         assert_eq!(list.len(), CLIENTS_MAX);
-        assert!(list.iter().all(|complaint| complaint.peer != peer(1, 1)), "the quietest went");
+        assert!(list.iter().all(|invalid| invalid.peer != peer(1, 1)), "the quietest went");
         assert_eq!(list[0].peer, peer(CLIENTS_MAX as u8 + 1, 1), "the newest comes first");
     }
 
     #[test]
-    fn a_client_that_connects_anew_for_each_mistake_is_one_client_and_told_once() {
-        let (complaints, _, warnings) = noted();
+    fn a_client_that_reconnects_for_each_mistake_is_one_client_and_logged_once() {
+        let (log, _, warnings) = noted();
         for port in 1..=500 {
-            complaints.note(peer(1, port), "x");
+            log.note(peer(1, port), "x");
         }
-        let list = complaints.list();
+        let list = log.list();
         assert_eq!((list.len(), list[0].requests, list[0].peer), (1, 500, peer(1, 500)));
         assert_eq!(warnings.0.load(Ordering::Relaxed), 1);
     }
 
     #[test]
     fn many_clients_at_once_are_a_line_a_second() {
-        let (complaints, clock, warnings) = noted();
+        let (log, clock, warnings) = noted();
         for round in 1..=3 {
             for host in 1..=20 {
-                complaints.note(peer(host, 1), "x");
+                log.note(peer(host, 1), "x");
             }
             assert_eq!(warnings.0.load(Ordering::Relaxed), round);
             clock.advance(LOG_INTERVAL);
@@ -196,8 +196,8 @@ mod tests {
 
     #[test]
     fn a_reason_moves_no_cursor() {
-        let (complaints, _, _) = noted();
-        complaints.note(peer(1, 1), "\x1b[2Jtwo\nlines");
-        assert_eq!(complaints.list()[0].reason, "\\u{1b}[2Jtwo\\nlines");
+        let (log, _, _) = noted();
+        log.note(peer(1, 1), "\x1b[2Jtwo\nlines");
+        assert_eq!(log.list()[0].reason, "\\u{1b}[2Jtwo\\nlines");
     }
 }

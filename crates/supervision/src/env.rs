@@ -1,7 +1,7 @@
 //! What an actor gets from the tree: its path, its generation, and a way to report that it failed.
 
-use super::life::Notes;
-use super::{ActorPath, ActorRef, Envelope, ExitReason, Line, Receives};
+use super::instance::InstanceState;
+use super::{ActorPath, ActorRef, Envelope, ExitReason, InstanceAddr, Receives};
 use actix::{Actor, AsyncContext, Context};
 use duramen_model::{Clock, Disposition};
 use duramen_observe::{Mail, Mailbox, Recorder};
@@ -15,21 +15,21 @@ pub trait Child: Actor<Context = Context<Self>> {}
 impl<A: Actor<Context = Context<A>>> Child for A {}
 
 /// Given to the factory at each start, and kept by the actor.
-pub struct Seat<A: Child> {
+pub struct ActorEnv<A: Child> {
     pub(super) me: ActorRef<A>,
     pub(super) generation: u64,
-    pub(super) notes: Arc<Notes>,
+    pub(super) state: Arc<InstanceState>,
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) logger: Logger,
 }
 
-impl<A: Child> Clone for Seat<A> {
+impl<A: Child> Clone for ActorEnv<A> {
     fn clone(&self) -> Self {
         Self {
             me: self.me.clone(),
             generation: self.generation,
-            notes: Arc::clone(&self.notes),
+            state: Arc::clone(&self.state),
             mailbox: Arc::clone(&self.mailbox),
             clock: Arc::clone(&self.clock),
             logger: self.logger.clone(),
@@ -37,13 +37,13 @@ impl<A: Child> Clone for Seat<A> {
     }
 }
 
-impl<A: Child> fmt::Debug for Seat<A> {
+impl<A: Child> fmt::Debug for ActorEnv<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Seat({} generation {})", self.path(), self.generation)
+        write!(f, "ActorEnv({} generation {})", self.path(), self.generation)
     }
 }
 
-impl<A: Child> Seat<A> {
+impl<A: Child> ActorEnv<A> {
     /// The generation of this instance, from 1. Fences the writers that it starts.
     pub fn generation(&self) -> u64 {
         self.generation
@@ -71,12 +71,17 @@ impl<A: Child> Seat<A> {
 
     /// Records the actor's messages.
     pub fn recorder(&self) -> &Arc<Recorder> {
-        self.me.slot().vitals.recorder()
+        self.me.slot().state.recorder()
     }
 
     /// An address of exactly this instance.
-    pub fn line(&self, context: &Context<A>) -> Line<A> {
-        Line::new(context.address(), Arc::clone(&self.mailbox))
+    pub fn addr(&self, context: &Context<A>) -> InstanceAddr<A> {
+        InstanceAddr::new(context.address(), Arc::clone(&self.mailbox))
+    }
+
+    #[doc(hidden)]
+    pub fn line(&self, context: &Context<A>) -> InstanceAddr<A> {
+        self.addr(context)
     }
 
     /// Sends the actor a message from itself, which comes after all that is in the mailbox.
@@ -91,13 +96,13 @@ impl<A: Child> Seat<A> {
     /// reason counts. With [`Disposition::Quarantine`] there is no restart: the fault
     /// domain is quarantined, or its supervisor escalates. Anything else counts as a crash.
     pub fn fail(&self, reason: impl Into<String>, disposition: Disposition) {
-        self.notes.settle(ExitReason::Failed { reason: reason.into(), disposition });
+        self.state.set_reason(ExitReason::Failed { reason: reason.into(), disposition });
     }
 
     /// Reports that a worker thread of this instance has died. The instance then ends as
     /// if it had panicked itself. The caller must see to it that the context is stopped.
     pub fn worker_died(&self, worker: &str, exit: ExitReason) {
-        self.notes.settle(match exit {
+        self.state.set_reason(match exit {
             ExitReason::Panic { message, location, backtrace } => {
                 let message = format!("{worker}: {message}");
                 ExitReason::Panic { message, location, backtrace }
@@ -109,6 +114,6 @@ impl<A: Child> Seat<A> {
     /// Reports progress, from within long work that answers
     /// no request. Answers count as progress by themselves.
     pub fn progress(&self) {
-        self.notes.account.note_progress();
+        self.state.account.note_progress();
     }
 }

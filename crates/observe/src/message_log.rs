@@ -1,7 +1,7 @@
 //! Logs the messages of actors in batches, on a thread that starts with the first one. With thousands of
 //! lines a second, waking the logger for each line would cost the actors more than the lines themselves.
 
-use super::{Entry, Seen};
+use super::{Entry, TappedMessage};
 use slog::{Logger, trace};
 use std::io;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -13,14 +13,14 @@ const WAITING_MAX: usize = 4096;
 /// How long messages are collected. A line is delayed by no more than this.
 const GATHER: Duration = Duration::from_millis(10);
 
-/// See the module. When dropped, it writes the waiting messages.
+/// The queue to the thread that logs. When dropped, it writes the waiting messages.
 #[derive(Debug)]
-pub(super) struct Scribe {
-    messages: Option<SyncSender<Seen>>,
+pub(super) struct MessageLog {
+    messages: Option<SyncSender<TappedMessage>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Scribe {
+impl MessageLog {
     pub fn start(logger: Logger) -> io::Result<Self> {
         let (messages, waiting) = sync_channel(WAITING_MAX);
         let write = move || write_all(&logger, &waiting);
@@ -29,12 +29,12 @@ impl Scribe {
     }
 
     /// Queues a message. False: the queue is full.
-    pub fn take(&self, seen: Seen) -> bool {
+    pub fn take(&self, seen: TappedMessage) -> bool {
         self.messages.as_ref().is_some_and(|messages| messages.try_send(seen).is_ok())
     }
 }
 
-impl Drop for Scribe {
+impl Drop for MessageLog {
     fn drop(&mut self) {
         self.messages = None;
         // The thread ends soon. If it panicked, only log lines are lost.
@@ -42,7 +42,7 @@ impl Drop for Scribe {
     }
 }
 
-fn write_all(logger: &Logger, waiting: &Receiver<Seen>) {
+fn write_all(logger: &Logger, waiting: &Receiver<TappedMessage>) {
     while let Ok(first) = waiting.recv() {
         write(logger, &first);
         let mut wrote = true;
@@ -53,7 +53,7 @@ fn write_all(logger: &Logger, waiting: &Receiver<Seen>) {
     }
 }
 
-fn write(logger: &Logger, seen: &Seen) {
+fn write(logger: &Logger, seen: &TappedMessage) {
     let Entry { id, cause, request, sender, message, .. } = seen.entry;
     let elapsed_us = seen.entry.took_ns() / 1000;
     let outcome = seen.entry.outcome_name();

@@ -10,7 +10,7 @@ const RATE_WINDOW_NS: u64 = 1_000_000_000;
 const SLOWEST_WINDOW_NS: u64 = 60_000_000_000;
 
 #[derive(Debug)]
-pub(super) struct Kind {
+pub(super) struct MessageKind {
     pub stats: KindStats,
     /// What taps and the log want of these messages, as of the count `epoch`.
     pub interest: Interest,
@@ -69,7 +69,7 @@ impl Slowest {
 
 /// An [`Entry`] in a compact form, as there are thousands of recorders.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Kept {
+pub(super) struct PackedEntry {
     pub id: MessageId,
     pub cause: MessageId,
     pub request: u64,
@@ -81,42 +81,42 @@ pub(super) struct Kept {
     /// No message has 4 GiB.
     pub bytes: u32,
     pub items: u32,
-    /// Its index in [`Book::kinds`].
+    /// Its index in [`RecorderState::kinds`].
     pub kind: u16,
     pub outcome: Outcome,
     pub answer: Option<Answer>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Book {
-    pub ring: Vec<Kept>,
+pub(super) struct RecorderState {
+    pub ring: Vec<PackedEntry>,
     pub next: usize,
     pub handled: u64,
-    pub kinds: Vec<Kind>,
+    pub kinds: Vec<MessageKind>,
     pub handling: Option<(&'static str, MessageId, u64)>,
     pub window: Window,
     pub slowest: Slowest,
 }
 
-impl Book {
-    pub fn entry(&self, kept: &Kept) -> Entry {
+impl RecorderState {
+    pub fn entry(&self, packed: &PackedEntry) -> Entry {
         Entry {
-            id: kept.id,
-            cause: kept.cause,
-            sender: kept.sender,
-            message: self.kinds[usize::from(kept.kind)].stats.message,
-            request: kept.request,
-            sent_ns: kept.sent_ns,
-            taken_ns: kept.taken_ns,
-            handled_ns: kept.handled_ns,
-            outcome: kept.outcome,
-            answer: kept.answer.map(|answer| (answer, kept.answered_ns)),
-            items: kept.items,
-            bytes: u64::from(kept.bytes),
+            id: packed.id,
+            cause: packed.cause,
+            sender: packed.sender,
+            message: self.kinds[usize::from(packed.kind)].stats.message,
+            request: packed.request,
+            sent_ns: packed.sent_ns,
+            taken_ns: packed.taken_ns,
+            handled_ns: packed.handled_ns,
+            outcome: packed.outcome,
+            answer: packed.answer.map(|answer| (answer, packed.answered_ns)),
+            items: packed.items,
+            bytes: u64::from(packed.bytes),
         }
     }
 
-    pub fn keep(&mut self, entry: Kept, entries_max: usize) -> usize {
+    pub fn keep(&mut self, entry: PackedEntry, entries_max: usize) -> usize {
         if self.ring.len() != entries_max && self.next > 0 || self.ring.len() > entries_max {
             // The limit has changed.
             self.ring.rotate_left(self.next);
@@ -146,7 +146,7 @@ impl Book {
         let known = known.unwrap_or_else(|| {
             let stats = KindStats { message, handled: 0, busy_ns: 0, slowest_ns: 0 };
             self.kinds.reserve_exact(1); // there are few, and thousands of recorders
-            self.kinds.push(Kind { stats, interest: Interest::default(), epoch: u64::MAX });
+            self.kinds.push(MessageKind { stats, interest: Interest::default(), epoch: u64::MAX });
             self.kinds.len() - 1
         });
         let kind = &mut self.kinds[known];

@@ -24,8 +24,8 @@ impl Tree {
 
     pub(super) fn emit(&self, id: u64, kind: EventKind) {
         if let Some(node) = self.nodes.get(id) {
-            let generation = node.vitals.facts().generation;
-            self.shared.emit(&node.vitals.path, generation, kind);
+            let generation = node.slot_state.lifecycle().generation;
+            self.shared.emit(&node.slot_state.path, generation, kind);
         }
     }
 
@@ -34,27 +34,27 @@ impl Tree {
         let logger = self.shared.environment.logger.clone();
         let Some(node) = self.nodes.get_mut(id) else { return };
         let is_again = {
-            let mut facts = node.vitals.facts();
-            let is_again = facts.generation != 0;
-            facts.restarts += u64::from(is_again);
-            facts.generation = generation;
-            facts.started_at = None;
+            let mut lifecycle = node.slot_state.lifecycle();
+            let is_again = lifecycle.generation != 0;
+            lifecycle.restarts += u64::from(is_again);
+            lifecycle.generation = generation;
+            lifecycle.started_at = None;
             is_again
         };
         match &mut node.body {
             Body::Supervisor { .. } => self.decide(id, Policy::start),
-            Body::Actor { runner, hang_after, life, .. } => {
+            Body::Actor { runner, hang_after, instance, .. } => {
                 if is_again {
-                    locked(&self.shared.tally).restarted(&node.vitals.path);
+                    self.shared.tally.lock().restarted(&node.slot_state.path);
                 }
                 let inbox = &self.shared.inbox;
                 match contain(|| runner.start(id, generation, inbox, &logger)) {
-                    Ok(hold) => {
+                    Ok(handle) => {
                         let watch = Watch::new(*hang_after, id);
                         let interval = watch.interval();
-                        *life = Some((hold, watch));
-                        let look = Timer::Look { id, generation };
-                        self.timers.push(Reverse((on_grid(now, interval), look)));
+                        *instance = Some((handle, watch));
+                        let check = Timer::Check { id, generation };
+                        self.timers.push(Reverse((on_grid(now, interval), check)));
                     }
                     // Most likely no thread could be started: a crash like any other, retried later.
                     Err(reason) => {
@@ -67,118 +67,120 @@ impl Tree {
 
     fn stop_child(&mut self, id: u64) {
         let Some(node) = self.nodes.get_mut(id) else { return };
-        let Body::Actor { shutdown_grace, life, .. } = &mut node.body else {
+        let Body::Actor { shutdown_grace, instance, .. } = &mut node.body else {
             return self.decide(id, Policy::stop);
         };
         let grace = *shutdown_grace;
-        if let Some((hold, _)) = life {
-            let generation = hold.generation;
-            hold.notes.account.close();
+        if let Some((handle, _)) = instance {
+            let generation = handle.generation;
+            handle.state.account.close();
             // An actor that has ended has reported it.
-            drop(hold.orders.unbounded_send(Order::Stop));
+            drop(handle.control.unbounded_send(Control::Stop));
             self.arm(grace, Timer::Overdue { id, generation, aborted: false });
         }
     }
 
     /// An instance has not ended in time. First it is aborted, then its thread is abandoned.
     pub(super) fn overdue(&mut self, id: u64, generation: u64, aborted: bool) {
-        let Some(Node { body: Body::Actor { shutdown_grace, life, .. }, vitals, .. }) =
+        let Some(Node { body: Body::Actor { shutdown_grace, instance, .. }, slot_state, .. }) =
             self.nodes.get_mut(id)
         else {
             return;
         };
-        let Some((hold, _)) = life.as_mut().filter(|(hold, _)| hold.generation == generation)
+        let Some((handle, _)) =
+            instance.as_mut().filter(|(handle, _)| handle.generation == generation)
         else {
             return;
         };
         let grace = *shutdown_grace;
         if !aborted {
-            hold.notes.settle(ExitReason::Killed);
-            if let Some(kill) = hold.kill.take() {
+            handle.state.set_reason(ExitReason::Killed);
+            if let Some(kill) = handle.kill.take() {
                 // An actor that has ended has reported it.
                 kill.send(()).ok();
             }
             return self.arm(grace, Timer::Overdue { id, generation, aborted: true });
         }
-        match hold.thread.clone() {
+        match handle.thread.clone() {
             Some(thread) => self.abandon(thread, id, ExitReason::Hung { silent_for: grace * 2 }),
             None => {
                 slog::warn!(self.shared.environment.logger,
                     "an actor of the control thread does not end";
-                    "actor" => %vitals.path, "generation" => generation);
+                    "actor" => %slot_state.path, "generation" => generation);
                 self.arm(grace.max(CONTROL_BEAT), Timer::Overdue { id, generation, aborted: true });
             }
         }
     }
 
     /// Checks whether an instance makes progress.
-    pub(super) fn look(&mut self, id: u64, generation: u64) {
+    pub(super) fn check(&mut self, id: u64, generation: u64) {
         let now = self.now();
-        let Some(Node { body: Body::Actor { life, .. }, .. }) = self.nodes.get_mut(id) else {
+        let Some(Node { body: Body::Actor { instance, .. }, .. }) = self.nodes.get_mut(id) else {
             return;
         };
-        let Some((hold, watch)) = life.as_mut().filter(|(hold, _)| hold.generation == generation)
+        let Some((handle, watch)) =
+            instance.as_mut().filter(|(handle, _)| handle.generation == generation)
         else {
             return;
         };
-        let reading = Reading::take(&hold.pulse, hold.notes.account.finished());
+        let reading = Reading::take(&handle.progress, handle.state.account.finished());
         let interval = watch.interval();
-        match watch.look(reading, now) {
-            Verdict::Patience => {}
-            Verdict::Ask(number) => drop(hold.orders.unbounded_send(Order::GiveSign(number))),
-            Verdict::Hung(silent_for) if hold.thread.is_some() => {
-                let thread = hold.thread.clone().expect("just seen");
+        match watch.check(reading, now) {
+            Verdict::Wait => {}
+            Verdict::Ping(number) => drop(handle.control.unbounded_send(Control::Ping(number))),
+            Verdict::Hung(silent_for) if handle.thread.is_some() => {
+                let thread = handle.thread.clone().expect("just seen");
                 return self.abandon(thread, id, ExitReason::Hung { silent_for });
             }
             Verdict::Stuck(silent_for) | Verdict::Hung(silent_for) => {
-                hold.notes.settle(ExitReason::Hung { silent_for });
-                if let Some(kill) = hold.kill.take() {
+                handle.state.set_reason(ExitReason::Hung { silent_for });
+                if let Some(kill) = handle.kill.take() {
                     // An actor that has ended has reported it.
                     kill.send(()).ok();
                     self.arm(interval, Timer::Overdue { id, generation, aborted: true });
                 }
             }
         }
-        self.timers.push(Reverse((on_grid(now, interval), Timer::Look { id, generation })));
+        self.timers.push(Reverse((on_grid(now, interval), Timer::Check { id, generation })));
     }
 
     /// The actor inside a call on a thread. If the thread hangs, that
     /// actor is the cause, even if another one was noticed first.
-    fn sits_on(&self, (shard, thread): &(Arc<Shard>, u64)) -> Option<u64> {
-        let sits = |node: &Node| {
-            let Body::Actor { life: Some((hold, _)), .. } = &node.body else { return false };
-            let on_it = hold.thread.as_ref();
+    fn blocking_actor(&self, (shard, thread): &(Arc<Shard>, u64)) -> Option<u64> {
+        let is_blocking = |node: &Node| {
+            let Body::Actor { instance: Some((handle, _)), .. } = &node.body else { return false };
+            let on_it = handle.thread.as_ref();
             on_it.is_some_and(|(other, at)| Arc::ptr_eq(other, shard) && at == thread)
-                && hold.pulse.in_poll.load(Ordering::Acquire)
+                && handle.progress.in_poll.load(Ordering::Acquire)
         };
-        self.nodes.iter().find(|(_, node)| sits(node)).map(|(id, _)| id)
+        self.nodes.iter().find(|(_, node)| is_blocking(node)).map(|(id, _)| id)
     }
 
     /// Abandons a thread with all actors on it.
     fn abandon(&mut self, (shard, thread): (Arc<Shard>, u64), noticed: u64, reason: ExitReason) {
         shard.abandon(thread);
-        let place = (shard, thread);
-        let culprit = self.sits_on(&place).unwrap_or(noticed);
-        let (shard, thread) = place;
+        let hung = (shard, thread);
+        let culprit = self.blocking_actor(&hung).unwrap_or(noticed);
+        let (shard, thread) = hung;
         let mut there: Vec<(u64, u64)> = Vec::new();
         for (id, node) in self.nodes.iter_mut() {
-            let Body::Actor { runner, life: Some((hold, _)), .. } = &mut node.body else {
+            let Body::Actor { runner, instance: Some((handle, _)), .. } = &mut node.body else {
                 continue;
             };
-            let on_it = hold.thread.as_ref();
+            let on_it = handle.thread.as_ref();
             if !on_it.is_some_and(|(other, at)| Arc::ptr_eq(other, &shard) && *at == thread) {
                 continue;
             }
             // From here on the actor can neither send nor receive, and no caller waits for it.
             let why = if id == culprit { reason.clone() } else { ExitReason::Abandoned };
-            hold.notes.settle(why);
-            hold.notes.witness(node.vitals.recorder());
-            hold.notes.account.end();
-            runner.retract(hold.generation);
-            if let Some(kill) = hold.kill.take() {
+            handle.state.set_reason(why);
+            handle.state.save_reading(node.slot_state.recorder());
+            handle.state.account.end();
+            runner.retract(handle.generation);
+            if let Some(kill) = handle.kill.take() {
                 kill.send(()).ok();
             }
-            there.push((id, hold.generation));
+            there.push((id, handle.generation));
         }
         slog::error!(self.shared.environment.logger, "a hung thread is given up and replaced";
             "shard" => shard.name(), "actors" => there.len(), "because" => %reason);
@@ -193,17 +195,18 @@ impl Tree {
 
     pub(super) fn actor_started(&mut self, id: u64, generation: u64) {
         let now = self.now();
-        let Some(Node { parent: Some(parent), vitals, body: Body::Actor { life, .. }, .. }) =
-            self.nodes.get(id)
+        let Some(Node {
+            parent: Some(parent), slot_state, body: Body::Actor { instance, .. }, ..
+        }) = self.nodes.get(id)
         else {
             return;
         };
-        if life.as_ref().is_none_or(|(hold, _)| hold.generation != generation) {
+        if instance.as_ref().is_none_or(|(handle, _)| handle.generation != generation) {
             return;
         }
-        vitals.facts().started_at = Some(now);
+        slot_state.lifecycle().started_at = Some(now);
         slog::debug!(self.shared.environment.logger, "actor started";
-            "actor" => %vitals.path, "generation" => generation);
+            "actor" => %slot_state.path, "generation" => generation);
         let parent = *parent;
         self.emit(id, EventKind::Started);
         self.decide(parent, |policy, now| policy.started(id, generation, now));
@@ -211,24 +214,25 @@ impl Tree {
 
     pub(super) fn actor_exited(&mut self, id: u64, generation: u64, reason: ExitReason) {
         let chance = self.chance.fraction();
-        let Some(Node { parent: Some(parent), vitals, body, .. }) = self.nodes.get_mut(id) else {
+        let Some(Node { parent: Some(parent), slot_state, body, .. }) = self.nodes.get_mut(id)
+        else {
             return;
         };
-        let Body::Actor { life, ended, .. } = body else { return };
+        let Body::Actor { instance, ended, .. } = body else { return };
         // An instance that was abandoned with its thread may report its exit much later.
-        if generation <= *ended || generation != vitals.facts().generation {
+        if generation <= *ended || generation != slot_state.lifecycle().generation {
             return;
         }
         *ended = generation;
-        let last = life.take().and_then(|(hold, _)| hold.notes.last());
+        let last = instance.take().and_then(|(handle, _)| handle.state.last());
         {
-            let mut facts = vitals.facts();
-            facts.started_at = None;
-            facts.last_exit = Some(Box::new(reason.clone()));
+            let mut lifecycle = slot_state.lifecycle();
+            lifecycle.started_at = None;
+            lifecycle.last_exit = Some(Box::new(reason.clone()));
         }
-        vitals.set_account(None);
-        log_exit(&self.shared.environment.logger, &vitals.path, generation, &reason);
-        locked(&self.shared.tally).exited(&vitals.path, &reason);
+        slot_state.set_account(None);
+        log_exit(&self.shared.environment.logger, &slot_state.path, generation, &reason);
+        self.shared.tally.lock().exited(&slot_state.path, &reason);
         let parent = *parent;
         self.remember_exit(id, generation, &reason);
         self.report_exit(id, generation, &reason, last);
@@ -241,13 +245,13 @@ impl Tree {
         let Some(node) = self.nodes.get_mut(id) else { return };
         node.quarantined_at = since;
         slog::error!(self.shared.environment.logger, "quarantined";
-            "actor" => %node.vitals.path, "because" => %reason);
+            "actor" => %node.slot_state.path, "because" => %reason);
         match node.parent {
             Some(parent) => drop(self.stale.insert((parent, id))),
             // The root has no supervisor that publishes its state.
             None => {
                 let reason = reason.clone();
-                node.vitals.facts().state = State::Quarantined { reason, since };
+                node.slot_state.lifecycle().state = State::Quarantined { reason, since };
             }
         }
         self.report_quarantine(id, &reason);
@@ -257,19 +261,19 @@ impl Tree {
     fn supervisor_up(&mut self, id: u64) {
         let now = self.now();
         let Some(node) = self.nodes.get(id) else { return };
-        let (parent, generation) = (node.parent, node.vitals.facts().generation);
-        node.vitals.facts().started_at = Some(now);
+        let (parent, generation) = (node.parent, node.slot_state.lifecycle().generation);
+        node.slot_state.lifecycle().started_at = Some(now);
         self.emit(id, EventKind::Started);
         match parent {
             Some(parent) => {
                 self.decide(parent, |policy, now| policy.started(id, generation, now));
             }
             None => {
-                let mut facts = self.nodes[id].vitals.facts();
-                if !matches!(facts.state, State::Quarantined { .. }) {
-                    facts.state = State::Running;
+                let mut lifecycle = self.nodes[id].slot_state.lifecycle();
+                if !matches!(lifecycle.state, State::Quarantined { .. }) {
+                    lifecycle.state = State::Running;
                 }
-                drop(facts);
+                drop(lifecycle);
                 self.shared.stage.send_replace(Stage::Up);
             }
         }
@@ -278,11 +282,11 @@ impl Tree {
     fn supervisor_down(&mut self, id: u64, reason: ExitReason) {
         let chance = self.chance.fraction();
         let Some(node) = self.nodes.get(id) else { return };
-        let (parent, generation) = (node.parent, node.vitals.facts().generation);
+        let (parent, generation) = (node.parent, node.slot_state.lifecycle().generation);
         {
-            let mut facts = node.vitals.facts();
-            facts.started_at = None;
-            facts.last_exit = Some(Box::new(reason.clone()));
+            let mut lifecycle = node.slot_state.lifecycle();
+            lifecycle.started_at = None;
+            lifecycle.last_exit = Some(Box::new(reason.clone()));
         }
         self.remember_exit(id, generation, &reason);
         self.emit(id, EventKind::Exited { reason: reason.clone() });
@@ -299,15 +303,15 @@ impl Tree {
     fn escalated(&mut self, id: u64, child: u64, reason: &ExitReason) {
         let culprit = self.nodes.get(child).map(|node| match &node.body {
             Body::Supervisor { blame: Some(blame), .. } => blame.clone(),
-            Body::Supervisor { .. } | Body::Actor { .. } => node.vitals.path.clone(),
+            Body::Supervisor { .. } | Body::Actor { .. } => node.slot_state.path.clone(),
         });
         let Some(node) = self.nodes.get_mut(id) else { return };
-        let path = culprit.unwrap_or_else(|| node.vitals.path.clone());
+        let path = culprit.unwrap_or_else(|| node.slot_state.path.clone());
         if let Body::Supervisor { blame, .. } = &mut node.body {
             *blame = Some(path.clone());
         }
         slog::error!(self.shared.environment.logger, "supervisor gives up";
-            "actor" => %node.vitals.path, "culprit" => %path, "because" => %reason);
+            "actor" => %node.slot_state.path, "culprit" => %path, "because" => %reason);
         let text = reason.to_string();
         self.emit(id, EventKind::Escalated { reason: text.clone() });
         if id == self.root {
@@ -329,7 +333,7 @@ impl Tree {
     }
 
     fn path_of(&self, id: u64) -> &str {
-        self.nodes.get(id).map_or("", |node| node.vitals.path.as_str())
+        self.nodes.get(id).map_or("", |node| node.slot_state.path.as_str())
     }
 
     fn forget(&mut self, id: u64) {
@@ -340,12 +344,12 @@ impl Tree {
                 gone.extend(policy.children());
             }
             let generation = {
-                let mut facts = node.vitals.facts();
-                facts.state = State::Stopped;
-                facts.generation
+                let mut lifecycle = node.slot_state.lifecycle();
+                lifecycle.state = State::Stopped;
+                lifecycle.generation
             };
             self.generation_floor = self.generation_floor.max(generation);
-            locked(&self.shared.registry).remove(id);
+            self.shared.registry.lock().remove(id);
         }
         for done in self.removals.remove(&id).into_iter().flatten() {
             // The caller may have gone.
