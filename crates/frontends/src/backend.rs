@@ -9,9 +9,9 @@ use crate::net::drain::Drain;
 use crate::net::handshake::Secured;
 use crate::net::listener::{ConnectionCounters, Listener};
 use crate::net::quota::Quotas;
-use duramen_guards::tls::{ExpectedServer, Tls};
+use duramen_guards::tls::{ClientTls, ExpectedServer, Tls};
 use duramen_model::Clock;
-use duramen_observe::{Complaints, Instruments};
+use duramen_observe::{InvalidRequestLog, Instruments};
 use duramen_state::api::observe::ObserveApi;
 use duramen_state::api::queue::QueueApi;
 use duramen_state::api::readiness::{NodeInfo, Readiness};
@@ -21,7 +21,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// See the module. Cheap to clone.
+/// The parts of a node that a front end uses. Cheap to clone.
 #[derive(Clone)]
 pub struct Backend<T> {
     /// Finds the partitions that requests name.
@@ -35,7 +35,7 @@ pub struct Backend<T> {
     /// Counts the connections of the port.
     pub counters: Arc<ConnectionCounters>,
     /// Where clients' mistakes are noted.
-    pub complaints: Arc<Complaints>,
+    pub invalid_requests: Arc<InvalidRequestLog>,
     /// Shows the inside of the node; `None`: the port does not show it.
     pub observer: Option<Arc<dyn ObserveApi>>,
     /// Authenticates and authorizes requests.
@@ -54,16 +54,23 @@ impl<T: TopicsApi> Backend<T> {
     /// The way to partitions. If `forward` is set, appends of at most `bytes_max` go on to leaders on other nodes.
     pub(super) fn route(&self, forward: bool, bytes_max: usize) -> Route<T> {
         let forwarder = forward.then(|| {
-            let tls = self.tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node));
-            Forwarder::new(bytes_max, tls, self.authenticator.proof().clone())
+            Forwarder::new(bytes_max, self.tls_to_nodes(), self.authenticator.proof().clone())
         });
         Route { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
     }
 
     /// New connections to other nodes, which may take `answer_max` to answer.
     pub(super) fn links(&self, answer_max: Duration, streams_max: u32) -> NodeLinks {
-        let tls = self.tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node));
-        NodeLinks::new(tls, self.authenticator.proof().clone(), answer_max, streams_max)
+        NodeLinks::new(
+            self.tls_to_nodes(),
+            self.authenticator.proof().clone(),
+            answer_max,
+            streams_max,
+        )
+    }
+
+    fn tls_to_nodes(&self) -> Option<ClientTls> {
+        self.tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node))
     }
 
     /// The way to the work queue. If `forward` is set, requests go on to leaders on other nodes.

@@ -11,7 +11,6 @@ use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
 use std::sync::Arc;
 
-/// See the module.
 #[derive(Debug)]
 pub struct Calls {
     instruments: Instruments,

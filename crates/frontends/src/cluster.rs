@@ -1,5 +1,6 @@
-//! Describes the cluster for `duramen.v1.Admin`: topics, nodes and problems.
+//! Describes the cluster (topics, nodes and problems), and changes its catalogue on behalf of a client.
 
+use crate::net::authenticator::AuthContext;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, NodeId, TopicName};
 use duramen_state::access::Gate;
@@ -9,9 +10,11 @@ use duramen_state::api::presence::{Connections, PresenceBoard, Seen};
 use duramen_state::api::topics::CATALOGUE_RETRY_AFTER;
 use duramen_state::api::topics::LocalReplicas;
 use duramen_state::cluster::{
-    Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic, controller_group, renamed,
+    Catalogue, Command, Node, NodeState, Outcome, Placement, RejectionKind, Replica, ReplicaState,
+    Topic, controller_group, renamed,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,22 +23,44 @@ const TROUBLES_MAX: usize = 100;
 /// How long a request waits for a node that is still reading its catalogue. A single node takes milliseconds.
 const CATALOGUE_WAIT: Duration = Duration::from_secs(1);
 /// How often the catalogue is checked meanwhile.
-const CATALOGUE_LOOK: Duration = Duration::from_millis(2);
+const CATALOGUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Names listed in one sentence.
 const NAMED_MAX: usize = 5;
 
 /// Why a node does not answer a request that needs the whole catalogue.
-pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes of its cluster yet: ask \
+pub(crate) const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes of its cluster yet: ask \
     again in a moment, or ask another node; `duramen explain node` shows more";
 
 /// Gives a node that has just started a moment to read its catalogue. Returns whether it has.
-pub async fn wait_until(is_known: impl Fn() -> bool) -> bool {
+pub(crate) async fn wait_until(is_known: impl Fn() -> bool) -> bool {
     let known = async {
         while !is_known() {
-            tokio::time::sleep(CATALOGUE_LOOK).await;
+            tokio::time::sleep(CATALOGUE_POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(CATALOGUE_WAIT, known).await.is_ok()
+}
+
+/// Changes the catalogue on a client's behalf, and notes the outcome in the audit log. Fails with `late` after `time`;
+/// the change may still be made then.
+pub(crate) async fn change<E: From<ControlError> + Display>(
+    control: &dyn ControlApi,
+    auth: &AuthContext,
+    command: Command,
+    time: Duration,
+    late: fn() -> E,
+) -> Result<Outcome, E> {
+    let what = serde_json::to_string(&command).expect("plain values whose keys are texts");
+    let answer = tokio::time::timeout(time, control.change_for(auth.on_behalf(), command)).await;
+    let is_denied =
+        matches!(&answer, Ok(Err(ControlError::Rejected(no))) if no.kind == RejectionKind::Denied);
+    let changed = answer.map_or_else(|_| Err(late()), |changed| changed.map_err(E::from));
+    match &changed {
+        Ok(_) => auth.acted(what, "done".into()),
+        Err(error) if is_denied => auth.was_denied(what, error.to_string()),
+        Err(error) => auth.acted(what, error.to_string()),
+    }
+    changed
 }
 
 /// The cluster, as this node knows it.
@@ -283,7 +308,7 @@ impl ClusterView {
     /// The controller and the partitions that take no writes, and partitions that lack replicas.
     fn troubles_of_groups(&self, catalogue: &Catalogue, troubles: &mut Vec<String>) {
         let voters = catalogue.controller.voters.iter().map(|voter| voter.node());
-        if let Some(why) = self.stands_still(GroupId::CONTROLLER, voters.collect()) {
+        if let Some(why) = self.why_unwritable(GroupId::CONTROLLER, voters.collect()) {
             troubles.push(format!(
                 "the controller has {why}: topics, nodes and access cannot be changed"
             ));
@@ -294,7 +319,7 @@ impl ClusterView {
             let replicas = placement.replicas.iter();
             let voters = replicas.filter(|replica| replica.state != ReplicaState::Joining);
             let voters = voters.map(|replica| replica.id.node());
-            if let Some(why) = self.stands_still(group, voters.collect()) {
+            if let Some(why) = self.why_unwritable(group, voters.collect()) {
                 troubles.push(format!("partition {name}/{number} has {why}"));
             }
             let goal = (topic.replication_factor as usize).min(active);
@@ -306,7 +331,7 @@ impl ClusterView {
     }
 
     /// Why a group cannot accept writes. An idle leader may not notice by itself that it lost its majority.
-    fn stands_still(&self, group: GroupId, voters: BTreeSet<NodeId>) -> Option<String> {
+    fn why_unwritable(&self, group: GroupId, voters: BTreeSet<NodeId>) -> Option<String> {
         let is_lost = |node: &&NodeId| {
             let is_gone = matches!(self.seen(**node), Some(Seen::Dead | Seen::Left));
             is_gone || self.peers.misses(**node)
@@ -353,7 +378,7 @@ pub fn progress(catalogue: &Catalogue, node: NodeId) -> String {
 }
 
 /// The first few of many names.
-pub fn named(names: &[String]) -> String {
+pub(crate) fn named(names: &[String]) -> String {
     let shown = names.iter().take(NAMED_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMED_MAX) {
         0 => shown,

@@ -1,9 +1,9 @@
 //! Forwards append requests to the node that leads their partition. A forwarded request is marked,
 //! and is not forwarded again. One stream to each node carries the requests of all clients, in order.
 
+use super::links::{CONNECT_MAX, Dialer};
 use super::refusal::produce_error;
 use duramen_client::wire::convert::durability_from_wire;
-use duramen_client::wire::dial;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::PeerProof;
 use duramen_guards::tls::ClientTls;
@@ -16,20 +16,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::metadata::MetadataValue;
-use tonic::transport::Endpoint;
-use tonic::{Request, Streaming};
+use tonic::Streaming;
 
-/// The metadata key that marks a call whose requests were forwarded.
-pub(super) const FORWARDED: &str = "duramen-forwarded";
 /// The most that may be in flight, of all clients to all nodes (unit: KiB) …
-const ROOM_KIB: usize = 64 << 10;
+const IN_FLIGHT_KIB_MAX: usize = 64 << 10;
 /// … and the least that a request counts for.
 const REQUEST_KIB_MIN: u32 = 16;
 /// Requests sent to one node and not yet answered.
 const OUTSTANDING_MAX: usize = 256;
-/// How long connecting to a node may take; after that, its requests fail and clients can retry.
-pub(super) const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// A connection without requests is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// When to retry after an error of forwarding.
@@ -37,27 +31,21 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The largest answer: they hold numbers and a sentence.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// Whether another node forwarded the requests of the call with these headers to this one.
-pub fn is_forwarded(headers: &http::HeaderMap) -> bool {
-    headers.contains_key(FORWARDED)
-}
-
-/// See the module. Clones share their connections.
+/// Has a connection of its own to each leader. Clones share them.
 #[derive(Debug, Clone)]
 pub struct Forwarder(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    links: Mutex<BTreeMap<NodeId, Link>>,
-    room: Arc<Semaphore>,
+    streams: Mutex<BTreeMap<NodeId, LeaderStream>>,
+    in_flight: Arc<Semaphore>,
     request_bytes_max: usize,
-    tls: Option<ClientTls>,
-    proof: PeerProof,
+    dialer: Dialer,
 }
 
-/// The connection to a node.
+/// The stream of requests to a node.
 #[derive(Debug)]
-struct Link {
+struct LeaderStream {
     address: String,
     jobs: mpsc::UnboundedSender<Job>,
 }
@@ -67,19 +55,20 @@ struct Link {
 struct Job {
     request: pb::ProduceRequest,
     answer: AckSender,
-    place: String,
-    room: OwnedSemaphorePermit,
+    partition: String,
+    permit: OwnedSemaphorePermit,
 }
 
 impl Forwarder {
     /// Forwards requests of at most `request_bytes_max` bytes, over TLS if `tls` is given. The
     /// receiving node trusts the client names in them because of this node's certificate or `proof`.
     pub fn new(request_bytes_max: usize, tls: Option<ClientTls>, proof: PeerProof) -> Self {
-        let room = Arc::new(Semaphore::new(ROOM_KIB));
-        Self(Arc::new(Inner { links: Mutex::default(), room, request_bytes_max, tls, proof }))
+        let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_KIB_MAX));
+        let dialer = Dialer { tls, proof };
+        Self(Arc::new(Inner { streams: Mutex::default(), in_flight, request_bytes_max, dialer }))
     }
 
-    /// Forwards a request to a leader. `place` names its partition in error
+    /// Forwards a request to a leader. `partition` names its target in error
     /// messages. Never waits. Must be called on a thread with a runtime.
     ///
     /// # Errors
@@ -87,15 +76,15 @@ impl Forwarder {
     pub fn forward(
         &self,
         leader: &LeaderHint,
-        place: &str,
+        partition: &str,
         request: pb::ProduceRequest,
     ) -> Result<PendingAck, ProduceError> {
         let bytes = prost::Message::encoded_len(&request);
         let kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX).saturating_add(1);
         // A request larger than the whole limit is forwarded alone.
-        let kib = kib.max(REQUEST_KIB_MIN).min(ROOM_KIB as u32);
-        let room = Arc::clone(&self.0.room).try_acquire_many_owned(kib);
-        let Ok(room) = room else {
+        let kib = kib.max(REQUEST_KIB_MIN).min(IN_FLIGHT_KIB_MAX as u32);
+        let permit = Arc::clone(&self.0.in_flight).try_acquire_many_owned(kib);
+        let Ok(permit) = permit else {
             let message = format!(
                 "too much is being passed on to leaders on other nodes; send to {} directly",
                 leader.rpc_addr
@@ -103,10 +92,12 @@ impl Forwarder {
             return Err(ProduceError::Overloaded { message, retry_after: RETRY_AFTER });
         };
         let (answer, pending) = PendingAck::channel();
-        let mut job = Job { request, answer, place: place.to_owned(), room };
-        let mut links = self.0.links.lock();
-        if let Some(link) = links.get(&leader.node).filter(|link| link.address == leader.rpc_addr) {
-            match link.jobs.send(job) {
+        let mut job = Job { request, answer, partition: partition.to_owned(), permit };
+        let mut streams = self.0.streams.lock();
+        if let Some(stream) =
+            streams.get(&leader.node).filter(|stream| stream.address == leader.rpc_addr)
+        {
+            match stream.jobs.send(job) {
                 Ok(()) => return Ok(pending),
                 // The connection had ended: it was idle, or the node went away.
                 Err(mpsc::error::SendError(unsent)) => job = unsent,
@@ -117,14 +108,14 @@ impl Forwarder {
         let address = leader.rpc_addr.clone();
         // Cannot fail: the receiver still exists.
         let _ = jobs.send(job);
-        tokio::spawn(carry(leader.node, address.clone(), queue, Arc::clone(&self.0)));
-        links.insert(leader.node, Link { address, jobs });
+        tokio::spawn(run_stream(leader.node, address.clone(), queue, Arc::clone(&self.0)));
+        streams.insert(leader.node, LeaderStream { address, jobs });
         Ok(pending)
     }
 }
 
 /// Sends requests to one node until the connection fails or is idle.
-async fn carry(
+async fn run_stream(
     node: NodeId,
     address: String,
     mut jobs: mpsc::UnboundedReceiver<Job>,
@@ -140,16 +131,16 @@ async fn carry(
             loop {
                 tokio::select! {
                     job = jobs.recv(), if unanswered.len() < OUTSTANDING_MAX => {
-                        let Some(Job { request, answer, room, .. }) = job else { break };
+                        let Some(Job { request, answer, permit, .. }) = job else { break };
                         // Never full: the channel has room for all requests that may be unanswered.
                         if outgoing.try_send(request).is_err() {
                             break;
                         }
-                        unanswered.push_back((answer, room));
+                        unanswered.push_back((answer, permit));
                     }
                     response = responses.message() => match response {
                         Ok(Some(response)) => {
-                            let Some((answer, _room)) = unanswered.pop_front() else { break };
+                            let Some((answer, _permit)) = unanswered.pop_front() else { break };
                             answer.send(outcome(response));
                         }
                         Ok(None) => break,
@@ -165,9 +156,9 @@ async fn carry(
     }
     // From here on, the next request opens a new connection.
     jobs.close();
-    while let Some(Job { answer, place, .. }) = jobs.recv().await {
+    while let Some(Job { answer, partition, .. }) = jobs.recv().await {
         let message = format!(
-            "node {node} at {address}, which leads {place}, cannot be reached ({ended}); nothing was stored"
+            "node {node} at {address}, which leads {partition}, cannot be reached ({ended}); nothing was stored"
         );
         answer.send(Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER }));
     }
@@ -176,18 +167,12 @@ async fn carry(
 type Opened = (mpsc::Sender<pb::ProduceRequest>, Streaming<pb::ProduceResponse>);
 
 async fn open(address: &str, inner: &Inner) -> Result<Opened, String> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"));
-    let endpoint = endpoint.map_err(|error| error.to_string())?.tcp_nodelay(true);
-    let channel = dial::connect(endpoint, address, inner.tls.as_ref()).await;
-    let channel = channel.map_err(|error| duramen_model::with_causes(&*error))?;
+    let channel = inner.dialer.connect(address).await?;
     let mut client = LogClient::new(channel)
         .max_encoding_message_size(inner.request_bytes_max)
         .max_decoding_message_size(ANSWER_BYTES_MAX);
     let (outgoing, requests) = mpsc::channel(OUTSTANDING_MAX);
-    let mut call = Request::new(ReceiverStream::new(requests));
-    call.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
-    inner.proof.show(&mut call);
-    let opened = client.produce(call).await;
+    let opened = client.produce(inner.dialer.forwarded(ReceiverStream::new(requests))).await;
     let responses = opened.map_err(|status| status.message().to_owned())?.into_inner();
     Ok((outgoing, responses))
 }

@@ -3,11 +3,11 @@
 use crate::net::authenticator::AuthContext;
 use duramen_model::TopicName;
 use duramen_state::access::{Action, Denied};
-use duramen_state::api::groups::{Asker, GroupError, Permissions};
+use duramen_state::api::groups::{CallerPermissions, GroupError, Permissions};
 use std::sync::Arc;
 
 /// What goes to the coordinator with each request of this client.
-pub fn asker(auth: &AuthContext) -> Asker {
+pub fn asker(auth: &AuthContext) -> CallerPermissions {
     auth.is_judged().then(|| Arc::new(auth.clone()) as Arc<dyn Permissions>)
 }
 

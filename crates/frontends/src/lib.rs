@@ -19,6 +19,6 @@ pub mod kafka;
 pub mod links;
 pub mod net;
 mod observe;
-pub mod queue;
+mod queue;
 mod refusal;
 pub mod route;

@@ -3,10 +3,10 @@
 use crate::dns::{DELAY_MAX, DnsFaults, Fault, FaultKind};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Clock;
-use duramen_observe::Seen;
+use duramen_observe::TappedMessage;
 use duramen_observe::alerts::Alert;
 use duramen_state::api::observe::{
-    Acted, Explanation, LogLevels, PlaceReport, Subject, TreeReport,
+    Acted, Explanation, LogLevels, PartReport, Subject, TreeReport,
 };
 use duramen_state::api::plugins::PluginStatus;
 use duramen_state::api::readiness::NodeInfo;
@@ -51,7 +51,7 @@ pub fn tree(report: TreeReport, node: &NodeInfo) -> pb::TreeResponse {
     }
 }
 
-fn place(place: PlaceReport) -> pb::Place {
+fn place(place: PartReport) -> pb::Place {
     let (reason, since_ms) = match place.quarantine {
         Some((reason, since)) => (reason, Some(since.0)),
         None => (String::new(), None),
@@ -86,7 +86,7 @@ fn place(place: PlaceReport) -> pb::Place {
 }
 
 /// An actor's message, as a tap reports it. `clock` is that of the recorders.
-pub fn envelope(seen: &Seen, clock: &dyn Clock) -> pb::Envelope {
+pub fn envelope(seen: &TappedMessage, clock: &dyn Clock) -> pb::Envelope {
     let entry = &seen.entry;
     let age = clock.monotonic().saturating_sub(Duration::from_nanos(entry.sent_ns));
     let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);

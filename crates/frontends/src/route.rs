@@ -16,7 +16,7 @@ use std::time::Duration;
 /// When to retry a read from a replica that is not ready for it.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// The way to partitions, here or at their leaders.
 #[derive(Debug, Clone)]
 pub struct Route<T> {
     /// Finds partitions and their leaders.
@@ -111,9 +111,9 @@ impl<T: TopicsApi> Route<T> {
         let leader = leader.filter(|leader| !leader.rpc_addr.is_empty());
         match (&self.forwarder, leader, forward_for) {
             (Some(forwarder), Some(leader), Some(auth)) => {
-                let place = format!("{topic}/{partition}");
+                let name = format!("{topic}/{partition}");
                 let request = request(topic, partition, what, auth);
-                Ok(forwarder.forward(&leader, &place, request)?)
+                Ok(forwarder.forward(&leader, &name, request)?)
             }
             (_, leader, _) => Err(not_leader(topic, partition, leader).into()),
         }

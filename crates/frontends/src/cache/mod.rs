@@ -9,7 +9,7 @@ use std::time::Duration;
 #[cfg(test)]
 mod tests;
 
-/// See the module. At its capacity, a new value may push out others that are used less, or not stay itself.
+/// At its capacity, a new value may push out others that are used less, or not stay itself.
 pub struct Cache<V>(Moka<String, Option<V>>);
 
 /// The content is left out.

@@ -1,3 +1,5 @@
+//! Tests of the cache, on the real clock: moka has no other.
+
 use super::*;
 use futures_util::future::join_all;
 use std::convert::Infallible;

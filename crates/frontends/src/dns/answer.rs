@@ -3,14 +3,14 @@
 use super::PROTOCOL;
 use super::faults::{DnsFaults, FaultKind};
 use super::machine::MachineResolver;
-use super::members::{self, Asked, Members, soa};
+use super::members::{self, Members, ZoneName, soa};
 use super::records::{self, Records};
 use super::upstream::{UDP_BYTES_MAX, Upstream};
 use crate::calls::{CallHead, Calls};
 use crate::net::authenticator::{Authenticator, Credentials};
 use crate::net::quota::{QuotaClient, QuotaUsage};
 use arc_swap::ArcSwap;
-use duramen_model::{Caller, Chance, Clock, Seldom};
+use duramen_model::{Caller, Chance, Clock, LogThrottle};
 use duramen_observe::metrics::Outcome;
 use duramen_state::access::{ANYONE, Action};
 use duramen_state::api::topics::TopicsApi;
@@ -36,7 +36,6 @@ pub enum Transport {
     Tcp,
 }
 
-/// See the module.
 pub struct Resolver<T> {
     pub records: Arc<ArcSwap<Records>>,
     pub members: Members<T>,
@@ -54,7 +53,7 @@ pub struct Resolver<T> {
     pub calls: Arc<Calls>,
     pub clock: Arc<dyn Clock>,
     /// When it was last logged that a name cannot be resolved elsewhere.
-    pub complained: Mutex<Seldom>,
+    pub complained: Mutex<LogThrottle>,
     pub logger: Logger,
 }
 
@@ -127,7 +126,7 @@ impl<T: TopicsApi> Resolver<T> {
 
     /// How queries for this name are counted.
     fn method(&self, name: &Name) -> usize {
-        PROTOCOL.method(match Asked::of(name) {
+        PROTOCOL.method(match ZoneName::of(name) {
             _ if self.records.load().of(name).is_some() => "record",
             Some(_) => "member",
             None => "forward",
@@ -210,7 +209,7 @@ impl<T: TopicsApi> Resolver<T> {
             let named = |one: &Record| Record::from_rdata(name.clone(), one.ttl, one.data.clone());
             return Known::Records(records.iter().map(named).collect());
         }
-        let Some(asked) = Asked::of(name) else {
+        let Some(asked) = ZoneName::of(name) else {
             return if file.zone_above(name).is_some() { Known::Absent } else { Known::Elsewhere };
         };
         if !self.may(client, &asked) {
@@ -234,18 +233,18 @@ impl<T: TopicsApi> Resolver<T> {
                 let ttl = record.ttl.min(soa.minimum);
                 Record::from_rdata(record.name.clone(), ttl, record.data.clone())
             }
-            _ if Asked::of(name).is_some() => soa(name.trim_to(1), members::TTL),
+            _ if ZoneName::of(name).is_some() => soa(name.trim_to(1), members::TTL),
             _ => soa(file.zone_above(name).unwrap_or_else(|| name.clone()), records::TTL),
         }
     }
 
     /// Whether a client may know this. DNS has no way to show who asks, so that nobody may while access control is
     /// on. This is neither counted nor audited, as everyone can forge the address of a query.
-    fn may(&self, client: SocketAddr, asked: &Asked) -> bool {
+    fn may(&self, client: SocketAddr, asked: &ZoneName) -> bool {
         let nobody = Caller::nobody();
         let call = (&PROTOCOL, "DNS");
         let auth = self.authenticator.ask(Credentials::default(), &nobody, client, call);
-        let object = if let Asked::Topic(topic) = asked { topic } else { ANYONE };
+        let object = if let ZoneName::Topic(topic) = asked { topic } else { ANYONE };
         auth.is_ok_and(|auth| auth.may(Action::Describe, object))
     }
 
@@ -350,7 +349,7 @@ impl<T: TopicsApi> Resolver<T> {
 }
 
 fn is_node(name: &Name) -> bool {
-    matches!(Asked::of(name), Some(Asked::Node(_) | Asked::Broker(_)))
+    matches!(ZoneName::of(name), Some(ZoneName::Node(_) | ZoneName::Broker(_)))
 }
 
 /// Gives a node that advertises a host name the addresses of that host in place of the alias: the target of an SRV

@@ -17,7 +17,6 @@ const LOOKUPS_MAX: usize = 16;
 /// How long a query waits for a lookup. Clients ask again after five seconds.
 const WAIT_MAX: Duration = Duration::from_millis(1500);
 
-/// See the module.
 #[derive(Debug)]
 pub struct MachineResolver {
     cache: Cache<Result<Vec<IpAddr>, String>>,

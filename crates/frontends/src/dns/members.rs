@@ -17,7 +17,7 @@ const ZONE: &str = "duramen";
 
 /// What a name in the zone means.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Asked {
+pub enum ZoneName {
     /// `NAME.node.duramen.`: where the node serves gRPC.
     Node(String),
     /// `NAME.kafka.duramen.`: where it serves Kafka's clients.
@@ -38,7 +38,7 @@ pub enum Asked {
     Unknown,
 }
 
-impl Asked {
+impl ZoneName {
     /// `None`: the name is outside of the zone.
     pub fn of(name: &Name) -> Option<Self> {
         let labels: Vec<_> = name.iter().map(String::from_utf8_lossy).collect();
@@ -60,7 +60,6 @@ impl Asked {
     }
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Members<T> {
     pub topics: T,
@@ -71,45 +70,47 @@ pub struct Members<T> {
 
 impl<T: TopicsApi> Members<T> {
     /// The records of a name; `None` if there is no such node or topic.
-    pub fn records(&self, name: &Name, asked: &Asked) -> Option<Vec<Record>> {
+    pub fn records(&self, name: &Name, asked: &ZoneName) -> Option<Vec<Record>> {
         let data: Vec<RData> = match asked {
-            Asked::Apex => return Some(vec![soa(name.clone(), TTL)]),
-            Asked::Branch => return Some(Vec::new()),
-            Asked::Unknown => return None,
-            Asked::Node(node) => self.named(node).filter_map(|node| host(&node.rpc_addr)).collect(),
-            Asked::Broker(node) => {
+            ZoneName::Apex => return Some(vec![soa(name.clone(), TTL)]),
+            ZoneName::Branch => return Some(Vec::new()),
+            ZoneName::Unknown => return None,
+            ZoneName::Node(node) => {
+                self.named(node).filter_map(|node| host(&node.rpc_addr)).collect()
+            }
+            ZoneName::Broker(node) => {
                 self.named(node).filter_map(|node| host(&self.kafka_addr(&node)?)).collect()
             }
-            Asked::Topic(topic) => self.leaders(topic)?,
-            Asked::Host(ip) => vec![(*ip).into()],
-            Asked::Service(name) => {
+            ZoneName::Topic(topic) => self.leaders(topic)?,
+            ZoneName::Host(ip) => vec![(*ip).into()],
+            ZoneName::Service(name) => {
                 let found = self.directory.as_ref()?.find(name)?;
                 // Several ports of one host have the same address record.
                 let distinct: BTreeSet<_> = found.iter().map(SocketAddr::ip).collect();
                 let hosts = distinct.into_iter().map(RData::from);
                 found.into_iter().filter_map(of_service).chain(hosts).collect()
             }
-            Asked::Brokers => {
+            ZoneName::Brokers => {
                 let nodes = self.nodes();
                 nodes.filter_map(|node| service(&node, "kafka", &self.kafka_addr(&node)?)).collect()
             }
         };
-        let is_list = matches!(asked, Asked::Topic(_) | Asked::Brokers);
+        let is_list = matches!(asked, ZoneName::Topic(_) | ZoneName::Brokers);
         let records = data.into_iter().map(|data| Record::from_rdata(name.clone(), TTL, data));
         (is_list || records.len() > 0).then(|| records.collect())
     }
 
     /// Whether there are names below this one, as `orders.v2.topic.duramen.` is below `v2.topic.duramen.`
-    pub fn is_branch(&self, asked: &Asked) -> bool {
+    pub fn is_branch(&self, asked: &ZoneName) -> bool {
         let is_below = |name: &str, branch: &str| {
             let mut ends = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
             ends.any(|end| end.eq_ignore_ascii_case(branch))
         };
         match asked {
-            Asked::Node(branch) | Asked::Broker(branch) => {
+            ZoneName::Node(branch) | ZoneName::Broker(branch) => {
                 self.nodes().any(|node| is_below(&node.name, branch))
             }
-            Asked::Topic(branch) => {
+            ZoneName::Topic(branch) => {
                 self.control.catalogue().topics.keys().any(|name| is_below(name.as_str(), branch))
             }
             _ => false,
@@ -117,9 +118,9 @@ impl<T: TopicsApi> Members<T> {
     }
 
     /// Whether this node knows all names of this kind. It learns them after its start.
-    pub fn is_complete(&self, asked: &Asked) -> bool {
+    pub fn is_complete(&self, asked: &ZoneName) -> bool {
         let is_known = match (asked, &self.directory) {
-            (Asked::Service(name), Some(directory)) => directory.find(name).is_some(),
+            (ZoneName::Service(name), Some(directory)) => directory.find(name).is_some(),
             _ => true,
         };
         is_known && self.control.is_current() && self.control.catalogue().is_founded()
@@ -212,16 +213,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_the_zone_are_understood_in_any_case_and_others_are_not_its_affair() {
-        let of = |name: &str| Asked::of(&Name::from_ascii(name).unwrap());
-        assert_eq!(of("N1.example.Node.DURAMEN."), Some(Asked::Node("N1.example".into())));
-        assert_eq!(of("orders.v2.topic.duramen."), Some(Asked::Topic("orders.v2".into())));
-        assert_eq!(of("_Kafka._tcp.duramen."), Some(Asked::Brokers));
-        assert_eq!(of("Duramen."), Some(Asked::Apex));
+    fn names_of_the_zone_are_parsed_in_any_case_and_others_are_ignored() {
+        let of = |name: &str| ZoneName::of(&Name::from_ascii(name).unwrap());
+        assert_eq!(of("N1.example.Node.DURAMEN."), Some(ZoneName::Node("N1.example".into())));
+        assert_eq!(of("orders.v2.topic.duramen."), Some(ZoneName::Topic("orders.v2".into())));
+        assert_eq!(of("_Kafka._tcp.duramen."), Some(ZoneName::Brokers));
+        assert_eq!(of("Duramen."), Some(ZoneName::Apex));
         for branch in ["node.duramen.", "_tcp.duramen."] {
-            assert_eq!(of(branch), Some(Asked::Branch), "{branch}");
+            assert_eq!(of(branch), Some(ZoneName::Branch), "{branch}");
         }
-        assert_eq!(of("_http._tcp.duramen."), Some(Asked::Unknown));
+        assert_eq!(of("_http._tcp.duramen."), Some(ZoneName::Unknown));
         assert_eq!((of("."), of("duramen.example."), of("node.")), (None, None, None));
     }
 
@@ -230,7 +231,7 @@ mod tests {
         for address in ["10.0.0.7:80", "[2001:db8::7]:80"] {
             let address: SocketAddr = address.parse().unwrap();
             let Some(RData::SRV(service)) = of_service(address) else { panic!("{address}") };
-            assert_eq!(Asked::of(&service.target), Some(Asked::Host(address.ip())));
+            assert_eq!(ZoneName::of(&service.target), Some(ZoneName::Host(address.ip())));
             assert_eq!(service.port, 80);
         }
     }

@@ -29,6 +29,12 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
+/// TCP connections open at once.
+const CONNECTIONS_MAX: usize = 256;
+/// How long a TCP connection may be without a query.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+/// Queries by UDP that may wait at once, for another server or a rule. Further ones get no answer.
+const WAITING_MAX: usize = 1024;
 /// The largest packet taken from a client by UDP (unit: bytes). Queries have at most 300.
 const QUERY_BYTES_MAX: usize = 4096;
 /// How long reading packets pauses after an error of the socket.
@@ -37,28 +43,10 @@ const ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// Limits of the DNS port.
 #[derive(Debug, Clone)]
 pub struct DnsLimits {
-    /// TCP connections open at once.
-    pub connections_max: usize,
-    /// How long a TCP connection may be without a query.
-    pub idle_max: Duration,
-    /// Queries by UDP that may wait at once, for another server or a rule. Further ones get no answer.
-    pub waiting_max: usize,
     /// Queries of each other machine in a second. Further ones get no answer.
     pub queries_per_second: u32,
     /// How long open connections may take to finish after the drain began.
     pub grace: Duration,
-}
-
-impl Default for DnsLimits {
-    fn default() -> Self {
-        Self {
-            connections_max: 256,
-            idle_max: Duration::from_secs(10),
-            waiting_max: 1024,
-            queries_per_second: 1000,
-            grace: Duration::from_secs(10),
-        }
-    }
 }
 
 /// The DNS front end of a node.
@@ -98,15 +86,14 @@ impl<T: TopicsApi> DnsFrontend<T> {
         let udp = Arc::new(UdpSocket::from_std(udp)?);
         let metrics = self.backend.instruments.metrics.protocol(&PROTOCOL);
         let (limits, logger) = (self.limits.clone(), self.backend.logger.clone());
-        let listener =
-            self.backend.listener(tcp, None, limits.connections_max, &drain, limits.grace);
+        let listener = self.backend.listener(tcp, None, CONNECTIONS_MAX, &drain, limits.grace);
         let resolver = Arc::new(self.resolver());
         let connections = listener.run(|admitted| {
             let (resolver, metrics) = (Arc::clone(&resolver), Arc::clone(&metrics));
             let logger = logger.clone();
             async move {
                 let peer = admitted.peer;
-                if let Err(error) = converse(&resolver, admitted, metrics, limits.idle_max).await {
+                if let Err(error) = converse(&resolver, admitted, metrics, IDLE_MAX).await {
                     debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
                 }
             }
@@ -115,7 +102,7 @@ impl<T: TopicsApi> DnsFrontend<T> {
             Packets { resolver: Arc::clone(&resolver), socket: udp, metrics: Arc::clone(&metrics) };
         let packets = async {
             tokio::select! {
-                () = packets.answer(limits.waiting_max, &logger) => {}
+                () = packets.answer(WAITING_MAX, &logger) => {}
                 () = drain.begun() => {}
             }
         };

@@ -26,7 +26,6 @@ const TRY_MAX: Duration = Duration::from_millis(1500);
 /// The largest packet that is not divided on its way anywhere (unit: bytes).
 pub const UDP_BYTES_MAX: u16 = 1232;
 
-/// See the module.
 #[derive(Debug)]
 pub struct Upstream {
     addr: SocketAddr,

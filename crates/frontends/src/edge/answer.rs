@@ -3,7 +3,7 @@
 use super::Edge;
 use super::forwarded::{X_FORWARDED_FOR, add_forwarding_headers};
 use super::headers::{Conditions, normalise, remove_hop_by_hop};
-use super::stored::{Asked, Reuse};
+use super::stored::{CacheRequest, Reuse};
 use crate::edge::origin::Body;
 use crate::net::browser::uses_foreign_name;
 use bytes::Bytes;
@@ -91,11 +91,11 @@ impl Edge {
             && !has(&OF_THE_ORIGIN, &head.headers)
             && body.is_end_stream();
         if !is_for_the_cache {
-            return Source::Bypass.mark(self.pass(&Asked::new(head), body).await);
+            return Source::Bypass.mark(self.pass(&CacheRequest::new(head), body).await);
         }
         let conditions = Conditions::take(&mut head.headers);
         let is_head = std::mem::replace(&mut head.method, Method::GET) == Method::HEAD;
-        let mut response = self.get(Asked::new(head)).await;
+        let mut response = self.get(CacheRequest::new(head)).await;
         let is_known = response.status() == StatusCode::OK && conditions.has(response.headers());
         if is_known {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -105,7 +105,7 @@ impl Edge {
     }
 
     /// Passes a request on. If it changed something, the stored answers of its URL are no longer valid.
-    async fn pass(&self, asked: &Asked, body: Incoming) -> Response<Body> {
+    async fn pass(&self, asked: &CacheRequest, body: Incoming) -> Response<Body> {
         let answer_max = if body.is_end_stream() { ANSWER_MAX } else { UPLOAD_MAX };
         let request = Request::from_parts(asked.head.clone(), body.boxed_unsync());
         let (head, body) = match self.exchange(asked, request, answer_max).await {
@@ -119,7 +119,7 @@ impl Edge {
         passed(head, body.boxed_unsync())
     }
 
-    async fn get(self: &Arc<Self>, asked: Asked) -> Response<Body> {
+    async fn get(self: &Arc<Self>, asked: CacheRequest) -> Response<Body> {
         let Some(stored) = self.find(&asked).await else { return self.ask_once(&asked).await };
         let now = self.now();
         if let Some(fresh) = stored.serve(&asked, Reuse::Fresh, now) {

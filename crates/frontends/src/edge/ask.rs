@@ -4,7 +4,7 @@ use super::Edge;
 use super::answer::{ANSWER_MAX, Source, full, passed, sentence};
 use super::forwarded::rewrite_location;
 use super::headers::remove_hop_by_hop;
-use super::stored::{Asked, Reuse, Stored};
+use super::stored::{CacheRequest, Reuse, Stored};
 use crate::edge::origin::{Body, OriginError};
 use bytes::Bytes;
 use duramen_model::with_causes;
@@ -26,12 +26,12 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Edge {
     /// What is stored for a request, fresh or not.
-    pub(super) async fn find(&self, asked: &Asked) -> Option<Arc<Stored>> {
+    pub(super) async fn find(&self, asked: &CacheRequest) -> Option<Arc<Stored>> {
         self.stored.get(&asked.url).await?.find(asked).cloned()
     }
 
     /// Asks the origin, or waits for another request that asks it for the same URL under the same public name.
-    pub(super) async fn ask_once(&self, asked: &Asked) -> Response<Body> {
+    pub(super) async fn ask_once(&self, asked: &CacheRequest) -> Response<Body> {
         let key = format!("{} {:x}", asked.url, self.hasher.hash_one(&asked.name));
         let mut own = None;
         let asking = async {
@@ -65,7 +65,7 @@ impl Edge {
     /// Sends a request to the origin. Every request goes this way, also one that is not for the cache.
     pub(super) async fn exchange(
         &self,
-        asked: &Asked,
+        asked: &CacheRequest,
         request: Request<Body>,
         answer_max: Duration,
     ) -> Result<(response::Parts, Incoming), OriginError> {
@@ -81,14 +81,14 @@ impl Edge {
         Ok((head, body))
     }
 
-    async fn reuse(&self, asked: &Asked, reuse: Reuse) -> Option<Response<Body>> {
+    async fn reuse(&self, asked: &CacheRequest, reuse: Reuse) -> Option<Response<Body>> {
         self.find(asked).await?.serve(asked, reuse, self.now())
     }
 
     /// Asks the origin. Unless it fails, its answer replaces the stored one, even if it cannot be stored itself. If
     /// only the request is the reason for that, the stored one stays: else any client could remove it.
     /// Returns the answer, and whether it may be stored.
-    async fn ask(&self, asked: &Asked) -> Result<(Response<Body>, bool), OriginError> {
+    async fn ask(&self, asked: &CacheRequest) -> Result<(Response<Body>, bool), OriginError> {
         let (purges, sent) = (self.purges_of(&asked.url).load(Ordering::SeqCst), self.now());
         let known = self.find(asked).await;
         let mut request = Request::from_parts(asked.head.clone(), full(Bytes::new()));
@@ -140,14 +140,14 @@ impl Edge {
     }
 
     /// Removes the stored answers to a request.
-    async fn remove(&self, asked: &Asked) {
+    async fn remove(&self, asked: &CacheRequest) {
         if self.find(asked).await.is_some() {
             self.replace(asked, None, self.purges_of(&asked.url).load(Ordering::SeqCst)).await;
         }
     }
 
     /// Replaces the stored answers to a request. `purges` is the URL's counter from before `new` was requested.
-    async fn replace(&self, asked: &Asked, new: Option<Stored>, purges: u64) {
+    async fn replace(&self, asked: &CacheRequest, new: Option<Stored>, purges: u64) {
         let purges_now = || self.purges_of(&asked.url).load(Ordering::SeqCst);
         let before = purges_now();
         let variants = self.stored.get(&asked.url).await.unwrap_or_default();

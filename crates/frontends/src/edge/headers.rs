@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_meant_for_one_connection_goes() {
+    fn hop_by_hop_headers_are_removed() {
         let mut sent = headers(&[
             ("connection", "close, X-One"),
             ("connection", "x-two"),

@@ -13,6 +13,8 @@
 mod answer;
 mod ask;
 mod forwarded;
+#[cfg(any(debug_assertions, fuzzing))]
+pub mod fuzz;
 mod headers;
 pub mod origin;
 mod serve;
@@ -21,7 +23,7 @@ mod variants;
 
 use crate::cache::Cache;
 use crate::edge::origin::Origin;
-use duramen_model::{Clock, Seldom};
+use duramen_model::{Clock, LogThrottle};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use slog::Logger;
@@ -47,7 +49,7 @@ const PURGE_COUNTERS: usize = 1024;
 /// The most answers in a [`Listing`].
 const LISTED_MAX: usize = 10_000;
 
-/// See the module.
+/// The cache of one origin, shared by all connections.
 pub struct Edge {
     origin: Origin,
     stored: Cache<Arc<Variants>>,
@@ -63,7 +65,7 @@ pub struct Edge {
     clock: Arc<dyn Clock>,
     logger: Logger,
     /// When a failure of the origin was logged.
-    logged: Mutex<Seldom>,
+    logged: Mutex<LogThrottle>,
 }
 
 impl fmt::Debug for Edge {

@@ -46,7 +46,7 @@ pub enum OriginError {
     Failed(http::StatusCode),
 }
 
-/// See the module. Clones share the connections.
+/// Clones share the connections.
 #[derive(Debug, Clone)]
 pub struct Origin {
     address: Uri,

@@ -1,7 +1,7 @@
 //! The stored answers of one URL. They differ in the public name, or in the request headers that `Vary` names. All
 //! are one entry of the cache, so a purge covers all of them.
 
-use super::stored::{Asked, Stored};
+use super::stored::{CacheRequest, Stored};
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -13,18 +13,18 @@ pub const ANSWERS_MAX: usize = 1024;
 /// The answers of one URL take at most the capacity divided by this, unless there is only one.
 pub const CAPACITY_DIVISOR: u64 = 8;
 
-/// See the module. The newest comes first.
+/// The newest comes first.
 #[derive(Debug, Default)]
 pub struct Variants(Vec<Arc<Stored>>);
 
 impl Variants {
     /// The newest answer to a request, fresh or not.
-    pub fn find(&self, asked: &Asked) -> Option<&Arc<Stored>> {
+    pub fn find(&self, asked: &CacheRequest) -> Option<&Arc<Stored>> {
         self.0.iter().find(|stored| stored.matches(asked))
     }
 
     /// These answers, with `new` in place of all answers to a request.
-    pub fn replaced(&self, asked: &Asked, new: Option<Stored>) -> Self {
+    pub fn replaced(&self, asked: &CacheRequest, new: Option<Stored>) -> Self {
         let others = self.0.iter().filter(|old| !old.matches(asked)).cloned();
         let mut of_the_name = 0;
         let all = new.map(Arc::new).into_iter().chain(others).filter(|stored| {

@@ -11,7 +11,6 @@ use duramen_state::api::readers::{Gone, Reader, ReaderWait};
 use std::net::SocketAddr;
 use tokio::sync::watch;
 
-/// See the module.
 pub struct Cursor<P> {
     pub partition: P,
     /// The offset that the client gets next.

@@ -1,8 +1,7 @@
 //! Services of users; a part of `duramen.v1.Admin`.
 
 use super::deadline;
-use crate::forward::FORWARDED;
-use crate::links::on_behalf_of;
+use crate::links::{FORWARDED, on_behalf_of};
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use duramen_state::access::Action;

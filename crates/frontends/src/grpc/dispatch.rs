@@ -2,20 +2,20 @@
 //! or a routing table; the others are not on a hot path.
 
 use super::methods::{self, PROTOCOL};
+use super::reauthorize::ReauthorizeAtEnd;
 use super::relay::{self, Relay};
 use super::reply::{self, ReplyBody, rewritten};
-use super::whole::Whole;
 use crate::calls::{CallHead, Calls, OpenCall, credentials};
-use crate::forward::is_forwarded;
+use crate::links::is_forwarded;
 use crate::net::authenticator::{Authenticator, Needed};
 use crate::net::call_limit::{CallLimit, CallPermit, ConnectionCalls, TooManyCalls};
 use crate::net::connections::{ConnectionCall, ConnectionSlot};
 use crate::net::request_body::{BodyError, MessageMax, RequestBody, RequestBudget};
-use crate::net::unread::ReadOn;
+use crate::net::unread::DrainOnDrop;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1::log_server as duramen;
-use duramen_client::wire::pb::log::v1::log_server as book;
-use duramen_observe::Complaints;
+use duramen_client::wire::pb::log::v1::log_server as log_v1;
+use duramen_observe::InvalidRequestLog;
 use duramen_observe::metrics::Outcome;
 use duramen_state::access::Denied;
 use http_body_util::BodyExt;
@@ -35,7 +35,7 @@ use tonic::server::NamedService;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
-/// The largest message from a client outside `duramen.v1.Log`: gRPC's default, which the book's clients expect.
+/// The largest message from a client outside `duramen.v1.Log`: gRPC's default, which clients of `log.v1` expect.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The service that other nodes call.
 const PEER_SERVICE: &str = "duramen.v1.Peer";
@@ -52,14 +52,14 @@ const OF_WORKERS: [&str; 3] = ["Dequeue", "DequeueStream", "GetOffer"];
 /// The method that probes call.
 const PROBE: &str = "/grpc.health.v1.Health/Check";
 
-type Body = Whole<MapErr<RequestBody<ReadOn>, fn(BodyError) -> Status>>;
+type Body = ReauthorizeAtEnd<MapErr<RequestBody<DrainOnDrop>, fn(BodyError) -> Status>>;
 type Call = http::Request<Body>;
 type Reply = http::Response<tonic::body::Body>;
 type NamedServices = Vec<(&'static str, BoxCloneSyncService<Call, Reply, Infallible>)>;
 
 /// The limits on requests and calls of the port.
 #[derive(Debug, Clone)]
-pub struct Room {
+pub struct PortLimits {
     /// The memory that clients' incomplete requests share.
     pub of_clients: RequestBudget,
     /// The same for other nodes, separate so that clients cannot use it up.
@@ -76,34 +76,34 @@ pub struct Room {
     pub calls_of_workers: CallLimit,
 }
 
-impl Room {
+impl PortLimits {
     /// The call limits of a new connection.
-    fn places(&self) -> [ConnectionCalls; 3] {
+    fn of_connection(&self) -> [ConnectionCalls; 3] {
         [&self.calls, &self.calls_of_nodes, &self.calls_of_workers].map(CallLimit::of_connection)
     }
 }
 
 /// All services of the port, as one service of a connection.
-pub struct Dispatch<B: book::Log, D: duramen::Log> {
-    book: book::LogServer<B>,
+pub struct Dispatch<B: log_v1::Log, D: duramen::Log> {
+    log_v1: log_v1::LogServer<B>,
     duramen: duramen::LogServer<D>,
     others: Arc<NamedServices>,
     calls: Arc<Calls>,
     authenticator: Arc<Authenticator>,
-    room: Room,
+    limits: PortLimits,
     /// The call limits of this connection, for clients, nodes and workers.
-    places: [ConnectionCalls; 3],
+    call_limits: [ConnectionCalls; 3],
     /// The client of this connection.
     client: Option<Client>,
     /// Set on a connection that is reserved for other nodes.
-    kept: Option<KeptForPeers>,
+    reserved: Option<ReservedForPeers>,
     /// Set for gRPC-Web, whose calls may name another node.
     relay: Option<Arc<Relay>>,
 }
 
 /// Marks a connection beyond the limit for clients. It serves other nodes, or one probe, so that clients
 /// cannot lock them out. Becomes true when a call arrives on it that is not for the peer service.
-pub type KeptForPeers = Arc<AtomicBool>;
+pub type ReservedForPeers = Arc<AtomicBool>;
 
 /// A client, and where its mistakes are noted.
 #[derive(Debug, Clone)]
@@ -113,7 +113,7 @@ pub struct Client {
     /// Its identity, as far as the connection proves it.
     pub caller: duramen_model::Caller,
     /// Where its mistakes are noted.
-    pub complaints: Arc<Complaints>,
+    pub invalid_requests: Arc<InvalidRequestLog>,
     /// Tracks the calls on its connection.
     pub slot: ConnectionSlot,
 }
@@ -125,35 +125,46 @@ impl Client {
     }
 }
 
-impl<B: book::Log, D: duramen::Log> Clone for Dispatch<B, D> {
+impl<B: log_v1::Log, D: duramen::Log> Clone for Dispatch<B, D> {
     fn clone(&self) -> Self {
         Self {
-            book: self.book.clone(),
+            log_v1: self.log_v1.clone(),
             duramen: self.duramen.clone(),
             others: Arc::clone(&self.others),
             client: self.client.clone(),
             calls: Arc::clone(&self.calls),
             authenticator: Arc::clone(&self.authenticator),
-            room: self.room.clone(),
-            places: self.places.clone(),
-            kept: self.kept.clone(),
+            limits: self.limits.clone(),
+            call_limits: self.call_limits.clone(),
+            reserved: self.reserved.clone(),
             relay: self.relay.clone(),
         }
     }
 }
 
-impl<B: book::Log, D: duramen::Log> Dispatch<B, D> {
+impl<B: log_v1::Log, D: duramen::Log> Dispatch<B, D> {
     /// The two log services.
     pub fn new(
-        book: book::LogServer<B>,
+        log_v1: log_v1::LogServer<B>,
         duramen: duramen::LogServer<D>,
         calls: Arc<Calls>,
         authenticator: Arc<Authenticator>,
-        room: Room,
+        limits: PortLimits,
     ) -> Self {
-        let (others, places) = (Arc::default(), room.places());
-        let (client, kept, relay) = (None, None, None);
-        Self { book, duramen, others, calls, authenticator, room, places, client, kept, relay }
+        let (others, call_limits) = (Arc::default(), limits.of_connection());
+        let (client, reserved, relay) = (None, None, None);
+        Self {
+            log_v1,
+            duramen,
+            others,
+            calls,
+            authenticator,
+            limits,
+            call_limits,
+            client,
+            reserved,
+            relay,
+        }
     }
 
     /// The same services, for calls that may name another node.
@@ -164,13 +175,18 @@ impl<B: book::Log, D: duramen::Log> Dispatch<B, D> {
 
     /// The same services for one client, on a connection that may be reserved for other nodes.
     #[must_use]
-    pub fn of(&self, client: Client, kept: Option<KeptForPeers>) -> Self {
-        Self { client: Some(client), kept, places: self.room.places(), ..self.clone() }
+    pub fn of(&self, client: Client, reserved: Option<ReservedForPeers>) -> Self {
+        Self {
+            client: Some(client),
+            reserved,
+            call_limits: self.limits.of_connection(),
+            ..self.clone()
+        }
     }
 
     /// The names of all services.
     pub fn services(&self) -> Vec<&'static str> {
-        let logs = [book::LogServer::<B>::NAME, duramen::LogServer::<D>::NAME];
+        let logs = [log_v1::LogServer::<B>::NAME, duramen::LogServer::<D>::NAME];
         self.others.iter().map(|(name, _)| *name).chain(logs).collect()
     }
 
@@ -188,7 +204,7 @@ impl<B: book::Log, D: duramen::Log> Dispatch<B, D> {
     }
 }
 
-impl<B: book::Log, D: duramen::Log> hyper::service::Service<http::Request<Incoming>>
+impl<B: log_v1::Log, D: duramen::Log> hyper::service::Service<http::Request<Incoming>>
     for Dispatch<B, D>
 {
     type Response = http::Response<ReplyBody>;
@@ -197,7 +213,7 @@ impl<B: book::Log, D: duramen::Log> hyper::service::Service<http::Request<Incomi
 
     fn call(&self, call: http::Request<Incoming>) -> Replying {
         let needed = methods::needed(call.uri().path());
-        let mut call = self.taken_in(call, needed);
+        let mut call = self.limit_request(call, needed);
         if let Some(client) = &self.client {
             call.extensions_mut().insert(client.caller.clone());
             call.extensions_mut().insert(client.clone());
@@ -207,23 +223,23 @@ impl<B: book::Log, D: duramen::Log> hyper::service::Service<http::Request<Incomi
             reply: unimplemented(),
             client: self.client.clone(),
             open,
-            place: None,
+            permit: None,
             used: None,
         };
         let uri = call.uri().clone();
         let service = uri.path().strip_prefix('/').and_then(|path| path.split_once('/'));
         let name = service.map(|(name, _)| name);
-        if let Some(kept) = &self.kept
+        if let Some(reserved) = &self.reserved
             && name != Some(PEER_SERVICE)
         {
-            kept.store(true, Ordering::Release);
+            reserved.store(true, Ordering::Release);
             if uri.path() != PROBE {
                 replying.reply = crowded();
                 return replying;
             }
         }
-        match self.place(needed, uri.path()) {
-            Ok(place) => replying.place = Some(place),
+        match self.permit(needed, uri.path()) {
+            Ok(permit) => replying.permit = Some(permit),
             Err(taken) => {
                 replying.reply = refused(taken);
                 return replying;
@@ -247,8 +263,8 @@ impl<B: book::Log, D: duramen::Log> hyper::service::Service<http::Request<Incomi
             Some(<duramen::LogServer<D> as NamedService>::NAME) => {
                 replying.reply = self.duramen.clone().call(call);
             }
-            Some(<book::LogServer<B> as NamedService>::NAME) => {
-                replying.reply = self.book.clone().call(call);
+            Some(<log_v1::LogServer<B> as NamedService>::NAME) => {
+                replying.reply = self.log_v1.clone().call(call);
             }
             Some(name) => {
                 if let Some((_, service)) = self.others.iter().find(|(known, _)| *known == name) {
@@ -263,31 +279,31 @@ impl<B: book::Log, D: duramen::Log> hyper::service::Service<http::Request<Incomi
     }
 }
 
-impl<B: book::Log, D: duramen::Log> Dispatch<B, D> {
+impl<B: log_v1::Log, D: duramen::Log> Dispatch<B, D> {
     /// Limits the time and memory that a call's request may take.
-    fn taken_in(&self, call: http::Request<Incoming>, needed: Needed) -> Call {
+    fn limit_request(&self, call: http::Request<Incoming>, needed: Needed) -> Call {
         let (head, body) = call.into_parts();
-        let (path, room) = (head.uri.path(), &self.room);
+        let (path, limits) = (head.uri.path(), &self.limits);
         let (request_budget, bytes_max) = match needed {
-            Needed::Node => (&room.of_nodes, MessageMax::Other),
+            Needed::Node => (&limits.of_nodes, MessageMax::Other),
             _ if path.starts_with("/duramen.v1.Log/") || path.starts_with(QUEUE) => {
-                (&room.of_clients, room.bytes_max)
+                (&limits.of_clients, limits.bytes_max)
             }
-            _ => (&room.of_clients, MessageMax::Fixed(MESSAGE_BYTES_MAX)),
+            _ => (&limits.of_clients, MessageMax::Fixed(MESSAGE_BYTES_MAX)),
         };
         let is_stream = methods::is_stream(path);
-        let body = ReadOn::new(body).unless(is_stream);
-        let body = request_budget.of_call(&PROTOCOL, body, room.time, bytes_max, is_stream);
+        let body = DrainOnDrop::new(body).unless(is_stream);
+        let body = request_budget.of_call(&PROTOCOL, body, limits.time, bytes_max, is_stream);
         let status: fn(BodyError) -> Status = |error| match error {
             BodyError::Broken(error) => Status::from_error(error),
             other => Refusal::from(other).into(),
         };
-        http::Request::from_parts(head, Whole::new(body.map_err(status)))
+        http::Request::from_parts(head, ReauthorizeAtEnd::new(body.map_err(status)))
     }
 
     /// Counts a call against the limits; fails if too many are open.
-    fn place(&self, needed: Needed, path: &str) -> Result<CallPermit, TooManyCalls> {
-        let [of_clients, of_nodes, of_workers] = &self.places;
+    fn permit(&self, needed: Needed, path: &str) -> Result<CallPermit, TooManyCalls> {
+        let [of_clients, of_nodes, of_workers] = &self.call_limits;
         if needed == Needed::Node {
             of_nodes.take()
         } else if path.strip_prefix(QUEUE).is_some_and(|method| OF_WORKERS.contains(&method)) {
@@ -317,14 +333,14 @@ impl<B: book::Log, D: duramen::Log> Dispatch<B, D> {
         if !is_for_nodes(needed, call) {
             auth.is_client()?;
         }
-        let is_of_the_book = path.starts_with("/log.v1.");
-        let admitted = auth.has(needed).map_err(|denied| match is_of_the_book {
+        let is_log_v1 = path.starts_with("/log.v1.");
+        let admitted = auth.has(needed).map_err(|denied| match is_log_v1 {
             true => denied.of_the_book(),
             false => denied,
         });
         if !methods::is_stream(path) && !matches!(needed, Needed::Topic(_)) {
             let again = auth.clone();
-            call.body_mut().judge_again(again, needed);
+            call.body_mut().require(again, needed);
         }
         call.extensions_mut().insert(auth);
         admitted
@@ -381,7 +397,7 @@ pub struct Replying {
     /// Counts the call when it is answered; `None` for a produce stream, which counts its requests.
     open: Option<OpenCall>,
     /// Held until the end of the answer; `None` if the call was refused.
-    place: Option<CallPermit>,
+    permit: Option<CallPermit>,
     used: Option<ConnectionCall>,
 }
 
@@ -398,7 +414,7 @@ impl Future for Replying {
                 status.map_or_else(String::new, |status| status.message().to_owned())
             });
         }
-        let held = (self.place.take(), self.used.take());
+        let held = (self.permit.take(), self.used.take());
         Poll::Ready(Ok(rewritten(reply, &self.client, held)))
     }
 }

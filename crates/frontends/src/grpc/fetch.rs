@@ -11,6 +11,7 @@ use crate::refusal::Refusal;
 use duramen_client::wire::convert::record_to_duramen;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Timestamp};
+use duramen_state::api::confirm::catch_up_to;
 use duramen_state::api::partition::{PartitionApi, ReadError};
 use duramen_state::api::readers::ReaderWait;
 use pb::fetch_request::Position;
@@ -33,7 +34,7 @@ pub struct FetchLimits {
 }
 
 /// What is known of a fetch request beside its message.
-pub struct Asked {
+pub struct FetchContext {
     /// The client that sent it.
     pub client: Option<Client>,
     /// The client's permission, checked before each response.
@@ -66,16 +67,14 @@ impl<P: PartitionApi> Fetch<P> {
         request: pb::FetchRequest,
         limits: FetchLimits,
         drain: Drain,
-        asked: Asked,
+        asked: FetchContext,
     ) -> Result<Self, Refusal> {
-        let Asked { client, pass, quotas, topic_id, message } = asked;
+        let FetchContext { client, pass, quotas, topic_id, message } = asked;
         let format = pb::FetchFormat::try_from(request.format)
             .map_err(|_| Refusal::invalid(format!("fetch format {} is unknown", request.format)))?;
         partition.readable()?;
-        if matches!(request.position, Some(Position::Offset(at)) if at > partition.high_watermark().0)
-        {
-            // "Out of range" makes readers start over, and this replica may only be behind.
-            partition.read_index().await?;
+        if let Some(Position::Offset(offset)) = request.position {
+            catch_up_to(&partition, Offset(offset)).await?;
         }
         let (start, end) = (partition.start_offset(), partition.high_watermark());
         let next = match request.position {

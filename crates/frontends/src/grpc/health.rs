@@ -55,16 +55,16 @@ impl HealthSwitch {
 
     /// The gRPC health service.
     pub(super) fn service(&self) -> HealthServer<impl Health + use<>> {
-        HealthServer::new(Watchful(HealthService::from_health_reporter(self.0.clone())))
+        HealthServer::new(HealthWatch(HealthService::from_health_reporter(self.0.clone())))
     }
 }
 
 /// Wraps the library's service, which ends a watch of an unknown service. The protocol
 /// requires the answer SERVICE_UNKNOWN and an open call: clients retry when a watch ends.
-struct Watchful(HealthService);
+struct HealthWatch(HealthService);
 
 #[tonic::async_trait]
-impl Health for Watchful {
+impl Health for HealthWatch {
     type WatchStream = Answers<HealthCheckResponse>;
 
     async fn check(&self, request: Request<HealthCheckRequest>) -> Answer<HealthCheckResponse> {

@@ -7,13 +7,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 
-/// Watches one connection. See the module.
+/// Watches one connection for idleness.
 #[derive(Debug)]
 pub struct Idle {
     slot: ConnectionSlot,
     max: Duration,
     grace: Duration,
-    next_look: Pin<Box<Sleep>>,
+    next_check: Pin<Box<Sleep>>,
     /// Calls that had begun at the last look.
     begun: u64,
     is_asked_to_close: bool,
@@ -21,9 +21,9 @@ pub struct Idle {
 
 /// What to do with an idle connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Over {
+pub enum IdleAction {
     /// Ask the client to close it (GOAWAY).
-    Tell,
+    AskToClose,
     /// Close it: the client was asked to, and did not.
     Close,
 }
@@ -32,26 +32,26 @@ impl Idle {
     /// Watches a connection. It is idle after one to two times `max`
     /// without a call; then its client has `grace` to close it.
     pub fn new(slot: ConnectionSlot, max: Duration, grace: Duration) -> Self {
-        let next_look = Box::pin(sleep(max));
-        Self { slot, max, grace, next_look, begun: 0, is_asked_to_close: false }
+        let next_check = Box::pin(sleep(max));
+        Self { slot, max, grace, next_check, begun: 0, is_asked_to_close: false }
     }
 
     /// Ready when there is something to do. Must then be polled again.
-    pub fn poll_over(&mut self, cx: &mut Context<'_>) -> Poll<Over> {
+    pub fn poll_action(&mut self, cx: &mut Context<'_>) -> Poll<IdleAction> {
         loop {
-            ready!(self.next_look.as_mut().poll(cx));
+            ready!(self.next_check.as_mut().poll(cx));
             let begun = self.slot.begun();
             let is_used = begun != self.begun || self.slot.is_in_use();
             self.begun = begun;
             // Calls that began before the client learned that it should close may finish.
             if !is_used && self.is_asked_to_close {
-                return Poll::Ready(Over::Close);
+                return Poll::Ready(IdleAction::Close);
             }
             let asks_to_close = !is_used;
             self.is_asked_to_close |= asks_to_close;
-            self.next_look.set(sleep(if self.is_asked_to_close { self.grace } else { self.max }));
+            self.next_check.set(sleep(if self.is_asked_to_close { self.grace } else { self.max }));
             if asks_to_close {
-                return Poll::Ready(Over::Tell);
+                return Poll::Ready(IdleAction::AskToClose);
             }
         }
     }
@@ -70,40 +70,40 @@ mod tests {
         (Idle::new(slot.clone(), max, grace), slot)
     }
 
-    async fn over(idle: &mut Idle) -> Over {
-        poll_fn(|cx| idle.poll_over(cx)).await
+    async fn action(idle: &mut Idle) -> IdleAction {
+        poll_fn(|cx| idle.poll_action(cx)).await
     }
 
-    #[tokio::test]
-    async fn where_nobody_calls_a_client_is_told_to_go_and_then_closed() {
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_without_calls_is_asked_to_close_and_then_closed() {
         let (mut idle, _slot) = idle(SHORT, SHORT);
-        assert_eq!(over(&mut idle).await, Over::Tell);
-        assert_eq!(over(&mut idle).await, Over::Close);
+        assert_eq!(action(&mut idle).await, IdleAction::AskToClose);
+        assert_eq!(action(&mut idle).await, IdleAction::Close);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_connection_with_a_call_that_is_open_or_was_is_not_idle() {
         let (mut idle, slot) = idle(SHORT, LONG);
         for _ in 0..3 {
             let open = slot.call();
-            assert!(tokio::time::timeout(5 * SHORT, over(&mut idle)).await.is_err());
+            assert!(tokio::time::timeout(5 * SHORT, action(&mut idle)).await.is_err());
             drop(open);
         }
         // A call that began and ended since the last look keeps the connection until the next.
         drop(slot.call());
-        idle.next_look.set(sleep(Duration::ZERO));
-        assert!(tokio::time::timeout(SHORT / 2, over(&mut idle)).await.is_err());
-        assert_eq!(over(&mut idle).await, Over::Tell);
+        idle.next_check.set(sleep(Duration::ZERO));
+        assert!(tokio::time::timeout(SHORT / 2, action(&mut idle)).await.is_err());
+        assert_eq!(action(&mut idle).await, IdleAction::AskToClose);
     }
 
-    #[tokio::test]
-    async fn who_called_before_he_was_told_is_not_closed_meanwhile() {
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_crosses_the_request_to_close_keeps_its_connection_open() {
         let (mut idle, slot) = idle(SHORT, SHORT);
         let mut open = None;
-        assert_eq!(over(&mut idle).await, Over::Tell);
+        assert_eq!(action(&mut idle).await, IdleAction::AskToClose);
         open.replace(slot.call());
-        assert!(tokio::time::timeout(5 * SHORT, over(&mut idle)).await.is_err());
+        assert!(tokio::time::timeout(5 * SHORT, action(&mut idle)).await.is_err());
         drop(open);
-        assert_eq!(over(&mut idle).await, Over::Close);
+        assert_eq!(action(&mut idle).await, IdleAction::Close);
     }
 }

@@ -2,12 +2,12 @@
 
 use super::acks::{AckStream, Dialect};
 use super::dispatch::Client;
-use super::fetch::{Asked, Fetch, FetchLimits};
+use super::fetch::{Fetch, FetchContext, FetchLimits};
 use super::message_limit::MessageLimit;
 use super::{Answer, Answers, deadline};
 use crate::calls::Calls;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
-use crate::forward::is_forwarded;
+use crate::links::is_forwarded;
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::refusal::{self, Refusal};
@@ -67,7 +67,7 @@ impl<T: TopicsApi> DuramenLog<T> {
         }
         let drain = self.drain.clone();
         let quotas = route.quotas.clone();
-        let asked = Asked { client, pass, quotas, topic_id, message };
+        let asked = FetchContext { client, pass, quotas, topic_id, message };
         Fetch::begin(partition, request, self.fetch_limits.clone(), drain, asked).await
     }
 }
@@ -310,7 +310,7 @@ impl<T: TopicsApi> Dialect for Proposer<T> {
             Ok(ack) => response(correlation_id, ack),
             Err(refusal) => {
                 if let (Some(client), Some(mistake)) = (&self.client, refusal.mistake()) {
-                    client.complaints.note(client.peer, mistake);
+                    client.invalid_requests.note(client.peer, mistake);
                 }
                 let error = Some(refusal.into_pb());
                 pb::ProduceResponse { correlation_id, error, ..Default::default() }

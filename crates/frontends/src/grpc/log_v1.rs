@@ -1,4 +1,5 @@
-//! `log.v1`: the API of the final program of *Distributed Services with Go*, for the book's unmodified clients.
+//! `log.v1`: the API of the final program of *Distributed Services with Go*, whose server is the
+//! reference: its clients work unmodified.
 
 use super::acks::{AckStream, Dialect};
 use super::cursor::Cursor;
@@ -7,7 +8,7 @@ use super::message_limit::MessageLimit;
 use super::{Answer, Answers, deadline, reply};
 use crate::calls::Calls;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
-use crate::forward::is_forwarded;
+use crate::links::is_forwarded;
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::refusal::Refusal;
@@ -64,15 +65,15 @@ fn propose<T: TopicsApi>(
     })
 }
 
-/// The book's server knows one log, and calls it `*`.
+/// The reference server knows one log, and calls it `*`.
 fn denied(denied: Denied) -> Refusal {
     denied.of_the_book().into()
 }
 
-/// The book's server has a single error for all that its followers reject.
+/// The reference server has a single error for all that its followers reject.
 fn refused(error: ProduceError) -> Refusal {
     match error {
-        ProduceError::NotLeader { .. } => Refusal::book_not_leader(),
+        ProduceError::NotLeader { .. } => Refusal::log_v1_not_leader(),
         other => other.into(),
     }
 }
@@ -102,7 +103,7 @@ impl<T: TopicsApi> pb::log_server::Log for LogV1<T> {
         let offset = request.into_inner().offset;
         let read = partition.read_records(Offset(offset), 1, READ_AHEAD_BYTES).await;
         let Some((offset, record)) = read.map_err(status)?.into_iter().next() else {
-            return Err(reply::book_offset_out_of_range(offset));
+            return Err(reply::log_v1_out_of_range(offset));
         };
         self.route.quotas.throttle(Some(&auth), 0, || record.len_bytes());
         let response = response(offset, record);
@@ -135,7 +136,7 @@ impl<T: TopicsApi> pb::log_server::Log for LogV1<T> {
         Ok(Response::new(Box::pin(records)))
     }
 
-    type ProduceStreamStream = AckStream<BookDialect<T>>;
+    type ProduceStreamStream = AckStream<LogV1Dialect<T>>;
 
     async fn produce_stream(
         &self,
@@ -144,7 +145,7 @@ impl<T: TopicsApi> pb::log_server::Log for LogV1<T> {
         let (route, clock) = (self.route.clone(), Arc::clone(&self.clock));
         let is_forwarded = is_forwarded(request.metadata().as_ref());
         let pass = AuthContext::of(request.extensions()).pass(false);
-        let dialect = BookDialect { route, clock, is_forwarded, pass };
+        let dialect = LogV1Dialect { route, clock, is_forwarded, pass };
         let acks = AckStream::new(dialect, request, self.outstanding_max, &self.drain, &self.calls);
         Ok(Response::new(acks))
     }
@@ -174,20 +175,20 @@ fn response(offset: Offset, record: Record) -> pb::ConsumeResponse {
 
 fn status(error: ReadError) -> Status {
     match error {
-        ReadError::OutOfRange { offset, .. } => reply::book_offset_out_of_range(offset.0),
+        ReadError::OutOfRange { offset, .. } => reply::log_v1_out_of_range(offset.0),
         other => Refusal::from(other).into(),
     }
 }
 
-/// The book's form of a produce stream: a refusal ends it.
-pub struct BookDialect<T> {
+/// A produce stream of `log.v1`: a refusal ends it.
+pub struct LogV1Dialect<T> {
     route: Route<T>,
     clock: Arc<dyn Clock>,
     is_forwarded: bool,
     pass: StreamPass,
 }
 
-impl<T: TopicsApi> Dialect for BookDialect<T> {
+impl<T: TopicsApi> Dialect for LogV1Dialect<T> {
     type Request = pb::ProduceRequest;
     type Response = pb::ProduceResponse;
     type Tag = ();
@@ -212,7 +213,7 @@ impl<T: TopicsApi> Dialect for BookDialect<T> {
     }
 }
 
-/// Reads from an offset onward, without end. Waits for an offset beyond the log's end, as the book does.
+/// Reads from an offset onward, without end. Waits for an offset beyond the log's end, as the reference server does.
 struct Follower<P> {
     cursor: Cursor<P>,
     ahead: VecDeque<(Offset, Record)>,

@@ -10,7 +10,6 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use prost::Message;
 use tonic::metadata::MetadataMap;
 
-/// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MessageLimit {
     bytes_max: usize,

@@ -53,6 +53,7 @@ pub static PROTOCOL: Protocol = Protocol {
         ("resize_namespace", "duramen.v1.Queue/ResizeNamespace"),
         ("dequeue_stream", "duramen.v1.Queue/DequeueStream"),
         ("get_offer", "duramen.v1.Queue/GetOffer"),
+        // Released labels of metrics: "book" stands for `log.v1`.
         ("book_produce", "log.v1.Log/Produce"),
         ("book_produce_stream", "log.v1.Log/ProduceStream"),
         ("book_consume", "log.v1.Log/Consume"),
@@ -68,7 +69,7 @@ const TABLE: &[(&str, Needed)] = &[
     ("/log.v1.Log/Consume", Topic(Consume)),
     ("/log.v1.Log/ConsumeStream", Topic(Consume)),
     ("/log.v1.Log/ProduceStream", Topic(Produce)),
-    // As in the book: any authenticated client may list the servers.
+    // In `log.v1`, any authenticated client may list the servers.
     ("/log.v1.Log/GetServers", Known),
     ("/duramen.v1.Log/Produce", Topic(Produce)),
     ("/duramen.v1.Log/ProduceOnce", Topic(Produce)),
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn every_method_of_the_port_has_a_line_and_no_line_is_of_none() {
+    fn the_table_of_permissions_lists_exactly_the_methods_of_the_port() {
         let set = prost_types::FileDescriptorSet::decode(DESCRIPTORS).unwrap();
         let health = tonic_health::pb::FILE_DESCRIPTOR_SET;
         let health = prost_types::FileDescriptorSet::decode(health).unwrap();

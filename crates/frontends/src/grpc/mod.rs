@@ -1,4 +1,4 @@
-//! gRPC: `log.v1` of *Distributed Services with Go* ("the book"), duramen's own `duramen.v1`, health and reflection.
+//! gRPC: `log.v1` of *Distributed Services with Go*, duramen's own `duramen.v1`, health and reflection.
 
 mod acks;
 mod admin;
@@ -18,11 +18,11 @@ mod observe;
 mod pauses;
 mod peer;
 mod queue;
+mod reauthorize;
 mod relay;
 mod reply;
 mod serve;
 mod web;
-mod whole;
 
 use std::pin::Pin;
 use tokio_stream::Stream;

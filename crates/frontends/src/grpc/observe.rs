@@ -132,7 +132,7 @@ impl pb::observe_server::Observe for ObserveService {
         pass.check(Deed::Observe, ANYONE).map_err(Refusal::from)?;
         let opened = self.observer.tap(filter(request.into_inner())?).map_err(Refusal::from)?;
         let clock = Arc::clone(&self.clock);
-        let tapping = Tapping {
+        let tapping = TapResponses {
             tap: opened.tap,
             clock,
             drain: self.drain.clone(),
@@ -239,7 +239,7 @@ impl pb::observe_server::Observe for ObserveService {
     }
 }
 
-struct Tapping {
+struct TapResponses {
     tap: Tap,
     clock: Arc<dyn Clock>,
     drain: Drain,
@@ -251,7 +251,7 @@ struct Tapping {
     dropped_reported: u64,
 }
 
-impl Tapping {
+impl TapResponses {
     fn into_stream(self) -> Answers<pb::TapResponse> {
         Box::pin(futures_util::stream::try_unfold(self, |mut tapping| async move {
             Ok(tapping.next().await?.map(|response| (response, tapping)))
@@ -300,7 +300,7 @@ impl Tapping {
 mod tests {
     use super::*;
     use duramen_model::Caller;
-    use duramen_observe::Complaints;
+    use duramen_observe::InvalidRequestLog;
     use slog::{Logger, o};
     use std::net::SocketAddr;
     use tonic::{Code, Status};
@@ -311,10 +311,10 @@ mod tests {
 
     fn call_of_caller(peer: &str, caller: Caller) -> Extensions {
         let clock = Arc::new(duramen_model::ManualClock::default());
-        let complaints = Complaints::new(clock, Logger::root(slog::Discard, o!()));
+        let invalid_requests = InvalidRequestLog::new(clock, Logger::root(slog::Discard, o!()));
         let peer: SocketAddr = peer.parse().unwrap();
         let mut extensions = Extensions::new();
-        extensions.insert(Client { peer, caller, complaints, slot: Default::default() });
+        extensions.insert(Client { peer, caller, invalid_requests, slot: Default::default() });
         extensions
     }
 

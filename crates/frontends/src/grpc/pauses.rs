@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn lanes_that_a_client_invents_find_an_end_and_old_ones_make_room() {
+    fn the_lanes_of_a_client_are_limited_and_old_ones_are_dropped() {
         let (mut pauses, no) = (Pauses::default(), for_now());
         let (now, max) = (Instant::now(), PAUSES_MAX as u64);
         assert!((0..max).all(|lane| pauses.note(lane, &no, now).is_ok()));

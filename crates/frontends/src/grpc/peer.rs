@@ -11,13 +11,13 @@ use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{FRAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN, message_from_pb};
 use duramen_model::{Caller, Clock, GroupId, NodeId, ReplicaId, Term, TopicName};
-use duramen_state::api::addresses::{AddressChanges, Addresses, LocalIdentity, Standing};
-use duramen_state::api::control::{Answered, ControlApi, ControlError, JoinAsked, Joined};
+use duramen_state::api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
+use duramen_state::api::control::{Answered, ControlApi, ControlError, NodeJoinRequest, Joined};
 use duramen_state::api::ends::EndsApi;
 use duramen_state::api::groups::TopicPartition;
 use duramen_state::api::leadership::Leadership;
 use duramen_state::api::replicas::Inbox;
-use duramen_state::cluster::{NodeSelf, Rejection, RejectionKind};
+use duramen_state::cluster::{NodeReport, Rejection, RejectionKind};
 use parking_lot::Mutex;
 use pb::peer_server::{Peer, PeerServer};
 use slog::{Logger, debug, info, warn};
@@ -49,11 +49,11 @@ const COMMAND_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone)]
 pub struct PeerService {
     parts: Arc<PeerParts>,
-    strangers: Arc<Mutex<Strangers>>,
+    strangers: Arc<Mutex<ForeignNodes>>,
 }
 
 #[derive(Default)]
-struct Strangers {
+struct ForeignNodes {
     /// When the log last reported each, by node number.
     logged: BTreeMap<u32, Duration>,
     unlogged: u64,
@@ -138,9 +138,9 @@ impl PeerService {
     /// The uuid of a node, if it is a member.
     fn member(&self, node: NodeId, me: &LocalIdentity) -> Result<String, Status> {
         match self.parts.addresses.standing(node) {
-            Standing::Member { uuid } => Ok(uuid),
-            Standing::Removed => Err(removed(node)),
-            Standing::Unknown => Err(Status::unavailable(format!(
+            MemberState::Member { uuid } => Ok(uuid),
+            MemberState::Removed => Err(removed(node)),
+            MemberState::Unknown => Err(Status::unavailable(format!(
                 "node {} does not know a node {node} yet; try again later",
                 me.node
             ))),
@@ -168,7 +168,7 @@ impl PeerService {
     fn log_stranger(&self, said: &pb::Introduction, from: Option<SocketAddr>, why: &Status) {
         let now = self.parts.clock.monotonic();
         let mut strangers = self.strangers.lock();
-        let Strangers { logged, unlogged } = &mut *strangers;
+        let ForeignNodes { logged, unlogged } = &mut *strangers;
         let is_recent = |at: &Duration| now.saturating_sub(*at) < LOG_INTERVAL;
         logged.retain(|_, at| is_recent(at));
         if logged.contains_key(&said.node) || logged.len() >= STRANGERS_MAX {
@@ -265,7 +265,7 @@ impl Exchange {
     async fn next(&mut self) -> Result<Option<pb::PeerNotice>, Status> {
         loop {
             // A removed node gets no more records of the catalogue: it learns of its removal from this error.
-            if self.service.parts.addresses.standing(self.from) == Standing::Removed {
+            if self.service.parts.addresses.standing(self.from) == MemberState::Removed {
                 return Err(removed(self.from));
             }
             let frame = tokio::select! {
@@ -420,7 +420,7 @@ impl Peer for Serving {
     }
 }
 
-fn join_asked(asked: pb::JoinRequest) -> Result<JoinAsked, Status> {
+fn join_asked(asked: pb::JoinRequest) -> Result<NodeJoinRequest, Status> {
     let pb::JoinRequest { uuid, name, rpc_addr, gossip_addr, version, .. } = asked;
     let texts = [&uuid, &name, &rpc_addr, &gossip_addr, &version, &asked.cluster_id];
     let labels = asked.labels.iter().flat_map(|(key, value)| [key, value]);
@@ -432,7 +432,7 @@ fn join_asked(asked: pb::JoinRequest) -> Result<JoinAsked, Status> {
         let message = format!("a node's names and addresses have at most {TEXT_BYTES_MAX} bytes");
         return Err(Status::invalid_argument(message));
     }
-    let node = NodeSelf {
+    let node = NodeReport {
         uuid,
         name,
         rpc_addr,
@@ -442,7 +442,7 @@ fn join_asked(asked: pb::JoinRequest) -> Result<JoinAsked, Status> {
         protocol_max: asked.protocol_max,
         labels: asked.labels.into_iter().collect(),
     };
-    Ok(JoinAsked { node, cluster_id: asked.cluster_id })
+    Ok(NodeJoinRequest { node, cluster_id: asked.cluster_id })
 }
 
 impl fmt::Debug for PeerService {

@@ -1,8 +1,7 @@
 //! `duramen.v1.Queue`.
 
 use super::{Answer, deadline};
-use crate::forward::is_forwarded;
-use crate::links::on_behalf_of;
+use crate::links::{is_forwarded, on_behalf_of};
 use crate::net::authenticator::AuthContext;
 use crate::queue::{QueueClient, QueueRoute, shard_asked};
 use crate::refusal::Refusal;
@@ -13,7 +12,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub struct QueueService(pub QueueRoute);
 

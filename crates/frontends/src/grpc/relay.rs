@@ -1,8 +1,7 @@
 //! Passes a call of gRPC-Web on to the node that it names. A web page reaches only the node that it came from, but
 //! each node knows only the groups that it coordinates and the replicas that it has.
 
-use crate::forward::CONNECT_MAX;
-use crate::links::{NodeLinks, ON_BEHALF_OF, gone, on_behalf_of};
+use crate::links::{CONNECT_MAX, NodeLinks, ON_BEHALF_OF, gone, on_behalf_of};
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use duramen_model::{NodeId, with_causes};
@@ -32,7 +31,6 @@ pub fn client_of<B>(call: &Request<B>) -> Option<String> {
     is_relayed.then(|| on_behalf_of(&MetadataMap::from_headers(call.headers().clone())))
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Relay {
     pub control: Arc<dyn ControlApi>,

@@ -1,6 +1,6 @@
 //! Rewrites a reply's status below tonic, whose `Code` is a closed set.
 //!
-//! The book's clients expect status 404, which is no gRPC code. A handler asks for
+//! Clients of `log.v1` expect status 404, which is no gRPC code. A handler asks for
 //! it with metadata that never leaves the process. `grpc-status` is replaced here,
 //! in the trailers behind the messages or in the headers of a reply without any.
 
@@ -23,8 +23,8 @@ use tonic_types::pb;
 const STATUS: &str = "grpc-status";
 const STATUS_WANTED: &str = "duramen-internal-status";
 
-/// The book's error for an offset that is not in the log: number 404 in trailer and details.
-pub fn book_offset_out_of_range(offset: u64) -> Status {
+/// The error of `log.v1` for an offset that is not in the log: number 404 in trailer and details.
+pub fn log_v1_out_of_range(offset: u64) -> Status {
     let message = format!("offset out of range: {offset}");
     let localized = pb::LocalizedMessage {
         locale: "en-US".into(),
@@ -42,7 +42,7 @@ pub fn book_offset_out_of_range(offset: u64) -> Status {
 }
 
 /// The outcome that the metrics count for a call with this status.
-/// The book's own status means that an offset is not in the log.
+/// The status 404 of `log.v1` means that an offset is not in the log.
 pub fn outcome_of(status: &Status) -> Outcome {
     if status.metadata().contains_key(STATUS_WANTED) {
         return Outcome::Invalid;
@@ -54,7 +54,7 @@ pub fn outcome_of(status: &Status) -> Outcome {
 pub fn rewritten(
     reply: http::Response<tonic::body::Body>,
     client: &Option<Client>,
-    held: Held,
+    held: CallGuards,
 ) -> http::Response<ReplyBody> {
     let (mut head, body) = reply.into_parts();
     if head.headers.contains_key(STATUS) {
@@ -67,12 +67,12 @@ pub fn rewritten(
 
 /// Notes the client's mistake, if the reply's status reports one.
 fn note_mistake(trailers: &HeaderMap, client: Option<&Client>) {
-    let Some(Client { peer, complaints, .. }) = client else { return };
+    let Some(Client { peer, invalid_requests, .. }) = client else { return };
     let code = trailers.get(STATUS).map(|code| Code::from_bytes(code.as_bytes()));
     let is_mistake =
         matches!(code, Some(Code::InvalidArgument | Code::NotFound | Code::Unimplemented));
     if is_mistake && let Some(status) = Status::from_header_map(trailers) {
-        complaints.note(*peer, status.message());
+        invalid_requests.note(*peer, status.message());
     }
 }
 
@@ -83,14 +83,14 @@ fn rewrite(trailers: &mut HeaderMap) {
 }
 
 /// What a call holds until the end of its answer.
-pub type Held = (Option<CallPermit>, Option<ConnectionCall>);
+pub type CallGuards = (Option<CallPermit>, Option<ConnectionCall>);
 
 /// A reply's body: messages pass untouched, the trailers are rewritten.
 #[derive(Debug)]
 pub struct ReplyBody {
     body: tonic::body::Body,
     client: Option<Client>,
-    _held: Held,
+    _held: CallGuards,
 }
 
 impl Body for ReplyBody {
@@ -131,7 +131,7 @@ mod tests {
     fn an_offset_that_is_not_there_is_counted_alike_in_both_interfaces() {
         let (offset, start, end) = (Offset(7), Offset(0), Offset(3));
         let duramen: Status = Refusal::from(ReadError::OutOfRange { offset, start, end }).into();
-        for status in [duramen, book_offset_out_of_range(7)] {
+        for status in [duramen, log_v1_out_of_range(7)] {
             // As dispatch sees it: written to headers and read back.
             let head = status.into_http::<tonic::body::Body>();
             let read = Status::from_header_map(head.headers()).unwrap();

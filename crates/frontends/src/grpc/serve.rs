@@ -1,11 +1,11 @@
 //! Serves the gRPC port on the current thread's runtime, until its last connection is closed.
 
 use super::admin::AdminService;
-use super::dispatch::{Client, Dispatch, KeptForPeers, MESSAGE_BYTES_MAX, Room};
+use super::dispatch::{Client, Dispatch, MESSAGE_BYTES_MAX, PortLimits, ReservedForPeers};
 use super::fetch::FetchLimits;
 use super::groups::{GroupParts, GroupsService};
 use super::health::HealthSwitch;
-use super::idle::{Idle, Over};
+use super::idle::{Idle, IdleAction};
 use super::log::{DuramenLog, Proposer};
 use super::log_v1::LogV1;
 use super::methods::PROTOCOL;
@@ -54,6 +54,13 @@ const WRONG_PORT: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain
     content-length: 76\r\nconnection: close\r\n\r\n\
     this port speaks gRPC over HTTP/2; the HTTP port is another, see ports.json\n";
 
+/// How much one fetch response may hold.
+const FETCH_LIMITS: FetchLimits = FetchLimits { bytes_default: 256 << 10, bytes_max: 2 << 20 };
+
+/// A silent connection is probed by TCP after this time …
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
+/// … and closed when its peer does not acknowledge what was sent in this time.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause between two probes of a silent connection.
 const KEEPALIVE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -97,10 +104,6 @@ pub struct RpcLimits {
     pub message_bytes_max: usize,
     /// Requests of one produce stream that may wait for their acknowledgement.
     pub outstanding_batches_max: usize,
-    /// Payload in one fetch response, if the client does not say (unit: bytes).
-    pub fetch_bytes_default: usize,
-    /// The most payload in one fetch response (unit: bytes).
-    pub fetch_bytes_max: usize,
     /// The longest that one unary call may wait for its answer.
     pub request_deadline: Duration,
     /// How long a new connection may take for its handshake, or to say that it speaks HTTP/2.
@@ -109,17 +112,13 @@ pub struct RpcLimits {
     pub idle_max: Duration,
     /// How long a connection may stay after the certificates it was made with are replaced.
     pub rotation_grace: Duration,
-    /// A silent connection is probed by TCP after this time …
-    pub keepalive_idle: Duration,
-    /// … and closed when its peer does not acknowledge what was sent in this time.
-    pub keepalive_timeout: Duration,
     /// How long open calls may take to finish after the drain began.
     pub grace: Duration,
 }
 
 impl RpcLimits {
-    fn room(&self) -> Room {
-        Room {
+    fn port_limits(&self) -> PortLimits {
+        PortLimits {
             of_clients: self.request_budget.clone(),
             of_nodes: RequestBudget::new(2 * FRAME_BYTES_MAX),
             time: self.request_deadline,
@@ -127,31 +126,6 @@ impl RpcLimits {
             calls: self.calls.clone(),
             calls_of_nodes: CallLimit::new(CALLS_OF_NODES_MAX),
             calls_of_workers: CallLimit::strict(self.workers_max),
-        }
-    }
-}
-
-impl Default for RpcLimits {
-    fn default() -> Self {
-        Self {
-            connections_max: 4096,
-            streams_max: 128,
-            cancelled_max: 1024,
-            calls: CallLimit::default(),
-            workers_max: 0,
-            forward: true,
-            request_budget: RequestBudget::default(),
-            message_bytes_max: 17 << 20,
-            outstanding_batches_max: 16,
-            fetch_bytes_default: 256 << 10,
-            fetch_bytes_max: 2 << 20,
-            request_deadline: Duration::from_secs(30),
-            handshake_max: Duration::from_secs(10),
-            idle_max: Duration::from_secs(5 * 60),
-            rotation_grace: Duration::from_secs(30),
-            keepalive_idle: Duration::from_secs(30),
-            keepalive_timeout: Duration::from_secs(20),
-            grace: Duration::from_secs(10),
         }
     }
 }
@@ -195,10 +169,10 @@ impl<T: TopicsApi> GrpcFrontend<T> {
         let (limits, metrics) = (Arc::new(limits), backend.instruments.metrics.protocol(&PROTOCOL));
         let health = health.follow(&services, &*backend.readiness, drain);
         let accepting = listener.run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
-            let complaints = Arc::clone(&backend.complaints);
+            let invalid_requests = Arc::clone(&backend.invalid_requests);
             let idle = Idle::new(slot.clone(), limits.idle_max, limits.grace);
-            let client = Client { peer, caller, complaints, slot };
-            let kept = is_kept.then(KeptForPeers::default);
+            let client = Client { peer, caller, invalid_requests, slot };
+            let kept = is_kept.then(ReservedForPeers::default);
             let dispatch = dispatch.of(client.clone(), kept.clone());
             let limits = Arc::clone(&limits);
             let logger = backend.logger.clone();
@@ -246,7 +220,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
         let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, limits.message_bytes_max);
         let clock = &backend.clock;
-        let book = LogV1 {
+        let log_v1 = LogV1 {
             route: route.clone(),
             clock: Arc::clone(clock),
             outstanding_max: limits.outstanding_batches_max,
@@ -259,15 +233,12 @@ impl<T: TopicsApi> GrpcFrontend<T> {
             proposer: Proposer { route, clock, client: None, is_forwarded: false, pass: None },
             node: Arc::clone(&backend.node),
             outstanding_max: limits.outstanding_batches_max,
-            fetch_limits: FetchLimits {
-                bytes_default: limits.fetch_bytes_default,
-                bytes_max: limits.fetch_bytes_max,
-            },
+            fetch_limits: FETCH_LIMITS,
             wait_max: limits.request_deadline,
             drain: drain.clone(),
             calls: Arc::clone(&calls),
         };
-        let book = pb::log::v1::log_server::LogServer::new(book)
+        let log_v1 = pb::log::v1::log_server::LogServer::new(log_v1)
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
         let duramen = pb::duramen::v1::log_server::LogServer::new(duramen)
             .max_decoding_message_size(limits.message_bytes_max);
@@ -297,7 +268,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
             QueueServer::new(QueueService(queue))
                 .max_decoding_message_size(limits.message_bytes_max)
         });
-        Dispatch::new(book, duramen, calls, authenticator, limits.room())
+        Dispatch::new(log_v1, duramen, calls, authenticator, limits.port_limits())
             .with(self.admin.clone().map(AdminServer::new))
             .with(groups.map(GroupsServer::new))
             .with(queue)
@@ -309,7 +280,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
 struct Accepted {
     stream: Stream,
     metrics: Arc<ProtocolMetrics>,
-    kept: Option<KeptForPeers>,
+    kept: Option<ReservedForPeers>,
     idle: Idle,
 }
 
@@ -328,7 +299,7 @@ where
     <S::ResBody as http_body::Body>::Data: Send,
     <S::ResBody as http_body::Body>::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    keep_alive(stream.tcp(), limits)?;
+    keep_alive(stream.tcp())?;
     // Within TLS both ends have agreed on HTTP/2 already.
     if let Stream::Plain(tcp) = &mut stream
         && !is_greeted(tcp, limits, &drain, client).await?
@@ -359,8 +330,8 @@ where
             is_notified = true;
             connection.as_mut().graceful_shutdown();
         }
-        while let Poll::Ready(over) = idle.poll_over(cx) {
-            if over == Over::Close {
+        while let Poll::Ready(over) = idle.poll_action(cx) {
+            if over == IdleAction::Close {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
             is_notified = true;
@@ -381,11 +352,11 @@ where
 }
 
 /// Has the system probe a silent connection. HTTP/2 pings would cost a timer and a clock reading for each frame.
-fn keep_alive(tcp: &TcpStream, limits: &RpcLimits) -> io::Result<()> {
+fn keep_alive(tcp: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(tcp, true)?;
-    sockopt::set_tcp_keepidle(tcp, limits.keepalive_idle)?;
+    sockopt::set_tcp_keepidle(tcp, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(tcp, KEEPALIVE_PROBE_INTERVAL)?;
-    Ok(sockopt::set_tcp_user_timeout(tcp, limits.keepalive_timeout.as_millis() as u32)?)
+    Ok(sockopt::set_tcp_user_timeout(tcp, KEEPALIVE_TIMEOUT.as_millis() as u32)?)
 }
 
 /// Waits for the client's first bytes. False: the connection is over, as the client speaks another protocol
@@ -401,7 +372,7 @@ async fn is_greeted(
         () = drain.clone().begun() => return Ok(false),
     };
     if !speaks_http2.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?? {
-        client.complaints.note(client.peer, "it does not speak HTTP/2 on the gRPC port");
+        client.invalid_requests.note(client.peer, "it does not speak HTTP/2 on the gRPC port");
         turn_away(tcp).await?;
         return Ok(false);
     }

@@ -49,7 +49,7 @@ const OFFERED: [&str; 22] = [
 type Services<T> = Dispatch<LogV1<T>, DuramenLog<T>>;
 type Lazy<S> = LazyLock<S, Box<dyn FnOnce() -> S + Send>>;
 
-/// See the module. Clones share the services, which the first call builds: most nodes never get one.
+/// Clones share the services, which the first call builds: most nodes never get one.
 #[derive(Clone)]
 pub struct GrpcWeb<T: TopicsApi>(Arc<Lazy<Services<T>>>);
 

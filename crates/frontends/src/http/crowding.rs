@@ -25,7 +25,6 @@ pub enum Crowded {
     Workers,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Crowding {
     workers: Semaphore,

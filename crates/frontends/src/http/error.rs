@@ -174,7 +174,7 @@ refused! {
     ObserveError: Nothing,
 }
 
-/// The answer for an unknown path: JSON below `/v1`, elsewhere the text of the book's server.
+/// The answer for an unknown path: JSON below `/v1`, elsewhere the text that clients of `log.v1` expect.
 pub async fn no_such_path(uri: Uri) -> Response {
     if uri.path().starts_with("/v1") {
         let message = "there is nothing at this path; records are at /v1/topics/log/records";

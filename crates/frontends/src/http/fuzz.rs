@@ -1,7 +1,7 @@
 //! The functions that the fuzz target `http` calls: they read bodies and queries as the handlers do.
 
-use super::book;
 use super::json::OutRecord;
+use super::log_v1;
 use super::records::{Append, AppendTo, Read};
 use axum::extract::Query;
 use duramen_model::{Offset, Record, Timestamp};
@@ -24,7 +24,7 @@ pub fn queries(uri: &Uri) -> [bool; 2] {
     [Query::<AppendTo>::try_from_uri(uri).is_ok(), Query::<Read>::try_from_uri(uri).is_ok()]
 }
 
-/// What the book's two requests contain: the value to store, the offset to read.
-pub fn book(body: &[u8]) -> (Option<Vec<u8>>, Option<u64>) {
-    (book::value_in(body).ok(), book::offset_in(body).ok())
+/// What the two requests of `log.v1` contain: the value to store, the offset to read.
+pub fn log_v1(body: &[u8]) -> (Option<Vec<u8>>, Option<u64>) {
+    (log_v1::value_in(body).ok(), log_v1::offset_in(body).ok())
 }

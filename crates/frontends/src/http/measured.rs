@@ -20,6 +20,7 @@ pub static PROTOCOL: Protocol = Protocol {
         ("dequeue", "POST /message/dequeue"),
         ("settle", "POST /message/ack"),
         ("namespace", "/ns"),
+        // A released label of metrics: the JSON form of `log.v1`.
         ("book", "/"),
         ("probe", "probe"),
         ("other", "other"),

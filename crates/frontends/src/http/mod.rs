@@ -1,9 +1,7 @@
-//! HTTP: the API of chapter 1 of *Distributed Services with Go*
-//! ("the book") on `/`, records as JSON on `/v1`, health, metrics and the web console.
+//! HTTP: the JSON form of `log.v1` on `/`, records as JSON on `/v1`, health, metrics and the web console.
 
 mod admit;
 mod body;
-mod book;
 mod console;
 mod crowding;
 mod directory;
@@ -12,6 +10,7 @@ mod error;
 pub mod fuzz;
 mod health;
 mod json;
+mod log_v1;
 mod measured;
 mod observe;
 mod origin;
@@ -23,4 +22,4 @@ mod serve;
 pub use measured::PROTOCOL;
 pub use origin::HostNames;
 pub use reports::{Report, Reports};
-pub use serve::{HttpFrontend, HttpLimits};
+pub use serve::{HEADER_READ_MAX, HttpFrontend, HttpLimits};

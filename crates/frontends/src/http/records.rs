@@ -23,6 +23,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Records in one answer, if the client does not say.
+const ANSWER_RECORDS_DEFAULT: usize = 100;
+/// The most records in one answer.
+const ANSWER_RECORDS_MAX: usize = 10_000;
+/// Payload in one answer, if the client does not say (unit: bytes).
+const ANSWER_BYTES_DEFAULT: usize = 1 << 20;
+/// The most payload in one answer (unit: bytes); a single larger record is still sent.
+const ANSWER_BYTES_MAX: usize = 2 << 20;
+
 /// A body of POST.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -176,9 +185,8 @@ pub async fn read<T: TopicsApi>(
         (None, Some(time)) => partition.find_time(Timestamp(time)).await?,
         (None, None) => partition.start_offset(),
     };
-    let records = query.max_records.unwrap_or(limits.records_default).clamp(1, limits.records_max);
-    let bytes =
-        query.max_bytes.unwrap_or(limits.answer_bytes_default).clamp(1, limits.answer_bytes_max);
+    let records = query.max_records.unwrap_or(ANSWER_RECORDS_DEFAULT).clamp(1, ANSWER_RECORDS_MAX);
+    let bytes = query.max_bytes.unwrap_or(ANSWER_BYTES_DEFAULT).clamp(1, ANSWER_BYTES_MAX);
     if let Some(wait_ms) = query.wait_ms {
         let time = Duration::from_millis(wait_ms).min(limits.request_deadline);
         wait_at_end(&app, partition, from, time).await;

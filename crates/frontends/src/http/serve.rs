@@ -5,7 +5,7 @@ use super::error::Mistake;
 use super::measured::PROTOCOL;
 use super::origin::HostNames;
 use super::reports::{self, Reports};
-use super::{admit, book, directory, error, health, measured, observe, origin, queue, records};
+use super::{admit, directory, error, health, log_v1, measured, observe, origin, queue, records};
 use crate::backend::Backend;
 use crate::calls::Calls;
 use crate::grpc::{Client, GrpcFrontend, GrpcWeb};
@@ -13,10 +13,11 @@ use crate::net::authenticator::Authenticator;
 use crate::net::connections::ConnectionSlot;
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
+use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::{Admitted, Listener};
 use crate::net::request_body::RequestBudget;
 use crate::net::stream::Stream;
-use crate::net::unread::ReadOn;
+use crate::net::unread::DrainOnDrop;
 use crate::queue::QueueRoute;
 use crate::route::Route;
 use axum::Router;
@@ -43,6 +44,9 @@ use tower::{Service, ServiceExt, service_fn};
 /// While a large body arrives, the buffer comes on top of what the request budget counts.
 const READ_BYTES: usize = 64 << 10;
 
+/// A node's [`HttpLimits::header_read_max`].
+pub const HEADER_READ_MAX: Duration = Duration::from_secs(30);
+
 /// Limits of the HTTP port.
 #[derive(Debug, Clone)]
 pub struct HttpLimits {
@@ -61,47 +65,14 @@ pub struct HttpLimits {
     /// How long a client may take to send a request's head; also how long it may stay silent
     /// between two requests.
     pub header_read_max: Duration,
-    /// How long a new connection may take for its handshake.
-    pub handshake_max: Duration,
     /// How long a connection may stay after the certificates it was made with are replaced.
     pub rotation_grace: Duration,
     /// How long a request may take, the reading of its body and any waiting included.
     pub request_deadline: Duration,
-    /// Records in one answer, if the client does not say.
-    pub records_default: usize,
-    /// The most records in one answer.
-    pub records_max: usize,
-    /// Payload in one answer, if the client does not say (unit: bytes).
-    pub answer_bytes_default: usize,
-    /// The most payload in one answer (unit: bytes); a single larger record is still sent.
-    pub answer_bytes_max: usize,
     /// How long open requests may take to finish after the drain began.
     pub grace: Duration,
     /// The names that browsers may use without TLS and access control.
     pub host_names: HostNames,
-}
-
-impl Default for HttpLimits {
-    fn default() -> Self {
-        Self {
-            connections_max: 1024,
-            workers_max: 0,
-            request_budget: RequestBudget::default(),
-            body_bytes_max: 16 << 20,
-            forward: true,
-            streams_max: 128,
-            header_read_max: Duration::from_secs(30),
-            handshake_max: Duration::from_secs(10),
-            rotation_grace: Duration::from_secs(30),
-            request_deadline: Duration::from_secs(30),
-            records_default: 100,
-            records_max: 10_000,
-            answer_bytes_default: 1 << 20,
-            answer_bytes_max: 2 << 20,
-            grace: Duration::from_secs(10),
-            host_names: HostNames::default(),
-        }
-    }
 }
 
 /// The HTTP front end of a node.
@@ -144,14 +115,14 @@ impl<T: TopicsApi> HttpFrontend<T> {
     /// When the socket cannot be used with the runtime.
     pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
         let Self { backend, limits, measure, queue, directory, grpc, reports } = self;
-        let secured = backend.secured("http/1.1", limits.handshake_max, limits.rotation_grace);
+        let secured = backend.secured("http/1.1", HANDSHAKE_MAX, limits.rotation_grace);
         let listener = Listener {
             kept: PROBE_CONNECTIONS,
             ..backend.listener(socket, secured, limits.connections_max, &drain, limits.grace)
         };
         let header_read_max = limits.header_read_max;
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
-        let (logger, complaints) = (backend.logger.clone(), Arc::clone(&backend.complaints));
+        let (logger, invalid_requests) = (backend.logger.clone(), Arc::clone(&backend.invalid_requests));
         let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, 2 * limits.body_bytes_max);
         let wait_max = limits.request_deadline;
@@ -178,18 +149,18 @@ impl<T: TopicsApi> HttpFrontend<T> {
         listener
             .run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
                 let stream = Accepted { stream, metrics: Arc::clone(&metrics), slot: slot.clone() };
-                let client = Client { peer, caller, slot, complaints: Arc::clone(&complaints) };
+                let client = Client { peer, caller, slot, invalid_requests: Arc::clone(&invalid_requests) };
                 let port = Arc::clone(&port);
                 let router = service_fn(move |asked| {
                     Arc::clone(&port).admit(client.clone(), is_kept, asked)
                 });
                 let logger = logger.clone();
-                let complaints = Arc::clone(&complaints);
+                let invalid_requests = Arc::clone(&invalid_requests);
                 async move {
                     let served = serve_connection(stream, router, header_read_max, drain).await;
                     if let Err(error) = served {
                         if error.is_parse() {
-                            complaints.note(peer, &format!("it does not speak HTTP/1.1: {error}"));
+                            invalid_requests.note(peer, &format!("it does not speak HTTP/1.1: {error}"));
                         }
                         debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
                     }
@@ -211,7 +182,7 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
     let admit = axum::middleware::from_fn_with_state(authenticator, admit::admit);
     let note = axum::middleware::from_fn_with_state(Arc::clone(&app.calls), measured::note);
     Router::new()
-        .route("/", any(book::handle::<T>))
+        .route("/", any(log_v1::handle::<T>))
         .route("/metrics", get(measured::metrics::<T>))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz::<T>))
@@ -254,7 +225,7 @@ impl<T: TopicsApi> Port<T> {
     ) -> Result<Response, Infallible> {
         let _waiting = match self.crowding.admit(request.uri().path(), is_kept) {
             Ok(permit) => permit,
-            Err(crowded) => return Ok(crowded.answer(request.map(ReadOn::new).uri().path())),
+            Err(crowded) => return Ok(crowded.answer(request.map(DrainOnDrop::new).uri().path())),
         };
         let reply = self.answer(client, request).await?;
         Ok(if is_kept { closing(reply) } else { reply })
@@ -273,10 +244,10 @@ impl<T: TopicsApi> Port<T> {
             return Ok(web.call(client, request).await.into_response());
         } else {
             request.extensions_mut().insert(client.clone());
-            self.router.clone().oneshot(request.map(ReadOn::new)).await?
+            self.router.clone().oneshot(request.map(DrainOnDrop::new)).await?
         };
         if let Some(Mistake(reason)) = reply.extensions().get() {
-            client.complaints.note(client.peer, reason);
+            client.invalid_requests.note(client.peer, reason);
         }
         Ok(reply)
     }

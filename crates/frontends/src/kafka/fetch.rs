@@ -21,6 +21,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+/// Records in one answer (unit: bytes); a single larger batch is still sent.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// The first version that names topics by id.
 const IDS_SINCE: i16 = 13;
 const READ_COMMITTED: i8 = 1;
@@ -28,7 +30,7 @@ const READ_COMMITTED: i8 = 1;
 const NO_SESSION: i32 = 0;
 
 /// What a request asks for, and what was found of it.
-struct Asked {
+struct FetchState {
     wait: Duration,
     bytes_min: usize,
     bytes_max: usize,
@@ -88,7 +90,7 @@ fn read<T: TopicsApi>(
     session: &Session<T>,
     request: &Request,
     is_flexible: bool,
-) -> Result<Asked, Unanswerable> {
+) -> Result<FetchState, Unanswerable> {
     let (version, mut message) = (request.version, request.message(is_flexible)?);
     if version <= 14 {
         // The id of a broker that follows; clients have none.
@@ -112,10 +114,10 @@ fn read<T: TopicsApi>(
     }
     // What follows is about sessions and racks.
     let positive = |number: i32| usize::try_from(number).unwrap_or(0);
-    Ok(Asked {
+    Ok(FetchState {
         wait: Duration::from_millis(positive(wait_ms) as u64),
         bytes_min: positive(bytes_min),
-        bytes_max: positive(bytes_max).min(session.app.limits.answer_bytes_max),
+        bytes_max: positive(bytes_max).min(ANSWER_BYTES_MAX),
         is_committed_only,
         topics,
     })
@@ -154,7 +156,7 @@ impl Part {
 
 impl<T: TopicsApi> Session<T> {
     /// Reads on in all partitions. Returns whether the answer can be sent.
-    async fn collect(&mut self, asked: &mut Asked) -> bool {
+    async fn collect(&mut self, asked: &mut FetchState) -> bool {
         let parts = asked.topics.iter().flat_map(|(_, parts)| parts);
         let mut total: usize = parts.map(|part| part.bytes).sum();
         let mut is_over = false;
@@ -162,7 +164,7 @@ impl<T: TopicsApi> Session<T> {
             for part in parts {
                 let before = part.bytes;
                 let room = asked.bytes_max.saturating_sub(total);
-                if let Err(code) = self.read_on(topic, part, room, total == 0).await {
+                if let Err(code) = self.read_partition(topic, part, room, total == 0).await {
                     part.code = code.code();
                     is_over = true;
                 }
@@ -176,7 +178,7 @@ impl<T: TopicsApi> Session<T> {
 
     /// Reads one partition up to its limit, the room in the answer, or its end. `is_first`: the answer has no records
     /// yet, and gets a batch of any size.
-    async fn read_on(
+    async fn read_partition(
         &mut self,
         topic: &Topic,
         part: &mut Part,
@@ -225,7 +227,7 @@ impl<T: TopicsApi> Session<T> {
     }
 }
 
-fn write(request: &Request, is_flexible: bool, asked: Asked, throttle_ms: i32) -> Answer {
+fn write(request: &Request, is_flexible: bool, asked: FetchState, throttle_ms: i32) -> Answer {
     let version = request.version;
     let (mut answer, mut outcome) = (Writer::new(is_flexible), Outcome::Ok);
     answer.i32(throttle_ms);

@@ -329,7 +329,7 @@ mod tests {
         let all = [frame(8), frame(5_000), frame(9), frame(200_000)].concat();
         for piece in [1, 3, 4_099, 1 << 20] {
             let (mut client, server) = duplex(1 << 16);
-            let arriving = RequestBudget::default().of_frames(&PROTOCOL, LONG);
+            let arriving = RequestBudget::new(usize::MAX).of_frames(&PROTOCOL, LONG);
             let mut frames = Frames::new(server, arriving, RequestMemory::new(1 << 20), 1 << 20);
             let sent = all.clone();
             tokio::spawn(async move {
@@ -345,14 +345,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_request_or_too_large_or_cut_off_is_said() {
+    async fn a_malformed_oversized_or_truncated_request_is_an_error() {
         for (sent, expected) in [
             (b"GET / HTTP/1.1\r\n".to_vec(), "does not speak Kafka's protocol"),
             (vec![0, 0, 0, 3, 0, 0, 0], "does not speak Kafka's protocol"),
             (vec![0, 0, 3, 0xe9, 0, 0, 0], "1001 bytes, over the limit of 1000"),
             (frame(20)[..20].to_vec(), "ended 4 bytes before a request did"),
         ] {
-            let arriving = RequestBudget::default().of_frames(&PROTOCOL, LONG);
+            let arriving = RequestBudget::new(usize::MAX).of_frames(&PROTOCOL, LONG);
             let mut frames = Frames::new(&sent[..], arriving, RequestMemory::new(1000), 1000);
             let error = frames.next().await.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
@@ -392,7 +392,7 @@ mod tests {
     async fn a_silent_client_loses_its_memory_only_while_others_wait_for_it() {
         let memory = RequestMemory::new(64 << 20);
         let (mut client, server) = duplex(1 << 16);
-        let arriving = RequestBudget::default().of_frames(&PROTOCOL, LONG);
+        let arriving = RequestBudget::new(usize::MAX).of_frames(&PROTOCOL, LONG);
         let mut frames = Frames::new(server, arriving, memory.clone(), 64 << 20);
         client.write_u32(64 << 20).await.unwrap();
         let alone = tokio::time::timeout(5 * SILENCE_MAX, frames.next()).await;
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stranger_reserves_nothing_and_is_held_to_the_budget_of_incomplete_requests() {
+    async fn an_unauthenticated_client_reserves_nothing_and_is_held_to_the_request_budget() {
         let (large, memory) = (frame(3 << 20), RequestMemory::new(32 << 20));
         let _all = memory.reserve(64 << 20).await;
         let arriving = RequestBudget::new(1 << 20).of_frames(&PROTOCOL, LONG);

@@ -21,14 +21,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Answers all requests on the stream. No request waits for records.
+/// Answers all requests on the stream. No request waits for records, or creates a topic on first use.
 pub async fn converse<T: TopicsApi>(
     topics: T,
     control: Arc<dyn ControlApi>,
     groups: Arc<dyn GroupsApi>,
+    limits: KafkaLimits,
     stream: impl AsyncRead + AsyncWrite + Unpin,
 ) -> Result<(), FrameError> {
-    let limits = KafkaLimits { request_deadline: Duration::ZERO, ..KafkaLimits::default() };
+    let limits = KafkaLimits { request_deadline: Duration::ZERO, creates_topics: false, ..limits };
     let (_switch, drain) = Drain::channel();
     let arriving = limits.request_budget.of_frames(&PROTOCOL, limits.request_deadline);
     let memory = RequestMemory::new(limits.request_bytes_max);

@@ -33,7 +33,7 @@ const ACKS_NONE: i16 = 0;
 const ACKS_ALL: i16 = -1;
 
 /// What a request asks for.
-struct Asked {
+struct ProduceState {
     acks: i16,
     time: Duration,
     topics: Vec<(Topic, Vec<(i32, Bytes)>)>,
@@ -89,7 +89,7 @@ async fn propose_all<T: TopicsApi>(
     is_flexible: bool,
     request: Request,
 ) -> Answering<'static> {
-    let Asked { acks, time, topics: asked } = match read(session, &request, is_flexible) {
+    let ProduceState { acks, time, topics: asked } = match read(session, &request, is_flexible) {
         Ok(asked) => asked,
         Err(error) => return Box::pin(ready(Err(error))),
     };
@@ -120,7 +120,7 @@ fn read<T: TopicsApi>(
     session: &Session<T>,
     request: &Request,
     is_flexible: bool,
-) -> Result<Asked, Unanswerable> {
+) -> Result<ProduceState, Unanswerable> {
     if request.version < VERSION_MIN {
         return Err(Unanswerable("it sends records in a format from before Kafka 0.11".into()));
     }
@@ -144,7 +144,7 @@ fn read<T: TopicsApi>(
         ACKS_ALL => Duration::from_millis(u64::try_from(time_ms).unwrap_or(0)).min(time_max),
         _ => time_max,
     };
-    Ok(Asked { acks, time, topics })
+    Ok(ProduceState { acks, time, topics })
 }
 
 /// A topic as the request names it: a node that has yet to learn of an id has no name for it.

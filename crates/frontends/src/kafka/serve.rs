@@ -12,6 +12,7 @@ use crate::net::authenticator::{Authenticator, Credentials, Needed};
 use crate::net::connections::{ConnectionCall, ConnectionSlot};
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
+use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::Admitted;
 use duramen_observe::metrics::{Outcome, ProtocolMetrics};
 use duramen_state::access::Denied;
@@ -57,10 +58,10 @@ impl<T: TopicsApi> KafkaFrontend<T> {
     /// When the socket cannot be used with the runtime.
     pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
         let Self { backend, control, groups, limits } = self;
-        let secured = backend.secured("", limits.handshake_max, limits.rotation_grace);
+        let secured = backend.secured("", HANDSHAKE_MAX, limits.rotation_grace);
         let listener =
             backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
-        let Backend { topics, authenticator, complaints, quotas, instruments, logger, .. } =
+        let Backend { topics, authenticator, invalid_requests, quotas, instruments, logger, .. } =
             backend;
         let metrics = instruments.metrics.protocol(&PROTOCOL);
         let calls = Arc::new(Calls::new(instruments, &PROTOCOL));
@@ -69,13 +70,13 @@ impl<T: TopicsApi> KafkaFrontend<T> {
         listener
             .run(|admitted| {
                 let (peer, logger, memory) = (admitted.peer, logger.clone(), memory.clone());
-                let (app, complaints) = (Arc::clone(&app), Arc::clone(&complaints));
+                let (app, invalid_requests) = (Arc::clone(&app), Arc::clone(&invalid_requests));
                 let (authenticator, metrics) = (Arc::clone(&authenticator), Arc::clone(&metrics));
                 async move {
                     let ended = converse(app, admitted, &authenticator, metrics, memory).await;
                     let Err(error) = ended else { return };
                     if let FrameError::Unanswerable(reason) = &error {
-                        complaints.note(peer, &reason.to_string());
+                        invalid_requests.note(peer, &reason.to_string());
                     }
                     debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
                 }

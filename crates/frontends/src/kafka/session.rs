@@ -19,7 +19,7 @@ use arc_swap::ArcSwapOption;
 use duramen_model::NodeId;
 use duramen_state::access::{Action, Denied};
 use duramen_state::api::control::ControlApi;
-use duramen_state::api::groups::{Asker, GroupsApi};
+use duramen_state::api::groups::{CallerPermissions, GroupsApi};
 use duramen_state::api::topics::{TopicError, TopicsApi};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -41,10 +41,6 @@ pub struct KafkaLimits {
     pub request_deadline: Duration,
     /// How long a client may take to read an answer.
     pub write_max: Duration,
-    /// Records in one answer (unit: bytes); a single larger batch is still sent.
-    pub answer_bytes_max: usize,
-    /// How long a new connection may take for its handshake.
-    pub handshake_max: Duration,
     /// How long a connection may stay after the certificates it was made with are replaced.
     pub rotation_grace: Duration,
     /// How long open requests may take to finish after the drain began.
@@ -59,28 +55,6 @@ pub struct KafkaLimits {
     pub defaults: TopicDefaults,
     /// Whether clients on other machines may change topics without authentication (the setting `insecure_listen`).
     pub anyone_may_act: bool,
-}
-
-impl Default for KafkaLimits {
-    fn default() -> Self {
-        Self {
-            connections_max: 1024,
-            request_budget: RequestBudget::default(),
-            request_bytes_max: 100 << 20,
-            outstanding_max: 16,
-            request_deadline: Duration::from_secs(30),
-            write_max: Duration::from_secs(5 * 60),
-            answer_bytes_max: 4 << 20,
-            handshake_max: Duration::from_secs(10),
-            rotation_grace: Duration::from_secs(30),
-            grace: Duration::from_secs(10),
-            advertised: Arc::default(),
-            creates_topics: false,
-            replication_factor: 1,
-            defaults: TopicDefaults::default(),
-            anyone_may_act: false,
-        }
-    }
 }
 
 /// What all connections share.
@@ -225,7 +199,7 @@ impl<T: TopicsApi> Connection for Session<T> {
         self.is_ending = self.app.topics.is_cut_off();
     }
 
-    fn asker(&self) -> Asker {
+    fn asker(&self) -> CallerPermissions {
         asker(&self.auth)
     }
 

@@ -3,7 +3,7 @@
 use super::errors::{Code, of_control, of_denied};
 use super::fields::{Reader, Unanswerable, Writer};
 use super::session::{App, Session};
-use crate::cluster::wait_until;
+use crate::cluster::{self, wait_until};
 use crate::kafka::topic_uuid::topic_uuid;
 use arc_swap::ArcSwap;
 use duramen_model::TopicName;
@@ -146,20 +146,11 @@ impl<T: TopicsApi> Session<T> {
 
     /// Changes the catalogue on the client's behalf, and notes that in the audit log.
     pub async fn change(&self, command: Command) -> Result<(), ControlError> {
-        let what = serde_json::to_string(&command).unwrap_or_default();
-        let changing = self.app.control.change_for(self.auth.on_behalf(), command);
-        let changed = tokio::time::timeout(self.app.limits.request_deadline, changing).await;
-        let changed = changed.unwrap_or_else(|_| {
+        let late = || {
             let message = "the deadline passed before the change was made; it may still be".into();
-            Err(ControlError::Unknown { message })
-        });
-        match &changed {
-            Err(ControlError::Rejected(no)) if no.kind == RejectionKind::Denied => {
-                self.auth.was_denied(what, no.message.clone());
-            }
-            Err(error) => self.auth.acted(what, error.to_string()),
-            Ok(_) => self.auth.acted(what, "done".into()),
-        }
-        changed.map(drop)
+            ControlError::Unknown { message }
+        };
+        let time = self.app.limits.request_deadline;
+        cluster::change(&*self.app.control, &self.auth, command, time, late).await.map(drop)
     }
 }

@@ -8,8 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The default limit.
-const CALLS_MAX: usize = 1024;
 /// A connection may always have this many calls. So the limit can be exceeded, by this many for each connection.
 const FEW: usize = 8;
 /// When a client should retry after the limit was reached.
@@ -41,10 +39,10 @@ struct Shared {
 
 /// The open calls of a connection. Clones share them.
 #[derive(Debug, Clone)]
-pub struct ConnectionCalls(Arc<Own>);
+pub struct ConnectionCalls(Arc<ConnectionCount>);
 
 #[derive(Debug)]
-struct Own {
+struct ConnectionCount {
     port: CallLimit,
     taken: AtomicUsize,
 }
@@ -52,12 +50,6 @@ struct Own {
 /// Counts a call as open until it is dropped.
 #[derive(Debug)]
 pub struct CallPermit(ConnectionCalls);
-
-impl Default for CallLimit {
-    fn default() -> Self {
-        Self::new(CALLS_MAX)
-    }
-}
 
 impl CallLimit {
     /// Allows `calls_max` open calls.
@@ -78,7 +70,7 @@ impl CallLimit {
     /// Counts the calls of a new connection.
     pub fn of_connection(&self) -> ConnectionCalls {
         let taken = AtomicUsize::new(0);
-        ConnectionCalls(Arc::new(Own { port: self.clone(), taken }))
+        ConnectionCalls(Arc::new(ConnectionCount { port: self.clone(), taken }))
     }
 
     /// Adds the limit's metrics to a snapshot.
@@ -94,7 +86,7 @@ impl ConnectionCalls {
     /// # Errors
     /// [`TooManyCalls`]: only connections with few calls may still begin one.
     pub fn take(&self) -> Result<CallPermit, TooManyCalls> {
-        let Own { port, taken } = &*self.0;
+        let ConnectionCount { port, taken } = &*self.0;
         let Shared { calls_max, few, taken: all, refused } = &*port.0;
         let own = taken.load(Ordering::Relaxed);
         if own >= *few && all.load(Ordering::Relaxed) >= *calls_max {
@@ -109,7 +101,7 @@ impl ConnectionCalls {
 
 impl Drop for CallPermit {
     fn drop(&mut self) {
-        let Own { port, taken } = &*self.0.0;
+        let ConnectionCount { port, taken } = &*self.0.0;
         taken.fetch_sub(1, Ordering::Relaxed);
         port.0.taken.fetch_sub(1, Ordering::Relaxed);
     }
@@ -124,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn where_all_are_taken_whoever_has_few_is_served_and_whoever_has_many_is_told() {
+    fn at_the_limit_a_connection_with_few_calls_is_served_and_one_with_many_is_refused() {
         let places = CallLimit::new(100);
         let (greedy, other) = (places.of_connection(), places.of_connection());
         let all = held(&greedy, 1_000);
@@ -141,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_free_again_when_its_call_ends() {
+    fn a_permit_is_free_again_when_its_call_ends() {
         let places = CallLimit::new(10);
         let connections: Vec<_> = (0..20).map(|_| places.of_connection()).collect();
         let all: Vec<_> = connections.iter().flat_map(|own| held(own, 20)).collect();

@@ -17,16 +17,16 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// A client's certificate chain, and the TLS configuration that accepted it.
-pub(super) struct Shown {
+pub(super) struct ClientChain {
     pub chain: Vec<CertificateDer<'static>>,
     pub not_after: Timestamp,
     pub generation: Arc<Generation>,
 }
 
 /// Watches one connection.
-pub(super) struct Tenure {
+pub(super) struct CertificateWatch {
     pub secured: Arc<Secured>,
-    pub shown: Shown,
+    pub shown: ClientChain,
     pub peer: SocketAddr,
     pub caller: Caller,
     /// Asks the client to reconnect.
@@ -34,10 +34,10 @@ pub(super) struct Tenure {
     pub logger: Logger,
 }
 
-impl Tenure {
+impl CertificateWatch {
     /// Closes the connection when its time is over. Returns when the
     /// connection ends by itself: it holds the other half of `ended`.
-    pub async fn watch_over(
+    pub async fn run(
         mut self,
         connection: AbortHandle,
         ended: oneshot::Receiver<()>,

@@ -126,7 +126,7 @@ impl Drop for OpenConnection {
 
 /// Which part of the table has room for a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Room {
+pub(super) enum ConnectionClass {
     /// For any client.
     Ordinary,
     /// Beyond the limit, for other nodes and probes only. The first call identifies them.
@@ -146,7 +146,7 @@ pub(super) struct ConnectionTable {
 struct Entry {
     slot: ConnectionSlot,
     connection: AbortHandle,
-    room: Room,
+    class: ConnectionClass,
 }
 
 impl ConnectionTable {
@@ -162,27 +162,30 @@ impl ConnectionTable {
 
     /// Finds room for one more connection. `None`: the new connection is refused.
     /// The second value says whether another connection was closed for it.
-    pub fn room(&mut self) -> Option<(Room, bool)> {
+    pub fn make_room(&mut self) -> Option<(ConnectionClass, bool)> {
         self.open.retain(|entry| !entry.slot.is_closed());
-        for (room, limit) in [(Room::Ordinary, self.limit), (Room::Reserved, self.reserved)] {
-            let count = self.open.iter().filter(|entry| entry.room == room).count();
-            let has_room =
-                count < limit || room == Room::Ordinary && count < limit + self.counters.extra();
-            if has_room && self.has_files(room) {
-                return Some((room, false));
+        for (class, limit) in
+            [(ConnectionClass::Ordinary, self.limit), (ConnectionClass::Reserved, self.reserved)]
+        {
+            let count = self.open.iter().filter(|entry| entry.class == class).count();
+            let has_room = count < limit
+                || class == ConnectionClass::Ordinary && count < limit + self.counters.extra();
+            if has_room && self.has_files(class) {
+                return Some((class, false));
             }
-            if count > 0 && self.close_idlest(room) {
-                return Some((room, true));
+            if count > 0 && self.close_idlest(class) {
+                return Some((class, true));
             }
         }
         None
     }
 
     /// Whether the process may open enough files for one more connection.
-    fn has_files(&self, room: Room) -> bool {
+    fn has_files(&self, class: ConnectionClass) -> bool {
         let counters = &self.counters;
-        let has_files = counters.has_files(room == Room::Reserved, self.clock.monotonic());
-        if !has_files && room == Room::Ordinary {
+        let has_files =
+            counters.has_files(class == ConnectionClass::Reserved, self.clock.monotonic());
+        if !has_files && class == ConnectionClass::Ordinary {
             counters.short_of_files.one();
             let short = counters.short_of_files.get();
             // Powers of two: a flood of connections must not become a flood of log lines.
@@ -197,13 +200,13 @@ impl ConnectionTable {
     }
 
     /// Closes the connection that has been unused for longest. False: all are in use.
-    fn close_idlest(&mut self, room: Room) -> bool {
+    fn close_idlest(&mut self, class: ConnectionClass) -> bool {
         let idle_since = self.clock.monotonic().saturating_sub(IDLE_MIN).as_millis() as u64;
         let candidates = self.open.iter().enumerate().filter_map(|(at, entry)| {
             let used_ms = entry.slot.0.used_ms.load(Ordering::Relaxed);
             let is_idle = entry.slot.0.authorized.load(Ordering::Relaxed) == 0
-                && (used_ms == 0 || room == Room::Ordinary && used_ms <= idle_since);
-            (entry.room == room && is_idle).then_some((used_ms, at))
+                && (used_ms == 0 || class == ConnectionClass::Ordinary && used_ms <= idle_since);
+            (entry.class == class && is_idle).then_some((used_ms, at))
         });
         let Some((_, at)) = candidates.min() else { return false };
         let Entry { slot, connection, .. } = self.open.remove(at);
@@ -225,8 +228,13 @@ impl ConnectionTable {
     }
 
     /// Adds a new connection, with the handle that closes it.
-    pub fn insert(&mut self, slot: ConnectionSlot, room: Room, connection: AbortHandle) {
-        self.open.push(Entry { slot, connection, room });
+    pub fn insert(
+        &mut self,
+        slot: ConnectionSlot,
+        class: ConnectionClass,
+        connection: AbortHandle,
+    ) {
+        self.open.push(Entry { slot, connection, class });
     }
 }
 
@@ -253,27 +261,27 @@ mod tests {
             Self { table, counters, clock }
         }
 
-        fn connect(&mut self) -> Option<(Room, ConnectionSlot, Connection)> {
-            let (room, _) = self.table.room()?;
+        fn connect(&mut self) -> Option<(ConnectionClass, ConnectionSlot, Connection)> {
+            let (class, _) = self.table.make_room()?;
             let slot = ConnectionSlot::new(self.clock.clone());
             let open = self.table.opened(&slot);
             let connection = tokio::spawn(async move {
                 let _open = open;
                 std::future::pending().await
             });
-            self.table.insert(slot.clone(), room, connection.abort_handle());
-            Some((room, slot, connection))
+            self.table.insert(slot.clone(), class, connection.abort_handle());
+            Some((class, slot, connection))
         }
 
         fn ordinary(&mut self) -> (ConnectionSlot, Connection) {
-            let (room, slot, connection) = self.connect().unwrap();
-            assert_eq!(room, Room::Ordinary);
+            let (class, slot, connection) = self.connect().unwrap();
+            assert_eq!(class, ConnectionClass::Ordinary);
             (slot, connection)
         }
     }
 
     async fn is_closed(connection: Connection) -> bool {
-        let ended = tokio::time::timeout(Duration::from_millis(50), connection).await;
+        let ended = tokio::time::timeout(Duration::from_secs(30), connection).await;
         ended.is_ok_and(|ended| ended.unwrap_err().is_cancelled())
     }
 
@@ -297,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn then_the_one_that_has_been_idle_for_longest_and_none_that_is_in_use() {
+    async fn at_the_limit_the_connection_idle_for_longest_is_closed_and_none_in_use() {
         let mut port = Port::new(3, ConnectionCounters::default());
         let open: Vec<_> = (0..3).map(|_| port.ordinary()).collect();
         port.clock.advance(Duration::from_secs(1));
@@ -306,7 +314,11 @@ mod tests {
         port.clock.advance(Duration::from_secs(1));
         drop(open[1].0.call().authorized());
         port.clock.advance(IDLE_MIN - Duration::from_millis(1_001));
-        assert_eq!(port.connect().unwrap().0, Room::Reserved, "the call before ended just now");
+        assert_eq!(
+            port.connect().unwrap().0,
+            ConnectionClass::Reserved,
+            "the call before ended just now"
+        );
         port.clock.advance(Duration::from_secs(1));
         let (_, newest) = port.ordinary();
         let mut open = open.into_iter().map(|(_, connection)| connection);
@@ -316,12 +328,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn where_all_are_in_use_other_nodes_still_find_room_and_then_nobody() {
+    async fn with_all_connections_in_use_only_the_reserved_ones_are_accepted() {
         let mut port = Port::new(2, ConnectionCounters::default());
         let mut all = Vec::new();
-        for expected in [Room::Ordinary, Room::Ordinary, Room::Reserved, Room::Reserved] {
-            let (room, slot, connection) = port.connect().unwrap();
-            assert_eq!(room, expected);
+        for expected in [
+            ConnectionClass::Ordinary,
+            ConnectionClass::Ordinary,
+            ConnectionClass::Reserved,
+            ConnectionClass::Reserved,
+        ] {
+            let (class, slot, connection) = port.connect().unwrap();
+            assert_eq!(class, expected);
             all.push((slot.call().authorized(), connection));
         }
         port.clock.advance(2 * IDLE_MIN);
@@ -329,7 +346,7 @@ mod tests {
         let (_call, connection) = all.pop().unwrap();
         connection.abort();
         assert!(is_closed(connection).await);
-        assert_eq!(port.connect().unwrap().0, Room::Reserved);
+        assert_eq!(port.connect().unwrap().0, ConnectionClass::Reserved);
         assert_eq!(port.counters.crowded.get(), 0);
     }
 

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::{InspectReader, InspectWriter};
 
-/// See the module.
 pub fn counted(
     stream: Stream,
     metrics: Arc<ProtocolMetrics>,

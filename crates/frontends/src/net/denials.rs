@@ -7,7 +7,6 @@ use duramen_state::access::{Action, Denied};
 const REASONS: [&str; 6] =
     ["unauthenticated", "forbidden", "only_node", "not_node", "too_often", "not_known_yet"];
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Denials {
     rejected: Tally,

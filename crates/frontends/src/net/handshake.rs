@@ -5,7 +5,7 @@
 //! At the limit a new handshake aborts the oldest one. A client that is alive finishes
 //! in milliseconds, so it gets in however many others keep their handshakes open.
 
-use super::certificate_watch::Shown;
+use super::certificate_watch::ClientChain;
 use super::listener::{ConnectionCounters, accepted};
 use super::stream::Stream;
 use duramen_client::wire::read_ahead::ReadAhead;
@@ -29,12 +29,14 @@ use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+/// How long a new connection may take for its handshake.
+pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// How many handshakes may be in progress on one port.
 pub const HANDSHAKES_MAX: usize = 512;
 /// The same while the process is short of open files.
 const HANDSHAKES_SHORT_MAX: usize = 16;
 /// Clients that passed and wait to be served. Beyond this number accepting pauses.
-const LET_IN_MAX: usize = 64;
+const PENDING_CLIENTS_MAX: usize = 64;
 /// Log lines about failures: so many at once, then this many a second.
 const LINES: TokenBucketOptions = TokenBucketOptions { capacity: 30, refill_per_second: 1 };
 /// The first byte of a TLS connection: the type of a handshake record.
@@ -77,58 +79,58 @@ impl fmt::Debug for Secured {
 }
 
 /// A client that passed the handshake.
-pub(super) struct LetIn {
+pub(super) struct TlsClient {
     pub stream: Stream,
     pub peer: SocketAddr,
     pub caller: Caller,
-    pub shown: Shown,
+    pub shown: ClientChain,
 }
 
 /// The same, sent to the serving thread: the socket belongs to no runtime.
-struct Passed {
+struct DetachedClient {
     tcp: std::net::TcpStream,
     tls: ServerConnection,
     peer: SocketAddr,
     caller: Caller,
-    shown: Shown,
+    shown: ClientChain,
 }
 
-impl Passed {
-    fn new(let_in: Shaken) -> io::Result<Self> {
-        let Shaken { stream, peer, caller, shown } = let_in;
+impl DetachedClient {
+    fn new(let_in: FinishedHandshake) -> io::Result<Self> {
+        let FinishedHandshake { stream, peer, caller, shown } = let_in;
         let (tcp, tls) = stream.into_inner();
         Ok(Self { tcp: tcp.into_std()?, tls, peer, caller, shown })
     }
 
     /// Moves the connection to the runtime of the caller.
-    fn arrive(self) -> io::Result<LetIn> {
+    fn arrive(self) -> io::Result<TlsClient> {
         let Self { tcp, tls, peer, caller, shown } = self;
         let tcp = ReadAhead::new(TcpStream::from_std(tcp)?);
         // tokio-rustls has no other way to take a connection whose handshake is done.
         let acceptor = TlsAcceptor::from(shown.generation.server(""));
         let done = acceptor.accept_with(tcp, |fresh| *fresh = tls).now_or_never();
         let stream = done.unwrap_or_else(|| Err(io::ErrorKind::WouldBlock.into()))?;
-        Ok(LetIn { stream: Stream::Tls(Box::new(stream)), peer, caller, shown })
+        Ok(TlsClient { stream: Stream::Tls(Box::new(stream)), peer, caller, shown })
     }
 }
 
 /// A handshake that succeeded.
-struct Shaken {
+struct FinishedHandshake {
     stream: TlsStream<TcpStream>,
     peer: SocketAddr,
     caller: Caller,
-    shown: Shown,
+    shown: ClientChain,
 }
 
 /// Receives the clients of a port that passed the handshake. Dropping it ends the handshakes and their thread.
-pub(super) struct Entrance {
-    let_in: mpsc::Receiver<Box<Passed>>,
+pub(super) struct TlsListener {
+    let_in: mpsc::Receiver<Box<DetachedClient>>,
     /// Resolves when the thread has closed its socket.
     gone: oneshot::Receiver<()>,
     logger: Logger,
 }
 
-impl Entrance {
+impl TlsListener {
     /// Accepts connections at this socket, which must be non-blocking.
     ///
     /// # Errors
@@ -139,7 +141,7 @@ impl Entrance {
         counters: Arc<ConnectionCounters>,
         logger: Logger,
     ) -> io::Result<Self> {
-        let (sender, let_in) = mpsc::channel(LET_IN_MAX);
+        let (sender, let_in) = mpsc::channel(PENDING_CLIENTS_MAX);
         let (held, gone) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handshakes = Handshakes::new(secured, counters, logger.clone());
@@ -162,7 +164,7 @@ impl Entrance {
     ///
     /// # Errors
     /// When the thread has ended.
-    pub async fn next(&mut self) -> io::Result<LetIn> {
+    pub async fn next(&mut self) -> io::Result<TlsClient> {
         loop {
             let Some(passed) = self.let_in.recv().await else {
                 return Err(io::Error::other("the thread of the handshakes has ended"));
@@ -183,7 +185,7 @@ struct Handshakes {
     secured: Arc<Secured>,
     log: Arc<HandshakeLog>,
     counters: Arc<ConnectionCounters>,
-    under_way: JoinSet<Option<Box<Passed>>>,
+    under_way: JoinSet<Option<Box<DetachedClient>>>,
     by_age: VecDeque<AbortHandle>,
 }
 
@@ -203,7 +205,11 @@ impl Handshakes {
     }
 
     /// Accepts connections until the receiver of `let_in` is dropped.
-    async fn run(mut self, socket: std::net::TcpListener, let_in: mpsc::Sender<Box<Passed>>) {
+    async fn run(
+        mut self,
+        socket: std::net::TcpListener,
+        let_in: mpsc::Sender<Box<DetachedClient>>,
+    ) {
         let listener = match TcpListener::from_std(socket) {
             Ok(listener) => listener,
             Err(error) => {
@@ -246,7 +252,7 @@ impl Handshakes {
             let shaking = shake(&secured, stream, peer);
             let mut left = None;
             let failed = match tokio::time::timeout(secured.handshake_max, shaking).await {
-                Ok(Ok(let_in)) => match Passed::new(let_in) {
+                Ok(Ok(let_in)) => match DetachedClient::new(let_in) {
                     Ok(passed) => {
                         counters.handshakes_ok.one();
                         return Some(Box::new(passed));
@@ -276,7 +282,7 @@ impl Handshakes {
     }
 
     /// The next client that passes; never resolves while no handshake is in progress.
-    async fn next(&mut self) -> Box<Passed> {
+    async fn next(&mut self) -> Box<DetachedClient> {
         loop {
             let Some(ended) = self.under_way.join_next().await else {
                 return std::future::pending().await;
@@ -331,7 +337,7 @@ async fn shake(
     secured: &Secured,
     mut stream: TcpStream,
     peer: SocketAddr,
-) -> Result<Shaken, Failure> {
+) -> Result<FinishedHandshake, Failure> {
     let lost = |error: std::io::Error| Failure::Reported(failed_handshake(&error), None);
     let mut first = [0; 3];
     let seen = stream.peek(&mut first).await.map_err(lost)?;
@@ -354,18 +360,18 @@ async fn shake(
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let (caller, shown) =
         identify(chain, generation).map_err(|why| Failure::Reported(why, None))?;
-    Ok(Shaken { stream, peer, caller, shown })
+    Ok(FinishedHandshake { stream, peer, caller, shown })
 }
 
 fn identify(
     chain: &[rustls::pki_types::CertificateDer<'_>],
     generation: Arc<Generation>,
-) -> Result<(Caller, Shown), String> {
+) -> Result<(Caller, ClientChain), String> {
     let own = chain.first().ok_or("it shows no certificate")?;
     let caller = Identity::of(own).map_err(|error| error.to_string())?.caller();
     let not_after = describe(own)?.not_after;
     let chain = chain.iter().map(|one| one.clone().into_owned()).collect();
-    Ok((caller, Shown { chain, not_after, generation }))
+    Ok((caller, ClientChain { chain, not_after, generation }))
 }
 
 /// Answers a client without TLS that it needs TLS, in its own protocol if that is known.

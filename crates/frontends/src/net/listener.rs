@@ -1,9 +1,9 @@
 //! Accepts connections for a front end, up to a limit. During a drain they get a grace time to finish.
 
-use super::certificate_watch::Tenure;
-use super::connections::{ConnectionSlot, ConnectionTable, Room};
+use super::certificate_watch::CertificateWatch;
+use super::connections::{ConnectionClass, ConnectionSlot, ConnectionTable};
 use super::drain::Drain;
-use super::handshake::{Entrance, LetIn, Secured};
+use super::handshake::{Secured, TlsClient, TlsListener};
 use super::stream::Stream;
 use duramen_guards::{FileClaim, OpenFiles};
 use duramen_model::{Caller, Clock};
@@ -193,7 +193,7 @@ impl Listener {
             None => Entry::Open(TcpListener::from_std(socket)?),
             Some(secured) => {
                 let (counters, logger) = (Arc::clone(&self.counters), self.logger.clone());
-                Entry::Guarded(Entrance::open(socket, Arc::clone(secured), counters, logger)?)
+                Entry::Tls(TlsListener::open(socket, Arc::clone(secured), counters, logger)?)
             }
         };
         let mut open = Open {
@@ -212,12 +212,12 @@ impl Listener {
                 () = &mut drained => break,
                 Some(_) = open.connections.join_next() => {}
                 came = entry.next() => match came? {
-                    Came::Accepted(found) => {
+                    Arrival::Accepted(found) => {
                         if let Some((stream, peer)) = accepted(found, &self.counters, &self.logger).await {
                             self.admit(&mut open, &serve, stream, peer);
                         }
                     }
-                    Came::LetIn(let_in) => self.admit_secured(&mut open, &serve, let_in),
+                    Arrival::TlsClient(client) => self.admit_secured(&mut open, &serve, client),
                 },
             }
             // A connection that was closed to make room releases its socket before the next one is accepted.
@@ -231,12 +231,17 @@ impl Listener {
     }
 
     /// Finds room for one more connection, and turns off Nagle's algorithm for it.
-    fn room(&self, open: &mut Open, stream: &TcpStream, peer: SocketAddr) -> Option<Room> {
+    fn make_room(
+        &self,
+        open: &mut Open,
+        stream: &TcpStream,
+        peer: SocketAddr,
+    ) -> Option<ConnectionClass> {
         if let Err(error) = stream.set_nodelay(true) {
             debug!(self.logger, "connection lost"; "peer" => %peer, "error" => %error);
             return None;
         }
-        let found = open.table.room();
+        let found = open.table.make_room();
         if found.is_none() {
             let refused = self.counters.refuse();
             // Powers of two: a flood of connections must not become a flood of log lines.
@@ -245,9 +250,9 @@ impl Listener {
                     "peer" => %peer, "connections_max" => self.connections_max, "refused" => refused);
             }
         }
-        let (room, has_closed) = found?;
+        let (class, has_closed) = found?;
         open.has_closed |= has_closed;
-        Some(room)
+        Some(class)
     }
 
     fn admit<S, F>(&self, open: &mut Open, serve: &S, stream: TcpStream, peer: SocketAddr)
@@ -255,36 +260,36 @@ impl Listener {
         S: Fn(Admitted) -> F,
         F: Future<Output = ()> + Send + 'static,
     {
-        let Some(room) = self.room(open, &stream, peer) else { return };
+        let Some(class) = self.make_room(open, &stream, peer) else { return };
         let (stream, drain, slot) = (Stream::Plain(stream), self.drain.clone(), self.slot());
-        let (is_kept, caller) = (room == Room::Reserved, Caller::nobody());
+        let (is_kept, caller) = (class == ConnectionClass::Reserved, Caller::nobody());
         let admitted = Admitted { stream, peer, caller, drain, slot: slot.clone(), is_kept };
-        open.begin(slot, room, serve(admitted));
+        open.begin(slot, class, serve(admitted));
     }
 
-    fn admit_secured<S, F>(&self, open: &mut Open, serve: &S, let_in: LetIn)
+    fn admit_secured<S, F>(&self, open: &mut Open, serve: &S, client: TlsClient)
     where
         S: Fn(Admitted) -> F,
         F: Future<Output = ()> + Send + 'static,
     {
-        let LetIn { stream, peer, caller, shown } = let_in;
+        let TlsClient { stream, peer, caller, shown } = client;
         let Some(secured) = self.secured.clone() else { return };
-        let Some(room) = self.room(open, stream.tcp(), peer) else { return };
+        let Some(class) = self.make_room(open, stream.tcp(), peer) else { return };
         let (farewell, drain) = Drain::channel();
-        let (is_kept, slot) = (room == Room::Reserved, self.slot());
+        let (is_kept, slot) = (class == ConnectionClass::Reserved, self.slot());
         let (lives, ended) = oneshot::channel::<()>();
         let connection = {
             let (caller, slot) = (caller.clone(), slot.clone());
             serve(Admitted { stream, peer, caller, drain, slot, is_kept })
         };
-        let handle = open.begin(slot, room, async move {
+        let handle = open.begin(slot, class, async move {
             let _lives = lives;
             connection.await;
         });
         let logger = self.logger.clone();
-        let tenure = Tenure { secured, shown, peer, caller, farewell, logger };
+        let watch = CertificateWatch { secured, shown, peer, caller, farewell, logger };
         // The watch ends with its connection.
-        tokio::spawn(tenure.watch_over(handle, ended, self.drain.clone()));
+        tokio::spawn(watch.run(handle, ended, self.drain.clone()));
     }
 
     fn slot(&self) -> ConnectionSlot {
@@ -311,7 +316,12 @@ struct Open {
 
 impl Open {
     /// Starts to serve a connection.
-    fn begin<F>(&mut self, slot: ConnectionSlot, room: Room, connection: F) -> AbortHandle
+    fn begin<F>(
+        &mut self,
+        slot: ConnectionSlot,
+        class: ConnectionClass,
+        connection: F,
+    ) -> AbortHandle
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -322,7 +332,7 @@ impl Open {
             let _open = open;
             connection.await;
         });
-        self.table.insert(slot, room, handle.clone());
+        self.table.insert(slot, class, handle.clone());
         handle
     }
 }
@@ -330,25 +340,25 @@ impl Open {
 /// Where connections come from: the socket itself, or the handshakes of a TLS port.
 enum Entry {
     Open(TcpListener),
-    Guarded(Entrance),
+    Tls(TlsListener),
 }
 
-enum Came {
+enum Arrival {
     Accepted(io::Result<(TcpStream, SocketAddr)>),
-    LetIn(LetIn),
+    TlsClient(TlsClient),
 }
 
 impl Entry {
-    async fn next(&mut self) -> io::Result<Came> {
+    async fn next(&mut self) -> io::Result<Arrival> {
         match self {
-            Self::Open(listener) => Ok(Came::Accepted(listener.accept().await)),
-            Self::Guarded(entrance) => entrance.next().await.map(Came::LetIn),
+            Self::Open(listener) => Ok(Arrival::Accepted(listener.accept().await)),
+            Self::Tls(listener) => listener.next().await.map(Arrival::TlsClient),
         }
     }
 
     async fn close(self) {
-        if let Self::Guarded(entrance) = self {
-            entrance.close().await;
+        if let Self::Tls(listener) = self {
+            listener.close().await;
         }
     }
 }

@@ -2,12 +2,12 @@
 //! table, authentication, the memory budget of requests, and draining.
 
 pub mod authenticator;
-pub mod browser;
+pub(crate) mod browser;
 pub mod call_limit;
 mod certificate_watch;
 pub mod connections;
 pub mod counted;
-pub mod denials;
+pub(crate) mod denials;
 pub mod drain;
 pub mod floods;
 pub mod handshake;
@@ -16,4 +16,4 @@ pub mod quota;
 pub mod request_body;
 mod sources;
 pub mod stream;
-pub mod unread;
+pub(crate) mod unread;

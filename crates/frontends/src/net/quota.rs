@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_over_its_requests_is_told_when_it_can_come_again_and_others_are_not_concerned() {
+    fn a_client_over_its_request_quota_gets_a_retry_time_and_others_are_not_affected() {
         let mut usage = usage(2, 0);
         assert_eq!(usage.admit(client(1), 10, ms(0)), Ok(()));
         assert_eq!(usage.admit(client(1), 10, ms(300)), Ok(()));

@@ -13,7 +13,6 @@ const FAILURES: TokenBucketOptions = TokenBucketOptions { capacity: 20, refill_p
 /// The part of an IPv6 address that identifies one customer's network: the upper half.
 const NETWORK: u128 = !0 << 64;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Sources {
     failures: HashMap<IpAddr, TokenBucket>,
@@ -105,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_bounded_and_filling_it_does_not_wash_clean() {
+    fn the_table_is_bounded_and_filling_it_does_not_clear_a_source() {
         let mut sources = Sources::default();
         fail(&mut sources, "192.0.2.1", FAILURES.capacity);
         for i in 0..2 * SOURCES_MAX {

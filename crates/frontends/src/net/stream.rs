@@ -8,7 +8,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-/// See the module.
 #[derive(Debug)]
 pub enum Stream {
     /// Anyone on the network path can read and change the data.

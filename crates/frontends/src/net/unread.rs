@@ -17,34 +17,34 @@ use tokio::sync::Semaphore;
 const TIME_MAX: Duration = Duration::from_secs(2);
 /// How many bytes of it are read.
 const BYTES_MAX: usize = 64 << 20;
-/// How many requests are read on at a time. Beyond that, the rest of a request is left to its connection.
+/// How many requests are drained at a time. Beyond that, the rest of a request is left to its connection.
 const REQUESTS_MAX: usize = 1024;
 
-static PLACES: Semaphore = Semaphore::const_new(REQUESTS_MAX);
+static PERMITS: Semaphore = Semaphore::const_new(REQUESTS_MAX);
 
 /// A request's body. If it is dropped before its end, the rest is read and discarded.
 #[derive(Debug)]
-pub struct ReadOn {
+pub struct DrainOnDrop {
     /// `None` once the body has ended or failed.
     body: Option<Incoming>,
-    is_left: bool,
+    is_endless: bool,
 }
 
-impl ReadOn {
+impl DrainOnDrop {
     /// Wraps a body.
     pub fn new(body: Incoming) -> Self {
-        Self { body: (!body.is_end_stream()).then_some(body), is_left: false }
+        Self { body: (!body.is_end_stream()).then_some(body), is_endless: false }
     }
 
     /// With `is_endless` the rest is not read: the client may never stop sending.
     #[must_use]
     pub fn unless(mut self, is_endless: bool) -> Self {
-        self.is_left = is_endless;
+        self.is_endless = is_endless;
         self
     }
 }
 
-impl Body for ReadOn {
+impl Body for DrainOnDrop {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -69,14 +69,14 @@ impl Body for ReadOn {
     }
 }
 
-impl Drop for ReadOn {
+impl Drop for DrainOnDrop {
     fn drop(&mut self) {
-        let unread = self.body.take().filter(|body| !self.is_left && !body.is_end_stream());
+        let unread = self.body.take().filter(|body| !self.is_endless && !body.is_end_stream());
         // Without a runtime the process is exiting, and no client waits for a response.
         let (Some(mut body), Ok(runtime)) = (unread, Handle::try_current()) else { return };
-        let Ok(place) = PLACES.try_acquire() else { return };
+        let Ok(permit) = PERMITS.try_acquire() else { return };
         runtime.spawn(tokio::time::timeout(TIME_MAX, async move {
-            let _place = place;
+            let _permit = permit;
             let mut left = BYTES_MAX;
             while let Some(Ok(frame)) = body.frame().await {
                 let bytes = frame.data_ref().map_or(0, Bytes::len);

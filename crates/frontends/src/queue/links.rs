@@ -22,14 +22,14 @@ pub fn shard_asked(headers: &tonic::metadata::MetadataMap) -> u32 {
 }
 
 /// The way to a shard that another node leads.
-pub(super) struct Link<'r> {
+pub(super) struct ShardLink<'r> {
     pub links: &'r NodeLinks,
     pub leader: LeaderHint,
     pub shard: u32,
     pub on_behalf_of: &'r str,
 }
 
-impl Link<'_> {
+impl ShardLink<'_> {
     /// Asks the leader for a client.
     pub async fn ask<Q, A>(
         &self,

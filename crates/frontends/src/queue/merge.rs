@@ -1,7 +1,7 @@
 //! Dequeues from a namespace with several shards: asks each what it would deliver next, then leases the best of that.
 //! Nothing is leased in advance, so a node that crashes here holds up no messages but those it was delivering.
 //!
-//! While a queue is empty, its requests wait in a line. Only the first one watches the shards, so a new message wakes
+//! While a queue is empty, its requests wait in turn. Only the first one watches the shards, so a new message wakes
 //! one request on each node, however many workers wait.
 
 use super::QueueRoute;
@@ -44,12 +44,12 @@ pub struct Merging {
     /// Namespaces and shards whose answer is overdue.
     late: Mutex<HashSet<(u32, u32)>>,
     /// By namespace and queue.
-    lines: Mutex<HashMap<(u32, String), Weak<Line>>>,
+    wait_lists: Mutex<HashMap<(u32, String), Weak<WaitList>>>,
 }
 
 /// The requests that wait at one queue. Each of them holds it, and so does each watch.
 #[derive(Debug, Default)]
-struct Line {
+struct WaitList {
     first: tokio::sync::Mutex<()>,
     watched: Mutex<HashSet<u32>>,
     woken: Notify,
@@ -77,15 +77,15 @@ impl Merging {
         locked(&self.late).contains(&(scope.namespace.id, shard))
     }
 
-    fn line(&self, scope: &Scope, queue: &str) -> Arc<Line> {
-        let mut lines = locked(&self.lines);
-        if lines.len() == lines.capacity() {
-            lines.retain(|_, line| line.strong_count() > 0);
+    fn wait_list(&self, scope: &Scope, queue: &str) -> Arc<WaitList> {
+        let mut wait_lists = locked(&self.wait_lists);
+        if wait_lists.len() == wait_lists.capacity() {
+            wait_lists.retain(|_, wait_list| wait_list.strong_count() > 0);
         }
-        let known = lines.entry((scope.namespace.id, queue.into())).or_default();
-        let line = known.upgrade().unwrap_or_default();
-        *known = Arc::downgrade(&line);
-        line
+        let known = wait_lists.entry((scope.namespace.id, queue.into())).or_default();
+        let wait_list = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&wait_list);
+        wait_list
     }
 }
 
@@ -105,7 +105,7 @@ impl QueueRoute {
             let left = until.saturating_sub(self.clock.monotonic());
             if order.is_empty() {
                 order = tokio::select! {
-                    order = self.wait_in_line(&mut scope, request), if !left.is_zero() => order?,
+                    order = self.wait_in_turn(&mut scope, request), if !left.is_zero() => order?,
                     () = sleep(left) => break,
                     () = self.drain.clone().begun() => break,
                 };
@@ -197,18 +197,18 @@ impl QueueRoute {
     }
 
     /// Waits until a shard offers something.
-    async fn wait_in_line(
+    async fn wait_in_turn(
         &self,
         scope: &mut Scope,
         request: &pb::DequeueRequest,
     ) -> Result<Order, Refusal> {
-        let line = self.merging.line(scope, &request.queue);
-        let _first = line.first.lock().await;
+        let wait_list = self.merging.wait_list(scope, &request.queue);
+        let _first = wait_list.first.lock().await;
         loop {
             self.refresh(scope)?;
-            self.watch(scope, &request.queue, &line);
+            self.watch(scope, &request.queue, &wait_list);
             // Without news, too: a shard that does not answer may have another leader by now.
-            let _ = timeout(WATCH, line.woken.notified()).await;
+            let _ = timeout(WATCH, wait_list.woken.notified()).await;
             let (order, _) = self.look(scope, &request.queue, request.limit).await?;
             if !order.is_empty() {
                 return Ok(order);
@@ -216,20 +216,21 @@ impl QueueRoute {
         }
     }
 
-    /// Has each shard wake the line when it has a message. A watch goes on for the next request in the line.
-    fn watch(&self, scope: &Scope, queue: &str, line: &Arc<Line>) {
-        let mut watched = locked(&line.watched);
-        let workers = Arc::strong_count(line).saturating_sub(watched.len()) as u32;
+    /// Has each shard wake the wait list when it has a message. A watch goes on for the next request in the list.
+    fn watch(&self, scope: &Scope, queue: &str, wait_list: &Arc<WaitList>) {
+        let mut watched = locked(&wait_list.watched);
+        let workers = Arc::strong_count(wait_list).saturating_sub(watched.len()) as u32;
         let (queue, wait_ms) = (queue.into(), millis(WATCH));
         let request = pb::GetOfferRequest { queue, wait_ms, workers, ..Default::default() };
         for shard in scope.shards().filter(|shard| watched.insert(*shard)) {
-            let (offered, line) = (self.offer_of(scope, shard, request.clone()), Arc::clone(line));
+            let (offered, wait_list) =
+                (self.offer_of(scope, shard, request.clone()), Arc::clone(wait_list));
             tokio::spawn(async move {
                 if offered.await.1.is_err() {
                     sleep(AGAIN_AFTER).await;
                 }
-                locked(&line.watched).remove(&shard);
-                line.woken.notify_one();
+                locked(&wait_list.watched).remove(&shard);
+                wait_list.woken.notify_one();
             });
         }
     }

@@ -57,7 +57,7 @@ impl QueueClient {
     }
 }
 
-/// See the module. Cheap to clone.
+/// The way to the work queue. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct QueueRoute {
     /// The queue, as far as this node leads it.

@@ -2,12 +2,12 @@
 
 use super::QueueRoute;
 use super::convert::{delivered, limit, new_message, wire_status};
-use super::links::Link;
+use super::links::ShardLink;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_observe::{Attribute, TraceContext};
 use duramen_state::api::queue::{
-    Delivery, Dequeue, LEASE_DEFAULT, Look, Namespace, Offer, Settle, Sweep,
+    Delivery, Dequeue, LEASE_DEFAULT, OfferRequest, Namespace, Offer, Settle, Sweep,
 };
 use std::ops::Range;
 use std::sync::Arc;
@@ -47,12 +47,14 @@ impl QueueRoute {
     }
 
     /// Where a request goes on to; `None`: this node answers.
-    fn link<'r>(&'r self, scope: &'r Scope, shard: u32) -> Result<Option<Link<'r>>, Refusal> {
+    fn link<'r>(&'r self, scope: &'r Scope, shard: u32) -> Result<Option<ShardLink<'r>>, Refusal> {
         let Some(leader) = self.queue.leader_elsewhere(&scope.namespace, shard) else {
             return Ok(None);
         };
         match self.links.as_ref().filter(|_| scope.forwarded_to.is_none()) {
-            Some(links) => Ok(Some(Link { links, leader, shard, on_behalf_of: &scope.client })),
+            Some(links) => {
+                Ok(Some(ShardLink { links, leader, shard, on_behalf_of: &scope.client }))
+            }
             None => Err(Refusal::elsewhere(leader)),
         }
     }
@@ -126,7 +128,7 @@ impl QueueRoute {
             return link.ask(request, async |to, ask| to.get_offer(ask).await).await;
         }
         let (limit, wait) = (limit(request.limit), self.wait(request.wait_ms));
-        let look = Look { queue: request.queue, limit, wait, workers: request.workers as usize };
+        let look = OfferRequest { queue: request.queue, limit, wait, workers: request.workers as usize };
         let Offer { ranks, fairness_key } = tokio::select! {
             offer = self.queue.offer(&scope.namespace, shard, look) => offer?,
             () = self.drain.clone().begun() => return Err(Refusal::draining()),

@@ -42,7 +42,8 @@ pub fn to_pb(leader: LeaderHint) -> pb::Leader {
 }
 
 /// A refusal that is sent to the client.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct Refusal {
     pub(super) code: Code,
     /// A code for programs, more precise than `code` (`google.rpc.ErrorInfo.reason`).
@@ -111,8 +112,8 @@ impl Refusal {
         Self::new(Code::PermissionDenied, "NOT_THIS_MACHINE", message)
     }
 
-    /// Another node leads, in the words of the book's server.
-    pub fn book_not_leader() -> Self {
+    /// Another node leads, in the words of `log.v1`.
+    pub fn log_v1_not_leader() -> Self {
         Self::new(Code::Unknown, NOT_LEADER, "node is not the leader")
     }
 

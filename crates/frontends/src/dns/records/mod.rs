@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 /// How long clients may keep a record whose line does not say (unit: seconds).
 pub const TTL: u32 = 300;
 
-/// See the module.
+/// The parsed record file.
 #[derive(Debug, Default)]
 pub struct Records {
     /// A blocked name has no records.

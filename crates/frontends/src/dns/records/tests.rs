@@ -1,3 +1,5 @@
+//! Tests of reading the record file and of looking up its names.
+
 use super::*;
 use duramen_model::Chance;
 

@@ -32,7 +32,7 @@ const OF_THE_BODY: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_ENCODING, CONTENT_
 
 /// A request for the cache, as it goes to the origin.
 #[derive(Debug)]
-pub struct Asked {
+pub struct CacheRequest {
     /// Its method, URI and headers.
     pub head: request::Parts,
     /// Its path and query.
@@ -72,7 +72,7 @@ pub struct Stored {
     pub is_refreshing: AtomicBool,
 }
 
-impl Asked {
+impl CacheRequest {
     /// For a request that has its forwarding headers.
     pub fn new(head: request::Parts) -> Self {
         let url = head.uri.path_and_query().map_or_else(|| "/".into(), ToString::to_string);
@@ -93,7 +93,7 @@ impl Stored {
     /// What is stored of a new or a confirmed answer, still without its body. `None` if it is not for other clients,
     /// or if storing it would never save a transfer.
     pub fn admit(
-        asked: &Asked,
+        asked: &CacheRequest,
         answer: &response::Parts,
         sent: SystemTime,
         received: SystemTime,
@@ -143,7 +143,7 @@ impl Stored {
     }
 
     /// Whether it is an answer to this request, fresh or not.
-    pub fn matches(&self, asked: &Asked) -> bool {
+    pub fn matches(&self, asked: &CacheRequest) -> bool {
         self.name == asked.name
             && self.selecting.iter().all(|(name, lines)| {
                 let sent = asked.head.headers.get_all(name).iter().map(HeaderValue::as_bytes);
@@ -153,7 +153,7 @@ impl Stored {
 
     /// Whether a client may get it without a word of the origin. A request can only restrict what the origin
     /// permits, so `max-stale` has no effect.
-    pub fn permits(&self, asked: &Asked, reuse: Reuse, now: SystemTime) -> bool {
+    pub fn permits(&self, asked: &CacheRequest, reuse: Reuse, now: SystemTime) -> bool {
         let request = &asked.head.headers;
         let client_accepts = match reuse {
             Reuse::Fresh => {
@@ -180,7 +180,12 @@ impl Stored {
     }
 
     /// As a response, if [`Stored::permits`] that.
-    pub fn serve(&self, asked: &Asked, reuse: Reuse, now: SystemTime) -> Option<Response<Body>> {
+    pub fn serve(
+        &self,
+        asked: &CacheRequest,
+        reuse: Reuse,
+        now: SystemTime,
+    ) -> Option<Response<Body>> {
         if !self.permits(asked, reuse, now) {
             return None;
         }

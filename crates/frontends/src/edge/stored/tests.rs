@@ -1,3 +1,5 @@
+//! Tests of when a stored answer may be kept and reused.
+
 use super::*;
 use crate::edge::variants::{ANSWERS_MAX, VARIANTS_MAX, Variants};
 use http::Request;
@@ -18,10 +20,10 @@ fn headers(lines: &[&str]) -> HeaderMap {
     headers
 }
 
-fn asked(lines: &[&str]) -> Asked {
+fn asked(lines: &[&str]) -> CacheRequest {
     let (mut head, ()) = Request::get("/a").body(()).unwrap().into_parts();
     head.headers = headers(lines);
-    Asked::new(head)
+    CacheRequest::new(head)
 }
 
 fn answer(lines: &[&str]) -> response::Parts {

@@ -1,32 +1,32 @@
 //! `duramen.v1.Admin`: administers a cluster. Any node accepts these calls; the controller's leader makes the changes.
 
+mod arguments;
+mod nodes;
+
 use super::observe::{checked, from_this_machine};
 use super::{Answer, deadline, directory};
-use crate::cluster::{ClusterView, named};
+use crate::cluster::{self, ClusterView, named};
 use crate::directory as services;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
+use arguments::{
+    Requester, check_not_locked_out, find_topic, new_policy, not_internal, parts, policy, settings,
+    topic_name,
+};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{GroupId, NodeId, NodeNotFound, ReplicaId, TopicName};
-use duramen_state::access::{ANYONE, Action, Effect, Policy, PolicyError};
+use duramen_model::{GroupId, TopicName};
+use duramen_state::access::{ANYONE, Action, Effect};
 use duramen_state::api::control::ControlError;
 use duramen_state::api::directory::DirectoryApi;
-use duramen_state::api::replicas::GroupActs;
+use duramen_state::api::replicas::ReplicaControl;
 use duramen_state::api::topics::LocalReplicas;
-use duramen_state::cluster::{
-    AccessChange, Catalogue, Command, INTERNAL, NodeState, Outcome, PROTOCOL, ReplicaState, Topic,
-    TopicSettings, lost_without,
-};
-use futures_util::FutureExt;
+use duramen_state::cluster::{AccessChange, Command, Outcome, PROTOCOL, ReplicaState};
 use std::sync::Arc;
 use std::time::Duration;
-use tonic::metadata::MetadataMap;
 use tonic::{Request, Response};
 
 /// How long an answer waits until a change of access control is in force on this node.
 const IN_FORCE_MAX: Duration = Duration::from_secs(2);
-/// Settings that one request may name.
-const SETTINGS_MAX: usize = 64;
 
 type SettingToStore = fn(&str, &str) -> Result<String, String>;
 
@@ -38,7 +38,7 @@ pub struct AdminService {
     /// The replicas of this node.
     pub replicas: Arc<dyn LocalReplicas>,
     /// Acts on the groups that have a replica on this node.
-    pub acts: Arc<dyn GroupActs>,
+    pub acts: Arc<dyn ReplicaControl>,
     /// Whether clients on other machines may make changes without authentication (the setting `insecure_listen`).
     pub anyone_may_act: bool,
     /// How long a call waits for its change.
@@ -51,95 +51,9 @@ pub struct AdminService {
     pub directory: Option<Arc<dyn DirectoryApi>>,
 }
 
-fn topic_name(name: &str) -> Result<TopicName, Refusal> {
-    TopicName::new(name).map_err(|error| Refusal::invalid(error.to_string()))
-}
-
-fn settings(
-    settings: Option<pb::TopicSettings>,
-    to_store: SettingToStore,
-) -> Result<TopicSettings, Refusal> {
-    let values = settings.unwrap_or_default().values;
-    if values.contains_key(INTERNAL) {
-        return Err(Refusal::invalid("only the node itself makes a topic internal"));
-    }
-    if values.len() > SETTINGS_MAX {
-        return Err(Refusal::invalid(format!("at most {SETTINGS_MAX} settings are accepted")));
-    }
-    let values = values.into_iter().map(|(key, value)| {
-        let (key, value) = (checked(key, "key")?, checked(value, "value")?);
-        let value = to_store(&key, &value).map_err(Refusal::invalid)?;
-        Ok((key, value))
-    });
-    values.collect::<Result<_, Refusal>>().map(TopicSettings)
-}
-
-/// Checks that users may change a topic: an internal one belongs to a service of the nodes.
-fn not_internal(catalogue: &Catalogue, name: &TopicName) -> Result<(), Refusal> {
-    match catalogue.topics.get(name).and_then(Topic::internal) {
-        Some(service) => Err(Refusal::invalid(format!(
-            "{name} is an internal topic, in which the nodes keep the state of their {service}"
-        ))),
-        None => Ok(()),
-    }
-}
-
-fn find_topic<'c>(catalogue: &'c Catalogue, name: &TopicName) -> Result<&'c Topic, Refusal> {
-    catalogue.topics.get(name).ok_or_else(|| {
-        let known: Vec<_> = catalogue.topics.keys().map(ToString::to_string).collect();
-        Refusal::not_found(format!(
-            "there is no topic {name}; there are: {}",
-            if known.is_empty() { "none".into() } else { named(&known) }
-        ))
-    })
-}
-
-/// The client of a request, and the metadata with its deadline.
-struct By {
-    auth: AuthContext,
-    metadata: MetadataMap,
-}
-
-/// Splits a request into its client and its message.
-fn parts<T>(request: Request<T>) -> (By, T) {
-    let (metadata, extensions, asked) = request.into_parts();
-    (By { auth: AuthContext::of(&extensions), metadata }, asked)
-}
-
-fn policy(text: &str) -> Result<Policy, Refusal> {
-    text.parse().map_err(|error: PolicyError| Refusal::invalid(error.to_string()))
-}
-
-/// A policy from a client. A rule that could never apply is an error, as the client can still correct it.
-fn new_policy(text: &str) -> Result<Policy, Refusal> {
-    let policy = policy(text)?;
-    policy.check_applies().map_err(|error| Refusal::invalid(error.to_string()))?;
-    Ok(policy)
-}
-
-/// Refuses to turn on a policy that would lock out the client that asks
-/// for it. The catalogue itself refuses a policy that gives nobody admin.
-fn check_stays_in(auth: &AuthContext, policy: &Policy) -> Result<(), Refusal> {
-    let Some(by) = auth.on_behalf().filter(|_| policy.has_admin()) else { return Ok(()) };
-    match by.subject.as_deref() {
-        Some(subject) if policy.permits(subject, Action::Admin, ANYONE) => Ok(()),
-        Some(_) => Err(Refusal::not_now(format!(
-            "{} would be locked out: the policy does not give that name admin; give it first, as \
-             in `duramen acl add NAME '*' admin`, or ask as a user who has it; a deny rule takes \
-             precedence",
-            auth.caller()
-        ))),
-        None => Err(Refusal::not_now(
-            "this would lock you out: your connection proves no name, and neither does a token \
-             that the node rejects; use the certificate (--tls-dir) or the token (--token-file) of \
-             a user with admin",
-        )),
-    }
-}
-
 impl AdminService {
     /// The client and the message of a request for a change, if this client may make any.
-    fn acting<T>(&self, request: Request<T>) -> Result<(By, T), Refusal> {
+    fn acting<T>(&self, request: Request<T>) -> Result<(Requester, T), Refusal> {
         if !self.anyone_may_act {
             from_this_machine(request.extensions())?;
         }
@@ -147,18 +61,10 @@ impl AdminService {
     }
 
     /// Changes the catalogue, and notes the caller in the audit log.
-    async fn change(&self, by: &By, command: Command) -> Result<Outcome, Refusal> {
+    async fn change(&self, by: &Requester, command: Command) -> Result<Outcome, Refusal> {
         let time = deadline::at_most(self.wait_max, &by.metadata);
-        let what = serde_json::to_string(&command).expect("plain values whose keys are texts");
-        let changing = self.view.control.change_for(by.auth.on_behalf(), command);
-        let changing = changing.map(|changed| changed.map_err(Refusal::from));
-        let changed = deadline::within(time, changing, Refusal::action_deadline).await;
-        match &changed {
-            Ok(_) => by.auth.acted(what, "done".into()),
-            Err(no) if no.is_denied() => by.auth.was_denied(what, no.message().to_owned()),
-            Err(no) => by.auth.acted(what, no.message().to_owned()),
-        }
-        changed
+        cluster::change(&*self.view.control, &by.auth, command, time, Refusal::action_deadline)
+            .await
     }
 
     /// Refuses too many partitions before the command becomes a record of the controller's log.
@@ -183,79 +89,6 @@ impl AdminService {
         }
         let topic = find_topic(&catalogue, name)?;
         Ok(self.view.topic(name, topic))
-    }
-
-    /// Finds the node that a client names; `empty` is the one to take if the client names none.
-    async fn member(
-        &self,
-        asked: String,
-        empty: Option<NodeId>,
-    ) -> Result<(NodeId, String), Refusal> {
-        let asked = checked(asked, "node")?;
-        // With an incomplete catalogue, `n3` could be taken for number 3 although a node has that name.
-        let catalogue = self.view.whole_catalogue().await?;
-        let found = match (asked.is_empty(), empty) {
-            (true, Some(node)) => {
-                catalogue.nodes.get(&node).map(|known| (node, known)).ok_or(NodeNotFound::Unknown)
-            }
-            (true, None) => return Err(Refusal::invalid("say which node: its name or number")),
-            (false, _) => catalogue.find_node(&asked),
-        };
-        match found {
-            Ok((id, node)) => Ok((id, node.name.clone())),
-            Err(error @ NodeNotFound::Ambiguous { .. }) => Err(Refusal::invalid(error.to_string())),
-            Err(error @ NodeNotFound::Unknown) => {
-                let members = catalogue.nodes.iter().filter(|(_, n)| n.state != NodeState::Removed);
-                let members: Vec<_> = members.map(|(id, n)| format!("{id} ({})", n.name)).collect();
-                Err(Refusal::not_found(format!("{error}; there are: {}", named(&members))))
-            }
-        }
-    }
-
-    /// The names of the groups that would lose their majority without `node`.
-    fn lost_without(&self, node: NodeId) -> Vec<String> {
-        let catalogue = self.view.control.catalogue();
-        let alive = self.view.alive(&catalogue);
-        let lost = lost_without(&catalogue, node, &alive);
-        lost.into_iter().map(|group| catalogue.name_of(group)).collect()
-    }
-
-    fn is_alive(&self, node: NodeId) -> bool {
-        self.view.alive(&self.view.control.catalogue()).contains(&node)
-    }
-
-    /// Adds a replica on `to` for each partition that has one on `from` and none on `to`.
-    async fn give_all(&self, by: &By, from: NodeId, to: NodeId) -> Result<usize, Refusal> {
-        let catalogue = self.view.control.catalogue();
-        let groups: Vec<_> = catalogue
-            .partitions()
-            .filter(|(.., placement)| placement.on(from).is_some() && placement.on(to).is_none())
-            .map(|(group, ..)| group.raw())
-            .collect();
-        for group in &groups {
-            self.change(by, Command::AddReplica { group: *group, node: to }).await?;
-        }
-        Ok(groups.len())
-    }
-
-    /// The group's member on `node`, which is to lead.
-    fn heir(catalogue: &Catalogue, group: GroupId, node: NodeId) -> Result<ReplicaId, Refusal> {
-        let placement = catalogue.placement(group);
-        let replica = placement
-            .and_then(|placement| placement.on(node))
-            .filter(|replica| replica.state == ReplicaState::Member);
-        replica.map(|replica| replica.id).ok_or_else(|| {
-            let name = catalogue.name_of(group);
-            let members = placement.into_iter().flat_map(|p| p.staying());
-            let members: Vec<_> = members
-                .filter(|replica| replica.state == ReplicaState::Member)
-                .map(|replica| replica.id.node().to_string())
-                .collect();
-            Refusal::not_now(format!(
-                "node {node} is no member of partition {name}: its members are {}",
-                named(&members)
-            ))
-        })
     }
 }
 
@@ -402,7 +235,7 @@ impl pb::admin_server::Admin for AdminService {
         }
         let given = match replacement {
             Some(to) => {
-                let count = self.give_all(&by, dead, to).await?;
+                let count = self.add_replicas(&by, dead, to).await?;
                 format!("{count} of its replicas go to node {to}")
             }
             None => "its replicas go to wherever there is room".into(),
@@ -470,7 +303,7 @@ impl pb::admin_server::Admin for AdminService {
             })?
         } else {
             let (node, _) = self.member(asked.to, None).await?;
-            Self::heir(&catalogue, group, node)?
+            Self::successor(&catalogue, group, node)?
         };
         // The catalogue must prefer this replica too, or leadership would be handed back.
         let prefer = Command::PreferLeader { group: group.raw(), replica: to };
@@ -520,7 +353,7 @@ impl pb::admin_server::Admin for AdminService {
             Some(Change::Load(text)) => AccessChange::Load(new_policy(&text)?),
             Some(Change::Switch(on)) => {
                 if on {
-                    check_stays_in(&by.auth, &self.view.control.catalogue().access.policy)?;
+                    check_not_locked_out(&by.auth, &self.view.control.catalogue().access.policy)?;
                 }
                 AccessChange::Switch { on }
             }
@@ -566,7 +399,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::RegisterServiceRequest>,
     ) -> Answer<pb::RegisterServiceResponse> {
-        let (By { auth, metadata }, asked) = self.acting(request)?;
+        let (Requester { auth, metadata }, asked) = self.acting(request)?;
         let answer = services::register(self.directory.as_deref(), asked);
         directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
     }
@@ -575,7 +408,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::DeregisterServiceRequest>,
     ) -> Answer<pb::ServiceRegistrations> {
-        let (By { auth, metadata }, asked) = self.acting(request)?;
+        let (Requester { auth, metadata }, asked) = self.acting(request)?;
         let answer = services::deregister(self.directory.as_deref(), asked);
         directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
     }
@@ -584,7 +417,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::ListServicesRequest>,
     ) -> Answer<pb::ServiceRegistrations> {
-        let (By { auth, metadata }, asked) = self.acting(request)?;
+        let (Requester { auth, metadata }, asked) = self.acting(request)?;
         let answer = services::list(self.directory.as_deref(), asked);
         directory::permitted((&auth, &metadata), Action::Describe, self.wait_max, answer).await
     }

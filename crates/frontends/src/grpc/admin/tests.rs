@@ -5,14 +5,14 @@ use crate::grpc::dispatch::Client;
 use crate::net::connections::ConnectionSlot;
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1::admin_server::Admin;
-use duramen_model::{Caller, ManualClock, Term};
-use duramen_observe::Complaints;
+use duramen_model::{Caller, ManualClock, NodeId, ReplicaId, Term};
+use duramen_observe::InvalidRequestLog;
 use duramen_state::api::control::{
-    Answered, Answering, ControlApi, ControlError, JoinAsked, Joined,
+    Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
 use duramen_state::api::leadership::Leadership;
 use duramen_state::api::presence::{Connections, Presence, PresenceBoard, Present, Seen};
-use duramen_state::cluster::{NodeSelf, OnBehalf};
+use duramen_state::cluster::{Catalogue, NodeReport, NodeState, OnBehalf};
 use parking_lot::Mutex;
 use slog::{Logger, o};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +66,7 @@ impl ControlApi for InMemory {
         unreachable!("for nodes")
     }
 
-    fn join_here(&self, _: JoinAsked) -> Answering<Answered<Joined>> {
+    fn join_here(&self, _: NodeJoinRequest) -> Answering<Answered<Joined>> {
         unreachable!("for nodes")
     }
 }
@@ -74,7 +74,7 @@ impl ControlApi for InMemory {
 #[derive(Debug, Default)]
 struct Recorded(Mutex<Vec<(GroupId, Option<ReplicaId>)>>);
 
-impl GroupActs for Recorded {
+impl ReplicaControl for Recorded {
     fn desire(&self, _: GroupId, _: Vec<ReplicaId>) -> Result<(), String> {
         unreachable!("the controller's own affair")
     }
@@ -99,8 +99,8 @@ impl Connections for Missed {
     }
 }
 
-fn node_self(number: u32) -> NodeSelf {
-    NodeSelf {
+fn node_self(number: u32) -> NodeReport {
+    NodeReport {
         uuid: format!("uuid-{number}"),
         name: format!("name-{number}"),
         rpc_addr: format!("127.0.0.1:{number}"),
@@ -129,7 +129,7 @@ impl Cluster {
         control.apply(&found).unwrap();
         for (number, seen) in (1..).zip(seen) {
             control.apply(&Command::Register(node_self(number))).unwrap();
-            let NodeSelf { uuid, name, rpc_addr, gossip_addr, protocol_max, .. } =
+            let NodeReport { uuid, name, rpc_addr, gossip_addr, protocol_max, .. } =
                 node_self(number);
             let (node, cluster_id, since) = (Some(NodeId(number)), "c1".into(), Duration::ZERO);
             let present = Present {
@@ -204,7 +204,7 @@ async fn an_upgrade_is_finished_when_asked_and_once_all_nodes_run_the_new_versio
     let early = cluster.service.finish_upgrade(finish()).await.unwrap_err();
     assert!(early.message().contains("upgrade it first"), "{}", early.message());
     for number in 1..=3 {
-        let upgraded = NodeSelf { protocol_max: PROTOCOL, ..node_self(number) };
+        let upgraded = NodeReport { protocol_max: PROTOCOL, ..node_self(number) };
         cluster.control.apply(&Command::Register(upgraded)).unwrap();
     }
     let status = cluster.status();
@@ -243,7 +243,7 @@ async fn a_topic_is_created_described_altered_and_deleted() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused_with_what_to_do() {
+async fn an_invalid_request_is_refused_with_advice() {
     let cluster = all_alive();
     let twice = cluster.service.create_topic(create("log")).await.unwrap_err();
     assert_eq!(twice.code(), Code::AlreadyExists);
@@ -258,17 +258,17 @@ async fn what_cannot_be_is_refused_with_what_to_do() {
 }
 
 #[tokio::test]
-async fn only_callers_on_the_nodes_machine_change_the_cluster_unless_told_otherwise() {
+async fn by_default_only_callers_on_the_nodes_machine_change_the_cluster() {
     let mut cluster = all_alive();
     let stranger = || {
         let clock = Arc::new(ManualClock::default());
-        let complaints = Complaints::new(clock, Logger::root(slog::Discard, o!()));
+        let invalid_requests = InvalidRequestLog::new(clock, Logger::root(slog::Discard, o!()));
         let mut request = create("orders");
         let peer = "192.0.2.1:9".parse().unwrap();
         request.extensions_mut().insert(Client {
             peer,
             caller: Caller::nobody(),
-            complaints,
+            invalid_requests,
             slot: ConnectionSlot::default(),
         });
         request
@@ -300,7 +300,7 @@ async fn a_node_is_not_removed_where_a_group_needs_it_unless_forced() {
 #[tokio::test]
 async fn n3_is_the_node_of_that_name_and_number_3_only_where_no_node_was_ever_called_so() {
     let cluster = all_alive();
-    let named = |number: u32, name: &str| NodeSelf { name: name.into(), ..node_self(number) };
+    let named = |number: u32, name: &str| NodeReport { name: name.into(), ..node_self(number) };
     cluster.control.apply(&Command::Register(named(2, "n3"))).unwrap();
     let leave = |node: &str| Request::new(pb::LeaveNodeRequest { node: node.into() });
     let done = cluster.service.leave_node(leave("n3")).await.unwrap().into_inner();
@@ -315,7 +315,7 @@ async fn n3_is_the_node_of_that_name_and_number_3_only_where_no_node_was_ever_ca
 }
 
 #[tokio::test]
-async fn only_a_dead_node_is_replaced_and_its_replicas_go_where_told() {
+async fn only_a_dead_node_is_replaced_and_its_replicas_go_to_the_named_node() {
     let cluster = Cluster::of([Seen::Alive, Seen::Alive, Seen::Dead]);
     cluster.control.apply(&Command::Register(node_self(4))).unwrap();
     let replace = |dead: &str, replacement: &str| {
@@ -332,7 +332,7 @@ async fn only_a_dead_node_is_replaced_and_its_replicas_go_where_told() {
 }
 
 #[tokio::test]
-async fn leadership_is_handed_to_a_member_and_nobody_else() {
+async fn leadership_is_transferred_only_to_a_member() {
     let cluster = all_alive();
     cluster.control.apply(&Command::Register(node_self(4))).unwrap();
     let transfer = |to: &str| {
@@ -350,14 +350,14 @@ async fn leadership_is_handed_to_a_member_and_nobody_else() {
 }
 
 #[test]
-fn a_status_says_what_is_not_well() {
+fn a_status_lists_the_problems() {
     let well = all_alive().status();
     assert!(well.healthy, "{:?}", well.troubles);
     assert_eq!((well.controller_leader, well.nodes[2].replicas, well.nodes[0].leaders), (1, 1, 1));
     assert!(well.nodes.iter().all(|node| node.controller_voter));
 
     let cluster = Cluster::of([Seen::Alive, Seen::Suspect, Seen::Dead]);
-    let newer = NodeSelf { version: "2.0.0".into(), ..node_self(2) };
+    let newer = NodeReport { version: "2.0.0".into(), ..node_self(2) };
     cluster.control.apply(&Command::Register(newer)).unwrap();
     cluster.control.apply(&Command::Leave { node: NodeId(3) }).unwrap();
     cluster.service.view.leadership.learn(GroupId::LOG, Term(9), None);
@@ -380,7 +380,7 @@ fn a_status_says_what_is_not_well() {
 }
 
 #[test]
-fn a_connection_that_has_ended_is_told_before_gossip_notices() {
+fn a_lost_connection_is_reported_before_gossip_notices() {
     let cluster = all_alive();
     assert!(cluster.status().healthy);
     cluster.missed.0.lock().insert(NodeId(2));

@@ -37,7 +37,6 @@ const TRIES_MAX: u32 = 50;
 /// Pause before a request that was overtaken by a rebalance is repeated.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// See the module.
 pub struct Member<T> {
     service: GroupsService<T>,
     pass: StreamPass,

@@ -44,7 +44,6 @@ pub struct GroupParts {
     pub ends: Arc<dyn EndsApi>,
 }
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub struct GroupsService<T> {
     pub parts: GroupParts,
@@ -112,7 +111,7 @@ impl<T: TopicsApi> GroupsService<T> {
         let mut ends = KnownEnds::default();
         ends.learn(&*self.parts.ends, positions.keys().chain(readers.keys())).await;
         let mut all: Vec<&TopicPartition> = positions.keys().chain(readers.keys()).collect();
-        all.sort();
+        all.sort_unstable();
         all.dedup();
         let partitions = all.into_iter().map(|at| {
             let position = positions.get(at);
@@ -231,7 +230,7 @@ impl<T: TopicsApi> pb::groups_server::Groups for GroupsService<T> {
     ) -> Answer<Self::ListGroupsStream> {
         let auth = AuthContext::of(request.extensions());
         let mut groups = self.parts.groups.list().await.map_err(Refusal::from)?;
-        groups.sort_by(|a, b| b.group.cmp(&a.group));
+        groups.sort_unstable_by(|a, b| b.group.cmp(&a.group));
         let state = (self.clone(), groups, KnownEnds::default(), auth);
         let lists =
             futures_util::stream::unfold(state, |(service, mut left, mut ends, auth)| async {

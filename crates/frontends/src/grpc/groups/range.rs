@@ -49,7 +49,7 @@ pub fn assign(
 /// All topics that the members read.
 pub fn all_topics(members: &[JoinedMember]) -> Vec<TopicName> {
     let mut all: Vec<_> = members.iter().flat_map(|member| topics(&member.metadata)).collect();
-    all.sort();
+    all.sort_unstable();
     all.dedup();
     all
 }

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_asks_for_html_is_a_browser() {
+    fn only_a_client_that_asks_for_html_is_a_browser() {
         let is_for = |accept: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::ACCEPT, accept.parse().unwrap());

@@ -1,6 +1,8 @@
+//! Tests of how Kafka's settings map to those of a topic.
+
 use super::*;
 use duramen_model::{Chance, TopicName};
-use duramen_state::cluster::{Catalogue, Command, NodeSelf, PROTOCOL_MIN};
+use duramen_state::cluster::{Catalogue, Command, NodeReport, PROTOCOL_MIN};
 
 const LONG_MAX: &str = "9223372036854775807";
 const OLD: u32 = CLEANUP_SINCE - 1;
@@ -30,7 +32,7 @@ fn edits(text: &str) -> Vec<(&str, Edit<'_>)> {
 
 impl Subject {
     fn create(protocol: u32, text: &str) -> Result<Self, Code> {
-        let node = NodeSelf {
+        let node = NodeReport {
             uuid: "u".into(),
             name: "n".into(),
             rpc_addr: "n:1".into(),

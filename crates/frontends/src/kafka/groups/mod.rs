@@ -11,7 +11,7 @@ pub use positions::{commit, delete_positions, fetch};
 use bytes::Bytes;
 use duramen_model::{NodeId, Payload};
 use duramen_state::api::groups::{
-    Answering, Asker, GroupAnswer, GroupError, GroupRequest, GroupsApi, JoinGroup, Joined,
+    Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, JoinGroup, Joined,
     LeavingMember, Membership, Protocol, SyncGroup,
 };
 use kafka_protocol::error::ResponseError as Code;
@@ -58,7 +58,7 @@ pub trait Connection {
     /// ask another node only when their connection ends: so it is closed after the answer.
     fn send_elsewhere(&mut self);
     /// The client's permissions, for the coordinator.
-    fn asker(&self) -> Asker;
+    fn asker(&self) -> CallerPermissions;
     /// Checks that the client may read a topic, and so commit positions in it.
     fn check_consume(&self, topic: &str) -> Result<(), Code>;
     /// Whether it may read this topic or, with `None`, any. A "no" is not audited; an error: the node cannot decide.

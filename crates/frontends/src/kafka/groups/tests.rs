@@ -1,3 +1,5 @@
+//! Tests of the requests about consumer groups, in all their versions.
+
 use super::*;
 use duramen_model::TopicName;
 use duramen_state::api::groups::{
@@ -25,7 +27,7 @@ struct Fake {
 }
 
 impl GroupsApi for Fake {
-    fn ask(&self, group: &str, request: GroupRequest, _: Asker) -> Answering<GroupAnswer> {
+    fn ask(&self, group: &str, request: GroupRequest, _: CallerPermissions) -> Answering<GroupAnswer> {
         *self.asked.lock() = Some((group.into(), request));
         Box::pin(ready(self.answer.clone()))
     }
@@ -69,7 +71,7 @@ impl Connection for Fake {
 
     fn send_elsewhere(&mut self) {}
 
-    fn asker(&self) -> Asker {
+    fn asker(&self) -> CallerPermissions {
         None
     }
 

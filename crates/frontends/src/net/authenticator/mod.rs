@@ -15,7 +15,7 @@ use duramen_model::{Caller, Clock, Proof, Timestamp};
 use duramen_observe::metrics::catalogue as of;
 use duramen_observe::metrics::{Protocol, Snapshot};
 use duramen_state::access::{
-    Action, AuditCounts, AuditNote, AuditSink, Denied, Gate, KeyMark, Proven, TokenKeys, nameable,
+    Action, AuditCounts, AuditNote, AuditSink, Denied, Gate, KeyFingerprint, VerifiedToken, TokenKeys, nameable,
 };
 use duramen_state::cluster::OnBehalf;
 use http::Extensions;
@@ -57,7 +57,7 @@ pub struct Credentials<'r> {
 /// The current keys that verify tokens.
 pub type TokenShelf = Arc<ArcSwapOption<TokenKeys>>;
 
-/// See the module.
+/// Authenticates and authorizes the requests of all ports of a node.
 #[derive(Debug)]
 pub struct Authenticator {
     gate: Gate,
@@ -65,17 +65,17 @@ pub struct Authenticator {
     proof: PeerProof,
     clock: Arc<dyn Clock>,
     audit: Option<Arc<dyn AuditSink>>,
-    good: Mutex<Good>,
+    good: Mutex<TokenCache>,
     failures: Mutex<Sources>,
     denials: Denials,
 }
 
 /// Tokens that were verified with these keys.
 #[derive(Debug, Default)]
-struct Good {
+struct TokenCache {
     /// Held so that no other keys can get the same address: keys are compared by pointer.
     keys: Option<Arc<TokenKeys>>,
-    proven: HashMap<Box<str>, Proven>,
+    proven: HashMap<Box<str>, VerifiedToken>,
 }
 
 impl Authenticator {
@@ -132,7 +132,7 @@ impl Authenticator {
         };
         if let Some(shown) = credentials.authorization {
             match self.proven(shown, peer.ip()) {
-                Ok(Proven { subject, until, key }) => {
+                Ok(VerifiedToken { subject, until, key }) => {
                     auth.caller =
                         Caller { subject: Some(subject), proof: Proof::Token, peer: None };
                     auth.token = Some((until, key));
@@ -151,7 +151,7 @@ impl Authenticator {
         Ok(auth)
     }
 
-    fn proven(&self, shown: &[u8], source: IpAddr) -> Result<Proven, Denied> {
+    fn proven(&self, shown: &[u8], source: IpAddr) -> Result<VerifiedToken, Denied> {
         let odd = |what: &str| Denied::Unauthenticated(what.into());
         let keys = self.tokens.load();
         let keys = keys.as_ref().ok_or_else(|| odd("this node accepts no tokens"))?;
@@ -171,7 +171,7 @@ impl Authenticator {
         {
             let mut good = self.good.lock();
             if !are_these(&good.keys) {
-                *good = Good { keys: Some(Arc::clone(keys)), proven: HashMap::new() };
+                *good = TokenCache { keys: Some(Arc::clone(keys)), proven: HashMap::new() };
             }
             if let Some(proven) = good.proven.get(token).filter(|proven| now < proven.until) {
                 return Ok(proven.clone());
@@ -243,7 +243,7 @@ pub struct AuthContext {
     authenticator: Option<Arc<Authenticator>>,
     caller: Caller,
     /// When the token expires, and which key verified it.
-    token: Option<(Timestamp, KeyMark)>,
+    token: Option<(Timestamp, KeyFingerprint)>,
     /// The caller is another node. It may forward requests of its clients.
     is_node: bool,
     /// The connection has a client certificate: only that decides whether the caller is a node.

@@ -2,7 +2,7 @@
 
 use super::{AuthContext, Authenticator, Needed};
 use duramen_model::Caller;
-use duramen_state::access::{AUDIT_TOPIC, Action, Denied, Pass, nameable};
+use duramen_state::access::{AUDIT_TOPIC, Action, Denied, DecisionCache, nameable};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -11,7 +11,7 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub struct StreamPass {
     auth: AuthContext,
-    given: Option<(Pass, watch::Receiver<u64>)>,
+    given: Option<(DecisionCache, watch::Receiver<u64>)>,
     /// As the call claims, which any client can do.
     is_forwarded: bool,
 }
@@ -20,7 +20,7 @@ impl AuthContext {
     /// Checks the requests of a stream. `is_forwarded`: each names the client on whose behalf it is made.
     pub fn pass(&self, is_forwarded: bool) -> StreamPass {
         let given = self.authenticator.as_ref().map(|authenticator| {
-            (Pass::new(authenticator.gate.clone()), authenticator.gate.watch())
+            (DecisionCache::new(authenticator.gate.clone()), authenticator.gate.watch())
         });
         StreamPass { auth: self.clone(), given, is_forwarded }
     }

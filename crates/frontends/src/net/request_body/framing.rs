@@ -3,7 +3,6 @@
 /// The prefix of each gRPC message: whether it is compressed, and its length.
 pub(super) const PREFIX_BYTES: usize = 5;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Framing {
     prefix: [u8; PREFIX_BYTES],

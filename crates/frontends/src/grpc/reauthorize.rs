@@ -9,26 +9,25 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tonic::Status;
 
-/// See the module.
 #[derive(Debug)]
-pub struct Whole<B> {
+pub struct ReauthorizeAtEnd<B> {
     body: B,
-    again: Option<(AuthContext, Needed)>,
+    required: Option<(AuthContext, Needed)>,
 }
 
-impl<B> Whole<B> {
+impl<B> ReauthorizeAtEnd<B> {
     /// A body without a second check.
     pub fn new(body: B) -> Self {
-        Self { body, again: None }
+        Self { body, required: None }
     }
 
     /// At the end of the body, `auth` must still have what is `needed`.
-    pub fn judge_again(&mut self, auth: AuthContext, needed: Needed) {
-        self.again = Some((auth, needed));
+    pub fn require(&mut self, auth: AuthContext, needed: Needed) {
+        self.required = Some((auth, needed));
     }
 }
 
-impl<B: Body<Error = Status> + Unpin> Body for Whole<B> {
+impl<B: Body<Error = Status> + Unpin> Body for ReauthorizeAtEnd<B> {
     type Data = B::Data;
     type Error = Status;
 
@@ -36,23 +35,23 @@ impl<B: Body<Error = Status> + Unpin> Body for Whole<B> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<B::Data>, Status>>> {
-        let come = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        let is_end = match &come {
+        let polled = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        let is_end = match &polled {
             None => true,
             Some(Ok(frame)) => frame.is_trailers(),
             Some(Err(_)) => false,
         };
         if is_end
-            && let Some((auth, needed)) = self.again.take()
+            && let Some((auth, needed)) = self.required.take()
             && let Err(denied) = auth.has(needed)
         {
             return Poll::Ready(Some(Err(Refusal::from(denied).into())));
         }
-        Poll::Ready(come)
+        Poll::Ready(polled)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.again.is_none() && self.body.is_end_stream()
+        self.required.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -1,5 +1,6 @@
-//! The API of chapter 1 of *Distributed Services with Go*, as the book's server answers: JSON bodies of any content
-//! type, also with GET. Unknown fields and anything after the first JSON value are ignored. Errors are plain text.
+//! The JSON form of `log.v1`, as the reference server in chapter 1 of *Distributed Services with Go* answers it: bodies
+//! of any content type, also with GET. Unknown fields and anything after the first JSON value are ignored. Errors are
+//! plain text.
 
 use super::body;
 use super::error::{HttpError, Mistake, without_quotes};
@@ -37,7 +38,7 @@ struct Produce {
 struct InRecord {
     #[serde(alias = "Value", deserialize_with = "base64_or_null")]
     value: Vec<u8>,
-    /// Checked as the book's decoder does, then ignored: the server assigns offsets.
+    /// Checked as the reference server's decoder does, then ignored: the server assigns offsets.
     #[serde(alias = "Offset")]
     #[allow(dead_code, reason = "it is there to be checked")]
     offset: u64,
@@ -150,7 +151,7 @@ async fn consume<T: TopicsApi>(
     Ok(json(&Consumed { record: OutRecord { value, offset: offset.0 } }))
 }
 
-/// The book's server has one status for all of these; the metrics count a more precise outcome.
+/// The reference server has one status for all of these; the metrics count a more precise outcome.
 fn not_stored(error: NotTaken) -> Response {
     let mut response = text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
     response.extensions_mut().insert(measured::outcome_of(HttpError::from(error).status));
@@ -181,19 +182,19 @@ fn bad_request(error: serde_json::Error) -> Response {
 
 fn base64_or_null<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<u8>, D::Error> {
     let mut text: String = Option::deserialize(decoder)?.unwrap_or_default();
-    // The book's decoder skips line breaks within base64.
+    // The reference server's decoder skips line breaks within base64.
     text.retain(|character| !matches!(character, '\r' | '\n'));
     STANDARD.decode(text).map_err(serde::de::Error::custom)
 }
 
-/// An answer as the book's server encodes it: with a newline, and the content type that Go guesses.
+/// An answer as the reference server encodes it: with a newline, and the content type that Go guesses.
 fn json(answer: &impl Serialize) -> Response {
     let mut body = serde_json::to_vec(answer).expect("numbers and strings can be encoded");
     body.push(b'\n');
     ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response()
 }
 
-/// The same error as on `/v1`, in plain text and the book's words.
+/// The same error as on `/v1`, in plain text and the words of `log.v1`.
 fn refused(denied: Denied) -> Response {
     let error = HttpError::from(denied.of_the_book());
     let mut response = text(error.status, &error.message);

@@ -1,0 +1,184 @@
+//! Applies the budget and the time limit to the body of an HTTP request or a gRPC call.
+
+use super::framing::Framing;
+use super::{BodyError, LATE, RequestBudget};
+use bytes::Bytes;
+use duramen_observe::metrics::Protocol;
+use duramen_observe::metrics::catalogue as of;
+use http_body::{Body, Frame, SizeHint};
+use std::error::Error;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+use tokio::time::Sleep;
+
+/// How long a gRPC message may be (unit: bytes).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MessageMax {
+    /// Limited by a setting.
+    Set(usize),
+    /// Limited by the method.
+    Fixed(usize),
+    /// The message's decoder decides.
+    Other,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    /// Any body: its bytes count until it is dropped.
+    Unframed,
+    /// One gRPC message.
+    Message,
+    /// Any number of gRPC messages.
+    Messages,
+}
+
+/// A request's body, within the budget and the time limit.
+#[derive(Debug)]
+pub struct RequestBody<B> {
+    budget: RequestBudget,
+    protocol: &'static Protocol,
+    body: B,
+    time: Duration,
+    /// When the current message or body must be complete; set at the first wait.
+    pub(super) until: Option<Pin<Box<Sleep>>>,
+    shape: Shape,
+    message_max: MessageMax,
+    framing: Framing,
+    /// The request's number in the budget, while it uses some of it.
+    number: Option<u64>,
+}
+
+impl RequestBudget {
+    /// The body of a gRPC call. `is_stream`: it may hold many messages.
+    pub fn of_call<B>(
+        &self,
+        protocol: &'static Protocol,
+        body: B,
+        time: Duration,
+        message_max: MessageMax,
+        is_stream: bool,
+    ) -> RequestBody<B> {
+        let shape = if is_stream { Shape::Messages } else { Shape::Message };
+        RequestBody::new((self, protocol), body, time, shape, message_max)
+    }
+
+    /// The body of a request over HTTP/1.
+    pub fn of_request<B>(
+        &self,
+        protocol: &'static Protocol,
+        body: B,
+        time: Duration,
+    ) -> RequestBody<B> {
+        RequestBody::new((self, protocol), body, time, Shape::Unframed, MessageMax::Other)
+    }
+}
+
+impl<B> RequestBody<B> {
+    fn new(
+        (budget, protocol): (&RequestBudget, &'static Protocol),
+        body: B,
+        time: Duration,
+        shape: Shape,
+        message_max: MessageMax,
+    ) -> Self {
+        let (budget, framing) = (budget.clone(), Framing::default());
+        Self {
+            budget,
+            protocol,
+            body,
+            time,
+            until: None,
+            shape,
+            message_max,
+            framing,
+            number: None,
+        }
+    }
+
+    /// Counts bytes that have arrived, and rejects the request if they are too many.
+    fn count(&mut self, bytes: &[u8], reader: &Waker) -> Result<(), BodyError> {
+        if self.shape == Shape::Unframed {
+            self.framing.arrived += bytes.len();
+        } else if self.framing.pass(bytes) {
+            self.until = None;
+        }
+        let bytes = self.framing.longest;
+        match self.message_max {
+            MessageMax::Set(bytes_max) | MessageMax::Fixed(bytes_max) if bytes > bytes_max => {
+                let is_setting = self.message_max == MessageMax::Set(bytes_max);
+                return Err(BodyError::TooLarge { bytes, bytes_max, is_setting });
+            }
+            _ => {}
+        }
+        let is_accepted = self.budget.set(&mut self.number, self.framing.arrived, reader);
+        if is_accepted { Ok(()) } else { Err(self.budget.exceeded(self.protocol)) }
+    }
+
+    /// No data has arrived: checks the time limit and the budget.
+    fn wait(&mut self, cx: &mut Context<'_>) -> Poll<BodyError> {
+        if self.number.is_some_and(|number| !self.budget.wait(number, cx.waker())) {
+            return Poll::Ready(self.budget.exceeded(self.protocol));
+        }
+        if self.shape == Shape::Messages && self.framing.arrived == 0 {
+            return Poll::Pending;
+        }
+        let time = self.time;
+        let until = self.until.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
+        std::task::ready!(until.as_mut().poll(cx));
+        self.budget.0.rejected.one(&of::INCOMING_REFUSED, self.protocol, LATE);
+        Poll::Ready(BodyError::Late(time))
+    }
+}
+
+impl<B> Drop for RequestBody<B> {
+    fn drop(&mut self) {
+        if let Some(number) = self.number {
+            self.budget.release(number);
+        }
+    }
+}
+
+impl<B> Body for RequestBody<B>
+where
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let this = &mut *self;
+        loop {
+            let frame = match Pin::new(&mut this.body).poll_frame(cx) {
+                Poll::Ready(Some(Ok(frame))) => frame,
+                Poll::Ready(Some(Err(error))) => {
+                    return Poll::Ready(Some(Err(BodyError::Broken(error.into()))));
+                }
+                Poll::Ready(None) if this.shape != Shape::Unframed && this.framing.arrived > 0 => {
+                    let missing = this.framing.missing();
+                    this.framing = Framing::default();
+                    return Poll::Ready(Some(Err(BodyError::CutOff { missing })));
+                }
+                Poll::Ready(None) => return Poll::Ready(None),
+                Poll::Pending => return this.wait(cx).map(|error| Some(Err(error))),
+            };
+            // Trailers of requests are ignored.
+            if let Ok(bytes) = frame.into_data() {
+                let counted = this.count(&bytes, cx.waker());
+                return Poll::Ready(Some(counted.map(|()| Frame::data(bytes))));
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        (self.shape == Shape::Unframed || self.framing.arrived == 0) && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

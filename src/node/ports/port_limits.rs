@@ -1,0 +1,86 @@
+//! The limits of each port, as the settings give them. A node replaces the parts that its ports share; tests of a
+//! front end alone use them as they are.
+
+use crate::frontends::grpc::RpcLimits;
+use crate::frontends::http::{HEADER_READ_MAX, HostNames, HttpLimits};
+use crate::frontends::kafka::{KafkaLimits, TopicDefaults};
+use crate::net::call_limit::CallLimit;
+use crate::net::handshake::HANDSHAKE_MAX;
+use crate::net::request_body::RequestBudget;
+use crate::ops::settings::{ByteSize, Settings};
+use std::sync::Arc;
+
+/// With a request budget and a call limit of its own.
+pub fn rpc(settings: &Settings) -> RpcLimits {
+    let Settings { rpc, admission, tls, shutdown, .. } = settings;
+    RpcLimits {
+        connections_max: rpc.connections_max as usize,
+        streams_max: rpc.streams_max,
+        cancelled_max: 8 * rpc.streams_max as usize,
+        calls: CallLimit::new(rpc.calls_max as usize),
+        workers_max: admission.workers_max as usize,
+        request_budget: RequestBudget::new(admission.incoming_bytes_max.len()),
+        message_bytes_max: rpc.message_bytes_max.len(),
+        outstanding_batches_max: rpc.outstanding_batches_max as usize,
+        request_deadline: rpc.request_deadline,
+        handshake_max: HANDSHAKE_MAX,
+        idle_max: rpc.idle_timeout,
+        forward: rpc.forward,
+        rotation_grace: tls.rotation_grace,
+        grace: shutdown.grace,
+    }
+}
+
+/// With a request budget of its own, and without host names.
+pub fn http(settings: &Settings) -> HttpLimits {
+    let Settings { http, rpc, admission, tls, shutdown, .. } = settings;
+    HttpLimits {
+        connections_max: http.connections_max as usize,
+        workers_max: admission.workers_max as usize,
+        request_budget: RequestBudget::new(admission.incoming_bytes_max.len()),
+        body_bytes_max: http.body_bytes_max.len(),
+        header_read_max: HEADER_READ_MAX,
+        request_deadline: rpc.request_deadline,
+        forward: rpc.forward,
+        streams_max: rpc.streams_max,
+        rotation_grace: tls.rotation_grace,
+        grace: shutdown.grace,
+        host_names: HostNames::default(),
+    }
+}
+
+/// With a request budget of its own, and without an advertised address.
+pub fn kafka(settings: &Settings) -> KafkaLimits {
+    let Settings { kafka, rpc, admission, tls, shutdown, cluster, log, .. } = settings;
+    KafkaLimits {
+        connections_max: kafka.connections_max as usize,
+        request_budget: RequestBudget::new(admission.incoming_bytes_max.len()),
+        request_bytes_max: request_bytes_max(settings).len(),
+        outstanding_max: rpc.outstanding_batches_max as usize,
+        request_deadline: rpc.request_deadline,
+        write_max: rpc.idle_timeout,
+        rotation_grace: tls.rotation_grace,
+        grace: shutdown.grace,
+        advertised: Arc::default(),
+        creates_topics: kafka.creates_topics(),
+        replication_factor: cluster.replication_factor,
+        defaults: TopicDefaults {
+            retention_age: log.retention_age,
+            retention_bytes: log.retention_bytes.map(ByteSize::bytes),
+            segment_bytes: log.segment_bytes_max.bytes(),
+            segment_age: log.segment_age_max,
+            batch_bytes_max: log.batch_bytes_max.bytes(),
+            durability: log.durability.to_string(),
+        },
+        anyone_may_act: settings.insecure_listen,
+    }
+}
+
+/// Settings from before `kafka.request_bytes_max` raise the limit by `rpc.message_bytes_max`.
+fn request_bytes_max(Settings { kafka, rpc, .. }: &Settings) -> ByteSize {
+    let is_default = kafka.request_bytes_max == Settings::default().kafka.request_bytes_max;
+    match is_default && rpc.message_bytes_max > kafka.request_bytes_max {
+        true => rpc.message_bytes_max,
+        false => kafka.request_bytes_max,
+    }
+}

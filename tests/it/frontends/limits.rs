@@ -1,0 +1,20 @@
+//! The limits of a node with the default settings, for a front end without a node.
+
+use duramen::frontends::grpc::RpcLimits;
+use duramen::frontends::http::HttpLimits;
+use duramen::frontends::kafka::KafkaLimits;
+use duramen::node::ports::port_limits;
+use duramen::ops::settings::Settings;
+
+pub fn rpc_limits() -> RpcLimits {
+    port_limits::rpc(&Settings::default())
+}
+
+pub fn http_limits() -> HttpLimits {
+    port_limits::http(&Settings::default())
+}
+
+/// Creates no topics: the partitions in memory do not follow the catalogue.
+pub fn kafka_limits() -> KafkaLimits {
+    KafkaLimits { creates_topics: false, ..port_limits::kafka(&Settings::default()) }
+}
