@@ -141,7 +141,7 @@ macro_rules! replays {
 }
 
 replays!(batch frame index recovery store catalogue placement peer files http kafka settings policy
-    model records token certificate);
+    model records token certificate forwarded);
 
 #[test]
 fn a_target_that_panics_or_takes_too_much_is_found_and_named() {

@@ -11,6 +11,7 @@ mod catalogue;
 mod certificate;
 mod disk;
 mod files;
+mod forwarded;
 mod frame;
 mod http;
 mod kafka;
@@ -177,6 +178,13 @@ pub const TARGETS: &[Target] = &[
         seeds: certificate::seeds,
         memory_bytes: 64 * KIB,
         memory_per_byte: 512,
+    },
+    Target {
+        name: "forwarded",
+        run: forwarded::run,
+        seeds: forwarded::seeds,
+        memory_bytes: 128 * KIB,
+        memory_per_byte: 64,
     },
 ];
 

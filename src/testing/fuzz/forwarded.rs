@@ -1,0 +1,108 @@
+//! The headers that the edge reads: a client's `Forwarded` and `X-Forwarded-`, and the origin's `Location`.
+
+use crate::edge::fuzz::{forward, redirect};
+use ::http::header::{FORWARDED, HOST, HeaderName, HeaderValue};
+use ::http::request::Parts;
+use ::http::{Request, Uri};
+use std::net::{IpAddr, Ipv4Addr};
+
+const KINDS: u8 = 3;
+/// The HTTP server refuses a request with more.
+const HEADERS_MAX: usize = 100;
+const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
+const OTHER_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2));
+const ORIGINS: [&str; 2] = ["http://app", "https://app:8443"];
+
+pub(super) fn run(bytes: &[u8]) {
+    let Some((kind, bytes)) = super::choice(bytes, KINDS) else { return };
+    match kind {
+        0 => forwarded(bytes),
+        1 => headers(bytes),
+        _ => location(bytes),
+    }
+}
+
+fn request() -> Parts {
+    let request = Request::get("/a").header(HOST, "shop.example").body(());
+    request.expect("a valid request").into_parts().0
+}
+
+/// The text before the first `separator`, and that after it.
+fn split(bytes: &[u8], separator: u8) -> (&[u8], &[u8]) {
+    let mut parts = bytes.splitn(2, |byte| *byte == separator);
+    (parts.next().unwrap_or_default(), parts.next().unwrap_or_default())
+}
+
+/// A host counts for the public name wherever it is in `Forwarded`, and the client's address does not.
+/// The input is the text before the host and, after a line feed, the text after it.
+fn forwarded(bytes: &[u8]) {
+    let (before, after) = split(bytes, b'\n');
+    let name = |client: &str, host: &str| {
+        let value = [client.as_bytes(), before, host.as_bytes(), after].concat();
+        let mut request = request();
+        request.headers.insert(FORWARDED, HeaderValue::from_bytes(&value).ok()?);
+        Some(forward(&mut request, CLIENT).0)
+    };
+    if name("", "").is_none() {
+        return;
+    }
+    assert_ne!(name("", "host=one"), name("", "host=two"), "two hosts share their answers");
+    assert_eq!(name("for=192.0.2.1,", ""), name("For=\"[2001:db8::1]\",", ""), "two clients");
+}
+
+/// Whatever headers a client sends, one to a line, the origin learns its address, and a redirect keeps its path.
+fn headers(bytes: &[u8]) {
+    let mut request = request();
+    for line in bytes.split(|byte| *byte == b'\n').take(HEADERS_MAX) {
+        let (name, value) = split(line, b':');
+        if let (Ok(name), Ok(value)) =
+            (HeaderName::from_bytes(name), HeaderValue::from_bytes(value))
+        {
+            request.headers.append(name, value);
+        }
+    }
+    let (other_name, _) = forward(&mut request.clone(), OTHER_CLIENT);
+    let (name, host) = forward(&mut request, CLIENT);
+    assert_eq!(name, other_name, "the name depends on the client");
+    assert!(host.bytes().all(|byte| matches!(byte, b' '..=b'~')), "not printable: {host:?}");
+    let lines: Vec<_> = request.headers.get_all("x-forwarded-for").iter().collect();
+    assert!(matches!(lines[..], [line] if line.as_bytes().ends_with(b"192.0.2.1")), "{lines:?}");
+    let location = HeaderValue::from_static("http://app/b");
+    let public = redirect(location, &request, &Uri::from_static(ORIGINS[0]));
+    assert!(public.as_bytes().ends_with(b"/b"), "{public:?}");
+}
+
+/// A location stays as it is, or gets exactly the public name in place of its server.
+fn location(bytes: &[u8]) {
+    let Ok(location) = HeaderValue::from_bytes(bytes) else { return };
+    let mut request = request();
+    forward(&mut request, CLIENT);
+    for origin in ORIGINS.map(Uri::from_static) {
+        let public = redirect(location.clone(), &request, &origin);
+        if public == location {
+            continue;
+        }
+        let path = public.as_bytes().strip_prefix(b"http://shop.example").expect("the public name");
+        assert!(path.first().is_none_or(|byte| b"/?#".contains(byte)), "another host: {public:?}");
+        assert!(bytes.ends_with(path), "another path: {public:?}");
+    }
+}
+
+pub(super) fn seeds() -> Vec<Vec<u8>> {
+    let texts = [
+        (0, "for=192.0.2.60;proto=https;\n;by=203.0.113.43"),
+        (0, "For=\"[2001:db8::1]:4711\", for=unknown;\n"),
+        (0, "for=\"a;\n\",by= =;;,"),
+        (
+            1,
+            "x-forwarded-host:a.example, b.example\nx-forwarded-proto:https\nx-forwarded-for:10.0.0.1",
+        ),
+        (1, "x_forwarded_host:a.example\nx.forwarded.for:1\nvia:1.0 proxy\nforwarded:for=a;host=b"),
+        (2, "http://app/b?c#d"),
+        (2, "HTTP://App:80"),
+        (2, "https://user@app:8443//other.example"),
+        (2, "/b?to=http://app/"),
+        (2, "http://[::1]:80/a"),
+    ];
+    texts.map(|(kind, text)| super::of_kind(kind, text)).to_vec()
+}
