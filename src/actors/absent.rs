@@ -2,7 +2,7 @@
 //! reason, so that the tree, `explain` and the node's health show it until an operator acts.
 
 use crate::model::Disposition;
-use crate::supervision::{ChildSpec, Seat};
+use crate::supervision::{ActorEnv, ChildSpec};
 use actix::prelude::*;
 use std::time::Duration;
 
@@ -11,17 +11,15 @@ pub fn spec() -> ChildSpec {
     ChildSpec::new("absent")
 }
 
-/// The actor.
 #[derive(Debug)]
 pub struct AbsentActor {
-    seat: Seat<Self>,
+    env: ActorEnv<Self>,
     reason: String,
 }
 
 impl AbsentActor {
-    /// The factory.
-    pub fn new(seat: Seat<Self>, reason: String) -> Self {
-        Self { seat, reason }
+    pub fn new(env: ActorEnv<Self>, reason: String) -> Self {
+        Self { env, reason }
     }
 }
 
@@ -31,7 +29,7 @@ impl Actor for AbsentActor {
     fn started(&mut self, context: &mut Self::Context) {
         // The actor must first count as started, because the start of its siblings waits for that.
         context.run_later(Duration::ZERO, |actor, context| {
-            actor.seat.fail(actor.reason.clone(), Disposition::Quarantine);
+            actor.env.fail(actor.reason.clone(), Disposition::Quarantine);
             context.stop();
         });
     }

@@ -5,7 +5,7 @@
 //! ends only that connection. A crash of this actor closes them all, and clients reconnect to its successor.
 
 use crate::model::Disposition;
-use crate::supervision::{Backoff, ChildSpec, Restart, Seat};
+use crate::supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use actix::prelude::*;
 use std::fmt;
 use std::future::Future;
@@ -59,19 +59,17 @@ impl fmt::Debug for Serve {
     }
 }
 
-/// The actor.
 #[derive(Debug)]
 pub struct FrontendActor {
-    seat: Seat<Self>,
+    env: ActorEnv<Self>,
     serve: Serve,
     drain: watch::Sender<bool>,
     finished: bool,
 }
 
 impl FrontendActor {
-    /// The factory.
-    pub fn new(seat: Seat<Self>, serve: Serve) -> Self {
-        Self { seat, serve, drain: watch::channel(false).0, finished: false }
+    pub fn new(env: ActorEnv<Self>, serve: Serve) -> Self {
+        Self { env, serve, drain: watch::channel(false).0, finished: false }
     }
 }
 
@@ -83,7 +81,7 @@ impl Actor for FrontendActor {
         context.spawn(serving.map(|outcome, actor, context: &mut Context<Self>| {
             actor.finished = true;
             if let Err(reason) = outcome {
-                actor.seat.fail(reason, actor.serve.at_failure);
+                actor.env.fail(reason, actor.serve.at_failure);
             }
             context.stop();
         }));

@@ -47,7 +47,6 @@ impl Gather {
         Self { options, peak: 0.0 }
     }
 
-    /// The longest wait.
     pub fn wait_max(&self) -> Duration {
         self.options.wait_max
     }

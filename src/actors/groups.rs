@@ -2,7 +2,7 @@
 
 pub use crate::api::replicas::Undelivered;
 
-use super::raft::{Carried, Desire, RaftActor};
+use super::raft::{FromPeer, RaftActor, TargetMembersChanged};
 use crate::model::{GroupId, PeerMessage, ReplicaId};
 use crate::supervision::ActorRef;
 use arc_swap::ArcSwap;
@@ -10,14 +10,13 @@ use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// See the module. Shared; callable from any thread.
+/// Shared; callable from any thread.
 #[derive(Debug, Default)]
-pub struct Groups(RwLock<BTreeMap<GroupId, Here>>);
+pub struct Groups(RwLock<BTreeMap<GroupId, LocalReplica>>);
 
 /// A replica of this node.
 #[derive(Debug, Clone)]
-pub struct Here {
-    /// Its identity.
+pub struct LocalReplica {
     pub replica: ReplicaId,
     /// Its actor. The reference stays valid over restarts.
     pub raft: ActorRef<RaftActor>,
@@ -25,10 +24,13 @@ pub struct Here {
     pub wanted: Wanted,
 }
 
+#[doc(hidden)]
+pub use LocalReplica as Here;
+
 /// The replicas that a group should have, in order of preference. Survives restarts of the raft actor.
 pub type Wanted = Arc<ArcSwap<Vec<ReplicaId>>>;
 
-impl Here {
+impl LocalReplica {
     /// Sets the replicas that the group should have. An actor that is down reads
     /// them when it starts. Nothing happens if they are the same as before.
     pub fn desire(&self, replicas: Vec<ReplicaId>) {
@@ -36,30 +38,28 @@ impl Here {
             return;
         }
         self.wanted.store(Arc::new(replicas));
-        let _ = self.raft.tell(Desire);
+        let _ = self.raft.tell(TargetMembersChanged);
     }
 }
 
 impl Groups {
     /// Adds a replica, or replaces the one of the same group.
-    pub fn add(&self, group: GroupId, here: Here) {
-        self.0.write().insert(group, here);
+    pub fn add(&self, group: GroupId, local: LocalReplica) {
+        self.0.write().insert(group, local);
     }
 
-    /// Removes a replica.
     pub fn remove(&self, group: GroupId) {
         self.0.write().remove(&group);
     }
 
     /// A group's replica on this node.
-    pub fn get(&self, group: GroupId) -> Option<Here> {
+    pub fn get(&self, group: GroupId) -> Option<LocalReplica> {
         self.0.read().get(&group).cloned()
     }
 
-    /// All replicas.
-    pub fn all(&self) -> Vec<(GroupId, Here)> {
+    pub fn all(&self) -> Vec<(GroupId, LocalReplica)> {
         let table = self.0.read();
-        table.iter().map(|(group, here)| (*group, here.clone())).collect()
+        table.iter().map(|(group, local)| (*group, local.clone())).collect()
     }
 
     /// Delivers a peer's message to the replica that it is addressed to.
@@ -67,10 +67,10 @@ impl Groups {
     /// # Errors
     /// Why the message was not delivered. It is lost then, as any message between peers may be.
     pub fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered> {
-        let here = self.get(message.group).ok_or(Undelivered::NoReplica)?;
-        if here.replica != message.to {
-            return Err(Undelivered::OtherReplica(here.replica));
+        let local = self.get(message.group).ok_or(Undelivered::NoReplica)?;
+        if local.replica != message.to {
+            return Err(Undelivered::OtherReplica(local.replica));
         }
-        here.raft.tell(Carried(message)).map_err(|_| Undelivered::Refused)
+        local.raft.tell(FromPeer(message)).map_err(|_| Undelivered::Refused)
     }
 }

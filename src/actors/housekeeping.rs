@@ -3,10 +3,10 @@
 
 use super::explain::CLIENT_STUCK;
 use super::handle::PartitionHandle;
-use super::log::{LogActor, Tend};
+use super::log::{LogActor, RunRetention};
 use crate::api::readers::ReaderWait;
 use crate::model::Term;
-use crate::supervision::{ActorPath, ActorRef, ChildSpec, Restart, Seat};
+use crate::supervision::{ActorEnv, ActorPath, ActorRef, ChildSpec, Restart};
 use actix::prelude::*;
 use slog::{debug, warn};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ pub fn spec() -> ChildSpec {
 
 /// A partition that housekeeping looks after.
 #[derive(Debug, Clone)]
-pub struct Tended {
+pub struct WatchedPartition {
     /// The log actor to remind.
     pub log: ActorRef<LogActor>,
     /// The partition, whose readers are watched.
@@ -31,16 +31,15 @@ pub struct Tended {
 }
 
 /// Lists the partitions of this node.
-pub type ListTended = Arc<dyn Fn() -> Vec<Tended> + Send + Sync>;
+pub type ListPartitions = Arc<dyn Fn() -> Vec<WatchedPartition> + Send + Sync>;
 
 /// A partition without new writes is reminded once in this many rounds, if its records
 /// expire by age. The partitions take turns, so that not all are reminded in the same round.
 const AGE_ROUNDS: u32 = 12;
 
-/// The actor.
 pub struct HousekeepingActor {
-    seat: Seat<Self>,
-    partitions: ListTended,
+    env: ActorEnv<Self>,
+    partitions: ListPartitions,
     every: Duration,
     round: u32,
     /// The flushes and term of each partition at its last reminder. A partition where
@@ -57,26 +56,25 @@ impl fmt::Debug for HousekeepingActor {
 }
 
 impl HousekeepingActor {
-    /// The factory.
-    pub fn new(seat: Seat<Self>, partitions: ListTended, every: Duration) -> Self {
+    pub fn new(env: ActorEnv<Self>, partitions: ListPartitions, every: Duration) -> Self {
         let (flushed, reported) = (BTreeMap::new(), BTreeSet::new());
-        Self { seat, partitions, every, round: 0, flushed, reported }
+        Self { env, partitions, every, round: 0, flushed, reported }
     }
 
-    fn remind(&mut self, partitions: &[Tended]) {
+    fn remind(&mut self, partitions: &[WatchedPartition]) {
         self.round = (self.round + 1) % AGE_ROUNDS;
         let mut flushed = BTreeMap::new();
-        for (round, tended) in (self.round..).zip(partitions) {
-            let Tended { log, handle, has_age_limit } = tended;
+        for (round, partition) in (self.round..).zip(partitions) {
+            let WatchedPartition { log, handle, has_age_limit } = partition;
             let now = (handle.published().flushes(), handle.published().term());
             let has_records = || handle.published().view().is_some_and(|view| !view.is_empty());
             let is_due = *has_age_limit && round.is_multiple_of(AGE_ROUNDS) && has_records();
             let before = self.flushed.get(log.path());
             let is_new = before != Some(&now);
             if (is_new || is_due)
-                && let Err(refused) = log.tell(Tend)
+                && let Err(refused) = log.tell(RunRetention)
             {
-                debug!(self.seat.logger(), "housekeeping skipped a log"; "refused" => %refused);
+                debug!(self.env.logger(), "housekeeping skipped a log"; "refused" => %refused);
                 continue;
             }
             flushed.insert(log.path().clone(), now);
@@ -84,10 +82,10 @@ impl HousekeepingActor {
         self.flushed = flushed;
     }
 
-    fn watch_readers(&mut self, partitions: &[Tended]) {
-        let now = self.seat.clock().monotonic();
+    fn watch_readers(&mut self, partitions: &[WatchedPartition]) {
+        let now = self.env.clock().monotonic();
         let mut stuck = BTreeSet::new();
-        for Tended { log, handle, .. } in partitions {
+        for WatchedPartition { log, handle, .. } in partitions {
             for reader in handle.published().readers().list() {
                 let waited = now.saturating_sub(reader.since);
                 if reader.wait != ReaderWait::Client || waited < CLIENT_STUCK {
@@ -96,7 +94,7 @@ impl HousekeepingActor {
                 let key = (log.path().clone(), reader.number);
                 if !self.reported.contains(&key) {
                     let peer = reader.peer.map_or("in this process".into(), |p| p.to_string());
-                    warn!(self.seat.logger(), "a consumer reads nothing"; "peer" => peer,
+                    warn!(self.env.logger(), "a consumer reads nothing"; "peer" => peer,
                         "log" => %log.path(), "next_offset" => reader.next.0,
                         "waited_ms" => waited.as_millis() as u64);
                 }

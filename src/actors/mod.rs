@@ -1,20 +1,36 @@
 //! The actors: one file or folder each, with its messages, handlers and restart policy. They are thin
 //! on purpose: pure cores such as `raft` make the decisions, and flush threads do the work that blocks.
 //!
-//! A partition has a [`log`] actor and a [`raft`] actor, and the state that both publish
+//! A partition has a `log` actor and a [`raft`] actor, and the state that both publish
 //! ([`published`]). Front ends use it by its handle ([`handle`]), through the traits of [`crate::api`].
 
-pub mod absent;
+/// As `mail!`, for a message whose name in taps, metrics and fault injection is not that of its type.
+/// Also implements `Debug` under that name, because taps show it.
+macro_rules! mail_named {
+    ($name:literal, $message:ident $({ $($field:ident),+ })?) => {
+        impl $crate::observe::Mail for $message {
+            const NAME: &'static str = $name;
+        }
+
+        impl std::fmt::Debug for $message {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_struct($name)$($(.field(stringify!($field), &self.$field))+)?.finish()
+            }
+        }
+    };
+}
+
+pub(crate) mod absent;
 pub mod controller;
 pub mod explain;
-pub mod frontend;
+pub(crate) mod frontend;
 pub mod gather;
 pub mod groups;
 pub mod handle;
-pub mod housekeeping;
-pub mod log;
-pub mod membership;
-pub mod observer;
+pub(crate) mod housekeeping;
+pub(crate) mod log;
+pub(crate) mod membership;
+pub(crate) mod observer;
 pub mod peers;
 pub mod plugins;
 pub mod published;

@@ -9,7 +9,6 @@ use std::sync::Arc;
 /// reads them from the log, because that may wait for the disk, and a replica must not.
 #[derive(Debug)]
 pub struct Outgoing {
-    /// The message.
     pub message: PeerMessage,
     /// The log with its stored entries; `None` if it has none.
     pub log: Option<Arc<LogView>>,

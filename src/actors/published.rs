@@ -36,16 +36,12 @@ pub enum Phase {
         reason: String,
     },
     /// Down for this reason. The supervisor decides what comes next.
-    Down {
-        /// Why.
-        reason: String,
-    },
+    Down { reason: String },
 }
 
 /// The state of a replica and its group, as the raft actor reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReplicaView {
-    /// Its role.
     pub role: ReplicaRole,
     /// The leader, as far as this replica knows.
     pub leader: Option<ReplicaId>,
@@ -55,7 +51,6 @@ pub struct ReplicaView {
     pub progress: Vec<ReplicaProgress>,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Published {
     view: ArcSwapOption<LogView>,
@@ -132,7 +127,6 @@ impl Published {
         matches!(*self.phase(), Phase::ShortOfFiles { .. })
     }
 
-    /// The current term.
     pub fn term(&self) -> Term {
         Term(self.term.load(Ordering::Relaxed))
     }
@@ -190,7 +184,6 @@ impl Published {
         &self.raft_wait
     }
 
-    /// The current readers.
     pub fn readers(&self) -> &Arc<Readers> {
         &self.readers
     }

@@ -1,6 +1,6 @@
 //! The latest series of failures of the service on a partition, for the log and for `explain`.
 
-use crate::model::Seldom;
+use crate::model::LogThrottle;
 use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, warn};
 use std::time::Duration;
@@ -15,7 +15,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Failures without a success between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailureSeries {
-    /// How many.
     pub count: u64,
     /// When the first happened (monotonic time).
     pub since: Duration,
@@ -26,10 +25,10 @@ pub struct FailureSeries {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ServiceFailures(Mutex<(Option<FailureSeries>, Seldom)>);
+pub(super) struct ServiceFailures(Mutex<(Option<FailureSeries>, LogThrottle)>);
 
 impl ServiceFailures {
-    fn lock(&self) -> MutexGuard<'_, (Option<FailureSeries>, Seldom)> {
+    fn lock(&self) -> MutexGuard<'_, (Option<FailureSeries>, LogThrottle)> {
         self.0.lock()
     }
 

@@ -21,7 +21,7 @@ pub(super) struct Wanted {
 
 /// What was found in a run.
 #[derive(Debug)]
-pub(super) struct Squeezed {
+pub(super) struct Extracted {
     /// The batches, when there were any.
     pub chunk: Option<Chunk>,
     /// How many whole frames were read.
@@ -33,9 +33,9 @@ pub(super) struct Squeezed {
 }
 
 /// Checks the frames in `run` and moves their batches together, next to the first.
-pub(super) fn squeeze(mut run: Buffer, wanted: Wanted) -> Squeezed {
+pub(super) fn extract_batches(mut run: Buffer, wanted: Wanted) -> Extracted {
     let (mut source, mut shown) = (0, 0..0);
-    let mut out = Squeezed { chunk: None, frames: 0, fault: None, bounded: false };
+    let mut out = Extracted { chunk: None, frames: 0, fault: None, bounded: false };
     let (mut base, mut next): (Option<Offset>, Option<Offset>) = (None, None);
     while source < run.len() {
         let header = match frame::verify(&run[source..]) {

@@ -5,7 +5,7 @@
 //! readers see a frame only when it is completely written; after a failed write or sync no call changes anything.
 
 use super::checkpoint::{Checkpoint, Mark};
-use super::control::{Sin, commits};
+use super::control::{InjectedBug, is_injected};
 use super::disk::Disk;
 use super::entry::{Appended, Entry, EntryPayload, Placed, Recovered, Synced, Written};
 use super::error::{LogError, is_full};
@@ -403,7 +403,7 @@ impl Log {
             zeroed = end;
         }
         if let Err(source) = outcome {
-            if is_full(&source) && !commits(Sin::LeaveHalfAWrite) {
+            if is_full(&source) && !is_injected(InjectedBug::LeaveHalfAWrite) {
                 // The remains of this write must not be found after later, shorter frames.
                 segment
                     .store

@@ -3,7 +3,7 @@
 
 /// A bug that a test can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sin {
+pub(crate) enum InjectedBug {
     /// Checksums of stored bytes are not verified.
     IgnoreChecksums,
     /// Recovery also drops the last whole frame before the first bad position.
@@ -17,36 +17,36 @@ pub(crate) enum Sin {
     /// Recovery trusts an index that does not cover the whole segment.
     TrustShortIndex,
     /// A reset removes the old segments before its checkpoint is written.
-    DropBeforeTheTurn,
+    DropBeforeCheckpoint,
     /// A write that fails on a full disk leaves its partial data in the file.
     LeaveHalfAWrite,
 }
 
 #[cfg(test)]
-pub(crate) use committed::{commits, committing};
+pub(crate) use injected::{is_injected, with_injected};
 
-/// True while a test injects the bug `sin` on this thread.
+/// True while a test injects `bug` on this thread.
 #[cfg(not(test))]
-pub(super) const fn commits(_: Sin) -> bool {
+pub(super) const fn is_injected(_: InjectedBug) -> bool {
     false
 }
 
 #[cfg(test)]
-mod committed {
-    use super::Sin;
+mod injected {
+    use super::InjectedBug;
     use std::cell::Cell;
 
-    thread_local!(static COMMITTED: Cell<Option<Sin>> = const { Cell::new(None) });
+    thread_local!(static INJECTED: Cell<Option<InjectedBug>> = const { Cell::new(None) });
 
-    /// Runs `what` with the bug `sin` injected on this thread.
-    pub fn committing<T>(sin: Sin, what: impl FnOnce() -> T) -> T {
-        COMMITTED.set(Some(sin));
-        let outcome = what();
-        COMMITTED.set(None);
+    /// Runs `run` with `bug` injected on this thread.
+    pub fn with_injected<T>(bug: InjectedBug, run: impl FnOnce() -> T) -> T {
+        INJECTED.set(Some(bug));
+        let outcome = run();
+        INJECTED.set(None);
         outcome
     }
 
-    pub fn commits(sin: Sin) -> bool {
-        COMMITTED.get() == Some(sin)
+    pub fn is_injected(bug: InjectedBug) -> bool {
+        INJECTED.get() == Some(bug)
     }
 }

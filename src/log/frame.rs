@@ -5,7 +5,7 @@
 //! covers the rest. So a batch that was checked on receipt is not summed again when it is written.
 
 use super::batch::{self, PREFIX_BYTES};
-use super::control::{Sin, commits};
+use super::control::{InjectedBug, is_injected};
 use super::entry::{Entry, EntryPayload};
 use crate::model::{Offset, RaftIndex, Term, Timestamp};
 use bytes::Bytes;
@@ -196,7 +196,7 @@ pub fn verify(bytes: &[u8]) -> Result<FrameHeader, FrameFault> {
 
 /// Checks a stored batch against its own checksum.
 fn check_batch(stored: &[u8]) -> Result<batch::BatchHeader, batch::BatchError> {
-    if commits(Sin::IgnoreChecksums) {
+    if is_injected(InjectedBug::IgnoreChecksums) {
         batch::BatchHeader::parse(stored)
     } else {
         batch::verify_crc(stored)
@@ -221,7 +221,7 @@ fn verify_head(frame: &[u8], header: &FrameHeader) -> Result<(), FrameFault> {
             }
         }
     }
-    if crc != header.crc && !commits(Sin::IgnoreChecksums) {
+    if crc != header.crc && !is_injected(InjectedBug::IgnoreChecksums) {
         return Err(FrameFault::FrameChecksum);
     }
     if header.version != VERSION {

@@ -37,21 +37,21 @@ pub(super) fn recover(
         identity: None,
     };
     let survey = surveyor.survey()?;
-    let mender = Mender { disk, directory, options };
-    mender.remove(&survey.leftovers)?;
+    let recovery = Recovery { disk, directory, options };
+    recovery.remove(&survey.leftovers)?;
     if survey.segments.is_empty() {
-        return mender.begin(clock, survey);
+        return recovery.begin(clock, survey);
     }
-    mender.restore(clock, survey)
+    recovery.restore(clock, survey)
 }
 
-struct Mender<'a> {
+struct Recovery<'a> {
     disk: &'a dyn Disk,
     directory: &'a Path,
     options: &'a LogOptions,
 }
 
-impl Mender<'_> {
+impl Recovery<'_> {
     fn remove(&self, leftovers: &[std::path::PathBuf]) -> Result<(), LogError> {
         for path in leftovers {
             self.disk.remove(path).map_err(|source| write_failed("removal", path, source))?;

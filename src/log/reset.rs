@@ -7,7 +7,7 @@
 
 use super::checkpoint::{Checkpoint, Mark};
 use super::commit_log::{Log, sync_failed, write_failed};
-use super::control::{Sin, commits};
+use super::control::{InjectedBug, is_injected};
 use super::entry::ResetTo;
 use super::error::LogError;
 use super::producers;
@@ -40,7 +40,7 @@ impl Log {
             times: Vec::new(),
         };
         let going = self.view.segments.load_full();
-        if commits(Sin::DropBeforeTheTurn) {
+        if is_injected(InjectedBug::DropBeforeCheckpoint) {
             self.remove_segments(&going)?;
         }
         let outcome = self.persist_with_care(checkpoint, &going);

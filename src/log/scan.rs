@@ -7,7 +7,7 @@
 //! may never have been acknowledged: the tail is torn. Frames with a lower index are stale and prove nothing.
 
 use super::chunk::batch_facts;
-use super::control::{Sin, commits};
+use super::control::{InjectedBug, is_injected};
 use super::disk::DiskFile;
 use super::frame::{self, FrameFault, FrameHeader, FrameKind, HEADER_BYTES};
 use crate::model::{Offset, RaftIndex, Term, Timestamp};
@@ -95,7 +95,7 @@ pub(super) fn scan(
         let follows = expected.is_none_or(|index| header.index == index)
             && identity.is_none_or(|identity| header.identity == identity);
         let is_next = follows && header.base == next && header.term >= term;
-        if !is_next && !commits(Sin::TakeStaleFrames) {
+        if !is_next && !is_injected(InjectedBug::TakeStaleFrames) {
             break FrameFault::Sum;
         }
         expected = Some(header.index.next());
@@ -105,18 +105,18 @@ pub(super) fn scan(
         scan.end_bytes += header.frame_bytes;
         scan.frames.push(found);
     };
-    if commits(Sin::DropWholeFrame)
+    if is_injected(InjectedBug::DropWholeFrame)
         && let Some(dropped) = scan.frames.pop()
     {
         scan.end_bytes = dropped.position_bytes;
     }
-    let must = Must { index: expected, next, durable: scan.durable, identity };
-    scan.tail = judge(&mut window, scan.end_bytes, must, fault)?;
+    let wanted = ExpectedFrame { index: expected, next, durable: scan.durable, identity };
+    scan.tail = judge(&mut window, scan.end_bytes, wanted, fault)?;
     Ok(scan)
 }
 
 /// What should be at the first bad position.
-struct Must {
+struct ExpectedFrame {
     index: Option<RaftIndex>,
     next: Offset,
     durable: RaftIndex,
@@ -124,25 +124,30 @@ struct Must {
 }
 
 /// Decides what is wrong at the first bad position.
-fn judge(window: &mut Window<'_>, place: u64, must: Must, fault: FrameFault) -> io::Result<Tail> {
+fn judge(
+    window: &mut Window<'_>,
+    place: u64,
+    wanted: ExpectedFrame,
+    fault: FrameFault,
+) -> io::Result<Tail> {
     if let FrameFault::Version { found } = fault {
         return Ok(Tail::UnknownVersion { found });
     }
-    if let Some(index) = must.index.filter(|index| *index <= must.durable) {
+    if let Some(index) = wanted.index.filter(|index| *index <= wanted.durable) {
         let reason = format!("{fault}, where entry {index} was durable");
         return Ok(Tail::Corrupt { reason });
     }
     if window.is_zero_from(place)? {
         return Ok(Tail::End);
     }
-    if commits(Sin::StopAtDamage) {
+    if is_injected(InjectedBug::StopAtDamage) {
         return Ok(Tail::Torn { reason: fault.to_string() });
     }
     let later = |header: &FrameHeader| {
-        let is_ours = must.identity.is_none_or(|identity| header.identity == identity);
-        (is_ours || commits(Sin::IgnoreIdentity))
-            && must.index.is_none_or(|index| {
-                header.index >= index && header.base >= must.next && header.durable >= index
+        let is_ours = wanted.identity.is_none_or(|identity| header.identity == identity);
+        (is_ours || is_injected(InjectedBug::IgnoreIdentity))
+            && wanted.index.is_none_or(|index| {
+                header.index >= index && header.base >= wanted.next && header.durable >= index
             })
     };
     match window.find_head(place, later)? {

@@ -61,7 +61,6 @@ pub(super) const TIME_VERSION: u32 = 2;
 /// A store file with its path.
 pub(super) type StoreFile = (PathBuf, Arc<dyn DiskFile>);
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub base: Offset,

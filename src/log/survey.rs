@@ -2,7 +2,7 @@
 //! be done, and changes nothing. A directory that cannot be recovered stays byte for byte as it was.
 
 use super::checkpoint::{Checkpoint, Mark};
-use super::control::{Sin, commits};
+use super::control::{InjectedBug, is_injected};
 use super::disk::Disk;
 use super::error::LogError;
 use super::frame::{self, FrameHeader, HEADER_BYTES};
@@ -174,8 +174,8 @@ impl Surveyor<'_> {
     /// A segment with a successor: all of it was synced before the next one was created.
     fn sealed(&mut self, base: Offset, expected: Option<RaftIndex>) -> Result<Facts, LogError> {
         let (store, store_bytes) = self.open_store(base)?;
-        let looked = self.glance(base, &store, store_bytes, None);
-        if let Some(Glance { first_index, entries, last: end, terms }) = looked
+        let looked = self.outline(base, &store, store_bytes, None);
+        if let Some(Outline { first_index, entries, last: end, terms }) = looked
             && expected.is_none_or(|index| index == first_index)
             && self.identity.is_none_or(|identity| identity == end.identity)
         {
@@ -292,8 +292,8 @@ impl Surveyor<'_> {
         if mark.entries == 0 {
             return None;
         }
-        let Glance { first_index, terms, .. } =
-            self.glance(base, store, mark.position_bytes, Some(mark))?;
+        let Outline { first_index, terms, .. } =
+            self.outline(base, store, mark.position_bytes, Some(mark))?;
         (first_index.0 + mark.entries == mark.index.0 + 1).then_some(())?;
         let entries = self.read_index(base, Some(mark.entries))?;
         let bytes = mark.position_bytes;
@@ -304,13 +304,13 @@ impl Surveyor<'_> {
 
     /// Checks what can be checked without reading everything: the index ascends, the first
     /// and last frames are where it says, the last ends at `end_bytes`, terms ascend.
-    fn glance(
+    fn outline(
         &self,
         base: Offset,
         store: &StoreFile,
         end_bytes: u64,
         mark: Option<Mark>,
-    ) -> Option<Glance> {
+    ) -> Option<Outline> {
         let entries = self.read_index(base, mark.map(|mark| mark.entries))?;
         let ascends = entries.windows(2).all(|pair| {
             pair[0].position_bytes < pair[1].position_bytes && pair[0].relative <= pair[1].relative
@@ -333,7 +333,7 @@ impl Surveyor<'_> {
         let count = entries.len();
         let last = header(count - 1)?;
         let reaches_end = entries[count - 1].position_bytes + last.frame_bytes == end_bytes;
-        if !reaches_end && !commits(Sin::TrustShortIndex) {
+        if !reaches_end && !is_injected(InjectedBug::TrustShortIndex) {
             return None;
         }
         // A checkpoint whose mark is not at the end of a frame is useless.
@@ -342,7 +342,7 @@ impl Surveyor<'_> {
         }
         let mut terms = vec![(first.index, first.term)];
         term_changes(&header, (0, first.term), (count - 1, last.term), &mut terms)?;
-        Some(Glance { first_index: first.index, entries: count as u64, last, terms })
+        Some(Outline { first_index: first.index, entries: count as u64, last, terms })
     }
 
     /// The index file's entries: `count` of them, or all.
@@ -442,7 +442,7 @@ impl Surveyor<'_> {
 }
 
 /// What a segment's index and a few of its frames show.
-struct Glance {
+struct Outline {
     first_index: RaftIndex,
     entries: u64,
     /// The last frame.

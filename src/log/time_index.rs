@@ -24,7 +24,6 @@ struct Slot {
     relative: AtomicU32,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct TimeIndex {
     chunks: [OnceLock<Box<[Slot]>>; CHUNKS],

@@ -5,7 +5,7 @@
 
 use super::batch::BatchLimits;
 use super::buffer::Buffer;
-use super::chunk::{Squeezed, Wanted, squeeze};
+use super::chunk::{Extracted, Wanted, extract_batches};
 use super::disk::Disk;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
@@ -152,8 +152,8 @@ fn read_segment(
             return Ok(ReadOutcome::NeedsBlocking);
         }
         let index = RaftIndex(segment.first_index.0 + run.first);
-        let Squeezed { chunk, frames, fault, bounded } =
-            squeeze(bytes, Wanted { index, from, until });
+        let Extracted { chunk, frames, fault, bounded } =
+            extract_batches(bytes, Wanted { index, from, until });
         if let Some(chunk) = chunk {
             return Ok(ReadOutcome::Chunk(chunk));
         }

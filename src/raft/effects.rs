@@ -10,9 +10,7 @@ use bytes::Bytes;
 /// Identity and limits of a replica.
 #[derive(Debug, Clone, Copy)]
 pub struct RaftConfig {
-    /// Its group.
     pub group: GroupId,
-    /// The replica.
     pub me: ReplicaId,
     /// Ticks without a message from a leader before the replica starts an election: from
     /// this up to twice this, drawn again for each try. More than `heartbeat_ticks`.
@@ -79,7 +77,6 @@ pub enum Content {
 /// An entry that the log must write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewEntry {
-    /// Its term.
     pub term: Term,
     /// Its index in the Raft log. If the log has an entry there, that one and all later ones are removed first.
     pub index: RaftIndex,
@@ -92,7 +89,6 @@ pub struct NewEntry {
 pub struct LogStart {
     /// The index just before the first new entry.
     pub index: RaftIndex,
-    /// Its term.
     pub term: Term,
     /// The members as the leader knew them.
     pub membership: Membership,

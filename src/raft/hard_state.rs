@@ -1,12 +1,10 @@
 //! The state that a replica must never lose: its term, its vote and the members of its group.
 //! This module encodes it; the caller writes the file (magic, version, checksum, rename).
 
-use super::bytes::{Reader, put_u32, put_u64};
-use super::membership::RaftMembership;
-use super::membership::{Membership, MembershipChange};
+use super::membership::{Membership, MembershipChange, RaftMembership, get_count, put_count};
 use super::term_runs::TermRuns;
 use crate::model::{Disposition, RaftIndex, ReplicaId, Term};
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 
 /// The file that holds it, in the partition's directory.
 pub const HARD_STATE_FILE: &str = "vote";
@@ -41,7 +39,6 @@ pub struct HardState {
 /// A change of the members that is in the log and not applied yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingChange {
-    /// Its entry.
     pub index: RaftIndex,
     /// The entry's term: an entry of another term at this index is not this change.
     pub term: Term,
@@ -54,10 +51,7 @@ pub struct PendingChange {
 pub enum HardStateError {
     /// The bytes are too short, too long or invalid.
     #[error("a vote file of {len_bytes} bytes is not whole")]
-    Torn {
-        /// How long it is.
-        len_bytes: usize,
-    },
+    Torn { len_bytes: usize },
     /// A newer version of the program wrote it.
     #[error(
         "a vote file of layout {version}; this program knows 1 to {HARD_STATE_VERSION}: start the \
@@ -133,14 +127,14 @@ impl HardState {
         let mut bytes = Vec::with_capacity(128);
         let vote = self.vote.map_or(0, ReplicaId::raw);
         for value in [self.term.0, vote, self.commit.0, self.membership_index.0] {
-            put_u64(&mut bytes, value);
+            bytes.put_u64(value);
         }
         self.membership.encode(&mut bytes);
-        put_u32(&mut bytes, self.pending.len());
+        put_count(&mut bytes, self.pending.len());
         for pending in &self.pending {
-            put_u64(&mut bytes, pending.index.0);
-            put_u64(&mut bytes, pending.term.0);
-            put_u32(&mut bytes, pending.change.len());
+            bytes.put_u64(pending.index.0);
+            bytes.put_u64(pending.term.0);
+            put_count(&mut bytes, pending.change.len());
             bytes.extend_from_slice(&pending.change);
         }
         bytes
@@ -152,40 +146,43 @@ impl HardState {
     /// # Errors
     /// [`HardStateError`] when the bytes are not exactly that.
     pub fn decode(version: u32, me: ReplicaId, bytes: &[u8]) -> Result<Self, HardStateError> {
-        let mut reader = Reader(bytes);
+        let mut reader = bytes;
         let read = match version {
             1 => Self::read_first_layout(&mut reader, me),
             HARD_STATE_VERSION => Self::read(&mut reader),
             _ => return Err(HardStateError::Version { version }),
         };
         let torn = HardStateError::Torn { len_bytes: bytes.len() };
-        read.filter(|_| reader.0.is_empty()).ok_or(torn)
+        read.filter(|_| reader.is_empty()).ok_or(torn)
     }
 
-    fn read_first_layout(reader: &mut Reader<'_>, me: ReplicaId) -> Option<Self> {
-        let (term, vote, commit) = (Term(reader.u64()?), reader.u64()?, RaftIndex(reader.u64()?));
-        let voters = reader.count(1)?;
-        if voters != 1 || reader.u64()? != 1 || vote > 1 {
+    fn read_first_layout(reader: &mut &[u8], me: ReplicaId) -> Option<Self> {
+        let term = Term(reader.try_get_u64().ok()?);
+        let vote = reader.try_get_u64().ok()?;
+        let commit = RaftIndex(reader.try_get_u64().ok()?);
+        let voters = get_count(reader, 1)?;
+        if voters != 1 || reader.try_get_u64().ok()? != 1 || vote > 1 {
             return None;
         }
         let vote = (vote == 1).then_some(me);
         Some(Self { term, vote, commit, ..Self::bootstrap(Membership::lone(me)) })
     }
 
-    fn read(reader: &mut Reader<'_>) -> Option<Self> {
-        let term = Term(reader.u64()?);
-        let vote = match reader.u64()? {
+    fn read(reader: &mut &[u8]) -> Option<Self> {
+        let term = Term(reader.try_get_u64().ok()?);
+        let vote = match reader.try_get_u64().ok()? {
             0 => None,
             raw => Some(ReplicaId::from_raw(raw)?),
         };
-        let commit = RaftIndex(reader.u64()?);
-        let membership_index = RaftIndex(reader.u64()?);
+        let commit = RaftIndex(reader.try_get_u64().ok()?);
+        let membership_index = RaftIndex(reader.try_get_u64().ok()?);
         let membership = Membership::decode(reader)?;
         let mut pending: Vec<PendingChange> = Vec::new();
-        for _ in 0..reader.count(PENDING_MAX)? {
-            let (index, term) = (RaftIndex(reader.u64()?), Term(reader.u64()?));
-            let len = reader.count(CHANGE_BYTES_MAX)?;
-            let change = Bytes::copy_from_slice(reader.take(len)?);
+        for _ in 0..get_count(reader, PENDING_MAX)? {
+            let index = RaftIndex(reader.try_get_u64().ok()?);
+            let term = Term(reader.try_get_u64().ok()?);
+            let len = get_count(reader, CHANGE_BYTES_MAX)?;
+            let change = Bytes::copy_from_slice(reader.split_off(..len)?);
             let before = pending.last().map_or(membership_index, |last| last.index);
             if index <= before || MembershipChange::decode(&change).is_none() {
                 return None;
@@ -264,10 +261,10 @@ mod tests {
     fn the_file_of_a_lone_voter_of_the_first_layout_is_of_a_group_of_one() {
         let mut bytes = Vec::new();
         for value in [4u64, 1, 77] {
-            put_u64(&mut bytes, value);
+            bytes.put_u64(value);
         }
-        put_u32(&mut bytes, 1);
-        put_u64(&mut bytes, 1);
+        put_count(&mut bytes, 1);
+        bytes.put_u64(1);
         let me = replica(3);
         let read = HardState::decode(1, me, &bytes).expect("a file of layout 1");
         let lone = HardState::bootstrap(Membership::lone(me));

@@ -3,9 +3,8 @@
 
 pub use crate::model::Membership;
 
-use super::bytes::{Reader, put_u32, put_u64};
 use crate::model::{RaftIndex, ReplicaId};
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 use raft::prelude::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 use std::collections::BTreeSet;
 
@@ -21,7 +20,6 @@ pub enum MemberStep {
     AddVoter(ReplicaId),
     /// Adds a learner, or demotes a voter.
     AddLearner(ReplicaId),
-    /// Removes a member.
     Remove(ReplicaId),
 }
 
@@ -70,7 +68,7 @@ pub(super) trait RaftMembership: Sized {
     fn encode(&self, bytes: &mut Vec<u8>);
 
     /// Reads what [`Self::encode`] wrote; `None` for anything else.
-    fn decode(reader: &mut Reader<'_>) -> Option<Self>;
+    fn decode(reader: &mut &[u8]) -> Option<Self>;
 
     fn to_engine(&self) -> ConfState;
 
@@ -133,23 +131,23 @@ impl RaftMembership for Membership {
     fn encode(&self, bytes: &mut Vec<u8>) {
         bytes.push(u8::from(self.auto_leave));
         for set in [&self.voters, &self.outgoing, &self.learners, &self.learners_next] {
-            put_u32(bytes, set.len());
+            put_count(bytes, set.len());
             for replica in set {
-                put_u64(bytes, replica.raw());
+                bytes.put_u64(replica.raw());
             }
         }
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Option<Self> {
-        let auto_leave = match reader.u8()? {
+    fn decode(reader: &mut &[u8]) -> Option<Self> {
+        let auto_leave = match reader.try_get_u8().ok()? {
             0 => false,
             1 => true,
             _ => return None,
         };
         let mut sets = [const { BTreeSet::new() }; 4];
         for set in &mut sets {
-            for _ in 0..reader.count(MEMBERS_MAX)? {
-                let replica = ReplicaId::from_raw(reader.u64()?)?;
+            for _ in 0..get_count(reader, MEMBERS_MAX)? {
+                let replica = ReplicaId::from_raw(reader.try_get_u64().ok()?)?;
                 if set.last().is_some_and(|last| *last >= replica) {
                     return None;
                 }
@@ -191,7 +189,6 @@ fn after_joint(joint: &Membership) -> Membership {
 }
 
 impl MembershipChange {
-    /// One step.
     pub fn one(step: MemberStep) -> Self {
         Self { steps: vec![step] }
     }
@@ -199,7 +196,7 @@ impl MembershipChange {
     /// Tag, count, then kind and replica of each step; big-endian.
     pub(super) fn encode(&self) -> Bytes {
         let mut bytes = vec![CHANGE_TAG];
-        put_u32(&mut bytes, self.steps.len());
+        put_count(&mut bytes, self.steps.len());
         for step in &self.steps {
             let (kind, replica) = match step {
                 MemberStep::AddVoter(replica) => (1, replica),
@@ -207,21 +204,21 @@ impl MembershipChange {
                 MemberStep::Remove(replica) => (3, replica),
             };
             bytes.push(kind);
-            put_u64(&mut bytes, replica.raw());
+            bytes.put_u64(replica.raw());
         }
         bytes.into()
     }
 
     /// Reads what [`MembershipChange::encode`] wrote; `None` for anything else.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut reader = Reader(bytes);
-        if reader.u8()? != CHANGE_TAG {
+        let mut reader = bytes;
+        if reader.try_get_u8().ok()? != CHANGE_TAG {
             return None;
         }
         let mut steps = Vec::new();
-        for _ in 0..reader.count(MEMBERS_MAX)? {
-            let kind = reader.u8()?;
-            let replica = ReplicaId::from_raw(reader.u64()?)?;
+        for _ in 0..get_count(&mut reader, MEMBERS_MAX)? {
+            let kind = reader.try_get_u8().ok()?;
+            let replica = ReplicaId::from_raw(reader.try_get_u64().ok()?)?;
             steps.push(match kind {
                 1 => MemberStep::AddVoter(replica),
                 2 => MemberStep::AddLearner(replica),
@@ -229,7 +226,7 @@ impl MembershipChange {
                 _ => return None,
             });
         }
-        reader.0.is_empty().then_some(Self { steps })
+        reader.is_empty().then_some(Self { steps })
     }
 
     pub(super) fn to_engine(&self) -> ConfChangeV2 {
@@ -266,17 +263,27 @@ impl MembershipChange {
 /// A membership with the index of the change that led to it, as a snapshot carries it.
 pub(super) fn encode_with_index(membership: &Membership, index: RaftIndex) -> Bytes {
     let mut bytes = Vec::new();
-    put_u64(&mut bytes, index.0);
+    bytes.put_u64(index.0);
     membership.encode(&mut bytes);
     bytes.into()
 }
 
 /// Reads what [`encode_with_index`] wrote.
 pub(super) fn decode_with_index(bytes: &[u8]) -> Option<(Membership, RaftIndex)> {
-    let mut reader = Reader(bytes);
-    let index = RaftIndex(reader.u64()?);
+    let mut reader = bytes;
+    let index = RaftIndex(reader.try_get_u64().ok()?);
     let membership = Membership::decode(&mut reader)?;
-    (reader.0.is_empty() && membership.is_sound()).then_some((membership, index))
+    (reader.is_empty() && membership.is_sound()).then_some((membership, index))
+}
+
+/// Writes a count as four big-endian bytes.
+pub(super) fn put_count(bytes: &mut Vec<u8>, count: usize) {
+    bytes.put_u32(u32::try_from(count).expect("what is kept is bounded far below this"));
+}
+
+/// Reads what [`put_count`] wrote; `None` if it is cut short or exceeds `max`.
+pub(super) fn get_count(reader: &mut &[u8], max: usize) -> Option<usize> {
+    usize::try_from(reader.try_get_u32().ok()?).ok().filter(|count| *count <= max)
 }
 
 #[cfg(test)]
@@ -316,7 +323,7 @@ mod tests {
                         prop_assert_eq!(&theirs, &after);
                         let mut bytes = Vec::new();
                         after.encode(&mut bytes);
-                        prop_assert_eq!(Membership::decode(&mut Reader(&bytes)), Some(after.clone()));
+                        prop_assert_eq!(Membership::decode(&mut &bytes[..]), Some(after.clone()));
                         ours = after;
                     }
                     Err(error) => prop_assert!(theirs.is_err(), "{:?} {:?}", error, change),

@@ -4,15 +4,14 @@
 //! be replaced. The log on disk *is* the Raft log. The engine sees an entry as its
 //! index and term (and a handle of a few bytes); payloads never pass through it.
 
-mod bytes;
 mod effects;
 mod hard_state;
 mod membership;
 mod messages;
 mod outbox;
 mod partition;
+mod queries;
 mod reconcile;
-mod standing;
 mod step;
 mod storage;
 mod suspicion;

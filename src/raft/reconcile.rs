@@ -69,7 +69,7 @@ pub fn reconcile(
     let mut surplus: Vec<ReplicaId> =
         membership.voters.difference(&goal).copied().filter(|replica| *replica != me).collect();
     // Inactive voters are removed first.
-    surplus.sort_by_key(|replica| (is_active(*replica), *replica));
+    surplus.sort_unstable_by_key(|replica| (is_active(*replica), *replica));
     let spare = (membership.voters.len() + promotions.len()).saturating_sub(goal.len());
     let removals: Vec<MemberStep> =
         surplus.into_iter().take(spare).map(MemberStep::Remove).collect();

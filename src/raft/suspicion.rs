@@ -13,7 +13,6 @@ use crate::model::{Chance, PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 /// Ticks between the elections of two replicas: time for two round trips and a slow flush.
 const APART_TICKS: usize = 3;
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub(super) struct Suspicion {
     /// The term of the leader; a later term ends the suspicion.

@@ -1,20 +1,19 @@
 //! Changes of the catalogue, wherever the controller is led. All parts of a node make their changes here.
 
-use super::seams::{GroupActs, PeerCalls};
+use super::calls::{PeerCalls, ReplicaControl};
 use crate::actors::handle::PartitionHandle;
 use crate::api::control::{
-    Answered, Answering, ControlApi, ControlError, JoinAsked, Joined, Joining,
+    Answered, Answering, ControlApi, ControlError, Joined, Joining, NodeJoinRequest,
 };
 use crate::api::leadership::Leadership;
 use crate::api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use crate::api::presence::{PresenceBoard, Seen};
 use crate::cluster::{
-    Answer, Catalogue, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, Rejection,
-    RejectionKind, Replay,
+    Answer, Catalogue, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, Rejection, Replay,
 };
 use crate::model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use slog::{Logger, debug, warn};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -28,22 +27,18 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 const UNDER_WAY_MAX: usize = 1_000;
 /// How many outcomes are kept for the callers.
 const OUTCOMES_MAX: usize = 4_096;
-/// The longest that a change may take, elections included.
-const CHANGE_MAX: Duration = Duration::from_secs(10);
 /// How often to check again while waiting for a leader.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How often, and how many times, to check just after a start: a node that is alone is soon up to date.
 const LOOK_AT_START: (Duration, u32) = (Duration::from_millis(1), 100);
 /// When to retry a change that no leader could make.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// Hops from node to node in search of the leader.
-const HOPS_MAX: usize = 2;
 
 type Applied = Result<Outcome, Rejection>;
 
-/// See the module. Cheap to clone; callable from any thread that has a tokio runtime.
+/// Cheap to clone; callable from any thread that has a tokio runtime.
 #[derive(Clone)]
-pub struct Control(Arc<Desk>);
+pub struct Control(Arc<ControlState>);
 
 /// The parts that a [`Control`] is built from.
 #[derive(Debug)]
@@ -55,17 +50,16 @@ pub struct ControlParts {
     /// Calls other nodes.
     pub calls: Arc<dyn PeerCalls>,
     /// Sends requests to the groups of this node.
-    pub acts: Arc<dyn GroupActs>,
+    pub acts: Arc<dyn ReplicaControl>,
     /// The clock for timestamps and time limits.
     pub clock: Arc<dyn Clock>,
-    /// Diagnostics.
     pub logger: Logger,
 }
 
-struct Desk {
+struct ControlState {
     parts: ControlParts,
     /// The number of this node and its replica of group 0, once there is one.
-    seat: watch::Sender<Option<(NodeId, PartitionHandle)>>,
+    replica: watch::Sender<Option<(NodeId, PartitionHandle)>>,
     catalogue: watch::Sender<Arc<Catalogue>>,
     /// One past the record applied last.
     applied: watch::Sender<Offset>,
@@ -87,20 +81,16 @@ impl fmt::Debug for Control {
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
-fn unavailable(message: impl Into<String>) -> ControlError {
+pub(super) fn unavailable(message: impl Into<String>) -> ControlError {
     ControlError::Unavailable { message: message.into(), retry_after: RETRY_AFTER }
 }
 
 impl Control {
     /// For a node that is not a member yet. Its catalogue is empty.
     pub fn new(parts: ControlParts) -> Self {
-        Self(Arc::new(Desk {
+        Self(Arc::new(ControlState {
             parts,
-            seat: watch::channel(None).0,
+            replica: watch::channel(None).0,
             catalogue: watch::channel(Arc::default()).0,
             applied: watch::channel(Offset(0)).0,
             outcomes: Mutex::default(),
@@ -114,12 +104,12 @@ impl Control {
 
     /// Sets the node's number and its replica of group 0.
     pub fn open(&self, node: NodeId, group: PartitionHandle) {
-        self.0.seat.send_replace(Some((node, group)));
+        self.0.replica.send_replace(Some((node, group)));
     }
 
     /// Sets the state of the attempt to join a cluster; `None` if there is none.
     pub(super) fn joins(&self, joining: Option<Joining>) {
-        *locked(&self.0.joining) = joining;
+        *self.0.joining.lock() = joining;
     }
 
     /// Resolves once this node has applied all that was committed when this
@@ -146,16 +136,15 @@ impl Control {
         self.applied_to(end).await
     }
 
-    /// The parts that it is built from.
     pub fn parts(&self) -> &ControlParts {
         &self.0.parts
     }
 
     /// Waits for this node's replica of group 0.
     pub(super) async fn group(&self) -> PartitionHandle {
-        let mut seat = self.0.seat.subscribe();
+        let mut replica = self.0.replica.subscribe();
         // The channel stays open, because `self` holds the sender.
-        let known = seat.wait_for(Option::is_some).await;
+        let known = replica.wait_for(Option::is_some).await;
         let known = known.ok().and_then(|known| known.clone());
         known.expect("waited for it").1
     }
@@ -173,7 +162,7 @@ impl Control {
 
     /// Publishes what was applied: the outcomes first, because callers look for them when `applied` changes.
     pub(super) fn publish(&self, replay: &Replay, outcomes: Vec<(Offset, Applied)>) {
-        let mut kept = locked(&self.0.outcomes);
+        let mut kept = self.0.outcomes.lock();
         kept.extend(outcomes);
         while kept.len() > OUTCOMES_MAX {
             kept.pop_first();
@@ -193,7 +182,7 @@ impl Control {
                 is_news
             });
         }
-        *locked(&self.0.halted) = None;
+        *self.0.halted.lock() = None;
         self.0.applied.send_replace(replay.next());
     }
 
@@ -212,7 +201,7 @@ impl Control {
 
     /// Records why no more records are applied.
     pub(super) fn halt(&self, reason: String) {
-        *locked(&self.0.halted) = Some(reason);
+        *self.0.halted.lock() = Some(reason);
         self.0.applied.send_modify(|_| {});
     }
 
@@ -222,8 +211,8 @@ impl Control {
 
     /// Proposes a snapshot record with the whole catalogue, and does not wait for it. If it is
     /// lost, or another record takes the offset that it was made for, a later snapshot replaces it.
-    pub(super) fn write_down(&self, record: Bytes) {
-        let Some((_, handle)) = self.0.seat.borrow().clone() else { return };
+    pub(super) fn propose_snapshot(&self, record: Bytes) {
+        let Some((_, handle)) = self.0.replica.borrow().clone() else { return };
         let bytes = record.len();
         let record = Record::of_value(record, self.0.parts.clock.wall());
         match handle.propose_compressed(&record) {
@@ -241,7 +230,7 @@ impl Control {
     }
 
     fn propose(&self, records: Vec<Bytes>) -> Result<PendingAck, ControlError> {
-        let Some((_, handle)) = self.0.seat.borrow().clone() else {
+        let Some((_, handle)) = self.0.replica.borrow().clone() else {
             return Err(unavailable("this node has no replica of the controller's group yet"));
         };
         let now = self.0.parts.clock.wall();
@@ -270,7 +259,7 @@ impl Control {
         });
         let ack = self.propose(records.collect())?.await.map_err(not_proposed)?;
         self.applied_to(ack.base_offset.plus(count)).await?;
-        let outcomes = locked(&self.0.outcomes);
+        let outcomes = self.0.outcomes.lock();
         (0..count)
             .map(|place| {
                 let offset = ack.base_offset.plus(place);
@@ -299,178 +288,26 @@ impl Control {
         gone.filter(|node| !there.contains(node)).take(UNDER_WAY_MAX).collect()
     }
 
-    async fn applied_to(&self, end: Offset) -> Result<(), ControlError> {
+    pub(super) async fn applied_to(&self, end: Offset) -> Result<(), ControlError> {
         let mut applied = self.0.applied.subscribe();
-        let is_over = |applied: &Offset| *applied >= end || locked(&self.0.halted).is_some();
+        let is_over = |applied: &Offset| *applied >= end || self.0.halted.lock().is_some();
         let applied = applied.wait_for(is_over).await.map(|applied| *applied);
         if applied.is_ok_and(|applied| applied >= end) {
             return Ok(());
         }
-        let reason = locked(&self.0.halted).clone().unwrap_or_default();
+        let reason = self.0.halted.lock().clone().unwrap_or_default();
         Err(ControlError::Unknown {
             message: format!("the change is stored and not applied on this node: {reason}"),
         })
     }
 
-    fn admit(&self) -> Result<SemaphorePermit<'_>, ControlError> {
-        if let Some(reason) = locked(&self.0.halted).clone() {
+    pub(super) fn admit(&self) -> Result<SemaphorePermit<'_>, ControlError> {
+        if let Some(reason) = self.0.halted.lock().clone() {
             return Err(unavailable(reason));
         }
         self.0.under_way.try_acquire().map_err(|_| {
             unavailable(format!("{UNDER_WAY_MAX} changes are under way at this node already"))
         })
-    }
-
-    async fn change_anywhere(
-        &self,
-        by: Option<OnBehalf>,
-        command: Command,
-    ) -> Result<Outcome, ControlError> {
-        let _permit = self.admit()?;
-        let mut leaders = self.0.parts.leadership.changes();
-        let mut left = CHANGE_MAX;
-        let begun = self.0.parts.clock.monotonic();
-        let mut reason = "nobody is known to lead the controller".to_owned();
-        while !left.is_zero() {
-            leaders.mark_unchanged();
-            let sent = tokio::time::timeout(left, self.change_once(&by, &command)).await;
-            match sent {
-                // A rejected command changes nothing, so there is nothing to wait for.
-                Ok(Ok(Answer { outcome: Err(no), .. })) => return Err(no.into()),
-                Ok(Ok(answer)) => {
-                    let applied = self.applied_to(answer.offset.next());
-                    if !matches!(tokio::time::timeout(CHANGE_MAX, applied).await, Ok(Ok(()))) {
-                        debug!(self.0.parts.logger, "a change is not applied here yet");
-                    }
-                    return Ok(answer.outcome?);
-                }
-                Ok(Err(ControlError::Unavailable { message, .. })) => reason = message,
-                Ok(Err(error)) => return Err(error),
-                Err(_) => {
-                    return Err(ControlError::Unknown {
-                        message: format!(
-                            "the controller did not answer within {CHANGE_MAX:?}: the change may \
-                             be made; look at `duramen cluster status` before asking again"
-                        ),
-                    });
-                }
-            }
-            // Wait until another leader is reported, but check again after a while in any case.
-            let _ = tokio::time::timeout(LOOK_EVERY.min(left), leaders.changed()).await;
-            let now = self.0.parts.clock.monotonic();
-            left = CHANGE_MAX.saturating_sub(now.saturating_sub(begun));
-        }
-        Err(unavailable(format!("{reason}; nothing was changed: look at `duramen cluster status`")))
-    }
-
-    /// Makes the change once, at the node that leads the controller: this one or another.
-    async fn change_once(
-        &self,
-        by: &Option<OnBehalf>,
-        command: &Command,
-    ) -> Result<Answer, ControlError> {
-        let (by, command) = (by.clone(), command.clone());
-        let is_founded = self.catalogue().is_founded();
-        if !is_founded && !matches!(command, Command::Found { .. }) {
-            return Err(unavailable("this node does not know its cluster's catalogue yet"));
-        }
-        if self.leads() {
-            let answers = self.change_all(by, vec![command]).await?;
-            return answers.into_iter().next().ok_or_else(|| unavailable("nothing was proposed"));
-        }
-        let me = self.node().ok_or_else(|| {
-            unavailable("this node is not a member of a cluster yet: it is still joining")
-        })?;
-        let mut addr = self.leader_addr()?;
-        let (cluster_id, protocol) = {
-            let catalogue = self.catalogue();
-            (catalogue.cluster_id.clone(), catalogue.protocol)
-        };
-        let record = CatalogueRecord::command(command, Vec::new(), by, protocol).encode();
-        for _ in 0..HOPS_MAX {
-            let calls = &self.0.parts.calls;
-            match calls.change(addr, cluster_id.clone(), me, record.clone()).await? {
-                Answered::AskAt(elsewhere) => addr = elsewhere,
-                Answered::Here(bytes) => {
-                    return Answer::decode(&bytes).ok_or_else(|| ControlError::Unknown {
-                        message: "the controller's answer cannot be read: the change may be made; \
-                                  look at `duramen cluster status`"
-                            .into(),
-                    });
-                }
-            }
-        }
-        Err(unavailable("the controller's leader changes at present"))
-    }
-
-    /// The address of the node that leads the controller, if it is another one.
-    fn leader_addr(&self) -> Result<String, ControlError> {
-        let leader = self.leader().filter(|leader| Some(*leader) != self.node());
-        let leader = leader.ok_or_else(|| unavailable("nobody is known to lead the controller"))?;
-        // Gossip learns a new address before the catalogue does.
-        let present = self.0.parts.presence.of(leader).map(|present| present.rpc_addr);
-        let known = || self.catalogue().nodes.get(&leader).map(|node| node.rpc_addr.clone());
-        present.filter(|addr| !addr.is_empty()).or_else(known).ok_or_else(|| {
-            unavailable(format!(
-                "the address of node {leader}, which leads the controller, is not known"
-            ))
-        })
-    }
-
-    async fn change_as_leader(&self, command: Bytes) -> Result<Answered<Bytes>, ControlError> {
-        let invalid = |message: String| ControlError::Invalid { message };
-        let (command, by) = match CatalogueRecord::decode(&command) {
-            Ok(CatalogueRecord::Command { command, by, .. }) => (command, by),
-            Ok(CatalogueRecord::Snapshot { .. }) => {
-                return Err(invalid("a command is expected, not a snapshot".into()));
-            }
-            Err(error) => return Err(invalid(error.to_string())),
-        };
-        if !self.leads() {
-            return self.leader_addr().map(Answered::AskAt);
-        }
-        let _permit = self.admit()?;
-        let answers = tokio::time::timeout(CHANGE_MAX, self.change_all(by, vec![command])).await;
-        let answers = answers.unwrap_or_else(|_| {
-            let message = format!("the change was not acknowledged within {CHANGE_MAX:?}");
-            Err(ControlError::Unknown { message })
-        })?;
-        let answer = answers.into_iter().next();
-        answer.map(|answer| Answered::Here(answer.encode())).ok_or_else(|| unavailable("no answer"))
-    }
-
-    async fn join_as_leader(&self, asked: JoinAsked) -> Result<Answered<Joined>, ControlError> {
-        if !self.leads() {
-            return self.leader_addr().map(Answered::AskAt);
-        }
-        let catalogue = self.catalogue();
-        if !asked.cluster_id.is_empty() && asked.cluster_id != catalogue.cluster_id {
-            return Err(ControlError::Rejected(Rejection {
-                kind: RejectionKind::Foreign,
-                message: format!(
-                    "the node's directory is of another cluster ({}), this one is {}: give it the \
-                     --join addresses of its own cluster, or an empty --data-dir",
-                    asked.cluster_id, catalogue.cluster_id
-                ),
-            }));
-        }
-        let _permit = self.admit()?;
-        let register = vec![Command::Register(asked.node)];
-        let answers = tokio::time::timeout(CHANGE_MAX, self.change_all(None, register)).await;
-        let answers = answers.unwrap_or_else(|_| Err(unavailable("the controller is slow")))?;
-        let outcome = answers.into_iter().next().map(|answer| answer.outcome);
-        match outcome.transpose()? {
-            Some(Outcome::Node(node)) => Ok(Answered::Here(self.joined(node))),
-            _ => Err(unavailable("the node was given no number")),
-        }
-    }
-
-    fn joined(&self, node: NodeId) -> Joined {
-        let catalogue = self.catalogue();
-        let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
-        let members =
-            members.map(|(id, node)| (*id, node.uuid.clone(), node.rpc_addr.clone())).collect();
-        Joined { cluster_id: catalogue.cluster_id.clone(), node, members }
     }
 }
 
@@ -494,11 +331,11 @@ impl ControlApi for Control {
     }
 
     fn node(&self) -> Option<NodeId> {
-        self.0.seat.borrow().as_ref().map(|(node, _)| *node)
+        self.0.replica.borrow().as_ref().map(|(node, _)| *node)
     }
 
     fn joining(&self) -> Option<Joining> {
-        locked(&self.0.joining).clone()
+        self.0.joining.lock().clone()
     }
 
     fn is_current(&self) -> bool {
@@ -525,7 +362,7 @@ impl ControlApi for Control {
         Box::pin(async move { control.change_as_leader(command).await })
     }
 
-    fn join_here(&self, asked: JoinAsked) -> Answering<Answered<Joined>> {
+    fn join_here(&self, asked: NodeJoinRequest) -> Answering<Answered<Joined>> {
         let control = self.clone();
         Box::pin(async move { control.join_as_leader(asked).await })
     }

@@ -63,7 +63,7 @@ pub(super) async fn follow(control: Control) -> ReplayError {
             && let Some(record) = replay.snapshot_due()
         {
             snapshot_asked = replay.next();
-            control.write_down(record.encode());
+            control.propose_snapshot(record.encode());
         }
     }
 }

@@ -3,10 +3,10 @@
 
 use super::change::Control;
 use crate::actors::handle::PartitionHandle;
-use crate::api::control::{Answered, ControlApi, ControlError, JoinAsked, Joined, Joining};
+use crate::api::control::{Answered, ControlApi, ControlError, Joined, Joining, NodeJoinRequest};
 use crate::api::presence::Seen;
-use crate::cluster::{Catalogue, Command, NodeSelf, NodeState, SLOW_DISK_LABEL};
-use crate::model::{Clock, Disposition, NodeId, ReplicaId, Seldom};
+use crate::cluster::{Catalogue, Command, NodeReport, NodeState, SLOW_DISK_LABEL};
+use crate::model::{Clock, Disposition, LogThrottle, NodeId, ReplicaId};
 use slog::{Logger, info, warn};
 use std::fmt;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const ASKED_MAX: usize = 64;
 const HOPS_MAX: usize = 3;
 
 /// What formation changes in the node's data directory and in its tree. Called on the control thread.
-pub trait Home: Send + Sync + fmt::Debug {
+pub trait FormationHost: Send + Sync + fmt::Debug {
     /// The cluster and the node number in the data directory.
     fn cluster(&self) -> Option<(String, NodeId)>;
 
@@ -32,8 +32,8 @@ pub trait Home: Send + Sync + fmt::Debug {
     fn meet(&self, members: &[(NodeId, String, String)]);
 
     /// Starts this node's replica of group 0, or returns it if it runs
-    /// already. If it has files, it continues from them, whatever `birth` is.
-    fn plant(&self, me: ReplicaId, birth: Formation) -> PartitionHandle;
+    /// already. If it has files, it continues from them, whatever `formation` is.
+    fn plant(&self, me: ReplicaId, formation: Formation) -> PartitionHandle;
 }
 
 /// How a replica of group 0 begins.
@@ -51,7 +51,7 @@ pub enum Formation {
 #[derive(Debug, Clone)]
 pub struct FormationOptions {
     /// What this node reports about itself.
-    pub me: NodeSelf,
+    pub me: NodeReport,
     /// Whether it must join a cluster. If so, it founds one only as the first of `founders`.
     pub joins: bool,
     /// The names of the nodes that start a new cluster together.
@@ -72,7 +72,7 @@ pub struct FormationOptions {
 
 impl FormationOptions {
     /// With the usual times.
-    pub fn new(me: NodeSelf, joins: bool, rpc_addrs: Vec<String>, cluster_id: String) -> Self {
+    pub fn new(me: NodeReport, joins: bool, rpc_addrs: Vec<String>, cluster_id: String) -> Self {
         Self {
             me,
             joins,
@@ -92,19 +92,13 @@ impl FormationOptions {
 pub enum FormationError {
     /// The membership cannot be saved in the data directory.
     #[error("the node's place in its cluster cannot be written down: {reason}")]
-    Directory {
-        /// Why.
-        reason: String,
-    },
+    Directory { reason: String },
     /// Group 0 in this directory is of another node's cluster.
     #[error(
         "the directory holds the catalogue of cluster {cluster_id}, of which this node is not the \
          founder: start it with --join, or with an empty --data-dir"
     )]
-    NotOurs {
-        /// The cluster.
-        cluster_id: String,
-    },
+    NotOurs { cluster_id: String },
 }
 
 impl FormationError {
@@ -118,41 +112,48 @@ impl FormationError {
 /// catalogue up to date. Resolves only with the reason why it cannot be a member.
 pub async fn form(
     control: Control,
-    home: Arc<dyn Home>,
+    host: Arc<dyn FormationHost>,
     options: FormationOptions,
     clock: Arc<dyn Clock>,
     logger: Logger,
 ) -> FormationError {
-    let mut form = Form { control, home, options, clock, last_logged: Seldom::default(), logger };
+    let mut form = FormationTask {
+        control,
+        host,
+        options,
+        clock,
+        last_logged: LogThrottle::default(),
+        logger,
+    };
     match form.become_member().await {
         Ok(()) => form.keep_registered().await,
         Err(error) => error,
     }
 }
 
-struct Form {
+struct FormationTask {
     control: Control,
-    home: Arc<dyn Home>,
+    host: Arc<dyn FormationHost>,
     options: FormationOptions,
     clock: Arc<dyn Clock>,
     /// When the reason for waiting was last logged.
-    last_logged: Seldom,
+    last_logged: LogThrottle,
     logger: Logger,
 }
 
-impl Form {
+impl FormationTask {
     async fn become_member(&mut self) -> Result<(), FormationError> {
-        let Some((_, node)) = self.home.cluster() else {
+        let Some((_, node)) = self.host.cluster() else {
             return if self.options.joins { self.join().await } else { self.found().await };
         };
-        let handle = self.home.plant(ReplicaId::new(node, 1), Formation::Known);
+        let handle = self.host.plant(ReplicaId::new(node, 1), Formation::Known);
         self.control.open(node, handle);
         Ok(())
     }
 
     async fn found(&mut self) -> Result<(), FormationError> {
         let me = ReplicaId::FIRST;
-        let handle = self.home.plant(me, Formation::Found);
+        let handle = self.host.plant(me, Formation::Found);
         self.control.open(me.node(), handle);
         let mut pause = self.options.pause_min;
         // After a crash between founding the cluster and saving that, the cluster is already in the catalogue.
@@ -173,7 +174,7 @@ impl Form {
             let cluster_id = catalogue.cluster_id.clone();
             return Err(FormationError::NotOurs { cluster_id });
         }
-        self.write_down(&catalogue.cluster_id, me.node())?;
+        self.save_membership(&catalogue.cluster_id, me.node())?;
         info!(self.logger, "formed a cluster of one node"; "cluster" => &catalogue.cluster_id,
             "node" => %me.node());
         Ok(())
@@ -185,17 +186,17 @@ impl Form {
         let Some(Joined { cluster_id, node, members }) = self.be_joined().await else {
             return self.found().await;
         };
-        self.home.meet(&members);
-        let handle = self.home.plant(ReplicaId::new(node, 1), Formation::Join);
-        self.write_down(&cluster_id, node)?;
+        self.host.meet(&members);
+        let handle = self.host.plant(ReplicaId::new(node, 1), Formation::Join);
+        self.save_membership(&cluster_id, node)?;
         self.control.open(node, handle);
         info!(self.logger, "joined"; "cluster" => cluster_id, "node" => %node,
             "members" => members.len());
         Ok(())
     }
 
-    fn write_down(&self, cluster_id: &str, node: NodeId) -> Result<(), FormationError> {
-        let written = self.home.set_cluster(cluster_id, node);
+    fn save_membership(&self, cluster_id: &str, node: NodeId) -> Result<(), FormationError> {
+        let written = self.host.set_cluster(cluster_id, node);
         written.map_err(|reason| FormationError::Directory { reason })
     }
 
@@ -277,7 +278,7 @@ impl Form {
         });
         let seen = members.map(|present| present.rpc_addr.clone());
         let mut addrs: Vec<_> = self.options.rpc_addrs.iter().cloned().chain(seen).collect();
-        addrs.sort();
+        addrs.sort_unstable();
         addrs.dedup();
         addrs.truncate(ASKED_MAX);
         addrs
@@ -286,7 +287,8 @@ impl Form {
     async fn ask(&self, mut addr: String) -> Result<Joined, String> {
         for _ in 0..HOPS_MAX {
             // Only a node without a cluster asks to join.
-            let asked = JoinAsked { node: self.options.me.clone(), cluster_id: String::new() };
+            let asked =
+                NodeJoinRequest { node: self.options.me.clone(), cluster_id: String::new() };
             let asking = self.control.parts().calls.join(addr, asked);
             match tokio::time::timeout(self.options.call_max, asking).await {
                 Err(_) => return Err("it does not answer".into()),
@@ -304,7 +306,7 @@ impl Form {
         loop {
             let known = catalogue.borrow_and_update().clone();
             match entry_is(&known, &self.options.me) {
-                Entry::Removed => {
+                EntryState::Removed => {
                     if self.is_due() {
                         warn!(
                             self.logger,
@@ -313,7 +315,7 @@ impl Form {
                         );
                     }
                 }
-                Entry::Differs => {
+                EntryState::Differs => {
                     match self.control.change(Command::Register(self.options.me.clone())).await {
                         Ok(_) => pause = self.options.pause_min,
                         Err(error) => {
@@ -327,7 +329,7 @@ impl Form {
                         }
                     }
                 }
-                Entry::Matches => {}
+                EntryState::Matches => {}
             }
             if catalogue.changed().await.is_err() {
                 std::future::pending::<()>().await;
@@ -336,19 +338,19 @@ impl Form {
     }
 }
 
-enum Entry {
+enum EntryState {
     /// The entry is up to date, or not known yet.
     Matches,
     Differs,
     Removed,
 }
 
-fn entry_is(catalogue: &Catalogue, me: &NodeSelf) -> Entry {
+fn entry_is(catalogue: &Catalogue, me: &NodeReport) -> EntryState {
     let Some(node) = catalogue.nodes.values().find(|node| node.uuid == me.uuid) else {
-        return Entry::Matches;
+        return EntryState::Matches;
     };
     if node.state == NodeState::Removed {
-        return Entry::Removed;
+        return EntryState::Removed;
     }
     let is_current = node.name == me.name
         && node.rpc_addr == me.rpc_addr
@@ -356,5 +358,5 @@ fn entry_is(catalogue: &Catalogue, me: &NodeSelf) -> Entry {
         && node.version == me.version
         && node.protocol_max == me.protocol_max
         && node.labels.iter().filter(|(key, _)| *key != SLOW_DISK_LABEL).eq(&me.labels);
-    if is_current { Entry::Matches } else { Entry::Differs }
+    if is_current { EntryState::Matches } else { EntryState::Differs }
 }

@@ -4,18 +4,23 @@
 //! Others use it through [`Control`], which stays valid while the actor
 //! restarts, and answers from the catalogue as it was last applied.
 
+mod calls;
 mod change;
-mod duties;
 mod follow;
 mod formation;
-mod seams;
+mod maintenance;
+mod route;
 
+pub use calls::{PeerCalls, ReplicaControl};
 pub use change::{Control, ControlParts};
-pub use duties::DutyOptions;
-pub use formation::{Formation, FormationError, FormationOptions, Home, form};
-pub use seams::{GroupActs, PeerCalls};
+pub use formation::{Formation, FormationError, FormationHost, FormationOptions, form};
+pub use maintenance::MaintenanceOptions;
 
-use crate::supervision::{Backoff, ChildSpec, Restart, Seat};
+// `node::controller` was released with these names.
+#[doc(hidden)]
+pub use {formation::FormationHost as Home, maintenance::MaintenanceOptions as DutyOptions};
+
+use crate::supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use actix::prelude::*;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,18 +39,16 @@ pub fn spec() -> ChildSpec {
     }
 }
 
-/// The actor.
 #[derive(Debug)]
 pub struct ControllerActor {
-    seat: Seat<Self>,
+    env: ActorEnv<Self>,
     control: Control,
-    options: DutyOptions,
+    options: MaintenanceOptions,
 }
 
 impl ControllerActor {
-    /// The factory.
-    pub fn new(seat: Seat<Self>, control: Control, options: DutyOptions) -> Self {
-        Self { seat, control, options }
+    pub fn new(env: ActorEnv<Self>, control: Control, options: MaintenanceOptions) -> Self {
+        Self { env, control, options }
     }
 }
 
@@ -56,14 +59,15 @@ impl Actor for ControllerActor {
         let following = follow::follow(self.control.clone()).into_actor(self);
         context.spawn(following.map(|error, actor, context: &mut Context<Self>| {
             actor.control.halt(error.to_string());
-            actor.seat.fail(error.to_string(), error.disposition());
+            actor.env.fail(error.to_string(), error.disposition());
             context.stop();
         }));
         context.spawn(self.control.clone().catch_up().into_actor(self));
-        let clock = self.seat.clock().clone();
-        let logger = self.seat.logger().clone();
-        let duties = duties::carry_out(self.control.clone(), clock, logger, self.options.clone());
-        context.spawn(duties.into_actor(self));
+        let clock = self.env.clock().clone();
+        let logger = self.env.logger().clone();
+        let maintenance =
+            maintenance::run(self.control.clone(), clock, logger, self.options.clone());
+        context.spawn(maintenance.into_actor(self));
     }
 }
 
@@ -75,21 +79,20 @@ pub fn formation_spec() -> ChildSpec {
 /// Brings the node into its cluster, and keeps its entry there; see [`form`].
 #[derive(Debug)]
 pub struct FormationActor {
-    seat: Seat<Self>,
+    env: ActorEnv<Self>,
     control: Control,
-    home: Arc<dyn Home>,
+    host: Arc<dyn FormationHost>,
     options: FormationOptions,
 }
 
 impl FormationActor {
-    /// The factory.
     pub fn new(
-        seat: Seat<Self>,
+        env: ActorEnv<Self>,
         control: Control,
-        home: Arc<dyn Home>,
+        host: Arc<dyn FormationHost>,
         options: FormationOptions,
     ) -> Self {
-        Self { seat, control, home, options }
+        Self { env, control, host, options }
     }
 }
 
@@ -97,11 +100,11 @@ impl Actor for FormationActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        let (control, home) = (self.control.clone(), Arc::clone(&self.home));
-        let (clock, logger) = (self.seat.clock().clone(), self.seat.logger().clone());
-        let forming = form(control, home, self.options.clone(), clock, logger).into_actor(self);
+        let (control, host) = (self.control.clone(), Arc::clone(&self.host));
+        let (clock, logger) = (self.env.clock().clone(), self.env.logger().clone());
+        let forming = form(control, host, self.options.clone(), clock, logger).into_actor(self);
         context.spawn(forming.map(|error, actor, context: &mut Context<Self>| {
-            actor.seat.fail(error.to_string(), error.disposition());
+            actor.env.fail(error.to_string(), error.disposition());
             context.stop();
         }));
     }

@@ -1,6 +1,6 @@
 //! Problems between a node and its cluster: it has not joined, lacks the catalogue or policy, or its ports are full.
 
-use super::rules::said;
+use super::wording::blank;
 use super::{ElsewhereFacts, Explanation, Facts, PortFacts, Reason, ResultFacts};
 use crate::api::control::Joining;
 use crate::api::presence::Duplicate;
@@ -20,7 +20,7 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
             sentence: "this node was removed from its cluster, and what it shows is old".into(),
             next: "nothing: a node that was removed does not come back".into(),
             advice: "stop it; to join as a new node, start it with an empty --data-dir".into(),
-            ..said(&path(""), Reason::Removed)
+            ..blank(&path(""), Reason::Removed)
         });
     } else if cluster.is_behind && facts.joining.is_none() {
         found.push(Explanation {
@@ -29,7 +29,7 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
                 .into(),
             next: "it goes on as soon as the controller has a leader that it can reach".into(),
             advice: "duramen explain partition controller".into(),
-            ..said(&path("/controller/catalogue"), Reason::CatalogueBehind)
+            ..blank(&path("/controller/catalogue"), Reason::CatalogueBehind)
         });
     }
     if let Some(progress) = &cluster.leaving {
@@ -37,7 +37,7 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
             sentence: format!("this node leaves its cluster: {progress}"),
             next: "it is taken out when all is handed over".into(),
             advice: "if there is no progress: duramen cluster health".into(),
-            ..said(&path(""), Reason::Leaving)
+            ..blank(&path(""), Reason::Leaving)
         });
     }
     if let Some(reason) = &cluster.policy {
@@ -45,7 +45,7 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
             sentence: format!("it does not know the access policy, and rejects requests: {reason}"),
             next: "it goes on as soon as it knows".into(),
             advice: "duramen explain partition controller".into(),
-            ..said(&path("/access"), Reason::PolicyUnknown)
+            ..blank(&path("/access"), Reason::PolicyUnknown)
         });
     }
     found.extend(cluster.hidden_kafka.as_ref().map(|address| Explanation {
@@ -54,13 +54,13 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
         ),
         next: "they use the other nodes, and not the partitions that this one leads".into(),
         advice: "set kafka.addr to an address that they reach, or to none".into(),
-        ..said(&path("/frontends/kafka"), Reason::Serving)
+        ..blank(&path("/frontends/kafka"), Reason::Serving)
     }));
     found.extend(cluster.duplicates.iter().map(|duplicate| Explanation {
         sentence: duplicate.to_string(),
         next: "both can vote as the same node, so acknowledged records can be lost".into(),
         advice: Duplicate::ADVICE.into(),
-        ..said(&path("/membership/gossip"), Reason::DuplicateNode)
+        ..blank(&path("/membership/gossip"), Reason::DuplicateNode)
     }));
     found.extend(facts.ports.iter().filter_map(|port| full(port, facts)));
     found.extend(cluster.results.iter().take(RESULTS_NAMED_MAX).map(|one| results(one, facts)));
@@ -78,7 +78,7 @@ fn results(ResultFacts { partition, error, lasts }: &ResultFacts, facts: &Facts)
                messages with results"
                 .into(),
         advice: format!("duramen explain partition {partition}"),
-        ..said(&format!("{}/queues", facts.tree.path), Reason::ServiceFailing)
+        ..blank(&format!("{}/queues", facts.tree.path), Reason::ServiceFailing)
     }
 }
 
@@ -88,7 +88,7 @@ fn full(port: &PortFacts, facts: &Facts) -> Option<Explanation> {
         sentence: format!("it has {connections} connections, as many as it may"),
         next: "each new connection closes an old one, or is refused".into(),
         advice: format!("let clients keep and share connections; or raise {name}.connections_max"),
-        ..said(
+        ..blank(
             &format!(
                 "{}/frontends/{}",
                 facts.tree.path,
@@ -113,7 +113,7 @@ pub(super) fn elsewhere(there: &ElsewhereFacts, facts: &Facts) -> Explanation {
                     "ask there: duramen explain partition {} --addr ADDRESS",
                     there.name
                 ),
-                ..said(&path, Reason::Elsewhere)
+                ..blank(&path, Reason::Elsewhere)
             }
         }
         None => {
@@ -125,7 +125,7 @@ pub(super) fn elsewhere(there: &ElsewhereFacts, facts: &Facts) -> Explanation {
                 ),
                 next: "requests are refused until a leader is known; clients try again".into(),
                 advice: "see whether those nodes run: duramen cluster status".into(),
-                ..said(&path, Reason::NoLeader)
+                ..blank(&path, Reason::NoLeader)
             }
         }
     }
@@ -151,6 +151,6 @@ pub(super) fn joining(facts: &Facts) -> Option<Explanation> {
         since: Some(facts.now.saturating_sub(*since)),
         next: "it asks again within a second, and when gossip has news".into(),
         advice,
-        ..said(&format!("{}{FORMATION}", facts.tree.path), Reason::Joining)
+        ..blank(&format!("{}{FORMATION}", facts.tree.path), Reason::Joining)
     })
 }

@@ -5,7 +5,7 @@ use crate::api::partition::PartitionStatus;
 use crate::api::presence::Duplicate;
 use crate::api::readers::ReaderStatus;
 use crate::model::{NodeId, Offset, Timestamp};
-use crate::observe::{Complaint, Reading, Wait};
+use crate::observe::{InvalidRequests, Reading, Wait};
 use crate::supervision::{Load, TreeStatus};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,7 +18,6 @@ pub struct Facts {
     pub now: Duration,
     /// The same moment by the wall clock.
     pub wall: Timestamp,
-    /// The supervision tree.
     pub tree: TreeStatus,
     /// What each actor and worker does, by path.
     pub readings: Vec<(String, Reading)>,
@@ -31,7 +30,7 @@ pub struct Facts {
     /// The ports, and how many connections each has.
     pub ports: Vec<PortFacts>,
     /// Clients that sent invalid requests.
-    pub complaints: Vec<Complaint>,
+    pub invalid_requests: Vec<InvalidRequests>,
     /// How long an actor may make no progress before it is replaced.
     pub hang_after: Duration,
 }
@@ -43,7 +42,6 @@ pub struct ClusterFacts {
     pub nodes: BTreeMap<NodeId, String>,
     /// Whether the catalogue may be older than the start of this node.
     pub is_behind: bool,
-    /// Whether this node was removed.
     pub is_removed: bool,
     /// If this node is leaving: what delays that.
     pub leaving: Option<String>,
@@ -88,7 +86,6 @@ pub struct PortFacts {
     pub name: &'static str,
     /// Connections open now.
     pub connections: usize,
-    /// The limit of open connections.
     pub connections_max: usize,
 }
 
@@ -112,7 +109,6 @@ pub struct PartitionFacts {
     pub group: GroupFacts,
     /// As front ends see it.
     pub status: PartitionStatus,
-    /// Whether the disk is full.
     pub is_full: bool,
     /// What its flush thread waits for, and since when.
     pub flush: (Wait, Duration),

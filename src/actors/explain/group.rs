@@ -1,6 +1,7 @@
 //! Problems of a partition's group: no majority, no leader, or a replica that does not keep up.
 
-use super::rules::{SLOW_FLUSH, plural, said, waiting};
+use super::partition::SLOW_FLUSH;
+use super::wording::{blank, plural, waiting};
 use super::{Explanation, Facts, GroupFacts, PartitionFacts, Reason};
 use crate::api::partition::{ReplicaProgress, ReplicaRole};
 use crate::model::NodeId;
@@ -52,7 +53,7 @@ pub fn group_trouble(
     if !has_majority {
         let members = || group.voters.iter().chain(&group.outgoing);
         let mut missing: Vec<_> = members().filter(|(_, there)| !**there).collect();
-        missing.sort();
+        missing.sort_unstable();
         missing.dedup();
         let names: Vec<_> = missing.iter().map(|(node, _)| name_of(**node)).collect();
         return Some(GroupTrouble {
@@ -120,7 +121,7 @@ pub(super) fn slow_replica(known: &PartitionFacts, facts: &Facts) -> Option<Expl
         next: "they are acknowledged when a majority has stored them".into(),
         advice: "look at those nodes and the network to them: duramen explain node --addr ADDRESS"
             .into(),
-        ..said(known.path(), Reason::SlowReplica)
+        ..blank(known.path(), Reason::SlowReplica)
     })
 }
 
@@ -131,7 +132,7 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &Facts) -> Vec<Expla
         found.push(Explanation {
             sentence: "this replica is new: it is catching up, and does not vote yet".into(),
             next: "it votes when it has everything".into(),
-            ..said(known.path(), Reason::CatchingUp)
+            ..blank(known.path(), Reason::CatchingUp)
         });
     }
     if known.status.role != ReplicaRole::Leader {
@@ -141,7 +142,7 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &Facts) -> Vec<Expla
         found.push(Explanation {
             sentence: format!("a new replica is catching up: {}", lacks(new, known, facts)),
             next: "it votes when it has everything; no other replica is moved before".into(),
-            ..said(known.path(), Reason::CatchingUp)
+            ..blank(known.path(), Reason::CatchingUp)
         });
     }
     let lost = known.group.voters.iter().filter(|(_, there)| !**there);
@@ -156,7 +157,7 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &Facts) -> Vec<Expla
             ),
             next: "the replica catches up when it is back".into(),
             advice: "start it again; one that is lost for good: duramen node replace NODE".into(),
-            ..said(known.path(), Reason::ReplicaMissing)
+            ..blank(known.path(), Reason::ReplicaMissing)
         });
     }
     found

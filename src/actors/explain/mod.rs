@@ -3,13 +3,16 @@
 //! Pure: [`Facts`] in, an [`Explanation`] out. Nothing is guessed: the code that waits records
 //! what it waits for ([`crate::observe::Wait`], [`crate::api::readers`], the tree's states).
 
+mod actor;
 mod cluster;
 mod facts;
 mod group;
+mod partition;
 mod retention;
 mod rules;
 #[cfg(test)]
 mod tests;
+mod wording;
 
 pub use crate::api::observe::{Explanation, Reason, Subject};
 pub use facts::{
@@ -17,4 +20,5 @@ pub use facts::{
     ResultFacts,
 };
 pub use group::{GroupTrouble, group_trouble};
-pub use rules::{CLIENT_STUCK, SLOW_FLUSH, explain};
+pub use partition::{CLIENT_STUCK, SLOW_FLUSH};
+pub use rules::explain;

@@ -1,6 +1,6 @@
 //! Explains why a partition keeps records for longer than its retention says.
 
-use super::rules::said;
+use super::wording::blank;
 use super::{Explanation, PartitionFacts, Reason};
 
 /// A client's timestamp in the future keeps its segment, and so all later ones.
@@ -18,6 +18,6 @@ pub(super) fn held_back(known: &PartitionFacts) -> Option<Explanation> {
             "delete the records before offset {end} (kafka-delete-records), or set retention_bytes; \
              the topic setting message.timestamp.after.max.ms rejects such records"
         ),
-        ..said(known.path(), Reason::BadClient)
+        ..blank(known.path(), Reason::BadClient)
     })
 }

@@ -1,8 +1,10 @@
 //! A partition as front ends use it. It checks and admits requests, and reads through the
 //! state that the partition's actors publish. It stays valid while the actors restart.
 
+mod admission;
 mod check;
 mod decode;
+mod read;
 mod rules;
 
 pub(super) use check::invalid;
@@ -12,25 +14,23 @@ use super::plugins::PluginQueue;
 use super::published::{Phase, Published};
 use super::raft::{Body, Propose, RaftActor, ReadIndex};
 use super::service_failures::ServiceFailures;
+use crate::api::confirm::catch_up_to;
 use crate::api::partition::{
-    AckSender, Chunk, LeaderHint, PartitionApi, PartitionState, PartitionStatus, PendingAck,
-    ProduceError, ReadError,
+    AckSender, Chunk, PartitionApi, PartitionState, PartitionStatus, PendingAck, ProduceError,
+    ReadError,
 };
 use crate::api::readers::Reader;
 use crate::cluster::RecordRules;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
-use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
-use crate::model::{
-    Clock, Durability, Offset, Record, ReplicaId, Seldom, Term, Timestamp, with_causes,
-};
+use crate::log::{ReadMode, ReadOutcome};
+use crate::model::{Clock, Durability, LogThrottle, Offset, Record, Term, Timestamp};
 use crate::observe::Instruments;
-use crate::observe::metrics::RefusedFor;
-use crate::supervision::{ActorRef, Load, Permit, Refused, State};
+use crate::supervision::{ActorRef, State};
 use bytes::Bytes;
 use check::{check_batches, check_records, check_request};
 use decode::decode;
 use parking_lot::Mutex;
-use slog::{Logger, warn};
+use slog::Logger;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -39,12 +39,10 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 /// When to retry while a partition is being recovered or restarted.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// How often requests that were refused for load are logged.
-const OVERLOAD_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// How many cold reads of one partition may run at a time; further ones wait.
 const COLD_READS_MAX: usize = 4;
 
-/// See the module. Cheap to clone.
+/// Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PartitionHandle(Arc<Inner>, Option<Arc<str>>);
 
@@ -71,7 +69,7 @@ struct Inner {
 #[derive(Debug, Default)]
 struct Overload {
     streak: Option<OverloadFacts>,
-    last_logged: Seldom,
+    last_logged: LogThrottle,
     unlogged: u64,
 }
 
@@ -156,7 +154,6 @@ impl PartitionHandle {
         self.0.raft.restarts()
     }
 
-    /// What the partition publishes.
     pub fn published(&self) -> &Arc<Published> {
         &self.0.published
     }
@@ -214,58 +211,6 @@ impl PartitionHandle {
         }
     }
 
-    fn admit(&self, bytes: usize) -> Result<Permit, ProduceError> {
-        self.0.raft.admit(bytes).map_err(|refused| self.refuse(refused))
-    }
-
-    fn tell(&self, proposal: Propose) -> Result<(), ProduceError> {
-        self.0.raft.tell(proposal).map_err(|refused| self.refuse(refused))
-    }
-
-    /// The front end that forwards the request adds the leader's address.
-    fn not_leader(&self) -> ProduceError {
-        let (view, term) = (self.0.published.replica(), self.0.published.term());
-        let node = view.leader.map(ReplicaId::node);
-        let message = match node {
-            Some(node) => format!("this replica does not lead; node {node} does"),
-            None => "this replica does not lead, and no leader is known at present".into(),
-        };
-        let hint = |node| LeaderHint { node, rpc_addr: String::new(), term };
-        ProduceError::NotLeader { message, leader: node.map(hint) }
-    }
-
-    fn refuse(&self, refused: Refused) -> ProduceError {
-        self.0.refused.fetch_add(1, Ordering::Relaxed);
-        self.0.instruments.metrics.refused(refused_for(&refused)).one();
-        let message = refused.to_string();
-        match refused {
-            Refused::Restarting { retry_after, .. } => {
-                ProduceError::Restarting { message, retry_after }
-            }
-            Refused::Overloaded { retry_after, what, .. } => {
-                self.note_overload(&message, what);
-                ProduceError::Overloaded { message, retry_after }
-            }
-            Refused::Stopped { .. } => ProduceError::Stopped { message },
-            Refused::Quarantined { .. } => ProduceError::Quarantined { message },
-        }
-    }
-
-    /// Records a refusal for load. Such refusals are logged once a second at most.
-    fn note_overload(&self, message: &str, what: Load) {
-        let now = self.0.clock.monotonic();
-        let mut overload = self.0.overload.lock();
-        let streak = overload.streak.filter(|streak| streak.is_recent(now));
-        let since = streak.map_or(now, |streak| streak.since);
-        overload.streak = Some(OverloadFacts { what, since, last: now });
-        overload.unlogged += 1;
-        if overload.last_logged.take(now, OVERLOAD_LOG_INTERVAL) {
-            warn!(self.0.logger, "requests are refused for load"; "requests" => overload.unlogged,
-                "in_flight" => self.0.raft.in_flight(), "last" => message);
-            overload.unlogged = 0;
-        }
-    }
-
     /// The partition's state, and the reason if it does not serve.
     pub fn state(&self) -> (PartitionState, String) {
         let Inner { raft, published, .. } = &*self.0;
@@ -314,72 +259,6 @@ impl PartitionHandle {
             in_flight_bytes_max: raft.admission().bytes_max,
         }
     }
-
-    /// The log as readers see it. Fails until it is also known how much of it is committed.
-    fn view(&self) -> Result<Arc<LogView>, ReadError> {
-        let published = &self.0.published;
-        let view = if published.is_bounded() { published.view() } else { None };
-        view.ok_or_else(|| ReadError::Unavailable {
-            message: match &*self.0.published.phase() {
-                Phase::Down { reason } | Phase::ShortOfFiles { reason } => {
-                    format!("the partition cannot be read: {reason}")
-                }
-                _ => "the partition is being recovered".into(),
-            },
-            retry_after: RETRY_AFTER,
-        })
-    }
-
-    /// The first offset that can be read.
-    fn start_in(&self, view: &LogView) -> Offset {
-        let published = &self.0.published;
-        // This replica may not have all records yet that were deleted.
-        view.start().max(published.deleted_before().min(published.high_watermark()))
-    }
-
-    fn check_range(&self, view: &LogView, offset: Offset, end: Offset) -> Result<(), ReadError> {
-        let start = self.start_in(view);
-        if offset < start || offset > end {
-            return Err(ReadError::OutOfRange { offset, start, end });
-        }
-        Ok(())
-    }
-
-    /// Runs a read on the blocking pool, because it may wait for the disk.
-    async fn cold<T: Send + 'static>(
-        &self,
-        read: impl FnOnce() -> Result<T, LogError> + Send + 'static,
-    ) -> Result<T, ReadError> {
-        let _turn = self.0.cold_reads.acquire().await;
-        match tokio::task::spawn_blocking(read).await {
-            Ok(outcome) => outcome.map_err(|error| self.explain(error)),
-            Err(error) => Err(ReadError::Io { message: format!("the read was given up: {error}") }),
-        }
-    }
-
-    fn explain(&self, error: LogError) -> ReadError {
-        let message = with_causes(&error);
-        match error {
-            LogError::OffsetOutOfRange { offset, start, .. } => {
-                ReadError::OutOfRange { offset, start, end: self.high_watermark() }
-            }
-            LogError::Corrupt { .. } | LogError::Undecodable { .. } => {
-                ReadError::Corrupt { message }
-            }
-            _ => ReadError::Io { message },
-        }
-    }
-}
-
-fn refused_for(refused: &Refused) -> RefusedFor {
-    match refused {
-        Refused::Overloaded { what: Load::Messages, .. } => RefusedFor::Messages,
-        Refused::Overloaded { what: Load::Bytes, .. } => RefusedFor::Bytes,
-        Refused::Overloaded { what: Load::Mailbox, .. } => RefusedFor::Mailbox,
-        Refused::Restarting { .. } => RefusedFor::Restarting,
-        Refused::Quarantined { .. } => RefusedFor::Quarantined,
-        Refused::Stopped { .. } => RefusedFor::Stopped,
-    }
 }
 
 impl PartitionApi for PartitionHandle {
@@ -421,10 +300,7 @@ impl PartitionApi for PartitionHandle {
     }
 
     async fn read_batches(&self, from: Offset, max_bytes: usize) -> Result<Chunk, ReadError> {
-        if from > self.high_watermark() {
-            // "Out of range" makes readers start over, and this replica may only be behind.
-            self.read_index().await?;
-        }
+        catch_up_to(self, from).await?;
         let view = self.view()?;
         let until = self.high_watermark();
         self.check_range(&view, from, until)?;

@@ -1,26 +1,26 @@
 //! The flush thread: owns a partition's log and does everything that blocks. Jobs in, reports out.
 //!
-//! A log is opened on a thread that all logs share ([`super::Crew`]), which also does its brief
+//! A log is opened on a thread that all logs share ([`super::IoPool`]), which also does its brief
 //! jobs. The first job with records starts a thread for this log alone. That thread takes jobs
 //! until the actor is gone, and then closes the log. After some idle time it parks the log and
 //! ends; the next job starts another one. So a thousand idle partitions need no thread.
 //!
 //! Every change of the disk is made inside the fence, so that a hung thread that was replaced can no longer write.
 
-use super::jobs::{self, Job, NoJob, Queue, Report, Sent, Tended};
+use super::jobs::{self, Job, NoJob, Queue, QueuedJob, Report, RetentionDone};
 use super::measured::Measured;
 use super::plan::{Counted, LogPlan};
+use super::saved::{find_producers, read_hard_state};
 use super::worker::{Stop, Worker};
 use super::{Append, Install};
 use crate::actors::explain::SLOW_FLUSH;
 use crate::actors::published::Phase;
 use crate::actors::raft::{
-    Flushed, Kept, LogReady, Persisted, ProducersFound, Refusal, SpaceReturned, WaitOver,
+    AppendResult, Flushed, LogReady, Persisted, Refusal, SpaceReturned, WaitOver,
 };
-use crate::log::batch::producers_of;
 use crate::log::producers::{self, ProducerTable};
-use crate::log::{Entry, Log, LogError, LogView, Placed, Recovered, Synced, Written, stable};
-use crate::model::{Disposition, Durability, Offset, RaftIndex, Seldom, with_causes};
+use crate::log::{Entry, Log, LogError, Placed, Recovered, Synced, Written, stable};
+use crate::model::{Disposition, Durability, LogThrottle, Offset, RaftIndex, with_causes};
 use crate::observe::Wait;
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, TermRuns};
 use crate::supervision::FencePass;
@@ -46,9 +46,6 @@ const SPACE_SPARE_BYTES: u64 = 4 << 20;
 const PREPARE_FROM_BYTES: u64 = 64 << 10;
 /// The most that one step of this preparation writes.
 const PREPARE_BYTES: u64 = 1 << 20;
-/// How much is read at a time of the entries after the saved table of producers.
-const CATCH_UP_ENTRIES: u64 = 4096;
-const CATCH_UP_BYTES: u64 = 4 << 20;
 
 /// Resumes a parked log on a thread of its own.
 pub(super) fn resume(parked: Box<FlushThread>, jobs: Arc<Queue>) {
@@ -78,7 +75,7 @@ pub(super) struct FlushThread {
     /// Set while the disk is full: the free bytes that appends need, and since when they are waited for.
     awaiting_space: Option<(u64, Duration)>,
     /// When a slow flush was last logged.
-    last_slow_logged: Seldom,
+    last_slow_logged: LogThrottle,
     _open: Counted,
 }
 
@@ -108,14 +105,14 @@ impl FlushThread {
 
     /// Does the brief jobs on a shared thread, and parks the log.
     /// If there are other jobs, the log gets a thread of its own.
-    pub fn attend(mut self: Box<Self>, jobs: Arc<Queue>) -> Result<(), Stop> {
+    pub fn run_brief(mut self: Box<Self>, jobs: Arc<Queue>) -> Result<(), Stop> {
         loop {
             if self.dirty_since.is_some() {
                 self.sync_late()?;
             }
             self.waits(Wait::Work);
             match jobs.next_brief() {
-                Ok(sent) => drop(self.take(sent, &jobs)?),
+                Ok(queued) => drop(self.take(queued, &jobs)?),
                 Err(NoJob::Over) => return self.close(),
                 Err(NoJob::Yet) => {
                     self.log.rest();
@@ -133,9 +130,9 @@ impl FlushThread {
     }
 
     /// Resumes a parked log for its brief jobs.
-    pub(super) fn attend_to(self: Box<Self>, jobs: Arc<Queue>) {
+    pub(super) fn resume_for_brief(self: Box<Self>, jobs: Arc<Queue>) {
         let _at_work = self.plan.thread(); // dropped after all that the thread has in hand
-        self.worker.clone().run(|| self.attend(jobs));
+        self.worker.clone().run(|| self.run_brief(jobs));
     }
 
     pub fn begin(worker: Worker, pass: &mut Option<FencePass>) -> Result<Self, Stop> {
@@ -145,7 +142,7 @@ impl FlushThread {
             Some(pass) => pass,
             none => {
                 waits.set(Wait::Fence, &*plan.clock);
-                none.insert(plan.lives.fence.advance(worker.seat.generation(), FENCE_WAIT)?)
+                none.insert(plan.shared.fence.advance(worker.env.generation(), FENCE_WAIT)?)
             }
         };
         waits.set(Wait::Recovery, &*plan.clock);
@@ -207,7 +204,7 @@ impl FlushThread {
             log,
             dirty_since: None,
             awaiting_space: None,
-            last_slow_logged: Seldom::default(),
+            last_slow_logged: LogThrottle::default(),
             _open: open,
         })
     }
@@ -234,11 +231,11 @@ impl FlushThread {
                 (None, None) => IDLE,
             };
             match jobs.next(wait) {
-                Ok(sent) => {
+                Ok(queued) => {
                     prepared = false;
-                    let mut next = Some(sent);
-                    while let Some(sent) = next {
-                        next = self.take(sent, jobs)?;
+                    let mut next = Some(queued);
+                    while let Some(queued) = next {
+                        next = self.take(queued, jobs)?;
                     }
                 }
                 Err(NoJob::Over) => return Ok(Served::Over),
@@ -282,9 +279,9 @@ impl FlushThread {
     }
 
     /// Does a job. A wait ends early when another job comes: that one is returned, to be done and recorded by itself.
-    fn take(&mut self, sent: Sent, jobs: &Queue) -> Result<Option<Sent>, Stop> {
+    fn take(&mut self, queued: QueuedJob, jobs: &Queue) -> Result<Option<QueuedJob>, Stop> {
         let recorder = Arc::clone(&self.worker.recorder);
-        let (job, _handled) = sent.begin(&recorder);
+        let (job, _handled) = queued.begin(&recorder);
         match job {
             Job::Append(append) => self.append(append)?,
             Job::Wait(wait) => {
@@ -294,7 +291,7 @@ impl FlushThread {
                     Err(NoJob::Over) => return Ok(None),
                 };
                 // Only an append makes the answer to a wait superfluous.
-                if !next.as_ref().is_some_and(Sent::is_append) {
+                if !next.as_ref().is_some_and(QueuedJob::is_append) {
                     self.worker.reports.to_raft(WaitOver);
                 }
                 return Ok(next);
@@ -305,7 +302,7 @@ impl FlushThread {
                 let free_bytes = self.plan.options.reserve_free_bytes + spare;
                 self.awaiting_space = Some((free_bytes, self.plan.clock.monotonic()));
             }
-            Job::Tend(producers) => self.tend(producers)?,
+            Job::RunRetention(producers) => self.run_retention(producers)?,
         }
         Ok(None)
     }
@@ -333,7 +330,7 @@ impl FlushThread {
         hard_state: Option<&HardState>,
         install: Option<Box<Install>>,
         entries: &[Entry],
-    ) -> Result<Kept, LogError> {
+    ) -> Result<AppendResult, LogError> {
         self.waits(Wait::Write);
         if let Some(state) = hard_state {
             let path = self.plan.directory.join(HARD_STATE_FILE);
@@ -347,7 +344,7 @@ impl FlushThread {
             self.plan.published.commit(start.offset);
         }
         if entries.is_empty() {
-            return Ok(Kept { durability: self.plan.durability, entries: Vec::new() });
+            return Ok(AppendResult { durability: self.plan.durability, entries: Vec::new() });
         }
         let begun = self.plan.clock.monotonic();
         if let Some(first) = entries.first()
@@ -412,7 +409,7 @@ impl FlushThread {
         }
     }
 
-    fn tend(&mut self, producers: Option<(RaftIndex, ProducerTable)>) -> Result<(), Stop> {
+    fn run_retention(&mut self, producers: Option<(RaftIndex, ProducerTable)>) -> Result<(), Stop> {
         let pass = self.pass.clone();
         let _fenced = pass.enter()?;
         self.waits(Wait::Tend);
@@ -447,12 +444,10 @@ impl FlushThread {
         let written = self.log.checkpoint();
         self.unless_fatal(written, "no checkpoint written")?;
         let first_index = self.log.first_index();
-        self.worker.reports.log.complete(Report::Tended(Tended { first_index }));
+        self.worker.reports.log.complete(Report::RetentionDone(RetentionDone { first_index }));
         Ok(())
     }
-}
 
-impl FlushThread {
     /// A harmless failure of housekeeping is logged, and tried again next time.
     fn unless_fatal<T>(
         &self,
@@ -478,55 +473,7 @@ fn refusal(error: &LogError) -> Refusal {
     Refusal { reason: with_causes(error), needed_bytes }
 }
 
-/// The state of idempotent producers: the saved table, and the batches in the entries after it.
-fn find_producers(
-    plan: &LogPlan,
-    view: &LogView,
-    recovered: &Recovered,
-) -> Result<ProducersFound, Stop> {
-    let (first, last) = (recovered.first_index, recovered.last_index);
-    let (upto, table) = producers::load(plan.disk.as_ref(), &plan.directory, first, last)?;
-    let mut behind = Vec::new();
-    let mut next = upto.next();
-    while next <= last {
-        match view.entries(next, CATCH_UP_ENTRIES, CATCH_UP_BYTES) {
-            Ok(entries) => {
-                next = next.plus(entries.len() as u64);
-                for entry in entries.iter().filter(|entry| entry.is_data) {
-                    let facts: Vec<_> = producers_of(&entry.payload).collect();
-                    if !facts.is_empty() {
-                        behind.push((entry.index, entry.base, facts));
-                    }
-                }
-            }
-            // Readers of this entry get the same error; what follows it is served all the same.
-            Err(error @ LogError::Corrupt { .. }) => {
-                warn!(plan.logger, "the batches of idempotent producers in an entry are lost";
-                    "index" => next.0, "error" => with_causes(&error));
-                next = next.next();
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(ProducersFound { upto, table, behind })
-}
-
-/// Reads the vote file; `None` if there never was one.
-fn read_hard_state(plan: &LogPlan) -> Result<Option<HardState>, Stop> {
-    let path = plan.directory.join(HARD_STATE_FILE);
-    match stable::read(plan.disk.as_ref(), &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
-        Err(LogError::FileMissing { .. }) => Ok(None),
-        Err(error) => Err(error.into()),
-        Ok((version, bytes)) => {
-            HardState::decode(version, plan.me, &bytes).map(Some).map_err(|error| {
-                let reason = format!("{}: {error}", path.display());
-                Stop { reason, disposition: error.disposition(), is_out_of_files: false }
-            })
-        }
-    }
-}
-
-/// The durability that the log has confirmed. A [`Kept`] with entries can be made only from this.
+/// The durability that the log has confirmed. A [`AppendResult`] with entries can be made only from this.
 struct Receipt {
     durability: Durability,
 }
@@ -543,7 +490,7 @@ impl Receipt {
         Self { durability }
     }
 
-    fn over(self, entries: Vec<Placed>) -> Kept {
-        Kept { durability: self.durability, entries }
+    fn over(self, entries: Vec<Placed>) -> AppendResult {
+        AppendResult { durability: self.durability, entries }
     }
 }

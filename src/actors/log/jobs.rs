@@ -1,14 +1,14 @@
 //! The jobs for the flush thread, each stamped like a message between actors, and its reports.
 
 use super::Append;
-use super::crew::{Crew, Errand};
 use super::flush::{self, FlushThread};
 use super::plan::LogPlan;
+use super::pool::{IoPool, IoTask};
 use crate::actors::raft::LogReady;
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
 use crate::model::{Disposition, RaftIndex};
-use crate::observe::{Handled, Mail, MailLoad, Mailbox, Mishap, Posted, Recorder, Stamp};
+use crate::observe::{Handled, Mail, MailLoad, Mailbox, MessageFault, Posted, Recorder, Stamp};
 use crate::supervision::mail;
 use actix::Message;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -26,7 +26,7 @@ pub(in crate::actors::log) enum Job {
         needed_bytes: u64,
     },
     /// With the table of producers to save first.
-    Tend(Option<(RaftIndex, ProducerTable)>),
+    RunRetention(Option<(RaftIndex, ProducerTable)>),
 }
 
 /// What the flush thread reports to its actor.
@@ -36,10 +36,9 @@ pub enum Report {
     /// The log is open.
     Recovered(Box<LogReady>),
     /// Housekeeping is done.
-    Tended(Tended),
+    RetentionDone(RetentionDone),
     /// The log cannot go on.
     Failed {
-        /// Why.
         reason: String,
         /// Who must act.
         disposition: Disposition,
@@ -47,9 +46,9 @@ pub enum Report {
 }
 
 /// What housekeeping did.
-#[derive(Debug, Clone, Copy, Message)]
+#[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct Tended {
+pub struct RetentionDone {
     /// The oldest entry that the log still has.
     pub first_index: RaftIndex,
 }
@@ -58,13 +57,14 @@ impl fmt::Debug for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Recovered(ready) => write!(f, "Recovered(next offset {})", ready.next_offset),
-            Self::Tended(tended) => tended.fmt(f),
+            Self::RetentionDone(done) => done.fmt(f),
             Self::Failed { reason, .. } => write!(f, "Failed({reason})"),
         }
     }
 }
 
-mail!(Report, Tended);
+mail!(Report);
+mail_named!("Tended", RetentionDone { first_index });
 
 impl Job {
     /// The name in the flush thread's recorder.
@@ -73,7 +73,7 @@ impl Job {
             Self::Append(_) => "Write",
             Self::Wait(_) => "Wait",
             Self::AwaitSpace { .. } => "AwaitSpace",
-            Self::Tend(_) => "Tend",
+            Self::RunRetention(_) => "Tend",
         }
     }
 
@@ -84,7 +84,7 @@ impl Job {
                 let is_data = |entry: &Entry| matches!(entry.payload, EntryPayload::Data(_));
                 install.is_none() && !entries.iter().any(is_data)
             }
-            Self::Tend(_) => true,
+            Self::RunRetention(_) => true,
             Self::Wait(_) | Self::AwaitSpace { .. } => false,
         }
     }
@@ -92,21 +92,21 @@ impl Job {
     fn load(&self) -> MailLoad {
         match self {
             Self::Append(append) => append.load(),
-            Self::Wait(_) | Self::AwaitSpace { .. } | Self::Tend(_) => MailLoad::default(),
+            Self::Wait(_) | Self::AwaitSpace { .. } | Self::RunRetention(_) => MailLoad::default(),
         }
     }
 }
 
 /// A queued job.
 #[derive(Debug)]
-pub(super) struct Sent {
+pub(super) struct QueuedJob {
     stamp: Stamp,
     job: Job,
     /// Counts the job as waiting.
     posted: Posted,
 }
 
-impl Sent {
+impl QueuedJob {
     /// Records the job as begun, until the guard is dropped.
     ///
     /// # Panics
@@ -117,14 +117,15 @@ impl Sent {
         let name = job.name();
         let show = || match &job {
             Job::Append(append) => format!("{append:?}"),
+            Job::RunRetention(producers) => format!("{name}({producers:?})"),
             job => format!("{job:?}"),
         };
         let handled = recorder.begin(&stamp, name, job.load(), show);
         match recorder.mishap(name) {
-            Some(Mishap::Panic(text)) => panic!("{text}"),
-            Some(Mishap::Delay(time)) => std::thread::sleep(time),
+            Some(MessageFault::Panic(text)) => panic!("{text}"),
+            Some(MessageFault::Delay(time)) => std::thread::sleep(time),
             // An injected loss is ignored: it would hang the actor, as bad as a panic and harder to see.
-            Some(Mishap::Drop) | None => {}
+            Some(MessageFault::Drop) | None => {}
         }
         (job, handled)
     }
@@ -145,7 +146,7 @@ pub(super) fn begin_own<'a>(name: &'static str, recorder: &'a Recorder) -> Handl
 pub(in crate::actors::log) struct Jobs {
     queue: Arc<Queue>,
     mailbox: Arc<Mailbox>,
-    crew: Arc<Crew>,
+    io_pool: Arc<IoPool>,
 }
 
 /// The queue between an actor and its flush thread.
@@ -159,7 +160,7 @@ pub(super) struct Queue {
 
 #[derive(Default)]
 struct State {
-    jobs: VecDeque<Sent>,
+    jobs: VecDeque<QueuedJob>,
     /// The actor is gone.
     is_over: bool,
     /// The log, while no thread works on it.
@@ -185,10 +186,10 @@ pub(super) enum NoJob {
 }
 
 /// The two ends of a new queue, for a thread with this recorder.
-pub(super) fn line(recorder: &Arc<Recorder>, plan: &LogPlan) -> (Jobs, Arc<Queue>) {
+pub(super) fn channel(recorder: &Arc<Recorder>, plan: &LogPlan) -> (Jobs, Arc<Queue>) {
     let queue = Arc::new(Queue { is_urgent: plan.is_urgent, ..Queue::default() });
     let mailbox = Mailbox::of_new_life(recorder);
-    (Jobs { queue: Arc::clone(&queue), mailbox, crew: Arc::clone(&plan.crew) }, queue)
+    (Jobs { queue: Arc::clone(&queue), mailbox, io_pool: Arc::clone(&plan.io_pool) }, queue)
 }
 
 impl Queue {
@@ -197,22 +198,22 @@ impl Queue {
     }
 
     /// Waits for the next job, for at most `wait`.
-    pub fn next(&self, wait: Duration) -> Result<Sent, NoJob> {
+    pub fn next(&self, wait: Duration) -> Result<QueuedJob, NoJob> {
         let is_empty = |state: &mut State| state.jobs.is_empty() && !state.is_over;
         let mut state = self.state();
         self.changed.wait_while_for(&mut state, is_empty, wait);
         match state.jobs.pop_front() {
-            Some(sent) => Ok(sent),
+            Some(queued) => Ok(queued),
             None if state.is_over => Err(NoJob::Over),
             None => Err(NoJob::Yet),
         }
     }
 
     /// The next job, if one is queued and it is brief.
-    pub fn next_brief(&self) -> Result<Sent, NoJob> {
+    pub fn next_brief(&self) -> Result<QueuedJob, NoJob> {
         let mut state = self.state();
-        match state.jobs.pop_front_if(|sent| sent.job.is_brief()) {
-            Some(sent) => Ok(sent),
+        match state.jobs.pop_front_if(|queued| queued.job.is_brief()) {
+            Some(queued) => Ok(queued),
             None if state.is_over && state.jobs.is_empty() => Err(NoJob::Over),
             None => Err(NoJob::Yet),
         }
@@ -221,7 +222,7 @@ impl Queue {
     /// Whether the next job is brief, or no job will come any more.
     pub fn has_brief(&self) -> bool {
         let state = self.state();
-        state.jobs.front().map_or(state.is_over, |sent| sent.job.is_brief())
+        state.jobs.front().map_or(state.is_over, |queued| queued.job.is_brief())
     }
 
     /// True when the actor is gone.
@@ -230,13 +231,13 @@ impl Queue {
     }
 
     /// Does the brief jobs of a parked log.
-    pub fn attend(self: Arc<Self>) {
+    pub fn run_brief(self: Arc<Self>) {
         let mut state = self.state();
         state.is_called = false;
         let parked = state.parked.take();
         drop(state);
         if let Some(parked) = parked {
-            parked.attend_to(self);
+            parked.resume_for_brief(self);
         }
     }
 
@@ -259,11 +260,12 @@ impl Jobs {
         let mut state = self.queue.state();
         let is_brief = job.is_brief();
         // If the thread has failed, the job is lost; but then the thread's report ends this actor.
-        state.jobs.push_back(Sent { stamp, job, posted });
+        state.jobs.push_back(QueuedJob { stamp, job, posted });
         if is_brief && state.parked.is_some() {
             let is_known = std::mem::replace(&mut state.is_called, true);
             drop(state);
-            if !is_known && let Err(error) = self.crew.take(Errand::Attend(Arc::clone(&self.queue)))
+            if !is_known
+                && let Err(error) = self.io_pool.submit(IoTask::RunBrief(Arc::clone(&self.queue)))
             {
                 // A handler that panics counts as a crash, with backoff: threads may be available later.
                 panic!("cannot start a thread for the log: {error}");
@@ -288,7 +290,7 @@ impl Drop for Jobs {
         self.queue.changed.notify_one();
         if let Some(parked) = parked {
             // If no thread can be started, the log stays unclosed, and the next start recovers it.
-            let _ = self.crew.take(Errand::Close(parked));
+            let _ = self.io_pool.submit(IoTask::Close(parked));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Measures a flush: its metrics, and its span in the traces of the requests that share it.
 
 use super::plan::LogPlan;
-use crate::actors::raft::Kept;
+use crate::actors::raft::AppendResult;
 use crate::log::{Entry, LogError};
 use crate::model::with_causes;
 use crate::observe::TraceContext;
@@ -19,7 +19,12 @@ impl<'a> Measured<'a> {
 
     /// Ends the measurement after the write and its sync, if there is one. Writes
     /// without records (a vote, the first entry of a term) do not count as flushes.
-    pub fn end(self, entries: &[Entry], traces: &[TraceContext], outcome: &Result<Kept, LogError>) {
+    pub fn end(
+        self,
+        entries: &[Entry],
+        traces: &[TraceContext],
+        outcome: &Result<AppendResult, LogError>,
+    ) {
         let (plan, since, now) = (self.plan, self.since, self.plan.clock.monotonic());
         let metrics = &plan.metrics;
         let records = entries.iter().map(|entry| entry.payload.records()).sum();

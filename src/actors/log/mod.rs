@@ -2,25 +2,26 @@
 //! its flush thread, which owns the log, does everything that blocks, and reports to the
 //! raft actor what it has written. The actor itself decides only who must act on an error.
 
-mod crew;
 mod flush;
 mod jobs;
 mod measured;
 mod opening;
 mod plan;
+mod pool;
+mod saved;
 mod worker;
 
-pub use crew::Crew;
-pub use jobs::{Report, Tended};
-pub use plan::{Lives, LogPlan};
+pub use jobs::{Report, RetentionDone};
+pub use plan::{LogPlan, SharedLogState};
+pub use pool::IoPool;
 
-use super::raft::{LogReady, RaftActor, TendDue};
+use super::raft::{LogReady, RaftActor, RetentionDue};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, ResetTo};
 use crate::model::{Disposition, RaftIndex};
 use crate::observe::{Mail, MailLoad, TraceContext};
 use crate::raft::HardState;
-use crate::supervision::{Backoff, ChildSpec, Line, Restart, Seat, mail, receives};
+use crate::supervision::{ActorEnv, Backoff, ChildSpec, InstanceAddr, Restart, mail, receives};
 use actix::prelude::*;
 use arc_swap::ArcSwapOption;
 use jobs::{Job, Jobs};
@@ -49,11 +50,11 @@ pub fn spec() -> ChildSpec {
 #[rtype(result = "()")]
 pub struct Attach {
     /// The raft actor that asks, and not its successor after a restart.
-    pub to: Line<RaftActor>,
+    pub to: InstanceAddr<RaftActor>,
 }
 
 /// The attached raft actor. The flush thread reports to it directly.
-pub(super) type ToRaft = Arc<ArcSwapOption<Line<RaftActor>>>;
+pub(super) type ToRaft = Arc<ArcSwapOption<InstanceAddr<RaftActor>>>;
 
 /// Makes a hard state and entries durable, in this order. Answered by [`super::raft::Persisted`].
 #[derive(Message)]
@@ -85,7 +86,6 @@ pub struct Install {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct WaitAwhile {
-    /// How long.
     pub wait: Duration,
 }
 
@@ -98,37 +98,36 @@ pub struct AwaitSpace {
 }
 
 /// Housekeeping: apply retention, write a checkpoint.
-#[derive(Debug, Message)]
+#[derive(Message)]
 #[rtype(result = "()")]
-pub struct Tend;
+pub struct RunRetention;
 
 /// From the raft actor: what to save before retention removes anything.
-#[derive(Debug, Message)]
+#[derive(Message)]
 #[rtype(result = "()")]
-pub struct TendWith {
+pub struct SaveAndRetain {
     /// The state of idempotent producers up to this entry; `None` if the saved one is recent enough.
     pub producers: Option<(RaftIndex, ProducerTable)>,
 }
 
-/// The actor.
 #[derive(Debug)]
 pub struct LogActor {
-    seat: Seat<Self>,
+    env: ActorEnv<Self>,
     plan: Arc<LogPlan>,
     jobs: Option<Jobs>,
     raft: ToRaft,
     ready: Option<Box<LogReady>>,
     /// Housekeeping is in progress.
-    tending: bool,
+    is_retaining: bool,
 }
 
 impl LogActor {
     /// The factory. Starts to open the log.
-    pub fn new(context: &mut Context<Self>, seat: Seat<Self>, plan: Arc<LogPlan>) -> Self {
+    pub fn new(context: &mut Context<Self>, env: ActorEnv<Self>, plan: Arc<LogPlan>) -> Self {
         let raft = ToRaft::default();
-        let reports = Reports { log: seat.line(context), raft: Arc::clone(&raft) };
-        let jobs = opening::start(Arc::clone(&plan), &seat, reports);
-        Self { seat, plan, jobs: Some(jobs), raft, ready: None, tending: false }
+        let reports = Reports { log: env.addr(context), raft: Arc::clone(&raft) };
+        let jobs = opening::start(Arc::clone(&plan), &env, reports);
+        Self { env, plan, jobs: Some(jobs), raft, ready: None, is_retaining: false }
     }
 
     fn send(&self, job: Job) {
@@ -139,9 +138,9 @@ impl LogActor {
     }
 
     /// Ends this actor as the error's disposition demands.
-    fn obey(&mut self, reason: String, disposition: Disposition, context: &mut Context<Self>) {
+    fn fail(&mut self, reason: String, disposition: Disposition, context: &mut Context<Self>) {
         self.plan.published.not_serving(&reason);
-        self.seat.fail(reason, disposition);
+        self.env.fail(reason, disposition);
         self.jobs = None;
         context.stop();
     }
@@ -151,8 +150,10 @@ impl Actor for LogActor {
     type Context = Context<Self>;
 }
 
-receives!(LogActor: Attach, Append, WaitAwhile, AwaitSpace, Tend, TendWith, Report);
-mail!(Attach, WaitAwhile, AwaitSpace, Tend, TendWith);
+receives!(LogActor: Attach, Append, WaitAwhile, AwaitSpace, RunRetention, SaveAndRetain, Report);
+mail!(Attach, WaitAwhile, AwaitSpace);
+mail_named!("Tend", RunRetention);
+mail_named!("TendWith", SaveAndRetain { producers });
 
 impl Mail for Append {
     const NAME: &'static str = "Append";
@@ -215,25 +216,25 @@ impl Handler<AwaitSpace> for LogActor {
     }
 }
 
-impl Handler<Tend> for LogActor {
+impl Handler<RunRetention> for LogActor {
     type Result = ();
 
-    fn handle(&mut self, _: Tend, _: &mut Self::Context) {
+    fn handle(&mut self, _: RunRetention, _: &mut Self::Context) {
         // Otherwise reminders would accumulate while a disk call hangs.
-        if !std::mem::replace(&mut self.tending, true) {
+        if !std::mem::replace(&mut self.is_retaining, true) {
             match &*self.raft.load() {
-                Some(raft) => raft.complete(TendDue),
-                None => self.send(Job::Tend(None)),
+                Some(raft) => raft.complete(RetentionDue),
+                None => self.send(Job::RunRetention(None)),
             }
         }
     }
 }
 
-impl Handler<TendWith> for LogActor {
+impl Handler<SaveAndRetain> for LogActor {
     type Result = ();
 
-    fn handle(&mut self, TendWith { producers }: TendWith, _: &mut Self::Context) {
-        self.send(Job::Tend(producers));
+    fn handle(&mut self, SaveAndRetain { producers }: SaveAndRetain, _: &mut Self::Context) {
+        self.send(Job::RunRetention(producers));
     }
 }
 
@@ -246,13 +247,13 @@ impl Handler<Report> for LogActor {
                 Some(raft) => raft.complete(*ready),
                 None => self.ready = Some(ready),
             },
-            Report::Tended(tended) => {
-                self.tending = false;
+            Report::RetentionDone(done) => {
+                self.is_retaining = false;
                 if let Some(raft) = &*self.raft.load() {
-                    raft.complete(tended);
+                    raft.complete(done);
                 }
             }
-            Report::Failed { reason, disposition } => self.obey(reason, disposition, context),
+            Report::Failed { reason, disposition } => self.fail(reason, disposition, context),
         }
     }
 }

@@ -1,15 +1,15 @@
 //! Opens a log for one generation of its actor, as soon as the process may open the files.
 
 use super::LogActor;
-use super::crew::Errand;
 use super::flush::FlushThread;
 use super::jobs::{self, Jobs, Queue};
 use super::plan::{Counted, LogPlan};
+use super::pool::IoTask;
 use super::worker::{Reports, Worker};
 use crate::actors::published::Phase;
 use crate::guards::OpenFiles;
 use crate::observe::Wait;
-use crate::supervision::{FencePass, Seat};
+use crate::supervision::{ActorEnv, FencePass};
 use std::sync::Arc;
 
 /// Why a log is not open yet. The limit itself is logged once, at the start.
@@ -17,16 +17,16 @@ const OUT_OF_FILES: &str = "the process has as many files open as it may: the lo
     closed; raise the limit (ulimit -n, LimitNOFILE=), or lower rpc.connections_max";
 
 /// Starts to open the log for this generation of its actor.
-pub(super) fn start(plan: Arc<LogPlan>, seat: &Seat<LogActor>, reports: Reports) -> Jobs {
-    let recorder = plan.flush_recorder(seat.recorder());
+pub(super) fn start(plan: Arc<LogPlan>, env: &ActorEnv<LogActor>, reports: Reports) -> Jobs {
+    let recorder = plan.flush_recorder(env.recorder());
     let waits = plan.published.flush_wait();
     recorder.waits_by(waits);
     waits.set(Wait::Recovery, &*plan.clock);
-    let (sender, jobs) = jobs::line(&recorder, &plan);
-    let (crew, at_work) = (Arc::clone(&plan.crew), plan.thread());
-    let worker = Worker { plan, seat: seat.clone(), reports, recorder };
+    let (sender, jobs) = jobs::channel(&recorder, &plan);
+    let (io_pool, at_work) = (Arc::clone(&plan.io_pool), plan.thread());
+    let worker = Worker { plan, env: env.clone(), reports, recorder };
     let opening = Opening { at_work, worker, jobs, pass: None };
-    if let Err(error) = crew.take(Errand::Open(Box::new(opening))) {
+    if let Err(error) = io_pool.submit(IoTask::Open(Box::new(opening))) {
         // A handler that panics counts as a crash, with backoff: threads may be available later.
         panic!("cannot start a thread that opens the log: {error}");
     }
@@ -61,7 +61,7 @@ impl Opening {
             worker.run(|| match FlushThread::begin(worker.clone(), &mut pass) {
                 Ok(log) => {
                     drop(admitted);
-                    Box::new(log).attend(Arc::clone(&jobs))
+                    Box::new(log).run_brief(Arc::clone(&jobs))
                 }
                 Err(stop) if stop.is_out_of_files => {
                     is_short = true;

@@ -1,6 +1,6 @@
 //! What is needed to open a partition's log, at the start and after each restart.
 
-use super::crew::Crew;
+use super::pool::IoPool;
 use crate::actors::published::Published;
 use crate::log::LogOptions;
 use crate::log::disk::Disk;
@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// See the module.
 #[derive(Debug)]
 pub struct LogPlan {
     /// Where the files are.
@@ -23,7 +22,6 @@ pub struct LogPlan {
     pub clock: Arc<dyn Clock>,
     /// The replica that the log belongs to.
     pub me: ReplicaId,
-    /// The partition's directory.
     pub directory: PathBuf,
     /// Limits of the log.
     pub options: LogOptions,
@@ -33,23 +31,21 @@ pub struct LogPlan {
     pub sync_interval: Duration,
     /// What readers see.
     pub published: Arc<Published>,
-    /// Diagnostics.
     pub logger: Logger,
     /// Metrics and traces of the node.
     pub instruments: Instruments,
-    /// Metrics of this log.
     pub metrics: Arc<LogMetrics>,
     /// The shared threads, which open the log and do its brief jobs.
-    pub crew: Arc<Crew>,
+    pub io_pool: Arc<IoPool>,
     /// Whether it is opened before other logs that wait.
     pub is_urgent: bool,
     /// Shared by all generations of the log; new at first.
-    pub lives: Lives,
+    pub shared: SharedLogState,
 }
 
 /// State that outlives a generation of the log.
 #[derive(Debug, Default)]
-pub struct Lives {
+pub struct SharedLogState {
     /// Keeps threads of earlier generations from writing.
     pub(super) fence: Arc<Fence>,
     /// Records the jobs of the flush thread.
@@ -78,32 +74,32 @@ impl Drop for Counted {
 impl LogPlan {
     /// The recorder of the flush thread's jobs, which lies below that of the actor.
     pub(super) fn flush_recorder(&self, above: &Recorder) -> Arc<Recorder> {
-        Arc::clone(self.lives.recorder.get_or_init(|| above.below("flush")))
+        Arc::clone(self.shared.recorder.get_or_init(|| above.below("flush")))
     }
 
     /// Counts a flush thread as running until the returned value is dropped, which must be the last thing that
     /// the thread does. No join handle is kept, because a thread that ended and is not joined keeps its stack.
     pub(super) fn thread(&self) -> Counted {
-        Counted::among(&self.lives.threads)
+        Counted::among(&self.shared.threads)
     }
 
     /// Counts the log as open until the returned value is dropped.
     pub(super) fn opened(&self) -> Counted {
-        Counted::among(&self.lives.open)
+        Counted::among(&self.shared.open)
     }
 
     /// True when the log is open and no thread works on it.
     pub fn is_at_rest(&self) -> bool {
-        self.has_no_thread() && self.lives.open.load(Ordering::Acquire) > 0
+        self.has_no_thread() && self.shared.open.load(Ordering::Acquire) > 0
     }
 
     fn has_no_thread(&self) -> bool {
-        self.lives.threads.load(Ordering::Acquire) == 0
+        self.shared.threads.load(Ordering::Acquire) == 0
     }
 
     /// True when no flush thread runs and the log is closed.
     pub fn is_closed(&self) -> bool {
         // In this order, because a thread that ends may leave the log open.
-        self.has_no_thread() && self.lives.open.load(Ordering::Acquire) == 0
+        self.has_no_thread() && self.shared.open.load(Ordering::Acquire) == 0
     }
 }

@@ -7,7 +7,7 @@ use crate::actors::raft::RaftActor;
 use crate::log::LogError;
 use crate::model::{Disposition, with_causes};
 use crate::observe::{self, Mail, Recorder, Scope};
-use crate::supervision::{FenceError, Line, Receives, Seat};
+use crate::supervision::{ActorEnv, FenceError, InstanceAddr, Receives};
 use std::sync::Arc;
 
 impl Worker {
@@ -17,7 +17,7 @@ impl Worker {
         let ended = crate::supervision::contain(work).unwrap_or_else(|exit| {
             let reason = format!("flush thread {exit}");
             // The report below carries only text, so the panic's location and backtrace are noted here.
-            self.seat.worker_died("flush thread", exit);
+            self.env.worker_died("flush thread", exit);
             Err(Stop { reason, disposition: Disposition::RebuildActor, is_out_of_files: false })
         });
         if let Err(Stop { reason, disposition, .. }) = ended {
@@ -56,7 +56,7 @@ impl From<FenceError> for Stop {
 #[derive(Clone)]
 pub(super) struct Worker {
     pub plan: Arc<LogPlan>,
-    pub seat: Seat<LogActor>,
+    pub env: ActorEnv<LogActor>,
     pub reports: Reports,
     pub recorder: Arc<Recorder>,
 }
@@ -64,7 +64,7 @@ pub(super) struct Worker {
 /// Where a thread reports: to the raft actor what it has written, to the log actor everything else.
 #[derive(Clone)]
 pub(super) struct Reports {
-    pub log: Line<LogActor>,
+    pub log: InstanceAddr<LogActor>,
     pub raft: ToRaft,
 }
 

@@ -15,7 +15,6 @@ pub const BYTES_MAX: usize = 160;
 pub struct Found {
     /// The identity of its data directory.
     pub uuid: String,
-    /// Its gossip address.
     pub gossip_addr: SocketAddr,
 }
 
@@ -65,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_announcement_is_read_back_and_points_to_nobody_else() {
+    fn an_announcement_is_read_back_and_cannot_name_another_host() {
         let found = Found { uuid: "8d3c".into(), gossip_addr: "10.0.0.7:8401".parse().unwrap() };
         let text = announcement(&found);
         assert_eq!(heard(text.as_bytes(), "10.0.0.7:9".parse().unwrap()), Some(found));

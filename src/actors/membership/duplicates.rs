@@ -57,7 +57,7 @@ pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, l
             }
             if rounds.answered.is_multiple_of(REPEAT_AFTER) {
                 error!(logger, "{}", duplicate(conflict); "advice" => Duplicate::ADVICE);
-                tell_twin(&gossip, conflict).await;
+                notify_duplicate(&gossip, conflict).await;
             }
             *rounds = Rounds { answered: rounds.answered.saturating_add(1), missed_in_a_row: 0 };
         }
@@ -81,13 +81,13 @@ async fn both_answer(
 }
 
 /// If this node is one of the two, lets the other one know: other nodes do not pass on the second address.
-async fn tell_twin(gossip: &Gossip, conflict: &Conflict) {
+async fn notify_duplicate(gossip: &Gossip, conflict: &Conflict) {
     let me = gossip.addr();
-    let twin = match conflict.gossip_addrs {
+    let duplicate = match conflict.gossip_addrs {
         [one, other] if one == me => other,
         [one, other] if other == me => one,
         _ => return,
     };
     // If that fails, it is tried again with the next line in the log.
-    let _ = gossip.reach(&twin.to_string()).await;
+    let _ = gossip.reach(&duplicate.to_string()).await;
 }

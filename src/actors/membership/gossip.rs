@@ -59,12 +59,13 @@ impl Pace {
 
 type Node = NodeState<Id, SocketAddr>;
 type Void = VoidDelegate<Id, SocketAddr>;
-type Delegates = CompositeDelegate<Id, SocketAddr, Ears, Ears, Ears, Ears, Ears, Void>;
+type Delegates =
+    CompositeDelegate<Id, SocketAddr, Callbacks, Callbacks, Callbacks, Callbacks, Callbacks, Void>;
 type List = Memberlist<Gated, Delegates>;
 
 /// The callbacks for memberlist, which calls them on its own tasks.
 #[derive(Clone)]
-struct Ears(Arc<Shared>);
+struct Callbacks(Arc<Shared>);
 
 struct Shared {
     uuid: String,
@@ -79,7 +80,7 @@ struct Shared {
     noticed: Box<dyn Fn() + Send + Sync>,
 }
 
-impl AliveDelegate for Ears {
+impl AliveDelegate for Callbacks {
     type Error = TooMany;
     type Id = Id;
     type Address = SocketAddr;
@@ -89,7 +90,7 @@ impl AliveDelegate for Ears {
     }
 }
 
-impl ConflictDelegate for Ears {
+impl ConflictDelegate for Callbacks {
     type Id = Id;
     type Address = SocketAddr;
 
@@ -103,7 +104,7 @@ impl ConflictDelegate for Ears {
     }
 }
 
-impl EventDelegate for Ears {
+impl EventDelegate for Callbacks {
     type Id = Id;
     type Address = SocketAddr;
 
@@ -120,14 +121,14 @@ impl EventDelegate for Ears {
     }
 }
 
-impl NodeDelegate for Ears {
+impl NodeDelegate for Callbacks {
     async fn node_meta(&self, _: usize) -> MetaBytes {
         let meta = self.0.meta.lock().clone();
         MetaBytes::try_from(meta).expect("it was bounded when it was made")
     }
 }
 
-impl MergeDelegate for Ears {
+impl MergeDelegate for Callbacks {
     type Error = Infallible;
     type Id = Id;
     type Address = SocketAddr;
@@ -148,7 +149,6 @@ impl MergeDelegate for Ears {
 pub struct Sighting {
     /// The identity of its data directory.
     pub uuid: String,
-    /// Its gossip address.
     pub gossip_addr: SocketAddr,
     /// Its report about itself, encoded.
     pub meta: Vec<u8>,
@@ -181,13 +181,13 @@ impl Gossip {
             conflicts: Mutex::default(),
             noticed,
         });
-        let ears = Ears(Arc::clone(&shared));
+        let callbacks = Callbacks(Arc::clone(&shared));
         let delegates = CompositeDelegate::<Id, SocketAddr>::new()
-            .with_alive_delegate(ears.clone())
-            .with_conflict_delegate(ears.clone())
-            .with_event_delegate(ears.clone())
-            .with_merge_delegate(ears.clone())
-            .with_node_delegate(ears);
+            .with_alive_delegate(callbacks.clone())
+            .with_conflict_delegate(callbacks.clone())
+            .with_event_delegate(callbacks.clone())
+            .with_merge_delegate(callbacks.clone())
+            .with_node_delegate(callbacks);
         let transport = GatedOptions::new(id, options, gate);
         let list = List::with_delegate(delegates, transport, settings(options)).await;
         list.map(|list| Self { list, shared }).map_err(|error| error.to_string())
@@ -252,7 +252,7 @@ impl Gossip {
         self.list.update_node(SEND_WITHIN).await.map_err(|error| error.to_string())
     }
 
-    /// Says farewell, with a last report of this node about itself, within a second.
+    /// Announces leaving, with a last report of this node about itself, within a second.
     pub async fn leave(&self, last: Vec<u8>) -> Result<(), String> {
         // If no other node is alive, memberlist does not wait and reports no error.
         let announced = tokio::time::timeout(LEAVE_WITHIN, self.tell(last)).await;

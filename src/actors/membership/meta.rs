@@ -18,7 +18,6 @@ pub struct Meta {
     /// Its number; 0 if it is not a member of a cluster.
     #[prost(uint32, tag = "2")]
     pub node: u32,
-    /// Its name.
     #[prost(string, tag = "3")]
     pub name: String,
     /// Where clients and nodes reach it.
@@ -118,7 +117,6 @@ impl Meta {
         Ok(meta)
     }
 
-    /// The version of the report.
     pub fn report_version(&self) -> ReportVersion {
         ReportVersion { generation: self.generation, version: self.version }
     }
@@ -144,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_tells_is_read_back_and_labels_give_way_where_there_is_no_room() {
+    fn a_report_is_read_back_and_labels_that_do_not_fit_are_dropped() {
         assert_eq!(Meta::decode_checked(&meta().encode_bounded()), Ok(meta()));
         let labels = (0..8).map(|i| (format!("{i:032}"), "v".repeat(32))).collect();
         let crowded = Meta { labels, ..meta() };
@@ -155,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_of_ours_would_tell_is_refused() {
+    fn a_report_that_no_node_would_send_is_refused() {
         let of = |meta: Meta| Meta::decode_checked(&meta.encode_bounded());
         assert_eq!(Meta::decode_checked(&[]), Err(MetaError::Format));
         assert_eq!(Meta::decode_checked(b"\x02abc"), Err(MetaError::Format));

@@ -51,7 +51,6 @@ impl std::fmt::Debug for MembershipOptions {
 pub struct Me {
     /// The identity of its data directory.
     pub uuid: String,
-    /// Its name.
     pub name: String,
     /// Where clients and nodes reach it.
     pub rpc_addr: String,

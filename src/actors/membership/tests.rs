@@ -1,17 +1,18 @@
 //! Tests of gossip with real sockets on the loopback interface. Each node has a
-//! tree and a thread of its own, so that it can be killed without a farewell.
+//! tree and a thread of its own, so that it can be killed without leaving the cluster.
 
 use super::*;
+use crate::api::presence::view;
 use crate::cluster::Node;
-use crate::model::{Clock, SystemClock, Timestamp};
+use crate::model::{Clock, NodeId, SystemClock, Timestamp};
 use crate::observe::{Hub, HubLimits};
 use crate::supervision::{
-    Environment, Exhausted, Intensity, Place, Strategy, Supervisor, SupervisorSpec,
+    ActorThread, Environment, Exhausted, Intensity, Strategy, Supervisor, SupervisorSpec,
 };
 use parking_lot::Mutex;
 use slog::{Drain, Logger, OwnedKVList, Record, o};
 use std::collections::BTreeMap;
-use std::net::{TcpListener, UdpSocket};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::AtomicU64;
 use std::thread::JoinHandle;
 use tokio::sync::oneshot;
@@ -21,9 +22,9 @@ const DEADLINE: Duration = Duration::from_secs(90);
 
 /// The log messages of a node, without their fields.
 #[derive(Clone, Default)]
-struct Lines(Arc<std::panic::AssertUnwindSafe<Mutex<Vec<String>>>>);
+struct LoggedMessages(Arc<std::panic::AssertUnwindSafe<Mutex<Vec<String>>>>);
 
-impl Drain for Lines {
+impl Drain for LoggedMessages {
     type Ok = ();
     type Err = slog::Never;
 
@@ -33,7 +34,7 @@ impl Drain for Lines {
     }
 }
 
-impl Lines {
+impl LoggedMessages {
     async fn logged(&self, line: &str) {
         until(&format!("the line {line:?}"), || self.0.lock().iter().any(|l| l == line)).await;
     }
@@ -97,14 +98,14 @@ struct Running {
     uuid: &'static str,
     board: PresenceBoard,
     catalogue: watch::Sender<Arc<Catalogue>>,
-    lines: Lines,
-    /// Sent: the node says farewell. Dropped: it does not.
+    lines: LoggedMessages,
+    /// Sent: the node announces that it leaves. Dropped: it does not.
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 fn start(plan: Plan) -> Running {
-    let (board, lines) = (PresenceBoard::default(), Lines::default());
+    let (board, lines) = (PresenceBoard::default(), LoggedMessages::default());
     let (catalogue, watched) = watch::channel(Arc::default());
     let (end, ended) = oneshot::channel();
     let (board_inside, lines_inside) = (board.clone(), lines.clone());
@@ -129,9 +130,9 @@ fn start(plan: Plan) -> Running {
             labels: BTreeMap::from([("rack".into(), "a".into())]),
             known: plan.known,
         };
-        root.child(super::spec(), Place::Control, move |_, seat| {
+        root.child(super::spec(), ActorThread::Control, move |_, env| {
             let options = Arc::clone(&options);
-            MembershipActor::new(seat, options, me.clone(), board_inside.clone(), watched.clone())
+            MembershipActor::new(env, options, me.clone(), board_inside.clone(), watched.clone())
         });
         let tree = root.start();
         if ended.await.is_ok() {
@@ -255,7 +256,7 @@ async fn a_node_is_a_duplicate_only_while_it_answers_at_two_addresses() {
 }
 
 #[tokio::test]
-async fn who_says_farewell_has_left_and_was_not_lost() {
+async fn a_node_that_announces_leaving_has_left_and_was_not_lost() {
     let one = start(plan("a", &[]));
     let two = start(plan("b", &[one.addr().await]));
     one.sees_alive(&["a", "b"]).await;
@@ -266,7 +267,7 @@ async fn who_says_farewell_has_left_and_was_not_lost() {
 }
 
 #[tokio::test]
-async fn without_the_key_nobody_is_let_in() {
+async fn a_node_without_the_key_cannot_join() {
     let with_key = |uuid, join: &[String], key: Option<u8>| {
         let mut plan = plan(uuid, join);
         plan.options.key = key.map(|byte| [byte; 32]);
@@ -286,7 +287,7 @@ async fn without_the_key_nobody_is_let_in() {
 }
 
 #[tokio::test]
-async fn a_member_of_the_catalogue_is_looked_for_and_its_number_is_told() {
+async fn a_member_of_the_catalogue_is_looked_for_and_reports_its_number() {
     let (one, two) = (start(plan("a", &[])), start(plan("b", &[])));
     let nodes =
         [(NodeId(1), node("a", one.addr().await)), (NodeId(2), node("b", two.addr().await))];
@@ -319,7 +320,7 @@ async fn a_port_that_is_taken_is_tried_again_until_it_is_free() {
 }
 
 #[tokio::test]
-async fn who_ends_while_it_suspects_somebody_lets_go_of_its_port() {
+async fn a_node_that_ends_while_it_suspects_a_peer_releases_its_port() {
     let slowly = |mut plan: Plan| {
         plan.options.pace.probe = Duration::from_millis(500);
         plan

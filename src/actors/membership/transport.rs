@@ -5,7 +5,7 @@
 //! harms no real node: it sends its message within milliseconds, however many other connections are idle.
 
 use super::MembershipOptions;
-use super::gate::{Gate, Id, Way};
+use super::gate::{Channel, Gate, Id};
 use super::rounds::Rounds;
 use crate::observe::metrics::GossipRefused;
 use futures_util::future::OptionFuture;
@@ -58,7 +58,6 @@ impl GatedOptions {
     }
 }
 
-/// See the module.
 pub struct Gated {
     inner: Inner,
     rounds: Option<Arc<Rounds>>,
@@ -75,15 +74,16 @@ async fn pass_packets(
 ) {
     loop {
         let round = OptionFuture::from(rounds.as_deref().map(Rounds::receive));
-        let (packet, way) = tokio::select! {
-            Some(packet) = round => (packet, Way::Round),
+        let (packet, channel) = tokio::select! {
+            Some(packet) = round => (packet, Channel::Round),
             come = come.recv() => match come {
-                Ok(packet) => (packet, Way::Packet),
+                Ok(packet) => (packet, Channel::Packet),
                 Err(_) => return,
             },
         };
         let from = *packet.from();
-        if gate.takes_packet(from, packet.payload(), way).await && go.try_send(packet).is_err() {
+        if gate.takes_packet(from, packet.payload(), channel).await && go.try_send(packet).is_err()
+        {
             gate.refuse(GossipRefused::Rate, from);
         }
     }
@@ -121,13 +121,13 @@ async fn pass_streams(
             let mut stream = GatedStream::new(stream);
             let read = tokio::time::timeout(gate.message_timeout, stream.reader.fill(&gate));
             let read = read.await.unwrap_or(Err(Unread::Refused(GossipRefused::Late)));
-            let seat = read.and_then(|()| {
-                let seat = answering.try_acquire_owned();
-                seat.map_err(|_| Unread::Refused(GossipRefused::Crowded))
+            let permit = read.and_then(|()| {
+                let permit = answering.try_acquire_owned();
+                permit.map_err(|_| Unread::Refused(GossipRefused::Crowded))
             });
-            match seat {
-                Ok(seat) => {
-                    stream.writer.seat = Some(seat);
+            match permit {
+                Ok(permit) => {
+                    stream.writer.permit = Some(permit);
                     // An error says that gossip has ended.
                     drop(go.send(from, stream).await);
                 }
@@ -207,7 +207,7 @@ impl Transport for Gated {
         packet: Payload,
     ) -> Result<(usize, Instant), Failure> {
         if let Some(rounds) = &self.rounds
-            && self.gate.look_through(packet.as_slice(), Way::Round).await.is_ok()
+            && self.gate.look_through(packet.as_slice(), Channel::Round).await.is_ok()
         {
             return Ok((rounds.send(packet.as_slice()).await?, Instant::now()));
         }
@@ -269,7 +269,7 @@ impl GatedStream {
     fn new(stream: InnerStream) -> Self {
         let (reader, writer) = stream.split();
         let reader = Reader { inner: reader, message: Bytes::new(), is_filled: false };
-        Self { reader, writer: Writer { inner: writer, seat: None } }
+        Self { reader, writer: Writer { inner: writer, permit: None } }
     }
 }
 
@@ -297,7 +297,7 @@ impl Reader {
             }
         };
         bytes.truncate(len);
-        gate.look_through(&bytes, Way::Stream).await?;
+        gate.look_through(&bytes, Channel::Stream).await?;
         (self.message, self.is_filled) = (bytes.freeze(), true);
         Ok(())
     }
@@ -337,13 +337,13 @@ impl ProtoReader for Reader {
 /// Counts as a connection that is being answered, until it is closed or dropped.
 pub struct Writer {
     inner: <InnerStream as Connection>::Writer,
-    seat: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl ProtoWriter for Writer {
     async fn close(&mut self) -> io::Result<()> {
         ProtoWriter::close(&mut self.inner).await?;
-        self.seat = None;
+        self.permit = None;
         Ok(())
     }
 

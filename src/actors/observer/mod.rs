@@ -6,8 +6,8 @@ mod report;
 mod resolve;
 
 pub use crate::api::observe::{
-    Acted, Acting, Action, Explainer, InHand, LogLevelControl, LogLevels, ObserveApi, ObserveError,
-    OpenTap, PlaceKind, PlaceReport, TreeReport,
+    Acted, Acting, Action, Explainer, LogLevelControl, LogLevels, ObserveApi, ObserveError,
+    OpenTap, PartKind, PartReport, TreeReport,
 };
 
 use super::plugins::Plugins;
@@ -16,6 +16,7 @@ use crate::api::plugins::PluginsApi;
 use crate::model::Clock;
 use crate::observe::alerts::{Alert, Alerts};
 use crate::observe::{Hub, Pattern, TapFilter};
+use crate::ops::suggest::nearest;
 use crate::supervision::{ActorPath, State, TreeError, TreeHandle, TreeStatus};
 use arc_swap::ArcSwap;
 use report::{report, state_name};
@@ -35,7 +36,6 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// [`ObserveApi`] of a whole node.
 pub struct Observer {
-    /// The tree.
     pub tree: TreeHandle,
     /// The recorders, and taps on them.
     pub hub: Arc<Hub>,
@@ -47,7 +47,6 @@ pub struct Observer {
     pub explainer: Arc<dyn Explainer>,
     /// The alerts after the latest round.
     pub alerts: Arc<ArcSwap<Alerts>>,
-    /// The plugins.
     pub plugins: Arc<Plugins>,
     /// The front end that operators use. It cannot be quarantined, because nobody could release it.
     pub entrance: ActorPath,
@@ -62,7 +61,7 @@ impl fmt::Debug for Observer {
 }
 
 impl Observer {
-    fn places(&self) -> Vec<PlaceReport> {
+    fn places(&self) -> Vec<PartReport> {
         let now = self.clock.monotonic();
         report(&self.tree.status(), &self.hub.recorders(), now)
     }
@@ -102,7 +101,7 @@ fn doubts(filter: &TapFilter, hub: &Hub) -> Vec<String> {
     let unknown = filter.messages.iter().filter(|name| !known.contains(&name.as_str()));
     unknown
         .map(|name| {
-            let nearest = resolve::nearest(name, known.iter().copied());
+            let nearest = nearest(name, known.iter().copied(), resolve::LIKENESS_MIN);
             let hint = nearest.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
             format!("no message {name} was handled there so far{hint}")
         })
@@ -179,7 +178,7 @@ impl ObserveApi for Observer {
             let paths: Vec<String> = places.iter().map(|place| place.path.clone()).collect();
             check_len(&place)?;
             let path = resolve::place(&paths, &place)?;
-            let is_worker = |place: &&PlaceReport| place.kind == PlaceKind::Worker;
+            let is_worker = |place: &&PartReport| place.kind == PartKind::Worker;
             if places.iter().filter(is_worker).any(|worker| worker.path == path) {
                 let message = format!("{path} is a worker: act on the actor that it belongs to");
                 return Err(ObserveError::NotNow { message });
@@ -323,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn an_action_tells_of_its_fault_domain_and_of_nobody_else() {
+    fn an_action_reports_only_its_fault_domain() {
         let actor = |path, state| status(path, Kind::Actor, state, Vec::new());
         let pair =
             vec![actor("node/p/log", State::Stopping), actor("node/p/raft", State::Stopping)];
@@ -343,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_quarantined_is_told_to_be_released_and_not_restarted() {
+    fn the_advice_for_a_quarantined_actor_is_release_and_not_restart() {
         let (path, state) = ("node/p".into(), "quarantined since 7: fsync failed".into());
         let error = TreeError::NotNow { path, verb: "restart", state };
         let text = refused(error, Action::Restart).to_string();

@@ -1,6 +1,6 @@
 //! Joins the status of each part in the supervision tree with the counters of its recorder.
 
-use crate::api::observe::{InHand, PlaceKind, PlaceReport};
+use crate::api::observe::{CurrentMessage, PartKind, PartReport};
 use crate::observe::{Reading, Recorder};
 use crate::supervision::{Kind, State, TreeStatus};
 use std::collections::{BTreeMap, HashMap};
@@ -20,7 +20,7 @@ pub fn state_name(state: &State) -> &'static str {
 }
 
 /// Reports on all parts of a tree, each actor followed by its workers. `now` is the time of the recorders' clock.
-pub fn report(root: &TreeStatus, recorders: &[Arc<Recorder>], now: Duration) -> Vec<PlaceReport> {
+pub fn report(root: &TreeStatus, recorders: &[Arc<Recorder>], now: Duration) -> Vec<PartReport> {
     let mut readings: BTreeMap<&str, Reading> =
         recorders.iter().map(|recorder| (&**recorder.path_text(), recorder.reading())).collect();
     let mut places = Vec::new();
@@ -28,7 +28,7 @@ pub fn report(root: &TreeStatus, recorders: &[Arc<Recorder>], now: Duration) -> 
     // The remaining recorders are those of workers. Each belongs to the nearest part above it.
     let at: HashMap<&str, usize> =
         places.iter().enumerate().map(|(number, place)| (place.path.as_str(), number)).collect();
-    let mut workers: BTreeMap<usize, Vec<PlaceReport>> = BTreeMap::new();
+    let mut workers: BTreeMap<usize, Vec<PartReport>> = BTreeMap::new();
     for (path, reading) in &readings {
         let mut above = path.rmatch_indices('/').map(|(end, _)| &path[..end]);
         if let Some(owner) = above.find_map(|above| at.get(above).copied()) {
@@ -45,19 +45,19 @@ fn of_tree(
     status: &TreeStatus,
     readings: &mut BTreeMap<&str, Reading>,
     now: Duration,
-    places: &mut Vec<PlaceReport>,
+    places: &mut Vec<PartReport>,
 ) {
     let reading = readings.remove(status.path.as_str()).unwrap_or_default();
     let kind = match status.kind {
-        Kind::Supervisor => PlaceKind::Supervisor,
-        Kind::Actor => PlaceKind::Actor,
+        Kind::Supervisor => PartKind::Supervisor,
+        Kind::Actor => PartKind::Actor,
     };
     let (quarantine, again_in) = match &status.state {
         State::Quarantined { reason, since } => (Some((reason.clone(), *since)), None),
         State::Restarting { until } => (None, Some(until.saturating_sub(now))),
         _ => (None, None),
     };
-    places.push(PlaceReport {
+    places.push(PartReport {
         path: status.path.to_string(),
         kind,
         state: state_name(&status.state),
@@ -72,7 +72,7 @@ fn of_tree(
         handled: reading.handled,
         per_second: reading.per_second,
         slowest: slowest(&reading),
-        handling: in_hand(&reading, now),
+        handling: current_message(&reading, now),
         last_exit: status.last_exit.as_ref().map(ToString::to_string),
         content: None,
     });
@@ -81,17 +81,17 @@ fn of_tree(
     }
 }
 
-fn worker(path: &str, owner: &PlaceReport, reading: &Reading, now: Duration) -> PlaceReport {
-    PlaceReport {
+fn worker(path: &str, owner: &PartReport, reading: &Reading, now: Duration) -> PartReport {
+    PartReport {
         path: path.into(),
-        kind: PlaceKind::Worker,
+        kind: PartKind::Worker,
         mailbox: reading.mailbox,
         in_flight: 0,
         refused: 0,
         handled: reading.handled,
         per_second: reading.per_second,
         slowest: slowest(reading),
-        handling: in_hand(reading, now),
+        handling: current_message(reading, now),
         last_exit: None,
         ..owner.clone()
     }
@@ -101,8 +101,8 @@ fn slowest(reading: &Reading) -> Option<(&'static str, Duration)> {
     reading.slowest.map(|(message, took_ns)| (message, Duration::from_nanos(took_ns)))
 }
 
-fn in_hand(reading: &Reading, now: Duration) -> Option<InHand> {
-    reading.handling.map(|(message, id, since_ns)| InHand {
+fn current_message(reading: &Reading, now: Duration) -> Option<CurrentMessage> {
+    reading.handling.map(|(message, id, since_ns)| CurrentMessage {
         message,
         id: id.0,
         since: now.saturating_sub(Duration::from_nanos(since_ns)),

@@ -2,11 +2,10 @@
 
 use crate::api::observe::ObserveError;
 use crate::observe::Pattern;
+use crate::ops::suggest::nearest;
 
 /// The least similarity for a suggestion.
-const LIKENESS_MIN: f64 = 0.75;
-/// The longest text for which a similar name is searched: the time grows with the square of its length.
-const GUESS_BYTES_MAX: usize = 256;
+pub const LIKENESS_MIN: f64 = 0.75;
 
 /// The path that is meant by a full path or by an unambiguous end of one.
 pub fn place(paths: &[String], text: &str) -> Result<String, ObserveError> {
@@ -46,25 +45,11 @@ fn unknown(paths: &[String], text: &str) -> ObserveError {
         let starts = path.match_indices('/').map(|(at, _)| at + 1);
         std::iter::once(0).chain(starts).map(|start| &path[start..])
     });
-    let nearest = nearest(text, tails).map(|tail| {
+    let nearest = nearest(text, tails, LIKENESS_MIN).map(|tail| {
         let whole = paths.iter().find(|path| path.ends_with(tail));
         whole.map_or_else(|| tail.to_owned(), Clone::clone)
     });
     ObserveError::UnknownPlace { path: text.into(), nearest }
-}
-
-/// The most similar candidate, if any is similar enough.
-pub fn nearest<'a>(text: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    if text.len() > GUESS_BYTES_MAX {
-        return None;
-    }
-    let text = text.to_lowercase();
-    let scored = candidates.map(|candidate| {
-        let alike = strsim::jaro_winkler(&text, &candidate.to_lowercase());
-        (alike, candidate)
-    });
-    let best = scored.max_by(|(a, _), (b, _)| a.total_cmp(b));
-    best.filter(|(alike, _)| *alike >= LIKENESS_MIN).map(|(_, candidate)| candidate)
 }
 
 #[cfg(test)]
@@ -112,18 +97,9 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_must_cover_somebody() {
+    fn a_pattern_must_match_an_actor() {
         assert!(check_pattern(&Pattern::new("log/*").unwrap(), &paths()).is_ok());
         let error = check_pattern(&Pattern::new("logs/*").unwrap(), &paths()).unwrap_err();
         assert!(error.to_string().contains("there is no logs/*"), "{error}");
-    }
-
-    #[test]
-    fn messages_are_told_apart_without_regard_to_case() {
-        assert_eq!(nearest("append", ["Append", "Attach"].into_iter()), Some("Append"));
-        assert_eq!(nearest("xyz", ["Append", "Attach"].into_iter()), None);
-        let (longest, long) = ("x".repeat(256), "x".repeat(257));
-        assert!(nearest(&longest, std::iter::once(&*longest)).is_some());
-        assert_eq!(nearest(&long, std::iter::once(&*longest)), None, "too long for a guess");
     }
 }

@@ -10,10 +10,8 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
-/// See the module.
 #[derive(Debug)]
 pub struct PluginQueue {
-    /// The plugins.
     pub chain: Chain,
     limits: Admission,
     free_bytes: Arc<Semaphore>,

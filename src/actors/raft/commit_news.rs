@@ -3,7 +3,6 @@
 
 use crate::model::RaftIndex;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct CommitNews {
     /// The newest commit index that was sent to followers.
@@ -44,7 +43,7 @@ mod tests {
     const TWO: RaftIndex = RaftIndex(2);
 
     #[test]
-    fn what_no_entry_told_a_heartbeat_does_once() {
+    fn a_commit_that_no_entry_announced_gets_one_heartbeat() {
         let mut news = CommitNews::default();
         assert!(news.wants_look(ONE, true));
         assert!(!news.wants_look(ONE, true), "one look is due at a time");
@@ -56,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn while_proposals_wait_for_a_full_disk_nobody_looks_again_and_again() {
+    fn the_leader_does_not_poll_while_proposals_wait_for_a_full_disk() {
         let mut news = CommitNews::default();
         assert!(news.wants_look(ONE, true));
         assert!(!news.look(ONE, false), "the next entry carries it");

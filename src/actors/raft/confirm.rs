@@ -64,6 +64,6 @@ impl actix::Handler<ReadIndex> for RaftActor {
 
     fn handle(&mut self, ReadIndex { answer }: ReadIndex, context: &mut Self::Context) {
         self.confirm(answer);
-        self.keep_time(context);
+        self.update_ticking(context);
     }
 }

@@ -1,15 +1,15 @@
 //! The raft actor's handlers for proposals, for peers' messages and for the log
-//! actor. The handlers that concern its role in the group are in [`super::replica`].
+//! actor. The handlers that concern the members of its group are in [`super::members`].
 
 use super::messages::Pump;
-use super::replica::Shown;
+use super::replica::PublishedRole;
 use super::sequences::Sequences;
 use super::tail::Tail;
 use super::{
-    Carried, Desire, LogReady, PeerFound, PeerLost, Persisted, Propose, RaftActor, ReadIndex,
-    SpaceReturned, TendDue, Transfer, WaitOver,
+    FromPeer, LogReady, PeerFound, PeerLost, Persisted, Propose, RaftActor, ReadIndex,
+    RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
 };
-use crate::actors::log::{TendWith, Tended};
+use crate::actors::log::{RetentionDone, SaveAndRetain};
 use crate::actors::published::Phase;
 use crate::api::partition::ProduceError;
 use crate::raft::Recovered;
@@ -21,8 +21,8 @@ use std::time::Duration;
 const LOOK_FOR_FILES_AFTER: Duration = Duration::from_millis(250);
 
 receives!(
-    RaftActor: Propose, Carried, PeerLost, PeerFound, Desire, Transfer, ReadIndex, Pump, LogReady, Persisted,
-    WaitOver, SpaceReturned, TendDue, Tended,
+    RaftActor: Propose, FromPeer, PeerLost, PeerFound, TargetMembersChanged, Transfer, ReadIndex, Pump, LogReady, Persisted,
+    WaitOver, SpaceReturned, RetentionDue, RetentionDone,
 );
 
 impl actix::Handler<Propose> for RaftActor {
@@ -33,7 +33,7 @@ impl actix::Handler<Propose> for RaftActor {
         if let Some(reason) = &self.full {
             let full = ProduceError::DiskFull { message: reason.clone() };
             let answers = self.proposals.refuse_pending(&full);
-            return self.on_record(answers);
+            return self.record_answers(answers);
         }
         // Nobody knows when files will be closed, so the request is rejected at once instead of waiting.
         if self.raft.is_none()
@@ -42,7 +42,7 @@ impl actix::Handler<Propose> for RaftActor {
             let (message, retry_after) = (reason.clone(), LOOK_FOR_FILES_AFTER);
             let answers =
                 self.proposals.refuse_pending(&ProduceError::Restarting { message, retry_after });
-            return self.on_record(answers);
+            return self.record_answers(answers);
         }
         self.queue_pump(context);
     }
@@ -55,17 +55,17 @@ impl actix::Handler<Pump> for RaftActor {
         self.pump_queued = false;
         let result = self.pump();
         self.reject_out_of_sequence(context);
-        self.plan.published.raft_wait().set(self.waits(), &**self.seat.clock());
-        self.obey(result, context);
+        self.plan.published.raft_wait().set(self.waits(), &**self.env.clock());
+        self.finish_handling(result, context);
     }
 }
 
-impl actix::Handler<Carried> for RaftActor {
+impl actix::Handler<FromPeer> for RaftActor {
     type Result = ();
 
-    fn handle(&mut self, Carried(message): Carried, context: &mut Self::Context) {
+    fn handle(&mut self, FromPeer(message): FromPeer, context: &mut Self::Context) {
         self.receive(message);
-        self.obey(Ok(()), context);
+        self.finish_handling(Ok(()), context);
         if !self.proposals.is_empty() {
             self.queue_pump(context);
         }
@@ -78,17 +78,17 @@ impl actix::Handler<LogReady> for RaftActor {
     fn handle(&mut self, ready: LogReady, context: &mut Self::Context) {
         let LogReady { hard_state, terms, next_offset, producers, view } = ready;
         self.sequences = Sequences::recovered(producers);
-        self.last_kept = terms.last();
+        self.last_persisted = terms.last();
         self.hard_state.clone_from(&hard_state);
-        *self.tail.borrow_mut() = Tail::new(self.plan.options.tail_bytes_max, self.last_kept);
+        *self.tail.borrow_mut() = Tail::new(self.plan.options.tail_bytes_max, self.last_persisted);
         self.view = Some(view);
         let result = self.start_raft(Recovered { hard_state, terms });
         if let Some(raft) = &self.raft {
-            self.sequences.commit(raft.commit().min(self.last_kept));
+            self.sequences.commit(raft.commit().min(self.last_persisted));
         }
         self.recovered(next_offset);
-        self.obey(result, context);
-        self.plan.published.raft_wait().set(self.waits(), &**self.seat.clock());
+        self.finish_handling(result, context);
+        self.plan.published.raft_wait().set(self.waits(), &**self.env.clock());
         if !self.proposals.is_empty() {
             self.queue_pump(context);
         }
@@ -106,9 +106,9 @@ impl actix::Handler<Persisted> for RaftActor {
             }
             Err(refusal) => self.refuse(refusal),
         };
-        self.obey(result, context);
+        self.finish_handling(result, context);
         if self.proposals.is_empty() {
-            self.plan.published.raft_wait().set(self.waits(), &**self.seat.clock());
+            self.plan.published.raft_wait().set(self.waits(), &**self.env.clock());
         } else {
             self.queue_pump(context);
         }
@@ -131,33 +131,33 @@ impl actix::Handler<SpaceReturned> for RaftActor {
 
     fn handle(&mut self, _: SpaceReturned, context: &mut Self::Context) {
         let Some(reason) = self.full.take() else { return };
-        info!(self.seat.logger(), "the disk has room again"; "was" => reason);
-        // Makes `tell_role` publish everything again, also that the partition serves.
-        self.shown = Shown::default();
+        info!(self.env.logger(), "the disk has room again"; "was" => reason);
+        // Makes `publish_role` publish everything again, also that the partition serves.
+        self.published_role = PublishedRole::default();
         let result = if self.is_alone() { self.rebuild_raft() } else { Ok(()) };
-        self.tell_role();
-        self.obey(result, context);
+        self.publish_role();
+        self.finish_handling(result, context);
     }
 }
 
-impl actix::Handler<TendDue> for RaftActor {
+impl actix::Handler<RetentionDue> for RaftActor {
     type Result = ();
 
-    fn handle(&mut self, TendDue: TendDue, _: &mut Self::Context) {
+    fn handle(&mut self, RetentionDue: RetentionDue, _: &mut Self::Context) {
         let producers = self.sequences.take_unsaved();
-        self.tell_log(TendWith { producers });
+        self.tell_log(SaveAndRetain { producers });
     }
 }
 
-impl actix::Handler<Tended> for RaftActor {
+impl actix::Handler<RetentionDone> for RaftActor {
     type Result = ();
 
-    fn handle(&mut self, tended: Tended, _: &mut Self::Context) {
+    fn handle(&mut self, done: RetentionDone, _: &mut Self::Context) {
         if let Some(raft) = &mut self.raft {
-            raft.compact(tended.first_index);
+            raft.compact(done.first_index);
         }
         // Otherwise thousands of replicas that are hardly used would each keep memory for entries.
-        self.landed.shrink_to_fit();
+        self.persisted_entries.shrink_to_fit();
         self.tail.borrow_mut().shrink();
     }
 }

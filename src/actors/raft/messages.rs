@@ -42,13 +42,12 @@ pub struct Propose {
 /// A message from another replica of the group.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Carried(pub PeerMessage);
+pub struct FromPeer(pub PeerMessage);
 
 /// A node cannot be reached, and messages in transit to it are lost.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct PeerLost {
-    /// The node.
     pub node: NodeId,
 }
 
@@ -56,14 +55,13 @@ pub struct PeerLost {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct PeerFound {
-    /// The node.
     pub node: NodeId,
 }
 
 /// The replicas that the group should have were changed. Its leader carries that out.
-#[derive(Debug, Message)]
+#[derive(Message)]
 #[rtype(result = "()")]
-pub struct Desire;
+pub struct TargetMembersChanged;
 
 /// Asks the leader to hand leadership over; other replicas ignore it.
 #[derive(Debug, Message)]
@@ -105,10 +103,9 @@ pub struct Persisted(pub Flushed);
 /// The outcome of one [`super::super::log::Append`].
 #[derive(Debug)]
 pub struct Flushed {
-    /// The number of the append.
     pub number: u64,
     /// Where its entries are, or why nothing of them was kept.
-    pub outcome: Result<Kept, Refusal>,
+    pub outcome: Result<AppendResult, Refusal>,
 }
 
 /// Why nothing of an append was kept.
@@ -122,7 +119,7 @@ pub struct Refusal {
 
 /// The result of a successful append.
 #[derive(Debug)]
-pub struct Kept {
+pub struct AppendResult {
     /// How safe the entries are. Only a synced log can say [`Durability::Fsync`].
     pub durability: Durability,
     /// Where each entry's records are.
@@ -139,28 +136,19 @@ pub struct WaitOver;
 #[rtype(result = "()")]
 pub struct SpaceReturned;
 
-/// From the log actor: housekeeping is due. Answered by [`super::super::log::TendWith`].
-#[derive(Debug, Message)]
+/// From the log actor: housekeeping is due. Answered by [`super::super::log::SaveAndRetain`].
+#[derive(Message)]
 #[rtype(result = "()")]
-pub struct TendDue;
+pub struct RetentionDue;
 
 /// To itself: the mailbox is drained, so handle the pending proposals.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Pump;
 
-mail!(
-    PeerLost,
-    PeerFound,
-    Desire,
-    Transfer,
-    ReadIndex,
-    LogReady,
-    WaitOver,
-    SpaceReturned,
-    TendDue,
-    Pump
-);
+mail!(PeerLost, PeerFound, Transfer, ReadIndex, LogReady, WaitOver, SpaceReturned, Pump);
+mail_named!("Desire", TargetMembersChanged);
+mail_named!("TendDue", RetentionDue);
 
 impl Mail for Propose {
     const NAME: &'static str = "Propose";
@@ -170,7 +158,7 @@ impl Mail for Propose {
     }
 }
 
-impl Mail for Carried {
+impl Mail for FromPeer {
     const NAME: &'static str = "Carried";
 
     fn load(&self) -> MailLoad {
@@ -178,7 +166,7 @@ impl Mail for Carried {
     }
 }
 
-impl fmt::Debug for Carried {
+impl fmt::Debug for FromPeer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }

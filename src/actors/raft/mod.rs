@@ -9,20 +9,24 @@
 mod commit_news;
 mod confirm;
 mod handlers;
+mod members;
 mod messages;
 mod plan;
 mod proposals;
 mod reads;
+mod receive;
 mod replica;
 mod sequences;
+mod start;
 mod tail;
+mod ticks;
 mod traces;
 mod writes;
 
 use messages::Pump;
 pub use messages::{
-    Body, Carried, Desire, Flushed, Kept, LogReady, PeerFound, PeerLost, Persisted, Propose,
-    ReadIndex, Refusal, SpaceReturned, TendDue, Transfer, WaitOver,
+    AppendResult, Body, Flushed, FromPeer, LogReady, PeerFound, PeerLost, Persisted, Propose,
+    ReadIndex, Refusal, RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
 };
 pub use plan::{RaftOptions, RaftPlan};
 pub use sequences::ProducersFound;
@@ -31,31 +35,27 @@ use super::gather::Verdict;
 use super::log::{Append, Attach, AwaitSpace, Install, LogActor, WaitAwhile};
 use super::partition::ProduceError;
 use super::published::Phase;
-use crate::api::leadership::Standing;
-use crate::log::batch::{self};
+use crate::api::leadership::ElectionPermit;
 use crate::log::producers::read_snapshot_state;
 use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
-use crate::model::{
-    Disposition, Durability, PeerKind, PeerMessage, PeerPayload, RaftIndex, ReplicaId, Term,
-};
+use crate::model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
 use crate::observe::{Mail, Wait};
 use crate::raft::{
-    Content, Effects, HardState, LogStart, NewEntry, PartitionRaft, RaftConfig, RaftError,
-    Recovered, Role,
+    Content, Effects, HardState, LogStart, NewEntry, PartitionRaft, RaftError, Role,
 };
-use crate::supervision::{ActorRef, ChildSpec, Receives, Seat};
+use crate::supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
 use actix::prelude::*;
 use commit_news::CommitNews;
 use proposals::{Answers, Gathered, Proposals};
 use reads::Reads;
-use replica::Shown;
+use replica::PublishedRole;
 use sequences::Sequences;
-use slog::{Drain, Level, LevelFilter, Logger, debug, info, o, warn};
+use slog::{debug, info, warn};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
-use tail::{Sizes, Tail};
+use tail::Tail;
 use tokio::time::Instant;
 use writes::Writes;
 
@@ -67,7 +67,7 @@ pub fn spec() -> ChildSpec {
 
 /// An entry that is persisted and waits to be committed.
 #[derive(Debug)]
-struct Landed {
+struct PersistedEntry {
     placed: Placed,
     durability: Durability,
 }
@@ -81,10 +81,9 @@ struct Appending {
     installed: Option<RaftIndex>,
 }
 
-/// The actor.
 #[derive(Debug)]
 pub struct RaftActor {
-    seat: Seat<Self>,
+    env: ActorEnv<Self>,
     log: ActorRef<LogActor>,
     plan: Arc<RaftPlan>,
     raft: Option<PartitionRaft>,
@@ -93,7 +92,7 @@ pub struct RaftActor {
     /// Payloads of entries that the state machine was given and has not returned yet.
     staged: BTreeMap<(RaftIndex, Term), EntryPayload>,
     proposals: Proposals,
-    landed: VecDeque<Landed>,
+    persisted_entries: VecDeque<PersistedEntry>,
     /// The state of idempotent producers.
     sequences: Sequences,
     /// The newest entry committed and in the log.
@@ -104,22 +103,22 @@ pub struct RaftActor {
     /// The newest hard state known to be on disk.
     hard_state: Option<HardState>,
     /// The newest entry known to be in the log.
-    last_kept: RaftIndex,
+    last_persisted: RaftIndex,
     /// Set while the disk is full.
     full: Option<String>,
     /// The role of this replica, as last published.
-    shown: Shown,
+    published_role: PublishedRole,
     ticking: Option<SpawnHandle>,
     /// When it ticked last.
     ticked: Option<Instant>,
     ticks: u64,
     /// If this replica leads: the preferred leader, and the tick since which that one has been able to lead.
-    heir: Option<(ReplicaId, u64)>,
+    successor: Option<(ReplicaId, u64)>,
     /// For how many ticks the group has been idle, and its newest entry then.
     idle_ticks: usize,
     idle_at: RaftIndex,
     /// Permission to stand for election, and the tick at which it was given.
-    standing: Option<(Standing, u64)>,
+    election_permit: Option<(ElectionPermit, u64)>,
     /// The group is idle, so this replica does not tick.
     is_quiet: bool,
     commit_news: CommitNews,
@@ -130,39 +129,39 @@ pub struct RaftActor {
 
 impl RaftActor {
     /// The factory. The actor asks the log for its state and accepts proposals meanwhile.
-    pub fn new(seat: Seat<Self>, log: ActorRef<LogActor>, plan: Arc<RaftPlan>) -> Self {
+    pub fn new(env: ActorEnv<Self>, log: ActorRef<LogActor>, plan: Arc<RaftPlan>) -> Self {
         let published = &plan.published;
         // An earlier generation may have published that it serves. This one does not serve yet.
         published.enter(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
-        published.raft_wait().set(Wait::Recovery, &**seat.clock());
-        seat.recorder().waits_by(published.raft_wait());
+        published.raft_wait().set(Wait::Recovery, &**env.clock());
+        env.recorder().waits_by(published.raft_wait());
         let tail = Tail::new(plan.options.tail_bytes_max, RaftIndex(0));
         Self {
             proposals: Proposals::new(&plan),
-            seat,
+            env,
             log,
             plan,
             raft: None,
             view: None,
             tail: Rc::new(RefCell::new(tail)),
             staged: BTreeMap::new(),
-            landed: VecDeque::new(),
+            persisted_entries: VecDeque::new(),
             sequences: Sequences::default(),
             applied: RaftIndex(0),
             reads: Reads::default(),
             writes: Writes::default(),
             appending: None,
             hard_state: None,
-            last_kept: RaftIndex(0),
+            last_persisted: RaftIndex(0),
             full: None,
-            shown: Shown::default(),
+            published_role: PublishedRole::default(),
             ticking: None,
             ticked: None,
             ticks: 0,
-            heir: None,
+            successor: None,
             idle_ticks: 0,
             idle_at: RaftIndex(0),
-            standing: None,
+            election_permit: None,
             is_quiet: false,
             commit_news: CommitNews::default(),
             pump_queued: false,
@@ -175,7 +174,7 @@ impl RaftActor {
     fn queue_pump(&mut self, context: &mut Context<Self>) {
         if !self.pump_queued {
             self.pump_queued = true;
-            self.seat.notify(context, Pump);
+            self.env.notify(context, Pump);
         }
     }
 
@@ -197,7 +196,7 @@ impl RaftActor {
         }
         if raft.role() != Role::Leader {
             let answers = self.proposals.refuse_pending(&self.not_leader());
-            self.on_record(answers);
+            self.record_answers(answers);
             return Ok(());
         }
         if raft.is_handing_over() {
@@ -219,13 +218,13 @@ impl RaftActor {
         }
         self.wake();
         let (gathered, answers) = self.proposals.gather(&mut self.sequences);
-        self.on_record(answers);
-        let Some(Gathered { payload, askers, handle }) = gathered else { return Ok(()) };
+        self.record_answers(answers);
+        let Some(Gathered { payload, requesters, handle }) = gathered else { return Ok(()) };
         let Some(raft) = &mut self.raft else { return Ok(()) };
         let term = raft.term();
         let index = raft.propose(handle)?;
         self.staged.insert((index, term), payload);
-        self.proposals.proposed(index, askers);
+        self.proposals.proposed(index, requesters);
         self.drive();
         Ok(())
     }
@@ -241,7 +240,7 @@ impl RaftActor {
         // The state machine will never take payloads that it has not taken by now.
         self.staged.clear();
         self.flush();
-        self.tell_role();
+        self.publish_role();
     }
 
     fn carry_out(&mut self, effects: Effects) {
@@ -278,7 +277,7 @@ impl RaftActor {
         let (offset, producers) =
             read_snapshot_state(state).expect("checked when the message arrived");
         self.sequences.begin_anew(index, producers.clone());
-        info!(self.seat.logger(), "the log is reset to where the leader's log begins";
+        info!(self.env.logger(), "the log is reset to where the leader's log begins";
             "index" => index.0, "term" => term.0, "offset" => offset.0);
         Install { start: ResetTo { index, term, offset }, producers }
     }
@@ -301,8 +300,8 @@ impl RaftActor {
     /// Forgets entries from `index` on, because others replace them.
     /// Their producers are answered when this replica steps down.
     fn forget_from(&mut self, index: RaftIndex) {
-        while self.landed.back().is_some_and(|landed| landed.placed.index >= index) {
-            self.landed.pop_back();
+        while self.persisted_entries.back().is_some_and(|entry| entry.placed.index >= index) {
+            self.persisted_entries.pop_back();
         }
         self.sequences.forget_from(index);
     }
@@ -315,7 +314,7 @@ impl RaftActor {
         let Writes { number, hard_state, install, entries, .. } = std::mem::take(&mut self.writes);
         if let Some(first) = entries.first() {
             // The log is truncated there first, so what it has from there on is lost even if the append fails.
-            self.last_kept = self.last_kept.min(RaftIndex(first.index.0 - 1));
+            self.last_persisted = self.last_persisted.min(RaftIndex(first.index.0 - 1));
         }
         let installed = install.as_ref().map(|install| install.start.index);
         self.appending = Some(Appending { number, hard_state: hard_state.clone(), installed });
@@ -329,14 +328,17 @@ impl RaftActor {
         self.applied = index;
         self.sequences.commit(index);
         let mut reached = None;
-        while self.landed.front().is_some_and(|landed| landed.placed.index <= index) {
-            let Some(Landed { placed, durability }) = self.landed.pop_front() else { break };
+        while self.persisted_entries.front().is_some_and(|entry| entry.placed.index <= index) {
+            let Some(PersistedEntry { placed, durability }) = self.persisted_entries.pop_front()
+            else {
+                break;
+            };
             self.plan.published.commit(placed.base.plus(u64::from(placed.records)));
             let answers = self.proposals.committed(placed, durability);
-            self.on_record(answers);
+            self.record_answers(answers);
             reached = Some(placed.index);
         }
-        // Entries that were in the log at the start are not in `landed`.
+        // Entries that were in the log at the start are not in `persisted_entries`.
         if reached != Some(index)
             && let Some(end) = self.view.as_ref().and_then(|view| view.end_of(index))
         {
@@ -344,13 +346,13 @@ impl RaftActor {
         }
     }
 
-    fn on_record(&self, answers: Answers) {
-        self.seat.recorder().answered(self.seat.clock().monotonic(), answers);
+    fn record_answers(&self, answers: Answers) {
+        self.env.recorder().answered(self.env.clock().monotonic(), answers);
     }
 
     /// An append is done.
-    fn persisted(&mut self, number: u64, kept: Kept) {
-        let Kept { durability, entries } = kept;
+    fn persisted(&mut self, number: u64, kept: AppendResult) {
+        let AppendResult { durability, entries } = kept;
         self.proposals.tracing.persisted();
         // A later step may have replaced some of these entries, or all.
         let replaced = self.writes.first().unwrap_or(RaftIndex(u64::MAX));
@@ -358,11 +360,11 @@ impl RaftActor {
         let Appending { number: appended, hard_state, installed } = appending;
         assert_eq!(number, appended, "one append is in flight at a time");
         if let Some(last) = entries.last().map(|placed| placed.index).or(installed) {
-            self.last_kept = last;
+            self.last_persisted = last;
         }
         let staying = entries.into_iter().filter(|placed| placed.index < replaced);
         let staying = staying.inspect(|placed| self.sequences.placed(placed));
-        self.landed.extend(staying.map(|placed| Landed { placed, durability }));
+        self.persisted_entries.extend(staying.map(|placed| PersistedEntry { placed, durability }));
         self.hard_state = hard_state.map(|state| *state).or(self.hard_state.take());
         let Some(raft) = &mut self.raft else { return };
         // Later steps that had nothing to write are as durable as this one.
@@ -391,62 +393,23 @@ impl RaftActor {
             },
         };
         let answers = self.proposals.give_up_in_flight(&in_flight);
-        self.on_record(answers);
-        self.landed.clear();
+        self.record_answers(answers);
+        self.persisted_entries.clear();
         self.sequences.forget_under_way();
-        self.sequences.forget_from(self.last_kept.next());
+        self.sequences.forget_from(self.last_persisted.next());
         self.appending = None;
         let Some(needed_bytes) = needed_bytes else {
-            warn!(self.seat.logger(), "an append was refused"; "reason" => reason);
+            warn!(self.env.logger(), "an append was refused"; "reason" => reason);
             return self.rebuild_raft();
         };
         let answers = self.proposals.refuse_pending(&refused);
-        self.on_record(answers);
-        warn!(self.seat.logger(), "the partition rejects writes"; "reason" => &reason);
+        self.record_answers(answers);
+        warn!(self.env.logger(), "the partition rejects writes"; "reason" => &reason);
         self.plan.published.enter(Phase::Full { reason: reason.clone() });
         self.full = Some(reason);
         self.tell_log(AwaitSpace { needed_bytes });
         // With other members, one of them can lead, and this replica goes on as a follower without the entries.
         if self.is_alone() { Ok(()) } else { self.rebuild_raft() }
-    }
-
-    /// Builds the state machine again from what is known to be on disk, as a start would.
-    fn rebuild_raft(&mut self) -> Result<(), RaftError> {
-        let mut terms = self.raft.take().map(|raft| raft.terms()).unwrap_or_default();
-        terms.truncate_after(self.last_kept);
-        self.writes = Writes::default();
-        self.staged.clear();
-        *self.tail.borrow_mut() = Tail::new(self.plan.options.tail_bytes_max, self.last_kept);
-        self.start_raft(Recovered { hard_state: self.hard_state.clone(), terms })
-    }
-
-    fn start_raft(&mut self, recovered: Recovered) -> Result<(), RaftError> {
-        let RaftPlan { group, me, founders, options, .. } = &*self.plan;
-        let view = self.view.clone().expect("the log is recovered before its replica starts");
-        let config = RaftConfig {
-            group: *group,
-            me: *me,
-            election_ticks: options.election_ticks,
-            heartbeat_ticks: options.heartbeat_ticks,
-            message_bytes_max: options.message_bytes_max,
-            inflight_max: options.inflight_max,
-            seed: options.seed ^ group.raw() ^ me.raw().rotate_left(17) ^ self.seat.generation(),
-        };
-        let sizes = Rc::new(Sizes::new(Rc::clone(&self.tail), view));
-        let logger = quiet(self.seat.logger());
-        // The first founder of a new group stands for election at once.
-        // Otherwise each new group would lose an election timeout.
-        let is_new = recovered.hard_state.is_none() && recovered.terms.last() == RaftIndex(0);
-        let begins = is_new && founders.first() == Some(me);
-        let mut raft = PartitionRaft::start(config, founders, recovered, sizes, &logger)?;
-        if raft.membership().is_alone(*me) {
-            raft.campaign()?;
-        } else if begins {
-            raft.stand_at_next_tick();
-        }
-        self.raft = Some(raft);
-        self.drive();
-        Ok(())
     }
 
     /// The log actor restarts together with this one, so a refusal means that both are about to end.
@@ -455,77 +418,28 @@ impl RaftActor {
         LogActor: Receives<M>,
     {
         if let Err(refused) = self.log.complete(message) {
-            debug!(self.seat.logger(), "the log actor is not there"; "refused" => %refused);
+            debug!(self.env.logger(), "the log actor is not there"; "refused" => %refused);
         }
     }
 
-    fn obey(&mut self, result: Result<(), RaftError>, context: &mut Context<Self>) {
-        self.keep_time(context);
-        self.tell_commit_soon(context);
+    fn finish_handling(&mut self, result: Result<(), RaftError>, context: &mut Context<Self>) {
+        self.update_ticking(context);
+        self.send_commit_soon(context);
         if let Err(error) = result {
             let disposition = match error.disposition() {
                 Disposition::TellCaller => Disposition::RebuildActor,
                 other => other,
             };
-            self.seat.fail(error.to_string(), disposition);
+            self.env.fail(error.to_string(), disposition);
             context.stop();
         }
     }
-
-    /// Handles a message of a peer. An invalid one has no effect.
-    fn receive(&mut self, message: PeerMessage) {
-        if message.kind == PeerKind::Quiesce {
-            return self.quiesce(&message);
-        }
-        // A late answer to the last heartbeat must not wake a leader that has become quiet.
-        if message.kind != PeerKind::HeartbeatAnswer {
-            self.wake();
-        }
-        if self.full.is_some() && !message.entries.is_empty() {
-            return; // the leader tries again; there is no room for them now
-        }
-        if let Err(reason) = self.stage(&message) {
-            return self.complain_of(&message, &reason);
-        }
-        let Some(raft) = &mut self.raft else { return };
-        match raft.receive(&message) {
-            Ok(()) => self.drive(),
-            Err(error) => self.complain_of(&message, &error.to_string()),
-        }
-        self.staged.clear();
-    }
-
-    fn complain_of(&self, message: &PeerMessage, reason: &str) {
-        warn!(self.seat.logger(), "a peer's message cannot be used"; "message" => ?message,
-            "reason" => reason);
-    }
-
-    /// Checks the payloads of a message's entries, and keeps them until the state machine returns the entries.
-    fn stage(&mut self, message: &PeerMessage) -> Result<(), String> {
-        if let Some(snapshot) = &message.snapshot {
-            read_snapshot_state(snapshot.state.clone()).map_err(|error| error.to_string())?;
-        }
-        for entry in &message.entries {
-            let PeerPayload::Data(groups) = &entry.payload else { continue };
-            let checked =
-                groups.iter().map(|g| batch::receive(g.clone(), &self.plan.options.limits));
-            let groups = checked.collect::<Result<Vec<_>, _>>().map_err(|e| e.to_string())?;
-            self.staged.insert((entry.index, entry.term), EntryPayload::Data(groups));
-        }
-        Ok(())
-    }
-}
-
-/// The engine logs each step of an election at level info, which matters only when something is wrong.
-fn quiet(logger: &Logger) -> Logger {
-    let wanted = if logger.is_debug_enabled() { Level::Debug } else { Level::Warning };
-    Logger::root(LevelFilter::new(logger.clone(), wanted).ignore_res(), o!())
 }
 
 impl Drop for RaftActor {
     /// Records the requests that are not answered, and never will be.
     fn drop(&mut self) {
-        self.on_record(self.proposals.unanswered());
+        self.record_answers(self.proposals.unanswered());
         self.plan.leadership.leads_no_more(self.plan.group, self.plan.me);
     }
 }
@@ -534,6 +448,6 @@ impl Actor for RaftActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        self.tell_log(Attach { to: self.seat.line(context) });
+        self.tell_log(Attach { to: self.env.addr(context) });
     }
 }

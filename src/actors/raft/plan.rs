@@ -44,7 +44,6 @@ pub struct RaftOptions {
 /// What a replica is built from; the same for every generation.
 #[derive(Debug)]
 pub struct RaftPlan {
-    /// Its group.
     pub group: GroupId,
     /// Which replica it is.
     pub me: ReplicaId,
@@ -58,10 +57,8 @@ pub struct RaftPlan {
     pub wanted: Wanted,
     /// Sends messages to its peers.
     pub post: Arc<dyn PeerPost>,
-    /// Settings.
     pub options: RaftOptions,
     /// Metrics and traces of the node.
     pub instruments: Instruments,
-    /// Metrics of its log.
     pub metrics: Arc<LogMetrics>,
 }

@@ -22,19 +22,19 @@ use std::time::Duration;
 struct Pending {
     body: Body,
     bytes: usize,
-    asked: Asked,
+    asked: PendingRequester,
 }
 
 /// The sender of a proposal that is not part of an entry yet.
 #[derive(Debug)]
-struct Asked {
+struct PendingRequester {
     answer: AckSender,
     receipt: Receipt,
     traced: Option<Queued>,
     permit: Permit,
 }
 
-impl Asked {
+impl PendingRequester {
     /// Makes it the sender of `records` records at the beginning of an entry.
     fn part(
         self,
@@ -42,10 +42,10 @@ impl Asked {
         records: u32,
         timestamp: Timestamp,
         numbered: Option<BatchFacts>,
-    ) -> Asker {
+    ) -> Requester {
         let Self { answer, receipt, traced, permit: _permit } = self;
         let traced = traced.map(|queued| tracing.gathered(queued));
-        Asker { answer, receipt, traced, relative: 0, records, timestamp, numbered, _permit }
+        Requester { answer, receipt, traced, relative: 0, records, timestamp, numbered, _permit }
     }
 }
 
@@ -61,7 +61,7 @@ impl Pending {
 
 /// A proposal that is part of an entry.
 #[derive(Debug)]
-pub(super) struct Asker {
+pub(super) struct Requester {
     answer: AckSender,
     pub receipt: Receipt,
     pub traced: Option<Appending>,
@@ -78,7 +78,7 @@ pub(super) struct Asker {
 #[derive(Debug)]
 pub(super) struct Gathered {
     pub payload: EntryPayload,
-    pub askers: Vec<Asker>,
+    pub requesters: Vec<Requester>,
     pub handle: Handle,
 }
 
@@ -86,13 +86,12 @@ pub(super) struct Gathered {
 #[derive(Debug)]
 pub(super) struct InFlight {
     pub index: RaftIndex,
-    pub askers: Vec<Asker>,
+    pub requesters: Vec<Requester>,
 }
 
 /// The answers to proposals, for the recorder.
 pub(super) type Answers = Vec<(Receipt, Answer)>;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Proposals {
     plan: Arc<RaftPlan>,
@@ -128,7 +127,7 @@ impl Proposals {
         let Propose { body, bytes, answer, permit } = propose;
         self.pending_bytes += bytes;
         let (receipt, traced) = (Receipt::of_current(), self.tracing.queued());
-        let asked = Asked { answer, receipt, traced, permit };
+        let asked = PendingRequester { answer, receipt, traced, permit };
         self.pending.push_back(Pending { body, bytes, asked });
     }
 
@@ -154,7 +153,7 @@ impl Proposals {
 
     /// Whether to make an entry now.
     pub fn decide(&mut self, waited: bool) -> Verdict {
-        let unanswered = self.in_flight.iter().map(|entry| entry.askers.len()).sum();
+        let unanswered = self.in_flight.iter().map(|entry| entry.requesters.len()).sum();
         self.gather.decide(self.pending.len(), self.pending_bytes, unanswered, waited)
     }
 
@@ -164,7 +163,7 @@ impl Proposals {
     pub fn gather(&mut self, sequences: &mut Sequences) -> (Option<Gathered>, Answers) {
         let mut answers = Answers::new();
         let mut batches = Vec::new();
-        let mut askers = Vec::with_capacity(self.pending.len());
+        let mut requesters = Vec::with_capacity(self.pending.len());
         let mut bytes = 0;
         let mut relative = 0u32;
         while let Some(next) = self.pending.front() {
@@ -181,7 +180,7 @@ impl Proposals {
                 continue;
             }
             let pending = match numbered {
-                Some(facts) => match self.judge(pending, facts, sequences, &mut askers) {
+                Some(facts) => match self.judge(pending, facts, sequences, &mut requesters) {
                     Ok(pending) => pending,
                     Err(answered) => {
                         answers.extend(answered);
@@ -208,8 +207,8 @@ impl Proposals {
                     facts
                 }
             };
-            let asker = asked.part(&self.tracing, records, timestamp, numbered);
-            askers.push(Asker { relative, ..asker });
+            let requester = asked.part(&self.tracing, records, timestamp, numbered);
+            requesters.push(Requester { relative, ..requester });
             relative += records;
         }
         batches.extend(self.builder.finish());
@@ -218,7 +217,7 @@ impl Proposals {
             bytes: batches.iter().map(|batch| batch.len_bytes() as u64).sum(),
         };
         let payload = EntryPayload::Data(batches);
-        ((relative > 0).then_some(Gathered { payload, askers, handle }), answers)
+        ((relative > 0).then_some(Gathered { payload, requesters, handle }), answers)
     }
 
     /// Returns an idempotent batch if it must be stored, else the answer that was sent.
@@ -228,7 +227,7 @@ impl Proposals {
         pending: Pending,
         facts: BatchFacts,
         sequences: &mut Sequences,
-        next: &mut Vec<Asker>,
+        next: &mut Vec<Requester>,
     ) -> Result<Pending, Option<(Receipt, Answer)>> {
         let judged = match pending.body {
             Body::Resumed(_) => sequences.judge_resumed(&facts),
@@ -238,37 +237,40 @@ impl Proposals {
             return Ok(pending);
         }
         let BatchFacts { record_count: records, max_timestamp: timestamp, .. } = facts;
-        let asker = pending.asked.part(&self.tracing, records, timestamp, Some(facts));
+        let requester = pending.asked.part(&self.tracing, records, timestamp, Some(facts));
         match judged {
             Judged::Refused(fault, message) => {
                 self.metrics.producer_refused.one();
-                if let Some(appending) = asker.traced {
+                if let Some(appending) = requester.traced {
                     self.tracing.refused(appending, &message);
                 }
                 self.out_of_sequence
-                    .push((asker.answer, ProduceError::Sequence { message, fault }));
-                Err(Some((asker.receipt, Answer::Refused)))
+                    .push((requester.answer, ProduceError::Sequence { message, fault }));
+                Err(Some((requester.receipt, Answer::Refused)))
             }
             Judged::Stored(base_offset) => {
                 self.metrics.producer_duplicates.one();
-                if let Some(appending) = asker.traced {
+                if let Some(appending) = requester.traced {
                     self.tracing.committed(appending, base_offset, records);
                 }
                 let durability = self.plan.options.durability;
-                asker.answer.send(Ok(Ack { base_offset, records, timestamp, durability }));
-                Err(Some((asker.receipt, Answer::Ok)))
+                requester.answer.send(Ok(Ack { base_offset, records, timestamp, durability }));
+                Err(Some((requester.receipt, Answer::Ok)))
             }
             Judged::New | Judged::UnderWay => {
                 self.metrics.producer_duplicates.one();
-                let waiting = self.in_flight.iter_mut().map(|entry| &mut entry.askers);
-                let is_it =
-                    |asker: &Asker| asker.numbered.is_some_and(|other| is_same(&other, &facts));
-                let (askers, place) = waiting
+                let waiting = self.in_flight.iter_mut().map(|entry| &mut entry.requesters);
+                let is_it = |requester: &Requester| {
+                    requester.numbered.is_some_and(|other| is_same(&other, &facts))
+                };
+                let (requesters, place) = waiting
                     .chain(std::iter::once(next))
-                    .find_map(|askers| askers.iter().position(is_it).map(|place| (askers, place)))
+                    .find_map(|requesters| {
+                        requesters.iter().position(is_it).map(|place| (requesters, place))
+                    })
                     .expect("somebody waits for each batch that is under way");
-                let Asker { relative, timestamp, .. } = askers[place];
-                askers.push(Asker { relative, timestamp, ..asker });
+                let Requester { relative, timestamp, .. } = requesters[place];
+                requesters.push(Requester { relative, timestamp, ..requester });
                 Err(None)
             }
         }
@@ -305,13 +307,13 @@ impl Proposals {
     }
 
     /// Records the index that the entry got.
-    pub fn proposed(&mut self, index: RaftIndex, askers: Vec<Asker>) {
-        self.in_flight.push_back(InFlight { index, askers });
+    pub fn proposed(&mut self, index: RaftIndex, requesters: Vec<Requester>) {
+        self.in_flight.push_back(InFlight { index, requesters });
     }
 
     /// The parent spans for the next flush.
     pub fn spans(&self) -> Vec<TraceContext> {
-        super::traces::of_askers(&self.in_flight)
+        super::traces::of_requesters(&self.in_flight)
     }
 
     /// Answers the proposals of a committed entry.
@@ -320,16 +322,16 @@ impl Proposals {
             return Answers::new();
         };
         let Placed { base, .. } = placed;
-        let mut answers = Answers::with_capacity(entry.askers.len());
-        for asker in entry.askers {
-            if let Some(appending) = asker.traced {
-                self.tracing.committed(appending, base, asker.records);
+        let mut answers = Answers::with_capacity(entry.requesters.len());
+        for requester in entry.requesters {
+            if let Some(appending) = requester.traced {
+                self.tracing.committed(appending, base, requester.records);
             }
-            answers.push((asker.receipt, Answer::Ok));
-            asker.answer.send(Ok(Ack {
-                base_offset: base.plus(u64::from(asker.relative)),
-                records: asker.records,
-                timestamp: asker.timestamp,
+            answers.push((requester.receipt, Answer::Ok));
+            requester.answer.send(Ok(Ack {
+                base_offset: base.plus(u64::from(requester.relative)),
+                records: requester.records,
+                timestamp: requester.timestamp,
                 durability,
             }));
         }
@@ -340,12 +342,12 @@ impl Proposals {
     pub fn give_up_in_flight(&mut self, error: &ProduceError) -> Answers {
         let answer = if error.is_definite() { Answer::Refused } else { Answer::Unknown };
         let mut answers = Answers::new();
-        for asker in self.in_flight.drain(..).flat_map(|entry| entry.askers) {
-            if let Some(appending) = asker.traced {
+        for requester in self.in_flight.drain(..).flat_map(|entry| entry.requesters) {
+            if let Some(appending) = requester.traced {
                 self.tracing.refused(appending, &error.to_string());
             }
-            answers.push((asker.receipt, answer));
-            asker.answer.send(Err(error.clone()));
+            answers.push((requester.receipt, answer));
+            requester.answer.send(Err(error.clone()));
         }
         answers
     }
@@ -364,8 +366,8 @@ impl Proposals {
     /// The receipts of all unanswered proposals.
     pub fn unanswered(&self) -> Answers {
         let pending = self.pending.iter().map(|pending| pending.asked.receipt);
-        let askers = self.in_flight.iter().flat_map(|entry| &entry.askers);
-        let all = pending.chain(askers.map(|asker| asker.receipt));
+        let requesters = self.in_flight.iter().flat_map(|entry| &entry.requesters);
+        let all = pending.chain(requesters.map(|requester| requester.receipt));
         all.map(|receipt| (receipt, Answer::Unknown)).collect()
     }
 }

@@ -16,7 +16,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Where the answer goes.
 pub(super) type ReadAnswer = oneshot::Sender<Result<Offset, ReadError>>;
 
-/// See the module. A confirmation is valid for every read that arrived before it was requested.
+/// A confirmation is valid for every read that arrived before it was requested.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     /// By the number of the first confirmation that was requested for each.
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_comes_late_counts_for_those_who_were_there_when_it_was_asked_for() {
+    fn a_late_confirmation_counts_for_the_reads_that_came_before_it_was_requested() {
         let mut reads = Reads::default();
         let (first, mut early) = asked(&mut reads, 9);
         let again = reads.tick().expect("asked again");
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_nobody_confirms_is_asked_again_and_given_up_in_the_end() {
+    fn an_unconfirmed_read_is_repeated_and_given_up_in_the_end() {
         let mut reads = Reads::default();
         let (number, mut answer) = asked(&mut reads, 2);
         assert!(reads.tick().is_some_and(|again| again > number));

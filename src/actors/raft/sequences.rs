@@ -21,7 +21,6 @@ const SAVE_EMPTY_AFTER: u64 = 1024;
 pub struct ProducersFound {
     /// The entries up to here are applied to the table.
     pub upto: RaftIndex,
-    /// The saved table.
     pub table: ProducerTable,
     /// Later entries with idempotent batches, in order: index, base offset and those batches.
     pub behind: Vec<(RaftIndex, Offset, Vec<BatchFacts>)>,
@@ -29,7 +28,7 @@ pub struct ProducersFound {
 
 /// An entry with idempotent batches that is not known to be committed.
 #[derive(Debug)]
-struct Coming {
+struct UncommittedEntry {
     index: RaftIndex,
     /// Known once it is in the log.
     base: Option<Offset>,
@@ -49,13 +48,12 @@ pub(super) enum Judged {
     Refused(SequenceFault, String),
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Sequences {
     committed: ProducerTable,
     /// The entries up to here are applied.
     upto: RaftIndex,
-    coming: VecDeque<Coming>,
+    uncommitted: VecDeque<UncommittedEntry>,
     /// Batches in progress by producer, oldest first. The limit of proposals bounds them.
     under_way: BTreeMap<i64, VecDeque<BatchFacts>>,
     /// As leader: the table is complete once this entry is applied.
@@ -92,13 +90,13 @@ impl Sequences {
     /// The state after a start. Entries after the saved table are applied only when they are committed.
     pub fn recovered(found: ProducersFound) -> Self {
         let ProducersFound { upto, table, behind } = found;
-        let coming = behind.into_iter().map(|(index, base, facts)| Coming {
+        let uncommitted = behind.into_iter().map(|(index, base, facts)| UncommittedEntry {
             index,
             base: Some(base),
             facts,
         });
-        let coming = coming.collect();
-        Self { committed: table, upto, coming, saved: upto, ..Self::default() }
+        let uncommitted = uncommitted.collect();
+        Self { committed: table, upto, uncommitted, saved: upto, ..Self::default() }
     }
 
     /// The table of committed batches.
@@ -116,29 +114,33 @@ impl Sequences {
         self.forget_from(index);
         let facts = facts_of(payload);
         if !facts.is_empty() {
-            self.coming.push_back(Coming { index, base: None, facts });
+            self.uncommitted.push_back(UncommittedEntry { index, base: None, facts });
         }
     }
 
     /// Forgets entries from `index` on.
     pub fn forget_from(&mut self, index: RaftIndex) {
-        while self.coming.back().is_some_and(|coming| coming.index >= index) {
-            self.coming.pop_back();
+        while self.uncommitted.back().is_some_and(|uncommitted| uncommitted.index >= index) {
+            self.uncommitted.pop_back();
         }
     }
 
     /// Records the place of an entry in the log.
     pub fn placed(&mut self, placed: &Placed) {
-        if let Ok(at) = self.coming.binary_search_by_key(&placed.index, |coming| coming.index) {
-            self.coming[at].base = Some(placed.base);
+        if let Ok(at) =
+            self.uncommitted.binary_search_by_key(&placed.index, |uncommitted| uncommitted.index)
+        {
+            self.uncommitted[at].base = Some(placed.base);
         }
     }
 
     /// Applies all entries up to `index`, which are committed and in the log.
     pub fn commit(&mut self, index: RaftIndex) {
-        while let Some(coming) = self.coming.pop_front_if(|coming| coming.index <= index) {
-            let base = coming.base.expect("what is committed here is in the log");
-            for facts in &coming.facts {
+        while let Some(uncommitted) =
+            self.uncommitted.pop_front_if(|uncommitted| uncommitted.index <= index)
+        {
+            let base = uncommitted.base.expect("what is committed here is in the log");
+            for facts in &uncommitted.facts {
                 self.committed.apply(facts, base.plus(facts.relative_offset));
                 self.arrived(facts);
             }
@@ -386,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_of_nobody_is_saved_now_and_then_only() {
+    fn an_empty_table_is_saved_only_now_and_then() {
         let mut sequences = Sequences::default();
         sequences.commit(RaftIndex(SAVE_EMPTY_AFTER - 1));
         assert_eq!(sequences.take_unsaved(), None);

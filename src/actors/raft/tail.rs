@@ -55,7 +55,6 @@ impl Tail {
         self.persisted = self.persisted.min(RaftIndex(index.0.saturating_sub(1)));
     }
 
-    /// Forgets everything.
     pub fn clear(&mut self) {
         self.entries.clear();
         self.bytes = 0;

@@ -83,8 +83,9 @@ impl Tracing {
 }
 
 /// The parent spans for the flush of these entries.
-pub fn of_askers<'a>(entries: impl IntoIterator<Item = &'a InFlight>) -> Vec<TraceContext> {
-    let askers = entries.into_iter().flat_map(|entry| &entry.askers);
-    let traced = askers.filter_map(|asker| asker.traced.map(|appending| appending.append));
+pub fn of_requesters<'a>(entries: impl IntoIterator<Item = &'a InFlight>) -> Vec<TraceContext> {
+    let requesters = entries.into_iter().flat_map(|entry| &entry.requesters);
+    let traced =
+        requesters.filter_map(|requester| requester.traced.map(|appending| appending.append));
     traced.take(TRACES_PER_FLUSH_MAX).collect()
 }

@@ -5,7 +5,6 @@ use crate::log::Entry;
 use crate::model::RaftIndex;
 use crate::raft::HardState;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Writes {
     /// The newest step that is included.

@@ -12,14 +12,14 @@ use tokio::task::JoinHandle;
 pub(super) struct Held {
     pub outgoing: Outgoing,
     /// The bytes that it is counted with in the outbox.
-    pub came: u64,
+    pub counted_bytes: u64,
 }
 
 /// A message that is dropped, because its entries cannot be read.
 #[derive(Debug)]
 pub(super) struct Unread {
     pub group: GroupId,
-    pub came: u64,
+    pub counted_bytes: u64,
     pub reason: String,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Filling {
 #[derive(Debug)]
 struct Reading {
     group: GroupId,
-    came: u64,
+    counted_bytes: u64,
     /// The connection that it was read for is lost. The next read waits for this
     /// one all the same, so that a hanging disk does not fill the blocking pool.
     is_stale: bool,
@@ -69,24 +69,25 @@ impl Filling {
                 let Some(held) = self.waiting.pop_front() else {
                     return std::future::pending().await;
                 };
-                let (group, came) = (held.outgoing.message.group, held.came);
+                let (group, counted_bytes) = (held.outgoing.message.group, held.counted_bytes);
                 if !is_stored(&held) {
                     self.leave(group);
                     return Ok(held);
                 }
                 let task = tokio::task::spawn_blocking(move || fill(held));
-                self.reading = Some(Reading { group, came, is_stale: false, task });
+                self.reading = Some(Reading { group, counted_bytes, is_stale: false, task });
                 continue;
             };
             let outcome = (&mut reading.task).await;
-            let (group, came, is_stale) = (reading.group, reading.came, reading.is_stale);
+            let (group, counted_bytes, is_stale) =
+                (reading.group, reading.counted_bytes, reading.is_stale);
             self.reading = None;
             if is_stale {
                 continue;
             }
             self.leave(group);
             let read = outcome.unwrap_or_else(|error| Err(format!("the read was lost: {error}")));
-            return read.map_err(|reason| Unread { group, came, reason });
+            return read.map_err(|reason| Unread { group, counted_bytes, reason });
         }
     }
 

@@ -5,11 +5,11 @@
 use super::fill::{Filling, Held, Unread};
 use super::outbox::Outbox;
 use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
-use crate::api::addresses::Whereabouts;
+use crate::api::addresses::NodeLocation;
 use crate::api::leadership::Leadership;
 use crate::guards::tls::ExpectedServer;
 use crate::model::{Chance, Clock, GroupId, NodeId, ReplicaId, Term, with_causes};
-use crate::supervision::Line;
+use crate::supervision::InstanceAddr;
 use crate::wire::client::ClientError;
 use crate::wire::pb::duramen::v1 as pb;
 use crate::wire::peer::{
@@ -26,12 +26,11 @@ use tokio::time::{Instant, sleep};
 /// How often dropped messages are logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module.
 pub(super) struct Link {
     pub peer: NodeId,
     pub parts: Arc<PeersParts>,
     pub outbox: Arc<Outbox>,
-    pub line: Line<ReplicatorActor>,
+    pub actor: InstanceAddr<ReplicatorActor>,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
 }
@@ -41,7 +40,7 @@ enum Ended {
     /// The peer has another address now, or is no member any more.
     Moved,
     /// The peer rejects this node.
-    TurnedAway(String),
+    Rejected(String),
     /// The peer reports that this node was removed from the cluster.
     Removed(String),
     /// The connection was lost, or could not be made.
@@ -53,7 +52,7 @@ impl From<ClientError> for Ended {
         match error {
             ClientError::Refused(refusal) => match Denial::of(&refusal) {
                 Denial::NotFound => Self::Removed(refusal.message),
-                Denial::NotNow | Denial::Foreign => Self::TurnedAway(refusal.message),
+                Denial::NotNow | Denial::Foreign => Self::Rejected(refusal.message),
                 _ => Self::Broken(refusal.message),
             },
             other => Self::Broken(with_causes(&other)),
@@ -63,7 +62,7 @@ impl From<ClientError> for Ended {
 
 /// What an exchange sends next.
 #[derive(Default)]
-struct Hand {
+struct SendQueue {
     ready: VecDeque<Held>,
     ready_bytes: u64,
     leads: Leads,
@@ -126,7 +125,7 @@ impl Link {
             };
             self.outbox.open();
             let mut taken = 0;
-            let ended = match self.visit(&place, &mut filling, &mut taken).await {
+            let ended = match self.connect(&place, &mut filling, &mut taken).await {
                 Ok(never) => match never {},
                 Err(ended) => ended,
             };
@@ -137,14 +136,14 @@ impl Link {
             }
             let (reason, wait) = match ended {
                 Ended::Moved => ("its address changed".to_owned(), Duration::ZERO),
-                Ended::TurnedAway(reason) => (reason, parts.options.backoff.max),
+                Ended::Rejected(reason) => (reason, parts.options.backoff.max),
                 Ended::Removed(reason) => {
                     parts.addresses.told_of_removal();
                     (reason, parts.options.backoff.max)
                 }
                 Ended::Broken(reason) => (reason, waits.next(&parts)),
             };
-            self.line.complete(ConnectionLost { address: place.rpc_addr.clone(), reason });
+            self.actor.complete(ConnectionLost { address: place.rpc_addr.clone(), reason });
             let mut pause = pin!(sleep(wait));
             loop {
                 tokio::select! {
@@ -162,9 +161,9 @@ impl Link {
     }
 
     /// Connects and exchanges frames until the connection ends. `taken`: how many frames the peer has accepted.
-    async fn visit(
+    async fn connect(
         &self,
-        place: &Whereabouts,
+        place: &NodeLocation,
         filling: &mut Filling,
         taken: &mut u64,
     ) -> Result<std::convert::Infallible, Ended> {
@@ -196,27 +195,27 @@ impl Link {
         let notices = client.exchange(introduction, receiver).await?;
         self.outbox.counters.connections.one();
         self.outbox.connected();
-        self.line.complete(Connected { address: place.rpc_addr.clone() });
+        self.actor.complete(Connected { address: place.rpc_addr.clone() });
         self.exchange(place, filling, frames, notices, taken).await
     }
 
     async fn exchange(
         &self,
-        place: &Whereabouts,
+        place: &NodeLocation,
         filling: &mut Filling,
         frames: mpsc::Sender<pb::PeerFrame>,
         mut notices: Notices,
         taken: &mut u64,
     ) -> Result<std::convert::Infallible, Ended> {
         let PeersParts { options, addresses, leadership, .. } = &*self.parts;
-        let mut hand = Hand { leads_due: true, ..Hand::default() };
-        let mut complaint = Complaint { last_logged: None, unlogged: 0 };
+        let mut queue = SendQueue { leads_due: true, ..SendQueue::default() };
+        let mut drop_log = DropLog { last_logged: None, unlogged: 0 };
         let mut led = leadership.changes();
         let mut changes = addresses.changes();
         let mut sent = 0;
         let mut silence = pin!(sleep(options.silence_max));
         loop {
-            let has_work = !hand.ready.is_empty() || hand.leads_due;
+            let has_work = !queue.ready.is_empty() || queue.leads_due;
             tokio::select! {
                 notice = notices.next() => {
                     let Some(count) = notice? else {
@@ -228,12 +227,12 @@ impl Link {
                 () = self.outbox.filled(), if !has_work => {
                     // Lets other actors run first, so that their messages join the same frame.
                     tokio::task::yield_now().await;
-                    self.take(&mut hand, filling);
+                    self.take(&mut queue, filling);
                 }
-                filled = filling.next(), if hand.ready_bytes < options.frame_bytes => {
+                filled = filling.next(), if queue.ready_bytes < options.frame_bytes => {
                     match filled {
-                        Ok(held) => hand.push(held),
-                        Err(unread) => self.drop_unread(unread, &mut complaint),
+                        Ok(held) => queue.push(held),
+                        Err(unread) => self.drop_unread(unread, &mut drop_log),
                     }
                 }
                 permit = frames.reserve(), if has_work => {
@@ -245,16 +244,16 @@ impl Link {
                         }
                         return Err(Ended::Broken("the peer ended the exchange".into()));
                     };
-                    self.take(&mut hand, filling);
+                    self.take(&mut queue, filling);
                     if sent == *taken {
                         silence.as_mut().reset(Instant::now() + options.silence_max);
                     }
-                    if let Some(frame) = self.frame(&mut hand, &mut complaint) {
+                    if let Some(frame) = self.frame(&mut queue, &mut drop_log) {
                         sent += 1;
                         permit.send(frame);
                     }
                 }
-                changed = led.changed() => hand.leads_due |= changed.is_ok(),
+                changed = led.changed() => queue.leads_due |= changed.is_ok(),
                 () = changes.next() => {
                     if !addresses.of(self.peer).is_some_and(|now| now.is_same_place(place)) {
                         return Err(Ended::Moved);
@@ -269,31 +268,31 @@ impl Link {
     }
 
     /// Takes all messages from the outbox.
-    fn take(&self, hand: &mut Hand, filling: &mut Filling) {
+    fn take(&self, queue: &mut SendQueue, filling: &mut Filling) {
         for outgoing in self.outbox.take() {
-            let came = wire_bytes(&outgoing.message);
-            if let Some(held) = filling.sort(Held { outgoing, came }) {
-                hand.push(held);
+            let counted_bytes = wire_bytes(&outgoing.message);
+            if let Some(held) = filling.sort(Held { outgoing, counted_bytes }) {
+                queue.push(held);
             }
         }
     }
 
     /// The next frame: what fits, but at least one message.
-    fn frame(&self, hand: &mut Hand, complaint: &mut Complaint) -> Option<pb::PeerFrame> {
+    fn frame(&self, queue: &mut SendQueue, drop_log: &mut DropLog) -> Option<pb::PeerFrame> {
         let counters = &self.outbox.counters;
         let mut frame = pb::PeerFrame::default();
-        if std::mem::take(&mut hand.leads_due) {
-            frame.leads = hand.leads.news(&self.parts.leadership);
+        if std::mem::take(&mut queue.leads_due) {
+            frame.leads = queue.leads.news(&self.parts.leadership);
         }
         let mut bytes = 0;
-        while let Some(held) = hand.ready.front() {
+        while let Some(held) = queue.ready.front() {
             let size = wire_bytes(&held.outgoing.message);
             if !frame.messages.is_empty() && bytes + size > self.parts.options.frame_bytes {
                 break;
             }
-            let Some(held) = hand.ready.pop_front() else { break };
-            hand.ready_bytes = hand.ready_bytes.saturating_sub(size);
-            self.outbox.gone(1, held.came);
+            let Some(held) = queue.ready.pop_front() else { break };
+            queue.ready_bytes = queue.ready_bytes.saturating_sub(size);
+            self.outbox.gone(1, held.counted_bytes);
             let group = held.outgoing.message.group;
             match message_to_pb(held.outgoing.message) {
                 Ok(message) => {
@@ -302,7 +301,7 @@ impl Link {
                 }
                 Err(error) => {
                     counters.dropped.one();
-                    complaint.log(self, group, &error.to_string());
+                    drop_log.log(self, group, &error.to_string());
                 }
             }
         }
@@ -315,14 +314,14 @@ impl Link {
         Some(frame)
     }
 
-    fn drop_unread(&self, unread: Unread, complaint: &mut Complaint) {
-        self.outbox.gone(1, unread.came);
+    fn drop_unread(&self, unread: Unread, drop_log: &mut DropLog) {
+        self.outbox.gone(1, unread.counted_bytes);
         self.outbox.counters.dropped.one();
-        complaint.log(self, unread.group, &unread.reason);
+        drop_log.log(self, unread.group, &unread.reason);
     }
 }
 
-impl Hand {
+impl SendQueue {
     fn push(&mut self, held: Held) {
         self.ready_bytes += wire_bytes(&held.outgoing.message);
         self.ready.push_back(held);
@@ -330,12 +329,12 @@ impl Hand {
 }
 
 /// Logs dropped messages, at an interval.
-struct Complaint {
+struct DropLog {
     last_logged: Option<Duration>,
     unlogged: u64,
 }
 
-impl Complaint {
+impl DropLog {
     fn log(&mut self, link: &Link, group: GroupId, reason: &str) {
         self.unlogged += 1;
         let now = link.clock.monotonic();

@@ -10,14 +10,16 @@ mod outbox;
 mod registry;
 
 pub use crate::api::replicas::Inbox;
-pub use outbox::{Outbox, OutboxLimits, PeerCounters, Room};
+#[doc(hidden)]
+pub use outbox::OutboxReservation as Room;
+pub use outbox::{Outbox, OutboxLimits, OutboxReservation, PeerCounters};
 pub use registry::{PeerEvents, Peers, PeersParts};
 
 use super::groups::{Groups, Undelivered};
 use super::peers::Outgoing;
 use crate::model::{NodeId, PeerMessage};
 use crate::observe::{Mail, MailLoad};
-use crate::supervision::{Backoff, ChildSpec, Restart, Seat, mail, receives};
+use crate::supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
 use crate::wire::peer::PeerProof;
 use actix::prelude::*;
 use link::Link;
@@ -86,17 +88,15 @@ impl Default for ReplicatorOptions {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Carry {
-    /// The messages.
     pub messages: Vec<Outgoing>,
     /// Their room in the outbox.
-    pub room: Room,
+    pub room: OutboxReservation,
 }
 
 /// To itself: the peer has accepted this node's introduction.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Connected {
-    /// The address of the peer.
     pub address: String,
 }
 
@@ -106,7 +106,6 @@ pub struct Connected {
 pub struct ConnectionLost {
     /// The address that was tried.
     pub address: String,
-    /// Why.
     pub reason: String,
 }
 
@@ -137,9 +136,8 @@ impl fmt::Debug for Carry {
     }
 }
 
-/// The actor.
 pub struct ReplicatorActor {
-    seat: Seat<Self>,
+    env: ActorEnv<Self>,
     /// The node that it sends to.
     peer: NodeId,
     parts: Arc<PeersParts>,
@@ -149,14 +147,13 @@ pub struct ReplicatorActor {
 }
 
 impl ReplicatorActor {
-    /// The factory.
     pub fn new(
-        seat: Seat<Self>,
+        env: ActorEnv<Self>,
         peer: NodeId,
         parts: Arc<PeersParts>,
         outbox: Arc<Outbox>,
     ) -> Self {
-        Self { seat, peer, parts, outbox, lost: None }
+        Self { env, peer, parts, outbox, lost: None }
     }
 }
 
@@ -168,9 +165,9 @@ impl Actor for ReplicatorActor {
             peer: self.peer,
             parts: Arc::clone(&self.parts),
             outbox: Arc::clone(&self.outbox),
-            line: self.seat.line(context),
-            clock: Arc::clone(self.seat.clock()),
-            logger: self.seat.logger().clone(),
+            actor: self.env.addr(context),
+            clock: Arc::clone(self.env.clock()),
+            logger: self.env.logger().clone(),
         };
         context.spawn(link.run().into_actor(self));
     }
@@ -192,7 +189,7 @@ impl Handler<Connected> for ReplicatorActor {
     type Result = ();
 
     fn handle(&mut self, message: Connected, _: &mut Self::Context) {
-        info!(self.seat.logger(), "connected to a peer"; "peer" => %self.peer,
+        info!(self.env.logger(), "connected to a peer"; "peer" => %self.peer,
             "address" => message.address);
         self.lost = None;
         self.parts.events.reachable(self.peer);
@@ -204,7 +201,7 @@ impl Handler<ConnectionLost> for ReplicatorActor {
 
     fn handle(&mut self, message: ConnectionLost, _: &mut Self::Context) {
         let ConnectionLost { address, reason } = message;
-        let (logger, peer) = (self.seat.logger(), self.peer);
+        let (logger, peer) = (self.env.logger(), self.peer);
         if self.lost.as_ref() == Some(&reason) {
             debug!(logger, "no connection to a peer"; "peer" => %peer, "address" => address,
                 "reason" => reason);
@@ -230,7 +227,7 @@ mod tests {
     use crate::model::{GroupId, PeerKind, ReplicaId, Term};
 
     #[test]
-    fn an_election_can_be_read_from_what_is_carried() {
+    fn an_election_can_be_read_from_the_tapped_messages() {
         let outbox = Outbox::new(ReplicatorOptions::default().outbox);
         outbox.open();
         let (one, two) = (ReplicaId::new(NodeId(1), 1), ReplicaId::new(NodeId(2), 4));

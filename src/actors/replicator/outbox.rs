@@ -12,7 +12,6 @@ use tokio::sync::Notify;
 /// How much may wait for one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OutboxLimits {
-    /// Messages.
     pub messages_max: usize,
     /// Their bytes on the wire. A single message is accepted whatever its size.
     pub bytes_max: u64,
@@ -29,13 +28,12 @@ pub struct PeerCounters {
     pub connections: Counter,
 }
 
-/// See the module. Shared by the senders, the actor and its connection.
+/// Shared by the senders, the actor and its connection.
 #[derive(Debug)]
 pub struct Outbox {
     limits: OutboxLimits,
     state: Mutex<Waiting>,
     filled: Notify,
-    /// Its counters.
     pub counters: PeerCounters,
 }
 
@@ -48,7 +46,7 @@ struct Waiting {
     queue: VecDeque<Outgoing>,
     /// All messages that are not sent yet: before the queue, in it, and in the connection.
     load: Load,
-    /// Grows each time the outbox is emptied. Room from an earlier era no longer counts.
+    /// Grows each time the outbox is emptied. A reservation from an earlier era no longer counts.
     era: u64,
 }
 
@@ -77,13 +75,13 @@ impl Load {
 
 /// Room that is reserved in an outbox, until it is dropped.
 #[derive(Debug)]
-pub struct Room {
+pub struct OutboxReservation {
     outbox: Arc<Outbox>,
     load: Load,
     era: u64,
 }
 
-impl Drop for Room {
+impl Drop for OutboxReservation {
     fn drop(&mut self) {
         let mut waiting = self.outbox.waiting();
         if waiting.era == self.era {
@@ -110,7 +108,7 @@ impl Outbox {
 
     /// Reserves room for messages. If there is too little, the oldest heartbeats
     /// are dropped. If that is not enough, all of the new messages are refused.
-    pub fn room(self: &Arc<Self>, messages: &[Outgoing]) -> Option<Room> {
+    pub fn room(self: &Arc<Self>, messages: &[Outgoing]) -> Option<OutboxReservation> {
         let wanted = messages.iter().map(Load::of).fold(Load::default(), Load::plus);
         let OutboxLimits { messages_max, bytes_max } = self.limits;
         let mut waiting = self.waiting();
@@ -137,11 +135,11 @@ impl Outbox {
         waiting.load = waiting.load.plus(wanted);
         let era = waiting.era;
         drop(waiting);
-        Some(Room { outbox: Arc::clone(self), load: wanted, era })
+        Some(OutboxReservation { outbox: Arc::clone(self), load: wanted, era })
     }
 
     /// Queues messages for which room was reserved.
-    pub fn put(&self, messages: Vec<Outgoing>, room: Room) {
+    pub fn put(&self, messages: Vec<Outgoing>, room: OutboxReservation) {
         let mut waiting = self.waiting();
         if room.era == waiting.era {
             let load = messages.iter().map(Load::of).fold(Load::default(), Load::plus);
@@ -270,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_posted_before_the_way_was_lost_is_not_sent_after_it() {
+    fn messages_queued_before_a_connection_was_lost_are_not_sent_after_it() {
         let outbox = open(10, 1 << 20);
         assert!(put(&outbox, vec![message(PeerKind::Vote, 0)]));
         let late = vec![message(PeerKind::Vote, 0)];

@@ -10,7 +10,7 @@ use crate::guards::tls::ClientTls;
 use crate::model::NodeId;
 use crate::observe::metrics::Snapshot;
 use crate::observe::metrics::catalogue as of;
-use crate::supervision::{ActorRef, Place, Supervisor, TreeError};
+use crate::supervision::{ActorRef, ActorThread, Supervisor, TreeError};
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -28,9 +28,7 @@ pub trait PeerEvents: Send + Sync {
 /// What all replicators of a node are built from, at the start and after each restart.
 #[derive(Clone)]
 pub struct PeersParts {
-    /// The identity of this node.
     pub me: LocalIdentity,
-    /// The addresses of the peers.
     pub addresses: Arc<Addresses>,
     /// The groups that this node leads. Sent to the peers.
     pub leadership: Arc<Leadership>,
@@ -44,23 +42,23 @@ pub struct PeersParts {
     pub seed: u64,
 }
 
-/// See the module. Shared; callable from any thread.
+/// Shared; callable from any thread.
 #[derive(Default)]
 pub struct Peers {
-    ways: RwLock<BTreeMap<NodeId, Way>>,
+    peers: RwLock<BTreeMap<NodeId, Peer>>,
     /// For tests: nodes to which all messages are dropped, as if the network lost them.
     cut: RwLock<BTreeSet<NodeId>>,
 }
 
 #[derive(Clone)]
-struct Way {
+struct Peer {
     actor: ActorRef<ReplicatorActor>,
     outbox: Arc<Outbox>,
 }
 
 impl Peers {
-    fn of(&self, node: NodeId) -> Option<Way> {
-        self.ways.read().get(&node).cloned()
+    fn of(&self, node: NodeId) -> Option<Peer> {
+        self.peers.read().get(&node).cloned()
     }
 
     /// For tests: drops all messages to a node from now on without
@@ -76,22 +74,22 @@ impl Peers {
 
     /// The nodes that have a replicator.
     pub fn nodes(&self) -> BTreeSet<NodeId> {
-        self.ways.read().keys().copied().collect()
+        self.peers.read().keys().copied().collect()
     }
 
     /// See [`Connections::reaches`].
     pub fn reaches(&self, node: NodeId) -> bool {
-        self.of(node).is_some_and(|way| way.outbox.is_connected())
+        self.of(node).is_some_and(|peer| peer.outbox.is_connected())
     }
 
     /// See [`Connections::misses`].
     pub fn misses(&self, node: NodeId) -> bool {
-        self.of(node).is_some_and(|way| !way.outbox.is_connected())
+        self.of(node).is_some_and(|peer| !peer.outbox.is_connected())
     }
 
     /// The replicator of a node.
     pub fn actor(&self, node: NodeId) -> Option<ActorRef<ReplicatorActor>> {
-        self.of(node).map(|way| way.actor)
+        self.of(node).map(|peer| peer.actor)
     }
 
     /// Starts the missing replicators to `nodes` below `above`, and removes
@@ -103,47 +101,47 @@ impl Peers {
         &self,
         nodes: &BTreeSet<NodeId>,
         above: &Supervisor,
-        place: &Place,
+        thread: &ActorThread,
         parts: &PeersParts,
     ) -> Result<(), TreeError> {
         let known = self.nodes();
         let mut outcome = Ok(());
         for gone in known.difference(nodes) {
-            let way = self.ways.write().remove(gone);
-            if let Some(way) = way {
-                way.outbox.close();
-                outcome = outcome.and(above.handle().remove(way.actor.path()).await);
+            let peer = self.peers.write().remove(gone);
+            if let Some(peer) = peer {
+                peer.outbox.close();
+                outcome = outcome.and(above.handle().remove(peer.actor.path()).await);
             }
         }
         for node in nodes.difference(&known) {
-            let planted = self.plant(*node, above, place, parts);
-            outcome = outcome.and(planted);
+            let started = self.start(*node, above, thread, parts);
+            outcome = outcome.and(started);
         }
         outcome
     }
 
-    fn plant(
+    fn start(
         &self,
         node: NodeId,
         above: &Supervisor,
-        place: &Place,
+        thread: &ActorThread,
         parts: &PeersParts,
     ) -> Result<(), TreeError> {
         let (outbox, parts) = (Outbox::new(parts.options.outbox), Arc::new(parts.clone()));
         let spec = spec().named(node.label());
         let to_actor = Arc::clone(&outbox);
-        let actor = above.try_child(spec, place.clone(), move |_, seat| {
-            ReplicatorActor::new(seat, node, Arc::clone(&parts), Arc::clone(&to_actor))
+        let actor = above.try_child(spec, thread.clone(), move |_, env| {
+            ReplicatorActor::new(env, node, Arc::clone(&parts), Arc::clone(&to_actor))
         })?;
-        let way = Way { actor, outbox };
-        self.ways.write().insert(node, way);
+        let peer = Peer { actor, outbox };
+        self.peers.write().insert(node, peer);
         Ok(())
     }
 
     /// Adds the metrics of each peer to a snapshot.
     pub fn read(&self, snapshot: &mut Snapshot) {
-        let ways = self.ways.read().clone();
-        for (node, Way { outbox, .. }) in ways {
+        let peers = self.peers.read().clone();
+        for (node, Peer { outbox, .. }) in peers {
             let node = node.label();
             let label = [node.as_str()];
             let counters = &outbox.counters;
@@ -164,12 +162,12 @@ impl PeerPost for Peers {
         if self.cut.read().contains(&to) {
             return true;
         }
-        let Some(way) = self.of(to) else { return false };
-        let Some(room) = way.outbox.room(&messages) else { return false };
+        let Some(peer) = self.of(to) else { return false };
+        let Some(room) = peer.outbox.room(&messages) else { return false };
         let count = messages.len() as u64;
-        let sent = way.actor.tell(Carry { messages, room });
+        let sent = peer.actor.tell(Carry { messages, room });
         if sent.is_err() {
-            way.outbox.counters.dropped.add(count);
+            peer.outbox.counters.dropped.add(count);
         }
         sent.is_ok()
     }

@@ -17,7 +17,7 @@ const TRIES_MAX: u32 = 500;
 /// Directories that may be created for a log: those of its partition, its topic and all partitions.
 const PARENTS: usize = 3;
 
-/// See the module.
+/// Wraps a disk, and repeats its calls that fail because too many files are open.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PatientDisk<D>(pub D);
 

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_write_is_tried_again_and_other_errors_are_told() {
+    fn an_interrupted_write_is_tried_again_and_other_errors_are_returned() {
         let interrupted = || Err(io::ErrorKind::Interrupted.into());
         let (result, device) = write_to(&[b"abc"], vec![interrupted(), Ok(2), interrupted()]);
         result.unwrap();

@@ -47,7 +47,7 @@ fn files_are_listed_sorted_and_without_directories() {
 }
 
 #[test]
-fn names_that_are_missing_or_taken_are_told_apart() {
+fn missing_and_taken_names_give_different_errors() {
     on_both(|disk, root| {
         let path = root.join("file");
         assert_eq!(disk.open(&path).unwrap_err().kind(), ErrorKind::NotFound);
@@ -230,6 +230,6 @@ fn a_range_outside_a_map_panics() {
 }
 
 #[test]
-fn free_space_is_told() {
+fn free_space_is_reported() {
     on_both(|disk, root| assert!(disk.free_bytes(root).unwrap() > 0));
 }

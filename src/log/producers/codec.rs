@@ -4,7 +4,7 @@
 //! epoch i16, batches u8 (1 to 5) | per batch, oldest first: first sequence i32, last sequence i32,
 //! base offset u64, latest timestamp i64.
 
-use super::table::{BATCHES_KEPT, Kept, Producer, ProducerTable};
+use super::table::{BATCHES_KEPT, Producer, ProducerTable, RecentBatch};
 use crate::log::stable;
 use crate::model::{Offset, Timestamp};
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
@@ -116,7 +116,7 @@ fn producer(bytes: &mut &[u8], applied: Offset) -> Result<(Producer, Offset), Pr
     let mut kept = VecDeque::with_capacity(BATCHES_KEPT);
     let mut next = Offset(0);
     for _ in 0..count {
-        let batch = Kept {
+        let batch = RecentBatch {
             first_sequence: bytes.try_get_i32()?,
             last_sequence: bytes.try_get_i32()?,
             base_offset: Offset(bytes.try_get_u64()?),

@@ -40,7 +40,7 @@ pub enum Verdict {
 
 /// A batch that was stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Kept {
+pub(super) struct RecentBatch {
     pub first_sequence: i32,
     pub last_sequence: i32,
     pub base_offset: Offset,
@@ -52,11 +52,11 @@ pub(super) struct Kept {
 pub(super) struct Producer {
     pub epoch: i16,
     /// The last batches, oldest first.
-    pub kept: VecDeque<Kept>,
+    pub kept: VecDeque<RecentBatch>,
 }
 
 impl Producer {
-    fn newest(&self) -> &Kept {
+    fn newest(&self) -> &RecentBatch {
         self.kept.back().expect("a producer is remembered for a batch")
     }
 }
@@ -122,7 +122,7 @@ impl ProducerTable {
         if batch.first_sequence == expected {
             return Verdict::New;
         }
-        let is_same = |kept: &&Kept| {
+        let is_same = |kept: &&RecentBatch| {
             kept.first_sequence == batch.first_sequence
                 && kept.last_sequence == batch.last_sequence()
         };
@@ -140,7 +140,7 @@ impl ProducerTable {
             return;
         }
         self.applied = base_offset.plus(u64::from(batch.record_count));
-        let kept = Kept {
+        let kept = RecentBatch {
             first_sequence: batch.first_sequence,
             last_sequence: batch.last_sequence(),
             base_offset,

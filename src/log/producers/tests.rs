@@ -336,7 +336,7 @@ fn a_start_goes_on_from_the_table_saved_last() {
 }
 
 #[test]
-fn a_damaged_table_is_told_with_what_to_do() {
+fn the_error_for_a_damaged_table_says_what_to_do() {
     let disk = SimDisk::new();
     let (_, log) = started(&disk);
     let (first, last) = (log.first_index(), log.last_index());

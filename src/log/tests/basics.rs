@@ -225,7 +225,7 @@ fn the_start_moves_by_whole_segments_and_never_goes_back() {
 }
 
 #[test]
-fn what_nobody_needs_is_released_also_where_it_lies_in_the_active_segment() {
+fn unneeded_records_are_released_also_in_the_active_segment() {
     let (disk, mut log, mut model) = filled(3);
     assert_eq!(log.view().segments(), 1, "all of it is in the active segment");
     let end = log.next_offset();

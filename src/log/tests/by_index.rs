@@ -126,7 +126,7 @@ fn a_run_is_one_read_in_each_segment() {
 }
 
 #[test]
-fn what_precedes_damage_is_given_out_and_damage_is_told_to_who_asks_for_it() {
+fn entries_before_damage_are_returned_and_a_read_of_the_damage_fails() {
     let (disk, log, model) = uneven();
     let view = log.view();
     let bad = view.entry(RaftIndex(3)).unwrap();

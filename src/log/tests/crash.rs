@@ -13,13 +13,13 @@ pub type Ended = Result<(), LogError>;
 
 /// A writer that may be made to lie, for the negative control.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Honesty {
+pub enum AckPolicy {
     AcknowledgesAfterSync,
     AcknowledgesAfterWrite,
 }
 
 /// Appends, internal entries, rolls, checkpoints, truncations at both ends, idle work, by seed.
-pub fn workload(log: &mut Log, model: &mut Model, seed: u64, honesty: Honesty) -> Ended {
+pub fn workload(log: &mut Log, model: &mut Model, seed: u64, ack_policy: AckPolicy) -> Ended {
     let mut dice = Chance::new(seed);
     model.term += 1;
     for _ in 0..40 {
@@ -66,7 +66,7 @@ pub fn workload(log: &mut Log, model: &mut Model, seed: u64, honesty: Honesty) -
                 log.append(&[entry])?;
             }
         }
-        if honesty == Honesty::AcknowledgesAfterWrite {
+        if ack_policy == AckPolicy::AcknowledgesAfterWrite {
             model.durable = model.last();
         }
         if dice.below(3) > 0 {
@@ -82,13 +82,13 @@ fn one_crash(
     seed: u64,
     stop: u64,
     mode: CrashMode,
-    honesty: Honesty,
+    ack_policy: AckPolicy,
 ) -> Result<(), String> {
     let disk = SimDisk::new();
     disk.stop_after(stop);
     let mut model = Model::default();
     if let Ok((mut log, _)) = open(&disk, options) {
-        let ended = workload(&mut log, &mut model, seed, honesty);
+        let ended = workload(&mut log, &mut model, seed, ack_policy);
         if ended.is_ok() {
             let _ = log.close();
         }
@@ -116,7 +116,7 @@ fn mutations_of(options: &LogOptions, seed: u64) -> u64 {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, options).unwrap();
     let mut model = Model::default();
-    workload(&mut log, &mut model, seed, Honesty::AcknowledgesAfterSync).unwrap();
+    workload(&mut log, &mut model, seed, AckPolicy::AcknowledgesAfterSync).unwrap();
     model.check(&log).unwrap();
     log.close().unwrap();
     disk.mutations()
@@ -130,7 +130,7 @@ fn no_crash_point_loses_what_was_acknowledged_or_keeps_the_log_from_opening() {
         assert!(mutations > 100, "{mutations} mutations are no workload");
         for stop in 1..=mutations + 1 {
             let mode = CrashMode::ALL[((stop + seed) % 3) as usize];
-            one_crash(&options, seed, stop, mode, Honesty::AcknowledgesAfterSync)
+            one_crash(&options, seed, stop, mode, AckPolicy::AcknowledgesAfterSync)
                 .unwrap_or_else(|error| panic!("seed {seed}, stop {stop}, {mode:?}: {error}"));
         }
     }
@@ -144,7 +144,7 @@ fn torn_crashes_at_random_points_of_many_workloads_lose_nothing() {
         let mut dice = Chance::new(seed);
         for _ in 0..8 {
             let (stop, mode) = (1 + dice.below(mutations), CrashMode::Torn);
-            one_crash(&options, seed, stop, mode, Honesty::AcknowledgesAfterSync)
+            one_crash(&options, seed, stop, mode, AckPolicy::AcknowledgesAfterSync)
                 .unwrap_or_else(|error| panic!("seed {seed}, stop {stop}, {mode:?}: {error}"));
         }
     }
@@ -155,7 +155,7 @@ fn torn_crashes_at_random_points_of_many_workloads_lose_nothing() {
 fn a_writer_that_acknowledges_before_the_sync_is_caught() {
     let options = small();
     let caught = (1..mutations_of(&options, 1)).step_by(7).any(|stop| {
-        let lies = Honesty::AcknowledgesAfterWrite;
+        let lies = AckPolicy::AcknowledgesAfterWrite;
         one_crash(&options, 1, stop, CrashMode::Lost, lies).is_err()
     });
     assert!(caught);

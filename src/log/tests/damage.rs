@@ -2,7 +2,7 @@
 
 use super::harness::*;
 use crate::log::LogOptions;
-use crate::log::control::{Sin, committing};
+use crate::log::control::{InjectedBug, with_injected};
 use crate::log::disk::SimDisk;
 use crate::log::segment::Part;
 use crate::model::{Chance, ManualClock, Offset, Timestamp};
@@ -88,10 +88,10 @@ fn tear_all(behind: Behind) -> Result<(), String> {
             bytes.get(frame[0]..frame[1]) == files[&name].get(frame[0]..frame[1])
         };
         let lost = model.last() - places.windows(2).take_while(is_whole).count() as u64;
-        let wanted = if lost == 0 { Fate::Whole } else { Fate::Cut(lost) };
-        let fate = fate_of(&torn, &model, &options);
-        if fate != Ok(wanted) {
-            return Err(format!("torn at {cut}: {fate:?}, not {wanted:?}"));
+        let wanted = if lost == 0 { OpenOutcome::Whole } else { OpenOutcome::Cut(lost) };
+        let opened = outcome_of_open(&torn, &model, &options);
+        if opened != Ok(wanted) {
+            return Err(format!("torn at {cut}: {opened:?}, not {wanted:?}"));
         }
     }
     Ok(())
@@ -106,10 +106,10 @@ fn a1_a_store_torn_at_any_byte_of_its_last_entries_keeps_the_longest_whole_prefi
 /// Negative controls: a recovery that keeps half an entry, and one that drops a whole one.
 #[test]
 fn a1_a_recovery_that_keeps_more_or_less_than_the_whole_prefix_is_caught() {
-    let kept = committing(Sin::IgnoreChecksums, || tear_all(Behind::Zeros));
+    let kept = with_injected(InjectedBug::IgnoreChecksums, || tear_all(Behind::Zeros));
     assert!(kept.is_err());
     for behind in [Behind::Nothing, Behind::Zeros] {
-        let dropped = committing(Sin::DropWholeFrame, || tear_all(behind));
+        let dropped = with_injected(InjectedBug::DropWholeFrame, || tear_all(behind));
         assert!(dropped.is_err());
     }
 }
@@ -120,9 +120,9 @@ fn cut_indexes(files: &Files, model: &Model, options: &LogOptions) -> Result<(),
         for cut in 0..files[name].len() {
             let mut files = files.clone();
             files.get_mut(name).unwrap().truncate(cut);
-            let fate = fate_of(&files, model, options);
-            if fate != Ok(Fate::Whole) {
-                return Err(format!("{name} cut at {cut}: {fate:?}"));
+            let opened = outcome_of_open(&files, model, options);
+            if opened != Ok(OpenOutcome::Whole) {
+                return Err(format!("{name} cut at {cut}: {opened:?}"));
             }
         }
     }
@@ -136,7 +136,11 @@ fn a1_an_index_cut_at_any_byte_or_gone_loses_nothing() {
     for name in files.keys().filter(|name| name.ends_with(".index")) {
         let mut files = files.clone();
         files.remove(name);
-        assert_eq!(fate_of(&files, &model, &options), Ok(Fate::Whole), "{name} gone");
+        assert_eq!(
+            outcome_of_open(&files, &model, &options),
+            Ok(OpenOutcome::Whole),
+            "{name} gone"
+        );
     }
 }
 
@@ -150,8 +154,8 @@ fn an_index_whose_places_no_file_can_have_loses_nothing() {
             let mut files = files.clone();
             let bytes = &mut files.get_mut(name).unwrap()[entry * 12 + 4..entry * 12 + 12];
             bytes.copy_from_slice(&place.to_be_bytes());
-            let fate = fate_of(&files, &model, &options);
-            assert_eq!(fate, Ok(Fate::Whole), "{name}, entry {entry} at {place}");
+            let opened = outcome_of_open(&files, &model, &options);
+            assert_eq!(opened, Ok(OpenOutcome::Whole), "{name}, entry {entry} at {place}");
         }
     }
 }
@@ -160,7 +164,8 @@ fn an_index_whose_places_no_file_can_have_loses_nothing() {
 #[test]
 fn a1_a_recovery_that_trusts_a_cut_index_is_caught() {
     let (files, model, options) = segments(60);
-    let outcome = committing(Sin::TrustShortIndex, || cut_indexes(&files, &model, &options));
+    let outcome =
+        with_injected(InjectedBug::TrustShortIndex, || cut_indexes(&files, &model, &options));
     assert!(outcome.is_err());
 }
 
@@ -172,7 +177,11 @@ fn a1_a_store_cut_below_its_checkpoint_is_refused() {
     for cut in 0..end {
         let mut files = files.clone();
         files.get_mut(&store(0)).unwrap().truncate(cut);
-        assert_eq!(fate_of(&files, &model, &options), Ok(Fate::Refused), "cut at {cut}");
+        assert_eq!(
+            outcome_of_open(&files, &model, &options),
+            Ok(OpenOutcome::Refused),
+            "cut at {cut}"
+        );
     }
 }
 
@@ -183,14 +192,15 @@ fn flip_all(
     bits: impl Iterator<Item = usize>,
     model: &Model,
     options: &LogOptions,
-    allowed: impl Fn(usize, Fate) -> bool,
+    allowed: impl Fn(usize, OpenOutcome) -> bool,
 ) -> Result<(), String> {
     let mut files = files.clone();
     for bit in bits {
         files.get_mut(name).unwrap()[bit / 8] ^= 1 << (bit % 8);
-        let fate = fate_of(&files, model, options).map_err(|e| format!("{name} bit {bit}: {e}"))?;
-        if !allowed(bit / 8, fate) {
-            return Err(format!("{name} bit {bit}: {fate:?}"));
+        let opened = outcome_of_open(&files, model, options)
+            .map_err(|e| format!("{name} bit {bit}: {e}"))?;
+        if !allowed(bit / 8, opened) {
+            return Err(format!("{name} bit {bit}: {opened:?}"));
         }
         files.get_mut(name).unwrap()[bit / 8] ^= 1 << (bit % 8);
     }
@@ -203,12 +213,13 @@ fn a2_after_a_crash_each_flipped_bit_is_corruption_but_in_the_last_entry_which_i
     let places = frame_places(&files[&store(0)]);
     let (last, end) = (places[places.len() - 2], places[places.len() - 1]);
     let bits = (last - 1000) * 8..end * 8;
-    flip_all(&files, &store(0), bits, &model, &options, |byte, fate| {
-        fate == if byte < last { Fate::Refused } else { Fate::Cut(1) }
+    flip_all(&files, &store(0), bits, &model, &options, |byte, opened| {
+        opened == if byte < last { OpenOutcome::Refused } else { OpenOutcome::Cut(1) }
     })
     .unwrap();
     let zeros = (end * 8..files[&store(0)].len() * 8).step_by(13);
-    flip_all(&files, &store(0), zeros, &model, &options, |_, fate| fate == Fate::Whole).unwrap();
+    flip_all(&files, &store(0), zeros, &model, &options, |_, opened| opened == OpenOutcome::Whole)
+        .unwrap();
 }
 
 #[test]
@@ -216,8 +227,8 @@ fn a2_after_an_orderly_stop_no_flipped_bit_shows_wrong_bytes_or_cuts_anything() 
     let (files, model, options) = one_segment(14);
     let files = closed(&files, &options);
     let end = *frame_places(&files[&store(0)]).last().unwrap();
-    flip_all(&files, &store(0), (0..end * 8).step_by(3), &model, &options, |_, fate| {
-        matches!(fate, Fate::Refused | Fate::ReadRefused)
+    flip_all(&files, &store(0), (0..end * 8).step_by(3), &model, &options, |_, opened| {
+        matches!(opened, OpenOutcome::Refused | OpenOutcome::ReadRefused)
     })
     .unwrap();
 }
@@ -235,8 +246,8 @@ fn a2_ten_thousand_flipped_bits_anywhere_in_a_log_of_several_segments_are_found(
     for (name, end) in ends {
         let count = (FLIPS * end).div_ceil(all);
         let bits: Vec<_> = (0..count).map(|_| dice.below(end as u64 * 8) as usize).collect();
-        flip_all(&files, name, bits.into_iter(), &model, &options, |_, fate| {
-            matches!(fate, Fate::Refused | Fate::ReadRefused | Fate::Cut(1))
+        flip_all(&files, name, bits.into_iter(), &model, &options, |_, opened| {
+            matches!(opened, OpenOutcome::Refused | OpenOutcome::ReadRefused | OpenOutcome::Cut(1))
         })
         .unwrap();
     }
@@ -248,7 +259,10 @@ fn a2_a_flipped_bit_in_an_index_or_a_time_index_changes_nothing_that_is_read() {
     for files in [files.clone(), closed(&files, &options)] {
         for name in files.keys().filter(|n| n.ends_with(".index") || n.ends_with(".time")) {
             let bits = (0..files[name].len() * 8).step_by(5);
-            flip_all(&files, name, bits, &model, &options, |_, fate| fate == Fate::Whole).unwrap();
+            flip_all(&files, name, bits, &model, &options, |_, opened| {
+                opened == OpenOutcome::Whole
+            })
+            .unwrap();
         }
     }
 }
@@ -258,7 +272,7 @@ fn a2_each_flipped_bit_of_the_checkpoint_is_refused() {
     let (files, model, options) = one_segment(6);
     let files = closed(&files, &options);
     let bits = 0..files["checkpoint"].len() * 8;
-    let refused = |_, fate| fate == Fate::Refused;
+    let refused = |_, opened| opened == OpenOutcome::Refused;
     flip_all(&files, "checkpoint", bits, &model, &options, refused).unwrap();
 }
 
@@ -268,8 +282,10 @@ fn a2_a_recovery_that_ignores_checksums_is_caught() {
     let (files, model, options) = one_segment(14);
     let places = frame_places(&files[&store(0)]);
     let bits = (places[8] * 8..places[11] * 8).step_by(5);
-    let outcome = committing(Sin::IgnoreChecksums, || {
-        flip_all(&files, &store(0), bits, &model, &options, |_, fate| fate == Fate::Refused)
+    let outcome = with_injected(InjectedBug::IgnoreChecksums, || {
+        flip_all(&files, &store(0), bits, &model, &options, |_, opened| {
+            opened == OpenOutcome::Refused
+        })
     });
     assert!(outcome.is_err());
 }
@@ -306,17 +322,17 @@ fn mix_all(files: &Files, model: &Model, options: &LogOptions) -> Result<(), Str
     let blocks = places.last().unwrap() / 512;
     let last_frame = places[places.len() - 2];
     for (last_block, what, mixed) in mixed_blocks(files, &name, blocks) {
-        let fate = fate_of(&mixed, model, options);
+        let opened = outcome_of_open(&mixed, model, options);
         // A whole frame after the damage shows that everything before it was durable.
         // Without one, only a checkpoint could show it.
         let is_detectable = last_frame >= (last_block + 1) * 512;
-        let right = match fate {
-            Ok(Fate::Refused) => true,
-            Ok(Fate::Cut(_)) => !is_detectable,
+        let right = match opened {
+            Ok(OpenOutcome::Refused) => true,
+            Ok(OpenOutcome::Cut(_)) => !is_detectable,
             _ => false,
         };
         if !right {
-            return Err(format!("{what}: {fate:?}"));
+            return Err(format!("{what}: {opened:?}"));
         }
     }
     Ok(())
@@ -329,8 +345,11 @@ fn a3_zeroed_swapped_and_doubled_blocks_are_never_taken_for_data() {
     let files = closed(&files, &options);
     let blocks = frame_places(&files[&store(0)]).last().unwrap() / 512;
     for (_, what, mixed) in mixed_blocks(&files, &store(0), blocks) {
-        let fate = fate_of(&mixed, &model, &options);
-        assert!(matches!(fate, Ok(Fate::Refused | Fate::ReadRefused)), "{what}: {fate:?}");
+        let opened = outcome_of_open(&mixed, &model, &options);
+        assert!(
+            matches!(opened, Ok(OpenOutcome::Refused | OpenOutcome::ReadRefused)),
+            "{what}: {opened:?}"
+        );
     }
 }
 
@@ -338,9 +357,9 @@ fn a3_zeroed_swapped_and_doubled_blocks_are_never_taken_for_data() {
 #[test]
 fn a3_a_recovery_that_cuts_what_was_durable_or_ignores_checksums_is_caught() {
     let (files, model, options) = one_segment(40);
-    for sin in [Sin::StopAtDamage, Sin::IgnoreChecksums] {
-        let outcome = committing(sin, || mix_all(&files, &model, &options));
-        assert!(outcome.is_err(), "{sin:?}");
+    for bug in [InjectedBug::StopAtDamage, InjectedBug::IgnoreChecksums] {
+        let outcome = with_injected(bug, || mix_all(&files, &model, &options));
+        assert!(outcome.is_err(), "{bug:?}");
     }
 }
 
@@ -353,9 +372,9 @@ fn repeat_all(files: &Files, model: &Model, options: &LogOptions) -> Result<(), 
         let bytes = stale.get_mut(&name).unwrap();
         bytes.truncate(*places.last().unwrap());
         bytes.extend_from_within(frame[0]..frame[1]);
-        let fate = fate_of(&stale, model, options);
-        if fate != Ok(Fate::Whole) {
-            return Err(format!("{frame:?} again: {fate:?}"));
+        let opened = outcome_of_open(&stale, model, options);
+        if opened != Ok(OpenOutcome::Whole) {
+            return Err(format!("{frame:?} again: {opened:?}"));
         }
     }
     Ok(())
@@ -371,7 +390,8 @@ fn a3_stale_and_doubled_frames_behind_the_end_are_cut_not_read() {
 #[test]
 fn a3_a_recovery_that_takes_stale_frames_is_caught() {
     let (files, model, options) = one_segment(12);
-    let outcome = committing(Sin::TakeStaleFrames, || repeat_all(&files, &model, &options));
+    let outcome =
+        with_injected(InjectedBug::TakeStaleFrames, || repeat_all(&files, &model, &options));
     assert!(outcome.is_err());
 }
 
@@ -382,7 +402,11 @@ fn a3_zeros_behind_the_end_are_the_end() {
         let mut longer = files.clone();
         let bytes = longer.get_mut(&store(0)).unwrap();
         bytes.resize(bytes.len() + extra, 0);
-        assert_eq!(fate_of(&longer, &model, &options), Ok(Fate::Whole), "{extra} zeros");
+        assert_eq!(
+            outcome_of_open(&longer, &model, &options),
+            Ok(OpenOutcome::Whole),
+            "{extra} zeros"
+        );
     }
 }
 
@@ -396,25 +420,37 @@ fn a3_a_segment_that_is_missing_empty_or_another_is_refused() {
     for name in sealed {
         let mut empty = files.clone();
         empty.get_mut(name).unwrap().clear();
-        assert_eq!(fate_of(&empty, &model, &options), Ok(Fate::Refused), "{name} empty");
+        assert_eq!(
+            outcome_of_open(&empty, &model, &options),
+            Ok(OpenOutcome::Refused),
+            "{name} empty"
+        );
         for other in stores.iter().filter(|other| *other != name) {
             let mut mixed = files.clone();
             let bytes = mixed[other].clone();
             mixed.insert(name.clone(), bytes);
-            let fate = fate_of(&mixed, &model, &options);
-            assert_eq!(fate, Ok(Fate::Refused), "{other} as {name}");
+            let opened = outcome_of_open(&mixed, &model, &options);
+            assert_eq!(opened, Ok(OpenOutcome::Refused), "{other} as {name}");
         }
     }
     for name in &sealed[1..] {
         let mut missing = files.clone();
         missing.remove(name);
-        assert_eq!(fate_of(&missing, &model, &options), Ok(Fate::Refused), "{name} missing");
+        assert_eq!(
+            outcome_of_open(&missing, &model, &options),
+            Ok(OpenOutcome::Refused),
+            "{name} missing"
+        );
     }
     let closed = closed(&files, &options);
     for name in &stores {
         let mut missing = closed.clone();
         missing.remove(name);
-        assert_eq!(fate_of(&missing, &model, &options), Ok(Fate::Refused), "{name} missing");
+        assert_eq!(
+            outcome_of_open(&missing, &model, &options),
+            Ok(OpenOutcome::Refused),
+            "{name} missing"
+        );
     }
 }
 
@@ -437,8 +473,9 @@ fn a3_a_log_stored_as_a_record_is_not_taken_for_frames_of_this_log() {
     let at = frame_places(bytes)[1] + 100;
     bytes[at] ^= 1;
     model.propose(1, 10);
-    assert_eq!(fate_of(&files, &model, &options), Ok(Fate::Cut(1)));
+    assert_eq!(outcome_of_open(&files, &model, &options), Ok(OpenOutcome::Cut(1)));
     // Negative control: accepted as this log's frames, they would claim that the torn entry was durable.
-    let fate = committing(Sin::IgnoreIdentity, || fate_of(&files, &model, &options));
-    assert_ne!(fate, Ok(Fate::Cut(1)));
+    let opened =
+        with_injected(InjectedBug::IgnoreIdentity, || outcome_of_open(&files, &model, &options));
+    assert_ne!(opened, Ok(OpenOutcome::Cut(1)));
 }

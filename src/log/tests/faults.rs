@@ -1,7 +1,7 @@
 //! Rungs A6, A7 and A9: calls that fail, disks that fill up, reads that go wrong.
 
 use super::harness::*;
-use crate::log::control::{Sin, committing};
+use crate::log::control::{InjectedBug, with_injected};
 use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault, ReadDamage};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::segment::Part;
@@ -193,7 +193,7 @@ fn a7_each_allocation_may_meet_a_full_disk_and_the_next_append_goes_on() {
 /// Negative control: the remains of a refused write must be seen to come back as entries.
 #[test]
 fn a7_a_writer_that_leaves_half_of_a_refused_write_is_caught() {
-    let outcome = committing(Sin::LeaveHalfAWrite, || full_disks(DiskCall::Write));
+    let outcome = with_injected(InjectedBug::LeaveHalfAWrite, || full_disks(DiskCall::Write));
     assert!(outcome.is_err(), "{outcome:?}");
 }
 
@@ -413,7 +413,7 @@ fn a9_a_flipped_bit_in_a_read_is_an_error_for_that_record_and_never_wrong_bytes(
 }
 
 #[test]
-fn a9_a_read_that_the_disk_refuses_is_an_error_and_takes_nobody_down() {
+fn a9_a_read_that_the_disk_refuses_is_an_error_and_the_log_goes_on() {
     let (disk, mut log, places) = three();
     let damage = ReadDamage::Fail(Errno::Io);
     disk.damage_reads(store_path(0), places[1]..places[2], damage);
@@ -431,7 +431,7 @@ fn a9_a_read_that_the_disk_refuses_is_an_error_and_takes_nobody_down() {
 fn a9_a_reader_that_ignores_checksums_is_caught() {
     let (disk, log, places) = three();
     disk.damage_reads(store_path(0), places[2] - 9..places[2] - 8, ReadDamage::FlipBit(1));
-    let shown = committing(Sin::IgnoreChecksums, || read_all_unchecked(&log));
+    let shown = with_injected(InjectedBug::IgnoreChecksums, || read_all_unchecked(&log));
     assert_ne!(shown, [value(1, 300), value(2, 300), value(3, 300)].map(Some));
 }
 

@@ -138,7 +138,7 @@ fn a_stable_file_is_read_back_and_replaced_whole() {
 }
 
 #[test]
-fn a_stable_file_that_is_missing_damaged_or_newer_is_told_apart() {
+fn missing_damaged_and_newer_stable_files_give_different_errors() {
     let (disk, path) = stable_file();
     let missing = stable::read(&disk, Path::new("/data/log-0/no"), MAGIC, 3).unwrap_err();
     assert!(matches!(missing, LogError::FileMissing { .. }), "{missing}");

@@ -295,7 +295,7 @@ pub fn disk_of(files: &Files) -> SimDisk {
 
 /// What became of a log whose files were tampered with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum OpenOutcome {
     /// Open refused, and left every byte as it was.
     Refused,
     /// All entries are there.
@@ -307,7 +307,11 @@ pub enum Fate {
 }
 
 /// Opens tampered files and returns what became of the log. Fails when a read returned wrong data.
-pub fn fate_of(files: &Files, model: &Model, options: &LogOptions) -> Result<Fate, String> {
+pub fn outcome_of_open(
+    files: &Files,
+    model: &Model,
+    options: &LogOptions,
+) -> Result<OpenOutcome, String> {
     let disk = disk_of(files);
     let (log, recovered) = match open(&disk, options) {
         Ok(opened) => opened,
@@ -317,7 +321,11 @@ pub fn fate_of(files: &Files, model: &Model, options: &LogOptions) -> Result<Fat
             | LogError::UnknownVersion { .. },
         ) => {
             let same = files_of(&disk) == *files;
-            return if same { Ok(Fate::Refused) } else { Err("refused, but changed".into()) };
+            return if same {
+                Ok(OpenOutcome::Refused)
+            } else {
+                Err("refused, but changed".into())
+            };
         }
         Err(error) => return Err(format!("unexpected: {error}")),
     };
@@ -332,9 +340,9 @@ pub fn fate_of(files: &Files, model: &Model, options: &LogOptions) -> Result<Fat
     (model.durable, model.start) = (0, (0, 0));
     let lost = model.last() - last;
     match model.check_recovered(&log, &recovered) {
-        Ok(()) if lost == 0 => Ok(Fate::Whole),
-        Ok(()) => Ok(Fate::Cut(lost)),
-        Err(error) if error.contains("is corrupt") => Ok(Fate::ReadRefused),
+        Ok(()) if lost == 0 => Ok(OpenOutcome::Whole),
+        Ok(()) => Ok(OpenOutcome::Cut(lost)),
+        Err(error) if error.contains("is corrupt") => Ok(OpenOutcome::ReadRefused),
         Err(error) => Err(error),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::by_index::check_by_index;
 use super::harness::*;
-use crate::log::control::{Sin, committing};
+use crate::log::control::{InjectedBug, with_injected};
 use crate::log::disk::SimDisk;
 use crate::log::disk::sim::{CrashMode, DiskCall, Fault};
 use crate::log::{Log, LogError, LogOptions, ResetTo};
@@ -38,7 +38,7 @@ fn places() -> Vec<ResetTo> {
 }
 
 #[test]
-fn a_log_goes_on_where_it_is_told_to_begin_anew() {
+fn a_log_goes_on_from_the_position_of_a_reset() {
     for start in places() {
         let (disk, mut log, mut model) = filled();
         let (view, identity) = (log.view(), log.identity());
@@ -158,7 +158,7 @@ fn every_crash_point_leaves_the_old_log_whole_or_the_new_one_empty() {
 #[test]
 fn a_log_that_is_given_up_too_early_is_caught() {
     let caught = (0..30).any(|stop| {
-        committing(Sin::DropBeforeTheTurn, || {
+        with_injected(InjectedBug::DropBeforeCheckpoint, || {
             one_crash(to(100, 4, 500), stop, CrashMode::Clean).is_err()
         })
     });

@@ -1,6 +1,6 @@
 //! Rung A8: a device that accepts writes in pieces, and calls that a signal interrupts.
 
-use super::crash::{Honesty, workload};
+use super::crash::{AckPolicy, workload};
 use super::harness::*;
 use crate::log::Log;
 use crate::log::disk::sim::DiskCall;
@@ -147,7 +147,7 @@ impl DiskFile for StutteringFile {
 fn run(disk: Arc<dyn Disk>, seed: u64) -> Result<Model, String> {
     let mut model = Model::default();
     let (mut log, _) = open_on(disk, &small(), clock()).map_err(|error| error.to_string())?;
-    workload(&mut log, &mut model, seed, Honesty::AcknowledgesAfterSync)
+    workload(&mut log, &mut model, seed, AckPolicy::AcknowledgesAfterSync)
         .map_err(|error| error.to_string())?;
     model.check(&log)?;
     log.close().map_err(|error| error.to_string())?;
@@ -200,8 +200,8 @@ fn a8_a_crash_between_two_pieces_of_a_write_loses_nothing_acknowledged() {
             let mut model = Model::default();
             let rough = Arc::new(Stuttering::new(&disk, seed, Rest::Written));
             if let Ok((mut log, _)) = open_on(rough, &small(), clock()) {
-                let honesty = Honesty::AcknowledgesAfterSync;
-                let _ = workload(&mut log, &mut model, seed, honesty);
+                let ack_policy = AckPolicy::AcknowledgesAfterSync;
+                let _ = workload(&mut log, &mut model, seed, ack_policy);
             }
             let disk = disk.crash(stop, mode);
             let (log, recovered) = open(&disk, &small()).unwrap();

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::model::{PeerEntry, PeerPayload, PeerSnapshot};
-use ::bytes::Bytes;
+use bytes::Bytes;
 use proptest::prelude::*;
 
 fn number() -> impl Strategy<Value = u64> {
@@ -90,7 +90,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
                 made.context = context.clone();
                 if kind == PeerKind::Append {
                     let mut terms: Vec<Term> = entries.iter().map(|entry| entry.term).collect();
-                    terms.sort();
+                    terms.sort_unstable();
                     made.entries.clone_from(&entries);
                     let first = numbers[2].wrapping_add(skew);
                     for (at, entry) in (1..).zip(&mut made.entries) {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::model::{PeerEntry, PeerPayload, PeerSnapshot};
-use ::bytes::Bytes;
+use bytes::Bytes;
 
 fn member_of(voters: std::ops::RangeInclusive<u32>, term: u64) -> Option<HardState> {
     let membership = Membership { voters: voters.map(replica).collect(), ..Membership::default() };

@@ -32,7 +32,7 @@ fn an_election_writes_the_vote_with_or_before_its_no_op_and_commits_nothing_yet(
     let state = effects[vote].hard_state.clone().expect("a vote");
     assert_eq!((state.term, state.vote), (Term(1), Some(replica(1))));
     assert_eq!(state.membership, Membership::lone(replica(1)));
-    let content = Content::Internal(::bytes::Bytes::new());
+    let content = Content::Internal(bytes::Bytes::new());
     let expected = NewEntry { term: Term(1), index: RaftIndex(1), content };
     assert_eq!(effects[noop].entries, [expected]);
     assert!(effects.iter().all(|e| e.committed.is_none()), "{effects:?}");

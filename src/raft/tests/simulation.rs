@@ -1,13 +1,13 @@
 //! Seeded simulations in which everything fails that can. `DURAMEN_RAFT_SEEDS`
 //! sets how many to run, instead of 100; a failure names its seed.
 
-use super::world::{Counts, Sabotage, World};
+use super::world::{Counts, InjectedRaftBug, World};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-fn live(seed: u64, sabotage: Sabotage) -> Counts {
+fn live(seed: u64, bug: InjectedRaftBug) -> Counts {
     let nodes = if seed.is_multiple_of(2) { 3 } else { 5 };
     let founders = 1 + (seed / 2 % u64::from(nodes)) as u32;
-    let mut world = World::new(seed, nodes, founders, sabotage);
+    let mut world = World::new(seed, nodes, founders, bug);
     world.loss_percent = seed % 7;
     for _ in 0..3000 {
         world.act();
@@ -23,7 +23,7 @@ fn nothing_that_was_committed_is_lost_and_no_term_has_two_leaders() {
     let from: u64 = from.unwrap_or(1);
     let mut sum = Counts::default();
     for seed in from..from + asked.unwrap_or(100) {
-        match catch_unwind(AssertUnwindSafe(|| live(seed, Sabotage::None))) {
+        match catch_unwind(AssertUnwindSafe(|| live(seed, InjectedRaftBug::None))) {
             Ok(counts) => {
                 sum.leaders += counts.leaders;
                 sum.committed += counts.committed;
@@ -44,21 +44,21 @@ fn nothing_that_was_committed_is_lost_and_no_term_has_two_leaders() {
     assert!(sum.joint > 0 && sum.reads > 0, "{sum:?}");
 }
 
-fn is_caught(sabotage: Sabotage) -> bool {
-    (1..200).any(|seed| catch_unwind(|| live(seed, sabotage)).is_err())
+fn is_caught(bug: InjectedRaftBug) -> bool {
+    (1..200).any(|seed| catch_unwind(|| live(seed, bug)).is_err())
 }
 
 #[test]
 fn the_checker_notices_answers_that_leave_before_they_are_durable() {
-    assert!(is_caught(Sabotage::EarlyReports));
+    assert!(is_caught(InjectedRaftBug::EarlyReports));
 }
 
 #[test]
 fn the_checker_notices_replicas_that_begin_with_other_voters() {
-    assert!(is_caught(Sabotage::OwnFounders));
+    assert!(is_caught(InjectedRaftBug::OwnFounders));
 }
 
 #[test]
 fn the_checker_notices_votes_that_are_not_kept() {
-    assert!(is_caught(Sabotage::ForgottenVotes));
+    assert!(is_caught(InjectedRaftBug::ForgottenVotes));
 }

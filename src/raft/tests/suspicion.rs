@@ -1,7 +1,7 @@
 //! The connection to the leader breaks. If the leader is dead, another
 //! replica leads at once; if only the connection broke, nobody is disturbed.
 
-use super::world::{Sabotage, World};
+use super::world::{InjectedRaftBug, World};
 use super::*;
 
 fn follower_of_two() -> PartitionRaft {
@@ -35,9 +35,9 @@ fn ticks_until_it_stands(raft: &mut PartitionRaft) -> usize {
 /// Ticks from a leader's death to the next leader: the maximum of many worlds.
 fn longest(is_noticed: bool, late: usize) -> usize {
     let in_world = |seed| {
-        let mut world = World::new(seed, 3, 3, Sabotage::None);
+        let mut world = World::new(seed, 3, 3, InjectedRaftBug::None);
         world.heal();
-        world.bereave(is_noticed, late)
+        world.lose_leader(is_noticed, late)
     };
     (0..40).map(in_world).max().expect("some worlds")
 }
@@ -72,7 +72,7 @@ fn the_first_in_turn_stands_now_and_the_others_after_it() {
 }
 
 #[test]
-fn whoever_misses_the_leader_votes_for_another_and_whoever_hears_it_does_not() {
+fn a_follower_votes_for_another_replica_only_if_it_misses_the_leader() {
     let mut hears = follower_of_two();
     hears.receive(&asks_for_a_vote(0)).expect("fine");
     assert_eq!(kinds(&settle(&mut hears)), []);
@@ -85,7 +85,7 @@ fn whoever_misses_the_leader_votes_for_another_and_whoever_hears_it_does_not() {
 }
 
 #[test]
-fn of_two_that_stand_at_once_the_second_gives_way_and_the_first_does_not() {
+fn of_two_simultaneous_candidates_only_the_second_withdraws() {
     let mut second = follower_of_two();
     second.suspect_leader(in_turn(&[3, 1]), true);
     ticks_until_it_stands(&mut second);
@@ -104,10 +104,10 @@ fn of_two_that_stand_at_once_the_second_gives_way_and_the_first_does_not() {
 }
 
 #[test]
-fn whoever_lacks_entries_is_stood_in_for_at_once() {
+fn a_candidate_that_lacks_entries_is_replaced_at_once() {
     let mut misses = follower_of_two();
     let mut append = message(PeerKind::Append, 2, 1, 1);
-    let payload = crate::model::PeerPayload::Data(vec![::bytes::Bytes::from_static(b"record")]);
+    let payload = crate::model::PeerPayload::Data(vec![bytes::Bytes::from_static(b"record")]);
     append.entries = vec![crate::model::PeerEntry { term: Term(1), index: RaftIndex(1), payload }];
     misses.receive(&append).expect("fine");
     settle(&mut misses);

@@ -3,12 +3,12 @@
 
 use super::*;
 use crate::model::{Chance, PeerEntry, PeerPayload};
-use ::bytes::Bytes;
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A bug that is injected on purpose: the checker must notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sabotage {
+pub enum InjectedRaftBug {
     None,
     /// Writes are reported as durable before they are.
     EarlyReports,
@@ -54,10 +54,10 @@ impl Disk {
         TermRuns::recovered(runs, RaftIndex(self.last())).after(Term(self.before.1))
     }
 
-    fn write(&mut self, write: Write, sabotage: Sabotage) -> Option<u64> {
+    fn write(&mut self, write: Write, bug: InjectedRaftBug) -> Option<u64> {
         match write {
             Write::Hard(mut hard) => {
-                if sabotage == Sabotage::ForgottenVotes {
+                if bug == InjectedRaftBug::ForgottenVotes {
                     let known = self.hard.as_ref().map_or((Term(0), None), |h| (h.term, h.vote));
                     (hard.term, hard.vote) = known;
                 }
@@ -93,7 +93,7 @@ struct Node {
 
 pub struct World {
     random: Chance,
-    sabotage: Sabotage,
+    bug: InjectedRaftBug,
     nodes: BTreeMap<ReplicaId, Node>,
     net: Vec<PeerMessage>,
     cut: BTreeSet<(ReplicaId, ReplicaId)>,
@@ -131,7 +131,7 @@ fn shown(payload: &PeerPayload) -> Vec<u8> {
 
 impl World {
     /// A group whose first voters are the first `founders` of `nodes`. Not all nodes start at once.
-    pub fn new(seed: u64, nodes: u32, founders: u32, sabotage: Sabotage) -> Self {
+    pub fn new(seed: u64, nodes: u32, founders: u32, bug: InjectedRaftBug) -> Self {
         let wanted: Vec<ReplicaId> = (1..=nodes).map(replica).collect();
         let node = || Node {
             raft: None,
@@ -146,7 +146,7 @@ impl World {
         };
         let mut world = Self {
             random: Chance::new(seed),
-            sabotage,
+            bug,
             nodes: wanted.iter().map(|id| (*id, node())).collect(),
             net: Vec::new(),
             cut: BTreeSet::new(),
@@ -182,14 +182,14 @@ impl World {
 
     fn start(&mut self, id: ReplicaId) {
         let founders = self.founders.clone();
-        let sabotage = self.sabotage;
+        let bug = self.bug;
         let node = self.node(id);
         if node.raft.is_some() {
             return;
         }
         node.starts += 1;
-        let founders = match sabotage {
-            Sabotage::OwnFounders if node.disk.hard.is_none() => vec![id],
+        let founders = match bug {
+            InjectedRaftBug::OwnFounders if node.disk.hard.is_none() => vec![id],
             _ if founders.len() == 1 && id != founders[0] => Vec::new(), // in its log
             _ => founders,
         };
@@ -210,12 +210,12 @@ impl World {
 
     /// Stops a replica. Its disk keeps what was written and some queued writes.
     fn crash(&mut self, id: ReplicaId) {
-        let sabotage = self.sabotage;
+        let bug = self.bug;
         let some = self.below(self.nodes[&id].queue.len() as u64 + 1);
         let node = self.node(id);
         let flushed: Vec<Write> = node.queue.drain(..).take(some as usize).collect();
         flushed.into_iter().for_each(|write| {
-            node.disk.write(write, sabotage);
+            node.disk.write(write, bug);
         });
         (node.raft, node.proposed) = (None, BTreeMap::new());
         node.reads.clear();
@@ -224,11 +224,11 @@ impl World {
 
     /// Carries out up to `count` queued writes of a node.
     fn flush(&mut self, id: ReplicaId, count: usize) {
-        let sabotage = self.sabotage;
+        let bug = self.bug;
         for _ in 0..count {
             let node = self.node(id);
             let Some(write) = node.queue.pop_front() else { break };
-            if let Some(number) = node.disk.write(write, sabotage)
+            if let Some(number) = node.disk.write(write, bug)
                 && let Some(raft) = &mut node.raft
             {
                 raft.persisted(number);
@@ -239,7 +239,7 @@ impl World {
 
     fn carry_out(&mut self, id: ReplicaId) {
         while let Some(effects) = self.node(id).raft.as_mut().and_then(PartitionRaft::step) {
-            let early = self.sabotage == Sabotage::EarlyReports;
+            let early = self.bug == InjectedRaftBug::EarlyReports;
             let node = self.node(id);
             let writes = effects.hard_state.is_some()
                 || effects.install.is_some()
@@ -292,7 +292,7 @@ impl World {
         assert!(upto > node.applied, "{id} applies {upto} again after {}", node.applied);
         for index in node.applied + 1..=upto {
             let Some((term, payload)) = node.disk.entry(index) else {
-                assert!(self.sabotage != Sabotage::None, "{id} applies {index} off its disk");
+                assert!(self.bug != InjectedRaftBug::None, "{id} applies {index} off its disk");
                 panic!("caught: applied before it was durable");
             };
             let entry = (*term, shown(payload));
@@ -497,7 +497,7 @@ impl World {
 
     /// Crashes the leader after `late` more proposals. Returns the ticks until another
     /// replica leads. If `is_noticed`, the others suspect the dead leader at once.
-    pub fn bereave(&mut self, is_noticed: bool, late: usize) -> usize {
+    pub fn lose_leader(&mut self, is_noticed: bool, late: usize) -> usize {
         let leads = |node: &&ReplicaId| {
             self.nodes[*node].raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader)
         };

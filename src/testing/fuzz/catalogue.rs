@@ -1,8 +1,8 @@
 //! The records of the controller's group, which every node applies to its catalogue.
 
 use crate::cluster::{
-    Answer, Catalogue, CatalogueRecord, Command, Folded, NodeSelf, PROTOCOL, PROTOCOL_MIN, Replay,
-    Sight, TopicSettings, plan,
+    Answer, Catalogue, CatalogueRecord, Command, Folded, Liveness, NodeReport, PROTOCOL,
+    PROTOCOL_MIN, Replay, TopicSettings, plan,
 };
 use crate::model::{NodeId, Offset, ReplicaId, Term, TopicName};
 use crate::ops::settings::{ByteSize, Value};
@@ -53,7 +53,7 @@ fn sound(catalogue: &Catalogue) {
 /// Plans the placement of a cluster made from the bytes: every step must be accepted, and planning must end.
 pub(super) fn placement(bytes: &[u8]) {
     let mut catalogue = founded();
-    let mut sight = Sight { alive: BTreeSet::from([NodeId(1)]), ..Sight::default() };
+    let mut sight = Liveness { alive: BTreeSet::from([NodeId(1)]), ..Liveness::default() };
     let mut joined = 1;
     for [operation, number] in bytes.as_chunks().0.iter().take(40) {
         let node = NodeId(1 + u32::from(*number) % joined);
@@ -128,8 +128,8 @@ fn groups_follow(catalogue: &mut Catalogue) {
     }
 }
 
-fn node_self(number: u32, label: u8) -> NodeSelf {
-    NodeSelf {
+fn node_self(number: u32, label: u8) -> NodeReport {
+    NodeReport {
         uuid: format!("uuid-{number}"),
         name: format!("n{number}"),
         rpc_addr: format!("127.0.0.1:{}", 8000 + number),

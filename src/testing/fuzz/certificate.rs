@@ -1,6 +1,8 @@
 //! Certificates and revocation lists, as they arrive in a handshake or a file.
 
-use crate::guards::tls::{Authority, Described, Host, Identity, Wanted, describe, revoked_in};
+use crate::guards::tls::{
+    Authority, CertificateOwner, Described, Host, Identity, describe, revoked_in,
+};
 use crate::model::Timestamp;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -38,8 +40,8 @@ pub(super) fn run(bytes: &[u8]) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let (authority, root) = Authority::new("fuzz", NOW, 30).expect("a key can be made");
     let wanted = [
-        Wanted::Client { name: SUBJECT.into() },
-        Wanted::Node {
+        CertificateOwner::Client { name: SUBJECT.into() },
+        CertificateOwner::Node {
             name: "n1".into(),
             hosts: vec![
                 Host::Name("node-1.example.net".into()),

@@ -1,6 +1,6 @@
 //! Bodies and queries of the HTTP port.
 
-use crate::frontends::http::fuzz::{book, queries, records, shown};
+use crate::frontends::http::fuzz::{log_v1, queries, records, shown};
 use crate::model::{Offset, Timestamp};
 use ::http::Uri;
 use serde_json::{Value, json};
@@ -13,8 +13,8 @@ pub(super) fn run(bytes: &[u8]) {
     match kind {
         0 => append(bytes),
         1 => {
-            let read = book(bytes);
-            assert_eq!(read, book(bytes), "two looks at the same body");
+            let read = log_v1(bytes);
+            assert_eq!(read, log_v1(bytes), "two looks at the same body");
         }
         _ => query(bytes),
     }

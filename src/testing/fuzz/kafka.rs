@@ -1,6 +1,6 @@
 //! Requests on a connection of the Kafka port, answered by a node that has one empty partition.
 
-use crate::api::control::{Answered, Answering, ControlApi, ControlError, JoinAsked, Joined};
+use crate::api::control::{Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest};
 use crate::api::groups::{self, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup};
 use crate::api::partition::{
     Ack, Chunk, LeaderHint, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReadError,
@@ -11,6 +11,8 @@ use crate::api::topics::{
 use crate::cluster::{Catalogue, Command, OnBehalf, Outcome};
 use crate::frontends::kafka::fuzz::converse;
 use crate::model::{Durability, NodeId, Offset, Record, Term, Timestamp};
+use crate::node::ports::port_limits;
+use crate::ops::settings::Settings;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::runtime::{Builder, Runtime};
@@ -28,9 +30,11 @@ thread_local! {
 pub(super) fn run(bytes: &[u8]) {
     let mut answers = Vec::new();
     let stream = tokio::io::join(bytes, &mut answers);
-    let (control, groups) = (Arc::new(Nobody), Arc::new(Nobody));
+    let (control, groups) = (Arc::new(IdleServices), Arc::new(IdleServices));
+    let limits = port_limits::kafka(&Settings::default());
     // An error is the end of a connection, which most inputs lead to.
-    let _ = RUNTIME.with(|runtime| runtime.block_on(converse(Empty, control, groups, stream)));
+    let _ =
+        RUNTIME.with(|runtime| runtime.block_on(converse(Empty, control, groups, limits, stream)));
     let asked = numbers(bytes, PREFIX_BYTES);
     let mut asked = asked.into_iter();
     for answered in numbers(&answers, 0) {
@@ -183,14 +187,14 @@ impl PartitionApi for Empty {
 
 /// A controller that changes nothing, and a coordinator of no group.
 #[derive(Debug)]
-struct Nobody;
+struct IdleServices;
 
 fn refused<T: Send + 'static>() -> Answering<T> {
     let message = "nothing changes here".into();
     Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
 }
 
-impl ControlApi for Nobody {
+impl ControlApi for IdleServices {
     fn catalogue(&self) -> Arc<Catalogue> {
         Arc::default()
     }
@@ -215,13 +219,18 @@ impl ControlApi for Nobody {
         refused()
     }
 
-    fn join_here(&self, _: JoinAsked) -> Answering<Answered<Joined>> {
+    fn join_here(&self, _: NodeJoinRequest) -> Answering<Answered<Joined>> {
         refused()
     }
 }
 
-impl GroupsApi for Nobody {
-    fn ask(&self, _: &str, _: GroupRequest, _: groups::Asker) -> groups::Answering<GroupAnswer> {
+impl GroupsApi for IdleServices {
+    fn ask(
+        &self,
+        _: &str,
+        _: GroupRequest,
+        _: groups::CallerPermissions,
+    ) -> groups::Answering<GroupAnswer> {
         Box::pin(std::future::ready(Err(GroupError::NotCoordinator)))
     }
 

@@ -53,7 +53,7 @@ pub(super) fn recovery(bytes: &[u8]) {
         }
         let last = log.last_index();
         assert!(last >= proven, "entry {proven} was proven durable, the log ends at {last}");
-        if disk == Kept::Whole {
+        if disk == FilesPresent::All {
             only_what_was_written(&log.view());
         }
     });
@@ -69,15 +69,15 @@ pub(super) fn store(bytes: &[u8]) {
 }
 
 #[derive(PartialEq, Eq, Clone, Copy)]
-enum Kept {
+enum FilesPresent {
     /// All files are there.
-    Whole,
+    All,
     /// A file is missing.
-    Parts,
+    Partly,
 }
 
 /// Checks what must hold for every directory.
-fn opened(files: &Files, check: impl Fn(&Log, Kept)) {
+fn opened(files: &Files, check: impl Fn(&Log, FilesPresent)) {
     let disk = disk_of(files);
     looked_into(&disk);
     assert_eq!(files_of(&disk), *files, "reading changes nothing");
@@ -95,7 +95,11 @@ fn opened(files: &Files, check: impl Fn(&Log, Kept)) {
         }
         Err(error) => panic!("neither opened nor called damaged: {error}"),
     };
-    let kept = if files.keys().eq(written().files.keys()) { Kept::Whole } else { Kept::Parts };
+    let kept = if files.keys().eq(written().files.keys()) {
+        FilesPresent::All
+    } else {
+        FilesPresent::Partly
+    };
     check(&log, kept);
     let bounds =
         |log: &Log| (log.first_index(), log.last_index(), log.log_start(), log.next_offset());

@@ -1,6 +1,6 @@
 //! Policies, and models in casbin's format. Whatever they contain, only a rule can permit anything.
 
-use crate::access::{Action, Effect, Gate, Judge, Law, Laws, Policy, is_subject};
+use crate::access::{Action, Effect, Evaluator, Gate, Policies, Policy, PolicyState, is_subject};
 use crate::model::{Caller, Proof, lines_of};
 
 const MODEL: &str = "[request_definition]\nr = sub, obj, act\n[policy_definition]\n\
@@ -15,9 +15,9 @@ pub(super) fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let Ok(policy) = text.parse::<Policy>() else { return };
     assert_eq!(policy.to_string().parse::<Policy>().as_ref(), Ok(&policy), "written and read");
-    let judge = Judge::of(&policy).expect("what was taken can be judged by");
-    let cluster = Law::Judge(Judge::of(&policy).expect("as before"));
-    let gate = Gate::new(Laws { cluster, ..Laws::default() });
+    let judge = Evaluator::of(&policy).expect("what was taken can be judged by");
+    let cluster = PolicyState::InForce(Evaluator::of(&policy).expect("as before"));
+    let gate = Gate::new(Policies { cluster, ..Policies::default() });
     let named = policy.rules.iter().map(|rule| rule.subject.as_str());
     let played = policy.members.iter().map(|member| member.subject.as_str());
     let subjects: Vec<&str> = named.chain(played).take(4).chain(ODD).collect();
@@ -50,12 +50,12 @@ pub(super) fn model(bytes: &[u8]) {
     let (model, policy) = text.split_once('\0').unwrap_or(("", text));
     let of_the_book = model.is_empty();
     let model = if of_the_book { MODEL } else { model };
-    if let Ok(empty) = Judge::of_files(model, "") {
+    if let Ok(empty) = Evaluator::of_files(model, "") {
         for subject in ["alice", "root"].into_iter().chain(ODD) {
             assert!(!empty.permits(subject, Action::Produce, "log"), "by no rule: {subject:?}");
         }
     }
-    let Ok(judge) = Judge::of_files(model, policy) else { return };
+    let Ok(judge) = Evaluator::of_files(model, policy) else { return };
     // Skip names with a comma, which can be valid in quotes.
     for subject in ["alice", "root"].into_iter().chain(ODD).filter(|name| !name.contains(',')) {
         for action in [Action::Produce, Action::Peer] {

@@ -1,13 +1,13 @@
 use super::disk::written;
 use super::log::{edit, index, recovery};
-use crate::log::control::{Sin, committing};
+use crate::log::control::{InjectedBug, with_injected};
 use std::panic::catch_unwind;
 
 /// Whether a target finds an injected bug by one of these inputs. Without the bug all must pass.
-fn is_noticed(sin: Sin, target: fn(&[u8]), inputs: &[Vec<u8>]) -> bool {
+fn is_noticed(bug: InjectedBug, target: fn(&[u8]), inputs: &[Vec<u8>]) -> bool {
     inputs.iter().for_each(|input| target(input));
     // Catch panics here, so that the bug ends with the input.
-    inputs.iter().any(|input| committing(sin, || catch_unwind(|| target(input)).is_err()))
+    inputs.iter().any(|input| with_injected(bug, || catch_unwind(|| target(input)).is_err()))
 }
 
 /// The same edit at many positions of the last file with this ending.
@@ -22,14 +22,20 @@ fn everywhere(operation: u8, ending: &str, given: &[u8]) -> Vec<Vec<u8>> {
 #[test]
 fn the_target_of_recovery_notices_a_log_that_shows_what_was_not_written() {
     let flips = everywhere(6, ".store", &[4]);
-    assert!(is_noticed(Sin::IgnoreChecksums, recovery, &flips), "it shows what was not written");
+    assert!(
+        is_noticed(InjectedBug::IgnoreChecksums, recovery, &flips),
+        "it shows what was not written"
+    );
 }
 
 #[test]
-fn the_target_of_the_index_notices_who_trusts_one() {
+fn the_target_of_the_index_notices_a_recovery_that_trusts_a_short_index() {
     let files = &written().files;
     let first = files.keys().filter(|name| name.ends_with(".index")).count();
     assert!(first >= 3, "{first} segments");
     let cuts: Vec<_> = (0..8).map(|entry| edit(1, 0, entry * 12, &[])).collect();
-    assert!(is_noticed(Sin::TrustShortIndex, index, &cuts), "it takes a part for the whole");
+    assert!(
+        is_noticed(InjectedBug::TrustShortIndex, index, &cuts),
+        "it takes a part for the whole"
+    );
 }

@@ -72,7 +72,7 @@ fn during_a_change_of_members_the_old_majority_is_needed_as_well() {
 }
 
 #[test]
-fn an_election_is_told_and_one_that_does_not_end_is_a_trouble_of_its_own() {
+fn an_election_is_reported_and_one_that_does_not_end_has_its_own_reason() {
     let mut facts = of_three(ReplicaRole::Candidate, None, &[2]);
     assert_eq!(of_node(&facts).reason, Reason::Electing);
     facts.partitions[0].group.leaderless = Some(ago(30_000));
@@ -120,7 +120,7 @@ fn requests_that_wait_for_another_replicas_disk_name_that_one() {
 }
 
 #[test]
-fn a_replica_that_is_brought_up_or_lost_is_told_though_records_are_stored() {
+fn a_replica_that_catches_up_or_is_lost_is_reported_though_records_are_stored() {
     let mut facts = of_three(ReplicaRole::Leader, Some(1), &[2, 3]);
     facts.partitions[0].status.replicas = vec![progress(4, 500, true)];
     let explanation = of_node(&facts);
@@ -204,7 +204,7 @@ fn a_port_without_room_names_the_setting() {
 }
 
 #[test]
-fn a_partition_of_other_nodes_is_explained_and_counts_where_nobody_leads_it() {
+fn a_partition_of_other_nodes_is_explained_and_counts_if_it_has_no_leader() {
     let mut facts = of_three(ReplicaRole::Follower, Some(2), &[2, 3]);
     let nodes = vec![NodeId(2), NodeId(3)];
     let there = ElsewhereFacts { name: "orders/3".into(), leader: Some(NodeId(2)), nodes };

@@ -6,7 +6,7 @@ use super::*;
 use crate::api::partition::{PartitionState, PartitionStatus, ReplicaRole};
 use crate::api::readers::{ReaderStatus, ReaderWait};
 use crate::model::{Durability, Offset, Term, Timestamp};
-use crate::observe::{Complaint, MessageId, Reading, Wait};
+use crate::observe::{InvalidRequests, MessageId, Reading, Wait};
 use crate::supervision::{ExitReason, Kind, Load, State, TreeStatus};
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ fn calm() -> Facts {
         joining: None,
         cluster: ClusterFacts::default(),
         ports: Vec::new(),
-        complaints: Vec::new(),
+        invalid_requests: Vec::new(),
         hang_after: Duration::from_secs(10),
     }
 }
@@ -124,7 +124,7 @@ fn a_calm_node_serves_and_its_partition_waits_for_requests() {
 }
 
 #[test]
-fn a_flush_that_takes_long_is_named_with_those_who_wait_for_it() {
+fn a_slow_flush_is_named_with_the_requests_that_wait_for_it() {
     let mut facts = calm();
     facts.partitions[0].flush = (Wait::Sync, ago(40));
     facts.partitions[0].in_flight = 7;
@@ -151,7 +151,7 @@ fn a_slow_flush_is_remembered_for_a_while() {
 }
 
 #[test]
-fn housekeeping_that_holds_up_requests_is_a_slow_disk_and_is_not_when_nobody_waits() {
+fn slow_housekeeping_is_a_slow_disk_only_while_requests_wait() {
     let mut facts = calm();
     facts.partitions[0].flush = (Wait::Tend, ago(30_000));
     assert_eq!(of_partition(&facts).reason, Reason::Housekeeping);
@@ -178,7 +178,7 @@ fn a_restart_that_an_operator_asked_for_is_no_crash() {
 }
 
 #[test]
-fn a_crash_is_told_with_its_reason_and_the_time_of_the_next_life() {
+fn a_crash_is_reported_with_its_reason_and_the_time_of_the_restart() {
     let mut facts = calm();
     let raft = place_mut(&mut facts.tree, RAFT);
     raft.state = State::Restarting { until: NOW + Duration::from_millis(250) };
@@ -201,7 +201,7 @@ fn a_crash_is_told_with_its_reason_and_the_time_of_the_next_life() {
 fn quarantine_is_worse_than_anything_and_says_how_to_release() {
     let mut facts = calm();
     facts.partitions[0].overload = overload(1);
-    facts.complaints.push(complaint());
+    facts.invalid_requests.push(complaint());
     let partition = place_mut(&mut facts.tree, "node/partitions/log/0");
     let reason = "3 restarts within 1 minute".to_owned();
     partition.state = State::Quarantined { reason, since: Timestamp(940_000) };
@@ -233,7 +233,7 @@ fn an_actor_inside_one_message_for_long_is_named_with_the_message() {
 }
 
 #[test]
-fn a_full_house_refuses_for_a_while_and_is_told_for_five_seconds() {
+fn an_overload_is_reported_for_five_seconds_after_the_last_refusal() {
     let mut facts = calm();
     facts.partitions[0].overload = overload(400);
     facts.partitions[0].in_flight = 64;
@@ -284,24 +284,24 @@ fn a_consumer_that_takes_nothing_is_named_and_one_at_the_end_is_not() {
     );
 }
 
-fn complaint() -> Complaint {
+fn complaint() -> InvalidRequests {
     let peer = "127.0.0.1:50001".parse().unwrap();
-    Complaint { peer, requests: 3, since: ago(9000), last: ago(10), reason: "bad crc".into() }
+    InvalidRequests { peer, requests: 3, since: ago(9000), last: ago(10), reason: "bad crc".into() }
 }
 
 #[test]
 fn a_bad_client_is_named_with_its_last_mistake_and_forgotten_after_a_minute() {
     let mut facts = calm();
-    facts.complaints.push(complaint());
+    facts.invalid_requests.push(complaint());
     let explanation = of_node(&facts);
     assert_eq!(explanation.reason, Reason::BadClient);
     assert!(explanation.sentence.ends_with("3 requests that made no sense; the last: bad crc"));
-    facts.complaints[0].last = ago(61_000);
+    facts.invalid_requests[0].last = ago(61_000);
     assert_eq!(of_node(&facts).reason, Reason::Serving);
 }
 
 #[test]
-fn a_start_says_what_is_read_and_a_fence_says_who_is_waited_for() {
+fn a_start_says_what_is_read_and_a_fence_names_the_earlier_thread() {
     let mut facts = calm();
     facts.partitions[0].flush = (Wait::Recovery, ago(10));
     facts.partitions[0].status.reason = "5 of 9 bytes read".into();
@@ -311,7 +311,7 @@ fn a_start_says_what_is_read_and_a_fence_says_who_is_waited_for() {
 }
 
 #[test]
-fn a_node_that_is_not_let_in_says_whom_it_asks_since_when_and_what_it_was_told() {
+fn a_node_that_cannot_join_names_the_addresses_the_time_and_the_last_answer() {
     use crate::api::control::Joining;
     let mut facts = calm();
     let answer = "10.0.0.1:8400: the controller is slow".to_owned();
@@ -349,7 +349,7 @@ fn a_copy_says_what_it_lacks_of_its_source() {
 }
 
 #[test]
-fn places_and_workers_are_explained_and_what_is_neither_is_not() {
+fn only_actors_supervisors_and_workers_are_explained() {
     let facts = calm();
     let actor = |path: &str| explain(&Subject::Actor(path.into()), &facts);
     assert_eq!(actor("node/frontends/grpc").unwrap().reason, Reason::Idle);

@@ -46,11 +46,11 @@ const LINES: TokenBucketOptions = TokenBucketOptions { capacity: 5, refill_per_s
 /// How many times longer than the request an answer to a stranger may be.
 const ANSWER_TIMES_MAX: usize = 3;
 /// How many strangers are tracked for that.
-const ASKERS_MAX: usize = 1024;
+const REQUESTERS_MAX: usize = 1024;
 
 /// How a message arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum Channel {
     /// By UDP.
     Packet,
     /// By multicast: only news about nodes, which nobody answers.
@@ -59,7 +59,6 @@ pub enum Way {
     Stream,
 }
 
-/// See the module.
 pub struct Gate {
     /// Largest message on a connection.
     pub message_bytes_max: usize,
@@ -83,7 +82,7 @@ struct State {
     unlogged: u64,
     /// The last two addresses of each node. One that runs twice is heard from both.
     nodes: BTreeMap<Id, [SocketAddr; 2]>,
-    askers: BTreeMap<SocketAddr, usize>,
+    requesters: BTreeMap<SocketAddr, usize>,
 }
 
 /// Gossip knows too many nodes to admit another one.
@@ -112,7 +111,7 @@ impl Gate {
             lines: TokenBucket::new(LINES, now),
             unlogged: 0,
             nodes: BTreeMap::new(),
-            askers: BTreeMap::new(),
+            requesters: BTreeMap::new(),
         };
         Self {
             message_bytes_max: options.message_bytes_max,
@@ -149,13 +148,13 @@ impl Gate {
     }
 
     /// Whether a packet is passed on. Refused packets are counted.
-    pub async fn takes_packet(&self, from: SocketAddr, payload: &Bytes, way: Way) -> bool {
+    pub async fn takes_packet(&self, from: SocketAddr, payload: &Bytes, channel: Channel) -> bool {
         let checked = if payload.len() > PACKET_BYTES_MAX {
             Err(GossipRefused::Size)
         } else if !self.has_turn(from) {
             Err(GossipRefused::Rate)
         } else {
-            self.look_through(payload, way).await
+            self.look_through(payload, channel).await
         };
         match checked {
             Ok(()) => self.has_asked(from, payload.len()),
@@ -184,11 +183,11 @@ impl Gate {
             return;
         }
         let mut state = self.state();
-        if state.askers.len() >= ASKERS_MAX && !state.askers.contains_key(&from) {
-            state.askers.clear();
+        if state.requesters.len() >= REQUESTERS_MAX && !state.requesters.contains_key(&from) {
+            state.requesters.clear();
         }
         // Replaces what was left from earlier requests, so that it does not add up.
-        state.askers.insert(from, len * ANSWER_TIMES_MAX);
+        state.requesters.insert(from, len * ANSWER_TIMES_MAX);
     }
 
     /// Whether an answer of `len` bytes may be sent to this address.
@@ -200,7 +199,7 @@ impl Gate {
         if state.nodes.values().flatten().any(|known| *known == to) {
             return true;
         }
-        let left = state.askers.get_mut(&to).map(|left| (left.checked_sub(len), left));
+        let left = state.requesters.get_mut(&to).map(|left| (left.checked_sub(len), left));
         if let Some((Some(less), left)) = left {
             *left = less;
             return true;
@@ -242,7 +241,7 @@ impl Gate {
     ///
     /// # Errors
     /// Why the message is refused.
-    pub async fn look_through(&self, bytes: &[u8], way: Way) -> Result<(), GossipRefused> {
+    pub async fn look_through(&self, bytes: &[u8], channel: Channel) -> Result<(), GossipRefused> {
         let plain = self.decoder.decode::<TokioRuntime>(BytesMut::from(bytes)).await;
         let plain = plain.map_err(|_| GossipRefused::Unreadable)?;
         let messages = MessagesDecoder::<Id, SocketAddr, Bytes>::new(plain);
@@ -251,7 +250,7 @@ impl Gate {
             return Err(GossipRefused::Unreadable);
         }
         for message in messages.iter() {
-            look_at(&message.map_err(|_| GossipRefused::Unreadable)?, way)?;
+            look_at(&message.map_err(|_| GossipRefused::Unreadable)?, channel)?;
         }
         Ok(())
     }
@@ -264,15 +263,21 @@ type Seen<'a> = MessageRef<
 >;
 
 /// Whether a node of this program would send such a message in this way.
-fn look_at(message: &Seen<'_>, way: Way) -> Result<(), GossipRefused> {
-    let is_sound = match (message, way) {
-        (MessageRef::Ping(_) | MessageRef::Ack(_), Way::Packet | Way::Stream)
-        | (MessageRef::IndirectPing(_) | MessageRef::Nack(_), Way::Packet)
-        | (MessageRef::ErrorResponse(_), Way::Stream) => true,
-        (MessageRef::Suspect(said), Way::Packet | Way::Round) => said.incarnation() <= ACCUSED_MAX,
-        (MessageRef::Dead(said), Way::Packet | Way::Round) => said.incarnation() <= ACCUSED_MAX,
-        (MessageRef::Alive(said), Way::Packet | Way::Round) => said.incarnation() <= ALIVE_MAX,
-        (MessageRef::PushPull(said), Way::Stream) => {
+fn look_at(message: &Seen<'_>, channel: Channel) -> Result<(), GossipRefused> {
+    let is_sound = match (message, channel) {
+        (MessageRef::Ping(_) | MessageRef::Ack(_), Channel::Packet | Channel::Stream)
+        | (MessageRef::IndirectPing(_) | MessageRef::Nack(_), Channel::Packet)
+        | (MessageRef::ErrorResponse(_), Channel::Stream) => true,
+        (MessageRef::Suspect(said), Channel::Packet | Channel::Round) => {
+            said.incarnation() <= ACCUSED_MAX
+        }
+        (MessageRef::Dead(said), Channel::Packet | Channel::Round) => {
+            said.incarnation() <= ACCUSED_MAX
+        }
+        (MessageRef::Alive(said), Channel::Packet | Channel::Round) => {
+            said.incarnation() <= ALIVE_MAX
+        }
+        (MessageRef::PushPull(said), Channel::Stream) => {
             said.states().len() <= 2 * NODES_MAX
                 && said
                     .states()

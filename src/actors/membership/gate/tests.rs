@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const KEY: [u8; 32] = [7; 32];
-type Said = Message<Id, SocketAddr>;
+type GossipMessage = Message<Id, SocketAddr>;
 
 /// A clock that moves only when a test sets it.
 #[derive(Debug, Default)]
@@ -63,11 +63,11 @@ fn node(text: &str, port: u16) -> Node<Id, SocketAddr> {
     Node::new(id(text), at(port))
 }
 
-fn ping() -> Said {
+fn ping() -> GossipMessage {
     Ping::new(1, node("a", 1), node("b", 2)).into()
 }
 
-fn encoded(said: Vec<Said>, key: Option<[u8; 32]>, label: &str) -> Bytes {
+fn encoded(said: Vec<GossipMessage>, key: Option<[u8; 32]>, label: &str) -> Bytes {
     let label = Label::try_from(label).unwrap();
     let mut encoder = ProtoEncoder::new(1400).with_messages(said).with_label(label);
     encoder.maybe_checksum(Some(ChecksumAlgorithm::default()));
@@ -77,17 +77,17 @@ fn encoded(said: Vec<Said>, key: Option<[u8; 32]>, label: &str) -> Bytes {
     encoder.encode().next().unwrap().unwrap().into_bytes()
 }
 
-async fn judged(gate: &Gate, said: Said, way: Way) -> Result<(), GossipRefused> {
-    gate.look_through(&encoded(vec![said], None, LABEL), way).await
+async fn judged(gate: &Gate, said: GossipMessage, channel: Channel) -> Result<(), GossipRefused> {
+    gate.look_through(&encoded(vec![said], None, LABEL), channel).await
 }
 
 #[tokio::test]
 async fn only_what_is_encrypted_with_the_key_and_bears_our_label_goes_on() {
     let (closed, open) = (plain_gate(Some(KEY)), plain_gate(None));
     let good = encoded(vec![ping()], Some(KEY), LABEL);
-    assert_eq!(closed.look_through(&good, Way::Packet).await, Ok(()));
+    assert_eq!(closed.look_through(&good, Channel::Packet).await, Ok(()));
     let clear = encoded(vec![ping(), ping()], None, LABEL);
-    assert_eq!(open.look_through(&clear, Way::Packet).await, Ok(()));
+    assert_eq!(open.look_through(&clear, Channel::Packet).await, Ok(()));
     let unreadable = Err(GossipRefused::Unreadable);
     for wrong in [
         encoded(vec![ping()], Some([8; 32]), LABEL),
@@ -97,38 +97,38 @@ async fn only_what_is_encrypted_with_the_key_and_bears_our_label_goes_on() {
         good.slice(..12),
         Bytes::from_static(b"GET / HTTP/1.1"),
     ] {
-        assert_eq!(closed.look_through(&wrong, Way::Packet).await, unreadable);
+        assert_eq!(closed.look_through(&wrong, Channel::Packet).await, unreadable);
     }
     let mut flipped = clear.to_vec();
     *flipped.last_mut().unwrap() ^= 1;
-    assert_eq!(open.look_through(&flipped, Way::Packet).await, unreadable, "the checksum");
-    assert_eq!(open.look_through(&good, Way::Packet).await, unreadable, "there is no key");
+    assert_eq!(open.look_through(&flipped, Channel::Packet).await, unreadable, "the checksum");
+    assert_eq!(open.look_through(&good, Channel::Packet).await, unreadable, "there is no key");
 }
 
 #[tokio::test]
 async fn what_no_node_says_stays_outside() {
     let gate = plain_gate(None);
     let refused = Err(GossipRefused::Message);
-    let suspect = |age| -> Said { Suspect::new(age, id("b"), id("a")).into() };
-    let dead = |age| -> Said { Dead::new(age, id("b"), id("a")).into() };
-    let alive = |age| -> Said { Alive::new(age, node("b", 2)).into() };
-    for of in [suspect, dead, alive] as [fn(u32) -> Said; 3] {
-        assert_eq!(judged(&gate, of(7), Way::Packet).await, Ok(()));
-        assert_eq!(judged(&gate, of(u32::MAX), Way::Packet).await, refused);
-        assert_eq!(judged(&gate, of(7), Way::Stream).await, refused, "it comes in packets");
+    let suspect = |age| -> GossipMessage { Suspect::new(age, id("b"), id("a")).into() };
+    let dead = |age| -> GossipMessage { Dead::new(age, id("b"), id("a")).into() };
+    let alive = |age| -> GossipMessage { Alive::new(age, node("b", 2)).into() };
+    for of in [suspect, dead, alive] as [fn(u32) -> GossipMessage; 3] {
+        assert_eq!(judged(&gate, of(7), Channel::Packet).await, Ok(()));
+        assert_eq!(judged(&gate, of(u32::MAX), Channel::Packet).await, refused);
+        assert_eq!(judged(&gate, of(7), Channel::Stream).await, refused, "it comes in packets");
     }
-    let everything = |age| -> Said {
+    let everything = |age| -> GossipMessage {
         let state = memberlist::proto::PushNodeState::new(age, id("b"), at(2), Condition::Alive);
         PushPull::new(true, std::iter::once(state)).into()
     };
-    assert_eq!(judged(&gate, everything(7), Way::Stream).await, Ok(()));
-    assert_eq!(judged(&gate, everything(u32::MAX), Way::Stream).await, refused);
-    assert_eq!(judged(&gate, everything(7), Way::Packet).await, refused);
-    let user = Said::user_data(Bytes::from_static(b"x"));
-    assert_eq!(judged(&gate, user, Way::Packet).await, refused);
+    assert_eq!(judged(&gate, everything(7), Channel::Stream).await, Ok(()));
+    assert_eq!(judged(&gate, everything(u32::MAX), Channel::Stream).await, refused);
+    assert_eq!(judged(&gate, everything(7), Channel::Packet).await, refused);
+    let user = GossipMessage::user_data(Bytes::from_static(b"x"));
+    assert_eq!(judged(&gate, user, Channel::Packet).await, refused);
     // A node refutes the highest accusation that is accepted with one more, which must be accepted too.
-    assert_eq!(judged(&gate, dead(ACCUSED_MAX), Way::Packet).await, Ok(()));
-    assert_eq!(judged(&gate, alive(ACCUSED_MAX + 1), Way::Packet).await, Ok(()));
+    assert_eq!(judged(&gate, dead(ACCUSED_MAX), Channel::Packet).await, Ok(()));
+    assert_eq!(judged(&gate, alive(ACCUSED_MAX + 1), Channel::Packet).await, Ok(()));
 }
 
 #[tokio::test]
@@ -138,7 +138,7 @@ async fn nothing_is_decompressed() {
     let mut bomb = vec![12, 7];
     bomb.extend_from_slice(LABEL.as_bytes());
     bomb.extend_from_slice(&[14, 0, 0x1a, 255, 255, 255, 255, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0]);
-    assert_eq!(gate.look_through(&bomb, Way::Packet).await, Err(GossipRefused::Unreadable));
+    assert_eq!(gate.look_through(&bomb, Channel::Packet).await, Err(GossipRefused::Unreadable));
     assert_eq!(gate.frame_len(&bomb), Err(GossipRefused::Unreadable));
 }
 
@@ -149,15 +149,18 @@ async fn strangers_cannot_use_up_what_a_node_that_is_known_may_send() {
     gate.admit(&id("b"), at(2)).unwrap();
     let good = encoded(vec![ping()], Some(KEY), LABEL);
     for _ in 0..PACKETS.capacity {
-        gate.takes_packet(at(9), &Bytes::from_static(b"x"), Way::Packet).await;
+        gate.takes_packet(at(9), &Bytes::from_static(b"x"), Channel::Packet).await;
     }
-    assert!(!gate.takes_packet(at(9), &good, Way::Packet).await, "too many in a moment");
-    assert!(gate.takes_packet(at(2), &good, Way::Packet).await);
+    assert!(!gate.takes_packet(at(9), &good, Channel::Packet).await, "too many in a moment");
+    assert!(gate.takes_packet(at(2), &good, Channel::Packet).await);
     assert_eq!(gate.metrics.gossip_refused(GossipRefused::Rate).get(), 1);
     clock.0.store(1000, Ordering::Relaxed);
-    assert!(gate.takes_packet(at(9), &good, Way::Packet).await, "a second later it has its turn");
+    assert!(
+        gate.takes_packet(at(9), &good, Channel::Packet).await,
+        "a second later it has its turn"
+    );
     let long = Bytes::from(vec![0; PACKET_BYTES_MAX + 1]);
-    assert!(!gate.takes_packet(at(2), &long, Way::Packet).await);
+    assert!(!gate.takes_packet(at(2), &long, Channel::Packet).await);
     assert_eq!(gate.metrics.gossip_refused(GossipRefused::Size).get(), 1);
 }
 
@@ -167,7 +170,7 @@ async fn without_a_key_an_answer_to_a_stranger_is_three_times_its_question_at_mo
     let question = encoded(vec![ping()], None, LABEL);
     let most = 3 * question.len();
     assert!(!gate.may_answer(at(9), 1), "it has not asked");
-    assert!(gate.takes_packet(at(9), &question, Way::Packet).await);
+    assert!(gate.takes_packet(at(9), &question, Channel::Packet).await);
     assert!(!gate.may_answer(at(8), 1), "somebody else has asked");
     assert!(!gate.may_answer(at(9), most + 1));
     assert!(gate.may_answer(at(9), most));
@@ -203,7 +206,7 @@ fn gossip_knows_a_thousand_nodes_and_those_of_the_catalogue() {
 
 fn sound() -> Vec<Vec<u8>> {
     let state = memberlist::proto::PushNodeState::new(3, id("b"), at(2), Condition::Dead);
-    let said: [Vec<Said>; 6] = [
+    let said: [Vec<GossipMessage>; 6] = [
         vec![ping()],
         vec![Ack::new(7).into()],
         vec![Alive::new(3, node("b", 2)).into()],
@@ -245,8 +248,8 @@ proptest! {
         checked_again(&mut packet);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let gate = plain_gate(None);
-        for way in [Way::Packet, Way::Stream] {
-            let _ = runtime.block_on(gate.look_through(&packet, way));
+        for channel in [Channel::Packet, Channel::Stream] {
+            let _ = runtime.block_on(gate.look_through(&packet, channel));
         }
     }
 }

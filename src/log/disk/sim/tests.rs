@@ -293,7 +293,7 @@ fn bad_places_spoil_only_reads_that_touch_them() {
 }
 
 #[test]
-fn a_cold_cache_is_told_from_a_warm_one() {
+fn a_cold_cache_differs_from_a_warm_one() {
     let (disk, file) = with_file(b"abc");
     disk.set_cold(true);
     assert!(!file.read_cached_at(&mut [0; 3], 0).unwrap());

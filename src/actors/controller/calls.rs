@@ -1,8 +1,8 @@
 //! The interfaces that the controller needs: to other nodes, and to the groups of this node.
 
-pub use crate::api::replicas::GroupActs;
+pub use crate::api::replicas::ReplicaControl;
 
-use crate::api::control::{Answered, Answering, JoinAsked, Joined};
+use crate::api::control::{Answered, Answering, Joined, NodeJoinRequest};
 use crate::model::NodeId;
 use bytes::Bytes;
 use std::fmt;
@@ -19,5 +19,5 @@ pub trait PeerCalls: Send + Sync + fmt::Debug {
     ) -> Answering<Answered<Bytes>>;
 
     /// Asks the node at an address to let this node join its cluster.
-    fn join(&self, addr: String, asked: JoinAsked) -> Answering<Answered<Joined>>;
+    fn join(&self, addr: String, asked: NodeJoinRequest) -> Answering<Answered<Joined>>;
 }

@@ -14,7 +14,6 @@ impl PartitionRaft {
         self.storage.0.borrow().terms.clone()
     }
 
-    /// The current role of this replica.
     pub fn role(&self) -> Role {
         match self.engine.raft.state {
             StateRole::Leader => Role::Leader,
@@ -24,7 +23,6 @@ impl PartitionRaft {
         }
     }
 
-    /// The current term.
     pub fn term(&self) -> Term {
         Term(self.engine.raft.term)
     }
@@ -67,7 +65,7 @@ impl PartitionRaft {
             })
         });
         let mut followers: Vec<_> = followers.collect();
-        followers.sort_by_key(|progress| progress.replica);
+        followers.sort_unstable_by_key(|progress| progress.replica);
         followers
     }
 

@@ -4,7 +4,7 @@
 use super::change::Control;
 use crate::api::control::{ControlApi, ControlError};
 use crate::api::presence::Seen;
-use crate::cluster::{Catalogue, Command, GroupNews, Sight, controller_group, plan};
+use crate::cluster::{Catalogue, Command, GroupReport, Liveness, controller_group, plan};
 use crate::model::{Clock, GroupId, NodeId, ReplicaId, Term};
 use crate::raft::Membership;
 use slog::{Logger, debug, info, warn};
@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How the duties are carried out.
+/// The timing of maintenance.
 #[derive(Debug, Clone)]
-pub struct DutyOptions {
+pub struct MaintenanceOptions {
     /// How often to check the cluster if nothing seems to have changed.
     pub look_every: Duration,
     /// The shortest time between two checks, so that a burst of changes needs only one.
@@ -29,7 +29,7 @@ pub struct DutyOptions {
     pub finish_upgrade_after: Duration,
 }
 
-impl Default for DutyOptions {
+impl Default for MaintenanceOptions {
     fn default() -> Self {
         Self {
             look_every: Duration::from_secs(1),
@@ -49,11 +49,11 @@ const REPORTS_MAX: usize = 512;
 const STEPS_WAIT: Duration = Duration::from_secs(10);
 
 /// Runs for as long as its actor.
-pub(super) async fn carry_out(
+pub(super) async fn run(
     control: Control,
     clock: Arc<dyn Clock>,
     logger: Logger,
-    options: DutyOptions,
+    options: MaintenanceOptions,
 ) {
     // There is nothing to do before this node has a replica of group 0.
     let _ = control.group().await;
@@ -61,12 +61,13 @@ pub(super) async fn carry_out(
     let mut presence = control.parts().presence.watch();
     let mut catalogue = control.watch();
     let (silent, upgrade) = (BTreeMap::new(), UpgradeWait::default());
-    let mut duties = Duties { control, logger, silent, upgrade, desired: None, settled: None };
+    let mut maintenance =
+        Maintenance { control, logger, silent, upgrade, desired: None, settled: None };
     loop {
         leaders.mark_unchanged();
         presence.mark_unchanged();
         catalogue.mark_unchanged();
-        duties.look(clock.monotonic(), &options).await;
+        maintenance.look(clock.monotonic(), &options).await;
         tokio::time::sleep(options.settle).await;
         tokio::select! {
             _ = leaders.changed() => {}
@@ -77,7 +78,7 @@ pub(super) async fn carry_out(
     }
 }
 
-struct Duties {
+struct Maintenance {
     control: Control,
     logger: Logger,
     /// Members that gossip does not see, and since when, on this node's monotonic clock.
@@ -86,11 +87,11 @@ struct Duties {
     /// The members that were last set for group 0, and its term then.
     desired: Option<(Term, Vec<ReplicaId>)>,
     /// The state for which the last plan had no steps. While it stays the same, there is nothing to plan.
-    settled: Option<(Arc<Catalogue>, Sight)>,
+    settled: Option<(Arc<Catalogue>, Liveness)>,
 }
 
-impl Duties {
-    async fn look(&mut self, now: Duration, options: &DutyOptions) {
+impl Maintenance {
+    async fn look(&mut self, now: Duration, options: &MaintenanceOptions) {
         let catalogue = self.control.catalogue();
         if !catalogue.is_founded() {
             return;
@@ -103,7 +104,7 @@ impl Duties {
             return;
         }
         let sight = self.sight(&catalogue, now, options);
-        self.desire(&catalogue);
+        self.set_members(&catalogue);
         let raised =
             self.upgrade.due(catalogue.protocol_to_raise(), now, options.finish_upgrade_after);
         if raised.is_none()
@@ -141,7 +142,12 @@ impl Duties {
     }
 
     /// Which members are alive. If gossip shows no other member at all, it is ignored, and all count as alive.
-    fn sight(&mut self, catalogue: &Catalogue, now: Duration, options: &DutyOptions) -> Sight {
+    fn sight(
+        &mut self,
+        catalogue: &Catalogue,
+        now: Duration,
+        options: &MaintenanceOptions,
+    ) -> Liveness {
         let presence = self.control.parts().presence.now();
         let me = self.control.node();
         let seen: Vec<(NodeId, Seen)> = presence
@@ -156,7 +162,7 @@ impl Duties {
             Some(node) == me || !gossips || seen.iter().any(here)
         };
         self.silent.retain(|node, _| catalogue.nodes.contains_key(node) && !is_there(*node));
-        let mut sight = Sight::default();
+        let mut sight = Liveness::default();
         for node in catalogue.nodes.keys().copied() {
             if is_there(node) {
                 sight.alive.insert(node);
@@ -175,7 +181,7 @@ impl Duties {
     }
 
     /// Sets the members of group 0, again each time that they or its term change.
-    fn desire(&mut self, catalogue: &Catalogue) {
+    fn set_members(&mut self, catalogue: &Catalogue) {
         let known = self.control.parts().leadership.of(GroupId::CONTROLLER);
         let Some(term) = known.map(|known| known.term) else { return };
         let wanted = (term, controller_group(catalogue));
@@ -196,7 +202,7 @@ impl Duties {
         let news = led
             .into_iter()
             .filter_map(|(group, known)| news_of(catalogue, group, known.term, &*known.led_here?));
-        let groups: Vec<GroupNews> = news.take(REPORTS_MAX).collect();
+        let groups: Vec<GroupReport> = news.take(REPORTS_MAX).collect();
         if groups.is_empty() {
             return;
         }
@@ -229,7 +235,7 @@ fn news_of(
     group: GroupId,
     term: Term,
     members: &Membership,
-) -> Option<GroupNews> {
+) -> Option<GroupReport> {
     let voters: Vec<_> = members.voters.union(&members.outgoing).copied().collect();
     let learners: Vec<_> = members.learners.union(&members.learners_next).copied().collect();
     let differs = if group == GroupId::CONTROLLER {
@@ -239,7 +245,7 @@ fn news_of(
         let known = catalogue.placement(group)?;
         term >= known.term && known.with_members(known.term, &voters, &learners) != *known
     };
-    differs.then(|| GroupNews { group: group.raw(), term, voters, learners })
+    differs.then(|| GroupReport { group: group.raw(), term, voters, learners })
 }
 
 #[cfg(test)]
@@ -248,7 +254,7 @@ mod tests {
 
     #[test]
     fn a_newer_protocol_waits_for_a_day_so_that_nodes_can_go_back() {
-        let after = DutyOptions::default().finish_upgrade_after;
+        let after = MaintenanceOptions::default().finish_upgrade_after;
         let (begun, second) = (Duration::from_secs(7), Duration::from_secs(1));
         let mut wait = UpgradeWait::default();
         assert_eq!(wait.due(None, begun, after), None, "nothing newer is spoken by all");

@@ -17,45 +17,44 @@ const THREADS_MAX: usize = 32;
 /// How long an idle thread stays, and how often a log is tried again that could not open its files.
 const LINGER: Duration = Duration::from_millis(250);
 
-/// See the module; one for a node. It has threads only while there is something to do.
+/// One for each node. It has threads only while there is something to do.
 #[derive(Default)]
-pub struct Crew {
-    left: Mutex<Left>,
+pub struct IoPool {
+    state: Mutex<PoolState>,
     changed: Condvar,
     files: Arc<OpenFiles>,
 }
 
 #[derive(Default)]
-struct Left {
-    errands: Ranked<Errand>,
+struct PoolState {
+    tasks: Ranked<IoTask>,
     /// Logs that are not open because the process has too many files open.
-    short: Vec<Errand>,
+    short: Vec<IoTask>,
     threads: usize,
     idle: usize,
 }
 
 /// A task for one of the threads.
-pub(super) enum Errand {
-    /// Open a log.
+pub(super) enum IoTask {
     Open(Box<Opening>),
     /// Do the brief jobs of a parked log, unless it has got a thread of its own meanwhile.
-    Attend(Arc<Queue>),
+    RunBrief(Arc<Queue>),
     /// Close a log whose actor has ended.
     Close(Box<FlushThread>),
 }
 
-impl Errand {
+impl IoTask {
     fn rank(&self) -> Rank {
         match self {
             Self::Open(opening) if opening.is_urgent() => Rank::Controller,
-            Self::Attend(queue) if queue.is_urgent => Rank::Controller,
-            Self::Attend(_) => Rank::OpenLog,
+            Self::RunBrief(queue) if queue.is_urgent => Rank::Controller,
+            Self::RunBrief(_) => Rank::OpenLog,
             Self::Open(_) | Self::Close(_) => Rank::Other,
         }
     }
 }
 
-/// The order in which errands are done.
+/// The order in which tasks are done.
 #[derive(Debug, Clone, Copy)]
 enum Rank {
     /// The whole cluster waits for the controller's log.
@@ -75,8 +74,8 @@ impl<T> Default for Ranked<T> {
 }
 
 impl<T> Ranked<T> {
-    fn push(&mut self, rank: Rank, errand: T) {
-        self.0[rank as usize].push_back(errand);
+    fn push(&mut self, rank: Rank, task: T) {
+        self.0[rank as usize].push_back(task);
     }
 
     fn pop(&mut self) -> Option<T> {
@@ -88,14 +87,14 @@ impl<T> Ranked<T> {
     }
 }
 
-impl fmt::Debug for Crew {
+impl fmt::Debug for IoPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let left = self.left();
-        write!(f, "Crew({} errands, {} threads)", left.errands.len(), left.threads)
+        let state = self.state();
+        write!(f, "IoPool({} tasks, {} threads)", state.tasks.len(), state.threads)
     }
 }
 
-impl Crew {
+impl IoPool {
     /// Opens logs only while the process may open more files.
     pub fn new(files: Arc<OpenFiles>) -> Self {
         Self { files, ..Self::default() }
@@ -108,32 +107,32 @@ impl Crew {
 
     /// How many logs wait until the process has fewer files open.
     pub fn short_of_files(&self) -> usize {
-        self.left().short.len()
+        self.state().short.len()
     }
 
-    fn left(&self) -> MutexGuard<'_, Left> {
-        self.left.lock()
+    fn state(&self) -> MutexGuard<'_, PoolState> {
+        self.state.lock()
     }
 
-    /// Queues an errand. Each log has one at most, which bounds the queue.
+    /// Queues a task. Each log has one at most, which bounds the queue.
     ///
     /// # Errors
-    /// No thread runs, and none can be started. The errand is dropped.
-    pub(super) fn take(self: &Arc<Self>, errand: Errand) -> io::Result<()> {
-        let mut left = self.left();
-        left.errands.push(errand.rank(), errand);
-        if left.errands.len() <= left.idle || left.threads == THREADS_MAX {
+    /// No thread runs, and none can be started. The task is dropped.
+    pub(super) fn submit(self: &Arc<Self>, task: IoTask) -> io::Result<()> {
+        let mut state = self.state();
+        state.tasks.push(task.rank(), task);
+        if state.tasks.len() <= state.idle || state.threads == THREADS_MAX {
             self.changed.notify_one();
             return Ok(());
         }
-        let crew = Arc::clone(self);
+        let io_pool = Arc::clone(self);
         let thread = std::thread::Builder::new().name("duramen-logs".into());
-        match thread.spawn(move || crew.work()) {
-            Ok(_) => left.threads += 1,
-            Err(error) if left.threads == 0 => {
+        match thread.spawn(move || io_pool.work()) {
+            Ok(_) => state.threads += 1,
+            Err(error) if state.threads == 0 => {
                 // A log that is not closed is recovered by the next start.
-                let undone = std::mem::take(&mut left.errands);
-                drop(left);
+                let undone = std::mem::take(&mut state.tasks);
+                drop(state);
                 drop(undone);
                 return Err(error);
             }
@@ -143,36 +142,36 @@ impl Crew {
     }
 
     fn work(&self) {
-        while let Some(errand) = self.next() {
-            match errand {
-                Errand::Open(opening) => {
+        while let Some(task) = self.next() {
+            match task {
+                IoTask::Open(opening) => {
                     if let Some(short) = opening.run(&self.files) {
-                        self.left().short.push(Errand::Open(Box::new(short)));
+                        self.state().short.push(IoTask::Open(Box::new(short)));
                     }
                 }
-                Errand::Attend(queue) => queue.attend(),
-                Errand::Close(log) => log.close_parked(),
+                IoTask::RunBrief(queue) => queue.run_brief(),
+                IoTask::Close(log) => log.close_parked(),
             }
         }
     }
 
-    /// The next errand; `None` ends the thread.
-    fn next(&self) -> Option<Errand> {
-        let mut left = self.left();
+    /// The next task; `None` ends the thread.
+    fn next(&self) -> Option<IoTask> {
+        let mut state = self.state();
         loop {
-            if let Some(errand) = left.errands.pop() {
-                return Some(errand);
+            if let Some(task) = state.tasks.pop() {
+                return Some(task);
             }
-            left.idle += 1;
-            let timeout = self.changed.wait_for(&mut left, LINGER);
-            left.idle -= 1;
-            if timeout.timed_out() && left.errands.len() == 0 {
-                if left.short.is_empty() {
-                    left.threads -= 1;
+            state.idle += 1;
+            let timeout = self.changed.wait_for(&mut state, LINGER);
+            state.idle -= 1;
+            if timeout.timed_out() && state.tasks.len() == 0 {
+                if state.short.is_empty() {
+                    state.threads -= 1;
                     return None;
                 }
-                for errand in std::mem::take(&mut left.short) {
-                    left.errands.push(errand.rank(), errand);
+                for task in std::mem::take(&mut state.short) {
+                    state.tasks.push(task.rank(), task);
                 }
             }
         }
@@ -185,12 +184,12 @@ mod tests {
 
     #[test]
     fn votes_of_partitions_do_not_overtake_the_controllers_log() {
-        let mut errands = Ranked::default();
-        errands.push(Rank::Other, "open");
-        errands.push(Rank::OpenLog, "first vote");
-        errands.push(Rank::Controller, "controller");
-        errands.push(Rank::OpenLog, "second vote");
-        let done: Vec<_> = std::iter::from_fn(|| errands.pop()).collect();
+        let mut tasks = Ranked::default();
+        tasks.push(Rank::Other, "open");
+        tasks.push(Rank::OpenLog, "first vote");
+        tasks.push(Rank::Controller, "controller");
+        tasks.push(Rank::OpenLog, "second vote");
+        let done: Vec<_> = std::iter::from_fn(|| tasks.pop()).collect();
         assert_eq!(done, ["controller", "first vote", "second vote", "open"]);
     }
 }

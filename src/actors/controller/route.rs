@@ -1,0 +1,176 @@
+//! Takes a change to the node that leads the controller, and makes there the changes of other nodes.
+
+use super::change::{Control, LOOK_EVERY, unavailable};
+use crate::api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
+use crate::cluster::{
+    Answer, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, Rejection, RejectionKind,
+};
+use crate::model::NodeId;
+use bytes::Bytes;
+use slog::debug;
+use std::time::Duration;
+
+/// The longest that a change may take, elections included.
+const CHANGE_MAX: Duration = Duration::from_secs(10);
+/// Hops from node to node in search of the leader.
+const HOPS_MAX: usize = 2;
+
+impl Control {
+    pub(super) async fn change_anywhere(
+        &self,
+        by: Option<OnBehalf>,
+        command: Command,
+    ) -> Result<Outcome, ControlError> {
+        let _permit = self.admit()?;
+        let mut leaders = self.parts().leadership.changes();
+        let mut left = CHANGE_MAX;
+        let begun = self.parts().clock.monotonic();
+        let mut reason = "nobody is known to lead the controller".to_owned();
+        while !left.is_zero() {
+            leaders.mark_unchanged();
+            let sent = tokio::time::timeout(left, self.change_once(&by, &command)).await;
+            match sent {
+                // A rejected command changes nothing, so there is nothing to wait for.
+                Ok(Ok(Answer { outcome: Err(no), .. })) => return Err(no.into()),
+                Ok(Ok(answer)) => {
+                    let applied = self.applied_to(answer.offset.next());
+                    if !matches!(tokio::time::timeout(CHANGE_MAX, applied).await, Ok(Ok(()))) {
+                        debug!(self.parts().logger, "a change is not applied here yet");
+                    }
+                    return Ok(answer.outcome?);
+                }
+                Ok(Err(ControlError::Unavailable { message, .. })) => reason = message,
+                Ok(Err(error)) => return Err(error),
+                Err(_) => {
+                    return Err(ControlError::Unknown {
+                        message: format!(
+                            "the controller did not answer within {CHANGE_MAX:?}: the change may \
+                             be made; look at `duramen cluster status` before asking again"
+                        ),
+                    });
+                }
+            }
+            // Wait until another leader is reported, but check again after a while in any case.
+            let _ = tokio::time::timeout(LOOK_EVERY.min(left), leaders.changed()).await;
+            let now = self.parts().clock.monotonic();
+            left = CHANGE_MAX.saturating_sub(now.saturating_sub(begun));
+        }
+        Err(unavailable(format!("{reason}; nothing was changed: look at `duramen cluster status`")))
+    }
+
+    /// Makes the change once, at the node that leads the controller: this one or another.
+    async fn change_once(
+        &self,
+        by: &Option<OnBehalf>,
+        command: &Command,
+    ) -> Result<Answer, ControlError> {
+        let (by, command) = (by.clone(), command.clone());
+        let is_founded = self.catalogue().is_founded();
+        if !is_founded && !matches!(command, Command::Found { .. }) {
+            return Err(unavailable("this node does not know its cluster's catalogue yet"));
+        }
+        if self.leads() {
+            let answers = self.change_all(by, vec![command]).await?;
+            return answers.into_iter().next().ok_or_else(|| unavailable("nothing was proposed"));
+        }
+        let me = self.node().ok_or_else(|| {
+            unavailable("this node is not a member of a cluster yet: it is still joining")
+        })?;
+        let mut addr = self.leader_addr()?;
+        let (cluster_id, protocol) = {
+            let catalogue = self.catalogue();
+            (catalogue.cluster_id.clone(), catalogue.protocol)
+        };
+        let record = CatalogueRecord::command(command, Vec::new(), by, protocol).encode();
+        for _ in 0..HOPS_MAX {
+            let calls = &self.parts().calls;
+            match calls.change(addr, cluster_id.clone(), me, record.clone()).await? {
+                Answered::AskAt(elsewhere) => addr = elsewhere,
+                Answered::Here(bytes) => {
+                    return Answer::decode(&bytes).ok_or_else(|| ControlError::Unknown {
+                        message: "the controller's answer cannot be read: the change may be made; \
+                                  look at `duramen cluster status`"
+                            .into(),
+                    });
+                }
+            }
+        }
+        Err(unavailable("the controller's leader changes at present"))
+    }
+
+    /// The address of the node that leads the controller, if it is another one.
+    fn leader_addr(&self) -> Result<String, ControlError> {
+        let leader = self.leader().filter(|leader| Some(*leader) != self.node());
+        let leader = leader.ok_or_else(|| unavailable("nobody is known to lead the controller"))?;
+        // Gossip learns a new address before the catalogue does.
+        let present = self.parts().presence.of(leader).map(|present| present.rpc_addr);
+        let known = || self.catalogue().nodes.get(&leader).map(|node| node.rpc_addr.clone());
+        present.filter(|addr| !addr.is_empty()).or_else(known).ok_or_else(|| {
+            unavailable(format!(
+                "the address of node {leader}, which leads the controller, is not known"
+            ))
+        })
+    }
+
+    pub(super) async fn change_as_leader(
+        &self,
+        command: Bytes,
+    ) -> Result<Answered<Bytes>, ControlError> {
+        let invalid = |message: String| ControlError::Invalid { message };
+        let (command, by) = match CatalogueRecord::decode(&command) {
+            Ok(CatalogueRecord::Command { command, by, .. }) => (command, by),
+            Ok(CatalogueRecord::Snapshot { .. }) => {
+                return Err(invalid("a command is expected, not a snapshot".into()));
+            }
+            Err(error) => return Err(invalid(error.to_string())),
+        };
+        if !self.leads() {
+            return self.leader_addr().map(Answered::AskAt);
+        }
+        let _permit = self.admit()?;
+        let answers = tokio::time::timeout(CHANGE_MAX, self.change_all(by, vec![command])).await;
+        let answers = answers.unwrap_or_else(|_| {
+            let message = format!("the change was not acknowledged within {CHANGE_MAX:?}");
+            Err(ControlError::Unknown { message })
+        })?;
+        let answer = answers.into_iter().next();
+        answer.map(|answer| Answered::Here(answer.encode())).ok_or_else(|| unavailable("no answer"))
+    }
+
+    pub(super) async fn join_as_leader(
+        &self,
+        asked: NodeJoinRequest,
+    ) -> Result<Answered<Joined>, ControlError> {
+        if !self.leads() {
+            return self.leader_addr().map(Answered::AskAt);
+        }
+        let catalogue = self.catalogue();
+        if !asked.cluster_id.is_empty() && asked.cluster_id != catalogue.cluster_id {
+            return Err(ControlError::Rejected(Rejection {
+                kind: RejectionKind::Foreign,
+                message: format!(
+                    "the node's directory is of another cluster ({}), this one is {}: give it the \
+                     --join addresses of its own cluster, or an empty --data-dir",
+                    asked.cluster_id, catalogue.cluster_id
+                ),
+            }));
+        }
+        let _permit = self.admit()?;
+        let register = vec![Command::Register(asked.node)];
+        let answers = tokio::time::timeout(CHANGE_MAX, self.change_all(None, register)).await;
+        let answers = answers.unwrap_or_else(|_| Err(unavailable("the controller is slow")))?;
+        let outcome = answers.into_iter().next().map(|answer| answer.outcome);
+        match outcome.transpose()? {
+            Some(Outcome::Node(node)) => Ok(Answered::Here(self.joined(node))),
+            _ => Err(unavailable("the node was given no number")),
+        }
+    }
+
+    fn joined(&self, node: NodeId) -> Joined {
+        let catalogue = self.catalogue();
+        let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
+        let members =
+            members.map(|(id, node)| (*id, node.uuid.clone(), node.rpc_addr.clone())).collect();
+        Joined { cluster_id: catalogue.cluster_id.clone(), node, members }
+    }
+}

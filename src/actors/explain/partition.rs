@@ -1,0 +1,298 @@
+//! The rules for a partition: the first that applies gives the reason.
+
+use super::actor::{long_handler, of_state};
+use super::group::{GroupTrouble, group_trouble, slow_replica, spare_replicas};
+use super::rules::ALSO_MAX;
+use super::wording::{blank, plural, time, waiting};
+use super::{Explanation, Facts, PartitionFacts, Reason};
+use crate::api::readers::ReaderWait;
+use crate::observe::Wait;
+use crate::supervision::Load;
+use std::time::Duration;
+
+/// A flush that takes longer is a slow one.
+pub const SLOW_FLUSH: Duration = Duration::from_millis(100);
+/// The jobs of a flush thread that take as long as the disk needs.
+const DISK_JOBS: [&str; 3] = ["Write", "Sync", "Tend"];
+/// A client that accepts nothing for longer is reported.
+pub const CLIENT_STUCK: Duration = Duration::from_secs(5);
+
+pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
+    let path = known.path();
+    // In the order of cause and effect: a crash explains a flush that does not end, and that explains an overload.
+    let place = facts.tree.find(&path.into());
+    let down = place.and_then(|place| of_state(place, facts)).or_else(|| of_children(known, facts));
+    let group = group_trouble(
+        known.status.role,
+        known.status.leader.map(|leader| leader.node()),
+        &known.group,
+        &|node| facts.cluster.name_of(node),
+        facts.now,
+    );
+    let group = group.map(|trouble| of_group(known, trouble));
+    let trouble = [
+        // While this replica is down, its own state is the reason and not the group.
+        group.filter(|_| down.is_none()),
+        handlers(known, facts),
+        disk(known, facts),
+        slow_replica(known, facts),
+        plugins(known),
+        service(known),
+        overload(known, facts),
+    ];
+    let mut found: Vec<Explanation> =
+        down.into_iter().chain(trouble.into_iter().flatten()).collect();
+    if found.iter().all(|other| other.reason != Reason::SlowFlush) {
+        found.extend(slow_lately(known, facts));
+    }
+    found.extend(readers_stuck(known, facts));
+    if found.iter().all(|other| other.reason != Reason::NoMajority) {
+        found.extend(spare_replicas(known, facts));
+    }
+    found.extend(super::retention::held_back(known));
+    if found.is_empty() {
+        let mut working = working(known, facts);
+        if let Some(lag) = known.status.lag() {
+            let lacks = plural(lag as usize, "record");
+            working.sentence += &format!("; it is a copy, and lacks {lacks} of its source");
+        }
+        return working;
+    }
+    let first = found.remove(0);
+    Explanation { also: found, ..first }
+}
+
+fn of_group(known: &PartitionFacts, trouble: GroupTrouble) -> Explanation {
+    let GroupTrouble { reason, sentence, since, next, advice } = trouble;
+    let next = if known.is_controller() {
+        format!("{next}; until then topics, nodes and access cannot be changed")
+    } else {
+        format!("{next}; committed records can be read meanwhile")
+    };
+    Explanation { sentence, since, next, advice, ..blank(known.path(), reason) }
+}
+
+/// Explains a partition by the states of its actors, if its supervisor is running.
+fn of_children(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+    let place = facts.tree.find(&known.path().into())?;
+    let worst = place.children.iter().filter_map(|child| of_state(child, facts));
+    worst.min_by_key(|explanation| explanation.reason)
+}
+
+fn handlers(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+    let place = facts.tree.find(&known.path().into())?;
+    place.children.iter().find_map(|child| long_handler(child.path.as_str(), facts))
+}
+
+pub(super) fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+    let path = known.path();
+    let (wait, since) = known.flush;
+    let waited = facts.now.saturating_sub(since);
+    let waiting = waiting("request", known.in_flight);
+    if known.is_full {
+        let needs = match wait {
+            Wait::Space { free_bytes } => {
+                format!(" Writes begin again at {free_bytes} free bytes.")
+            }
+            _ => String::new(),
+        };
+        return Some(Explanation {
+            sentence: format!("the disk is full, so writes are refused: {}", known.status.reason),
+            since: matches!(wait, Wait::Space { .. }).then_some(waited),
+            next: format!("it looks for free space by itself four times a second.{needs}"),
+            advice: "free some space, or set log.retention_bytes or log.reserve_free_bytes".into(),
+            ..blank(path, Reason::DiskFull)
+        });
+    }
+    match wait {
+        Wait::Fence => Some(Explanation {
+            sentence: "it waits for a thread of an earlier life, which still writes".into(),
+            since: Some(waited),
+            next: "it begins when that thread's disk call returns, or fails after five seconds"
+                .into(),
+            advice: "look at the disk: iostat -x 1".into(),
+            ..blank(path, Reason::Fenced)
+        }),
+        Wait::Recovery => Some(Explanation {
+            sentence: format!("it reads its files after a start: {}", known.status.reason),
+            since: Some(waited),
+            next: "it serves when all of it is read".into(),
+            ..blank(path, Reason::Recovering)
+        }),
+        Wait::Files => Some(Explanation {
+            sentence: format!("its log is not open yet: {}", known.status.reason),
+            since: Some(waited),
+            next: "it looks four times a second whether there are fewer".into(),
+            advice: "raise the limit of open files (ulimit -n; with systemd LimitNOFILE=), close \
+                     connections, or delete topics"
+                .into(),
+            ..blank(path, Reason::Recovering)
+        }),
+        Wait::Tend | Wait::Prepare if known.in_flight == 0 => None,
+        Wait::Write | Wait::Sync | Wait::Tend | Wait::Prepare if waited >= SLOW_FLUSH => {
+            let what = match wait {
+                Wait::Sync => "a flush",
+                Wait::Tend => "housekeeping (retention, a checkpoint)",
+                Wait::Prepare => "the preparation of blocks",
+                _ => "a write",
+            };
+            Some(Explanation {
+                sentence: format!(
+                    "the disk has not finished {what} for {}; {waiting} for it",
+                    time(waited)
+                ),
+                since: Some(waited),
+                next: "they are acknowledged when the disk answers, and not before".into(),
+                advice: format!(
+                    "look at the disk: iostat -x 1; \
+                 duramen tap '{}/log/flush' --slower-than 100ms",
+                    known.name()
+                ),
+                ..blank(path, Reason::SlowFlush)
+            })
+        }
+        _ => None,
+    }
+}
+
+fn plugins(known: &PartitionFacts) -> Option<Explanation> {
+    Some(Explanation {
+        sentence: known.plugins.clone()?,
+        next: "the plugin is called again for the next request".into(),
+        advice: "duramen plugin list; the node's log has the plugin's output".into(),
+        ..blank(known.path(), Reason::PluginUnavailable)
+    })
+}
+
+fn service(known: &PartitionFacts) -> Option<Explanation> {
+    let series = known.service_failures.as_ref()?;
+    let (count, reason) = (series.count, &series.reason);
+    Some(Explanation {
+        sentence: format!(
+            "its service failed {count} times in a row to read or store its state: {reason}"
+        ),
+        since: Some(series.since),
+        next: "it reads its log again, and tries again at the next request".into(),
+        advice: "remove the cause; until then, its clients are asked to try again".into(),
+        ..blank(known.path(), Reason::ServiceFailing)
+    })
+}
+
+fn overload(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+    let streak = known.overload.filter(|streak| streak.is_recent(facts.now))?;
+    let PartitionFacts { in_flight, in_flight_max, .. } = known;
+    let PartitionFacts { in_flight_bytes, in_flight_bytes_max, .. } = known;
+    let (bound, key) = match streak.what {
+        Load::Messages => (
+            format!("{in_flight} of the {in_flight_max} that may be under way are"),
+            "admission.messages_max",
+        ),
+        Load::Bytes => (
+            format!(
+                "{in_flight_bytes} of the {in_flight_bytes_max} bytes that may be under way are"
+            ),
+            "admission.bytes_max",
+        ),
+        Load::Mailbox => {
+            ("its mailbox was full when the last one came".to_owned(), "admission.messages_max")
+        }
+    };
+    Some(Explanation {
+        sentence: format!("it refuses requests: {bound}"),
+        since: Some(facts.now.saturating_sub(streak.since)),
+        next: "it accepts the next request as soon as one is answered; rejected clients know when \
+            to try again"
+            .into(),
+        advice: format!("send from fewer clients or in larger batches; or raise {key}"),
+        ..blank(known.path(), Reason::Overloaded)
+    })
+}
+
+fn slow_lately(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+    let flush = format!("{}/log/flush", known.path());
+    let (message, took_ns) =
+        facts.reading(&flush)?.slowest.filter(|(name, _)| DISK_JOBS.contains(name))?;
+    let took = Duration::from_nanos(took_ns);
+    (took >= SLOW_FLUSH).then(|| Explanation {
+        sentence: format!(
+            "the disk is slow: the slowest {message} of the last minute took {}",
+            time(took)
+        ),
+        next: "each flush that takes long holds up the requests behind it".into(),
+        advice: format!(
+            "look at the disk: iostat -x 1; duramen tap '{}/log/flush' --slower-than 100ms",
+            known.name()
+        ),
+        ..blank(known.path(), Reason::SlowFlush)
+    })
+}
+
+fn readers_stuck(known: &PartitionFacts, facts: &Facts) -> Vec<Explanation> {
+    let stuck = known.readers.iter().filter(|reader| reader.wait == ReaderWait::Client);
+    let stuck = stuck.map(|reader| (reader, facts.now.saturating_sub(reader.since)));
+    let stuck = stuck.filter(|(_, waited)| *waited >= CLIENT_STUCK).take(ALSO_MAX);
+    let end = known.status.high_watermark.0;
+    stuck
+        .map(|(reader, waited)| {
+            let peer = reader.peer.map_or("in this process".to_owned(), |peer| peer.to_string());
+            let behind = end.saturating_sub(reader.next.0);
+            Explanation {
+                sentence: format!(
+                    "the consumer {peer} has read nothing for {}: it is at offset {}, {} behind \
+                     the end",
+                    time(waited),
+                    reader.next,
+                    plural(behind as usize, "record")
+                ),
+                since: Some(waited),
+                next: "it gets the next records when its client reads; nobody else waits for it"
+                    .into(),
+                advice: format!(
+                    "look at the client at {peer}: it holds the stream and does not read"
+                ),
+                ..blank(known.path(), Reason::ConsumerStuck)
+            }
+        })
+        .collect()
+}
+
+/// Explains what a partition without problems does.
+fn working(known: &PartitionFacts, facts: &Facts) -> Explanation {
+    let path = known.path();
+    let since = |at: Duration| Some(facts.now.saturating_sub(at));
+    let requests = waiting("request", known.in_flight);
+    match (known.flush, known.entry) {
+        ((Wait::Write | Wait::Sync, at), _) => Explanation {
+            sentence: format!("a flush is under way; {requests} for it or the next"),
+            since: since(at),
+            next: "they are acknowledged when the disk has stored them".into(),
+            ..blank(path, Reason::Flushing)
+        },
+        (_, (Wait::Gather, at)) if known.in_flight > 0 => Explanation {
+            sentence: format!("{requests} a moment for others to share their flush"),
+            since: since(at),
+            next: "a flush begins within a millisecond".into(),
+            ..blank(path, Reason::Gathering)
+        },
+        ((wait @ (Wait::Tend | Wait::Prepare), at), _) => Explanation {
+            sentence: match wait {
+                Wait::Tend => "it applies retention and writes a checkpoint".into(),
+                _ => "it prepares blocks for later writes".to_owned(),
+            },
+            since: since(at),
+            next: "it takes the next entry when that is done".into(),
+            ..blank(path, Reason::Housekeeping)
+        },
+        ((_, at), _) if known.in_flight == 0 => Explanation {
+            sentence: "it serves, and waits for requests".into(),
+            since: since(at),
+            next: "nothing, until a request comes".into(),
+            ..blank(path, Reason::Idle)
+        },
+        _ => Explanation {
+            sentence: format!("it serves; {requests} to become part of a flush"),
+            next: "they are acknowledged when the disk has stored them".into(),
+            ..blank(path, Reason::Serving)
+        },
+    }
+}

@@ -1,0 +1,35 @@
+//! The pieces from which the rules build their explanations.
+
+use super::{Explanation, Reason};
+use std::time::Duration;
+
+/// An explanation without its texts, for a rule to fill in.
+pub(super) fn blank(subject: &str, reason: Reason) -> Explanation {
+    Explanation {
+        subject: subject.to_owned(),
+        reason,
+        sentence: String::new(),
+        since: None,
+        next: String::new(),
+        advice: String::new(),
+        also: Vec::new(),
+    }
+}
+
+pub(super) fn plural(count: usize, noun: &str) -> String {
+    if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
+}
+
+/// How many wait: "1 request waits", "7 requests wait".
+pub(super) fn waiting(noun: &str, count: usize) -> String {
+    format!("{} wait{}", plural(count, noun), if count == 1 { "s" } else { "" })
+}
+
+/// A duration, for people.
+pub(super) fn time(time: Duration) -> String {
+    match time.as_millis() {
+        ms @ 0..1_000 => format!("{ms} ms"),
+        ms @ 1_000..120_000 => format!("{:.1} s", ms as f64 / 1000.0),
+        ms => format!("{} min", ms / 60_000),
+    }
+}

@@ -1,0 +1,80 @@
+//! Admits proposals to the raft actor, and turns its refusals into errors for producers.
+
+use super::PartitionHandle;
+use crate::actors::explain::OverloadFacts;
+use crate::actors::raft::Propose;
+use crate::api::partition::{LeaderHint, ProduceError};
+use crate::model::ReplicaId;
+use crate::observe::metrics::RefusedFor;
+use crate::supervision::{Load, Permit, Refused};
+use slog::warn;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How often requests that were refused for load are logged.
+const OVERLOAD_LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+impl PartitionHandle {
+    pub(super) fn admit(&self, bytes: usize) -> Result<Permit, ProduceError> {
+        self.0.raft.admit(bytes).map_err(|refused| self.refuse(refused))
+    }
+
+    pub(super) fn tell(&self, proposal: Propose) -> Result<(), ProduceError> {
+        self.0.raft.tell(proposal).map_err(|refused| self.refuse(refused))
+    }
+
+    /// The front end that forwards the request adds the leader's address.
+    pub(super) fn not_leader(&self) -> ProduceError {
+        let (view, term) = (self.0.published.replica(), self.0.published.term());
+        let node = view.leader.map(ReplicaId::node);
+        let message = match node {
+            Some(node) => format!("this replica does not lead; node {node} does"),
+            None => "this replica does not lead, and no leader is known at present".into(),
+        };
+        let hint = |node| LeaderHint { node, rpc_addr: String::new(), term };
+        ProduceError::NotLeader { message, leader: node.map(hint) }
+    }
+
+    fn refuse(&self, refused: Refused) -> ProduceError {
+        self.0.refused.fetch_add(1, Ordering::Relaxed);
+        self.0.instruments.metrics.refused(refused_for(&refused)).one();
+        let message = refused.to_string();
+        match refused {
+            Refused::Restarting { retry_after, .. } => {
+                ProduceError::Restarting { message, retry_after }
+            }
+            Refused::Overloaded { retry_after, what, .. } => {
+                self.note_overload(&message, what);
+                ProduceError::Overloaded { message, retry_after }
+            }
+            Refused::Stopped { .. } => ProduceError::Stopped { message },
+            Refused::Quarantined { .. } => ProduceError::Quarantined { message },
+        }
+    }
+
+    /// Records a refusal for load. Such refusals are logged once a second at most.
+    fn note_overload(&self, message: &str, what: Load) {
+        let now = self.0.clock.monotonic();
+        let mut overload = self.0.overload.lock();
+        let streak = overload.streak.filter(|streak| streak.is_recent(now));
+        let since = streak.map_or(now, |streak| streak.since);
+        overload.streak = Some(OverloadFacts { what, since, last: now });
+        overload.unlogged += 1;
+        if overload.last_logged.take(now, OVERLOAD_LOG_INTERVAL) {
+            warn!(self.0.logger, "requests are refused for load"; "requests" => overload.unlogged,
+                "in_flight" => self.0.raft.in_flight(), "last" => message);
+            overload.unlogged = 0;
+        }
+    }
+}
+
+fn refused_for(refused: &Refused) -> RefusedFor {
+    match refused {
+        Refused::Overloaded { what: Load::Messages, .. } => RefusedFor::Messages,
+        Refused::Overloaded { what: Load::Bytes, .. } => RefusedFor::Bytes,
+        Refused::Overloaded { what: Load::Mailbox, .. } => RefusedFor::Mailbox,
+        Refused::Restarting { .. } => RefusedFor::Restarting,
+        Refused::Quarantined { .. } => RefusedFor::Quarantined,
+        Refused::Stopped { .. } => RefusedFor::Stopped,
+    }
+}

@@ -1,0 +1,63 @@
+//! Reads the state that a replica saves beside its log: its vote, and the table of producers.
+
+use super::plan::LogPlan;
+use super::worker::Stop;
+use crate::actors::raft::ProducersFound;
+use crate::log::batch::producers_of;
+use crate::log::producers;
+use crate::log::{LogError, LogView, Recovered, stable};
+use crate::model::with_causes;
+use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use slog::warn;
+
+/// How much is read at a time of the entries after the saved table of producers.
+const CATCH_UP_ENTRIES: u64 = 4096;
+const CATCH_UP_BYTES: u64 = 4 << 20;
+
+/// The state of idempotent producers: the saved table, and the batches in the entries after it.
+pub(super) fn find_producers(
+    plan: &LogPlan,
+    view: &LogView,
+    recovered: &Recovered,
+) -> Result<ProducersFound, Stop> {
+    let (first, last) = (recovered.first_index, recovered.last_index);
+    let (upto, table) = producers::load(plan.disk.as_ref(), &plan.directory, first, last)?;
+    let mut behind = Vec::new();
+    let mut next = upto.next();
+    while next <= last {
+        match view.entries(next, CATCH_UP_ENTRIES, CATCH_UP_BYTES) {
+            Ok(entries) => {
+                next = next.plus(entries.len() as u64);
+                for entry in entries.iter().filter(|entry| entry.is_data) {
+                    let facts: Vec<_> = producers_of(&entry.payload).collect();
+                    if !facts.is_empty() {
+                        behind.push((entry.index, entry.base, facts));
+                    }
+                }
+            }
+            // Readers of this entry get the same error; what follows it is served all the same.
+            Err(error @ LogError::Corrupt { .. }) => {
+                warn!(plan.logger, "the batches of idempotent producers in an entry are lost";
+                    "index" => next.0, "error" => with_causes(&error));
+                next = next.next();
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(ProducersFound { upto, table, behind })
+}
+
+/// Reads the vote file; `None` if there never was one.
+pub(super) fn read_hard_state(plan: &LogPlan) -> Result<Option<HardState>, Stop> {
+    let path = plan.directory.join(HARD_STATE_FILE);
+    match stable::read(plan.disk.as_ref(), &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
+        Err(LogError::FileMissing { .. }) => Ok(None),
+        Err(error) => Err(error.into()),
+        Ok((version, bytes)) => {
+            HardState::decode(version, plan.me, &bytes).map(Some).map_err(|error| {
+                let reason = format!("{}: {error}", path.display());
+                Stop { reason, disposition: error.disposition(), is_out_of_files: false }
+            })
+        }
+    }
+}

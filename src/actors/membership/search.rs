@@ -1,0 +1,166 @@
+//! Looks for the nodes that gossip does not see, with growing pauses.
+
+use super::discovery::Found;
+use super::{Announced, Attempt, Ending, MembershipActor, discovery};
+use crate::api::presence::Seen;
+use crate::cluster::NodeState;
+use crate::model::Disposition;
+use actix::prelude::*;
+use slog::{debug, info, warn};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Addresses tried in one attempt; the others follow in the next ones.
+const TRIED_AT_ONCE: usize = 3;
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
+/// The pause between two announcements that are read, because anybody on the network can send them without a limit.
+const HEARD_PAUSE: Duration = Duration::from_millis(20);
+
+impl MembershipActor {
+    pub(super) fn discover(
+        &self,
+        group: SocketAddr,
+        gossip_addr: SocketAddr,
+        context: &mut Context<Self>,
+    ) {
+        let logger = self.env.logger().clone();
+        let socket = match discovery::open(group, gossip_addr) {
+            Ok(socket) => socket,
+            Err(error) => {
+                warn!(logger, "cannot look for nodes by multicast"; "group" => %group,
+                    "error" => %error, "advice" => "name one of them with --join instead");
+                return;
+            }
+        };
+        let me = Found { uuid: self.me.uuid.clone(), gossip_addr };
+        let (to_me, is_alone) = (self.env.me().clone(), Arc::clone(&self.is_alone));
+        let looking = async move {
+            let mut every = tokio::time::interval(ANNOUNCE_EVERY);
+            let mut buffer = [0; discovery::BYTES_MAX];
+            loop {
+                tokio::select! {
+                    _ = every.tick() => if is_alone.load(Ordering::Acquire) {
+                        let said = discovery::announcement(&me);
+                        if let Err(error) = socket.send_to(said.as_bytes(), group).await {
+                            debug!(logger, "an announcement could not be sent"; "error" => %error);
+                        }
+                    },
+                    heard = socket.recv_from(&mut buffer) => {
+                        let found = heard.ok()
+                            .and_then(|(len, from)| discovery::heard(&buffer[..len], from))
+                            .filter(|found| found.uuid != me.uuid);
+                        // A full mailbox refuses the message, and counts that.
+                        if let Some(Err(refused)) = found.map(|found| to_me.tell(Announced(found)))
+                        {
+                            debug!(logger, "an announcement was missed"; "refused" => %refused);
+                        }
+                        tokio::time::sleep(HEARD_PAUSE).await;
+                    }
+                }
+            }
+        };
+        context.spawn(looking.into_actor(self));
+    }
+
+    /// The addresses to try, each once.
+    fn missing(&self) -> Vec<String> {
+        let presence = self.board.now();
+        let is_here = |uuid: &str| presence.get(uuid).is_some_and(|p| p.seen == Seen::Alive);
+        let catalogue = self.catalogue.borrow().clone();
+        let members = catalogue.nodes.values().filter(|node| {
+            node.state != NodeState::Removed && !node.gossip_addr.is_empty() && !is_here(&node.uuid)
+        });
+        let found = self.found.iter().filter(|found| !is_here(&found.uuid));
+        let mut wanted: BTreeSet<String> = members.map(|node| node.gossip_addr.clone()).collect();
+        wanted.extend(found.map(|found| found.gossip_addr.to_string()));
+        let is_alone = self.is_alone.load(Ordering::Acquire);
+        // New nodes that have found only each other are no closer to their cluster.
+        let sees_member = presence.values().any(|p| p.seen == Seen::Alive && p.node.is_some());
+        if is_alone || !sees_member {
+            let is_seen =
+                |addr| presence.values().any(|p| p.gossip_addr == addr && is_here(&p.uuid));
+            wanted.extend(self.options.join.iter().filter(|addr| !is_seen(addr.as_str())).cloned());
+        }
+        if is_alone {
+            let lost = presence.values().filter(|p| p.uuid != self.me.uuid && p.seen == Seen::Dead);
+            wanted.extend(lost.map(|present| present.gossip_addr.clone()));
+        }
+        if let Some(gossip) = &self.gossip {
+            wanted.remove(&gossip.addr().to_string());
+        }
+        wanted.into_iter().collect()
+    }
+
+    /// Starts gossip if it is not running, and tries to reach missing nodes.
+    pub(super) fn look(&mut self, context: &mut Context<Self>) {
+        if (self.options.panics)() != self.panics_before {
+            // The library's own state may be wrong after a panic, so this node cannot even leave properly.
+            self.env.fail("gossip has panicked within its library", Disposition::RebuildActor);
+            self.ending = Ending::Gone;
+            return context.stop();
+        }
+        let is_too_soon = self.attempt.is_under_way || self.now() < self.attempt.not_before;
+        if is_too_soon || self.ending != Ending::Not {
+            return;
+        }
+        let Some(gossip) = self.gossip.clone() else { return self.begin(context) };
+        let missing = self.missing();
+        if missing.is_empty() {
+            return;
+        }
+        self.attempt.is_under_way = true;
+        let first = self.attempt.count * TRIED_AT_ONCE % missing.len();
+        let turn = missing.iter().cycle().skip(first).take(TRIED_AT_ONCE.min(missing.len()));
+        let turn: Vec<String> = turn.cloned().collect();
+        let reaching = async move {
+            let tried = turn.into_iter().map(|address| {
+                let gossip = Arc::clone(&gossip);
+                async move { (gossip.reach(&address).await, address) }
+            });
+            futures_util::future::join_all(tried).await
+        };
+        context.spawn(reaching.into_actor(self).map(|tried, actor, context| {
+            let is_reached = tried.iter().any(|(outcome, _)| outcome.is_ok());
+            for (outcome, address) in &tried {
+                actor.log_attempt(address, outcome);
+            }
+            actor.found.retain(|found| {
+                let address = found.gossip_addr.to_string();
+                !tried.iter().any(|(_, tried)| *tried == address)
+            });
+            actor.attempted(is_reached);
+            actor.refresh(context);
+        }));
+    }
+
+    fn log_attempt(&self, address: &str, outcome: &Result<(), String>) {
+        let logger = self.env.logger();
+        match outcome {
+            Ok(()) => info!(logger, "has reached a node"; "gossip_addr" => address),
+            // Only the first of several failures is logged as a warning.
+            Err(error) if self.attempt.pause.is_zero() => {
+                warn!(logger, "cannot reach a node, and tries again"; "gossip_addr" => address,
+                    "error" => error,
+                    "advice" => "is it up, and do both have the same gossip.key?");
+            }
+            Err(error) => debug!(logger, "cannot reach a node"; "gossip_addr" => address,
+                "error" => error),
+        }
+    }
+
+    pub(super) fn attempted(&mut self, is_done: bool) {
+        let look = self.options.pace.look;
+        let pause = if is_done { Duration::ZERO } else { (self.attempt.pause * 2).max(look) };
+        let pause = pause.min(PAUSE_MAX);
+        let count = self.attempt.count.wrapping_add(1);
+        // Jitter, so that nodes that lost each other at the same time do not all retry at the same time.
+        let salt = crc32c::crc32c_append(count as u32, self.me.uuid.as_bytes());
+        let wait = pause.max(look).mul_f64(0.75 + f64::from(salt % 512) / 1024.0);
+        let not_before = self.now() + wait;
+        self.attempt = Attempt { is_under_way: false, not_before, pause, count };
+    }
+}

@@ -1,0 +1,111 @@
+//! Publishes the nodes that gossip sees, with their reports.
+
+use super::gossip::Sighting;
+use super::meta::Meta;
+use super::{Ending, MembershipActor};
+use crate::api::presence::{Presence, Present, ReportVersion, Seen, view};
+use crate::model::NodeId;
+use actix::prelude::*;
+use slog::{info, warn};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The most nodes that are published; larger clusters are not supported.
+const PRESENT_MAX: usize = 1024;
+
+impl MembershipActor {
+    /// Reads which nodes gossip sees, and their reports.
+    pub(super) fn survey(&mut self, context: &mut Context<Self>) {
+        // To a node that leaves, the others look as if they were leaving.
+        let gossip = self.gossip.clone().filter(|_| self.ending == Ending::Not);
+        let Some(gossip) = gossip else { return };
+        let surveying = async move { gossip.survey().await };
+        context.spawn(surveying.into_actor(self).map(|sightings, actor, context| {
+            actor.learn(sightings);
+            actor.look(context);
+        }));
+    }
+
+    fn learn(&mut self, sightings: Vec<Sighting>) {
+        let (now, known) = (self.now(), self.board.now());
+        let mut presence = Presence::new();
+        let own = self.own_meta.cluster_id.clone();
+        for sighting in sightings {
+            match Meta::decode_checked(&sighting.meta) {
+                Ok(meta) if meta.is_foreign_to(&own) => self.ignore(&sighting, meta.foreign(&own)),
+                Ok(meta) => {
+                    let old = known.get(&sighting.uuid);
+                    let present = present(sighting, meta, old, now);
+                    presence.insert(present.uuid.clone(), present);
+                }
+                Err(why) => self.ignore(&sighting, why),
+            }
+        }
+        while presence.len() > PRESENT_MAX {
+            let gone = presence.values().find(|present| present.seen > Seen::Suspect);
+            let excess = gone.or(presence.values().next()).map(|present| present.uuid.clone());
+            presence.retain(|uuid, _| Some(uuid) != excess.as_ref());
+        }
+        self.log_changes(&known, &presence);
+        let others = presence.values().filter(|present| present.uuid != self.me.uuid);
+        let is_alone = !others.clone().any(|present| present.seen == Seen::Alive);
+        self.is_alone.store(is_alone, Ordering::Release);
+        self.board.tell(presence);
+    }
+
+    fn ignore(&mut self, sighting: &Sighting, why: impl std::fmt::Display) {
+        if self.ignored.len() < PRESENT_MAX && self.ignored.insert(sighting.uuid.clone()) {
+            warn!(self.env.logger(), "a node's gossip about itself is ignored";
+                "gossip_addr" => %sighting.gossip_addr, "bytes" => sighting.meta.len(),
+                "error" => %why);
+        }
+    }
+
+    fn log_changes(&self, known: &Presence, presence: &Presence) {
+        for present in presence.values().filter(|present| present.uuid != self.me.uuid) {
+            let before = known.get(&present.uuid);
+            let generation = |present: &Present| (present.seen, present.told.generation);
+            if before.map(generation) == Some(generation(present)) {
+                continue;
+            }
+            let what = match (before, present.seen) {
+                (_, Seen::Alive | Seen::Suspect) => "member seen",
+                (None, _) => continue,
+                (Some(_), Seen::Dead) => "member is gone",
+                (Some(_), Seen::Left) => "member has left",
+            };
+            let node = present.node.map_or_else(|| "none".into(), |node| node.to_string());
+            info!(self.env.logger(), "{what}"; "name" => &present.name, "node" => node,
+                "uuid" => &present.uuid, "gossip_addr" => &present.gossip_addr,
+                "rpc_addr" => &present.rpc_addr, "view" => format!("{:08x}", view(presence)));
+        }
+    }
+}
+
+/// The new state of a node, given what was known of it.
+fn present(sighting: Sighting, meta: Meta, old: Option<&Present>, now: Duration) -> Present {
+    let seen = match (sighting.is_alive, meta.leaves) {
+        (true, _) => Seen::Alive,
+        (false, true) => Seen::Left,
+        (false, false) => Seen::Dead,
+    };
+    let claim: ReportVersion = meta.report_version();
+    // An older report can arrive late, by a detour. The newer one is kept while its node is alive.
+    if let Some(old) = old.filter(|old| old.seen == Seen::Alive && !old.told.yields_to(claim)) {
+        return Present { seen, ..old.clone() };
+    }
+    let same = old.filter(|old| old.seen == seen && old.told.generation == claim.generation);
+    Present {
+        uuid: sighting.uuid,
+        node: (meta.node > 0).then_some(NodeId(meta.node)),
+        cluster_id: meta.cluster_id,
+        name: meta.name,
+        rpc_addr: meta.rpc_addr,
+        gossip_addr: sighting.gossip_addr.to_string(),
+        protocol_max: meta.protocol_max,
+        labels: meta.labels,
+        told: claim,
+        seen,
+        since: same.map_or(now, |old| old.since),
+    }
+}

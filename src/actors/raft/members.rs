@@ -1,0 +1,157 @@
+//! Reacts to peers that are lost or found, and, as the leader, brings the group
+//! to the replicas and the leader that it should have.
+
+use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
+use crate::model::{NodeId, ReplicaId};
+use crate::raft::{ReplicaProgress as RaftProgress, Role, Step, reconcile};
+use slog::{debug, info, warn};
+
+/// How long the preferred leader must have been able to lead before leadership goes back to it
+/// (unit: election timeouts). After a restart it may still read its log, or soon fail again.
+const HAND_BACK_AFTER_ELECTIONS: u64 = 2;
+
+impl RaftActor {
+    /// Whether it is time to hand leadership over to the preferred replica, which is able to lead.
+    fn may_hand_back(&mut self, to: ReplicaId) -> bool {
+        let least = HAND_BACK_AFTER_ELECTIONS * self.plan.options.election_ticks as u64;
+        let is_to_stay = self.plan.wanted.load().contains(&self.plan.me);
+        let known = self.successor.filter(|(known, _)| *known == to);
+        let (_, since) = *self.successor.insert(known.unwrap_or((to, self.ticks)));
+        let is_time = !is_to_stay || self.ticks.saturating_sub(since) >= least;
+        if is_time {
+            self.successor = None; // should nothing come of it, there is as much time before the next try
+        }
+        is_time
+    }
+
+    /// The voters that should stand for election, one after another, when the leader on node
+    /// `lost` is gone. Preferred ones come first. This replica is left out while its disk is full.
+    fn candidates(&self, lost: NodeId) -> Vec<ReplicaId> {
+        let Some(raft) = &self.raft else { return Vec::new() };
+        let (members, wanted) = (raft.membership(), self.plan.wanted.load());
+        let rest = members.voters.iter().filter(|voter| !wanted.contains(voter));
+        let may_stand = |one: &&ReplicaId| {
+            let is_able = **one != self.plan.me || self.full.is_none();
+            one.node() != lost && members.is_voter(**one) && is_able
+        };
+        wanted.iter().chain(rest).filter(may_stand).copied().collect()
+    }
+
+    /// As the leader: the next step towards the replicas that the group should have, if one is possible now.
+    pub(super) fn next_step(&self) -> Option<Step> {
+        let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
+        let wanted = self.plan.wanted.load();
+        reconcile(self.plan.me, &raft.membership(), &raft.progress(), raft.last(), &wanted)
+    }
+
+    /// Takes the [`Self::next_step`].
+    pub(super) fn reconcile(&mut self) {
+        let step = self.next_step();
+        if let Some(Step::Transfer(to)) = step
+            && !self.may_hand_back(to)
+        {
+            return;
+        }
+        let Some(raft) = &mut self.raft else { return };
+        match step {
+            None => {}
+            Some(Step::Change(change)) => match raft.change(&change) {
+                Ok(()) => info!(self.env.logger(), "membership change"; "change" => ?change),
+                // One change at a time: the next tick tries again.
+                Err(error) => debug!(self.env.logger(), "no change now"; "reason" => %error),
+            },
+            Some(Step::Transfer(to)) => {
+                info!(self.env.logger(), "hands leadership over"; "to" => %to);
+                raft.transfer(to);
+            }
+        }
+    }
+}
+
+impl actix::Handler<PeerLost> for RaftActor {
+    type Result = ();
+
+    fn handle(&mut self, PeerLost { node }: PeerLost, context: &mut Self::Context) {
+        self.successor = self.successor.filter(|(successor, _)| successor.node() != node);
+        let candidates = self.candidates(node);
+        // When a node with hundreds of leaders is lost, hundreds of replicas would stand here at once.
+        let at_once = candidates.first() == Some(&self.plan.me) && self.request_election_permit();
+        let Some(raft) = &mut self.raft else { return };
+        if raft.leader().is_some_and(|leader| leader.node() == node) {
+            // The leader may be dead, which only a ticking replica notices.
+            self.is_quiet = false;
+            debug!(self.env.logger(), "the leader's node cannot be reached"; "node" => %node,
+                "candidates" => ?candidates);
+            raft.suspect_leader(candidates, at_once);
+        }
+        let members = raft.membership().clone();
+        let all = members.voters.iter().chain(&members.outgoing).chain(&members.learners);
+        let there: Vec<ReplicaId> = all.copied().filter(|r| r.node() == node).collect();
+        for replica in there {
+            raft.unreachable(replica);
+        }
+        // Only a leader that ticks notices that it has lost its majority, and steps down.
+        let is_there = |replica: ReplicaId| {
+            replica == self.plan.me
+                || replica.node() != node && self.plan.post.reaches(replica.node())
+        };
+        if raft.role() == Role::Leader && !members.has_majority(is_there) {
+            self.wake();
+        }
+        self.drive();
+        self.update_ticking(context);
+    }
+}
+
+impl actix::Handler<PeerFound> for RaftActor {
+    type Result = ();
+
+    fn handle(&mut self, PeerFound { node }: PeerFound, context: &mut Self::Context) {
+        let Some(raft) = &self.raft else { return };
+        let preferred = self.plan.wanted.load().first().copied();
+        let has_work = |p: &RaftProgress| p.matched < raft.last() || Some(p.replica) == preferred;
+        if raft.progress().iter().any(|p| p.replica.node() == node && has_work(p)) {
+            self.wake();
+            self.drive();
+            self.update_ticking(context);
+        }
+    }
+}
+
+impl actix::Handler<TargetMembersChanged> for RaftActor {
+    type Result = ();
+
+    fn handle(&mut self, TargetMembersChanged: TargetMembersChanged, context: &mut Self::Context) {
+        self.successor = None;
+        self.wake();
+        self.reconcile();
+        self.drive();
+        self.update_ticking(context);
+    }
+}
+
+impl actix::Handler<Transfer> for RaftActor {
+    type Result = ();
+
+    fn handle(&mut self, Transfer { to }: Transfer, context: &mut Self::Context) {
+        self.wake();
+        self.update_ticking(context);
+        let Some(raft) = &mut self.raft else { return };
+        if raft.role() != Role::Leader {
+            return;
+        }
+        let (me, last) = (self.plan.me, raft.last());
+        let able = |p: &&RaftProgress| p.is_active && !p.is_learner;
+        let progress = raft.progress();
+        let others = progress.iter().filter(able).filter(|p| p.replica != me);
+        let nearest = || others.max_by_key(|p| p.matched).map(|p| p.replica);
+        match to.or_else(nearest) {
+            Some(to) => {
+                info!(self.env.logger(), "hands leadership over"; "to" => %to, "last" => last.0);
+                raft.transfer(to);
+                self.drive();
+            }
+            None => warn!(self.env.logger(), "no replica can take over leadership"),
+        }
+    }
+}

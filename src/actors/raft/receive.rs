@@ -1,0 +1,53 @@
+//! Checks the messages of peers, and passes them to the state machine.
+
+use super::RaftActor;
+use crate::log::EntryPayload;
+use crate::log::batch;
+use crate::log::producers::read_snapshot_state;
+use crate::model::{PeerKind, PeerMessage, PeerPayload};
+use slog::warn;
+
+impl RaftActor {
+    /// Handles a message of a peer. An invalid one has no effect.
+    pub(super) fn receive(&mut self, message: PeerMessage) {
+        if message.kind == PeerKind::Quiesce {
+            return self.quiesce(&message);
+        }
+        // A late answer to the last heartbeat must not wake a leader that has become quiet.
+        if message.kind != PeerKind::HeartbeatAnswer {
+            self.wake();
+        }
+        if self.full.is_some() && !message.entries.is_empty() {
+            return; // the leader tries again; there is no room for them now
+        }
+        if let Err(reason) = self.stage(&message) {
+            return self.log_unusable(&message, &reason);
+        }
+        let Some(raft) = &mut self.raft else { return };
+        match raft.receive(&message) {
+            Ok(()) => self.drive(),
+            Err(error) => self.log_unusable(&message, &error.to_string()),
+        }
+        self.staged.clear();
+    }
+
+    fn log_unusable(&self, message: &PeerMessage, reason: &str) {
+        warn!(self.env.logger(), "a peer's message cannot be used"; "message" => ?message,
+            "reason" => reason);
+    }
+
+    /// Checks the payloads of a message's entries, and keeps them until the state machine returns the entries.
+    fn stage(&mut self, message: &PeerMessage) -> Result<(), String> {
+        if let Some(snapshot) = &message.snapshot {
+            read_snapshot_state(snapshot.state.clone()).map_err(|error| error.to_string())?;
+        }
+        for entry in &message.entries {
+            let PeerPayload::Data(groups) = &entry.payload else { continue };
+            let checked =
+                groups.iter().map(|g| batch::receive(g.clone(), &self.plan.options.limits));
+            let groups = checked.collect::<Result<Vec<_>, _>>().map_err(|e| e.to_string())?;
+            self.staged.insert((entry.index, entry.term), EntryPayload::Data(groups));
+        }
+        Ok(())
+    }
+}

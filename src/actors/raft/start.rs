@@ -1,0 +1,56 @@
+//! Builds the state machine from what is on disk: at the start, and after a refused append.
+
+use super::tail::{Sizes, Tail};
+use super::writes::Writes;
+use super::{RaftActor, RaftPlan};
+use crate::model::RaftIndex;
+use crate::raft::{PartitionRaft, RaftConfig, RaftError, Recovered};
+use slog::{Drain, Level, LevelFilter, Logger, o};
+use std::rc::Rc;
+
+impl RaftActor {
+    /// Builds the state machine again from what is known to be on disk, as a start would.
+    pub(super) fn rebuild_raft(&mut self) -> Result<(), RaftError> {
+        let mut terms = self.raft.take().map(|raft| raft.terms()).unwrap_or_default();
+        terms.truncate_after(self.last_persisted);
+        self.writes = Writes::default();
+        self.staged.clear();
+        *self.tail.borrow_mut() = Tail::new(self.plan.options.tail_bytes_max, self.last_persisted);
+        self.start_raft(Recovered { hard_state: self.hard_state.clone(), terms })
+    }
+
+    pub(super) fn start_raft(&mut self, recovered: Recovered) -> Result<(), RaftError> {
+        let RaftPlan { group, me, founders, options, .. } = &*self.plan;
+        let view = self.view.clone().expect("the log is recovered before its replica starts");
+        let config = RaftConfig {
+            group: *group,
+            me: *me,
+            election_ticks: options.election_ticks,
+            heartbeat_ticks: options.heartbeat_ticks,
+            message_bytes_max: options.message_bytes_max,
+            inflight_max: options.inflight_max,
+            seed: options.seed ^ group.raw() ^ me.raw().rotate_left(17) ^ self.env.generation(),
+        };
+        let sizes = Rc::new(Sizes::new(Rc::clone(&self.tail), view));
+        let logger = quiet(self.env.logger());
+        // The first founder of a new group stands for election at once.
+        // Otherwise each new group would lose an election timeout.
+        let is_new = recovered.hard_state.is_none() && recovered.terms.last() == RaftIndex(0);
+        let begins = is_new && founders.first() == Some(me);
+        let mut raft = PartitionRaft::start(config, founders, recovered, sizes, &logger)?;
+        if raft.membership().is_alone(*me) {
+            raft.campaign()?;
+        } else if begins {
+            raft.stand_at_next_tick();
+        }
+        self.raft = Some(raft);
+        self.drive();
+        Ok(())
+    }
+}
+
+/// The engine logs each step of an election at level info, which matters only when something is wrong.
+fn quiet(logger: &Logger) -> Logger {
+    let wanted = if logger.is_debug_enabled() { Level::Debug } else { Level::Warning };
+    Logger::root(LevelFilter::new(logger.clone(), wanted).ignore_res(), o!())
+}

@@ -1,0 +1,176 @@
+//! A replica's ticks, and the quiet state of an idle group, in which they stop.
+
+use super::RaftActor;
+use crate::model::{PeerKind, PeerMessage, ReplicaId};
+use crate::raft::{PartitionRaft, Role};
+use actix::prelude::*;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Ticks between two checks that the group has the replicas it should have.
+const RECONCILE_TICKS: u64 = 4;
+/// After how many idle election timeouts a group becomes quiet.
+const QUIET_AFTER_ELECTIONS: usize = 3;
+
+impl RaftActor {
+    /// Starts or stops the ticks. They stop while the group is quiet, or has one member and should have no other.
+    pub(super) fn update_ticking(&mut self, context: &mut Context<Self>) {
+        let has_work =
+            !self.is_alone() || self.plan.wanted.load().iter().any(|one| *one != self.plan.me);
+        let is_needed = self.raft.is_some() && has_work && !self.is_quiet;
+        self.plan.published.set_quiet(self.is_quiet);
+        match (self.ticking, is_needed) {
+            (None, true) => {
+                let every = self.plan.options.tick;
+                self.ticking = Some(context.run_interval(every, Self::tick));
+            }
+            (Some(handle), false) => {
+                context.cancel_future(handle);
+                self.ticking = None;
+            }
+            _ => {}
+        }
+    }
+
+    fn tick(&mut self, context: &mut Context<Self>) {
+        let now = Instant::now();
+        if is_made_up(self.ticked, now, self.plan.options.tick) {
+            return;
+        }
+        self.ticked = Some(now);
+        self.ticks += 1;
+        // With a full disk it must not stand for election.
+        let goes_on = self.full.is_none() && self.may_stand();
+        let Some(raft) = &mut self.raft else { return };
+        if goes_on {
+            raft.tick();
+        }
+        if let Some(read) = self.reads.tick() {
+            raft.read_index(read);
+        }
+        if self.ticks.is_multiple_of(RECONCILE_TICKS) {
+            self.reconcile();
+        }
+        self.drive();
+        if self.ticks.is_multiple_of(RECONCILE_TICKS)
+            && self.published_role.role == Some(Role::Leader)
+        {
+            self.publish_progress();
+        }
+        self.grow_quiet();
+        self.update_ticking(context);
+        if !self.proposals.is_empty() {
+            self.queue_pump(context); // handing over may have come to nothing
+        }
+    }
+
+    /// Whether this replica may tick. It pauses just before an election
+    /// while too many other replicas of this node stand for one.
+    fn may_stand(&mut self) -> bool {
+        let patience = 2 * self.plan.options.election_ticks as u64;
+        self.election_permit.take_if(|(_, since)| self.ticks.saturating_sub(*since) > patience);
+        let is_about_to = self.election_permit.is_none()
+            && self.raft.as_ref().is_some_and(PartitionRaft::is_about_to_stand);
+        !is_about_to || self.request_election_permit()
+    }
+
+    /// Asks for permission to stand for election, which is refused while too many replicas of this node have it.
+    pub(super) fn request_election_permit(&mut self) -> bool {
+        let permit = self.plan.leadership.stand(self.plan.group);
+        self.election_permit = permit.map(|permit| (permit, self.ticks));
+        self.election_permit.is_some()
+    }
+
+    /// An idle leader whose active followers have all entries stops ticking and asks them to do the same, so that
+    /// idle groups cost nothing. (CockroachDB's quiescence.) Every message wakes its receiver. A lost connection
+    /// wakes the replicas whose leader is on that node, and leaders that it leaves without a majority; a new one
+    /// wakes leaders if a follower there lacks entries or is the preferred leader.
+    fn grow_quiet(&mut self) {
+        let Some(raft) = &self.raft else { return };
+        let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
+        let is_idle = raft.is_idle_without(is_away)
+            // Only a leader that ticks steps down.
+            && raft.membership().has_majority(|replica| replica == self.plan.me || !is_away(replica))
+            && self.proposals.is_idle()
+            && self.reads.is_empty()
+            && self.successor.is_none()
+            && self.appending.is_none()
+            && self.full.is_none();
+        let is_same = is_idle && std::mem::replace(&mut self.idle_at, raft.last()) == raft.last();
+        self.idle_ticks = if is_same { self.idle_ticks + 1 } else { 0 };
+        if self.idle_ticks < QUIET_AFTER_ELECTIONS * self.plan.options.election_ticks {
+            return;
+        }
+        let others = raft.progress().into_iter();
+        let others = others.filter(|p| p.replica != self.plan.me && !is_away(p.replica));
+        let others: Vec<_> = others.collect();
+        if !others.iter().all(|other| other.is_active) {
+            return; // a follower that gets no message keeps ticking, and would wake the rest
+        }
+        if self.next_step().is_some() {
+            return; // it became possible since the last check, and only ticks take it
+        }
+        let (group, me, term) = (self.plan.group, self.plan.me, raft.term());
+        let (last, commit) = (raft.last(), raft.commit());
+        let messages = others.iter().map(|progress| PeerMessage {
+            index: last,
+            commit,
+            ..PeerMessage::new(group, PeerKind::Quiesce, me, progress.replica, term)
+        });
+        let messages = messages.collect();
+        self.is_quiet = true;
+        self.send(messages);
+    }
+
+    /// The leader reports that the group is idle. A follower that does not agree
+    /// goes on ticking, and wakes the leader when it misses the heartbeats.
+    pub(super) fn quiesce(&mut self, message: &PeerMessage) {
+        let Some(raft) = &self.raft else { return };
+        let agrees = raft.leader() == Some(message.from)
+            && raft.term() == message.term
+            && (raft.last(), raft.commit()) == (message.index, message.commit)
+            && raft.role() != Role::Leader
+            // Only ticks repeat a read, or give it up.
+            && self.reads.is_empty()
+            && self.appending.is_none();
+        self.is_quiet = agrees;
+    }
+
+    /// Ends the quiet state, because something happens.
+    pub(super) fn wake(&mut self) {
+        if !std::mem::take(&mut self.is_quiet) {
+            return;
+        }
+        self.idle_ticks = 0;
+        if let Some(raft) = &mut self.raft {
+            raft.ping();
+        }
+    }
+}
+
+/// Whether a tick only makes up for a missed one. After a pause of this thread the timer fires
+/// for all missed ticks at once, before messages that came meanwhile are handled. A leader would
+/// mistake its own pause for silence of its followers, and a follower for silence of its leader.
+fn is_made_up(last: Option<Instant>, now: Instant, tick: Duration) -> bool {
+    last.is_some_and(|last| now.duration_since(last) < tick / 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_of_the_thread_counts_as_one_tick_and_a_late_one_as_one() {
+        let (began, tick) = (Instant::now(), Duration::from_millis(50));
+        let fired = [0, 50, 100, 600, 600, 600, 601, 650, 720, 750].map(Duration::from_millis);
+        let mut last = None;
+        let mut counted = Vec::new();
+        for at in fired {
+            if !is_made_up(last, began + at, tick) {
+                last = Some(began + at);
+                counted.push(at.as_millis());
+            }
+        }
+        assert_eq!(counted, [0, 50, 100, 600, 650, 720, 750]);
+    }
+}
