@@ -1,5 +1,16 @@
-//! Joins the other modules into a node. `node/start.rs` builds its supervision tree from settings. With
-//! `node/running.rs` this file is the in-process API; the binary is a thin `main` on top.
+//! Joins the other modules into a node. With `running.rs` this file is the in-process API; the binary is a thin
+//! `main` on top.
+//!
+//! | folder | what it wires |
+//! |---|---|
+//! | `start/` | builds all parts from the settings, and what they share |
+//! | `partitions/` | the replicas on this node, which follow the catalogue |
+//! | `cluster/` | the controller, the replicators and gossip |
+//! | `access/` | the access policy, the audit log and the certificates |
+//! | `services/` | consumer groups, the work queue and the directory |
+//! | `ports/` | the front ends |
+//! | `metrics/` | metrics, alerts and explanations |
+//! | `mirror/` | the mirror role |
 //!
 //! ```text
 //! node                         one-for-one; gives up → the process ends with its own exit code
@@ -30,7 +41,9 @@ mod task;
 pub use crate::frontends::cluster::ClusterView;
 pub use cluster::{controller, peers};
 pub use mirror::MirrorPlan;
-pub use partitions::{Partitions, PlantError};
+#[doc(hidden)]
+pub use partitions::ReconcileError as PlantError;
+pub use partitions::{Partitions, ReconcileError};
 #[doc(hidden)]
 pub use start::offline;
 
@@ -61,7 +74,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Extra time after the clients' grace period, in which a front end closes the remaining connections.
-const FAREWELL: Duration = Duration::from_secs(1);
+const CLOSE_GRACE: Duration = Duration::from_secs(1);
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
@@ -109,7 +122,7 @@ pub struct Surroundings {
     pub logger: Logger,
     /// Changes the log levels while the node runs; `None` if they are fixed.
     pub log_control: Option<LogControl>,
-    /// Seeds random choices; `None`: the start time is the seed.
+    /// Seeds random choices; `None`: each start draws a seed from the operating system.
     pub seed: Option<u64>,
     /// Set for a mirror, which is part of no cluster.
     pub mirror: Option<MirrorPlan>,

@@ -3,7 +3,7 @@
 use super::partitions::Partitions;
 use super::partitions::partition::Partition;
 use super::ports::readiness::CATALOGUE_PATIENCE;
-use super::{ClusterView, FAREWELL, Node};
+use super::{CLOSE_GRACE, ClusterView, Node};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::replicator::Peers;
 use crate::api::observe::ObserveApi;
@@ -192,7 +192,7 @@ impl Node {
     /// most `grace` for the log. Work that is unfinished by then is abandoned, which loses no acknowledged record.
     pub async fn shutdown(self, grace: Duration) {
         self.hand_over.run().await;
-        let patience = grace + 3 * FAREWELL;
+        let patience = grace + 3 * CLOSE_GRACE;
         let stopped = tokio::time::timeout(patience, self.tree.shutdown());
         let is_late = tokio::select! {
             stopped = stopped => stopped.is_err(),
@@ -209,14 +209,14 @@ impl Node {
         if !comes_true(grace, are_closed).await {
             warn!(self.logger, "a log was not closed in time; it will be recovered");
         }
-        if !comes_true(FAREWELL, || self.crashes.is_idle()).await {
+        if !comes_true(CLOSE_GRACE, || self.crashes.is_idle()).await {
             warn!(self.logger, "the last crash report was not written in time");
         }
-        if !comes_true(FAREWELL, || self.audit.is_idle()).await {
+        if !comes_true(CLOSE_GRACE, || self.audit.is_idle()).await {
             warn!(self.logger, "the last lines of the audit log were not written in time");
         }
         if let Some(telemetry) = self.telemetry {
-            telemetry.shutdown(grace.max(FAREWELL)).await;
+            telemetry.shutdown(grace.max(CLOSE_GRACE)).await;
         }
     }
 }

@@ -1,21 +1,21 @@
 //! Background tasks of the node, supervised like front ends: restarted after a panic, ended when the node stops.
 
-use super::FAREWELL;
+use super::CLOSE_GRACE;
 use crate::actors::frontend::{self, Draining, FrontendActor, Serve, Serving};
 use crate::supervision::{ActorThread, Supervisor};
 use std::future::Future;
 
 /// Adds a task below `root`, on the control thread. `work` is called at each start.
-pub(super) fn below<F: Future<Output = ()> + 'static>(
+pub(super) fn spawn<F: Future<Output = ()> + 'static>(
     root: &Supervisor,
     name: &'static str,
     work: impl Fn() -> F + Send + Sync + 'static,
 ) {
-    on(root, name, ActorThread::Control, work);
+    spawn_on(root, name, ActorThread::Control, work);
 }
 
-/// The same on another thread.
-pub(super) fn on<F: Future<Output = ()> + 'static>(
+/// As [`spawn`], on the given thread.
+pub(super) fn spawn_on<F: Future<Output = ()> + 'static>(
     root: &Supervisor,
     name: &'static str,
     place: ActorThread,
@@ -28,7 +28,7 @@ pub(super) fn on<F: Future<Output = ()> + 'static>(
             Ok(())
         })
     });
-    let spec = frontend::spec(name, FAREWELL);
+    let spec = frontend::spec(name, CLOSE_GRACE);
     let _ = root.child(spec, place, move |_, env| FrontendActor::new(env, serve.clone()));
 }
 

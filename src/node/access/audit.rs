@@ -48,18 +48,18 @@ pub(crate) struct AuditCopy {
 
 impl AuditCopy {
     /// Adds the task below `root`.
-    pub fn below(self, root: &Supervisor) {
-        task::below(root, "audit", move || self.clone().follow());
+    pub fn spawn(self, root: &Supervisor) {
+        task::spawn(root, "audit", move || self.clone().follow());
     }
 
     async fn follow(self) {
         let mut stored = self.audit.stored();
-        let mut laws = self.gate.watch();
+        let mut policies = self.gate.watch();
         let mut tail = None;
         let mut failures = 0;
         loop {
             stored.mark_unchanged();
-            laws.mark_unchanged();
+            policies.mark_unchanged();
             let copied = match self.control.node() {
                 Some(me) if !self.gate.is_open() => self.copy(me, &mut tail).await,
                 _ => Ok(false),
@@ -74,7 +74,7 @@ impl AuditCopy {
                     // These never fail: `self` holds the senders.
                     tokio::select! {
                         _ = stored.changed() => {}
-                        _ = laws.changed() => {}
+                        _ = policies.changed() => {}
                     }
                 }
                 Err(reason) => {
@@ -132,7 +132,7 @@ impl AuditCopy {
 /// Reports an audit log that ends before the last line that was copied, in the node's log and in the audit
 /// log itself. New lines are then copied although their numbers were copied before. Call this before anything
 /// is noted: new lines could fill the gap in the numbers and hide it.
-pub(crate) fn tell_cut_off(audit: &AuditLog, data_dir: &Path, logger: &Logger) {
+pub(crate) fn report_cut_off(audit: &AuditLog, data_dir: &Path, logger: &Logger) {
     let (directory, copied) = (audit.directory(), copied(audit.directory()));
     let go_on = |end: u64| {
         if end >= copied {
@@ -166,7 +166,7 @@ mod tests {
     fn start(data_dir: &Path) -> AuditLog {
         let logger = Logger::root(slog::Discard, o!());
         let audit = AuditLog::new(data_dir, Arc::new(SystemClock::new()), logger.clone());
-        tell_cut_off(&audit, data_dir, &logger);
+        report_cut_off(&audit, data_dir, &logger);
         audit
     }
 

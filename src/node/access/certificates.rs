@@ -18,7 +18,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Certificates that expire within this time are warned of when they are read (unit: milliseconds).
 const SOON: i64 = 14 * 86_400_000;
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Certificates {
     pub tls: Arc<Tls>,

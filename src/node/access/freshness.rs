@@ -58,7 +58,7 @@ impl<F: Fn(&Catalogue) -> bool> Freshness<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::control::{Answered, Answering, ControlError, JoinAsked, Joined};
+    use crate::api::control::{Answered, Answering, ControlError, Joined, NodeJoinRequest};
     use crate::cluster::{Command, OnBehalf, Outcome};
     use crate::model::{ManualClock, NodeId, Timestamp};
     use bytes::Bytes;
@@ -112,7 +112,7 @@ mod tests {
             unreachable!("nothing is changed")
         }
 
-        fn join_here(&self, _: JoinAsked) -> Answering<Answered<Joined>> {
+        fn join_here(&self, _: NodeJoinRequest) -> Answering<Answered<Joined>> {
             unreachable!("nobody joins")
         }
     }
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_answered_never_doubts_and_who_is_not_does_until_it_is_where_that_matters() {
+    fn the_catalogue_is_stale_only_while_access_control_is_on_and_the_leader_does_not_answer() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let leader = Arc::new(Leader {
             catalogue: watch::Sender::default(),

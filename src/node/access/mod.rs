@@ -12,7 +12,9 @@ pub(super) mod freshness;
 
 use super::cluster::peer_proof;
 use super::task;
-use crate::access::{AuditSink, Gate, Judge, Law, Laws, Policy, TokenKeys, TokenTerms};
+use crate::access::{
+    AuditSink, Evaluator, Gate, Policies, Policy, PolicyState, TokenKeys, TokenTerms,
+};
 use crate::api::control::ControlApi;
 use crate::cluster::Catalogue;
 use crate::model::Clock;
@@ -54,7 +56,7 @@ pub(super) struct Access {
 
 /// What this node knows of the cluster's policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum PolicyKnowledge {
     Off,
     On,
     Unknown,
@@ -63,7 +65,7 @@ enum Standing {
 }
 
 /// Size and modification time of each file, which show that it has changed.
-type Looks = [Option<(u64, Option<SystemTime>)>; 3];
+type FileStamps = [Option<(u64, Option<SystemTime>)>; 3];
 
 impl Access {
     /// For a node that starts. If access control may be on, requests are denied until the policy is known.
@@ -87,14 +89,14 @@ impl Access {
         let access =
             Self { authenticator, gate, tokens, settings, mark, clock, starts_unknown, logger };
         let _read_again_soon = access.read_tokens();
-        let standing = if starts_unknown { Standing::Unknown } else { Standing::Off };
-        access.gate.set(access.laws(standing, &Policy::default(), 0));
+        let state = if starts_unknown { PolicyKnowledge::Unknown } else { PolicyKnowledge::Off };
+        access.gate.set(access.policies(state, &Policy::default(), 0));
         access
     }
 
     /// Adds the task that keeps the policy up to date below `root`.
-    pub fn below(self, root: &Supervisor, control: Arc<dyn ControlApi>) {
-        task::below(root, "access", move || {
+    pub fn spawn(self, root: &Supervisor, control: Arc<dyn ControlApi>) {
+        task::spawn(root, "access", move || {
             let (sender, doubts) = watch::channel(false);
             let follow = self.clone().follow(Arc::clone(&control), doubts);
             let doubt = self.clone().doubt(Arc::clone(&control), sender);
@@ -133,18 +135,18 @@ impl Access {
             let is_on = self.is_on(&catalogue);
             let doubtful = *doubts.borrow_and_update();
             let generation = catalogue.access.generation;
-            let standing = match (is_current, is_on) {
-                (true, true) if doubtful => Standing::Doubtful,
-                (true, true) => Standing::On,
-                (true, false) => Standing::Off,
-                (false, is_on) if is_on || self.starts_unknown => Standing::Unknown,
-                (false, _) => Standing::Off,
+            let state = match (is_current, is_on) {
+                (true, true) if doubtful => PolicyKnowledge::Doubtful,
+                (true, true) => PolicyKnowledge::On,
+                (true, false) => PolicyKnowledge::Off,
+                (false, is_on) if is_on || self.starts_unknown => PolicyKnowledge::Unknown,
+                (false, _) => PolicyKnowledge::Off,
             };
-            let looks = self.looks();
+            let stamps = self.stamps();
             // The catalogue also changes for other reasons, which need no action here.
-            if known != Some((standing, generation, looks)) {
+            if known != Some((state, generation, stamps)) {
                 // The first time too: the files may have changed since they were read at the start.
-                if known.is_none_or(|(_, _, before)| before != looks) {
+                if known.is_none_or(|(_, _, before)| before != stamps) {
                     // The warnings come from here and not from `new` as well, so that there is one of each.
                     if let Some(keys) = self.read_tokens() {
                         warn_of_keys(&self.settings, &keys, &self.logger);
@@ -155,17 +157,17 @@ impl Access {
                     warn!(self.logger, "cannot save for the next start whether access control is \
                         on"; "file" => %self.mark.display(), "error" => %error);
                 }
-                self.gate.set(self.laws(standing, &catalogue.access.policy, generation));
-                if known.is_some() || standing != Standing::Off {
-                    info!(self.logger, "the access policy was loaded"; "cluster" => ?standing,
+                self.gate.set(self.policies(state, &catalogue.access.policy, generation));
+                if known.is_some() || state != PolicyKnowledge::Off {
+                    info!(self.logger, "the access policy was loaded"; "cluster" => ?state,
                         "files" => self.settings.policy_file.is_some());
                 }
-                known = Some((standing, generation, looks));
+                known = Some((state, generation, stamps));
             }
-            let must_look = self.names_files() || looks != Looks::default();
+            let must_look = self.names_files() || stamps != FileStamps::default();
             let again = async {
-                match standing {
-                    Standing::Unknown => tokio::time::sleep(LOOK_EVERY_UNKNOWN).await,
+                match state {
+                    PolicyKnowledge::Unknown => tokio::time::sleep(LOOK_EVERY_UNKNOWN).await,
                     _ if must_look => tokio::time::sleep(LOOK_EVERY).await,
                     _ => std::future::pending().await,
                 }
@@ -178,30 +180,36 @@ impl Access {
         }
     }
 
-    fn laws(&self, standing: Standing, policy: &Policy, generation: u64) -> Laws {
-        let cluster = match standing {
-            Standing::Off => Law::Off,
-            Standing::Unknown => Law::Unknown("its catalogue is not up to date yet".into()),
-            Standing::Doubtful => Law::Unknown(
+    fn policies(&self, state: PolicyKnowledge, policy: &Policy, generation: u64) -> Policies {
+        let cluster = match state {
+            PolicyKnowledge::Off => PolicyState::Off,
+            PolicyKnowledge::Unknown => PolicyState::Unknown("its catalogue is not up to date yet".into()),
+            PolicyKnowledge::Doubtful => PolicyState::Unknown(
                 "it has not heard for too long (access.stale_after) that its policy is the cluster's \
                  newest: it may be cut off, or nobody leads the controller"
                     .into(),
             ),
-            Standing::On => self.judged(Judge::of(policy).map_err(|error| error.to_string())),
+            PolicyKnowledge::On => self.state_of(Evaluator::of(policy).map_err(|error| error.to_string())),
         };
-        let files = judge_of_files(&self.settings).map_or(Law::Off, |judge| self.judged(judge));
-        Laws { cluster, generation, files, admins: self.settings.admins.iter().cloned().collect() }
+        let files = evaluator_of_files(&self.settings)
+            .map_or(PolicyState::Off, |evaluator| self.state_of(evaluator));
+        Policies {
+            cluster,
+            generation,
+            files,
+            admins: self.settings.admins.iter().cloned().collect(),
+        }
     }
 
-    fn judged(&self, judge: Result<Judge, String>) -> Law {
-        judge.map_or_else(
+    fn state_of(&self, evaluator: Result<Evaluator, String>) -> PolicyState {
+        evaluator.map_or_else(
             |reason| {
                 self.authenticator.denials().unusable_files.one();
                 error!(self.logger, "the policy cannot be used: everything is denied";
                     "reason" => &reason);
-                Law::Broken(reason)
+                PolicyState::Broken(reason)
             },
-            Law::Judge,
+            PolicyState::InForce,
         )
     }
 
@@ -223,7 +231,7 @@ impl Access {
         [model_file, policy_file, token_keys_file].into_iter().any(Option::is_some)
     }
 
-    fn looks(&self) -> Looks {
+    fn stamps(&self) -> FileStamps {
         let AccessSettings { model_file, policy_file, token_keys_file, .. } = &self.settings;
         [model_file, policy_file, token_keys_file].map(|file| {
             let metadata = fs::metadata(file.as_ref()?).ok()?;
@@ -252,14 +260,17 @@ impl Access {
 /// name and that cannot be used do not prevent a start. Blocks briefly.
 pub(super) fn rehearse(settings: &Settings, logger: &Logger) -> Vec<String> {
     warn_of_strangers(settings, logger);
-    let judge = judge_of_files(&settings.access).and_then(Result::err);
+    let evaluator = evaluator_of_files(&settings.access).and_then(Result::err);
     let keys = keys_of_tokens(&settings.access);
     if let Some(Ok(keys)) = &keys {
         warn_of_keys(&settings.access, keys, logger);
     }
     let keys = keys.and_then(Result::err);
-    let judge = judge.map(|reason| format!("everything is denied: {reason}"));
-    judge.into_iter().chain(keys.map(|reason| format!("no token is accepted: {reason}"))).collect()
+    let evaluator = evaluator.map(|reason| format!("everything is denied: {reason}"));
+    evaluator
+        .into_iter()
+        .chain(keys.map(|reason| format!("no token is accepted: {reason}")))
+        .collect()
 }
 
 fn warn_of_strangers(settings: &Settings, logger: &Logger) {
@@ -289,14 +300,14 @@ fn warn_of_keys(settings: &AccessSettings, keys: &TokenKeys, logger: &Logger) {
     }
 }
 
-/// The judge made from this node's policy files; `None` if the settings name none.
-fn judge_of_files(settings: &AccessSettings) -> Option<Result<Judge, String>> {
-    let judge = |model: &Path, policy: &Path| {
-        Judge::of_files(&read(model)?, &read(policy)?).map_err(|error| error.to_string())
+/// The evaluator made from this node's policy files; `None` if the settings name none.
+fn evaluator_of_files(settings: &AccessSettings) -> Option<Result<Evaluator, String>> {
+    let evaluator = |model: &Path, policy: &Path| {
+        Evaluator::of_files(&read(model)?, &read(policy)?).map_err(|error| error.to_string())
     };
     match (&settings.model_file, &settings.policy_file) {
         (None, None) => None,
-        (Some(model), Some(policy)) => Some(judge(model, policy)),
+        (Some(model), Some(policy)) => Some(evaluator(model, policy)),
         _ => Some(Err("a model and a policy go together".into())),
     }
 }

@@ -1,7 +1,7 @@
 //! Chooses the address to advertise for a node that listens on all addresses: nobody can connect to `0.0.0.0`
 //! or `[::]`. It is taken from the machine's routes; nothing is sent to find out.
 
-use super::membership::told_rpc;
+use super::membership::advertised_rpc;
 use crate::frontends::kafka::{self, KAFKA_ADVERTISED_LABEL, KAFKA_LABEL};
 use crate::ops::settings::{HostPort, Settings};
 use slog::{Logger, info, warn};
@@ -44,7 +44,7 @@ pub(crate) fn settled(
         let kafka = kafka_address(&settled, listens, &Machine);
         if settled.kafka.advertised_addr.is_some() && kafka::is_loopback(&kafka) {
             settled.node.labels.0.insert(KAFKA_ADVERTISED_LABEL.into(), "true".into());
-        } else if is_loopback(&kafka) && !is_loopback(&told_rpc(&settled, rpc_addr)) {
+        } else if is_loopback(&kafka) && !is_loopback(&advertised_rpc(&settled, rpc_addr)) {
             info!(logger, "Kafka's clients on other machines cannot reach this node";
                 "kafka" => &kafka, "advice" => "set kafka.addr to an address that they reach");
         }
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_listens_everywhere_tells_others_an_address_that_leads_to_it() {
+    fn a_node_that_listens_on_all_addresses_advertises_a_reachable_one() {
         let machine =
             Has(&["127.0.0.1", "169.254.1.1", "192.168.0.2", "fe80::1", "2001:db8::2", "10.1.0.2"]);
         for (listens, joins, expected) in [
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_people_set_and_what_leads_somewhere_stays() {
+    fn configured_and_specific_addresses_are_advertised_unchanged() {
         let machine = Has(&["192.168.0.2"]);
         let mut settings = Settings::default();
         let own = "10.0.0.7:8400".parse().unwrap();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_machine_knows_the_way_to_itself() {
+    fn the_machine_has_a_route_to_itself() {
         let other = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let towards = Machine.towards(other.local_addr().unwrap());
         assert_eq!(towards, Some(Ipv4Addr::LOCALHOST.into()));

@@ -1,32 +1,35 @@
-//! The controller's place in the tree: group 0, the actor that applies its log to the catalogue, and
+//! The controller in the tree: group 0, the actor that applies its log to the catalogue, and
 //! the actor that makes the node a member of its cluster.
 //!
 //! ```text
 //! node/controller              one-for-one: the catalogue outlives a restart of its group
-//! ├─ (group 0)                 started by `Home::plant`, like a partition
+//! ├─ (group 0)                 started by `FormationHost::plant`, like a partition
 //! ├─ catalogue                                                            (control thread)
 //! └─ formation                                                            (control thread)
 //! ```
 
 use crate::actors::controller::{
-    Control, ControllerActor, DutyOptions, FormationActor, FormationOptions, Home, formation_spec,
-    spec,
+    Control, ControllerActor, FormationActor, FormationHost, FormationOptions, MaintenanceOptions,
+    formation_spec, spec,
 };
 use crate::supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use spawn_controller as controller_below;
+
 /// Adds the controller's actors below their supervisor. They start with the tree.
 /// Formation then starts group 0 through `home`.
-pub fn controller_below(
+pub fn spawn_controller(
     supervisor: &Supervisor,
     control: &Control,
-    home: Arc<dyn Home>,
+    home: Arc<dyn FormationHost>,
     formation: FormationOptions,
-    duties: DutyOptions,
+    maintenance: MaintenanceOptions,
 ) {
     let own = control.clone();
     let _ = supervisor.child(spec(), ActorThread::Control, move |_, env| {
-        ControllerActor::new(env, own.clone(), duties.clone())
+        ControllerActor::new(env, own.clone(), maintenance.clone())
     });
     let own = control.clone();
     let _ = supervisor.child(formation_spec(), ActorThread::Control, move |_, env| {

@@ -6,13 +6,13 @@ use crate::actors::handle::PartitionHandle;
 use crate::cluster::Catalogue;
 use crate::frontends::cluster::ClusterView;
 use crate::model::{Clock, GroupId, NodeId, ReplicaId};
-use crate::node::partitions::Local;
+use crate::node::partitions::LocalReplica;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-/// See the module. Cheap to clone.
+/// Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct GroupSight {
+pub(crate) struct GroupHealth {
     pub view: ClusterView,
     pub clock: Arc<dyn Clock>,
     /// Whether the node started outside any cluster, with none to join: then
@@ -22,7 +22,7 @@ pub(crate) struct GroupSight {
     pub controller: Arc<OnceLock<PartitionHandle>>,
 }
 
-impl GroupSight {
+impl GroupHealth {
     /// The state of a group that has a replica on this node.
     pub fn facts(&self, group: GroupId, replica: &PartitionHandle) -> GroupFacts {
         let members = Arc::clone(&replica.published().replica().members);
@@ -52,8 +52,8 @@ impl GroupSight {
     }
 
     /// As `trouble`, for the group of a replica in the registry.
-    pub fn trouble_of(&self, local: &Local) -> Option<GroupTrouble> {
-        self.trouble(local.plan.group, &local.planted()?.handle)
+    pub fn trouble_of(&self, local: &LocalReplica) -> Option<GroupTrouble> {
+        self.trouble(local.plan.group, &local.started()?.handle)
     }
 }
 

@@ -13,7 +13,6 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// Pause before replicas that still lead are asked again: the chosen successor may not have answered.
 const AGAIN_AFTER: Duration = Duration::from_millis(300);
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct HandOver {
     pub groups: Arc<Groups>,
@@ -24,7 +23,7 @@ pub(crate) struct HandOver {
 impl HandOver {
     /// Groups that this node leads and another one could lead.
     fn led(&self) -> Vec<GroupId> {
-        let has_others = |known: &crate::api::leadership::Known| {
+        let has_others = |known: &crate::api::leadership::KnownLeader| {
             known.led_here.as_ref().is_some_and(|members| members.voters.len() > 1)
         };
         let led = self.leadership.led_here().into_iter();
@@ -86,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn it_waits_for_what_others_can_lead_and_for_nothing_else() {
+    fn a_hand_over_waits_only_for_groups_that_another_node_can_lead() {
         actix_rt::System::new().block_on(waits_for_what_others_can_lead());
     }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Adds the membership actor. Gossip begins shortly after the tree has started.
-pub(crate) fn membership_below(
+pub(crate) fn spawn_membership(
     root: &Supervisor,
     settings: &Settings,
     metrics: Arc<Metrics>,
@@ -51,7 +51,7 @@ pub(crate) fn membership_below(
 }
 
 /// The gRPC address that others are given.
-pub(crate) fn told_rpc(settings: &Settings, rpc_addr: SocketAddr) -> String {
+pub(crate) fn advertised_rpc(settings: &Settings, rpc_addr: SocketAddr) -> String {
     let advertised = settings.cluster.advertise_rpc.as_ref();
     advertised.map_or_else(|| rpc_addr.to_string(), HostPort::to_string)
 }
@@ -61,7 +61,7 @@ pub(crate) fn me(settings: &Settings, data_dir: &DataDir, rpc_addr: SocketAddr) 
     Me {
         uuid: data_dir.node_id().to_owned(),
         name: settings.node.shown_name(),
-        rpc_addr: told_rpc(settings, rpc_addr),
+        rpc_addr: advertised_rpc(settings, rpc_addr),
         protocol_max: PROTOCOL,
         labels: settings.node.labels.0.clone(),
         known: data_dir.cluster().map(|known| (known.cluster_id.clone(), known.node)),

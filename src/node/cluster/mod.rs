@@ -11,20 +11,21 @@ pub mod peers;
 use super::partitions::partition::{Partition, PartitionContext, PartitionPlan};
 use super::supervisor;
 use crate::actors::controller::{
-    Control, ControlParts, DutyOptions, Formation, FormationOptions, GroupActs, Home, PeerCalls,
+    Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
+    PeerCalls, ReplicaControl,
 };
 use crate::actors::groups::Groups;
 use crate::actors::handle::PartitionHandle;
 use crate::actors::membership::Me;
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
-use crate::api::addresses::{Addresses, LocalIdentity, Whereabouts};
-use crate::api::control::{Answered, Answering, ControlApi, ControlError, JoinAsked, Joined};
+use crate::api::addresses::{Addresses, LocalIdentity, NodeLocation};
+use crate::api::control::{Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest};
 use crate::api::presence::PresenceBoard;
-use crate::cluster::{NodeSelf, PROTOCOL_MIN, Rejection, RejectionKind, TopicSettings};
+use crate::cluster::{NodeReport, PROTOCOL_MIN, Rejection, RejectionKind, TopicSettings};
 use crate::guards::tls::ClientTls;
 use crate::model::{GroupId, NodeId, ReplicaId, with_causes};
-use crate::ops::data_dir::{Cluster as Belonging, DataDir};
+use crate::ops::data_dir::{Cluster as ClusterRecord, DataDir};
 use crate::ops::settings::Settings;
 use crate::supervision::{Exhausted, Strategy, Supervisor};
 use crate::wire::client::ClientError;
@@ -32,7 +33,7 @@ use crate::wire::pb::duramen::v1 as pb;
 use crate::wire::peer::{Denial, PeerClient, PeerProof};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use peers::{KnownMembers, TellReplicas, follow_members, replicators_below};
+use peers::{KnownMembers, TellReplicas, follow_members, spawn_replicators};
 use slog::{o, warn};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -51,7 +52,7 @@ pub(super) struct Cluster {
     pub addresses: Arc<Addresses>,
     /// This node's identity, set once it is a member.
     pub identity: Arc<OnceLock<LocalIdentity>>,
-    pub acts: Arc<dyn GroupActs>,
+    pub acts: Arc<dyn ReplicaControl>,
     /// `None` for a mirror.
     pub home: Option<Arc<ClusterHome>>,
     /// This node's replica of the controller's group, set once it has started.
@@ -60,7 +61,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Puts the controller, the replicators and gossip below the root.
-    pub fn below(
+    pub fn spawn(
         root: &Supervisor,
         context: &PartitionContext,
         data_dir: &Arc<DataDir>,
@@ -69,7 +70,7 @@ impl Cluster {
     ) -> Self {
         let PartitionContext { settings, clock, logger, groups, leadership, .. } = context;
         let presence = PresenceBoard::default();
-        let acts: Arc<dyn GroupActs> = Arc::new(Acts(Arc::clone(groups)));
+        let acts: Arc<dyn ReplicaControl> = Arc::new(Acts(Arc::clone(groups)));
         let control = Control::new(ControlParts {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),
@@ -90,7 +91,7 @@ impl Cluster {
         ));
         let replicators = Replicators {
             peers,
-            above: replicators_below(root),
+            parent: spawn_replicators(root),
             addresses: Arc::clone(&addresses),
             known: KnownMembers::of(data_dir.path()),
         };
@@ -105,15 +106,15 @@ impl Cluster {
             replicators,
         });
         let me = membership::me(settings, data_dir, rpc_addr);
-        let duties = DutyOptions {
+        let maintenance = MaintenanceOptions {
             remove_dead_after: settings.cluster.remove_dead_after,
-            ..DutyOptions::default()
+            ..MaintenanceOptions::default()
         };
         let formation = formation(settings, &me);
-        let shared_home: Arc<dyn Home> = Arc::clone(&home) as _;
-        controller::controller_below(&own, &control, shared_home, formation, duties);
+        let shared_home: Arc<dyn FormationHost> = Arc::clone(&home) as _;
+        controller::spawn_controller(&own, &control, shared_home, formation, maintenance);
         let metrics = Arc::clone(&context.instruments.metrics);
-        membership::membership_below(
+        membership::spawn_membership(
             root,
             settings,
             metrics,
@@ -129,7 +130,7 @@ impl Cluster {
     pub fn none(context: &PartitionContext, control: Arc<dyn ControlApi>) -> Self {
         let presence = PresenceBoard::default();
         let addresses = Arc::new(Addresses::new(Arc::clone(&control), presence.clone()));
-        let acts: Arc<dyn GroupActs> = Arc::new(Acts(Arc::clone(&context.groups)));
+        let acts: Arc<dyn ReplicaControl> = Arc::new(Acts(Arc::clone(&context.groups)));
         let (identity, controller) = Default::default();
         Self { control, presence, addresses, identity, acts, home: None, controller }
     }
@@ -147,10 +148,10 @@ fn formation(settings: &Settings, me: &Me) -> FormationOptions {
 }
 
 /// The node's entry in the catalogue: what it gossips about itself, its gossip address and its version.
-fn node_self(settings: &Settings, me: &Me) -> NodeSelf {
+fn node_self(settings: &Settings, me: &Me) -> NodeReport {
     let gossip = &settings.gossip;
     let Me { uuid, name, rpc_addr, protocol_max, labels, known: _ } = me.clone();
-    NodeSelf {
+    NodeReport {
         uuid,
         name,
         rpc_addr,
@@ -176,7 +177,7 @@ pub(super) struct ClusterHome {
 
 struct Replicators {
     peers: Arc<Peers>,
-    above: Supervisor,
+    parent: Supervisor,
     addresses: Arc<Addresses>,
     known: KnownMembers,
 }
@@ -195,7 +196,9 @@ impl ClusterHome {
 
     /// Sets the node's identity and starts its replicators: once, and not before the node is a member.
     fn introduce(&self) {
-        let Some(Belonging { cluster_id, node }) = self.data_dir.cluster().cloned() else { return };
+        let Some(ClusterRecord { cluster_id, node }) = self.data_dir.cluster().cloned() else {
+            return;
+        };
         let uuid = self.data_dir.node_id().to_owned();
         let me = LocalIdentity { cluster_id, node, uuid };
         if self.identity.set(me.clone()).is_err() {
@@ -203,8 +206,8 @@ impl ClusterHome {
         }
         let PartitionContext { settings, logger, leadership, groups, shard, seed, tls, .. } =
             &self.context;
-        let Replicators { peers, above, addresses, known } = &self.replicators;
-        let logger = logger.new(o!("actor" => above.path().to_string()));
+        let Replicators { peers, parent, addresses, known } = &self.replicators;
+        let logger = logger.new(o!("actor" => parent.path().to_string()));
         match known.load() {
             // Nothing saved yet: if the node has just joined, `meet` has named the members.
             Ok(members) if members.is_empty() => {}
@@ -228,20 +231,20 @@ impl ClusterHome {
             tls: tls.clone(),
             seed: *seed,
         };
-        let (peers, above, place) = (Arc::clone(peers), above.clone(), shard.clone());
+        let (peers, parent, place) = (Arc::clone(peers), parent.clone(), shard.clone());
         // Ends with the tree.
-        actix_rt::spawn(follow_members(peers, above, place, parts, known.clone(), logger));
+        actix_rt::spawn(follow_members(peers, parent, place, parts, known.clone(), logger));
     }
 }
 
-impl Home for ClusterHome {
+impl FormationHost for ClusterHome {
     fn cluster(&self) -> Option<(String, NodeId)> {
-        self.data_dir.cluster().map(|belonging| (belonging.cluster_id.clone(), belonging.node))
+        self.data_dir.cluster().map(|record| (record.cluster_id.clone(), record.node))
     }
 
     fn set_cluster(&self, cluster_id: &str, node: NodeId) -> Result<(), String> {
-        let belonging = Belonging { cluster_id: cluster_id.into(), node };
-        self.data_dir.set_cluster(&belonging).map_err(|error| with_causes(&error))?;
+        let record = ClusterRecord { cluster_id: cluster_id.into(), node };
+        self.data_dir.set_cluster(&record).map_err(|error| with_causes(&error))?;
         self.introduce();
         Ok(())
     }
@@ -250,15 +253,15 @@ impl Home for ClusterHome {
         let members = members.iter().cloned();
         let listed = members.map(|(node, uuid, rpc_addr)| {
             // Its name comes with the catalogue.
-            (node, Whereabouts { uuid, rpc_addr, name: String::new() })
+            (node, NodeLocation { uuid, rpc_addr, name: String::new() })
         });
         self.replicators.addresses.set_listed(listed);
     }
 
     fn plant(&self, me: ReplicaId, birth: Formation) -> PartitionHandle {
         let mut group = self.group.lock();
-        if let Some(planted) = &*group {
-            return planted.handle.clone();
+        if let Some(started) = &*group {
+            return started.handle.clone();
         }
         let plan = PartitionPlan {
             group: GroupId::CONTROLLER,
@@ -270,11 +273,11 @@ impl Home for ClusterHome {
             },
             settings: TopicSettings::default(),
         };
-        let planted = Partition::plant(&self.parent, &self.context, &plan)
+        let started = Partition::start(&self.parent, &self.context, &plan)
             .expect("the tree runs, and the name is this group's own");
-        let handle = planted.handle.clone();
+        let handle = started.handle.clone();
         self.controller.get_or_init(|| handle.clone());
-        *group = Some(planted);
+        *group = Some(started);
         drop(group);
         self.introduce();
         handle
@@ -286,12 +289,12 @@ impl Home for ClusterHome {
 struct Acts(Arc<Groups>);
 
 impl Acts {
-    fn of(&self, group: GroupId) -> Result<crate::actors::groups::Here, String> {
+    fn of(&self, group: GroupId) -> Result<crate::actors::groups::LocalReplica, String> {
         self.0.get(group).ok_or_else(|| format!("this node has no replica of {group}"))
     }
 }
 
-impl GroupActs for Acts {
+impl ReplicaControl for Acts {
     fn desire(&self, group: GroupId, replicas: Vec<ReplicaId>) -> Result<(), String> {
         self.of(group)?.desire(replicas);
         Ok(())
@@ -336,12 +339,12 @@ impl PeerCalls for Calls {
         })
     }
 
-    fn join(&self, addr: String, asked: JoinAsked) -> Answering<Answered<Joined>> {
+    fn join(&self, addr: String, asked: NodeJoinRequest) -> Answering<Answered<Joined>> {
         let calls = self.clone();
         Box::pin(async move {
             let mut client = calls.connect(&addr).await?;
-            let JoinAsked { node, cluster_id } = asked;
-            let NodeSelf { uuid, name, rpc_addr, gossip_addr, version, .. } = node;
+            let NodeJoinRequest { node, cluster_id } = asked;
+            let NodeReport { uuid, name, rpc_addr, gossip_addr, version, .. } = node;
             let answer = client.join(pb::JoinRequest {
                 uuid,
                 name,

@@ -3,7 +3,7 @@
 use crate::actors::groups::Groups;
 use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
-use crate::api::addresses::{Addresses, Whereabouts};
+use crate::api::addresses::{Addresses, NodeLocation};
 use crate::model::NodeId;
 use crate::supervision::{
     ActorThread, Exhausted, Intensity, Order, Strategy, Supervisor, SupervisorSpec, TreeError,
@@ -14,6 +14,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+
+#[doc(hidden)]
+pub use spawn_replicators as replicators_below;
 
 /// Informs every replica of this node that a peer cannot be reached, or can be reached again.
 pub struct TellReplicas(pub Arc<Groups>);
@@ -39,7 +42,7 @@ impl PeerEvents for TellReplicas {
 #[derive(Debug, Clone)]
 pub struct KnownMembers(PathBuf);
 
-type Members = BTreeMap<NodeId, Whereabouts>;
+type Members = BTreeMap<NodeId, NodeLocation>;
 
 impl KnownMembers {
     /// Kept in this data directory.
@@ -76,7 +79,7 @@ impl KnownMembers {
 
 /// The supervisor of the replicators, below the root. Its restart limit is so high that no replicator is
 /// given up; the backoff limits how often one crashes.
-pub fn replicators_below(root: &Supervisor) -> Supervisor {
+pub fn spawn_replicators(root: &Supervisor) -> Supervisor {
     root.supervisor(SupervisorSpec {
         order: Order::Together,
         intensity: Intensity { restarts_max: 1000, window: Duration::from_secs(60) },
@@ -88,13 +91,13 @@ pub fn replicators_below(root: &Supervisor) -> Supervisor {
 /// ends. Spawn it once this node has its identity.
 pub async fn follow_members(
     peers: Arc<Peers>,
-    above: Supervisor,
+    parent: Supervisor,
     place: ActorThread,
     parts: PeersParts,
     known: KnownMembers,
     logger: Logger,
 ) {
-    let (tree, me) = (above.handle(), parts.me.node);
+    let (tree, me) = (parent.handle(), parts.me.node);
     let addresses: Arc<Addresses> = Arc::clone(&parts.addresses);
     let mut changes = addresses.changes();
     let follow = async {
@@ -109,7 +112,7 @@ pub async fn follow_members(
                 saved.clone_from(&members);
             }
             let others: BTreeSet<NodeId> = members.into_keys().filter(|node| *node != me).collect();
-            match peers.set(&others, &above, &place, &parts).await {
+            match peers.set(&others, &parent, &place, &parts).await {
                 Ok(()) => debug!(logger, "peers"; "nodes" => ?peers.nodes()),
                 Err(TreeError::Ended) => return,
                 Err(error) => warn!(logger, "a replicator is not as it should be";
@@ -129,11 +132,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_known_again_and_a_file_that_is_none_is_told_of() {
+    fn saved_members_are_loaded_and_a_damaged_file_is_an_error() {
         let directory = tempfile::tempdir().unwrap();
         let known = KnownMembers::of(directory.path());
         assert!(known.load().unwrap().is_empty());
-        let place = Whereabouts { uuid: "u".into(), rpc_addr: "host:1".into(), name: "n".into() };
+        let place = NodeLocation { uuid: "u".into(), rpc_addr: "host:1".into(), name: "n".into() };
         let members = Members::from([(NodeId(7), place)]);
         known.save(&Members::new()).unwrap();
         known.save(&members).unwrap();

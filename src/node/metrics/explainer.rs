@@ -1,7 +1,7 @@
 //! What the view of a node's internals needs from the node: control of its log
 //! levels, and explanations of why something waits.
 
-use super::groups::GroupReadings;
+use super::groups::GroupMetrics;
 use crate::actors::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, PartitionFacts, PortFacts, Subject, explain,
 };
@@ -11,11 +11,11 @@ use crate::frontends::cluster::progress;
 use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL};
 use crate::model::GroupId;
 use crate::node::cluster::advertise::is_loopback;
-use crate::node::cluster::group_health::{GroupSight, name_of};
+use crate::node::cluster::group_health::{GroupHealth, name_of};
 use crate::node::partitions::Registry;
 use crate::node::ports::{PortState, Ports};
 use crate::node::services::queue_failures::ResultFailures;
-use crate::observe::{Complaints, Hub};
+use crate::observe::{Hub, InvalidRequestLog};
 use crate::ops::logger::{LevelSpec, LogControl};
 use crate::ops::settings::Settings;
 use crate::supervision::TreeHandle;
@@ -46,10 +46,10 @@ pub(crate) struct NodeExplainer {
     pub tree: TreeHandle,
     pub hub: Arc<Hub>,
     pub partitions: Registry,
-    pub groups: GroupSight,
-    pub consumer_groups: Arc<GroupReadings>,
+    pub groups: GroupHealth,
+    pub consumer_groups: Arc<GroupMetrics>,
     pub results: Arc<ResultFailures>,
-    pub complaints: Arc<Complaints>,
+    pub invalid_requests: Arc<InvalidRequestLog>,
     pub settings: Arc<Settings>,
     pub ports: Ports,
 }
@@ -60,12 +60,12 @@ impl NodeExplainer {
         let mut all = self.partitions.all();
         // Of many with the same problem, only the first few are listed.
         all.sort_by_key(|(_, _, local)| local.plan.settings.0.contains_key(INTERNAL));
-        let planted = all.iter().filter_map(|(_, _, local)| {
-            local.planted().map(|planted| (local.plan.group, planted.handle.clone()))
+        let started = all.iter().filter_map(|(_, _, local)| {
+            local.started().map(|started| (local.plan.group, started.handle.clone()))
         });
         let controller = self.groups.controller.get().cloned();
         let controller = controller.map(|replica| (GroupId::CONTROLLER, replica));
-        let facts = planted.chain(controller).map(|(group, replica)| PartitionFacts {
+        let facts = started.chain(controller).map(|(group, replica)| PartitionFacts {
             group: self.groups.facts(group, &replica),
             ..replica.facts()
         });
@@ -127,7 +127,7 @@ impl Explainer for NodeExplainer {
             joining: self.groups.view.control.joining(),
             cluster: self.cluster(),
             ports: ports.collect(),
-            complaints: self.complaints.list(),
+            invalid_requests: self.invalid_requests.list(),
             hang_after: self.settings.supervision.hang_after,
         };
         explain(subject, &facts)

@@ -2,7 +2,7 @@
 //! them, so they are gathered now and then, and metrics show the latest.
 
 use crate::api::ends::{EndsApi, KnownEnds};
-use crate::api::groups::{GroupAnswer, GroupRequest, GroupState, GroupsApi};
+use crate::api::groups::{GroupAnswer, GroupState, GroupsApi};
 use crate::model::TopicName;
 use crate::observe::metrics::catalogue as of;
 use crate::observe::metrics::{Counter, Snapshot};
@@ -17,9 +17,8 @@ const GATHER_INTERVAL: Duration = Duration::from_secs(5);
 /// groups are only counted.
 const SERIES_MAX: usize = 1_000;
 
-/// See the module.
 #[derive(Debug, Default)]
-pub(crate) struct GroupReadings {
+pub(crate) struct GroupMetrics {
     pub rebalances: Arc<Counter>,
     latest: ArcSwap<Gathered>,
 }
@@ -38,7 +37,7 @@ const STATES: [GroupState; 4] = [
     GroupState::Stable,
 ];
 
-impl GroupReadings {
+impl GroupMetrics {
     /// Gathers the metrics for as long as the node runs.
     pub async fn run(&self, groups: &dyn GroupsApi, ends: &dyn EndsApi) {
         loop {
@@ -78,8 +77,7 @@ async fn gather(groups: &dyn GroupsApi, ends: &dyn EndsApi) -> Gathered {
         gathered.states[state] += 1;
         gathered.members += group.members as u64;
         if number < SERIES_MAX
-            && let Ok(GroupAnswer::Positions(found)) =
-                groups.ask(&group.group, GroupRequest::Fetch(None), None).await
+            && let Ok(GroupAnswer::Positions(found)) = groups.positions_hint(&group.group).await
         {
             positions.push((group.group, found));
         }
@@ -104,8 +102,10 @@ async fn gather(groups: &dyn GroupsApi, ends: &dyn EndsApi) -> Gathered {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::ends::Ending;
-    use crate::api::groups::{Answering, Asker, ListedGroup, Position, TopicPartition};
+    use crate::api::ends::PendingEnds;
+    use crate::api::groups::{
+        Answering, CallerPermissions, GroupRequest, ListedGroup, Position, TopicPartition,
+    };
     use crate::model::{NodeId, Offset};
     use std::future::ready;
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -119,7 +119,12 @@ mod tests {
     }
 
     impl GroupsApi for Fake {
-        fn ask(&self, group: &str, request: GroupRequest, _: Asker) -> Answering<GroupAnswer> {
+        fn ask(
+            &self,
+            group: &str,
+            request: GroupRequest,
+            _: CallerPermissions,
+        ) -> Answering<GroupAnswer> {
             assert_eq!(request, GroupRequest::Fetch(None));
             let position = Position { offset: 1, leader_epoch: -1, text: String::new() };
             let all = [at("a", 0), at("a", 1), at(group, 0)];
@@ -151,7 +156,7 @@ mod tests {
             vec![Some(Offset(5)); partitions.len()]
         }
 
-        fn ends(&self, partitions: Vec<TopicPartition>) -> Ending {
+        fn ends(&self, partitions: Vec<TopicPartition>) -> PendingEnds {
             self.0.fetch_add(1, Ordering::Relaxed);
             Box::pin(ready(self.here(&partitions)))
         }

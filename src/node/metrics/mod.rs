@@ -10,21 +10,17 @@ pub(super) mod queues;
 
 use super::access::certificates::Certificates;
 use super::mirror::Copies;
-use super::partitions::partition::PartitionContext;
 use super::partitions::topics::status_of;
-use super::partitions::{Local, Registry};
+use super::partitions::{LocalReplica, Registry};
+use super::ports::limits::SharedLimits;
 use super::ports::{PortState, Ports};
-use crate::actors::log::Crew;
+use crate::actors::log::IoPool;
 use crate::actors::plugins::Plugins;
 use crate::actors::replicator::Peers;
 use crate::api::partition::{PartitionState, PartitionStatus};
-use crate::frontends::dns::DnsFaults;
 use crate::guards::tls::describe;
 use crate::model::{Timestamp, TopicName};
 use crate::net::authenticator::Authenticator;
-use crate::net::call_limit::CallLimit;
-use crate::net::quota::Quotas;
-use crate::net::request_body::RequestBudget;
 use crate::observe::alerts::Alerts;
 use crate::observe::metrics::catalogue as of;
 use crate::observe::metrics::{LogMetrics, Measure, Snapshot};
@@ -34,8 +30,8 @@ use crate::ops::logger::LogControl;
 use crate::ops::telemetry::process;
 use crate::supervision::{ExitReason, Kind, State, TreeHandle, TreeStatus};
 use arc_swap::ArcSwap;
-use groups::GroupReadings;
-use queues::QueueReadings;
+use groups::GroupMetrics;
+use queues::QueueMetrics;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -54,83 +50,38 @@ const OTHERS: [&str; 2] = ["(other)", ""];
 /// A node with no more partitions than this also shows histograms that are still empty.
 const WHOLE_MAX: usize = 20;
 
-/// See the module.
-pub(super) struct Readings {
+pub(super) struct NodeMetrics {
     pub partitions: Registry,
     pub instruments: Instruments,
     pub hub: Arc<Hub>,
     pub log_control: Option<LogControl>,
-    ports: Ports,
-    pub request_budget: OnceLock<RequestBudget>,
-    pub quotas: OnceLock<Quotas>,
-    /// Open calls; set once there is a gRPC front end.
-    pub calls: OnceLock<CallLimit>,
-    /// The rules for answers of the DNS port, which the gRPC port changes.
-    pub dns_faults: OnceLock<DnsFaults>,
+    pub ports: Ports,
+    pub limits: SharedLimits,
     pub started_at: Timestamp,
-    crew: Arc<Crew>,
-    crashes: Arc<CrashStore>,
-    peers: Arc<Peers>,
-    copies: Option<Arc<Copies>>,
+    pub io_pool: Arc<IoPool>,
+    pub crashes: Arc<CrashStore>,
+    pub peers: Arc<Peers>,
+    pub copies: Option<Arc<Copies>>,
     /// Set once the tree runs.
     pub tree: OnceLock<TreeHandle>,
     /// Set if the ports use TLS.
-    pub certificates: OnceLock<Arc<Certificates>>,
-    /// Counts rejections; set before the front ends start.
-    pub authenticator: OnceLock<Arc<Authenticator>>,
+    pub certificates: Option<Arc<Certificates>>,
+    /// Counts rejections.
+    pub authenticator: Arc<Authenticator>,
     /// Consumer groups that this node coordinates.
-    pub groups: Arc<GroupReadings>,
+    pub groups: Arc<GroupMetrics>,
     /// The work queue's namespaces that this node leads.
-    pub queue: Arc<QueueReadings>,
+    pub queue: Arc<QueueMetrics>,
     /// The alerts after the latest round.
     pub alerts: Arc<ArcSwap<Alerts>>,
-    plugins: Arc<Plugins>,
+    pub plugins: Arc<Plugins>,
 }
 
-impl Readings {
-    pub fn new(
-        partitions: Registry,
-        hub: Arc<Hub>,
-        log_control: Option<LogControl>,
-        (crashes, context): (Arc<CrashStore>, &PartitionContext),
-        (peers, copies): (Arc<Peers>, Option<Arc<Copies>>),
-        ports: Ports,
-        started_at: Timestamp,
-    ) -> Arc<Self> {
-        let PartitionContext { instruments, crew, plugins, .. } = context.clone();
-        // All series are there from the start, also before the front ends are.
-        for PortState { port, .. } in &ports.0 {
-            instruments.metrics.protocol(port.protocol);
-        }
-        Arc::new(Self {
-            partitions,
-            instruments,
-            hub,
-            log_control,
-            ports,
-            crew,
-            request_budget: OnceLock::new(),
-            quotas: OnceLock::new(),
-            calls: OnceLock::new(),
-            dns_faults: OnceLock::new(),
-            started_at,
-            crashes,
-            peers,
-            copies,
-            tree: OnceLock::new(),
-            certificates: OnceLock::new(),
-            authenticator: OnceLock::new(),
-            groups: Arc::default(),
-            queue: Arc::default(),
-            alerts: Arc::default(),
-            plugins,
-        })
-    }
-
+impl NodeMetrics {
     /// A series for each partition up to `PARTITIONS_SHOWN_MAX`, and one for the rest.
     fn read_partitions(&self, snapshot: &mut Snapshot) {
         read_all(snapshot, &self.partitions.all());
-        snapshot.number(&of::LOGS_SHORT, &[], self.crew.short_of_files() as f64);
+        snapshot.number(&of::LOGS_SHORT, &[], self.io_pool.short_of_files() as f64);
         self.instruments.metrics.read(snapshot);
     }
 
@@ -172,19 +123,11 @@ impl Readings {
             snapshot.number(&of::HANDSHAKES_OPEN, &labels, counters.handshakes_open() as f64);
         }
         let protocols = self.instruments.metrics.protocols();
-        if let Some(request_budget) = self.request_budget.get() {
-            request_budget.read(snapshot, &protocols);
-        }
-        if let Some(quotas) = self.quotas.get() {
-            quotas.read(snapshot, &protocols);
-        }
-        if let Some(calls) = self.calls.get() {
-            calls.read(snapshot);
-        }
-        if let Some(authenticator) = self.authenticator.get() {
-            authenticator.read(snapshot, &protocols);
-        }
-        let certificates = self.certificates.get();
+        self.limits.request_budget.read(snapshot, &protocols);
+        self.limits.quotas.read(snapshot, &protocols);
+        self.limits.calls.read(snapshot);
+        self.authenticator.read(snapshot, &protocols);
+        let certificates = self.certificates.as_ref();
         let failures = certificates.map_or(0, |certificates| certificates.failures.get());
         snapshot.number(&of::RELOAD_FAILURES, &[], failures as f64);
         let own = certificates.map(|certificates| certificates.tls.now());
@@ -252,7 +195,7 @@ impl Readings {
     }
 }
 
-impl Measure for Readings {
+impl Measure for NodeMetrics {
     fn snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
         self.read_process(&mut snapshot);
@@ -286,21 +229,26 @@ impl Measure for Readings {
     }
 }
 
-fn read_all(snapshot: &mut Snapshot, all: &[(TopicName, u32, Arc<Local>)]) {
+fn read_all(snapshot: &mut Snapshot, all: &[(TopicName, u32, Arc<LocalReplica>)]) {
     let (shown, rest) = all.split_at(all.len().min(PARTITIONS_SHOWN_MAX));
     for (topic, partition, local) in shown {
         let place = [topic.as_str(), &partition.to_string()];
         read_group(snapshot, place, &[local], all.len() <= WHOLE_MAX);
     }
     if !rest.is_empty() {
-        let rest: Vec<&Arc<Local>> = rest.iter().map(|(_, _, local)| local).collect();
+        let rest: Vec<&Arc<LocalReplica>> = rest.iter().map(|(_, _, local)| local).collect();
         read_group(snapshot, OTHERS, &rest, false);
     }
 }
 
 /// The series of one partition, or of several together: offsets and sizes are
 /// summed, and each state counts its partitions.
-fn read_group(snapshot: &mut Snapshot, place: [&str; 2], group: &[&Arc<Local>], whole: bool) {
+fn read_group(
+    snapshot: &mut Snapshot,
+    place: [&str; 2],
+    group: &[&Arc<LocalReplica>],
+    whole: bool,
+) {
     let statuses: Vec<_> = group.iter().map(|local| status_of(local)).collect();
     let sum = |of: fn(&PartitionStatus) -> u64| statuses.iter().map(of).sum::<u64>() as f64;
     snapshot.number(&of::LOG_START_OFFSET, &place, sum(|status| status.start.0));
@@ -311,8 +259,8 @@ fn read_group(snapshot: &mut Snapshot, place: [&str; 2], group: &[&Arc<Local>], 
         let count = statuses.iter().filter(|status| status.state == state).count();
         snapshot.number(&of::PARTITION_STATE, &[place[0], place[1], state.name()], count as f64);
     }
-    let planted = group.iter().filter_map(|local| local.planted());
-    let logs: Vec<&LogMetrics> = planted.map(|planted| &*planted.metrics).collect();
+    let started = group.iter().filter_map(|local| local.started());
+    let logs: Vec<&LogMetrics> = started.map(|started| &*started.metrics).collect();
     LogMetrics::read(&logs, snapshot, place, whole);
 }
 
@@ -325,11 +273,11 @@ mod tests {
     use super::*;
     use crate::cluster::TopicSettings;
     use crate::model::{GroupId, NodeId, ReplicaId, TopicId};
-    use crate::node::partitions::Growth;
+    use crate::node::partitions::ReplicaSlot;
     use crate::node::partitions::partition::PartitionPlan;
     use crate::observe::metrics::Value;
 
-    fn absent(partition: u32) -> (TopicName, u32, Arc<Local>) {
+    fn absent(partition: u32) -> (TopicName, u32, Arc<LocalReplica>) {
         let topic = TopicName::new("orders").unwrap();
         let plan = PartitionPlan {
             group: GroupId::partition_of(TopicId(2), partition),
@@ -338,8 +286,8 @@ mod tests {
             founders: Vec::new(),
             settings: TopicSettings::default(),
         };
-        let growth = Growth::Absent("node/partitions".into(), "gone".into());
-        (topic, partition, Arc::new(Local { plan, growth }))
+        let slot = ReplicaSlot::Absent("node/partitions".into(), "gone".into());
+        (topic, partition, Arc::new(LocalReplica { plan, slot }))
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use crate::api::queue::{DEAD_SUFFIX, QueueApi, QueueStatus};
 use crate::model::TopicName;
 use crate::node::services::queue_failures::ResultFailures;
+use crate::node::services::queues::NodeQueues;
 use crate::observe::metrics::Snapshot;
 use crate::observe::metrics::catalogue as of;
 use arc_swap::ArcSwap;
@@ -16,16 +17,15 @@ const GATHER_INTERVAL: Duration = Duration::from_secs(5);
 const NAMESPACES_MAX: usize = 1_000;
 const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
 
-/// See the module.
 #[derive(Debug, Default)]
-pub(crate) struct QueueReadings {
-    latest: ArcSwap<Vec<Reading>>,
+pub(crate) struct QueueMetrics {
+    latest: ArcSwap<Vec<NamespaceMetrics>>,
     /// For `explain`.
     pub failures: Arc<ResultFailures>,
 }
 
 #[derive(Debug, PartialEq)]
-struct Reading {
+struct NamespaceMetrics {
     namespace: TopicName,
     /// Messages by state.
     messages: [usize; 4],
@@ -33,28 +33,28 @@ struct Reading {
     ready_for: Duration,
 }
 
-impl QueueReadings {
+impl QueueMetrics {
     /// Gathers the metrics for as long as the node runs.
-    pub async fn run(&self, queue: &dyn QueueApi) {
+    pub async fn run(&self, queue: &NodeQueues) {
         loop {
             tokio::time::sleep(GATHER_INTERVAL).await;
-            let mut readings = Vec::new();
+            let mut gathered = Vec::new();
             for namespace in queue.namespaces().into_iter().flatten().take(NAMESPACES_MAX) {
                 let shards =
-                    (0..namespace.shards.used).map(|shard| queue.queues(&namespace, shard));
-                // An error means that another node leads the shard, or that it is about to start.
+                    (0..namespace.shards.used).map(|shard| queue.queues_hint(&namespace, shard));
+                // No answer means that another node leads the shard, or that it is about to start.
                 let led: Vec<_> = join_all(shards).await.into_iter().flatten().collect();
                 if !led.is_empty() {
-                    readings.push(Reading::of(namespace.name, &led.concat()));
+                    gathered.push(NamespaceMetrics::of(namespace.name, &led.concat()));
                 }
             }
-            self.latest.store(Arc::new(readings));
+            self.latest.store(Arc::new(gathered));
         }
     }
 
     /// Adds the metrics to a snapshot.
     pub fn read(&self, snapshot: &mut Snapshot) {
-        for Reading { namespace, messages, ready_for } in &**self.latest.load() {
+        for NamespaceMetrics { namespace, messages, ready_for } in &**self.latest.load() {
             for (state, count) in STATES.iter().zip(messages) {
                 let labels = [namespace.as_str(), state];
                 snapshot.number(&of::QUEUE_MESSAGES, &labels, *count as f64);
@@ -65,7 +65,7 @@ impl QueueReadings {
     }
 }
 
-impl Reading {
+impl NamespaceMetrics {
     fn of(namespace: TopicName, queues: &[QueueStatus]) -> Self {
         let (mut messages, mut ready_for) = ([0; 4], Duration::ZERO);
         for QueueStatus { queue, ready, delayed, leased, ready_for: since, .. } in queues {
@@ -98,7 +98,7 @@ mod tests {
             next_in: None,
         };
         let queues = [status("a", 5, 1), status("b", 6, 9), status("a.dead", 7, 100)];
-        let reading = Reading::of(TopicName::new("n").unwrap(), &queues);
-        assert_eq!((reading.messages, reading.ready_for.as_secs()), ([11, 2, 4, 10], 9));
+        let metrics = NamespaceMetrics::of(TopicName::new("n").unwrap(), &queues);
+        assert_eq!((metrics.messages, metrics.ready_for.as_secs()), ([11, 2, 4, 10], 9));
     }
 }

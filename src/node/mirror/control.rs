@@ -1,7 +1,7 @@
 //! The catalogue of a mirror: read from its source, and changed by nobody here.
 
 use super::{ME, MirrorPlan};
-use crate::api::control::{Answered, Answering, ControlApi, ControlError, JoinAsked, Joined};
+use crate::api::control::{Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest};
 use crate::cluster::{
     Catalogue, Command, Node, NodeState, OnBehalf, Outcome, PROTOCOL, Placement, Rejection,
     RejectionKind, Replica, ReplicaState, Topic, TopicSettings,
@@ -109,7 +109,7 @@ impl ControlApi for MirrorControl {
         self.refused()
     }
 
-    fn join_here(&self, _: JoinAsked) -> Answering<Answered<Joined>> {
+    fn join_here(&self, _: NodeJoinRequest) -> Answering<Answered<Joined>> {
         self.refused()
     }
 }

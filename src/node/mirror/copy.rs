@@ -1,7 +1,7 @@
 //! Copies one partition: whole batches, in order, from the end of the local log. Both logs count without
 //! gaps, so each batch gets the offsets that it has at the source. This is checked.
 
-use super::{Mirror, Trouble};
+use super::{Mirror, MirrorError};
 use crate::actors::handle::PartitionHandle;
 use crate::api::partition::{Ack, PartitionApi, PartitionState, ProduceError};
 use crate::guards::{RetryPolicy, chance_of_machine};
@@ -51,11 +51,11 @@ pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u
             (failures, reached) = (0, now);
         }
         match trouble {
-            Trouble::Stop(reason) => {
+            MirrorError::Stop(reason) => {
                 let Target { topic, partition } = &copy.target;
                 return format!("{topic}/{partition}: {reason}");
             }
-            Trouble::Passing(reason) => {
+            MirrorError::Passing(reason) => {
                 let pause = PAUSES.pause(failures, copy.chance.fraction());
                 warn!(copy.mirror.logger, "copying is interrupted"; "partition" => partition,
                     "reason" => reason, "again_in_ms" => pause.as_millis() as u64);
@@ -125,7 +125,7 @@ impl Copy {
         }
     }
 
-    async fn follow(&mut self) -> Result<Infallible, Trouble> {
+    async fn follow(&mut self) -> Result<Infallible, MirrorError> {
         let here = self.ready().await;
         let next = here.high_watermark();
         if let Some(end) = self.source_end() {
@@ -154,7 +154,7 @@ impl Copy {
                 }
                 chunk = chunks.next(), if open.bytes < IN_FLIGHT_BYTES_MAX => match chunk {
                     Ok(Some(chunk)) => self.store(&here, chunk, &mut open),
-                    Ok(None) => Err(Trouble::Passing("the source ended the read".into())),
+                    Ok(None) => Err(MirrorError::Passing("the source ended the read".into())),
                     Err(error) => Err(self.refused(open.next, error).await),
                 },
             };
@@ -177,9 +177,9 @@ impl Copy {
         here: &PartitionHandle,
         chunk: Chunk,
         open: &mut Open,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), MirrorError> {
         if chunk.base != open.next {
-            return Err(Trouble::Stop(format!(
+            return Err(MirrorError::Stop(format!(
                 "the source sends records from offset {} on where {} was due: its batches are not \
                  those that were copied; move the mirror's data directory away and start again",
                 chunk.base, open.next
@@ -200,11 +200,11 @@ impl Copy {
     }
 
     /// Checks that a chunk got the offsets that it has at the source, and notes it as copied.
-    fn note_stored(&mut self, here: &PartitionHandle, stored: Stored) -> Result<(), Trouble> {
+    fn note_stored(&mut self, here: &PartitionHandle, stored: Stored) -> Result<(), MirrorError> {
         let Stored { base, records, acked, .. } = stored;
         let ack = acked.map_err(|error| self.not_stored(here, &error))?;
         if ack.base_offset != base {
-            return Err(Trouble::Stop(format!(
+            return Err(MirrorError::Stop(format!(
                 "records of offset {base} at the source got offset {} here: somebody else has written \
                  to this mirror; move its data directory away and start again",
                 ack.base_offset
@@ -216,10 +216,10 @@ impl Copy {
     }
 
     /// The local partition rejected a batch, or failed while it stored one.
-    fn not_stored(&mut self, here: &PartitionHandle, error: &ProduceError) -> Trouble {
+    fn not_stored(&mut self, here: &PartitionHandle, error: &ProduceError) -> MirrorError {
         match error {
             ProduceError::Invalid { message } | ProduceError::TooLarge { message } => {
-                Trouble::Stop(format!(
+                MirrorError::Stop(format!(
                     "this node rejects a batch of the source ({message}): give it the limits of \
                      the source (log.batch_bytes_max, log.record_bytes_max)"
                 ))
@@ -230,15 +230,15 @@ impl Copy {
                     let is_up = here.state().0 == PartitionState::Serving;
                     self.lives = here.describe().restarts + u32::from(is_up);
                 }
-                Trouble::Passing(error.to_string())
+                MirrorError::Passing(error.to_string())
             }
         }
     }
 
     /// Finds out why the source did not send the records from `next` on.
-    async fn refused(&mut self, next: Offset, error: ClientError) -> Trouble {
+    async fn refused(&mut self, next: Offset, error: ClientError) -> MirrorError {
         if !error.is_out_of_range() {
-            return Trouble::Passing(with_causes(&error));
+            return MirrorError::Passing(with_causes(&error));
         }
         let described = match self.client.describe(&self.target.topic).await {
             Ok(described) => described,
@@ -246,11 +246,11 @@ impl Copy {
         };
         let mut partitions = described.partitions.into_iter();
         let Some(source) = partitions.find(|known| known.id == self.target.partition) else {
-            return Trouble::Passing("the source does not report this partition".into());
+            return MirrorError::Passing("the source does not report this partition".into());
         };
         let (start, end) = (source.start_offset, source.high_watermark);
         if start > next.0 {
-            return Trouble::Stop(format!(
+            return MirrorError::Stop(format!(
                 "the source has dropped the records {next} to {} before they were copied \
                  (retention): a copy with a gap is none; move the mirror's data directory away \
                  and start again from offset {start}",
@@ -259,11 +259,11 @@ impl Copy {
         }
         self.behind += 1;
         if end < next.0 && self.behind >= BEHIND_MAX {
-            return Trouble::Stop(format!(
+            return MirrorError::Stop(format!(
                 "the source ends at offset {end}, before what was copied from it ({next}): it has \
                  lost records; what is here may be all that is left of them"
             ));
         }
-        Trouble::Passing(with_causes(&error))
+        MirrorError::Passing(with_causes(&error))
     }
 }

@@ -14,7 +14,7 @@ use super::partitions::files::{self, Mark};
 use super::partitions::partition::{PartitionContext, PartitionPlan, log_options};
 use super::partitions::{Registry, plan_from};
 use super::task::{blocking, until_stopped};
-use super::{FAREWELL, supervisor};
+use super::{CLOSE_GRACE, supervisor};
 use crate::actors::frontend::{self, FrontendActor, Serve};
 use crate::guards::tls::ExpectedServer;
 use crate::guards::{
@@ -26,7 +26,7 @@ use crate::observe::metrics::{Snapshot, catalogue as of};
 use crate::ops::data_dir::{DataDir, DataDirError, MirrorOf};
 use crate::supervision::{ActorThread, Exhausted, Strategy, Supervisor};
 use crate::wire::client::{
-    Bearer, ClientError, ClientOptions, ClusterClient, ClusterOptions, WayTold,
+    Bearer, BreakerListener, ClientError, ClientOptions, ClusterClient, ClusterOptions,
 };
 use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, info, o, warn};
@@ -71,7 +71,7 @@ impl MirrorPlan {
 
 /// Why a mirror stopped copying.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Trouble {
+pub(super) enum MirrorError {
     /// It may pass by itself.
     #[error("{0}")]
     Passing(String),
@@ -80,7 +80,7 @@ pub(super) enum Trouble {
     Stop(String),
 }
 
-impl Classify for Trouble {
+impl Classify for MirrorError {
     fn class(&self) -> ErrorClass {
         match self {
             Self::Passing(_) => ErrorClass::Retryable,
@@ -93,7 +93,7 @@ impl Classify for Trouble {
     }
 }
 
-impl From<ClientError> for Trouble {
+impl From<ClientError> for MirrorError {
     fn from(error: ClientError) -> Self {
         Self::Passing(with_causes(&error))
     }
@@ -192,7 +192,7 @@ impl Mirror {
 
     /// Adds the mirror below the root. If an operator must act, it goes out of service with
     /// the reason. What was copied is still served.
-    pub fn below(self, root: &Supervisor) {
+    pub fn spawn(self, root: &Supervisor) {
         let settings = Arc::clone(&self.context.settings);
         let name = self.plan.topic.to_string();
         let mirror = Arc::new(self);
@@ -201,7 +201,7 @@ impl Mirror {
             until_stopped(draining, async { Err(run.await) })
         });
         let own = supervisor("mirror", Strategy::OneForOne, Exhausted::Quarantine, &settings);
-        let spec = frontend::spec("topic", FAREWELL).named(name);
+        let spec = frontend::spec("topic", CLOSE_GRACE).named(name);
         let _ = root.supervisor(own).child(spec, ActorThread::Control, move |_, env| {
             FrontendActor::new(env, serve.clone())
         });
@@ -242,8 +242,8 @@ impl Mirror {
                     self.copy(&found, &mut copying);
                     self.log_progress(&mut last_logged);
                 }
-                Err(Trouble::Stop(reason)) => return reason,
-                Err(Trouble::Passing(reason)) => {
+                Err(MirrorError::Stop(reason)) => return reason,
+                Err(MirrorError::Passing(reason)) => {
                     warn!(self.logger, "not all partitions are copied yet"; "reason" => reason);
                 }
             }
@@ -271,7 +271,7 @@ impl Mirror {
                     self.plan.source()
                 ))
             }
-            Err(GuardedError::Failed(Trouble::Stop(reason))) => Err(reason),
+            Err(GuardedError::Failed(MirrorError::Stop(reason))) => Err(reason),
             Err(GuardedError::Failed(error)) => {
                 warn!(self.logger, "the source does not answer"; "error" => %error);
                 Ok(None)
@@ -331,12 +331,12 @@ impl Mirror {
         &self,
         client: &mut Option<ClusterClient>,
         known: Option<&MirrorOf>,
-    ) -> Result<Option<Found>, Trouble> {
+    ) -> Result<Option<Found>, MirrorError> {
         let client = match client {
             Some(client) => client,
             None => {
                 let logger = self.logger.clone();
-                let on_change = WayTold::by(move |address, from, to| {
+                let on_change = BreakerListener::by(move |address, from, to| {
                     info!(logger, "the circuit breaker of a source node changes"; "address" => address,
                         "from" => %from, "to" => %to);
                 });
@@ -353,12 +353,12 @@ impl Mirror {
         let topic = &self.plan.topic;
         let answer = client.any().await?.metadata(vec![topic.to_string()]).await?;
         if answer.cluster_id.is_empty() {
-            return Err(Trouble::Passing("the source is not part of a cluster yet".into()));
+            return Err(MirrorError::Passing("the source is not part of a cluster yet".into()));
         }
         if let Some(known) = known
             && known.cluster_id != answer.cluster_id
         {
-            return Err(Trouble::Stop(format!(
+            return Err(MirrorError::Stop(format!(
                 "{} belongs to cluster {}, and what was copied to cluster {}: give the addresses \
                  of the latter, or another --data-dir to copy from this one",
                 self.plan.source(),
@@ -373,7 +373,7 @@ impl Mirror {
         if let Some(known) = known
             && known.topic_id != found.id
         {
-            return Err(Trouble::Stop(format!(
+            return Err(MirrorError::Stop(format!(
                 "the topic {topic} was deleted at the source and made anew; what was copied is of \
                  the old one: stop this mirror, move its data directory away, and start again"
             )));
@@ -385,7 +385,7 @@ impl Mirror {
             .map(|partition| (Offset(partition.start_offset), Offset(partition.high_watermark)));
         let partitions: Vec<_> = partitions.collect();
         if partitions.len() < found.partitions.len() {
-            return Err(Trouble::Passing(format!(
+            return Err(MirrorError::Passing(format!(
                 "{} of {} partitions of {topic} can be asked for",
                 partitions.len(),
                 found.partitions.len()
@@ -402,13 +402,13 @@ impl Mirror {
         known: &mut Option<MirrorOf>,
         found: &Found,
         copying: u32,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), MirrorError> {
         let partitions = found.partitions.len() as u32;
         let catalogue = self.control.of(&found.of, partitions);
         if known.is_none() {
             let (data_dir, of) = (Arc::clone(&self.data_dir), found.of.clone());
             let written = blocking(move || data_dir.set_mirror(&of)).await;
-            written.map_err(|error| Trouble::Passing(with_causes(&error)))?;
+            written.map_err(|error| MirrorError::Passing(with_causes(&error)))?;
             *known = Some(found.of.clone());
             info!(self.logger, "a mirror begins"; "from" => self.plan.source(),
                 "cluster" => &found.of.cluster_id, "partitions" => partitions);
@@ -424,7 +424,7 @@ impl Mirror {
                 "partition" => hosted.partition, "offset" => start.0);
             let (context, plan) = (self.context.clone(), plan_from(&hosted, &catalogue));
             let begun = blocking(move || begin_at(&context, &plan, start)).await;
-            begun.map_err(Trouble::Passing)?;
+            begun.map_err(MirrorError::Passing)?;
         }
         self.control.publish(catalogue);
         Ok(())

@@ -1,34 +1,44 @@
 //! Where partitions end: from the replica here if it leads, otherwise from the node that does.
 
 use super::topics::NodeTopics;
-use crate::api::ends::{Ending, EndsApi};
+use crate::api::ends::{EndsApi, PendingEnds};
 use crate::api::groups::TopicPartition;
 use crate::api::partition::PartitionApi;
 use crate::api::topics::{Found, TopicsApi};
+use crate::frontends::links::NodeLinks;
 use crate::guards::tls::ClientTls;
 use crate::model::{NodeId, Offset};
-use crate::wire::client::ClientError;
 use crate::wire::pb::duramen::v1 as pb;
-use crate::wire::peer::{ENDS_MAX, PeerClient, PeerProof};
+use crate::wire::peer::{ENDS_MAX, PeerProof};
 use futures_util::future::join_all;
+use pb::peer_client::PeerClient;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long another node may take to answer.
 const CALL_MAX: Duration = Duration::from_secs(2);
 
-/// See the module. Cheap to clone.
+/// Clones share the connections to other nodes.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeEnds {
-    pub topics: NodeTopics,
-    pub tls: Option<ClientTls>,
-    pub proof: PeerProof,
+    topics: NodeTopics,
+    links: NodeLinks,
 }
 
-/// Partitions that another node leads, and their places among all that were asked for.
+/// Partitions that another node leads, and their positions among all that were asked for.
 type Asked = Vec<(usize, TopicPartition)>;
 
 impl NodeEnds {
+    /// `streams_max`: the calls that a node serves on one connection.
+    pub fn new(
+        topics: NodeTopics,
+        tls: Option<ClientTls>,
+        proof: PeerProof,
+        streams_max: u32,
+    ) -> Self {
+        Self { topics, links: NodeLinks::new(tls, proof, CALL_MAX, streams_max) }
+    }
+
     fn end_here(&self, at: &TopicPartition, must_lead: bool) -> Option<Offset> {
         match self.topics.partition(at.topic.as_str(), at.partition) {
             Ok(Found::Here(replica)) if !must_lead || replica.leads().is_some() => {
@@ -38,21 +48,37 @@ impl NodeEnds {
         }
     }
 
-    async fn ask(&self, node: NodeId, asked: &Asked) -> Result<Vec<i64>, ClientError> {
+    /// `None` if the node does not answer. The next call then opens a new connection, because this one may be
+    /// broken without a sign.
+    async fn ask(&self, node: NodeId, asked: &Asked) -> Option<Vec<i64>> {
         let address = self.topics.address_of(node);
-        let client = PeerClient::connect(&address, CALL_MAX, self.tls.as_ref()).await?;
-        let mut client = client.proving(&self.proof);
-        let cluster_id = self.topics.control().catalogue().cluster_id.clone();
         let mut ends = Vec::with_capacity(asked.len());
         for some in asked.chunks(ENDS_MAX) {
-            let partitions = some.iter().map(|(_, at)| pb::PartitionName {
-                topic: at.topic.to_string(),
-                partition: at.partition,
-            });
-            let (cluster_id, partitions) = (cluster_id.clone(), partitions.collect());
-            ends.extend(client.ends(pb::EndsRequest { cluster_id, partitions }).await?.ends);
+            let Some(answer) = self.call(&address, some).await else {
+                self.links.forget(&address);
+                return None;
+            };
+            ends.extend(answer.ends);
         }
-        Ok(ends)
+        Some(ends)
+    }
+
+    async fn call(
+        &self,
+        address: &str,
+        asked: &[(usize, TopicPartition)],
+    ) -> Option<pb::EndsResponse> {
+        let cluster_id = self.topics.control().catalogue().cluster_id.clone();
+        let partitions = asked.iter().map(|(_, at)| pb::PartitionName {
+            topic: at.topic.to_string(),
+            partition: at.partition,
+        });
+        let request = pb::EndsRequest { cluster_id, partitions: partitions.collect() };
+        // The node asks for itself, so it names no client.
+        let (link, request) = self.links.prepare(address, "", request).await.ok()?;
+        let mut client = PeerClient::new(link.channel());
+        let answer = tokio::time::timeout(CALL_MAX, client.ends(request)).await;
+        Some(answer.ok()?.ok()?.into_inner())
     }
 }
 
@@ -61,7 +87,7 @@ impl EndsApi for NodeEnds {
         partitions.iter().map(|at| self.end_here(at, true)).collect()
     }
 
-    fn ends(&self, partitions: Vec<TopicPartition>) -> Ending {
+    fn ends(&self, partitions: Vec<TopicPartition>) -> PendingEnds {
         let node = self.clone();
         Box::pin(async move {
             let mut ends = node.here(&partitions);

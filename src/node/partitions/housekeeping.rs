@@ -1,7 +1,7 @@
 //! Which logs the housekeeping actor looks after.
 
 use super::Registry;
-use crate::actors::housekeeping::{self, HousekeepingActor, Tended};
+use crate::actors::housekeeping::{self, HousekeepingActor, WatchedPartition};
 use crate::node::cluster::ClusterHome;
 use crate::supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts regular housekeeping for the logs of all partitions and of the controller.
-pub(crate) fn below(root: &Supervisor, partitions: Registry, home: Option<Arc<ClusterHome>>) {
-    let tended: housekeeping::ListTended = Arc::new(move || {
+pub(crate) fn spawn(root: &Supervisor, partitions: Registry, home: Option<Arc<ClusterHome>>) {
+    let watched: housekeeping::ListPartitions = Arc::new(move || {
         let (all, controller) = (partitions.all(), home.as_ref().and_then(|home| home.group()));
-        let planted = all.iter().filter_map(|(_, _, local)| local.planted());
-        let tended = planted.chain(&controller).map(|partition| Tended {
+        let started = all.iter().filter_map(|(_, _, local)| local.started());
+        let watched = started.chain(&controller).map(|partition| WatchedPartition {
             log: partition.log.clone(),
             handle: partition.handle.clone(),
             has_age_limit: {
@@ -23,9 +23,9 @@ pub(crate) fn below(root: &Supervisor, partitions: Registry, home: Option<Arc<Cl
                 options.retention_age_max.is_some() || options.segment_age_max.is_some()
             },
         });
-        tended.collect()
+        watched.collect()
     });
     let _ = root.child(housekeeping::spec(), ActorThread::Control, move |_, env| {
-        HousekeepingActor::new(env, Arc::clone(&tended), INTERVAL)
+        HousekeepingActor::new(env, Arc::clone(&watched), INTERVAL)
     });
 }

@@ -5,30 +5,33 @@ pub(super) mod ends;
 pub(super) mod files;
 pub(super) mod housekeeping;
 pub(super) mod partition;
+mod plans;
 pub(super) mod plugins;
 mod readers;
 pub(super) mod reconcile;
 mod registry;
+mod slots;
 pub(super) mod topic_settings;
 pub(super) mod topics;
 
 use super::supervisor;
 use super::task::blocking;
-use crate::actors::absent::{self, AbsentActor};
 use crate::actors::handle::PartitionHandle;
-use crate::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement, ReplicaState, TopicSettings};
+use crate::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement, TopicSettings};
 use crate::model::{Disposition, FIRST_TOPIC, GroupId, NodeId, ReplicaId, TopicName};
 use crate::ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord, Replicas};
 use crate::supervision::{
-    ActorPath, ActorThread, Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError,
-    TreeHandle,
+    Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError, TreeHandle,
 };
 use files::Mark;
 use futures_util::future::join_all;
-use partition::{Partition, PartitionContext, PartitionPlan};
+use partition::{PartitionContext, PartitionPlan};
+pub(super) use plans::plan_from;
+use plans::{plan_of, record_of};
 use registry::Table;
-pub(super) use registry::{Growth, Here, Local, Registry};
+pub(super) use registry::{LocalReplica, Registry, RegistryEntry, ReplicaSlot};
 use slog::{Logger, info, o, warn};
+use slots::{recover, start};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
@@ -40,12 +43,12 @@ const CLOSE_MAX: Duration = Duration::from_secs(30);
 /// Directories of replicas that are made or removed at a time.
 const CHANGED_AT_ONCE: usize = 16;
 /// Replicas that are stopped at a time.
-const UPROOTED_AT_ONCE: usize = 256;
+const REMOVED_AT_ONCE: usize = 256;
 const CLOSE_LOOK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Why the node's replicas are not what the catalogue says.
 #[derive(Debug, thiserror::Error)]
-pub enum PlantError {
+pub enum ReconcileError {
     /// The record of replicas cannot be read or written.
     #[error(transparent)]
     Record(#[from] DataDirError),
@@ -68,7 +71,7 @@ pub enum PlantError {
     },
 }
 
-impl PlantError {
+impl ReconcileError {
     /// Who must act: the node tries again by itself.
     pub fn disposition(&self) -> Disposition {
         Disposition::RebuildActor
@@ -95,7 +98,7 @@ impl Partitions {
     ///
     /// # Errors
     /// The record cannot be read.
-    pub(super) fn plant_recorded(
+    pub(super) fn start_recorded(
         root: &Supervisor,
         context: PartitionContext,
         data_dir: Arc<DataDir>,
@@ -145,7 +148,7 @@ impl Partitions {
         let marked = Mark::new(first.group, first.replica).write(&*context.disk, &directory);
         if let Err(error) = &marked {
             warn!(self.0.logger, "a replica's directory cannot be marked"; "error" => %error);
-            self.0.registry.put(vec![(first.topic, 0, plant(parent, context, plan))]);
+            self.0.registry.put(vec![(first.topic, 0, start(parent, context, plan))]);
             return Ok(());
         }
         let next = Replicas {
@@ -154,7 +157,7 @@ impl Partitions {
         };
         self.0.data_dir.set_replicas(&next)?;
         *record = next;
-        self.0.registry.put(vec![(first.topic, 0, plant(parent, context, plan))]);
+        self.0.registry.put(vec![(first.topic, 0, start(parent, context, plan))]);
         Ok(())
     }
 
@@ -182,7 +185,7 @@ impl Partitions {
     ///
     /// # Errors
     /// The first change that failed. The others are made where possible, and another call does the rest.
-    pub async fn follow(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), PlantError> {
+    pub async fn follow(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {
         if catalogue.cluster_id.is_empty() {
             return Ok(());
         }
@@ -201,7 +204,7 @@ impl Partitions {
                     unlisted.push(here);
                 }
                 Some(hosted) if *hosted.settings != local.plan.settings => {
-                    if local.planted().is_some() {
+                    if local.started().is_some() {
                         changed.push((here, hosted.settings.clone()));
                     }
                 }
@@ -213,8 +216,8 @@ impl Partitions {
         if catalogue.protocol >= CLEANUP_SINCE {
             self.0.data_dir.raise_format(FORMAT_VERSION)?;
         }
-        let resettled = self.resettle(&mut record, changed).await;
-        let mut failed = dropped.and(resettled);
+        let restarted = self.restart_changed(&mut record, changed).await;
+        let mut failed = dropped.and(restarted);
         let is_new =
             |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > record.seen_incarnation;
         let new: Vec<PartitionPlan> =
@@ -231,10 +234,10 @@ impl Partitions {
         }
         drop(record);
         for (_, _, local) in self.0.registry.all() {
-            if let (Some(planted), Some(placement)) =
-                (local.planted(), placements.get(&local.plan.group))
+            if let (Some(started), Some(placement)) =
+                (local.started(), placements.get(&local.plan.group))
             {
-                planted.handle.published().delete_before(placement.start);
+                started.handle.published().delete_before(placement.start);
                 self.desire(local.plan.group, placement);
             }
         }
@@ -254,18 +257,18 @@ impl Partitions {
         record: &mut Replicas,
         seen_incarnation: u32,
         new: Vec<PartitionPlan>,
-    ) -> Result<(), PlantError> {
+    ) -> Result<(), ReconcileError> {
         let mut next = record.clone();
         next.seen_incarnation = next.seen_incarnation.max(seen_incarnation);
         next.replicas.extend(new.iter().filter_map(record_of));
         self.write(record, next, new.clone(), PartitionPlan::prepare).await?;
-        let planted = new.into_iter().filter_map(|plan| {
+        let started = new.into_iter().filter_map(|plan| {
             info!(self.0.logger, "a replica was given to this node"; "partition" => plan.name(),
                 "replica" => %plan.me);
             let (topic, partition) = plan.place.clone()?;
-            Some((topic, partition, plant(&self.0.parent, &self.0.context, plan)))
+            Some((topic, partition, start(&self.0.parent, &self.0.context, plan)))
         });
-        self.0.registry.put(planted.collect());
+        self.0.registry.put(started.collect());
         Ok(())
     }
 
@@ -274,16 +277,16 @@ impl Partitions {
     async fn drop_replicas(
         &self,
         record: &mut Replicas,
-        unlisted: Vec<Here>,
+        unlisted: Vec<RegistryEntry>,
         placements: &BTreeMap<GroupId, &Placement>,
-    ) -> Result<(), PlantError> {
+    ) -> Result<(), ReconcileError> {
         for (_, _, local) in &unlisted {
             info!(self.0.logger, "a replica leaves this node"; "partition" => local.plan.name(),
                 "replica" => %local.plan.me);
         }
-        let (closed, uprooted) = self.uproot(unlisted, |here| here).await;
+        let (closed, removed) = self.remove(unlisted, |here| here).await;
         if closed.is_empty() {
-            return uprooted;
+            return removed;
         }
         let gone: BTreeSet<ReplicaId> = closed.iter().map(|(_, _, local)| local.plan.me).collect();
         let mut next = record.clone();
@@ -297,22 +300,22 @@ impl Partitions {
             }
         }
         self.0.registry.take(&closed);
-        uprooted
+        removed
     }
 
     /// Restarts replicas with new settings.
-    async fn resettle(
+    async fn restart_changed(
         &self,
         record: &mut Replicas,
-        changed: Vec<(Here, TopicSettings)>,
-    ) -> Result<(), PlantError> {
+        changed: Vec<(RegistryEntry, TopicSettings)>,
+    ) -> Result<(), ReconcileError> {
         for ((_, _, local), _) in &changed {
             info!(self.0.logger, "a partition starts again with other settings";
                 "partition" => local.plan.name());
         }
-        let (closed, uprooted) = self.uproot(changed, |(here, _)| here).await;
+        let (closed, removed) = self.remove(changed, |(here, _)| here).await;
         if closed.is_empty() {
-            return uprooted;
+            return removed;
         }
         let settings: BTreeMap<ReplicaId, &TopicSettings> =
             closed.iter().map(|((_, _, local), settings)| (local.plan.me, settings)).collect();
@@ -323,12 +326,12 @@ impl Partitions {
             }
         }
         self.write(record, next, Vec::new(), |_, _| Ok(())).await?;
-        let planted = closed.into_iter().map(|((topic, partition, local), settings)| {
+        let started = closed.into_iter().map(|((topic, partition, local), settings)| {
             let plan = PartitionPlan { settings, ..local.plan.clone() };
-            (topic, partition, plant(&self.0.parent, &self.0.context, plan))
+            (topic, partition, start(&self.0.parent, &self.0.context, plan))
         });
-        self.0.registry.put(planted.collect());
-        uprooted
+        self.0.registry.put(started.collect());
+        removed
     }
 
     /// Changes the directories of some replicas, then records those that the node has from now on.
@@ -338,12 +341,12 @@ impl Partitions {
         next: Replicas,
         plans: Vec<PartitionPlan>,
         change: fn(&PartitionPlan, &PartitionContext) -> io::Result<()>,
-    ) -> Result<(), PlantError> {
+    ) -> Result<(), ReconcileError> {
         let (context, data_dir) = (self.0.context.clone(), Arc::clone(&self.0.data_dir));
         let written = next.clone();
         blocking(move || {
             at_once(&plans, |plan| change(plan, &context))?;
-            data_dir.set_replicas(&written).map_err(PlantError::from)
+            data_dir.set_replicas(&written).map_err(ReconcileError::from)
         })
         .await?;
         *record = next;
@@ -352,19 +355,19 @@ impl Partitions {
 
     /// Removes replicas from the tree and waits until they have closed their logs. Returns those
     /// that have, and the first error of the others.
-    async fn uproot<T>(
+    async fn remove<T>(
         &self,
         all: Vec<T>,
-        here: impl Fn(&T) -> &Here,
-    ) -> (Vec<T>, Result<(), PlantError>) {
+        here: impl Fn(&T) -> &RegistryEntry,
+    ) -> (Vec<T>, Result<(), ReconcileError>) {
         let (mut closed, mut outcome) = (Vec::with_capacity(all.len()), Ok(()));
         let mut left = all.into_iter();
         loop {
-            let some: Vec<T> = left.by_ref().take(UPROOTED_AT_ONCE).collect();
+            let some: Vec<T> = left.by_ref().take(REMOVED_AT_ONCE).collect();
             if some.is_empty() {
                 return (closed, outcome);
             }
-            let ended = join_all(some.iter().map(|one| self.uproot_one(here(one)))).await;
+            let ended = join_all(some.iter().map(|one| self.remove_one(here(one)))).await;
             for (one, ended) in some.into_iter().zip(ended) {
                 match ended {
                     Ok(()) => closed.push(one),
@@ -374,11 +377,14 @@ impl Partitions {
         }
     }
 
-    async fn uproot_one(&self, (topic, partition, local): &Here) -> Result<(), PlantError> {
+    async fn remove_one(
+        &self,
+        (topic, partition, local): &RegistryEntry,
+    ) -> Result<(), ReconcileError> {
         let Inner { context, parent, .. } = &*self.0;
-        let (path, plan) = match &local.growth {
-            Growth::Planted(planted) => (&planted.path, Some(&planted.plan)),
-            Growth::Absent(path, _) => (path, None),
+        let (path, plan) = match &local.slot {
+            ReplicaSlot::Started(started) => (&started.path, Some(&started.plan)),
+            ReplicaSlot::Absent(path, _) => (path, None),
         };
         readers::end(local, None);
         context.groups.remove(local.plan.group);
@@ -393,7 +399,7 @@ impl Partitions {
             }
         };
         let in_time = tokio::time::timeout(CLOSE_MAX, closed).await;
-        in_time.map_err(|_| PlantError::Closing { replica: format!("{topic}/{partition}") })
+        in_time.map_err(|_| ReconcileError::Closing { replica: format!("{topic}/{partition}") })
     }
 
     /// Objects that must be gone once the node has stopped, with their names.
@@ -401,59 +407,14 @@ impl Partitions {
         let mut traces: Vec<super::Trace> =
             vec![("the registry of partitions", Arc::downgrade(&self.0) as _)];
         for (_, _, local) in self.0.registry.all() {
-            let Some(planted) = local.planted() else { continue };
+            let Some(started) = local.started() else { continue };
             // Held by the flush threads as well.
-            let plan = Arc::downgrade(&planted.plan);
+            let plan = Arc::downgrade(&started.plan);
             traces.push(("the log's plan, or a flush thread", plan as _));
-            let published = Arc::downgrade(planted.handle.published());
+            let published = Arc::downgrade(started.handle.published());
             traces.push(("what the partition published, or a handle on it", published as _));
         }
         traces
-    }
-}
-
-/// The plan that a recorded replica is restarted from.
-fn plan_of(known: &ReplicaRecord) -> PartitionPlan {
-    PartitionPlan {
-        group: known.group,
-        place: Some((known.topic.clone(), known.partition)),
-        me: known.replica,
-        founders: known.founders.clone(),
-        settings: TopicSettings(known.settings.clone()),
-    }
-}
-
-fn record_of(plan: &PartitionPlan) -> Option<ReplicaRecord> {
-    let (topic, partition) = plan.place.clone()?;
-    Some(ReplicaRecord {
-        group: plan.group,
-        topic,
-        partition,
-        replica: plan.me,
-        founders: plan.founders.clone(),
-        settings: plan.settings.0.clone(),
-    })
-}
-
-pub(super) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> PartitionPlan {
-    let id = hosted.replica.id;
-    let founders = match catalogue.placement(hosted.group) {
-        Some(placement) if !placement.founders.is_empty() => placement.founders.clone(),
-        // Without a list of founders (before protocol 2) the replica with the lowest incarnation
-        // founds the group alone. The others join through it.
-        Some(placement) if hosted.replica.state == ReplicaState::Member => {
-            let mut others = placement.replicas.iter();
-            let is_first = others.all(|other| other.id.incarnation() >= id.incarnation());
-            if is_first { vec![id] } else { Vec::new() }
-        }
-        _ => Vec::new(),
-    };
-    PartitionPlan {
-        group: hosted.group,
-        place: Some((hosted.topic.clone(), hosted.partition)),
-        me: id,
-        founders,
-        settings: hosted.settings.clone(),
     }
 }
 
@@ -462,9 +423,9 @@ pub(super) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> Partition
 fn at_once(
     plans: &[PartitionPlan],
     change: impl Fn(&PartitionPlan) -> io::Result<()> + Sync,
-) -> Result<(), PlantError> {
+) -> Result<(), ReconcileError> {
     let change = |plan: &PartitionPlan| {
-        change(plan).map_err(|source| PlantError::Directory { replica: plan.name(), source })
+        change(plan).map_err(|source| ReconcileError::Directory { replica: plan.name(), source })
     };
     let share = plans.len().div_ceil(CHANGED_AT_ONCE).max(1);
     std::thread::scope(|scope| {
@@ -477,56 +438,6 @@ fn at_once(
     })
 }
 
-/// Starts a recorded replica, if its files are there. Blocks.
-fn recover(parent: &Supervisor, context: &PartitionContext, plan: PartitionPlan) -> Arc<Local> {
-    let directory = plan.directory(&context.settings);
-    let wanted = Mark::new(plan.group, plan.me);
-    let links = files::refuse_links(&context.settings.data_dir, &directory);
-    let reason = match links.and_then(|()| Mark::read(&*context.disk, &directory)) {
-        Ok(Some(mark)) if mark == wanted => return plant(parent, context, plan),
-        Ok(Some(_)) => format!("{} holds the files of another replica", directory.display()),
-        Ok(None) => format!("its files are gone ({})", directory.display()),
-        Err(error) => format!("{} cannot be read: {error}", directory.display()),
-    };
-    let node = plan.me.node();
-    let reason = format!(
-        "{reason}: a replica without its vote must not vote; put the files back, or type \
-         `duramen node replace {node}` at another node"
-    );
-    warn!(context.logger, "a replica is not started"; "partition" => plan.name(), "reason" => &reason);
-    let path = absent_below(parent, context, &plan, reason.clone());
-    Arc::new(Local { growth: Growth::Absent(path, reason), plan })
-}
-
-fn absent_below(
-    parent: &Supervisor,
-    context: &PartitionContext,
-    plan: &PartitionPlan,
-    reason: String,
-) -> ActorPath {
-    let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, &context.settings);
-    let path = parent.path().child(&plan.name());
-    if let Ok(supervisor) = parent.try_supervisor(spec.named(plan.name())) {
-        let _ = supervisor.child(absent::spec(), ActorThread::Control, move |_, env| {
-            AbsentActor::new(env, reason.clone())
-        });
-    }
-    path
-}
-
-fn plant(parent: &Supervisor, context: &PartitionContext, plan: PartitionPlan) -> Arc<Local> {
-    let growth = match Partition::plant(parent, context, &plan) {
-        Ok(partition) => Growth::Planted(partition),
-        Err(error) => {
-            let path = parent.path().child(&plan.name());
-            warn!(context.logger, "a replica is not started"; "partition" => plan.name(),
-                "error" => %error);
-            Growth::Absent(path, format!("it has no place in the tree: {error}"))
-        }
-    };
-    Arc::new(Local { plan, growth })
-}
-
 /// For tests: the tree that replicas are started in, and where partitions are on disk.
 impl Partitions {
     /// The tree.
@@ -537,7 +448,7 @@ impl Partitions {
     /// Whether a partition's log is open and no thread works on it.
     pub fn is_at_rest(&self, topic: &str, partition: u32) -> bool {
         let local = self.0.registry.local(topic, partition);
-        local.is_some_and(|local| local.planted().is_some_and(|one| one.plan.is_at_rest()))
+        local.is_some_and(|local| local.started().is_some_and(|one| one.plan.is_at_rest()))
     }
 
     /// Where the files of a partition are.

@@ -5,9 +5,9 @@ use super::files::{self, Mark};
 use super::plugins;
 use super::topic_settings::overridden;
 use crate::actors::gather::GatherOptions;
-use crate::actors::groups::{Groups, Here, Wanted};
+use crate::actors::groups::{Groups, LocalReplica, Wanted};
 use crate::actors::handle::PartitionHandle;
-use crate::actors::log::{self as log_actor, Crew, Lives, LogActor, LogPlan};
+use crate::actors::log::{self as log_actor, IoPool, LogActor, LogPlan, SharedLogState};
 use crate::actors::peers::PeerPost;
 use crate::actors::plugins::Plugins;
 use crate::actors::published::Published;
@@ -52,7 +52,7 @@ pub(crate) struct PartitionContext {
     pub logger: Logger,
     pub instruments: Instruments,
     pub shard: ActorThread,
-    pub crew: Arc<Crew>,
+    pub io_pool: Arc<IoPool>,
     pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
     pub post: Arc<dyn PeerPost>,
@@ -139,7 +139,7 @@ pub(crate) struct Partition {
 impl Partition {
     /// Adds the replica's supervisor below `parent`, with its actors on the shard.
     /// From then on it gets messages from peers.
-    pub fn plant(
+    pub fn start(
         parent: &Supervisor,
         context: &PartitionContext,
         wanted: &PartitionPlan,
@@ -167,11 +167,11 @@ impl Partition {
             logger: logger.new(o!("actor" => path.child("log"))),
             instruments: instruments.clone(),
             metrics: Arc::clone(&metrics),
-            crew: Arc::clone(&context.crew),
+            io_pool: Arc::clone(&context.io_pool),
             is_urgent: wanted.place.is_none(),
-            lives: Lives::default(),
+            shared: SharedLogState::default(),
         });
-        let log = log_below(&supervisor, context, &plan)?;
+        let log = spawn_log(&supervisor, context, &plan)?;
         let members = Wanted::default();
         let raft = {
             let log = log.clone();
@@ -191,7 +191,7 @@ impl Partition {
                 RaftActor::new(env, log.clone(), Arc::clone(&plan))
             })?
         };
-        let here = Here { replica: wanted.me, raft: raft.clone(), wanted: members };
+        let here = LocalReplica { replica: wanted.me, raft: raft.clone(), wanted: members };
         context.groups.add(wanted.group, here);
         let handle = PartitionHandle::new(
             raft.clone(),
@@ -208,7 +208,7 @@ impl Partition {
     }
 }
 
-fn log_below(
+fn spawn_log(
     supervisor: &Supervisor,
     context: &PartitionContext,
     plan: &Arc<LogPlan>,

@@ -7,7 +7,7 @@ use crate::actors::handle::PartitionHandle;
 use crate::actors::plugins::{Chain, PluginQueue, Plugins, Program};
 use crate::log::batch::BatchLimits;
 use crate::node::task::until_stopped;
-use crate::node::{FAREWELL, supervisor};
+use crate::node::{CLOSE_GRACE, supervisor};
 use crate::ops::settings::{LogSettings, Settings, WhenUnavailable};
 use crate::supervision::{ActorThread, Exhausted, Order, Strategy, Supervisor, TreeError};
 use futures_util::FutureExt;
@@ -16,7 +16,7 @@ use slog::{Logger, o};
 use std::sync::Arc;
 
 /// Adds the plugins below `root`. Added before the partitions and the front ends, they stop after them.
-pub(crate) fn below(root: &Supervisor, settings: &Settings, logger: &Logger) -> Arc<Plugins> {
+pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> Arc<Plugins> {
     let (wanted, bytes_max) = (&settings.plugins, settings.rpc.message_bytes_max.len());
     let mut plugins = Plugins::new(settings.rpc.request_deadline);
     if wanted.programs.0.is_empty() && wanted.servers.0.is_empty() {
@@ -76,7 +76,7 @@ pub(crate) fn guard(
     let serve = Serve::new(move |draining| {
         until_stopped(draining, Arc::clone(&queue).serve(partition.clone()).map(Ok))
     });
-    let spec = frontend::spec("transform", FAREWELL);
+    let spec = frontend::spec("transform", CLOSE_GRACE);
     parent
         .try_child(spec, context.shard.clone(), move |_, env| {
             FrontendActor::new(env, serve.clone())

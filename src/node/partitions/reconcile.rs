@@ -13,13 +13,13 @@ use std::time::Duration;
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Puts the task below `root`.
-pub(crate) fn below(
+pub(crate) fn spawn(
     root: &Supervisor,
     partitions: Partitions,
     control: Arc<dyn ControlApi>,
     logger: Logger,
 ) {
-    task::below(root, "planter", move || {
+    task::spawn(root, "planter", move || {
         follow(partitions.clone(), Arc::clone(&control), logger.clone())
     });
 }

@@ -26,33 +26,32 @@ struct Shared {
     has_recovered: AtomicBool,
 }
 
-pub(crate) type Table = BTreeMap<TopicName, BTreeMap<u32, Arc<Local>>>;
+pub(crate) type Table = BTreeMap<TopicName, BTreeMap<u32, Arc<LocalReplica>>>;
 
 /// A replica and where it is: topic and partition.
-pub(crate) type Here = (TopicName, u32, Arc<Local>);
+pub(crate) type RegistryEntry = (TopicName, u32, Arc<LocalReplica>);
 
 /// A replica that was assigned to this node.
 #[derive(Debug)]
-pub(crate) struct Local {
+pub(crate) struct LocalReplica {
     pub plan: PartitionPlan,
-    pub growth: Growth,
+    pub slot: ReplicaSlot,
 }
 
-/// Whether the replica was started.
+/// A running replica, or the reason why there is none.
 #[derive(Debug)]
-pub(crate) enum Growth {
-    /// It was started.
-    Planted(Partition),
+pub(crate) enum ReplicaSlot {
+    Started(Partition),
     /// It was not started: its path in the tree, and the reason.
     Absent(ActorPath, String),
 }
 
-impl Local {
+impl LocalReplica {
     /// The replica, if it was started.
-    pub fn planted(&self) -> Option<&Partition> {
-        match &self.growth {
-            Growth::Planted(partition) => Some(partition),
-            Growth::Absent(..) => None,
+    pub fn started(&self) -> Option<&Partition> {
+        match &self.slot {
+            ReplicaSlot::Started(partition) => Some(partition),
+            ReplicaSlot::Absent(..) => None,
         }
     }
 
@@ -66,14 +65,14 @@ impl Local {
 
     /// Whether its log is not open yet because the process has too many files open.
     pub fn is_short_of_files(&self) -> bool {
-        self.planted().is_some_and(|one| one.handle.published().is_short_of_files())
+        self.started().is_some_and(|one| one.handle.published().is_short_of_files())
     }
 
     /// The state, and the reason if something is wrong.
     pub fn state(&self) -> (PartitionState, String) {
-        match &self.growth {
-            Growth::Planted(partition) => partition.handle.state(),
-            Growth::Absent(_, reason) => (PartitionState::Quarantined, reason.clone()),
+        match &self.slot {
+            ReplicaSlot::Started(partition) => partition.handle.state(),
+            ReplicaSlot::Absent(_, reason) => (PartitionState::Quarantined, reason.clone()),
         }
     }
 }
@@ -87,27 +86,27 @@ impl Registry {
     pub fn get(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
         let table = self.0.table.load();
         let local = table.get(topic)?.get(&partition)?;
-        local.planted().map(|planted| planted.handle.clone())
+        local.started().map(|started| started.handle.clone())
     }
 
     /// As [`Registry::get`], for clients: an internal topic can only be read.
     pub fn get_for_clients(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
         let table = self.0.table.load();
         let local = table.get(topic)?.get(&partition)?;
-        let handle = local.planted()?.handle.clone();
+        let handle = local.started()?.handle.clone();
         if !local.plan.settings.0.contains_key(INTERNAL) {
             return Some(handle);
         }
         Some(handle.read_only("only the node itself appends to an internal topic".into()))
     }
 
-    pub fn local(&self, topic: &str, partition: u32) -> Option<Arc<Local>> {
+    pub fn local(&self, topic: &str, partition: u32) -> Option<Arc<LocalReplica>> {
         self.0.table.load().get(topic)?.get(&partition).cloned()
     }
 
-    pub fn all(&self) -> Vec<Here> {
+    pub fn all(&self) -> Vec<RegistryEntry> {
         let table = self.0.table.load();
-        let of = |(topic, partitions): (&TopicName, &BTreeMap<u32, Arc<Local>>)| {
+        let of = |(topic, partitions): (&TopicName, &BTreeMap<u32, Arc<LocalReplica>>)| {
             let topic = topic.clone();
             let each = partitions.iter();
             each.map(move |(n, local)| (topic.clone(), *n, Arc::clone(local))).collect::<Vec<_>>()
@@ -115,32 +114,32 @@ impl Registry {
         table.iter().flat_map(of).collect()
     }
 
-    pub fn of_group(&self, group: GroupId) -> Option<Arc<Local>> {
+    pub fn of_group(&self, group: GroupId) -> Option<Arc<LocalReplica>> {
         let table = self.0.table.load();
         let here = table.values().flat_map(BTreeMap::values);
         here.into_iter().find(|local| local.plan.group == group).cloned()
     }
 
-    pub fn of_topic(&self, topic: &str) -> Vec<(u32, Arc<Local>)> {
+    pub fn of_topic(&self, topic: &str) -> Vec<(u32, Arc<LocalReplica>)> {
         let table = self.0.table.load();
         let here = table.get(topic).into_iter().flatten();
         here.map(|(n, local)| (*n, Arc::clone(local))).collect()
     }
 
     /// Adds all at once, because each call copies the whole table.
-    pub fn put(&self, planted: Vec<Here>) {
+    pub fn put(&self, started: Vec<RegistryEntry>) {
         // Noted now: afterwards the new replicas would look like an unfinished start of the node.
         self.has_recovered();
         self.0.table.rcu(|table| {
             let mut table = Table::clone(table);
-            for (topic, partition, local) in &planted {
+            for (topic, partition, local) in &started {
                 table.entry(topic.clone()).or_default().insert(*partition, Arc::clone(local));
             }
             table
         });
     }
 
-    pub fn take(&self, gone: &[Here]) {
+    pub fn take(&self, gone: &[RegistryEntry]) {
         self.0.table.rcu(|table| {
             let mut table = Table::clone(table);
             for (topic, partition, _) in gone {
@@ -164,7 +163,7 @@ impl Registry {
 
     /// Waits until each replica has recovered, is out of service, or waits for free file descriptors.
     pub(crate) async fn settled(&self) {
-        let is_under_way = |(_, _, local): &Here| local.is_under_way();
+        let is_under_way = |(_, _, local): &RegistryEntry| local.is_under_way();
         loop {
             // Wait for each replica, then look again: others may have restarted meanwhile.
             let under_way: Vec<_> = self.all().into_iter().filter(is_under_way).collect();
@@ -188,13 +187,13 @@ impl Registry {
     /// True when all logs are closed and no flush thread is left.
     pub fn are_closed(&self) -> bool {
         let all = self.all();
-        all.iter().all(|(_, _, local)| local.planted().is_none_or(|one| one.plan.is_closed()))
+        all.iter().all(|(_, _, local)| local.started().is_none_or(|one| one.plan.is_closed()))
     }
 }
 
 impl LocalReplicas for Registry {
     fn quarantined(&self) -> Vec<String> {
-        let is_out = |(.., local): &Here| local.state().0 == PartitionState::Quarantined;
+        let is_out = |(.., local): &RegistryEntry| local.state().0 == PartitionState::Quarantined;
         let out = self.all().into_iter().filter(is_out);
         out.map(|(topic, number, _)| format!("{topic}/{number}")).collect()
     }

@@ -1,7 +1,7 @@
 //! All topics as front ends see them: replicas on this node from the registry, the others
 //! from the catalogue and the table of leaders.
 
-use super::{Growth, Local, Registry};
+use super::{LocalReplica, Registry, ReplicaSlot};
 use crate::actors::handle::PartitionHandle;
 use crate::api::control::ControlApi;
 use crate::api::partition::{
@@ -13,14 +13,13 @@ use crate::api::topics::{
 };
 use crate::cluster::{Catalogue, NodeState, Topic};
 use crate::model::{Durability, GroupId, NodeId, Offset, Term, TopicName};
-use crate::node::cluster::group_health::GroupSight;
+use crate::node::cluster::group_health::GroupHealth;
 use std::sync::Arc;
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub struct NodeTopics {
     pub(crate) partitions: Registry,
-    pub(crate) groups: GroupSight,
+    pub(crate) groups: GroupHealth,
     /// Set if this node accepts no records; says where to produce instead.
     pub read_only: Option<Arc<str>>,
 }
@@ -47,7 +46,7 @@ impl NodeTopics {
         let known_here = known.and_then(|known| Some((known.leader?.node(), known.term)));
         known_here.or_else(|| {
             let here = self.partitions.of_group(group)?;
-            let published = here.planted()?.handle.published();
+            let published = here.started()?.handle.published();
             let leads = published.replica().role == ReplicaRole::Leader;
             leads.then(|| (here.plan.me.node(), published.term()))
         })
@@ -107,10 +106,10 @@ impl NodeTopics {
 }
 
 /// The status of a replica, whether it was started or not.
-pub(crate) fn status_of(local: &Local) -> PartitionStatus {
-    match &local.growth {
-        Growth::Planted(planted) => planted.handle.describe(),
-        Growth::Absent(_, reason) => PartitionStatus {
+pub(crate) fn status_of(local: &LocalReplica) -> PartitionStatus {
+    match &local.slot {
+        ReplicaSlot::Started(started) => started.handle.describe(),
+        ReplicaSlot::Absent(_, reason) => PartitionStatus {
             state: PartitionState::Quarantined,
             reason: reason.clone(),
             start: Offset(0),
@@ -148,7 +147,7 @@ impl TopicsApi for NodeTopics {
         if here.is_empty() {
             self.elsewhere(topic, 0)?;
         }
-        let status = |local: &Local| {
+        let status = |local: &LocalReplica| {
             let mut status = status_of(local);
             if status.state == PartitionState::Serving && status.reason.is_empty() {
                 let trouble = self.groups.trouble_of(local);

@@ -22,7 +22,7 @@ const WARNINGS_MAX: usize = 10;
 const PORT_TRIES: u32 = 16;
 
 /// Size and modification time of a file, which show that it has changed.
-type Look = Option<(u64, Option<SystemTime>)>;
+type FileStamp = Option<(u64, Option<SystemTime>)>;
 
 pub(super) static PORT: Port = Port {
     section: "dns",
@@ -35,7 +35,7 @@ pub(super) static PORT: Port = Port {
 
 fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
     let Some(addr) = settings.dns.addr else { return Ok(None) };
-    let file = settings.dns.records.clone().map(|path| (look(&path), path));
+    let file = settings.dns.records.clone().map(|path| (stamp(&path), path));
     let records = Arc::new(ArcSwap::from_pointee(records(&settings.dns)?));
     let (tcp, udp) = sockets(addr).map_err(|source| PORT.cannot_listen(addr, source))?;
     let build = |context: &FrontendContext, backend| {
@@ -43,7 +43,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
             let records = Arc::clone(&records);
             let logger = context.logger.new(o!("actor" => "node/dns-records"));
             log_warnings(&records.load(), &path, &logger);
-            task::below(&context.root, "dns-records", move || {
+            task::spawn(&context.root, "dns-records", move || {
                 watch(path.clone(), seen, Arc::clone(&records), logger.clone())
             });
         }
@@ -60,11 +60,7 @@ fn frontend(
     records: Arc<ArcSwap<Records>>,
 ) -> DnsFrontend<NodeTopics> {
     let Settings { dns, shutdown, .. } = &*context.settings;
-    let limits = DnsLimits {
-        queries_per_second: dns.queries_per_second,
-        grace: shutdown.grace,
-        ..DnsLimits::default()
-    };
+    let limits = DnsLimits { queries_per_second: dns.queries_per_second, grace: shutdown.grace };
     DnsFrontend {
         backend,
         control: Arc::clone(&context.admin.view.control),
@@ -72,7 +68,7 @@ fn frontend(
         records,
         upstream: dns.upstream,
         open_recursion: dns.open_recursion,
-        faults: context.dns_faults(),
+        faults: context.dns_faults.clone(),
         limits,
     }
 }
@@ -86,10 +82,10 @@ pub fn records(settings: &DnsSettings) -> Result<Records, NodeError> {
     read(file).map_err(|cause| NodeError::DnsRecords { file: file.clone(), cause })
 }
 
-async fn watch(path: PathBuf, mut seen: Look, records: Arc<ArcSwap<Records>>, logger: Logger) {
+async fn watch(path: PathBuf, mut seen: FileStamp, records: Arc<ArcSwap<Records>>, logger: Logger) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let now = look(&path);
+        let now = stamp(&path);
         if now == seen {
             continue;
         }
@@ -114,7 +110,7 @@ fn log_warnings(records: &Records, path: &Path, logger: &Logger) {
     }
 }
 
-fn look(path: &Path) -> Look {
+fn stamp(path: &Path) -> FileStamp {
     let metadata = fs::metadata(path).ok()?;
     Some((metadata.len(), metadata.modified().ok()))
 }

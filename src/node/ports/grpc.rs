@@ -1,6 +1,6 @@
 //! The gRPC port, for clients and other nodes.
 
-use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket};
+use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, port_limits};
 use crate::frontends::grpc::{GrpcFrontend, PROTOCOL, RpcLimits};
 use crate::ops::settings::Settings;
 
@@ -21,27 +21,15 @@ pub(super) fn frontend(
     context: &FrontendContext,
     backend: NodeBackend,
 ) -> GrpcFrontend<NodeTopics> {
-    let rpc = &context.settings.rpc;
     context.admit_workers(&backend.counters);
     let limits = RpcLimits {
-        connections_max: rpc.connections_max as usize,
-        streams_max: rpc.streams_max,
-        cancelled_max: 8 * rpc.streams_max as usize,
-        calls: context.calls(),
-        workers_max: context.settings.admission.workers_max as usize,
-        request_budget: context.request_budget(),
-        message_bytes_max: rpc.message_bytes_max.len(),
-        outstanding_batches_max: rpc.outstanding_batches_max as usize,
-        request_deadline: rpc.request_deadline,
-        idle_max: rpc.idle_timeout,
-        forward: rpc.forward,
-        rotation_grace: context.settings.tls.rotation_grace,
-        grace: context.settings.shutdown.grace,
-        ..RpcLimits::default()
+        calls: context.limits.calls.clone(),
+        request_budget: context.limits.request_budget.clone(),
+        ..port_limits::rpc(&context.settings)
     };
     let (peer, admin) = (Some(context.peer.clone()), Some(context.admin.clone()));
     let groups = Some(context.groups.clone());
     let queue = context.queue.clone();
-    let dns_faults = context.settings.dns.addr.map(|_| context.dns_faults());
+    let dns_faults = context.settings.dns.addr.map(|_| context.dns_faults.clone());
     GrpcFrontend { backend, limits, peer, admin, groups, queue, dns_faults }
 }

@@ -1,7 +1,7 @@
 //! The HTTP port, for clients, probes and the console.
 
 use super::reports::NodeReports;
-use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, grpc};
+use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, grpc, port_limits};
 use crate::frontends::http::{HostNames, HttpFrontend, HttpLimits, PROTOCOL};
 use crate::observe::metrics::Measure;
 use crate::ops::settings::Settings;
@@ -21,22 +21,13 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
 }
 
 fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend<NodeTopics> {
-    let http = &context.settings.http;
     context.admit_workers(&backend.counters);
     let limits = HttpLimits {
-        connections_max: http.connections_max as usize,
-        workers_max: context.settings.admission.workers_max as usize,
-        request_budget: context.request_budget(),
-        body_bytes_max: http.body_bytes_max.len(),
-        request_deadline: context.settings.rpc.request_deadline,
-        forward: context.settings.rpc.forward,
-        streams_max: context.settings.rpc.streams_max,
-        rotation_grace: context.settings.tls.rotation_grace,
-        grace: context.settings.shutdown.grace,
+        request_budget: context.limits.request_budget.clone(),
         host_names: host_names(context),
-        ..HttpLimits::default()
+        ..port_limits::http(&context.settings)
     };
-    let measure = Arc::clone(&context.readings) as Arc<dyn Measure>;
+    let measure = Arc::clone(&context.metrics) as Arc<dyn Measure>;
     let queue = context.queue.clone();
     let directory = context.admin.directory.clone();
     let grpc = Some(grpc::frontend(context, backend.clone()));

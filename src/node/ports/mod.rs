@@ -6,13 +6,16 @@ pub(super) mod dns;
 mod grpc;
 mod http;
 mod kafka;
+pub(super) mod limits;
+#[doc(hidden)]
+pub mod port_limits;
 pub(super) mod readiness;
 mod reports;
 
 pub use context::FrontendContext;
 
 use super::partitions::topics::NodeTopics;
-use super::{FAREWELL, NodeError};
+use super::{CLOSE_GRACE, NodeError};
 use crate::actors::frontend::{self, FrontendActor, Serve};
 use crate::frontends::backend::Backend;
 use crate::guards::OpenFiles;
@@ -150,7 +153,7 @@ impl Ports {
             let serve = build(context, context.backend(port.protocol.name, counters));
             let place = if port.serves_probes { ActorThread::Control } else { shard.clone() };
             let spec =
-                frontend::spec(port.protocol.name, context.settings.shutdown.grace + FAREWELL);
+                frontend::spec(port.protocol.name, context.settings.shutdown.grace + CLOSE_GRACE);
             let _ =
                 frontends.child(spec, place, move |_, env| FrontendActor::new(env, serve.clone()));
         }

@@ -4,8 +4,8 @@ use crate::api::partition::PartitionState;
 use crate::api::readiness::{Condition, Readiness, SubsystemStatus};
 use crate::cluster::NodeState;
 use crate::model::GroupId;
-use crate::node::cluster::group_health::GroupSight;
-use crate::node::partitions::{Local, Registry};
+use crate::node::cluster::group_health::GroupHealth;
+use crate::node::partitions::{LocalReplica, Registry};
 use std::time::Duration;
 
 /// How long after its start a node is not ready because it lacks the cluster's catalogue. It gets that from a
@@ -13,17 +13,16 @@ use std::time::Duration;
 /// ready, the first must become ready without the others.
 pub(crate) const CATALOGUE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// See the module.
 pub(crate) struct NodeReadiness {
     partitions: Registry,
-    groups: GroupSight,
+    groups: GroupHealth,
     /// When the node started (monotonic time).
     started: Duration,
 }
 
 impl NodeReadiness {
     /// For a node that starts now.
-    pub fn new(partitions: Registry, groups: GroupSight) -> Self {
+    pub fn new(partitions: Registry, groups: GroupHealth) -> Self {
         let started = groups.clock.monotonic();
         Self { partitions, groups, started }
     }
@@ -60,7 +59,7 @@ impl NodeReadiness {
 
     /// A partition that has no leader accepts no records. That does not make its node unready: no other node
     /// would serve better, and a rolling restart would wait for ever.
-    fn of_partition(&self, local: &Local) -> (Condition, String) {
+    fn of_partition(&self, local: &LocalReplica) -> (Condition, String) {
         let (state, reason) = local.state();
         let condition = condition_of(local, state, &reason);
         if !reason.is_empty() {
@@ -131,7 +130,7 @@ impl Readiness for NodeReadiness {
     }
 }
 
-fn condition_of(local: &Local, state: PartitionState, reason: &str) -> Condition {
+fn condition_of(local: &LocalReplica, state: PartitionState, reason: &str) -> Condition {
     match state {
         // Other partitions go on working, and this may last long.
         _ if local.is_short_of_files() => Condition::Degraded,

@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use std::io;
 use std::sync::Arc;
 
-/// See the module.
 pub(crate) struct NodeReports {
     pub settings: Arc<Settings>,
     /// See [`Node::show_settings`].

@@ -4,16 +4,16 @@
 use super::hosts::Hosts;
 use crate::api::ends::EndsApi;
 use crate::api::groups::{
-    Answering, Asker, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
+    Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
 };
 use crate::api::topics::TopicsApi;
 use crate::cluster::{Catalogue, INTERNAL_SINCE, Topic};
 use crate::model::{Clock, GroupId, NodeId, Term, TopicId, TopicName, with_causes};
-use crate::node::metrics::groups::GroupReadings;
+use crate::node::metrics::groups::GroupMetrics;
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::task;
 use crate::services::groups::{Answer, Groups, Options, Request, Topics, TopicsVersion};
-use crate::services::host::NotServed;
+use crate::services::host::{NotServed, ServiceHandle};
 use crate::supervision::Supervisor;
 use futures_util::future::join_all;
 use slog::{Logger, warn};
@@ -42,7 +42,7 @@ const LOADING_LOOK: Duration = Duration::from_millis(50);
 /// How long to wait for the controller to confirm the catalogue.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
-/// See the module. Cheap to clone.
+/// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeGroups(Arc<Inner>);
 
@@ -53,7 +53,28 @@ struct Inner {
     hosts: Arc<Hosts<Groups>>,
     /// A client has asked for a group, and there is no internal topic yet.
     wanted: Notify,
-    readings: Arc<GroupReadings>,
+    metrics: Arc<GroupMetrics>,
+}
+
+/// Whether a coordinator confirms that it leads before it answers.
+#[derive(Clone, Copy)]
+enum Confirmation {
+    Needed,
+    /// For metrics, which must not wake the partition's Raft group.
+    Skipped,
+}
+
+impl Confirmation {
+    async fn ask(
+        self,
+        host: &ServiceHandle<Groups>,
+        request: Request,
+    ) -> Result<Answer, NotServed> {
+        match self {
+            Self::Needed => host.ask(request).await,
+            Self::Skipped => host.ask_hint(request).await,
+        }
+    }
 }
 
 impl fmt::Debug for NodeGroups {
@@ -68,9 +89,9 @@ impl NodeGroups {
         clock: Arc<dyn Clock>,
         seed: u64,
         logger: Logger,
-        readings: Arc<GroupReadings>,
+        metrics: Arc<GroupMetrics>,
     ) -> Self {
-        let (wall, rebalances) = (Arc::clone(&clock), Arc::clone(&readings.rebalances));
+        let (wall, rebalances) = (Arc::clone(&clock), Arc::clone(&metrics.rebalances));
         let known: Arc<dyn Topics> = Arc::new(topics.clone());
         // Each coordinator in turn needs a seed of its own: member ids are made from it.
         let create = move |_, partition: u32| {
@@ -78,20 +99,20 @@ impl NodeGroups {
             Groups::new(Options::default(), Arc::clone(&known), seed, Arc::clone(&rebalances))
         };
         let hosts = Hosts::new(SERVICE, topics.clone(), clock, create);
-        Self(Arc::new(Inner { topics, logger, hosts, wanted: Notify::new(), readings }))
+        Self(Arc::new(Inner { topics, logger, hosts, wanted: Notify::new(), metrics }))
     }
 
     /// Runs the coordinators below `root`. `ends` is for their metrics.
-    pub fn below(&self, root: &Supervisor, ends: Arc<dyn EndsApi>) {
+    pub fn spawn(&self, root: &Supervisor, ends: Arc<dyn EndsApi>) {
         let groups = self.clone();
-        task::below(root, "coordinator", move || {
+        task::spawn(root, "coordinator", move || {
             let (groups, ends) = (groups.clone(), Arc::clone(&ends));
             async move {
-                let readings = groups.0.readings.run(&groups, &*ends);
+                let metrics = groups.0.metrics.run(&groups, &*ends);
                 tokio::select! {
                     () = Arc::clone(&groups.0.hosts).run() => {}
                     () = groups.clone().run() => {}
-                    () = readings => {}
+                    () = metrics => {}
                 }
             }
         });
@@ -164,7 +185,7 @@ impl NodeGroups {
 
     /// The groups that this node coordinates, and whether these are all: each partition with a replica here has
     /// answered, or is led by another node.
-    async fn listed(&self) -> (Vec<ListedGroup>, bool) {
+    async fn listed(&self, confirmation: Confirmation) -> (Vec<ListedGroup>, bool) {
         let Inner { topics, hosts, .. } = &*self.0;
         if topics.read_only.is_some() || !hosts.knows_all() {
             return (Vec::new(), topics.read_only.is_some());
@@ -174,7 +195,7 @@ impl NodeGroups {
         let mut asked = Vec::new();
         for (partition, placement) in (0..).zip(&topic.partitions) {
             if me.is_some_and(|me| placement.on(me).is_some()) {
-                asked.push(self.listed_in(topic.id, partition));
+                asked.push(self.listed_in(topic.id, partition, confirmation));
             }
         }
         let answers = join_all(asked).await;
@@ -183,10 +204,15 @@ impl NodeGroups {
     }
 
     /// The groups of a partition that this node coordinates; `None` if it may be about to.
-    async fn listed_in(&self, topic: TopicId, partition: u32) -> Option<Vec<ListedGroup>> {
+    async fn listed_in(
+        &self,
+        topic: TopicId,
+        partition: u32,
+        confirmation: Confirmation,
+    ) -> Option<Vec<ListedGroup>> {
         let Inner { topics, hosts, .. } = &*self.0;
         if let Some(coordinator) = hosts.get(topic, partition)
-            && let Ok(Answer::Groups(groups)) = coordinator.ask(Request::List).await
+            && let Ok(Answer::Groups(groups)) = confirmation.ask(&coordinator, Request::List).await
         {
             return Some(groups);
         }
@@ -215,7 +241,7 @@ impl NodeGroups {
     }
 
     /// The partition of the internal topic that the group belongs to.
-    fn place(&self, group: &str) -> Option<(TopicName, TopicId, u32)> {
+    fn partition_of(&self, group: &str) -> Option<(TopicName, TopicId, u32)> {
         let catalogue = self.0.topics.control().catalogue();
         let Some((name, topic)) = self.topic(&catalogue) else {
             self.0.wanted.notify_one();
@@ -224,13 +250,17 @@ impl NodeGroups {
         let partitions = topic.partitions.len().max(1) as u32;
         Some((name.clone(), topic.id, crc32c::crc32c(group.as_bytes()) % partitions))
     }
-}
 
-impl GroupsApi for NodeGroups {
-    fn ask(&self, group: &str, request: GroupRequest, by: Asker) -> Answering<GroupAnswer> {
-        let place = self.place(group);
-        let coordinator = place.as_ref().and_then(|(_, id, n)| self.0.hosts.get(*id, *n));
-        let never = if place.is_none() { self.never() } else { None };
+    fn ask_coordinator(
+        &self,
+        group: &str,
+        request: GroupRequest,
+        by: CallerPermissions,
+        confirmation: Confirmation,
+    ) -> Answering<GroupAnswer> {
+        let partition = self.partition_of(group);
+        let coordinator = partition.as_ref().and_then(|(_, id, n)| self.0.hosts.get(*id, *n));
+        let never = if partition.is_none() { self.never() } else { None };
         let control = self.0.topics.control();
         // A coordinator with an old catalogue would take topics for deleted.
         let behind = (!self.0.hosts.knows_all()).then(|| match self.coordinator(group) {
@@ -242,7 +272,7 @@ impl GroupsApi for NodeGroups {
         let request = Request::Group { group: group.to_owned(), request, by };
         Box::pin(async move {
             let Some(coordinator) = coordinator else {
-                return Err(match place {
+                return Err(match partition {
                     Some(_) => GroupError::NotCoordinator,
                     None => never.unwrap_or(GroupError::Loading),
                 });
@@ -253,12 +283,27 @@ impl GroupsApi for NodeGroups {
             if let Some(confirmed) = confirmed {
                 let _ = timeout(CONFIRM_MAX, confirmed).await;
             }
-            match coordinator.ask(request).await {
+            match confirmation.ask(&coordinator, request).await {
                 Ok(Answer::Group(answer)) => answer,
                 Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator),
                 Err(NotServed::Busy) => Err(GroupError::Loading),
             }
         })
+    }
+}
+
+impl GroupsApi for NodeGroups {
+    fn ask(
+        &self,
+        group: &str,
+        request: GroupRequest,
+        by: CallerPermissions,
+    ) -> Answering<GroupAnswer> {
+        self.ask_coordinator(group, request, by, Confirmation::Needed)
+    }
+
+    fn positions_hint(&self, group: &str) -> Answering<GroupAnswer> {
+        self.ask_coordinator(group, GroupRequest::Fetch(None), None, Confirmation::Skipped)
     }
 
     fn list(&self) -> Answering<Vec<ListedGroup>> {
@@ -266,7 +311,7 @@ impl GroupsApi for NodeGroups {
         Box::pin(async move {
             let until = Instant::now() + LOADING_MAX;
             loop {
-                match groups.listed().await {
+                match groups.listed(Confirmation::Needed).await {
                     (listed, true) => return Ok(listed),
                     _ if Instant::now() >= until => return Err(GroupError::Loading),
                     _ => sleep(LOADING_LOOK).await,
@@ -277,11 +322,11 @@ impl GroupsApi for NodeGroups {
 
     fn list_loaded(&self) -> Answering<Vec<ListedGroup>> {
         let groups = self.clone();
-        Box::pin(async move { Ok(groups.listed().await.0) })
+        Box::pin(async move { Ok(groups.listed(Confirmation::Skipped).await.0) })
     }
 
     fn coordinator(&self, group: &str) -> Option<NodeId> {
-        let (name, _, partition) = self.place(group)?;
+        let (name, _, partition) = self.partition_of(group)?;
         self.0.topics.leader(name.as_str(), partition).map(|leader| leader.node)
     }
 }

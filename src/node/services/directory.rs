@@ -24,7 +24,7 @@ const REPLICATION_FACTOR: u32 = 7;
 /// How long the first registration may take until its topic can be used.
 const CREATION_MAX: Duration = Duration::from_secs(10);
 
-/// See the module. Cheap to clone.
+/// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeDirectory {
     topics: NodeTopics,
@@ -49,9 +49,9 @@ impl NodeDirectory {
     }
 
     /// Runs the service below `root`.
-    pub fn below(&self, root: &Supervisor) {
+    pub fn spawn(&self, root: &Supervisor) {
         let hosts = Arc::clone(&self.hosts);
-        task::below(root, "directory", move || Arc::clone(&hosts).run());
+        task::spawn(root, "directory", move || Arc::clone(&hosts).run());
     }
 
     /// The internal topic, if there is one.

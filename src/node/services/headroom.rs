@@ -14,7 +14,6 @@ const REFRESH_BYTES: u64 = 1 << 20;
 /// About what a stored message takes beside its payload and metadata.
 const OVERHEAD_BYTES: usize = 256;
 
-/// See the module.
 pub(crate) struct Headroom {
     disk: Arc<dyn Disk>,
     directory: PathBuf,

@@ -36,10 +36,9 @@ pub(crate) enum NotCreated {
 }
 
 /// A partition of an internal topic.
-type Place = (TopicId, u32);
-type Running<S> = BTreeMap<Place, ServiceHandle<S>>;
+type HostedPartition = (TopicId, u32);
+type Running<S> = BTreeMap<HostedPartition, ServiceHandle<S>>;
 
-/// See the module.
 pub(crate) struct Hosts<S: Service> {
     /// Marks the topics of the service.
     service: &'static str,
@@ -131,13 +130,13 @@ impl<S: Service> Hosts<S> {
                 changed = catalogues.changed() => if changed.is_err() { return },
                 // A replica left this node, or was started again with other settings.
                 Some(ended) = hosts.join_next() => {
-                    let place = match ended {
-                        Ok(place) => place,
+                    let hosted = match ended {
+                        Ok(hosted) => hosted,
                         // The supervisor reports the panic, and starts the service on all partitions again.
                         Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
                         Err(_) => return,
                     };
-                    self.update(|running| drop(running.remove(&place)));
+                    self.update(|running| drop(running.remove(&hosted)));
                     tokio::time::sleep(AGAIN_AFTER).await;
                 }
                 () = tokio::time::sleep(AGAIN_AFTER), if !is_complete => {}
@@ -152,15 +151,19 @@ impl<S: Service> Hosts<S> {
     }
 
     /// Starts the service on each replica that has none. Returns false if replicas are still missing.
-    fn start_missing(self: &Arc<Self>, catalogue: &Catalogue, hosts: &mut JoinSet<Place>) -> bool {
+    fn start_missing(
+        self: &Arc<Self>,
+        catalogue: &Catalogue,
+        hosts: &mut JoinSet<HostedPartition>,
+    ) -> bool {
         let me = self.topics.control().node();
         let mut is_complete = true;
         for (name, topic) in self.topics_in(catalogue) {
             for (partition, placement) in (0..).zip(&topic.partitions) {
-                let place = (topic.id, partition);
+                let hosted = (topic.id, partition);
                 let mut replicas = placement.replicas.iter();
                 let is_here = replicas.any(|replica| Some(replica.id.node()) == me);
-                if !is_here || self.running.load().contains_key(&place) {
+                if !is_here || self.running.load().contains_key(&hosted) {
                     continue;
                 }
                 let Some(replica) = self.topics.partitions.get(name.as_str(), partition) else {
@@ -170,11 +173,11 @@ impl<S: Service> Hosts<S> {
                 let (handle, requests) = host::channel();
                 let (this, clock) = (Arc::clone(self), Arc::clone(&self.clock));
                 hosts.spawn(async move {
-                    let create = || (this.create)(place.0, place.1);
+                    let create = || (this.create)(hosted.0, hosted.1);
                     host::run(replica, create, requests, clock).await;
-                    place
+                    hosted
                 });
-                self.update(|running| drop(running.insert(place, handle)));
+                self.update(|running| drop(running.insert(hosted, handle)));
             }
         }
         is_complete

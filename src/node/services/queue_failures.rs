@@ -1,7 +1,7 @@
 //! The partitions to which results of the work queue keep failing to be appended, for the log and for `explain`.
 
 use crate::actors::explain::ResultFacts;
-use crate::model::Seldom;
+use crate::model::LogThrottle;
 use crate::services::queue::Target;
 use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, warn};
@@ -17,7 +17,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// A shard's number, and the partition that its results go to.
 type Key = (u32, Target);
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct ResultFailures(Mutex<BTreeMap<Key, ResultFacts>>);
 
@@ -33,7 +32,7 @@ impl ResultFailures {
 
     /// Begins a series at this monotonic time.
     pub fn begin(self: &Arc<Self>, key: Key, since: Duration) -> Series {
-        Series { all: Arc::clone(self), key, since, logged: Seldom::default() }
+        Series { all: Arc::clone(self), key, since, logged: LogThrottle::default() }
     }
 }
 
@@ -42,7 +41,7 @@ pub(crate) struct Series {
     all: Arc<ResultFailures>,
     key: Key,
     since: Duration,
-    logged: Seldom,
+    logged: LogThrottle,
 }
 
 impl Series {

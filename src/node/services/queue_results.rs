@@ -38,7 +38,6 @@ const FIRST_NUMBER_SINCE: u32 = 7;
 const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait for the cluster's protocol to \
                             allow that: upgrade all nodes, then type `duramen cluster finish-upgrade`";
 
-/// See the module.
 #[derive(Clone)]
 pub(crate) struct QueueResults {
     pub hosts: Arc<Hosts<Shard>>,

@@ -6,14 +6,14 @@ use super::queue_results::QueueResults;
 use crate::api::control::ControlError;
 use crate::api::partition::{LeaderHint, PartitionApi};
 use crate::api::queue::{
-    Answering, Delivery, Dequeue, Enqueued, Look, MessageId, Namespace, NewMessage, Offer,
+    Answering, Delivery, Dequeue, Enqueued, MessageId, Namespace, NewMessage, Offer, OfferRequest,
     QueueApi, QueueError, QueueStatus, Settle, Sweep, Xid,
 };
 use crate::api::topics::TopicsApi;
 use crate::cluster::{Catalogue, Command, OnBehalf, SHARDS_SINCE, Topic};
 use crate::frontends::route::Route;
 use crate::model::{Clock, TopicId, TopicName};
-use crate::node::metrics::queues::QueueReadings;
+use crate::node::metrics::queues::QueueMetrics;
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::task;
 use crate::services::queue::{Answer, Leased, Recent, Request, Shard, SweepCursor};
@@ -44,7 +44,7 @@ const READS_MAX: usize = 3;
 /// A namespace's topic, and the number of a shard.
 type ShardAt = (TopicId, u32);
 
-/// See the module. Cheap to clone.
+/// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeQueues {
     topics: NodeTopics,
@@ -79,33 +79,33 @@ impl NodeQueues {
     pub fn results(
         &self,
         route: Route<NodeTopics>,
-        readings: &QueueReadings,
+        metrics: &QueueMetrics,
         clock: Arc<dyn Clock>,
         logger: Logger,
     ) -> QueueResults {
         let (hosts, wanted) = (Arc::clone(&self.hosts), Arc::clone(&self.results_wanted));
-        let failures = Arc::clone(&readings.failures);
+        let failures = Arc::clone(&metrics.failures);
         QueueResults { hosts, route, wanted, failures, clock, logger }
     }
 
     /// Runs the namespaces below `root`. On the shard's thread, a request changes threads on its way only if it
     /// came by HTTP.
-    pub fn below(
+    pub fn spawn(
         &self,
         root: &Supervisor,
         shard: ActorThread,
         results: QueueResults,
-        readings: &Arc<QueueReadings>,
+        metrics: &Arc<QueueMetrics>,
     ) {
-        let (queues, readings) = (self.clone(), Arc::clone(readings));
-        task::on(root, "queues", shard, move || {
-            let (queues, readings) = (queues.clone(), Arc::clone(&readings));
+        let (queues, metrics) = (self.clone(), Arc::clone(metrics));
+        task::spawn_on(root, "queues", shard, move || {
+            let (queues, metrics) = (queues.clone(), Arc::clone(&metrics));
             let results = results.clone();
             async move {
                 tokio::select! {
                     () = results.run() => {}
                     () = Arc::clone(&queues.hosts).run() => {}
-                    () = readings.run(&queues) => {}
+                    () = metrics.run(&queues) => {}
                     () = queues.retire_drained() => {}
                 }
             }
@@ -116,6 +116,15 @@ impl NodeQueues {
         let host = self.hosts.get(at.0, at.1).ok_or(QueueError::Busy)?;
         let answer = host.ask(request).await;
         answer.map_err(|_| QueueError::Busy)
+    }
+
+    /// As [`QueueApi::queues`], for metrics: it does not wake the shard's Raft group.
+    pub async fn queues_hint(&self, namespace: &Namespace, shard: u32) -> Option<Vec<QueueStatus>> {
+        let host = self.hosts.get(TopicId(namespace.id), shard)?;
+        match host.ask_hint(Request::Queues).await {
+            Ok(Answer::Queues(queues)) => Some(queues),
+            _ => None,
+        }
     }
 
     /// The deliveries of messages. Those that cannot be read now are ready again at once, if they were leased.
@@ -401,7 +410,7 @@ impl QueueApi for NodeQueues {
         })
     }
 
-    fn offer(&self, namespace: &Namespace, shard: u32, look: Look) -> Answering<Offer> {
+    fn offer(&self, namespace: &Namespace, shard: u32, look: OfferRequest) -> Answering<Offer> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
             match queues.ask(at, Request::Look(look)).await? {

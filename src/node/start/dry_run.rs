@@ -47,14 +47,14 @@ mod tests {
         Node::rehearse(settings, &Logger::root(slog::Discard, o!()))
     }
 
-    fn below(directory: &Path) -> Settings {
+    fn settings_in(directory: &Path) -> Settings {
         Settings { data_dir: directory.join("data"), ..Settings::default() }
     }
 
     #[test]
     fn certificates_that_are_not_there_keep_a_node_from_starting() {
         let directory = tempfile::tempdir().unwrap();
-        let mut settings = below(directory.path());
+        let mut settings = settings_in(directory.path());
         assert_eq!(rehearse(&settings).unwrap(), Vec::<String>::new());
         settings.tls.dir = Some(directory.path().join("nowhere"));
         let refused = rehearse(&settings).unwrap_err();
@@ -64,10 +64,10 @@ mod tests {
     }
 
     #[test]
-    fn files_of_access_control_are_read_and_each_that_is_amiss_is_told() {
+    fn each_unusable_file_of_access_control_is_reported() {
         let directory = tempfile::tempdir().unwrap();
         let file = |name: &str| directory.path().join(name);
-        let mut settings = below(directory.path());
+        let mut settings = settings_in(directory.path());
         settings.access.model_file = Some(file("model.conf"));
         settings.access.policy_file = Some(file("policy.csv"));
         settings.access.token_keys_file = Some(file("keys.json"));
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn a_member_without_its_controller_does_not_start() {
         let directory = tempfile::tempdir().unwrap();
-        let settings = below(directory.path());
+        let settings = settings_in(directory.path());
         let data_dir = DataDir::open(&settings.data_dir).unwrap();
         let cluster = Cluster { cluster_id: "c1".into(), node: NodeId(1) };
         data_dir.set_cluster(&cluster).unwrap();

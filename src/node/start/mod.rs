@@ -2,47 +2,44 @@
 //! the cluster, the APIs of the front ends, and the listeners.
 
 mod dry_run;
+mod frontends;
 pub mod offline;
 mod services;
+#[cfg(test)]
+mod tests;
 
 use super::access::Access;
-use super::access::audit::{AuditCopy, tell_cut_off};
+use super::access::audit::{AuditCopy, report_cut_off};
 use super::access::certificates::Certificates;
-use super::cluster::group_health::GroupSight;
+use super::cluster::group_health::GroupHealth;
 use super::cluster::handover::HandOver;
-use super::cluster::membership::told_rpc;
+use super::cluster::membership::advertised_rpc;
 use super::cluster::{Cluster, advertise};
 use super::metrics::alerts::Alerter;
 use super::metrics::explainer::{NodeExplainer, OwnLogger};
-use super::metrics::{Readings, instruments, open_files};
+use super::metrics::{NodeMetrics, instruments, open_files};
 use super::mirror::{Copies, Mirror, MirrorControl};
-use super::partitions::ends::NodeEnds;
 use super::partitions::partition::{PartitionContext, log_options};
 use super::partitions::topics::NodeTopics;
 use super::partitions::{Partitions, Registry, housekeeping, plugins, reconcile};
-use super::ports::context::FrontendContext;
-use super::ports::{Port, Ports, Sockets};
+use super::ports::limits::SharedLimits;
+use super::ports::{FrontendContext, Port, Ports, Sockets};
 use super::{ClusterView, MirrorPlan, Node, NodeError, Surroundings, mirror, supervisor};
 use crate::actors::groups::Groups;
-use crate::actors::log::Crew;
+use crate::actors::log::IoPool;
 use crate::actors::observer::Observer;
 use crate::actors::peers::PeerPost;
 use crate::actors::replicator::Peers;
 use crate::api::control::ControlApi;
-use crate::api::ends::EndsApi;
 use crate::api::leadership::Leadership;
 use crate::api::observe::{LogLevelControl, ObserveApi};
-use crate::api::readiness::NodeInfo;
-use crate::frontends::forward::Forwarder;
-use crate::frontends::grpc::{AdminService, PeerParts, PeerService};
-use crate::frontends::route::Route;
-use crate::guards::OpenFiles;
+use crate::frontends::dns::DnsFaults;
 use crate::guards::tls::{ExpectedServer, Tls};
+use crate::guards::{OpenFiles, chance_of_machine};
 use crate::log::disk::Disk;
 use crate::model::Clock;
-use crate::net::quota::Quotas;
 use crate::observe::metrics::Measure;
-use crate::observe::{Complaints, CrashSink, Hub, HubLimits, Instruments, MessageFilter};
+use crate::observe::{CrashSink, Hub, HubLimits, Instruments, InvalidRequestLog, MessageFilter};
 use crate::ops::audit::AuditLog;
 use crate::ops::crash::CrashStore;
 use crate::ops::data_dir::{self, DataDir, DataDirError};
@@ -50,14 +47,13 @@ use crate::ops::logger::LogControl;
 use crate::ops::settings::Settings;
 use crate::ops::telemetry::Telemetry;
 use crate::supervision::{
-    ActorThread, Environment, Exhausted, Order, Shard, ShardThreads, Strategy, Supervisor,
-    SupervisorSpec, TreeHandle,
+    ActorThread, Environment, Exhausted, Shard, ShardThreads, Strategy, Supervisor, TreeHandle,
 };
 use arc_swap::ArcSwapOption;
 use slog::{Logger, info, o};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// What all parts of a node are built from.
 struct Base {
@@ -76,6 +72,7 @@ struct Base {
     peers: Arc<Peers>,
     partition_context: PartitionContext,
     ports: Ports,
+    limits: SharedLimits,
     rpc_addr: SocketAddr,
     kafka_advertised: Arc<ArcSwapOption<String>>,
     /// The node is in no cluster yet, and has none to join.
@@ -105,40 +102,43 @@ impl Node {
         let access = Access::new(&base.settings, &base.data_dir, &base.clock, &audit, actor_logger);
         let read_only = mirrored.as_ref().map(MirrorPlan::read_only);
         let (cluster, copies) = base.cluster(mirrored, partitions.registry());
-        access.clone().below(&base.root, Arc::clone(&cluster.control));
-        let readings = base.readings(partitions.registry(), copies);
-        base.tend(&partitions, &cluster, &readings);
+        access.clone().spawn(&base.root, Arc::clone(&cluster.control));
+        let metrics = base.metrics(partitions.registry(), copies, &access);
+        base.spawn_maintenance(&partitions, &cluster, &metrics);
         let view = base.view(&cluster, &access);
         let groups = base.groups(&view, &cluster);
         let registry = partitions.registry().clone();
         let topics = NodeTopics { partitions: registry, groups: groups.clone(), read_only };
         base.copy_audit(&audit, &topics, &access);
-        let complaints = Complaints::new(Arc::clone(&base.clock), base.named("node/frontends"));
-        let observer = base.observer(partitions.registry(), groups, &complaints, &readings);
+        let invalid_requests =
+            InvalidRequestLog::new(Arc::clone(&base.clock), base.named("node/frontends"));
+        let observer = base.observer(partitions.registry(), groups, &invalid_requests, &metrics);
         let ends = base.ends(&topics, &access);
         let context = FrontendContext {
             root: base.root.clone(),
             logger: base.logger.clone(),
             peer: base.peer_service(&cluster, &ends),
-            groups: base.consumer_groups(&topics, ends, &readings),
-            queue: base.queue(&topics, &access, &readings),
+            groups: base.consumer_groups(&topics, ends, &metrics),
+            queue: base.queue(&topics, &access, &metrics),
             admin: base.admin_service(&cluster, &view, &topics),
             topics,
             info: base.info(),
             clock: Arc::clone(&base.clock),
-            complaints,
+            invalid_requests,
             observer: Arc::clone(&observer),
             settings: Arc::clone(&base.settings),
             authenticator: access.authenticator,
             instruments: base.instruments.clone(),
-            readings: Arc::clone(&readings),
+            metrics: Arc::clone(&metrics),
+            limits: base.limits.clone(),
+            dns_faults: DnsFaults::new(chance_of_machine().next_u64()),
             tls: base.tls().cloned(),
             kafka_advertised: Arc::clone(&base.kafka_advertised),
             loaded: Arc::default(),
         };
         base.listen(&context, sockets);
-        let tree = readings.tree.get_or_init(|| base.root.start()).clone();
-        base.serves(&tree);
+        let tree = metrics.tree.get_or_init(|| base.root.start()).clone();
+        base.announce(&tree);
         Ok(Self {
             is_new: base.is_new,
             tree,
@@ -202,7 +202,7 @@ impl Base {
         let hub = Hub::new(logger.clone(), filter, hub_limits(&settings));
         let crashes = CrashStore::new(&settings, logger.clone());
         // Not the time itself: services combine the seed with the time, and the two would cancel out.
-        let seed = seed.unwrap_or_else(|| crate::guards::chance_of_machine().next_u64());
+        let seed = seed.unwrap_or_else(|| chance_of_machine().next_u64());
         let root = Supervisor::new(
             supervisor("node", Strategy::OneForOne, Exhausted::Escalate, &settings),
             Environment {
@@ -224,17 +224,18 @@ impl Base {
             logger: logger.clone(),
             instruments: instruments.clone(),
             shard: ActorThread::Shard(shard),
-            crew: Arc::new(Crew::new(files)),
+            io_pool: Arc::new(IoPool::new(files)),
             groups: Arc::<Groups>::default(),
             leadership: Arc::new(Leadership::new(Arc::clone(&clock))),
             post: Arc::clone(&peers) as Arc<dyn PeerPost>,
-            plugins: plugins::below(&root, &settings, &logger),
+            plugins: plugins::spawn(&root, &settings, &logger),
             tls: tls.map(|tls| tls.expecting(ExpectedServer::Node)),
             seed,
         };
         let advertised = settings.kafka.advertised_addr.as_ref().map(ToString::to_string);
         Ok(Self {
             kafka_advertised: Arc::new(ArcSwapOption::from_pointee(advertised)),
+            limits: SharedLimits::new(&settings, &clock),
             is_new: data_dir.cluster().is_none() && !settings.gossip.joins(),
             settings,
             data_dir,
@@ -265,7 +266,7 @@ impl Base {
 
     fn partitions(&self, is_mirror: bool) -> Result<Partitions, NodeError> {
         let (context, data_dir) = (self.partition_context.clone(), Arc::clone(&self.data_dir));
-        let partitions = Partitions::plant_recorded(&self.root, context, data_dir)?;
+        let partitions = Partitions::start_recorded(&self.root, context, data_dir)?;
         if self.is_new && !is_mirror {
             partitions.found()?;
         }
@@ -279,11 +280,16 @@ impl Base {
     }
 
     /// Starts what looks after the partitions: housekeeping, alerts, and the task that starts and stops them.
-    fn tend(&self, partitions: &Partitions, cluster: &Cluster, readings: &Arc<Readings>) {
-        housekeeping::below(&self.root, partitions.registry().clone(), cluster.home.clone());
+    fn spawn_maintenance(
+        &self,
+        partitions: &Partitions,
+        cluster: &Cluster,
+        metrics: &Arc<NodeMetrics>,
+    ) {
+        housekeeping::spawn(&self.root, partitions.registry().clone(), cluster.home.clone());
         let (control, actor_logger) = (Arc::clone(&cluster.control), self.named("node/planter"));
-        reconcile::below(&self.root, partitions.clone(), control, actor_logger);
-        self.alerter(cluster, readings).below(&self.root);
+        reconcile::spawn(&self.root, partitions.clone(), control, actor_logger);
+        self.alerter(cluster, metrics).spawn(&self.root);
     }
 
     /// The node's view of its cluster: agreed on with the other nodes, or, for a mirror, read from its source.
@@ -295,18 +301,18 @@ impl Base {
         let context = &self.partition_context;
         let Some(plan) = mirrored else {
             let peers = Arc::clone(&self.peers);
-            let cluster = Cluster::below(&self.root, context, &self.data_dir, peers, self.rpc_addr);
+            let cluster = Cluster::spawn(&self.root, context, &self.data_dir, peers, self.rpc_addr);
             return (cluster, None);
         };
         let name = self.settings.node.shown_name();
-        let rpc_addr = told_rpc(&self.settings, self.rpc_addr);
+        let rpc_addr = advertised_rpc(&self.settings, self.rpc_addr);
         let control = MirrorControl::new(&plan, self.data_dir.node_id(), name, rpc_addr);
         let control = Arc::new(control);
         let cluster = Cluster::none(context, Arc::clone(&control) as Arc<dyn ControlApi>);
         let data_dir = Arc::clone(&self.data_dir);
         let mirror = Mirror::new(plan, context.clone(), data_dir, registry.clone(), control);
         let copies = Arc::clone(&mirror.copies);
-        mirror.below(&self.root);
+        mirror.spawn(&self.root);
         (cluster, Some(copies))
     }
 
@@ -320,8 +326,8 @@ impl Base {
         }
     }
 
-    fn groups(&self, view: &ClusterView, cluster: &Cluster) -> GroupSight {
-        GroupSight {
+    fn groups(&self, view: &ClusterView, cluster: &Cluster) -> GroupHealth {
+        GroupHealth {
             view: view.clone(),
             clock: Arc::clone(&self.clock),
             is_new: self.is_new,
@@ -332,7 +338,7 @@ impl Base {
     fn audit(&self) -> AuditLog {
         let directory = self.data_dir.path();
         let audit = AuditLog::new(directory, Arc::clone(&self.clock), self.named("node"));
-        tell_cut_off(&audit, directory, &self.named("node/audit"));
+        report_cut_off(&audit, directory, &self.named("node/audit"));
         audit
     }
 
@@ -349,59 +355,13 @@ impl Base {
             clock: Arc::clone(&self.clock),
             logger: self.named("node/audit"),
         }
-        .below(&self.root);
+        .spawn(&self.root);
     }
 
-    /// The way to partitions for records of the node itself.
-    fn route(&self, topics: &NodeTopics, access: &Access) -> Route<NodeTopics> {
-        let tls = self.partition_context.tls.clone();
-        let request_max = self.settings.rpc.message_bytes_max.len();
-        let forwarder = Forwarder::new(request_max, tls, access.authenticator.proof().clone());
-        let forwarder = self.settings.rpc.forward.then_some(forwarder);
-        Route { topics: topics.clone(), forwarder, quotas: Quotas::default() }
-    }
-
-    fn ends(&self, topics: &NodeTopics, access: &Access) -> Arc<dyn EndsApi> {
-        let tls = self.partition_context.tls.clone();
-        let proof = access.authenticator.proof().clone();
-        Arc::new(NodeEnds { topics: topics.clone(), tls, proof })
-    }
-
-    fn peer_service(&self, cluster: &Cluster, ends: &Arc<dyn EndsApi>) -> PeerService {
-        PeerService::new(PeerParts {
-            me: Arc::clone(&cluster.identity),
-            inbox: Arc::clone(&self.partition_context.groups) as _,
-            leadership: Arc::clone(&self.partition_context.leadership),
-            addresses: Arc::clone(&cluster.addresses),
-            control: Arc::clone(&cluster.control),
-            ends: Arc::clone(ends),
-            clock: Arc::clone(&self.clock),
-            logger: self.named("node/frontends/grpc"),
-        })
-    }
-
-    fn admin_service(
-        &self,
-        cluster: &Cluster,
-        view: &ClusterView,
-        topics: &NodeTopics,
-    ) -> AdminService {
-        AdminService {
-            view: view.clone(),
-            replicas: Arc::new(topics.partitions.clone()),
-            acts: Arc::clone(&cluster.acts),
-            anyone_may_act: self.settings.insecure_listen,
-            wait_max: self.settings.rpc.request_deadline,
-            replication_default: self.settings.cluster.replication_factor,
-            setting_to_store: super::partitions::topic_settings::to_store,
-            directory: self.directory(topics),
-        }
-    }
-
-    fn alerter(&self, cluster: &Cluster, readings: &Arc<Readings>) -> Alerter {
+    fn alerter(&self, cluster: &Cluster, metrics: &Arc<NodeMetrics>) -> Alerter {
         Alerter {
             settings: self.settings.alerts.clone(),
-            readings: Arc::clone(readings),
+            metrics: Arc::clone(metrics),
             control: Arc::clone(&cluster.control),
             clock: Arc::clone(&self.clock),
             logger: self.named("node/alerts"),
@@ -416,48 +376,57 @@ impl Base {
         }
     }
 
-    fn info(&self) -> Arc<NodeInfo> {
-        Arc::new(NodeInfo {
-            node_id: self.data_dir.node_id().to_owned(),
-            rpc_addr: told_rpc(&self.settings, self.rpc_addr),
-            version: env!("CARGO_PKG_VERSION").into(),
-        })
-    }
-
-    fn readings(&self, registry: &Registry, copies: Option<Arc<Copies>>) -> Arc<Readings> {
-        let readings = Readings::new(
-            registry.clone(),
-            Arc::clone(&self.hub),
-            self.log_control.clone(),
-            (Arc::clone(&self.crashes), &self.partition_context),
-            (Arc::clone(&self.peers), copies),
-            self.ports.clone(),
-            self.clock.wall(),
-        );
+    fn metrics(
+        &self,
+        registry: &Registry,
+        copies: Option<Arc<Copies>>,
+        access: &Access,
+    ) -> Arc<NodeMetrics> {
+        // All series are there from the start, also before the front ends are.
+        for state in &self.ports.0 {
+            self.instruments.metrics.protocol(state.port.protocol);
+        }
+        let metrics = Arc::new(NodeMetrics {
+            partitions: registry.clone(),
+            instruments: self.instruments.clone(),
+            hub: Arc::clone(&self.hub),
+            log_control: self.log_control.clone(),
+            ports: self.ports.clone(),
+            limits: self.limits.clone(),
+            started_at: self.clock.wall(),
+            io_pool: Arc::clone(&self.partition_context.io_pool),
+            crashes: Arc::clone(&self.crashes),
+            peers: Arc::clone(&self.peers),
+            copies,
+            tree: OnceLock::new(),
+            certificates: self.certificates.clone(),
+            authenticator: Arc::clone(&access.authenticator),
+            groups: Arc::default(),
+            queue: Arc::default(),
+            alerts: Arc::default(),
+            plugins: Arc::clone(&self.partition_context.plugins),
+        });
         if let Some(telemetry) = &self.telemetry {
-            telemetry.measure(Arc::clone(&readings) as Arc<dyn Measure>);
+            telemetry.measure(Arc::clone(&metrics) as Arc<dyn Measure>);
         }
-        if let Some(certificates) = &self.certificates {
-            readings.certificates.get_or_init(|| Arc::clone(certificates));
-        }
-        readings
+        metrics
     }
 
     fn observer(
         &self,
         registry: &Registry,
-        groups: GroupSight,
-        complaints: &Arc<Complaints>,
-        readings: &Readings,
+        groups: GroupHealth,
+        invalid_requests: &Arc<InvalidRequestLog>,
+        metrics: &NodeMetrics,
     ) -> Arc<dyn ObserveApi> {
         let explainer = NodeExplainer {
             tree: self.root.handle(),
             hub: Arc::clone(&self.hub),
             partitions: registry.clone(),
             groups,
-            consumer_groups: Arc::clone(&readings.groups),
-            results: Arc::clone(&readings.queue.failures),
-            complaints: Arc::clone(complaints),
+            consumer_groups: Arc::clone(&metrics.groups),
+            results: Arc::clone(&metrics.queue.failures),
+            invalid_requests: Arc::clone(invalid_requests),
             settings: Arc::clone(&self.settings),
             ports: self.ports.clone(),
         };
@@ -468,7 +437,7 @@ impl Base {
             clock: Arc::clone(&self.clock),
             log_levels: own_logger.map(|logger| Arc::new(logger) as Arc<dyn LogLevelControl>),
             explainer: Arc::new(explainer),
-            alerts: Arc::clone(&readings.alerts),
+            alerts: Arc::clone(&metrics.alerts),
             plugins: Arc::clone(&self.partition_context.plugins),
             entrance: self.root.path().child("frontends").child("grpc"),
             logger: self.named("node"),
@@ -476,22 +445,11 @@ impl Base {
     }
 
     /// Logs where the node listens, and watches its certificates from now on.
-    fn serves(&self, tree: &TreeHandle) {
+    fn announce(&self, tree: &TreeHandle) {
         info!(self.logger, "listening"; &self.ports, "tls" => self.certificates.is_some());
         if let Some(certificates) = self.certificates.clone() {
             actix_rt::spawn(certificates.watch(tree.clone()));
         }
-    }
-
-    /// Serves each protocol on its socket.
-    fn listen(&self, context: &FrontendContext, sockets: Sockets) {
-        context.readings.authenticator.get_or_init(|| Arc::clone(&context.authenticator));
-        // Together: while one drains, the other must not accept requests.
-        let frontends = self.root.supervisor(SupervisorSpec {
-            order: Order::Together,
-            ..supervisor("frontends", Strategy::OneForOne, Exhausted::Escalate, &self.settings)
-        });
-        self.ports.serve(sockets, context, &frontends, &self.partition_context.shard);
     }
 }
 

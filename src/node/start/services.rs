@@ -6,7 +6,7 @@ use crate::api::ends::EndsApi;
 use crate::api::queue::QueueApi;
 use crate::frontends::grpc::GroupParts;
 use crate::node::access::Access;
-use crate::node::metrics::Readings;
+use crate::node::metrics::NodeMetrics;
 use crate::node::partitions::partition::PartitionContext;
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::services::coordinator::NodeGroups;
@@ -21,7 +21,7 @@ impl Base {
         &self,
         topics: &NodeTopics,
         access: &Access,
-        readings: &Readings,
+        metrics: &NodeMetrics,
     ) -> Option<Arc<dyn QueueApi>> {
         if topics.read_only.is_some() {
             return None;
@@ -30,8 +30,8 @@ impl Base {
         let headroom = Headroom::new(&self.partition_context);
         let queues = NodeQueues::new(topics.clone(), headroom, Arc::clone(&self.clock), *seed);
         let (route, actor_logger) = (self.route(topics, access), self.named("node/queues"));
-        let results = queues.results(route, &readings.queue, Arc::clone(&self.clock), actor_logger);
-        queues.below(&self.root, shard.clone(), results, &readings.queue);
+        let results = queues.results(route, &metrics.queue, Arc::clone(&self.clock), actor_logger);
+        queues.spawn(&self.root, shard.clone(), results, &metrics.queue);
         Some(Arc::new(queues))
     }
 
@@ -39,14 +39,14 @@ impl Base {
         &self,
         topics: &NodeTopics,
         ends: Arc<dyn EndsApi>,
-        readings: &Readings,
+        metrics: &NodeMetrics,
     ) -> GroupParts {
         let (clock, actor_logger) = (Arc::clone(&self.clock), self.named("node/coordinator"));
-        let (seed, readings) = (self.partition_context.seed, Arc::clone(&readings.groups));
-        let groups = NodeGroups::new(topics.clone(), clock, seed, actor_logger, readings);
+        let (seed, metrics) = (self.partition_context.seed, Arc::clone(&metrics.groups));
+        let groups = NodeGroups::new(topics.clone(), clock, seed, actor_logger, metrics);
         // Also without the Kafka port: another node may have one, and the log of groups has to be kept short.
         if topics.read_only.is_none() {
-            groups.below(&self.root, Arc::clone(&ends));
+            groups.spawn(&self.root, Arc::clone(&ends));
         }
         GroupParts { groups: Arc::new(groups), ends }
     }
@@ -57,7 +57,7 @@ impl Base {
             return None;
         }
         let directory = NodeDirectory::new(topics.clone(), Arc::clone(&self.clock));
-        directory.below(&self.root);
+        directory.spawn(&self.root);
         Some(Arc::new(directory))
     }
 }

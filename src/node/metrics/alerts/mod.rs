@@ -3,7 +3,7 @@
 
 mod reactions;
 
-use super::Readings;
+use super::NodeMetrics;
 use crate::api::control::ControlApi;
 use crate::model::{Clock, RaftIndex, ReplicaId};
 use crate::node::partitions::partition::Partition;
@@ -18,24 +18,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// See the module.
 #[derive(Clone)]
 pub(crate) struct Alerter {
     pub settings: AlertSettings,
-    pub readings: Arc<Readings>,
+    pub metrics: Arc<NodeMetrics>,
     pub control: Arc<dyn ControlApi>,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
 }
 
 impl Alerter {
-    pub fn below(self, root: &Supervisor) {
-        task::below(root, "alerts", move || self.clone().run());
+    pub fn spawn(self, root: &Supervisor) {
+        task::spawn(root, "alerts", move || self.clone().run());
     }
 
     /// A new reaction is a row here.
     fn reactions(&self) -> Vec<Box<dyn Reaction>> {
-        let quotas = self.readings.quotas.get().cloned().unwrap_or_default();
+        let quotas = self.metrics.limits.quotas.clone();
         let AlertSettings { hand_over_leadership, throttle_floods, .. } = self.settings;
         vec![
             Box::new(HandOverLeadership::new(hand_over_leadership, Arc::clone(&self.control))),
@@ -51,7 +50,7 @@ impl Alerter {
         let (mut watches, mut reactions) = (BTreeMap::new(), self.reactions());
         loop {
             tokio::time::sleep(self.settings.interval).await;
-            let mut alerts = Alerts::clone(&self.readings.alerts.load());
+            let mut alerts = Alerts::clone(&self.metrics.alerts.load());
             for alert in alerts.update(self.findings(&mut watches), self.clock.wall()) {
                 let (kind, subject) = (alert.worst.cause.kind(), alert.subject());
                 match alert.ended {
@@ -65,15 +64,15 @@ impl Alerter {
             for reaction in &mut reactions {
                 reaction.react(&mut alerts.active);
             }
-            self.readings.alerts.store(Arc::new(alerts));
+            self.metrics.alerts.store(Arc::new(alerts));
         }
     }
 
     fn findings(&self, watches: &mut BTreeMap<ReplicaId, Box<PartitionWatch>>) -> Vec<Finding> {
         let (mut before, mut found) = (std::mem::take(watches), Vec::new());
         let now = self.clock.monotonic();
-        for (topic, number, local) in self.readings.partitions.all() {
-            let (Some(partition), me) = (local.planted(), local.plan.me) else { continue };
+        for (topic, number, local) in self.metrics.partitions.all() {
+            let (Some(partition), me) = (local.started(), local.plan.me) else { continue };
             let sample = sample(partition, me, now);
             // Learning begins with the first use: an empty partition takes no memory, and its first load is no flood.
             let is_used = sample.records + sample.errors + sample.restarts > 0;

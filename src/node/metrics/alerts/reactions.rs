@@ -1,7 +1,7 @@
 //! What a node does about its alerts.
 
 use crate::api::control::ControlApi;
-use crate::cluster::{Command, NodeSelf, NodeState, PROTOCOL_MIN, SLOW_DISK_LABEL};
+use crate::cluster::{Command, NodeReport, NodeState, PROTOCOL_MIN, SLOW_DISK_LABEL};
 use crate::model::Clock;
 use crate::net::quota::Quotas;
 use crate::observe::alerts::{Alert, Cause};
@@ -47,7 +47,7 @@ impl Reaction for HandOverLeadership {
         let _ = self.changing.try_join_next();
         if labels != me.labels && self.changing.is_empty() && self.control.is_current() {
             let me = me.clone();
-            let command = Command::Register(NodeSelf {
+            let command = Command::Register(NodeReport {
                 uuid: me.uuid,
                 name: me.name,
                 rpc_addr: me.rpc_addr,

@@ -1,0 +1,50 @@
+//! Converts between a replica's plan, its record in the data directory, and its entry in the catalogue.
+
+use super::partition::PartitionPlan;
+use crate::cluster::{Catalogue, Hosted, ReplicaState, TopicSettings};
+use crate::ops::data_dir::ReplicaRecord;
+
+/// The plan that a recorded replica is restarted from.
+pub(super) fn plan_of(known: &ReplicaRecord) -> PartitionPlan {
+    PartitionPlan {
+        group: known.group,
+        place: Some((known.topic.clone(), known.partition)),
+        me: known.replica,
+        founders: known.founders.clone(),
+        settings: TopicSettings(known.settings.clone()),
+    }
+}
+
+pub(super) fn record_of(plan: &PartitionPlan) -> Option<ReplicaRecord> {
+    let (topic, partition) = plan.place.clone()?;
+    Some(ReplicaRecord {
+        group: plan.group,
+        topic,
+        partition,
+        replica: plan.me,
+        founders: plan.founders.clone(),
+        settings: plan.settings.0.clone(),
+    })
+}
+
+pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> PartitionPlan {
+    let id = hosted.replica.id;
+    let founders = match catalogue.placement(hosted.group) {
+        Some(placement) if !placement.founders.is_empty() => placement.founders.clone(),
+        // Without a list of founders (before protocol 2) the replica with the lowest incarnation
+        // founds the group alone. The others join through it.
+        Some(placement) if hosted.replica.state == ReplicaState::Member => {
+            let mut others = placement.replicas.iter();
+            let is_first = others.all(|other| other.id.incarnation() >= id.incarnation());
+            if is_first { vec![id] } else { Vec::new() }
+        }
+        _ => Vec::new(),
+    };
+    PartitionPlan {
+        group: hosted.group,
+        place: Some((hosted.topic.clone(), hosted.partition)),
+        me: id,
+        founders,
+        settings: hosted.settings.clone(),
+    }
+}

@@ -1,0 +1,68 @@
+//! Starts a replica, or puts an actor in its stead that reports why it was not started.
+
+use super::files::{self, Mark};
+use super::partition::{Partition, PartitionContext, PartitionPlan};
+use super::{LocalReplica, ReplicaSlot};
+use crate::actors::absent::{self, AbsentActor};
+use crate::node::supervisor;
+use crate::supervision::{ActorPath, ActorThread, Exhausted, Strategy, Supervisor};
+use slog::warn;
+use std::sync::Arc;
+
+/// Starts a recorded replica, if its files are there. Blocks.
+pub(super) fn recover(
+    parent: &Supervisor,
+    context: &PartitionContext,
+    plan: PartitionPlan,
+) -> Arc<LocalReplica> {
+    let directory = plan.directory(&context.settings);
+    let wanted = Mark::new(plan.group, plan.me);
+    let links = files::refuse_links(&context.settings.data_dir, &directory);
+    let reason = match links.and_then(|()| Mark::read(&*context.disk, &directory)) {
+        Ok(Some(mark)) if mark == wanted => return start(parent, context, plan),
+        Ok(Some(_)) => format!("{} holds the files of another replica", directory.display()),
+        Ok(None) => format!("its files are gone ({})", directory.display()),
+        Err(error) => format!("{} cannot be read: {error}", directory.display()),
+    };
+    let node = plan.me.node();
+    let reason = format!(
+        "{reason}: a replica without its vote must not vote; put the files back, or type \
+         `duramen node replace {node}` at another node"
+    );
+    warn!(context.logger, "a replica is not started"; "partition" => plan.name(), "reason" => &reason);
+    let path = spawn_absent(parent, context, &plan, reason.clone());
+    Arc::new(LocalReplica { slot: ReplicaSlot::Absent(path, reason), plan })
+}
+
+fn spawn_absent(
+    parent: &Supervisor,
+    context: &PartitionContext,
+    plan: &PartitionPlan,
+    reason: String,
+) -> ActorPath {
+    let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, &context.settings);
+    let path = parent.path().child(&plan.name());
+    if let Ok(supervisor) = parent.try_supervisor(spec.named(plan.name())) {
+        let _ = supervisor.child(absent::spec(), ActorThread::Control, move |_, env| {
+            AbsentActor::new(env, reason.clone())
+        });
+    }
+    path
+}
+
+pub(super) fn start(
+    parent: &Supervisor,
+    context: &PartitionContext,
+    plan: PartitionPlan,
+) -> Arc<LocalReplica> {
+    let slot = match Partition::start(parent, context, &plan) {
+        Ok(partition) => ReplicaSlot::Started(partition),
+        Err(error) => {
+            let path = parent.path().child(&plan.name());
+            warn!(context.logger, "a replica is not started"; "partition" => plan.name(),
+                "error" => %error);
+            ReplicaSlot::Absent(path, format!("it has no place in the tree: {error}"))
+        }
+    };
+    Arc::new(LocalReplica { plan, slot })
+}

@@ -1,0 +1,31 @@
+//! The limits that all ports of a node share. Front ends enforce them, and metrics and alerts read them.
+
+use crate::model::Clock;
+use crate::net::call_limit::CallLimit;
+use crate::net::quota::{QuotaLimits, Quotas};
+use crate::net::request_body::RequestBudget;
+use crate::ops::settings::Settings;
+use std::sync::Arc;
+
+/// Clones share what is counted.
+#[derive(Clone)]
+pub(crate) struct SharedLimits {
+    /// The memory for incomplete requests.
+    pub request_budget: RequestBudget,
+    /// What each client may append and read.
+    pub quotas: Quotas,
+    /// The gRPC calls that may be open at once.
+    pub calls: CallLimit,
+}
+
+impl SharedLimits {
+    pub fn new(Settings { admission, quota, rpc, .. }: &Settings, clock: &Arc<dyn Clock>) -> Self {
+        let bytes = quota.bytes_per_second.map(|bytes| u32::try_from(bytes.0).unwrap_or(u32::MAX));
+        let quota = QuotaLimits { requests: quota.requests_per_second, bytes };
+        Self {
+            request_budget: RequestBudget::new(admission.incoming_bytes_max.len()),
+            quotas: Quotas::new(quota, Arc::clone(clock)),
+            calls: CallLimit::new(rpc.calls_max as usize),
+        }
+    }
+}

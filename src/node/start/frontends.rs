@@ -1,0 +1,85 @@
+//! Builds the APIs that front ends call, and starts the front ends.
+
+use super::Base;
+use crate::api::ends::EndsApi;
+use crate::api::readiness::NodeInfo;
+use crate::frontends::forward::Forwarder;
+use crate::frontends::grpc::{AdminService, PeerParts, PeerService};
+use crate::frontends::route::Route;
+use crate::net::quota::Quotas;
+use crate::node::access::Access;
+use crate::node::cluster::Cluster;
+use crate::node::cluster::membership::advertised_rpc;
+use crate::node::partitions::ends::NodeEnds;
+use crate::node::partitions::topic_settings;
+use crate::node::partitions::topics::NodeTopics;
+use crate::node::ports::{FrontendContext, Sockets};
+use crate::node::{ClusterView, supervisor};
+use crate::supervision::{Exhausted, Order, Strategy, SupervisorSpec};
+use std::sync::Arc;
+
+impl Base {
+    /// The way to partitions for records of the node itself.
+    pub(super) fn route(&self, topics: &NodeTopics, access: &Access) -> Route<NodeTopics> {
+        let tls = self.partition_context.tls.clone();
+        let request_max = self.settings.rpc.message_bytes_max.len();
+        let forwarder = Forwarder::new(request_max, tls, access.authenticator.proof().clone());
+        let forwarder = self.settings.rpc.forward.then_some(forwarder);
+        Route { topics: topics.clone(), forwarder, quotas: Quotas::default() }
+    }
+
+    pub(super) fn ends(&self, topics: &NodeTopics, access: &Access) -> Arc<dyn EndsApi> {
+        let tls = self.partition_context.tls.clone();
+        let proof = access.authenticator.proof().clone();
+        Arc::new(NodeEnds::new(topics.clone(), tls, proof, self.settings.rpc.streams_max))
+    }
+
+    pub(super) fn peer_service(&self, cluster: &Cluster, ends: &Arc<dyn EndsApi>) -> PeerService {
+        PeerService::new(PeerParts {
+            me: Arc::clone(&cluster.identity),
+            inbox: Arc::clone(&self.partition_context.groups) as _,
+            leadership: Arc::clone(&self.partition_context.leadership),
+            addresses: Arc::clone(&cluster.addresses),
+            control: Arc::clone(&cluster.control),
+            ends: Arc::clone(ends),
+            clock: Arc::clone(&self.clock),
+            logger: self.named("node/frontends/grpc"),
+        })
+    }
+
+    pub(super) fn admin_service(
+        &self,
+        cluster: &Cluster,
+        view: &ClusterView,
+        topics: &NodeTopics,
+    ) -> AdminService {
+        AdminService {
+            view: view.clone(),
+            replicas: Arc::new(topics.partitions.clone()),
+            acts: Arc::clone(&cluster.acts),
+            anyone_may_act: self.settings.insecure_listen,
+            wait_max: self.settings.rpc.request_deadline,
+            replication_default: self.settings.cluster.replication_factor,
+            setting_to_store: topic_settings::to_store,
+            directory: self.directory(topics),
+        }
+    }
+
+    pub(super) fn info(&self) -> Arc<NodeInfo> {
+        Arc::new(NodeInfo {
+            node_id: self.data_dir.node_id().to_owned(),
+            rpc_addr: advertised_rpc(&self.settings, self.rpc_addr),
+            version: env!("CARGO_PKG_VERSION").into(),
+        })
+    }
+
+    /// Serves each protocol on its socket.
+    pub(super) fn listen(&self, context: &FrontendContext, sockets: Sockets) {
+        // Together: while one drains, the other must not accept requests.
+        let frontends = self.root.supervisor(SupervisorSpec {
+            order: Order::Together,
+            ..supervisor("frontends", Strategy::OneForOne, Exhausted::Escalate, &self.settings)
+        });
+        self.ports.serve(sockets, context, &frontends, &self.partition_context.shard);
+    }
+}
