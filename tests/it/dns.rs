@@ -4,6 +4,7 @@ mod resolvers;
 
 use crate::harness::binary::{Binary, EXE, http, run, serve};
 use crate::harness::port::Subnet;
+use crate::harness::process::Process;
 use duramen::testing::{PATIENCE, until};
 use hickory_proto::op::{Edns, Message, MessageType, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, SOA};
@@ -12,7 +13,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -382,12 +383,6 @@ fn every_node_lists_and_deregisters_services() {
 
 #[test]
 fn a_checked_service_is_found_while_it_accepts_connections() {
-    struct Checker(Child);
-    impl Drop for Checker {
-        fn drop(&mut self) {
-            self.0.kill().and_then(|()| self.0.wait()).unwrap();
-        }
-    }
     let directory = tempfile::tempdir().unwrap();
     let node = Binary::start_with(directory.path(), &["--dns-addr", "127.0.0.1:0"]);
     let client = Client::of(directory.path());
@@ -398,7 +393,7 @@ fn a_checked_service_is_found_while_it_accepts_connections() {
     let mut command = Command::new(EXE);
     command.args(["service", "register", "web", &address, "--ttl", "2s", "--check", "tcp"]);
     command.args(["--addr", &node.rpc]).stdout(Stdio::null()).stderr(Stdio::null());
-    let _checker = Checker(command.spawn().unwrap());
+    let _checker = Process::spawn(&mut command);
     let is_found = || client.data("web.service.duramen.", RecordType::A) == [host.as_str()];
     until("it is registered", is_found);
     drop(service);

@@ -1,13 +1,14 @@
 // Consumer groups by the commands of the real binary: members share partitions, and positions survive them.
 
-use crate::harness::binary::{Binary, EXE, run, signal_to};
+use crate::harness::binary::{Binary, EXE, run};
+use crate::harness::process::Process;
 use duramen::supervision::Fault;
 use duramen::testing::{Cluster, until};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// A node with the topic `orders`.
@@ -63,28 +64,21 @@ impl World {
 
     fn member_from(&self, position: &str, group: &str, name: &str) -> Member {
         let output = self.directory.path().join(name);
-        let child = Command::new(EXE)
-            .args(["consume", "orders", "--follow", "--group", group, "--addr", &self.node.rpc])
-            .args(["-o", position])
-            .stdout(File::create(&output).unwrap())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
+        let child = Process::spawn(
+            Command::new(EXE)
+                .args(["consume", "orders", "--follow", "--group", group, "--addr", &self.node.rpc])
+                .args(["-o", position])
+                .stdout(File::create(&output).unwrap())
+                .stderr(Stdio::null()),
+        );
         Member { child, output }
     }
 }
 
 /// A running `duramen consume --group`. Killed when dropped.
 struct Member {
-    child: Child,
+    child: Process,
     output: PathBuf,
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -122,7 +116,7 @@ fn members_share_partitions_and_the_others_go_on_where_one_was_killed() {
     let read = [lines(&one.output), read_by_two].concat();
     assert_eq!(read.iter().map(String::as_str).collect::<BTreeSet<_>>().len(), 6, "{read:?}");
     assert_eq!(read.len(), 6, "nothing was read twice: {read:?}");
-    signal_to(one.child.id(), "INT");
+    one.child.signal("INT");
     until("it has left", || world.members("billing").0 == "Empty");
     assert_eq!(world.describe("billing")["lag"], 0, "it has committed before");
 }

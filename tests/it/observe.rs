@@ -1,17 +1,18 @@
 // The commands that look inside a node, each against a real node under load. A tap must never slow down anything.
 
 use crate::harness::binary::{Binary, EXE, run};
+use crate::harness::process::Process;
 use crate::harness::{client, on_a_system, one_record, settings, silent};
 use duramen::api::observe::Action;
 use duramen::node::Node;
-use duramen::observe::{Mishap, Outcome};
+use duramen::observe::{MessageFault, Outcome};
 use duramen::testing::{until, until_async, until_ok, until_ok_async};
 use duramen::wire::client::{Client, ClientOptions};
 use duramen::wire::pb::duramen::v1::log_client::LogClient;
 use duramen::wire::pb::duramen::v1::{ProduceRequest, TapRequest};
 use serde_json::Value;
 use std::io::Write;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -23,7 +24,7 @@ use tokio_stream::StreamExt;
 struct Load {
     stop: Arc<AtomicBool>,
     feeders: Vec<JoinHandle<()>>,
-    producers: Vec<Child>,
+    _producers: Vec<Process>,
 }
 
 impl Load {
@@ -31,14 +32,14 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let (mut feeders, mut children) = (Vec::new(), Vec::new());
         for _ in 0..producers {
-            let mut child = Command::new(EXE)
-                .args(["produce", "log", "--rpc-addr", &node.rpc])
-                .stdin(Stdio::piped())
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .unwrap();
-            let mut stdin = child.stdin.take().unwrap();
+            let mut child = Process::spawn(
+                Command::new(EXE)
+                    .args(["produce", "log", "--rpc-addr", &node.rpc])
+                    .stdin(Stdio::piped())
+                    .stdout(Stdio::null())
+                    .stderr(Stdio::null()),
+            );
+            let mut stdin = child.stdin();
             let stop = Arc::clone(&stop);
             feeders.push(std::thread::spawn(move || {
                 // The pause only keeps the load light: no test depends on it.
@@ -48,7 +49,7 @@ impl Load {
             }));
             children.push(child);
         }
-        Self { stop, feeders, producers: children }
+        Self { stop, feeders, _producers: children }
     }
 }
 
@@ -57,10 +58,6 @@ impl Drop for Load {
         self.stop.store(true, Ordering::Relaxed);
         for feeder in self.feeders.drain(..) {
             let _ = feeder.join();
-        }
-        for mut child in self.producers.drain(..) {
-            let _ = child.kill();
-            let _ = child.wait();
         }
     }
 }
@@ -305,15 +302,15 @@ fn an_unread_tap_blocks_no_request() {
     drop(runtime);
     until("the taps end with their clients", || json(&node, &["ps"])["taps"] == 0);
     // With a tap open a node still ends in order.
-    let mut tapping = Command::new(EXE)
-        .args(["tap", "**", "--rpc-addr", &node.rpc])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
+    let mut tapping = Process::spawn(
+        Command::new(EXE)
+            .args(["tap", "**", "--rpc-addr", &node.rpc])
+            .stdout(Stdio::null())
+            .stderr(Stdio::null()),
+    );
     until("the tap is open", || json(&node, &["ps"])["taps"] == 1);
     assert_eq!(node.stop("TERM").code(), Some(0));
-    assert!(!tapping.wait().unwrap().success(), "it is told that the node stops");
+    assert!(!tapping.wait().success(), "it is told that the node stops");
 }
 
 #[test]
@@ -332,7 +329,7 @@ fn the_inside_is_seen_while_the_shard_hangs() {
         let mut hang = Duration::from_millis(250);
         until_ok_async("the tree is shown during a hang", async || {
             hang *= 2;
-            raft.plan(Some("Propose"), Mishap::Delay(hang), 1);
+            raft.plan(Some("Propose"), MessageFault::Delay(hang), 1);
             let mut log = log.clone();
             let asked = actix_rt::spawn(async move { log.produce_once(one_record("slow")).await });
             let hangs = || {

@@ -1,7 +1,8 @@
 // What the work queue confirms, it has done; what it does not know or cannot do, it says.
 
-use crate::harness::binary::{Binary, EXE, run, signal_to};
+use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::free_addr;
+use crate::harness::process::Process;
 use duramen::testing::{Cluster, until};
 use duramen::wire::client::{Client, ClientError, ClientOptions, Queue};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -298,13 +299,13 @@ fn lines_from_a_pipe_are_enqueued_at_once_and_a_signal_says_where_to_go_on() {
     let site = Site::start(directory.path(), 1);
     let mut command = Command::new(EXE);
     command.args(["queue", "enqueue", "work/q", "--addr", &site.node.rpc]);
-    let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut input = child.stdin.take().unwrap();
+    let mut child = Process::spawn(command.stdin(Stdio::piped()).stderr(Stdio::piped()));
+    let mut input = child.stdin();
     input.write_all(b"one\ntwo\nhalf a li").unwrap();
     let ready = || site.json("queue stats work")["queues"][0]["ready"].as_u64();
     until("the lines are enqueued", || ready() == Some(2));
-    signal_to(child.id(), "TERM");
-    let output = child.wait_with_output().unwrap();
+    child.signal("TERM");
+    let output = child.output();
     let error = String::from_utf8(output.stderr).unwrap();
     assert!(error.contains("continue with line 3"), "{error}");
     assert_eq!((output.status.code(), ready()), (Some(143), Some(2)));

@@ -3,19 +3,20 @@
 
 use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::free_addr;
+use crate::harness::process::Process;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Offset, Record, Timestamp};
 use duramen::testing::{Cluster, PATIENCE, block_on};
 use duramen::wire::client::{
-    ClusterClient, ClusterOptions, Consistency, FetchOptions, Place, Position, ProducerOptions,
-    Target,
+    ClusterClient, ClusterOptions, Consistency, FetchOptions, Partitioning, Position,
+    ProducerOptions, Target,
 };
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::log::v1 as book;
 use pb::fetch_request::Position as At;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use tonic::{Code, Request};
 
 const FOLLOW: FetchOptions = FetchOptions {
@@ -43,15 +44,15 @@ fn consume(node: &Binary, arguments: &[&str]) -> Vec<String> {
 }
 
 /// `consume --follow` in the background, and its lines as they come.
-fn follower(addr: &str, arguments: &[&str]) -> (Child, impl Iterator<Item = String> + use<>) {
-    let mut child = Command::new(EXE)
-        .args(["consume", "--follow", "--addr", addr])
-        .args(arguments)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+fn follower(addr: &str, arguments: &[&str]) -> (Process, impl Iterator<Item = String> + use<>) {
+    let mut child = Process::spawn(
+        Command::new(EXE)
+            .args(["consume", "--follow", "--addr", addr])
+            .args(arguments)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped()),
+    );
+    let lines = BufReader::new(child.stdout()).lines();
     (child, lines.map(Result::unwrap))
 }
 
@@ -99,15 +100,14 @@ fn a_reader_that_follows_sees_all_partitions_and_those_that_are_added() {
     let (_directory, node) = node();
     done(&node, &["topic", "create", "t", "--partitions", "2"], "");
     done(&node, &["produce", "t", "--partition", "1", "old"], "");
-    let (mut child, mut lines) = follower(&node.rpc, &["t", "--format", "%p %v%n"]);
+    let (child, mut lines) = follower(&node.rpc, &["t", "--format", "%p %v%n"]);
     assert_eq!(lines.next().unwrap(), "1 old");
     done(&node, &["produce", "t", "new"], "");
     assert_eq!(lines.next().unwrap(), "0 new");
     done(&node, &["topic", "alter", "t", "--partitions", "3"], "");
     done(&node, &["produce", "t", "--partition", "2", "added"], "");
     assert_eq!(lines.next().unwrap(), "2 added");
-    child.kill().unwrap();
-    child.wait().unwrap();
+    child.kill();
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_planned_restart_does_not_end_a_reader_that_follows() {
     let flags = ["--rpc-addr", &free_addr()];
     let mut node = Binary::start_with(&data_dir, &flags);
     done(&node, &["produce", "log", "0"], "");
-    let (mut child, mut lines) = follower(&node.rpc, &["log"]);
+    let (child, mut lines) = follower(&node.rpc, &["log"]);
     assert_eq!(lines.next().unwrap(), "0");
     for round in 1..=2 {
         assert_eq!(node.stop("TERM").code(), Some(0));
@@ -161,8 +161,7 @@ fn a_planned_restart_does_not_end_a_reader_that_follows() {
         done(&node, &["produce", "log", &round.to_string()], "");
         assert_eq!(lines.next(), Some(round.to_string()), "it goes on after restart {round}");
     }
-    child.kill().unwrap();
-    child.wait().unwrap();
+    child.kill();
 }
 
 #[test]
@@ -192,7 +191,7 @@ fn deleting_a_topic_ends_all_its_readers() {
     assert_eq!(resumed.code(), Code::NotFound, "another topic is never mixed in: {resumed:?}");
 
     assert_eq!(lines.next(), None, "nothing of the new topic");
-    let output = child.wait_with_output().unwrap();
+    let output = child.output();
     let said = text(&output.stderr);
     assert!(!output.status.success() && said.contains("t was deleted while it was read"), "{said}");
 }
@@ -241,7 +240,7 @@ fn every_node_of_a_young_cluster_reports_an_end_after_all_acknowledged_records()
             let mut builder = BatchBuilder::new();
             builder.push(&Record::of_value("x", Timestamp(1))).unwrap();
             let batch = builder.finish().unwrap().into_bytes();
-            producer.send(Place::Partition(0), batch).await.unwrap().await.unwrap();
+            producer.send(Partitioning::Partition(0), batch).await.unwrap().await.unwrap();
             for address in &addresses {
                 let client = connect(address).await.unwrap();
                 let end = client.offset_of(&Target::topic("t"), Position::End, PATIENCE).await;

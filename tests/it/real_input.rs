@@ -2,6 +2,7 @@
 // middle, and every line back in order, byte for byte.
 
 use crate::harness::binary::{Binary, EXE, run};
+use crate::harness::process::Process;
 use duramen::testing::until;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -49,14 +50,14 @@ fn a_real_file_survives_a_kill_in_the_middle_line_by_line() {
 
     // Feed it through a pipe that stays open, so that the kill is in the middle however fast it is.
     let node = Binary::start(&data_dir);
-    let mut producer = Command::new(EXE)
-        .args(["produce", "log", "-f", "-", "--deadline", "10s", "--rpc-addr", &node.rpc])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut pipe = producer.stdin.take().unwrap();
+    let mut producer = Process::spawn(
+        Command::new(EXE)
+            .args(["produce", "log", "-f", "-", "--deadline", "10s", "--rpc-addr", &node.rpc])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped()),
+    );
+    let mut pipe = producer.stdin();
     let half = text.len() / 2;
     pipe.write_all(&text[..half]).unwrap();
     until("a part is stored", || node.high_watermark() >= lines.len() as u64 / 8);
@@ -64,7 +65,7 @@ fn a_real_file_survives_a_kill_in_the_middle_line_by_line() {
     node.kill();
     let _ = pipe.write_all(&text[half..]);
     drop(pipe);
-    let output = producer.wait_with_output().unwrap();
+    let output = producer.output();
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success(), "the producer says that it could not finish");
     assert!(told.contains("error:") && told.contains("try:"), "{told}");

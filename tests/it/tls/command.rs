@@ -2,6 +2,7 @@
 // can read keys, and certificates from other tools work.
 
 use crate::harness::binary::{Binary, EXE, run, signal_to};
+use crate::harness::process::Process;
 use duramen::testing::until;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -363,21 +364,29 @@ fn openssl_finds_no_renegotiation_no_resumption_and_no_old_version() {
     let client = |flags: &str, input: &[u8]| {
         use std::io::Write;
         use std::process::Stdio;
-        let mut child = Command::new("openssl")
-            .args(["s_client", "-connect", &node.http, "-CAfile", "ca.pem", "-cert", "client.pem"])
-            .args(["-key", "client-key.pem"])
-            .args(flags.split_whitespace())
-            .current_dir(&dir)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut stdin = child.stdin.take().unwrap();
+        let mut child = Process::spawn(
+            Command::new("openssl")
+                .args([
+                    "s_client",
+                    "-connect",
+                    &node.http,
+                    "-CAfile",
+                    "ca.pem",
+                    "-cert",
+                    "client.pem",
+                ])
+                .args(["-key", "client-key.pem"])
+                .args(flags.split_whitespace())
+                .current_dir(&dir)
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped()),
+        );
+        let mut stdin = child.stdin();
         stdin.write_all(input).unwrap();
         // With input, it stays until the node closes the connection.
         let _held = (!input.is_empty()).then_some(stdin);
-        text(&child.wait_with_output().unwrap())
+        text(&child.output())
     };
     let good = client("-quiet", b"GET /livez HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
     assert!(good.contains("HTTP/1.1 200") && good.contains("verify return:1"), "{good}");

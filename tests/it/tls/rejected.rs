@@ -4,8 +4,9 @@
 use super::nodes::batch;
 use super::{LoggedNode, Pki, options};
 use crate::harness::binary::{Binary, EXE, run};
-use duramen::testing::{block_on, until};
-use duramen::wire::client::{ClusterClient, ClusterOptions, Place, ProducerOptions};
+use crate::harness::process::Process;
+use duramen::testing::block_on;
+use duramen::wire::client::{ClusterClient, ClusterOptions, Partitioning, ProducerOptions};
 use std::process::Stdio;
 
 /// The error message of a command that ends with 69.
@@ -51,19 +52,20 @@ fn a_reader_that_waits_ends_when_its_certificate_is_revoked() {
     let shown = ["--rpc-addr", &node.rpc, "--tls-dir", ada.to_str().unwrap()];
     let produced = run(&[&["produce", "log"][..], &shown].concat(), b"hello\n");
     assert!(produced.status.success());
-    let mut reader = std::process::Command::new(EXE)
-        .args(["consume", "log", "--follow"])
-        .args(shown)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut reader = Process::spawn(
+        std::process::Command::new(EXE)
+            .args(["consume", "log", "--follow"])
+            .args(shown)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped()),
+    );
     let mut read = [0; 6];
-    std::io::Read::read_exact(reader.stdout.as_mut().unwrap(), &mut read).unwrap();
+    let mut stdout = reader.stdout();
+    std::io::Read::read_exact(&mut stdout, &mut read).unwrap();
     assert_eq!(&read, b"hello\n");
     pki.revoke(&ada, &dir);
-    until("the reader ends", || reader.try_wait().unwrap().is_some());
-    let ended = reader.wait_with_output().unwrap();
+    reader.wait();
+    let ended = reader.output();
     let told = String::from_utf8_lossy(&ended.stderr);
     assert_eq!(ended.status.code(), Some(69), "{told}");
     assert!(told.contains("the certificate shown to it is revoked"), "{told}");
@@ -81,7 +83,7 @@ fn a_client_that_one_node_rejects_uses_another_that_accepts_it() {
         block_on(async {
             let cluster = ClusterClient::connect(addresses, options, None).await?;
             let mut producer = cluster.producer("log", ProducerOptions::default());
-            let receipt = producer.send(Place::Partition(0), batch(b"hello")).await?;
+            let receipt = producer.send(Partitioning::Partition(0), batch(b"hello")).await?;
             receipt.await.map(|delivered| delivered.ack.base_offset.0)
         })
     };

@@ -208,29 +208,17 @@ fn no_call_of_the_system_leads_out_of_the_data_directory() {
     let outer = tempfile::tempdir().unwrap();
     let outer = outer.path().canonicalize().unwrap();
     let (data, trace) = (outer.join("data"), outer.join("trace"));
+    let traced = Command::new("strace").args(["-f", "-qq", "true"]).output();
+    if !traced.is_ok_and(|output| output.status.success()) {
+        eprintln!("skipped: there is no strace here, or it cannot be used");
+        return;
+    }
     let serve = serve(&data, &[]);
     let mut strace = Command::new("strace");
     strace.args(["-f", "-qq", "-s", "4096", "-e", "trace=%file", "-o"]).arg(&trace);
     strace.arg(EXE).args(serve.get_args()).stdin(Stdio::null()).stderr(Stdio::null());
-    let Ok(mut child) = strace.spawn() else {
-        eprintln!("skipped: there is no strace here");
-        return;
-    };
-    let ports = || {
-        let text = std::fs::read_to_string(data.join("ports.json")).ok()?;
-        serde_json::from_str::<serde_json::Value>(&text).ok()
-    };
-    let mut ended = None;
-    until("it serves, or cannot be traced", || {
-        ended = child.try_wait().unwrap();
-        ended.is_some() || ports().is_some()
-    });
-    if let Some(status) = ended {
-        eprintln!("skipped: strace cannot be used here ({status})");
-        return;
-    }
-    let ports = ports().unwrap();
-    let (rpc, http) = (ports["rpc"].as_str().unwrap(), ports["http"].as_str().unwrap());
+    let node = Binary::start_as(&data, &mut strace);
+    let (rpc, http) = (node.rpc.as_str(), node.http.as_str());
     for name in no_names() {
         block_on(by_grpc(rpc, &name));
         by_http(http, &name);
@@ -238,9 +226,7 @@ fn no_call_of_the_system_leads_out_of_the_data_directory() {
     let fine = run(&["topic", "create", "orders", "--rpc-addr", rpc], b"");
     assert!(fine.status.success());
     until("the topic's directory is made", || data.join("partitions/orders/0/replica").exists());
-    let pid = rustix::process::Pid::from_raw(ports["pid"].as_i64().unwrap() as i32).unwrap();
-    rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-    child.wait().unwrap();
+    node.stop("TERM");
 
     let text = std::fs::read_to_string(&trace).unwrap();
     let (mut inside, mut odd) = (0, Vec::new());
@@ -295,7 +281,7 @@ fn a_link_in_place_of_a_topics_directory_starts_nothing_and_wipes_nothing() {
     };
     let before = contents();
     assert!(before.len() > 3);
-    let node = Binary::start_logging_to(&data, &[], log().unwrap());
+    let node = Binary::start_unsettled_as(&data, serve(&data, &[]).stderr(log().unwrap()));
     let text = || std::fs::read_to_string(outer.path().join("log")).unwrap();
     until("it says why it does not start", || text().contains("orders is a symbolic link"));
     assert!(!command(&node, &["produce", "orders", "--deadline", "2s"]));
