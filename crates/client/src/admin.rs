@@ -1,26 +1,26 @@
 //! Administers a cluster: the client of `duramen.v1.Admin`.
 
-use super::bearer::Bearing;
+use super::bearer::AuthChannel;
+use super::calls::calls;
 use super::{Client, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use crate::wire::pb::log::v1 as book;
 use book::log_client::LogClient;
 use pb::admin_client::AdminClient;
 use std::time::Duration;
-use tonic::{Response, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 /// How often to check whether a new topic has its leaders.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The client of `duramen.v1.Admin`. It shares the connection of
 /// the client that it was made from. Any node accepts these calls.
 #[derive(Debug, Clone)]
 pub struct Admin {
-    address: String,
-    grpc: AdminClient<Bearing>,
+    client: Client,
+    grpc: AdminClient<AuthChannel>,
 }
 
 impl Client {
@@ -28,7 +28,7 @@ impl Client {
     pub fn admin(&self) -> Admin {
         let grpc = AdminClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max);
-        Admin { address: self.address.clone(), grpc }
+        Admin { client: self.clone(), grpc }
     }
 
     /// Whether the node is ready, as the standard health service says.
@@ -37,9 +37,8 @@ impl Client {
     /// The node cannot be reached.
     pub async fn is_ready(&self) -> Result<bool, ClientError> {
         let mut grpc = HealthClient::new(self.channel.clone());
-        let checked = grpc.check(HealthCheckRequest::default()).await;
-        let response = checked.map_err(|status| ClientError::of(status, &self.address))?;
-        Ok(response.into_inner().status() == ServingStatus::Serving)
+        let checked = grpc.check(self.request(HealthCheckRequest::default())).await;
+        Ok(self.read(checked)?.status() == ServingStatus::Serving)
     }
 
     /// Lists the cluster's servers with the call that the book's clients use.
@@ -48,67 +47,47 @@ impl Client {
     /// The node cannot be reached.
     pub async fn servers(&self) -> Result<Vec<book::Server>, ClientError> {
         let mut grpc = LogClient::new(self.channel.clone());
-        let answered = grpc.get_servers(book::GetServersRequest {}).await;
-        let response = answered.map_err(|status| ClientError::of(status, &self.address))?;
-        Ok(response.into_inner().servers)
+        let answered = grpc.get_servers(self.request(book::GetServersRequest {})).await;
+        Ok(self.read(answered)?.servers)
     }
 }
 
-macro_rules! calls {
-    ($($(#[$doc:meta])* $name:ident: $request:ident -> $response:ident;)*) => {
-        impl Admin {
-            $(
-                $(#[$doc])*
-                ///
-                /// # Errors
-                /// The node refused the request, or cannot be reached.
-                pub async fn $name(
-                    &mut self,
-                    request: pb::$request,
-                ) -> Result<pb::$response, ClientError> {
-                    let answered = self.grpc.$name(request).await;
-                    self.read(answered)
-                }
-            )*
-        }
-    };
-}
-
 calls! {
+    Admin:
     /// Creates a topic.
-    create_topic: CreateTopicRequest -> TopicDescription;
+    create_topic(CreateTopicRequest) -> TopicDescription;
     /// Changes a topic.
-    alter_topic: AlterTopicRequest -> TopicDescription;
+    alter_topic(AlterTopicRequest) -> TopicDescription;
     /// Deletes a topic with its records.
-    delete_topic: DeleteTopicRequest -> DeleteTopicResponse;
+    delete_topic(DeleteTopicRequest) -> DeleteTopicResponse;
     /// Describes a topic, with the nodes of its replicas.
-    describe_topic: DescribeTopicRequest -> TopicDescription;
+    describe_topic(DescribeTopicRequest) -> TopicDescription;
     /// Lists all topics.
-    list_topics: ListTopicsRequest -> ListTopicsResponse;
+    list_topics(ListTopicsRequest) -> ListTopicsResponse;
     /// The status of the whole cluster, as the answering node knows it.
-    cluster_status: ClusterStatusRequest -> ClusterStatus;
+    cluster_status(ClusterStatusRequest) -> ClusterStatus;
     /// Starts to take a node out of the cluster.
-    leave_node: LeaveNodeRequest -> NodeActionResponse;
+    leave_node(LeaveNodeRequest) -> NodeActionResponse;
     /// Gives the replicas of a dead node to another node.
-    replace_node: ReplaceNodeRequest -> NodeActionResponse;
+    replace_node(ReplaceNodeRequest) -> NodeActionResponse;
     /// Removes a dead node at once.
-    remove_node: RemoveNodeRequest -> NodeActionResponse;
+    remove_node(RemoveNodeRequest) -> NodeActionResponse;
     /// Transfers the leadership of a partition.
-    transfer_leader: TransferLeaderRequest -> TransferLeaderResponse;
+    transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;
     /// Raises the cluster's protocol to the newest that all its nodes speak.
-    finish_upgrade: FinishUpgradeRequest -> FinishUpgradeResponse;
+    finish_upgrade(FinishUpgradeRequest) -> FinishUpgradeResponse;
     /// The state of access control.
-    get_access: GetAccessRequest -> AccessState;
+    get_access(GetAccessRequest) -> AccessState;
     /// Changes access control.
-    change_access: ChangeAccessRequest -> AccessState;
+    change_access(ChangeAccessRequest) -> AccessState;
     /// Asks what the answering node would decide about a request.
-    test_access: TestAccessRequest -> TestAccessResponse;
+    test_access(TestAccessRequest) -> TestAccessResponse;
     /// Registers an address of a service for a limited time.
-    register_service: RegisterServiceRequest -> RegisterServiceResponse;
+    register_service(RegisterServiceRequest) -> RegisterServiceResponse;
     /// Ends the registration of an address of a service, or of all its addresses.
-    deregister_service: DeregisterServiceRequest -> ServiceRegistrations;
+    deregister_service(DeregisterServiceRequest) -> ServiceRegistrations;
     /// Lists the registered addresses of a service, or of all services.
-    list_services: ListServicesRequest -> ServiceRegistrations;
+    list_services(ListServicesRequest) -> ServiceRegistrations;
 }
 
 impl Admin {
@@ -126,7 +105,7 @@ impl Admin {
         let mut made = self.create_topic(request).await?;
         let led = async {
             while made.partitions.iter().any(|partition| partition.leader == 0) {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 let asked = pb::DescribeTopicRequest { name: name.clone() };
                 // The topic exists. That it cannot be described now is not an error.
                 let Ok(topic) = self.describe_topic(asked).await else { return };
@@ -139,10 +118,6 @@ impl Admin {
 
     /// The node's address.
     pub fn address(&self) -> &str {
-        &self.address
-    }
-
-    fn read<T>(&self, answered: Result<Response<T>, Status>) -> Result<T, ClientError> {
-        answered.map(Response::into_inner).map_err(|status| ClientError::of(status, &self.address))
+        self.client.address()
     }
 }

@@ -12,7 +12,7 @@ use tonic::{Request, Status};
 pub struct Bearer(Option<AsciiMetadataValue>);
 
 /// A connection that sends the token with each call.
-pub(super) type Bearing = InterceptedService<Channel, Bearer>;
+pub(super) type AuthChannel = InterceptedService<Channel, Bearer>;
 
 impl Bearer {
     /// Wraps a token; `None` if it is not a valid header value.

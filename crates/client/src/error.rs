@@ -2,7 +2,7 @@
 
 use crate::wire::convert::leader_keys;
 use crate::wire::pb::duramen::v1 as pb;
-use crate::wire::turned_away::TurnedAway;
+use crate::wire::tls_rejection::TlsRejection;
 use duramen_guards::{Classify, ErrorClass};
 use duramen_model::Disposition;
 use std::error::Error;
@@ -123,7 +123,7 @@ impl ClientError {
     /// Converts a call's status. The node sent it, or the transport made it up because the connection broke.
     pub(crate) fn of(status: Status, address: &str) -> Self {
         if let Some(source) = status.source() {
-            if let Some(turned_away) = TurnedAway::found_in(source) {
+            if let Some(turned_away) = TlsRejection::found_in(source) {
                 return Self::Lost { address: address.into(), source: Box::new(turned_away) };
             }
             // The errors around it say the same in more words.
@@ -156,10 +156,10 @@ impl ClientError {
     }
 
     /// The permanent TLS failure that caused this error; `None` if it has another cause.
-    pub fn turned_away(&self) -> Option<TurnedAway> {
+    pub fn turned_away(&self) -> Option<TlsRejection> {
         match self {
             Self::Unavailable { source, .. } | Self::Lost { source, .. } => {
-                TurnedAway::found_in(source.as_ref())
+                TlsRejection::found_in(source.as_ref())
             }
             _ => None,
         }

@@ -1,19 +1,19 @@
 //! Consumer groups: the client of `duramen.v1.Groups` at one node. [`ClusterClient`](super::ClusterClient) finds
 //! the node that coordinates a group.
 
-use super::bearer::Bearing;
+use super::bearer::AuthChannel;
 use super::{Client, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use pb::groups_client::GroupsClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Response, Status, Streaming};
+use tonic::Streaming;
 
 /// The client of `duramen.v1.Groups`. It shares the connection of the client that it was made from.
 #[derive(Debug, Clone)]
 pub struct Groups {
-    address: String,
-    grpc: GroupsClient<Bearing>,
+    client: Client,
+    grpc: GroupsClient<AuthChannel>,
 }
 
 impl Client {
@@ -21,7 +21,7 @@ impl Client {
     pub fn groups(&self) -> Groups {
         let grpc = GroupsClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max);
-        Groups { address: self.address.clone(), grpc }
+        Groups { client: self.clone(), grpc }
     }
 }
 
@@ -31,12 +31,12 @@ impl Groups {
     /// # Errors
     /// The node cannot be reached.
     pub async fn list(&mut self) -> Result<Vec<pb::GroupSummary>, ClientError> {
-        let answered = self.grpc.list_groups(pb::ListGroupsRequest {}).await;
-        let mut lists = self.read(answered)?;
+        let answered = self.grpc.list_groups(self.client.request(pb::ListGroupsRequest {})).await;
+        let mut lists = self.client.read(answered)?;
         let mut groups = Vec::new();
         loop {
             let list = lists.message().await;
-            match list.map_err(|status| ClientError::of(status, &self.address))? {
+            match list.map_err(|status| ClientError::of(status, self.client.address()))? {
                 Some(list) => groups.extend(list.groups),
                 None => return Ok(groups),
             }
@@ -49,8 +49,8 @@ impl Groups {
     /// There is no such group, another node coordinates it, or the node cannot be reached.
     pub async fn describe(&mut self, group: &str) -> Result<pb::GroupDescription, ClientError> {
         let request = pb::DescribeGroupRequest { group: group.into() };
-        let answered = self.grpc.describe_group(request).await;
-        self.read(answered)
+        let answered = self.grpc.describe_group(self.client.request(request)).await;
+        self.client.read(answered)
     }
 
     /// Sets positions of a group without members.
@@ -63,8 +63,8 @@ impl Groups {
         positions: Vec<pb::PartitionPosition>,
     ) -> Result<(), ClientError> {
         let request = pb::CommitPositionsRequest { group: group.into(), positions };
-        let answered = self.grpc.commit_positions(request).await;
-        self.read(answered).map(drop)
+        let answered = self.grpc.commit_positions(self.client.request(request)).await;
+        self.client.read(answered).map(drop)
     }
 
     /// Deletes a group without members, with its positions.
@@ -72,8 +72,11 @@ impl Groups {
     /// # Errors
     /// As [`Groups::commit`], or there is no such group.
     pub async fn delete(&mut self, group: &str) -> Result<(), ClientError> {
-        let answered = self.grpc.delete_group(pb::DeleteGroupRequest { group: group.into() }).await;
-        self.read(answered).map(drop)
+        let answered = self
+            .grpc
+            .delete_group(self.client.request(pb::DeleteGroupRequest { group: group.into() }))
+            .await;
+        self.client.read(answered).map(drop)
     }
 
     /// Takes part in a group. The first of `requests` names it.
@@ -81,11 +84,7 @@ impl Groups {
         &mut self,
         requests: mpsc::Receiver<pb::MemberRequest>,
     ) -> Result<Streaming<pb::MemberEvent>, ClientError> {
-        let answered = self.grpc.join(ReceiverStream::new(requests)).await;
-        self.read(answered)
-    }
-
-    fn read<T>(&self, answered: Result<Response<T>, Status>) -> Result<T, ClientError> {
-        answered.map(Response::into_inner).map_err(|status| ClientError::of(status, &self.address))
+        let answered = self.grpc.join(self.client.request(ReceiverStream::new(requests))).await;
+        self.client.read(answered)
     }
 }

@@ -1,12 +1,14 @@
-//! The client library for `duramen.v1`, used by the command line, the benchmark and other programs.
+//! The client of duramen's gRPC interface. Begin with [`ClusterClient`], which finds leaders, retries and resumes;
+//! [`Client`] is one connection to one node. `examples/append_and_read.rs` is a whole program.
 //!
 //! It sends and returns whole encoded record batches (Kafka's layout, magic 2).
-//! Callers encode and decode them, so that bytes are copied as rarely as possible.
+//! Callers encode and decode them with [`batch`], so that bytes are copied as rarely as possible.
 
 #![warn(missing_docs)]
 
 mod admin;
 mod bearer;
+mod calls;
 mod cluster;
 mod error;
 mod fetch;
@@ -22,9 +24,9 @@ mod tests;
 pub use admin::Admin;
 pub use bearer::Bearer;
 pub use cluster::{
-    ClusterChunks, ClusterClient, ClusterOptions, ClusterProducer, Delivered, GroupEvent,
-    GroupList, GroupMember, Job, JobResult, Place, ProducerOptions, Receipt, WayTold, Worker,
-    partition_of_key,
+    BreakerListener, ClusterChunks, ClusterClient, ClusterOptions, ClusterProducer, Delivered,
+    GroupEvent, GroupList, GroupMember, Job, JobResult, Partitioning, ProducerOptions, Receipt,
+    Worker, partition_of_key,
 };
 pub use duramen_guards as guards;
 pub use duramen_model::{self as model, batch};
@@ -35,12 +37,11 @@ pub use observe::{Observer, Tapped};
 pub use produce::{Ack, Acks, Answer, ProducerSink};
 pub use queue::{DequeueStream, Queue};
 
-use bearer::Bearing;
+use bearer::AuthChannel;
 use bytes::Bytes;
 use duramen_guards::tls::ClientTls;
 use duramen_model::Offset;
 use std::time::Duration;
-use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Endpoint;
@@ -49,7 +50,15 @@ use wire::pb::duramen::v1::log_client::LogClient;
 use wire::pb::duramen::v1::{
     DescribeRequest, DescribeResponse, MetadataRequest, MetadataResponse, ProduceRequest,
 };
-pub use wire::turned_away::TurnedAway;
+pub use wire::tls_rejection::TlsRejection;
+
+// Names in earlier releases.
+#[doc(hidden)]
+pub use BreakerListener as WayTold;
+#[doc(hidden)]
+pub use Partitioning as Place;
+#[doc(hidden)]
+pub use TlsRejection as TurnedAway;
 
 /// HTTP/2 flow-control window of a stream (unit: bytes).
 const STREAM_WINDOW: u32 = 4 << 20;
@@ -105,16 +114,16 @@ impl Target {
 #[derive(Debug, Clone)]
 pub struct Client {
     address: String,
-    channel: Bearing,
+    channel: AuthChannel,
     message_bytes_max: usize,
-    grpc: LogClient<Bearing>,
+    grpc: LogClient<AuthChannel>,
     /// The trace context sent with each request.
     traceparent: Option<AsciiMetadataValue>,
 }
 
 /// Sets flow-control windows that have room for large messages to this client.
 #[doc(hidden)]
-pub fn roomy(endpoint: Endpoint) -> Endpoint {
+pub fn with_large_windows(endpoint: Endpoint) -> Endpoint {
     endpoint
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -141,7 +150,8 @@ impl Client {
             .connect_timeout(options.connect_timeout)
             .http2_keep_alive_interval(silence_max / 4)
             .keep_alive_timeout(silence_max * 3 / 4);
-        let channel = dial::connect(roomy(endpoint), address, options.tls.as_ref()).await;
+        let channel =
+            dial::connect(with_large_windows(endpoint), address, options.tls.as_ref()).await;
         let channel = channel
             .map_err(|source| ClientError::Unavailable { address: address.into(), source })?;
         let channel = InterceptedService::new(channel, options.token);
@@ -158,15 +168,6 @@ impl Client {
     pub fn traced(mut self, traceparent: &str) -> Self {
         self.traceparent = traceparent.parse().ok();
         self
-    }
-
-    /// Makes a request with the trace context.
-    fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        if let Some(traceparent) = &self.traceparent {
-            request.metadata_mut().insert("traceparent", traceparent.clone());
-        }
-        request
     }
 
     /// The node's address.
@@ -208,8 +209,7 @@ impl Client {
         };
         let request = self.request(request);
         let answered = self.grpc.produce_once(request).await;
-        let response = answered.map_err(|status| ClientError::of(status, &self.address))?;
-        match Answer::read(response.into_inner())? {
+        match Answer::read(self.read(answered)?)? {
             Answer::Ack(ack) => Ok(ack),
             Answer::Refused { refusal, .. } => Err(ClientError::Refused(refusal)),
         }
@@ -248,8 +248,7 @@ impl Client {
     pub async fn metadata(&mut self, topics: Vec<String>) -> Result<MetadataResponse, ClientError> {
         let request = self.request(MetadataRequest { topics });
         let answered = self.grpc.metadata(request).await;
-        let response = answered.map_err(|status| ClientError::of(status, &self.address))?;
-        Ok(response.into_inner())
+        self.read(answered)
     }
 
     /// Asks for the state of a topic's partitions.
@@ -259,7 +258,6 @@ impl Client {
     pub async fn describe(&mut self, topic: &str) -> Result<DescribeResponse, ClientError> {
         let request = self.request(DescribeRequest { topic: topic.into() });
         let answered = self.grpc.describe(request).await;
-        let response = answered.map_err(|status| ClientError::of(status, &self.address))?;
-        Ok(response.into_inner())
+        self.read(answered)
     }
 }

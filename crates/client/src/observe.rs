@@ -1,16 +1,16 @@
 //! Looks inside a node: the client of `duramen.v1.Observe`.
 
-use super::bearer::Bearing;
+use super::bearer::AuthChannel;
 use super::{Client, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use pb::observe_client::ObserveClient;
-use tonic::{Response, Status, Streaming};
+use tonic::Streaming;
 
 /// The client of `duramen.v1.Observe`. It shares the connection of the client that it was made from.
 #[derive(Debug, Clone)]
 pub struct Observer {
-    address: String,
-    grpc: ObserveClient<Bearing>,
+    client: Client,
+    grpc: ObserveClient<AuthChannel>,
 }
 
 /// The messages of a tap, as they happen.
@@ -25,14 +25,14 @@ impl Client {
     pub fn observer(&self) -> Observer {
         let grpc = ObserveClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max);
-        Observer { address: self.address.clone(), grpc }
+        Observer { client: self.clone(), grpc }
     }
 }
 
 impl Observer {
     /// The node's address.
     pub fn address(&self) -> &str {
-        &self.address
+        self.client.address()
     }
 
     /// The parts of the node that match a pattern; all of them if it is empty.
@@ -41,8 +41,8 @@ impl Observer {
     /// Nothing matches the pattern, or the node cannot be reached.
     pub async fn tree(&mut self, pattern: &str) -> Result<pb::TreeResponse, ClientError> {
         let request = pb::TreeRequest { pattern: pattern.into() };
-        let answered = self.grpc.tree(request).await;
-        self.read(answered)
+        let answered = self.grpc.tree(self.client.request(request)).await;
+        self.client.read(answered)
     }
 
     /// Opens a tap.
@@ -50,8 +50,8 @@ impl Observer {
     /// # Errors
     /// Nothing matches the pattern, the limit of taps is reached, or the node cannot be reached.
     pub async fn tap(&mut self, request: pb::TapRequest) -> Result<Tapped, ClientError> {
-        let answered = self.grpc.tap(request).await;
-        Ok(Tapped { address: self.address.clone(), responses: self.read(answered)? })
+        let answered = self.grpc.tap(self.client.request(request)).await;
+        Ok(Tapped { address: self.client.address.clone(), responses: self.client.read(answered)? })
     }
 
     /// Asks why something waits.
@@ -62,8 +62,11 @@ impl Observer {
         &mut self,
         subject: pb::explain_request::Subject,
     ) -> Result<pb::Explanation, ClientError> {
-        let answered = self.grpc.explain(pb::ExplainRequest { subject: Some(subject) }).await;
-        self.read(answered)
+        let answered = self
+            .grpc
+            .explain(self.client.request(pb::ExplainRequest { subject: Some(subject) }))
+            .await;
+        self.client.read(answered)
     }
 
     /// Acts on a part of the node.
@@ -78,8 +81,8 @@ impl Observer {
     ) -> Result<pb::CommandResponse, ClientError> {
         let (path, reason) = (path.into(), reason.into());
         let request = pb::CommandRequest { action: action.into(), path, reason };
-        let answered = self.grpc.command(request).await;
-        self.read(answered)
+        let answered = self.grpc.command(self.client.request(request)).await;
+        self.client.read(answered)
     }
 
     /// Asks for the log levels in force.
@@ -87,8 +90,9 @@ impl Observer {
     /// # Errors
     /// The node does not control its logger, or cannot be reached.
     pub async fn log_levels(&mut self) -> Result<pb::LogLevels, ClientError> {
-        let answered = self.grpc.get_log_levels(pb::GetLogLevelsRequest {}).await;
-        self.read(answered)
+        let answered =
+            self.grpc.get_log_levels(self.client.request(pb::GetLogLevelsRequest {})).await;
+        self.client.read(answered)
     }
 
     /// Changes the log levels.
@@ -96,9 +100,11 @@ impl Observer {
     /// # Errors
     /// The specification is invalid, the node does not control its logger, or it cannot be reached.
     pub async fn set_log_levels(&mut self, spec: &str) -> Result<pb::LogLevels, ClientError> {
-        let answered =
-            self.grpc.set_log_levels(pb::SetLogLevelsRequest { spec: spec.into() }).await;
-        self.read(answered)
+        let answered = self
+            .grpc
+            .set_log_levels(self.client.request(pb::SetLogLevelsRequest { spec: spec.into() }))
+            .await;
+        self.client.read(answered)
     }
 
     /// The rules that spoil answers of the node's DNS port.
@@ -106,8 +112,9 @@ impl Observer {
     /// # Errors
     /// The node has no such port, or cannot be reached.
     pub async fn dns_faults(&mut self) -> Result<pb::DnsFaults, ClientError> {
-        let answered = self.grpc.list_dns_faults(pb::ListDnsFaultsRequest {}).await;
-        self.read(answered)
+        let answered =
+            self.grpc.list_dns_faults(self.client.request(pb::ListDnsFaultsRequest {})).await;
+        self.client.read(answered)
     }
 
     /// Adds a rule.
@@ -118,8 +125,8 @@ impl Observer {
         &mut self,
         fault: pb::DnsFault,
     ) -> Result<pb::DnsFaults, ClientError> {
-        let answered = self.grpc.add_dns_fault(fault).await;
-        self.read(answered)
+        let answered = self.grpc.add_dns_fault(self.client.request(fault)).await;
+        self.client.read(answered)
     }
 
     /// Deletes all rules.
@@ -127,8 +134,9 @@ impl Observer {
     /// # Errors
     /// The node has no DNS port, or cannot be reached.
     pub async fn clear_dns_faults(&mut self) -> Result<pb::DnsFaults, ClientError> {
-        let answered = self.grpc.clear_dns_faults(pb::ClearDnsFaultsRequest {}).await;
-        self.read(answered)
+        let answered =
+            self.grpc.clear_dns_faults(self.client.request(pb::ClearDnsFaultsRequest {})).await;
+        self.client.read(answered)
     }
 
     /// The node's alerts.
@@ -136,8 +144,8 @@ impl Observer {
     /// # Errors
     /// The node cannot be reached.
     pub async fn alerts(&mut self) -> Result<pb::AlertsResponse, ClientError> {
-        let answered = self.grpc.alerts(pb::AlertsRequest {}).await;
-        self.read(answered)
+        let answered = self.grpc.alerts(self.client.request(pb::AlertsRequest {})).await;
+        self.client.read(answered)
     }
 
     /// The node's plugins.
@@ -145,8 +153,8 @@ impl Observer {
     /// # Errors
     /// The node cannot be reached.
     pub async fn plugins(&mut self) -> Result<pb::ListPluginsResponse, ClientError> {
-        let answered = self.grpc.list_plugins(pb::ListPluginsRequest {}).await;
-        self.read(answered)
+        let answered = self.grpc.list_plugins(self.client.request(pb::ListPluginsRequest {})).await;
+        self.client.read(answered)
     }
 
     /// Calls a plugin.
@@ -158,8 +166,11 @@ impl Observer {
         name: String,
         arguments: Vec<String>,
     ) -> Result<pb::PluginText, ClientError> {
-        let answered = self.grpc.call_plugin(pb::CallPluginRequest { name, arguments }).await;
-        self.read(answered)
+        let answered = self
+            .grpc
+            .call_plugin(self.client.request(pb::CallPluginRequest { name, arguments }))
+            .await;
+        self.client.read(answered)
     }
 
     /// The documentation of a plugin.
@@ -167,12 +178,9 @@ impl Observer {
     /// # Errors
     /// As [`Observer::call_plugin`].
     pub async fn plugin_docs(&mut self, name: String) -> Result<pb::PluginText, ClientError> {
-        let answered = self.grpc.plugin_docs(pb::PluginDocsRequest { name }).await;
-        self.read(answered)
-    }
-
-    fn read<T>(&self, answered: Result<Response<T>, Status>) -> Result<T, ClientError> {
-        answered.map(Response::into_inner).map_err(|status| ClientError::of(status, &self.address))
+        let answered =
+            self.grpc.plugin_docs(self.client.request(pb::PluginDocsRequest { name })).await;
+        self.client.read(answered)
     }
 }
 

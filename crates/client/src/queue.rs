@@ -1,13 +1,14 @@
 //! The client of `duramen.v1.Queue`. Every node answers.
 
-use super::bearer::Bearing;
+use super::bearer::AuthChannel;
+use super::calls::calls;
 use super::{Client, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use pb::queue_client::QueueClient;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Response, Status, Streaming};
+use tonic::{Status, Streaming};
 
 /// Grants of credit that may wait to be sent.
 const GRANTS_MAX: usize = 64;
@@ -16,7 +17,7 @@ const GRANTS_MAX: usize = 64;
 #[derive(Debug, Clone)]
 pub struct Queue {
     client: Client,
-    grpc: QueueClient<Bearing>,
+    grpc: QueueClient<AuthChannel>,
 }
 
 impl Client {
@@ -29,26 +30,9 @@ impl Client {
     }
 }
 
-/// Each method sends the request of the same name in `proto/duramen/v1/queue.proto`, which describes it.
-macro_rules! methods {
-    ($($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident;)*) => {
-        impl Queue {$(
-            $(#[$doc])*
-            ///
-            /// # Errors
-            /// The request was refused, or the node cannot be reached.
-            pub async fn $name(
-                &mut self,
-                request: pb::$request,
-            ) -> Result<pb::$response, ClientError> {
-                let answered = self.grpc.$name(self.client.request(request)).await;
-                self.read(answered)
-            }
-        )*}
-    };
-}
-
-methods! {
+// `proto/duramen/v1/queue.proto` describes the requests.
+calls! {
+    Queue:
     /// Creates a namespace, or finds the one of this name.
     create_namespace(CreateNamespaceRequest) -> Namespace;
     /// Adds shards to a namespace, or drains its last ones.
@@ -85,13 +69,11 @@ impl Queue {
         let (grants, later) = mpsc::channel(GRANTS_MAX);
         let requests = tokio_stream::once(request).chain(ReceiverStream::new(later));
         let answered = self.grpc.dequeue_stream(self.client.request(requests)).await;
-        Ok(DequeueStream { grants, answers: self.read(answered)?, client: self.client.clone() })
-    }
-
-    fn read<T>(&self, answered: Result<Response<T>, Status>) -> Result<T, ClientError> {
-        answered
-            .map(Response::into_inner)
-            .map_err(|status| ClientError::of(status, &self.client.address))
+        Ok(DequeueStream {
+            grants,
+            answers: self.client.read(answered)?,
+            client: self.client.clone(),
+        })
     }
 }
 

@@ -106,6 +106,15 @@ impl Log for Scripted {
     }
 }
 
+/// A port that refuses connections until a listener binds it too. No other test gets it while the socket lives.
+pub(crate) fn reserved_port() -> (tokio::net::TcpSocket, String) {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    (socket, address)
+}
+
 /// Runs a test with a client that is connected to a scripted server.
 fn with_client<F: Future<Output = ()>>(test: impl FnOnce(Client) -> F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -230,12 +239,10 @@ fn what_the_node_does_not_have_is_refused_for_certain() {
 }
 
 #[test]
-fn where_nobody_listens_the_node_is_unavailable() {
+fn a_node_whose_port_is_closed_is_unavailable() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        drop(listener);
+        let (_socket, address) = reserved_port();
         let error = Client::connect(&address, ClientOptions::default()).await.unwrap_err();
         assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
         let error = Client::connect("not an address", ClientOptions::default()).await.unwrap_err();
@@ -257,4 +264,33 @@ fn a_call_ends_when_its_node_has_vanished_silently() {
         let error = called.await.expect("the call has ended").unwrap_err();
         assert!(matches!(error, ClientError::Lost { .. }), "{error}");
     });
+}
+
+#[tokio::test]
+async fn the_client_of_each_service_sends_the_trace_context() {
+    const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    let echo = |request: Request<()>| -> Result<Request<()>, Status> {
+        let sent = request.metadata().get("traceparent");
+        Err(Status::not_found(sent.map_or("none", |value| value.to_str().unwrap())))
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let server = tonic::transport::Server::builder()
+        .layer(tonic::service::InterceptorLayer::new(echo))
+        .add_service(LogServer::new(Scripted))
+        .serve_with_incoming(TcpListenerStream::new(listener));
+    tokio::spawn(server);
+    let mut client =
+        Client::connect(&address, ClientOptions::default()).await.unwrap().traced(TRACE);
+    let errors = [
+        client.describe("log").await.unwrap_err(),
+        client.is_ready().await.unwrap_err(),
+        client.admin().list_topics(Default::default()).await.unwrap_err(),
+        client.queue().list_namespaces(Default::default()).await.unwrap_err(),
+        client.groups().describe("billing").await.unwrap_err(),
+        client.observer().alerts().await.unwrap_err(),
+    ];
+    for error in errors {
+        assert!(error.to_string().contains(TRACE), "{error}");
+    }
 }

@@ -54,12 +54,12 @@ pub struct BreakerOpen {
 }
 
 /// A change of state: from, to.
-pub type Turn = (BreakerState, BreakerState);
+pub type Transition = (BreakerState, BreakerState);
 
 /// An admitted call. Its result counts only in the state in which it began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Admission {
-    since_turn: u64,
+    since_transition: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,7 +93,7 @@ impl CircuitBreaker {
     }
 
     /// Admits or rejects a call, and reports a change of state.
-    pub fn admit(&mut self, now: Duration) -> (Result<Admission, BreakerOpen>, Option<Turn>) {
+    pub fn admit(&mut self, now: Duration) -> (Result<Admission, BreakerOpen>, Option<Transition>) {
         let mut turn = None;
         match &mut self.mode {
             Mode::Closed { .. } => {}
@@ -108,12 +108,12 @@ impl CircuitBreaker {
             }
             Mode::HalfOpen { is_trying, .. } => *is_trying = true,
         }
-        (Ok(Admission { since_turn: self.turns }), turn)
+        (Ok(Admission { since_transition: self.turns }), turn)
     }
 
     /// An admitted call has succeeded.
-    pub fn succeeded(&mut self, call: Admission) -> Option<Turn> {
-        if call.since_turn != self.turns {
+    pub fn succeeded(&mut self, call: Admission) -> Option<Transition> {
+        if call.since_transition != self.turns {
             return None;
         }
         match &mut self.mode {
@@ -131,8 +131,8 @@ impl CircuitBreaker {
     }
 
     /// An admitted call has failed.
-    pub fn failed(&mut self, call: Admission, now: Duration) -> Option<Turn> {
-        if call.since_turn != self.turns {
+    pub fn failed(&mut self, call: Admission, now: Duration) -> Option<Transition> {
+        if call.since_transition != self.turns {
             return None;
         }
         let open = Mode::Open { until: now + self.options.open_for };
@@ -148,14 +148,14 @@ impl CircuitBreaker {
 
     /// The caller gave up an admitted call, which says nothing about the server.
     pub fn abandoned(&mut self, call: Admission) {
-        if call.since_turn == self.turns
+        if call.since_transition == self.turns
             && let Mode::HalfOpen { is_trying, .. } = &mut self.mode
         {
             *is_trying = false;
         }
     }
 
-    fn turn(&mut self, to: Mode) -> Option<Turn> {
+    fn turn(&mut self, to: Mode) -> Option<Transition> {
         let from = self.state();
         self.mode = to;
         self.turns += 1;
@@ -220,7 +220,7 @@ impl Breaker {
         self.0.breaker.lock()
     }
 
-    fn notify(&self, turn: Option<Turn>) {
+    fn notify(&self, turn: Option<Transition>) {
         if let (Some((from, to)), Some(on_change)) = (turn, &self.0.on_change) {
             on_change(from, to);
         }
@@ -371,7 +371,7 @@ mod tests {
                     }
                     Step::End { which, well } if !calls.is_empty() => {
                         let call = calls.swap_remove(which % calls.len());
-                        let is_current = call.since_turn == breaker.turns;
+                        let is_current = call.since_transition == breaker.turns;
                         let turn =
                             if well { breaker.succeeded(call) } else { breaker.failed(call, now) };
                         if is_current { trials = trials.saturating_sub(1); }
@@ -379,7 +379,7 @@ mod tests {
                     }
                     Step::Abandon { which } if !calls.is_empty() => {
                         let call = calls.swap_remove(which % calls.len());
-                        if call.since_turn == breaker.turns { trials = trials.saturating_sub(1); }
+                        if call.since_transition == breaker.turns { trials = trials.saturating_sub(1); }
                         breaker.abandoned(call);
                         None
                     }

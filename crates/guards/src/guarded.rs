@@ -43,7 +43,8 @@ impl<E: Classify> Classify for GuardedError<E> {
     }
 }
 
-/// See the module. Each try takes a token and passes the breaker; the deadline covers all tries.
+/// Makes calls through a limiter and a circuit breaker, with retries and a deadline.
+/// Each try takes a token and passes the breaker; the deadline covers all tries.
 #[derive(Debug)]
 pub struct Guarded {
     /// Limits the rate of calls, if set.

@@ -18,7 +18,8 @@ pub mod tls;
 mod token_bucket;
 
 pub use breaker::{
-    Admission, Breaker, BreakerOpen, BreakerOptions, BreakerState, CircuitBreaker, Permit, Turn,
+    Admission, Breaker, BreakerOpen, BreakerOptions, BreakerState, CircuitBreaker, Permit,
+    Transition,
 };
 pub use chance::chance_of_machine;
 pub use class::{Classify, ErrorClass, Marked, permanent, retryable};
@@ -29,3 +30,7 @@ pub use open_files::{FileClaim, OpenFiles, OpeningLog, Usage};
 pub use retry::{Outcome, RetryPolicy, retry};
 pub use sliding_window::SlidingWindow;
 pub use token_bucket::{TokenBucket, TokenBucketOptions};
+
+// The name in earlier releases.
+#[doc(hidden)]
+pub use Transition as Turn;

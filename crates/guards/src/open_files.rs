@@ -40,7 +40,8 @@ pub enum FileClaim {
     Log,
 }
 
-/// See the module. Shared; callable from any thread.
+/// Decides whether the process may open another file, and reserves the last ones for logs.
+/// Shared; callable from any thread.
 pub struct OpenFiles {
     count: fn() -> Option<Usage>,
     known: Mutex<Option<(Duration, Usage)>>,
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn where_the_system_does_not_tell_nothing_is_refused() {
+    fn nothing_is_refused_if_the_system_gives_no_count() {
         assert!(OpenFiles::default().admit(FileClaim::Client, Duration::ZERO));
     }
 }

@@ -4,7 +4,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// See the module. Needs 16 bytes for each call of the last window, and for each reserved one.
+/// A strict rate limit: no window of the given length has more calls than the limit.
+/// Needs 16 bytes for each call of the last window, and for each reserved one.
 #[derive(Debug, Clone)]
 pub struct SlidingWindow {
     calls_max: usize,

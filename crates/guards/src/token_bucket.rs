@@ -21,7 +21,8 @@ impl Default for TokenBucketOptions {
     }
 }
 
-/// See the module. Times are those of one clock that does not go back.
+/// A rate limit that allows bursts up to its capacity, then a steady rate.
+/// Times are those of one clock that does not go back.
 #[derive(Debug, Clone)]
 pub struct TokenBucket {
     options: TokenBucketOptions,

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_manual_clock_moves_only_when_told() {
+    fn the_manual_clock_moves_only_when_advanced() {
         let clock = ManualClock::at(Timestamp(1_000));
         assert_eq!((clock.monotonic(), clock.wall()), (Duration::ZERO, Timestamp(1_000)));
         clock.advance(Duration::from_millis(7));

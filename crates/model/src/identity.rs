@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_nobody_are_refused() {
+    fn numbers_that_name_no_replica_are_refused() {
         assert_eq!(ReplicaId::from_raw(0), None);
         assert_eq!(ReplicaId::from_raw(1), None, "the raft id of a lone voter of format 1");
         assert_eq!(ReplicaId::from_raw(7 << 32), None);

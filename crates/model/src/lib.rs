@@ -13,8 +13,8 @@ mod identity;
 mod membership;
 mod peer;
 mod record;
-mod seldom;
 mod text;
+mod throttle;
 mod topic;
 mod unsyncable;
 
@@ -25,12 +25,16 @@ pub use identity::{GroupId, NodeId, NodeNames, NodeNotFound, ReplicaId, TopicId,
 pub use membership::Membership;
 pub use peer::{PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot};
 pub use record::{Header, Payload, Record};
-pub use seldom::Seldom;
 pub use text::{lines_of, text_of, unmarked};
+pub use throttle::LogThrottle;
 pub use topic::{FIRST_TOPIC, TopicName, TopicNameError};
 pub use unsyncable::offers_no_directory_sync;
 
 use std::fmt;
+
+// The name in earlier releases.
+#[doc(hidden)]
+pub use LogThrottle as Seldom;
 
 /// The newest protocol that this program speaks with other nodes. It covers
 /// the catalogue's records and the messages between replicas.

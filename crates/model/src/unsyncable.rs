@@ -17,7 +17,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_sync_is_told_from_one_that_is_not_offered() {
+    fn a_failed_sync_differs_from_one_that_is_not_offered() {
         let is_excused = |errno| offers_no_directory_sync(&io::Error::from_raw_os_error(errno));
         assert!(is_excused(EINVAL) && is_excused(EBADF));
         let failures = [rustix::io::Errno::IO, rustix::io::Errno::NOSPC, rustix::io::Errno::ROFS];

@@ -28,7 +28,8 @@ const OLD_NEWS_MAX: u32 = 3;
 const HEADER_BYTES: usize = 61;
 const LENGTH_BASE_BYTES: usize = 12;
 
-/// See the module. No offset is returned twice, and none is skipped.
+/// The chunks of a read that continues on another replica when one is lost.
+/// No offset is returned twice, and none is skipped.
 #[derive(Debug)]
 pub struct ClusterChunks {
     cluster: ClusterClient,
@@ -187,7 +188,7 @@ impl ClusterChunks {
                     self.fruitless = 0;
                     return Ok(located);
                 }
-                Err(error) => self.stumble(error).await?,
+                Err(error) => self.on_failure(error).await?,
             }
         }
     }
@@ -231,11 +232,11 @@ impl ClusterChunks {
                 Ok(None) => {
                     let address = self.drop_replica();
                     let source = "it ended a read that has no end".into();
-                    self.stumble(ClientError::Lost { address, source }).await?;
+                    self.on_failure(ClientError::Lost { address, source }).await?;
                 }
                 Err(error) => {
                     self.drop_replica();
-                    self.stumble(error).await?;
+                    self.on_failure(error).await?;
                 }
             }
         }
@@ -299,7 +300,7 @@ impl ClusterChunks {
                     self.chunks = Some((address, chunks));
                     self.opened = self.cluster.now();
                 }
-                Err(error) => self.stumble(error).await?,
+                Err(error) => self.on_failure(error).await?,
             }
         }
         Ok(())
@@ -348,7 +349,7 @@ impl ClusterChunks {
     }
 
     /// Decides whether to retry after an error, and pauses.
-    async fn stumble(&mut self, error: ClientError) -> Result<(), ClientError> {
+    async fn on_failure(&mut self, error: ClientError) -> Result<(), ClientError> {
         if self.fruitless == 0 {
             self.since = self.cluster.now();
         }

@@ -92,13 +92,13 @@ impl ClusterClient {
     ) -> Result<T, ClientError> {
         let question = &question;
         let asked = |client| async move { question(&client).await };
-        WayToNode::new(self.clone(), patience).ask(asked).await
+        NodeFinder::new(self.clone(), patience).ask(asked).await
     }
 }
 
-/// The way to the node that answers, such as the coordinator of a group.
+/// Finds the node that answers, such as the coordinator of a group.
 #[derive(Debug, Clone)]
-pub(super) struct WayToNode {
+pub(super) struct NodeFinder {
     cluster: ClusterClient,
     patience: Duration,
     /// The right node, if another one has named it.
@@ -108,7 +108,7 @@ pub(super) struct WayToNode {
     since: Duration,
 }
 
-impl WayToNode {
+impl NodeFinder {
     pub fn new(cluster: ClusterClient, patience: Duration) -> Self {
         Self { cluster, patience, address: None, failures: 0, since: Duration::ZERO }
     }
@@ -116,7 +116,7 @@ impl WayToNode {
     /// Asks until a node answers.
     ///
     /// # Errors
-    /// As [`WayToNode::stumble`].
+    /// As [`NodeFinder::on_failure`].
     pub async fn ask<T, F: Future<Output = Result<T, ClientError>>>(
         &mut self,
         question: impl Fn(Client) -> F,
@@ -127,7 +127,7 @@ impl WayToNode {
                     self.found();
                     return Ok(answer);
                 }
-                Err(error) => self.stumble(error).await?,
+                Err(error) => self.on_failure(error).await?,
             }
         }
     }
@@ -149,7 +149,7 @@ impl WayToNode {
     ///
     /// # Errors
     /// The failure, if it will not pass or has lasted too long.
-    pub async fn stumble(&mut self, error: ClientError) -> Result<(), ClientError> {
+    pub async fn on_failure(&mut self, error: ClientError) -> Result<(), ClientError> {
         let now = self.cluster.now();
         if self.failures == 0 {
             self.since = now;

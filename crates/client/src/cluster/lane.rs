@@ -3,7 +3,7 @@
 
 use super::producer::{Delivered, ProducerOptions};
 use super::window::Window;
-use super::{ClusterClient, Way};
+use super::{ClusterClient, Destination};
 use crate::{Acks, Answer, ClientError, ProducerSink, Refusal, Target};
 use bytes::Bytes;
 use duramen_guards::{Classify, ErrorClass, chance_of_machine};
@@ -38,7 +38,6 @@ enum End {
     Expired,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Lane {
     cluster: ClusterClient,
@@ -94,14 +93,16 @@ impl Lane {
             }
             self.window.begin();
             self.is_overtaken = false;
-            let way = match self.options.follow_leader {
-                true => self.in_time(self.cluster.clone().way_to(&self.target.clone())).await,
-                false => self.in_time(self.cluster.clone().only_way()).await,
+            let destination = match self.options.follow_leader {
+                true => {
+                    self.in_time(self.cluster.clone().destination_of(&self.target.clone())).await
+                }
+                false => self.in_time(self.cluster.clone().only_destination()).await,
             };
-            let (asked, end) = match way {
-                Some(Ok(way)) => {
-                    let asked = way.client.address().to_owned();
-                    let end = self.stream(way).await;
+            let (asked, end) = match destination {
+                Some(Ok(destination)) => {
+                    let asked = destination.client.address().to_owned();
+                    let end = self.stream(destination).await;
                     if self.fruitless == 0 || self.window.refusal().is_some() {
                         self.cluster.let_in(&asked);
                     }
@@ -139,8 +140,8 @@ impl Lane {
         tokio::time::timeout(left, work).await.ok()
     }
 
-    async fn stream(&mut self, way: Way) -> End {
-        let Way { mut client, no_forward } = way;
+    async fn stream(&mut self, destination: Destination) -> End {
+        let Destination { mut client, no_forward } = destination;
         let opening = client.produce_stream(self.target.clone(), self.options.outstanding_max);
         let opened =
             match self.in_time(tokio::time::timeout(self.options.answer_max, opening)).await {

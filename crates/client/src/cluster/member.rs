@@ -1,7 +1,7 @@
 //! A member of a consumer group. It keeps its place when the group's coordinator changes.
 
 use super::fetch::{OPEN_MAX, silent};
-use super::groups::WayToNode;
+use super::groups::NodeFinder;
 use super::{ClientError, ClusterClient, Target};
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_model::Offset;
@@ -30,10 +30,11 @@ pub enum GroupEvent {
     Committed(Result<(), String>),
 }
 
-/// See the module. The member leaves its group when this is dropped.
+/// A member of a consumer group, which outlasts a change of the coordinator.
+/// The member leaves its group when this is dropped.
 #[derive(Debug)]
 pub struct GroupMember {
-    way: WayToNode,
+    finder: NodeFinder,
     asked: JoinAs,
     /// The attempt to join, if one is under way. It goes on while nobody waits for it.
     opening: JoinSet<Result<Stream, ClientError>>,
@@ -59,8 +60,8 @@ impl ClusterClient {
     ) -> GroupMember {
         let (group, client) = (group.into(), client.into());
         let asked = JoinAs { group, topics, client, ..JoinAs::default() };
-        let way = WayToNode::new(self.clone(), patience);
-        GroupMember { way, asked, opening: JoinSet::new(), stream: None }
+        let finder = NodeFinder::new(self.clone(), patience);
+        GroupMember { finder, asked, opening: JoinSet::new(), stream: None }
     }
 }
 
@@ -73,14 +74,14 @@ impl GroupMember {
         loop {
             let error = match self.receive().await {
                 Ok(Some(event)) => {
-                    self.way.found();
+                    self.finder.found();
                     return Ok(event);
                 }
                 Ok(None) => continue,
                 Err(error) => error,
             };
             self.stream = None;
-            self.way.stumble(error).await?;
+            self.finder.on_failure(error).await?;
         }
     }
 
@@ -89,7 +90,7 @@ impl GroupMember {
             Some(stream) => stream,
             none => {
                 if self.opening.is_empty() {
-                    self.opening.spawn(open(self.way.clone(), self.asked.clone()));
+                    self.opening.spawn(open(self.finder.clone(), self.asked.clone()));
                 }
                 let opened = self.opening.join_next().await.expect("one was just begun");
                 none.insert(opened.unwrap_or_else(|error| resume_unwind(error.into_panic()))?)
@@ -148,8 +149,8 @@ impl GroupMember {
     }
 }
 
-async fn open(way: WayToNode, asked: JoinAs) -> Result<Stream, ClientError> {
-    let client = way.client().await?;
+async fn open(finder: NodeFinder, asked: JoinAs) -> Result<Stream, ClientError> {
+    let client = finder.client().await?;
     let (requests, to_node) = mpsc::channel(REQUESTS_WAITING_MAX);
     // Cannot fail: the channel is empty, and its receiver exists.
     let first = pb::MemberRequest { request: Some(Request::Member(asked)) };

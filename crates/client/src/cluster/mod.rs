@@ -6,6 +6,7 @@ mod groups;
 mod key;
 mod lane;
 mod member;
+mod options;
 mod partitions;
 mod producer;
 mod routes;
@@ -20,17 +21,17 @@ pub use fetch::ClusterChunks;
 pub use groups::GroupList;
 pub use key::partition_of_key;
 pub use member::{GroupEvent, GroupMember};
-pub use producer::{ClusterProducer, Delivered, Place, ProducerOptions, Receipt};
+pub use options::{BreakerListener, ClusterOptions};
+pub use producer::{ClusterProducer, Delivered, Partitioning, ProducerOptions, Receipt};
 pub use worker::{Job, JobResult, Worker};
 
-use super::{Admin, Client, ClientError, ClientOptions, LeaderHint, Target, TurnedAway};
+use super::{Admin, Client, ClientError, LeaderHint, Target, TlsRejection};
 use crate::wire::pb::duramen::v1::DescribeResponse;
-use duramen_guards::{Breaker, BreakerOptions, BreakerState, RetryPolicy};
+use duramen_guards::Breaker;
 use duramen_model::{Clock, Offset, SystemClock};
 use parking_lot::{Mutex, MutexGuard};
 use routes::Routes;
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -39,57 +40,6 @@ use std::time::Duration;
 const CONNECTIONS_MAX: usize = 1024;
 /// How long a node may take to send the cluster's metadata.
 const METADATA_MAX: Duration = Duration::from_secs(2);
-
-/// Options for a client of a cluster.
-#[derive(Debug, Clone)]
-pub struct ClusterOptions {
-    /// How to connect to each node.
-    pub client: ClientOptions,
-    /// When to stop trying a node that cannot be reached, and for how long. The pause is shorter
-    /// than a breaker's default: a node that comes back may be the only one that can answer.
-    pub breaker: BreakerOptions,
-    /// The pauses between retries. Deadlines limit their number; `retries_max` is ignored.
-    pub pauses: RetryPolicy,
-    /// Called when a node's circuit breaker changes its state. Default: no callback.
-    pub told: Option<WayTold>,
-}
-
-/// A callback for a node's circuit breaker: it gets the node's address, the old state and the new one.
-#[derive(Clone)]
-pub struct WayTold(Arc<OnBreakerChange>);
-
-type OnBreakerChange = dyn Fn(&str, BreakerState, BreakerState) + Send + Sync;
-
-impl WayTold {
-    /// Wraps a function.
-    pub fn by(listener: impl Fn(&str, BreakerState, BreakerState) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(listener))
-    }
-}
-
-impl fmt::Debug for WayTold {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("WayTold")
-    }
-}
-
-impl Default for ClusterOptions {
-    fn default() -> Self {
-        let millis = Duration::from_millis;
-        Self {
-            client: ClientOptions { connect_timeout: millis(1000), ..ClientOptions::default() },
-            breaker: BreakerOptions { open_for: millis(500), ..BreakerOptions::default() },
-            pauses: RetryPolicy {
-                initial: millis(25),
-                // Pauses grow slowly, so that a new leader is found soon even after a long election.
-                factor: 1.5,
-                pause_max: millis(250),
-                ..RetryPolicy::default()
-            },
-            told: None,
-        }
-    }
-}
 
 /// A client of a cluster. Clones share its connections and what it learned.
 #[derive(Debug, Clone)]
@@ -114,12 +64,12 @@ struct Node {
     breaker: Breaker,
     client: Option<Client>,
     /// The permanent TLS failure in which the last contact with the node ended, if it did.
-    turned_away: Option<TurnedAway>,
+    turned_away: Option<TlsRejection>,
 }
 
 /// A node to send appends to.
 #[derive(Debug)]
-struct Way {
+struct Destination {
     client: Client,
     /// Asks the node to refuse requests if it does not lead, so that this client learns the leader.
     no_forward: bool,
@@ -136,10 +86,20 @@ impl ClusterClient {
         options: ClusterOptions,
         traceparent: Option<String>,
     ) -> Result<Self, ClientError> {
+        Self::connect_with_clock(addresses, options, traceparent, Arc::new(SystemClock::new()))
+            .await
+    }
+
+    async fn connect_with_clock(
+        addresses: &[String],
+        options: ClusterOptions,
+        traceparent: Option<String>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, ClientError> {
         let cluster = Self(Arc::new(Shared {
             seeds: addresses.to_vec(),
             options,
-            clock: Arc::new(SystemClock::new()),
+            clock,
             traceparent,
             routes: Mutex::default(),
             nodes: Mutex::default(),
@@ -264,7 +224,7 @@ impl ClusterClient {
             .iter()
             .filter(|leader| !leader.is_empty() && leader.as_str() != first.address())
             .collect();
-        others.sort();
+        others.sort_unstable();
         others.dedup();
         for address in others {
             // If a leader cannot be asked, the first node's description of its partitions stays.
@@ -275,7 +235,7 @@ impl ClusterClient {
             }
         }
         let mut described = merged.expect("the first answer is in it");
-        described.partitions.sort_by_key(|partition| partition.id);
+        described.partitions.sort_unstable_by_key(|partition| partition.id);
         Ok(described)
     }
 
@@ -357,7 +317,7 @@ impl ClusterClient {
         let addresses = self.addresses();
         let nodes = self.nodes();
         let turned_away = |address: &String| nodes.get(address)?.turned_away.clone();
-        let reasons: Option<Vec<TurnedAway>> = addresses.iter().map(turned_away).collect();
+        let reasons: Option<Vec<TlsRejection>> = addresses.iter().map(turned_away).collect();
         let (address, source) = (addresses.first()?.clone(), Box::new(reasons?.swap_remove(0)));
         Some(match is_unknown {
             true => ClientError::Lost { address, source },
@@ -367,7 +327,7 @@ impl ClusterClient {
 
     /// Where to send appends: to the leader if it is known, else
     /// to any node, which may know the leader or forward them.
-    async fn way_to(&self, target: &Target) -> Result<Way, ClientError> {
+    async fn destination_of(&self, target: &Target) -> Result<Destination, ClientError> {
         let mut unreachable = None;
         for is_fresh in [false, true] {
             if is_fresh {
@@ -376,19 +336,19 @@ impl ClusterClient {
             let leader = self.routes().leader(target);
             if let Some(leader) = leader.filter(|leader| unreachable.as_ref() != Some(leader)) {
                 match self.node(&leader).await {
-                    Ok(client) => return Ok(Way { client, no_forward: true }),
+                    Ok(client) => return Ok(Destination { client, no_forward: true }),
                     Err(_) => unreachable = Some(leader),
                 }
             }
         }
         let client = self.next_of(target).await?;
-        Ok(Way { client, no_forward: unreachable.is_none() })
+        Ok(Destination { client, no_forward: unreachable.is_none() })
     }
 
     /// Where to send appends without following leaders: to the first address, which refuses them if it does not lead.
-    async fn only_way(&self) -> Result<Way, ClientError> {
+    async fn only_destination(&self) -> Result<Destination, ClientError> {
         let address = self.0.seeds.first().cloned().unwrap_or_default();
-        Ok(Way { client: self.node(&address).await?, no_forward: true })
+        Ok(Destination { client: self.node(&address).await?, no_forward: true })
     }
 
     /// Connects to the replicas of a partition in turn, or to any node if none is known.
@@ -446,7 +406,7 @@ impl ClusterClient {
 
     fn breaker(&self, address: &str) -> Breaker {
         let (options, clock) = (self.0.options.breaker, self.0.clock.clone());
-        let Some(WayTold(listener)) = self.0.options.told.clone() else {
+        let Some(BreakerListener(listener)) = self.0.options.told.clone() else {
             return Breaker::new(options, clock);
         };
         let address = address.to_owned();

@@ -53,7 +53,7 @@ impl Default for ProducerOptions {
 
 /// Which partition a batch goes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place<'k> {
+pub enum Partitioning<'k> {
     /// The partition with this number.
     Partition(u32),
     /// The partition of this key, as Kafka's Java client chooses it.
@@ -83,7 +83,8 @@ impl Future for Receipt {
     }
 }
 
-/// See the module. Submitted batches are still sent after it is dropped, as long as the runtime lives.
+/// Appends to the partitions of a topic: each batch once and in order, even if leaders change.
+/// Submitted batches are still sent after it is dropped, as long as the runtime lives.
 #[derive(Debug)]
 pub struct ClusterProducer {
     cluster: ClusterClient,
@@ -103,7 +104,11 @@ impl ClusterProducer {
     ///
     /// # Errors
     /// The bytes are not one batch. All other errors come with the receipt.
-    pub async fn send(&mut self, place: Place<'_>, batch: Bytes) -> Result<Receipt, ClientError> {
+    pub async fn send(
+        &mut self,
+        partitioning: Partitioning<'_>,
+        batch: Bytes,
+    ) -> Result<Receipt, ClientError> {
         let records = sequences(&batch).map_err(|error| {
             ClientError::Refused(Refusal {
                 code: Code::InvalidArgument,
@@ -117,10 +122,10 @@ impl ClusterProducer {
             limiter.wait().await;
         }
         let (reply, receipt) = oneshot::channel();
-        let partition = match place {
-            Place::Partition(partition) => partition,
+        let partition = match partitioning {
+            Partitioning::Partition(partition) => partition,
             // A guess would put the key into another partition than its earlier records.
-            Place::Key(bytes) => {
+            Partitioning::Key(bytes) => {
                 match self.cluster.partitions_within(&self.topic, self.options.deadline).await {
                     Ok(count) => key::partition_of_key(bytes, count.unwrap_or(1).max(1)),
                     Err(error) => {
@@ -130,7 +135,7 @@ impl ClusterProducer {
                     }
                 }
             }
-            Place::Any => {
+            Partitioning::Any => {
                 self.turn = self.turn.wrapping_add(1);
                 self.turn % self.partitions().await
             }

@@ -4,7 +4,6 @@ use crate::wire::pb::duramen::v1 as pb;
 use crate::{LeaderHint, Target};
 use std::collections::{BTreeMap, HashMap};
 
-/// See the module.
 #[derive(Debug, Clone, Default)]
 pub struct Routes {
     nodes: BTreeMap<u32, String>,

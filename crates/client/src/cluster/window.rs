@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// See the module. `R` is the channel that reports a batch's outcome.
+/// `R` is the channel that reports a batch's outcome.
 #[derive(Debug)]
 pub struct Window<R> {
     /// The producer's id, if batches are numbered.

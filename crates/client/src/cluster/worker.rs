@@ -1,6 +1,6 @@
 //! A worker of the work queue: leases messages, hands them to a handler, and settles them by its result.
 
-use super::groups::WayToNode;
+use super::groups::NodeFinder;
 use super::{Client, ClientError, ClusterClient};
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
@@ -105,7 +105,7 @@ impl Worker {
     {
         let Self { source, mut stop } = self;
         let mut working = JoinSet::new();
-        let mut way = WayToNode::new(source.cluster.clone(), PATIENCE);
+        let mut finder = NodeFinder::new(source.cluster.clone(), PATIENCE);
         loop {
             let (busy, concurrency) = (working.len(), source.concurrency as usize);
             let messages = tokio::select! {
@@ -113,7 +113,7 @@ impl Worker {
                 () = &mut stop => break,
                 // A panic of a handler was caught where it was called.
                 _ = working.join_next(), if busy >= concurrency => continue,
-                answer = source.lease_next(&mut way, busy), if busy < concurrency => answer?,
+                answer = source.lease_next(&mut finder, busy), if busy < concurrency => answer?,
             };
             for delivered in messages {
                 let message = delivered.message.unwrap_or_default();
@@ -125,7 +125,7 @@ impl Worker {
                     metadata: message.metadata,
                     traceparent: message.traceparent,
                 };
-                let held = Held {
+                let held = LeasedMessage {
                     cluster: source.cluster.clone(),
                     id: delivered.id,
                     attempt: delivered.attempt,
@@ -144,7 +144,7 @@ impl Source {
     /// Leases as many messages as there is room for beside those that it works on.
     async fn lease_next(
         &self,
-        way: &mut WayToNode,
+        finder: &mut NodeFinder,
         working: usize,
     ) -> Result<Vec<pb::DeliveredMessage>, ClientError> {
         let request = pb::DequeueRequest {
@@ -158,12 +158,12 @@ impl Source {
             let request = request.clone();
             async move { client.queue().dequeue(request).await }
         };
-        Ok(way.ask(dequeue).await?.messages)
+        Ok(finder.ask(dequeue).await?.messages)
     }
 }
 
 /// A leased message.
-struct Held {
+struct LeasedMessage {
     cluster: ClusterClient,
     id: String,
     attempt: u32,
@@ -171,7 +171,7 @@ struct Held {
     lease: Duration,
 }
 
-impl Held {
+impl LeasedMessage {
     /// Works on the message, keeps its lease meanwhile, and settles it.
     async fn work<E: Send + 'static>(
         self,
@@ -215,6 +215,6 @@ impl Held {
             let request = request.clone();
             async move { client.traced(&self.trace).queue().settle(request).await }
         };
-        WayToNode::new(self.cluster.clone(), self.lease).ask(settle).await.map(drop)
+        NodeFinder::new(self.cluster.clone(), self.lease).ask(settle).await.map(drop)
     }
 }

@@ -11,7 +11,7 @@ const BUFFER_BYTES: usize = 1 << 10;
 /// How much output is collected before it is sent (unit: bytes); tonic's default.
 const TOGETHER_BYTES: usize = 32 << 10;
 
-/// See the module.
+/// A protobuf codec with small initial buffers.
 #[derive(Debug, Clone)]
 pub struct LeanCodec<T, U>(PhantomData<(T, U)>);
 

@@ -1,8 +1,8 @@
 //! Opens the connections of clients and nodes: plain, or over TLS to the expected server.
 
-use super::leave::Leave;
 use super::read_ahead::ReadAhead;
-use super::turned_away::TurnedAway;
+use super::revocable::Revocable;
+use super::tls_rejection::TlsRejection;
 use duramen_guards::tls::{ClientTls, failed_handshake};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
@@ -37,7 +37,7 @@ pub async fn connect(
     Ok(endpoint.origin(origin).connect_with_connector(connector).await?)
 }
 
-async fn secured(address: &str, tls: &ClientTls) -> io::Result<Leave<TlsStream<ReadAhead>>> {
+async fn secured(address: &str, tls: &ClientTls) -> io::Result<Revocable<TlsStream<ReadAhead>>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned())
@@ -45,7 +45,7 @@ async fn secured(address: &str, tls: &ClientTls) -> io::Result<Leave<TlsStream<R
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let connecting = TlsConnector::from(tls.config()).connect(name.clone(), ReadAhead::new(stream));
-    let stream = connecting.await.map_err(|error| match TurnedAway::found_in(&error) {
+    let stream = connecting.await.map_err(|error| match TlsRejection::found_in(&error) {
         Some(turned_away) => io::Error::new(error.kind(), turned_away),
         None => {
             io::Error::new(error.kind(), format!("TLS handshake: {}", failed_handshake(&error)))
@@ -53,7 +53,7 @@ async fn secured(address: &str, tls: &ClientTls) -> io::Result<Leave<TlsStream<R
     })?;
     let shown = stream.get_ref().1.peer_certificates();
     tls.check(shown)
-        .map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, TurnedAway::Shown(why)))?;
+        .map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, TlsRejection::Shown(why)))?;
     let no_more = tls.no_more(name, shown.unwrap_or_default());
-    Ok(Leave::new(stream, no_more))
+    Ok(Revocable::new(stream, no_more))
 }

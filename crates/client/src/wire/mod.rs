@@ -7,14 +7,14 @@ pub mod codec;
 pub mod convert;
 #[doc(hidden)]
 pub mod dial;
-mod leave;
 #[doc(hidden)]
 pub mod peer;
 #[doc(hidden)]
 pub mod plugin;
 #[doc(hidden)]
 pub mod read_ahead;
-pub(crate) mod turned_away;
+mod revocable;
+pub(crate) mod tls_rejection;
 
 /// Generated from `proto/`.
 #[allow(missing_docs, clippy::all, clippy::pedantic)]

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 /// The most to read ahead (unit: bytes): two TLS records of the largest size.
 const AHEAD: usize = 32 << 10;
 
-/// See the module.
+/// A socket that reads more at a time than TLS asks for.
 #[derive(Debug)]
 pub struct ReadAhead {
     tcp: TcpStream,

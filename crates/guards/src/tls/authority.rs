@@ -106,7 +106,7 @@ impl std::str::FromStr for Host {
 
 /// The owner of a new certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wanted {
+pub enum CertificateOwner {
     /// A node, reached by these hosts.
     Node {
         /// Its name.
@@ -129,7 +129,7 @@ pub fn is_name(name: &str) -> bool {
     (1..=64).contains(&name.len()) && name.bytes().all(allowed) && !matches!(name, "." | "..")
 }
 
-/// See the module.
+/// A certificate authority: issues and revokes the certificates of nodes and clients.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
@@ -192,9 +192,14 @@ impl Authority {
     ///
     /// # Errors
     /// The name is not allowed.
-    pub fn issue(&self, wanted: &Wanted, now: Timestamp, days: u32) -> Result<Issued, IssueError> {
+    pub fn issue(
+        &self,
+        wanted: &CertificateOwner,
+        now: Timestamp,
+        days: u32,
+    ) -> Result<Issued, IssueError> {
         let mut params = validity(now, days);
-        let (Wanted::Node { name, .. } | Wanted::Client { name }) = wanted;
+        let (CertificateOwner::Node { name, .. } | CertificateOwner::Client { name }) = wanted;
         if !is_name(name) {
             return Err(IssueError::Name(name.clone()));
         }
@@ -205,7 +210,7 @@ impl Authority {
         let client = format!("{CLIENT}{name}");
         let names = &mut params.subject_alt_names;
         match wanted {
-            Wanted::Node { name, hosts, also_client } => {
+            CertificateOwner::Node { name, hosts, also_client } => {
                 names.push(SanType::URI(Ia5String::try_from(format!("{PEER}{name}"))?));
                 if *also_client {
                     names.push(SanType::URI(Ia5String::try_from(client)?));
@@ -218,7 +223,9 @@ impl Authority {
                 }
                 params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
             }
-            Wanted::Client { .. } => names.push(SanType::URI(Ia5String::try_from(client)?)),
+            CertificateOwner::Client { .. } => {
+                names.push(SanType::URI(Ia5String::try_from(client)?))
+            }
         }
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?.pem();

@@ -31,7 +31,7 @@ use tokio::sync::watch;
 /// A file and what it holds.
 type Named<'a> = (&'a Path, &'a [u8]);
 
-/// See the module.
+/// The certificate, key, CAs and revocation lists of one end of a connection, checked to belong together.
 pub struct Credentials {
     roots: Arc<RootCertStore>,
     authorities: Vec<CertificateDer<'static>>,

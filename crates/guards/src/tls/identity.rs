@@ -16,7 +16,7 @@ pub(super) const PEER: &str = "duramen://peer/";
 /// The longest name taken from a certificate.
 const NAME_BYTES_MAX: usize = 256;
 
-/// See the module.
+/// The client and the node that a certificate names in its `duramen://` URIs or its common name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Identity {
     /// The name of the client.

@@ -147,7 +147,8 @@ pub struct Faults {
     pub keys: Vec<String>,
 }
 
-/// See the module. Shared; callable from any thread.
+/// The certificates of a running node, read again when their files change.
+/// Shared; callable from any thread.
 pub struct Tls {
     files: Files,
     /// The files' metadata at the last reading, even if that failed.

@@ -17,7 +17,7 @@ mod reason;
 #[cfg(test)]
 mod tests;
 
-pub use authority::{Authority, Host, IssueError, Issued, Wanted, is_name};
+pub use authority::{Authority, CertificateOwner, Host, IssueError, Issued, is_name};
 pub use credentials::{ClientTls, Credentials, ExpectedServer, Side};
 pub use describe::{
     Described, ExpiredAuthority, RevokedList, certificates_in, describe, lists_in, revoked_in,
@@ -27,3 +27,7 @@ pub use files::{TlsError, TlsFiles};
 pub use identity::{Identity, IdentityError};
 pub use live::{Faults, Generation, Reloaded, Tls};
 pub use reason::{failed_handshake, in_words, is_final, is_told_by_other};
+
+// The name in earlier releases.
+#[doc(hidden)]
+pub use CertificateOwner as Wanted;

@@ -24,7 +24,7 @@ async fn filled_with(nodes: u32, batches: u32) -> World {
     let mut producer = cluster.producer("log", ProducerOptions::default());
     for number in 0..batches {
         let bytes = batch(2, number.to_string().as_bytes()).freeze();
-        producer.send(Place::Any, bytes).await.unwrap().await.unwrap();
+        producer.send(Partitioning::Any, bytes).await.unwrap().await.unwrap();
     }
     world
 }
@@ -126,7 +126,7 @@ async fn what_no_replica_has_is_refused_and_not_asked_for_ever() {
 }
 
 #[tokio::test]
-async fn when_nobody_is_there_a_read_ends_after_its_patience() {
+async fn a_read_ends_after_its_patience_if_all_nodes_are_down() {
     let world = filled(1).await;
     let cluster = world.client(&[1]).await;
     (1..=3).for_each(|node| world.stop(node));
@@ -139,13 +139,13 @@ async fn when_nobody_is_there_a_read_ends_after_its_patience() {
 async fn append(cluster: &ClusterClient, body: &str) {
     let mut producer = cluster.producer("log", ProducerOptions::default());
     let bytes = batch(2, body.as_bytes()).freeze();
-    producer.send(Place::Any, bytes).await.unwrap().await.unwrap();
+    producer.send(Partitioning::Any, bytes).await.unwrap().await.unwrap();
 }
 
 const FOLLOW: FetchOptions = FetchOptions { position: Position::End, follow: true, ..OPTIONS };
 
 #[tokio::test]
-async fn the_end_is_an_offset_once_whoever_answers_later() {
+async fn the_end_is_resolved_once_whichever_node_answers_later() {
     let world = filled(3).await;
     let cluster = world.client(&[1]).await;
     let mut chunks = cluster.fetch(&log(), FOLLOW, PATIENCE).await.unwrap();

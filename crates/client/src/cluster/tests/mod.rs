@@ -7,6 +7,7 @@ mod world;
 
 use super::*;
 use crate::wire::pb::duramen::v1 as pb;
+use duramen_model::{ManualClock, Timestamp};
 use world::World;
 
 fn log() -> Target {
@@ -35,7 +36,11 @@ async fn from_any_one_address_all_nodes_and_leaders_are_found() {
 async fn a_node_that_cannot_be_reached_is_soon_left_alone_and_tried_again_later() {
     let world = World::start(2);
     world.lead(1);
-    let cluster = world.client(&[2]).await;
+    let clock = Arc::new(ManualClock::at(Timestamp(0)));
+    let (seeds, options) = ([world.address(2)], ClusterOptions::default());
+    let open_for = options.breaker.open_for;
+    let cluster = ClusterClient::connect_with_clock(&seeds, options, None, clock.clone());
+    let cluster = cluster.await.unwrap();
     world.stop(1);
     let mut errors = Vec::new();
     for _ in 0..7 {
@@ -45,13 +50,8 @@ async fn a_node_that_cannot_be_reached_is_soon_left_alone_and_tried_again_later(
     assert!(!errors[4].contains("breaker") && errors[5].contains("breaker"), "{errors:?}");
     assert!(cluster.any().await.is_ok(), "the other one is not left alone");
     world.restart(1);
-    let deadline = Duration::from_secs(60);
-    let back = async {
-        while cluster.node(&world.address(1)).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(deadline, back).await.expect("it is tried again");
+    clock.advance(open_for);
+    cluster.node(&world.address(1)).await.expect("it is tried again");
 }
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn topics_are_looked_after_over_any_node() {
 }
 
 #[tokio::test]
-async fn a_new_topic_is_waited_for_until_it_is_led_and_no_longer_than_told() {
+async fn a_new_topic_is_awaited_until_it_has_leaders_or_the_time_is_up() {
     let world = World::start(1);
     world.lead(1);
     let mut admin = world.client(&[1]).await.admin().await.unwrap();

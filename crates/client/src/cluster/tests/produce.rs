@@ -21,7 +21,7 @@ async fn send(
     let mut receipts = Vec::new();
     for name in names(count) {
         let bytes = batch(2, name.as_bytes()).freeze();
-        receipts.push(producer.send(Place::Partition(0), bytes).await.unwrap());
+        receipts.push(producer.send(Partitioning::Partition(0), bytes).await.unwrap());
     }
     let mut fates = Vec::new();
     for receipt in receipts {
@@ -68,7 +68,7 @@ async fn a_dead_leader_and_a_time_without_one_hold_appends_up_and_lose_none() {
     world.lead(1);
     let cluster = world.client(&[2]).await;
     let mut producer = cluster.producer("log", ProducerOptions::default());
-    let first = producer.send(Place::Any, batch(2, b"batch 0").freeze()).await.unwrap();
+    let first = producer.send(Partitioning::Any, batch(2, b"batch 0").freeze()).await.unwrap();
     let mut fates = vec![first.await];
     world.stop(1);
     {
@@ -76,7 +76,8 @@ async fn a_dead_leader_and_a_time_without_one_hold_appends_up_and_lose_none() {
         (state.leader, state.election) = (0, Some((3, 2)));
     }
     for name in &names(5)[1..] {
-        let receipt = producer.send(Place::Any, batch(2, name.as_bytes()).freeze()).await.unwrap();
+        let receipt =
+            producer.send(Partitioning::Any, batch(2, name.as_bytes()).freeze()).await.unwrap();
         fates.push(receipt.await);
     }
     assert_stored_once(&world, fates);
@@ -141,8 +142,9 @@ async fn where_order_is_to_have_no_gap_nothing_is_stored_behind_a_failure() {
 async fn a_deadline_tells_whether_the_batch_may_be_stored() {
     let world = World::start(2);
     let cluster = world.client(&[1]).await;
+    // Long enough for one round trip on a busy machine.
     let options =
-        || ProducerOptions { deadline: Duration::from_millis(300), ..ProducerOptions::default() };
+        || ProducerOptions { deadline: Duration::from_secs(2), ..ProducerOptions::default() };
     let fates = send(&world, &cluster, 1, options()).await;
     let Err(error @ ClientError::Deadline { definite: true, .. }) = &fates[0] else {
         panic!("{fates:?}")
@@ -157,17 +159,17 @@ async fn a_deadline_tells_whether_the_batch_may_be_stored() {
 }
 
 #[tokio::test]
-async fn a_producer_that_the_server_has_forgotten_is_told_and_not_renumbered() {
+async fn a_producer_that_the_server_has_forgotten_gets_an_error_and_is_not_renumbered() {
     let world = World::start(1);
     world.lead(1);
     let cluster = world.client(&[1]).await;
     let mut producer = cluster.producer("log", ProducerOptions::default());
-    producer.send(Place::Any, batch(2, b"0").freeze()).await.unwrap().await.unwrap();
+    producer.send(Partitioning::Any, batch(2, b"0").freeze()).await.unwrap().await.unwrap();
     world.lock().forget_producers();
-    let lost = producer.send(Place::Any, batch(2, b"1").freeze()).await.unwrap().await;
+    let lost = producer.send(Partitioning::Any, batch(2, b"1").freeze()).await.unwrap().await;
     let Err(ClientError::Refused(Refusal { message, .. })) = lost else { panic!("{lost:?}") };
     assert_eq!(message, "unknown producer");
-    producer.send(Place::Any, batch(2, b"2").freeze()).await.unwrap().await.unwrap();
+    producer.send(Partitioning::Any, batch(2, b"2").freeze()).await.unwrap().await.unwrap();
     assert_eq!(world.lock().bodies(), ["0", "2"]);
 }
 
@@ -189,15 +191,16 @@ async fn what_is_no_batch_is_refused_before_it_is_sent() {
     let world = World::start(1);
     let cluster = world.client(&[1]).await;
     let mut producer = cluster.producer("log", ProducerOptions::default());
-    let error = producer.send(Place::Any, bytes::Bytes::from_static(b"text")).await.unwrap_err();
+    let error =
+        producer.send(Partitioning::Any, bytes::Bytes::from_static(b"text")).await.unwrap_err();
     assert!(error.is_definite() && world.lock().asked.is_empty(), "{error}");
 }
 
 #[tokio::test]
-async fn whoever_wants_to_know_is_told_of_a_way_that_is_given_up_for_a_while() {
+async fn the_listener_is_called_when_the_breaker_of_a_node_opens() {
+    use duramen_guards::BreakerOptions;
     use duramen_guards::BreakerState::{self, Closed, Open};
-    // Bound and closed again: no process listens there.
-    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (_socket, address) = crate::tests::reserved_port();
     let changes = Arc::<Mutex<Vec<(String, BreakerState, BreakerState)>>>::default();
     let heard = Arc::clone(&changes);
     let breaker =
@@ -205,9 +208,12 @@ async fn whoever_wants_to_know_is_told_of_a_way_that_is_given_up_for_a_while() {
     let listener = move |address: &str, from, to| {
         heard.lock().push((address.to_owned(), from, to));
     };
-    let options =
-        ClusterOptions { breaker, told: Some(WayTold::by(listener)), ..ClusterOptions::default() };
-    let addresses = [address.to_string()];
+    let options = ClusterOptions {
+        breaker,
+        told: Some(BreakerListener::by(listener)),
+        ..ClusterOptions::default()
+    };
+    let addresses = [address];
     ClusterClient::connect(&addresses, options, None).await.unwrap_err();
     let expected = (addresses[0].clone(), Closed, Open);
     assert_eq!(*changes.lock(), [expected]);

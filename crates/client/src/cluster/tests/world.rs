@@ -65,6 +65,8 @@ pub struct State {
     pub looks_until_led: u32,
     /// The addresses that the nodes advertise.
     pub addresses: Vec<String>,
+    /// Keeps other tests from the port of a stopped node.
+    ports: Vec<tokio::net::TcpSocket>,
 }
 
 /// Stops a node, and waits for its thread.
@@ -81,9 +83,10 @@ impl World {
         let world = Self { state: Arc::default(), stops: Arc::default() };
         world.lock().term = 1;
         for node in 1..=nodes {
-            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-            world.lock().addresses.push(listener.local_addr().unwrap().to_string());
-            world.run(node, listener);
+            let (socket, address) = crate::tests::reserved_port();
+            world.lock().ports.push(socket);
+            world.lock().addresses.push(address);
+            world.restart(node);
         }
         world
     }

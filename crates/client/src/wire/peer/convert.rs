@@ -3,8 +3,8 @@
 
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_model::{
-    Disposition, GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot, RaftIndex,
-    ReplicaId, Term,
+    GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot, RaftIndex, ReplicaId,
+    Term,
 };
 
 /// Largest payload of one message (unit: bytes).
@@ -81,13 +81,6 @@ pub enum PeerWireError {
         /// Its index.
         index: u64,
     },
-}
-
-impl PeerWireError {
-    /// Who must act: always the sender of the message. Nothing else is affected.
-    pub fn disposition(&self) -> Disposition {
-        Disposition::TellCaller
-    }
 }
 
 /// An upper estimate of the bytes that a message takes on the wire.

@@ -13,7 +13,8 @@ const HEADER: &str = "duramen-peer-proof";
 /// What the proof signs. No other use of the key signs the same.
 const PURPOSE: &[u8] = b"duramen.v1 peer";
 
-/// See the module. The default has no key: it proves nothing, and accepts no proof.
+/// A proof that a node knows the gossip key.
+/// The default has no key: it proves nothing, and accepts no proof.
 #[derive(Clone, Default)]
 pub struct PeerProof(Option<(hmac::Key, AsciiMetadataValue)>);
 
@@ -71,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_knows_the_key_is_believed_and_the_key_is_not_sent() {
+    fn only_a_node_with_the_key_is_accepted_and_the_key_is_not_sent() {
         let (own, same, other) =
             (PeerProof::of(&[7; 32]), PeerProof::of(&[7; 32]), PeerProof::of(&[8; 32]));
         let headers = |proof: &PeerProof| {

@@ -14,7 +14,7 @@ fn of_producer(id: i64, epoch: i16, sequence: i32, counts: &[usize]) -> Vec<Vali
 }
 
 #[test]
-fn a_producer_is_told_with_sequences_that_go_on_and_the_place_among_others() {
+fn batches_report_their_producer_sequences_and_relative_offsets() {
     let mut all = of_producer(7, 2, i32::MAX - 1, &[2, 3]);
     all.insert(1, build(&repetitive(4), Compression::None));
     let joined = ValidBatches::join(all).unwrap();

@@ -1,21 +1,21 @@
 //! Ends a connection when its peer is no longer trusted, for example because its
 //! certificate was revoked. If the peer rejects this side, read errors name the reason.
 
-use super::turned_away::TurnedAway;
+use super::tls_rejection::TlsRejection;
 use std::future::Future;
 use std::io::{Error, ErrorKind, IoSlice, Result};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// See the module. After the end, nothing is read or written.
-pub struct Leave<S> {
+/// After the end, nothing is read or written.
+pub struct Revocable<S> {
     stream: S,
     no_more: Pin<Box<dyn Future<Output = String> + Send>>,
     why: Option<String>,
 }
 
-impl<S> Leave<S> {
+impl<S> Revocable<S> {
     /// Ends `stream` when `no_more` resolves to the reason.
     pub fn new(stream: S, no_more: impl Future<Output = String> + Send + 'static) -> Self {
         Self { stream, no_more: Box::pin(no_more), why: None }
@@ -29,7 +29,7 @@ impl<S> Leave<S> {
         }
         match &self.why {
             Some(why) => {
-                let why = TurnedAway::Shown(why.clone());
+                let why = TlsRejection::Shown(why.clone());
                 Err(Error::new(ErrorKind::PermissionDenied, why))
             }
             None => Ok(()),
@@ -37,18 +37,18 @@ impl<S> Leave<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Leave<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Revocable<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<Result<()>> {
         self.may_go_on(cx)?;
-        Pin::new(&mut self.stream).poll_read(cx, buffer).map_err(TurnedAway::told)
+        Pin::new(&mut self.stream).poll_read(cx, buffer).map_err(TlsRejection::told)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Leave<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Revocable<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -87,29 +87,29 @@ mod tests {
     use tokio::sync::oneshot;
 
     #[tokio::test]
-    async fn from_then_on_nothing_is_read_or_written_also_by_who_waits() {
+    async fn after_revocation_reads_and_writes_fail_including_pending_ones() {
         let (here, mut there) = duplex(64);
         let (say, said) = oneshot::channel::<String>();
-        let mut leave = Leave::new(here, async { said.await.unwrap() });
-        leave.write_all(b"before").await.unwrap();
+        let mut revocable = Revocable::new(here, async { said.await.unwrap() });
+        revocable.write_all(b"before").await.unwrap();
         let mut read = [0; 6];
         there.read_exact(&mut read).await.unwrap();
         there.write_all(&read).await.unwrap();
-        leave.read_exact(&mut read).await.unwrap();
+        revocable.read_exact(&mut read).await.unwrap();
         assert_eq!(&read, b"before");
 
         let saying = async {
             tokio::task::yield_now().await;
             say.send("its certificate is revoked".into()).unwrap();
         };
-        let (waited, ()) = tokio::join!(leave.read_u8(), saying);
+        let (waited, ()) = tokio::join!(revocable.read_u8(), saying);
         let why = waited.unwrap_err();
         assert_eq!(why.to_string(), "TLS: its certificate is revoked");
         there.write_all(b"x").await.unwrap();
-        assert_eq!(leave.read_u8().await.unwrap_err().kind(), ErrorKind::PermissionDenied);
-        let written = leave.write_all(b"after").await;
+        assert_eq!(revocable.read_u8().await.unwrap_err().kind(), ErrorKind::PermissionDenied);
+        let written = revocable.write_all(b"after").await;
         assert_eq!(written.unwrap_err().kind(), ErrorKind::PermissionDenied);
-        drop(leave);
+        drop(revocable);
         let mut rest = Vec::new();
         there.read_to_end(&mut rest).await.unwrap();
         assert!(rest.is_empty(), "{rest:?}");

@@ -6,12 +6,12 @@ use h2::Reason;
 use std::error::Error;
 use std::io;
 
-/// Begins the text of [`TurnedAway::Shown`], and of no other error.
+/// Begins the text of [`TlsRejection::Shown`], and of no other error.
 const MARK: &str = "TLS: ";
 
 /// A permanent TLS failure between a client and a node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum TurnedAway {
+pub enum TlsRejection {
     /// The port requires TLS, and the client does not use it.
     #[error("the port there speaks TLS only, and this client comes without")]
     NeedsTls,
@@ -23,7 +23,7 @@ pub enum TurnedAway {
     Shown(String),
 }
 
-impl TurnedAway {
+impl TlsRejection {
     /// Converts a TLS error; `None` if a retry may succeed.
     pub fn by(error: &rustls::Error) -> Option<Self> {
         match error {
@@ -97,17 +97,20 @@ mod tests {
     }
 
     #[test]
-    fn what_will_not_pass_is_told_from_what_may() {
+    fn only_permanent_tls_failures_are_rejections() {
         let revoked = rustls::Error::AlertReceived(Alert::CertificateRevoked);
-        let found = TurnedAway::found_in(&within_io(revoked)).unwrap();
+        let found = TlsRejection::found_in(&within_io(revoked)).unwrap();
         assert!(found.to_string().contains("shown to it is revoked"), "{found}");
         let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
-        assert!(TurnedAway::found_in(&within_io(untrusted)).is_some());
+        assert!(TlsRejection::found_in(&within_io(untrusted)).is_some());
         let plain = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
-        assert_eq!(TurnedAway::found_in(&within_io(plain)), Some(TurnedAway::NoTls));
-        assert_eq!(TurnedAway::found_in(&within_io(TurnedAway::NoTls)), Some(TurnedAway::NoTls));
+        assert_eq!(TlsRejection::found_in(&within_io(plain)), Some(TlsRejection::NoTls));
+        assert_eq!(
+            TlsRejection::found_in(&within_io(TlsRejection::NoTls)),
+            Some(TlsRejection::NoTls)
+        );
         let asked = h2::Error::from(Reason::INADEQUATE_SECURITY);
-        assert_eq!(TurnedAway::found_in(&asked), Some(TurnedAway::NeedsTls));
+        assert_eq!(TlsRejection::found_in(&asked), Some(TlsRejection::NeedsTls));
 
         let passing = [
             Alert::CloseNotify,
@@ -118,30 +121,34 @@ mod tests {
         ];
         for alert in passing {
             let error = rustls::Error::AlertReceived(alert);
-            assert_eq!(TurnedAway::found_in(&within_io(error)), None, "{alert:?}");
+            assert_eq!(TlsRejection::found_in(&within_io(error)), None, "{alert:?}");
         }
-        let text = TurnedAway::told(within_io(rustls::Error::AlertReceived(Alert::UnknownCA)));
-        let found = TurnedAway::found_in(&within_io(text.to_string())).unwrap();
+        let text = TlsRejection::told(within_io(rustls::Error::AlertReceived(Alert::UnknownCA)));
+        let found = TlsRejection::found_in(&within_io(text.to_string())).unwrap();
         assert!(found.to_string().contains("a CA that it does not trust"), "{found}");
         let spoilt = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
-        let spoilt = TurnedAway::told(within_io(spoilt)).to_string();
-        assert_eq!(TurnedAway::found_in(&within_io(spoilt)), None, "in the midst of a connection");
+        let spoilt = TlsRejection::told(within_io(spoilt)).to_string();
+        assert_eq!(
+            TlsRejection::found_in(&within_io(spoilt)),
+            None,
+            "in the midst of a connection"
+        );
         let reset = io::Error::from(io::ErrorKind::ConnectionReset);
-        assert_eq!(TurnedAway::found_in(&reset), None);
+        assert_eq!(TlsRejection::found_in(&reset), None);
         let eof = io::Error::new(io::ErrorKind::UnexpectedEof, "tls handshake eof");
-        assert_eq!(TurnedAway::found_in(&eof), None);
-        assert_eq!(TurnedAway::found_in(&h2::Error::from(Reason::REFUSED_STREAM)), None);
+        assert_eq!(TlsRejection::found_in(&eof), None);
+        assert_eq!(TlsRejection::found_in(&h2::Error::from(Reason::REFUSED_STREAM)), None);
     }
 
     #[test]
-    fn what_the_other_end_says_is_told_from_what_this_one_does() {
+    fn a_rejection_by_the_node_differs_from_one_by_the_client() {
         use rustls::{CertificateError as C, Error as E};
         for alert in [Alert::UnknownCA, Alert::AccessDenied, Alert::CertificateRevoked] {
-            assert!(TurnedAway::by(&E::AlertReceived(alert)).unwrap().is_the_nodes_word());
+            assert!(TlsRejection::by(&E::AlertReceived(alert)).unwrap().is_the_nodes_word());
         }
         for why in [C::UnknownIssuer, C::NotValidForName, C::Expired, C::Revoked] {
-            assert!(!TurnedAway::by(&E::InvalidCertificate(why)).unwrap().is_the_nodes_word());
+            assert!(!TlsRejection::by(&E::InvalidCertificate(why)).unwrap().is_the_nodes_word());
         }
-        assert!(!TurnedAway::NeedsTls.is_the_nodes_word());
+        assert!(!TlsRejection::NeedsTls.is_the_nodes_word());
     }
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 /// When something was last reported (monotonic time).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Seldom(Option<Duration>);
+pub struct LogThrottle(Option<Duration>);
 
-impl Seldom {
+impl LogThrottle {
     /// Whether the last report is at least `every` ago, or there was none.
     pub fn is_due(&self, now: Duration, every: Duration) -> bool {
         self.0.is_none_or(|last| now.saturating_sub(last) >= every)
@@ -32,12 +32,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_is_told_at_once_and_the_next_when_the_time_has_passed() {
+    fn the_first_report_is_due_at_once_and_the_next_after_the_interval() {
         let at = Duration::from_millis;
-        let (mut seldom, every) = (Seldom::default(), at(1000));
-        assert!(seldom.take(at(0), every));
-        assert!(!seldom.take(at(999), every));
-        assert!(seldom.is_due(at(1000), every) && seldom.take(at(1000), every));
-        assert!(!seldom.is_due(at(1500), every), "counted from the last time");
+        let (mut throttle, every) = (LogThrottle::default(), at(1000));
+        assert!(throttle.take(at(0), every));
+        assert!(!throttle.take(at(999), every));
+        assert!(throttle.is_due(at(1000), every) && throttle.take(at(1000), every));
+        assert!(!throttle.is_due(at(1500), every), "counted from the last time");
     }
 }

@@ -1,4 +1,6 @@
-// The owners of certificates, errors in files, and changes of files.
+//! The owners of certificates, errors in files, and changes of files.
+
+mod revocation;
 
 use super::credentials::unix_time;
 use super::*;
@@ -56,7 +58,7 @@ fn a_node_is_no_client_unless_it_says_so() {
 }
 
 #[test]
-fn names_that_are_unclear_are_nobodys() {
+fn ambiguous_names_identify_no_owner() {
     for (common, uris) in [
         (&["a\nb"][..], &[][..]),
         (&[""], &[]),
@@ -82,13 +84,13 @@ fn write(dir: &Path, name: &str, text: &str) {
     std::fs::rename(aside, dir.join(name)).unwrap();
 }
 
-fn node(name: &str) -> Wanted {
+fn node(name: &str) -> CertificateOwner {
     let hosts = vec!["localhost".parse().unwrap(), "127.0.0.1".parse().unwrap()];
-    Wanted::Node { name: name.into(), hosts, also_client: false }
+    CertificateOwner::Node { name: name.into(), hosts, also_client: false }
 }
 
-fn client(name: &str) -> Wanted {
-    Wanted::Client { name: name.into() }
+fn client(name: &str) -> CertificateOwner {
+    CertificateOwner::Client { name: name.into() }
 }
 
 fn put(dir: &Path, stem: &str, issued: &Issued) {
@@ -170,150 +172,6 @@ fn changed_files_are_taken_over_and_faulty_ones_leave_everything_as_it_was() {
 }
 
 #[test]
-fn whoever_is_revoked_is_not_let_in_and_a_list_that_is_gone_lets_nobody_in_again() {
-    let (dir, authority) = directory();
-    let path = dir.path().join("ada.pem");
-    let tls = Tls::open(TlsFiles::in_dir(dir.path(), "node"), None).unwrap();
-    let (ada, bob) = (
-        authority.issue(&client("ada"), NOW, 30).unwrap(),
-        authority.issue(&client("bob"), NOW, 30).unwrap(),
-    );
-    let first = tls.now();
-    let (list, added) = authority.revoke(&[], &[(&path, ada.certificate.as_bytes())], NOW).unwrap();
-    assert_eq!(added[0].role(), "client ada");
-    write(dir.path(), "crl.pem", &list);
-    assert_eq!(tls.reload(false).unwrap(), Reloaded::Changed);
-    assert!(tls.now().serves_as(&first), "nobody else has to connect anew");
-    let refused = tls.now().lets_in(&chain(&ada), NOW).unwrap_err();
-    assert!(refused.contains("is revoked"), "{refused}");
-    tls.now().lets_in(&chain(&bob), NOW).unwrap();
-
-    let crl = dir.path().join("crl.pem");
-    let (both, _) = authority
-        .revoke(&[(&crl, list.as_bytes())], &[(&path, bob.certificate.as_bytes())], NOW)
-        .unwrap();
-    write(dir.path(), "crl.pem", &both);
-    assert_eq!(tls.reload(false).unwrap(), Reloaded::Changed);
-    for gone in [&ada, &bob] {
-        assert!(tls.now().lets_in(&chain(gone), NOW).is_err(), "a list grows");
-    }
-    write(dir.path(), "elsewhere", "");
-    #[allow(clippy::disallowed_methods, reason = "a test takes a list away")]
-    std::fs::remove_file(&crl).unwrap();
-    assert!(tls.reload(false).unwrap_err().to_string().contains("is gone"));
-    assert!(tls.now().lets_in(&chain(&ada), NOW).is_err());
-
-    // An older list is rejected too.
-    write(dir.path(), "crl.pem", &list);
-    let older = tls.reload(false).unwrap_err().to_string();
-    assert!(older.contains("is older (number 1) than the one in force (2)"), "{older}");
-    assert!(tls.now().lets_in(&chain(&bob), NOW).is_err());
-    // Of two lists of one CA the newer counts, in any order.
-    write(dir.path(), "crl.pem", &format!("{list}{both}"));
-    assert_eq!(tls.reload(false).unwrap(), Reloaded::Changed);
-    assert!(tls.now().lets_in(&chain(&bob), NOW).is_err());
-}
-
-/// The lists in a file: issuer, number and count of revoked certificates.
-fn listed(list: &str) -> Vec<(String, u128, usize)> {
-    use rustls::pki_types::CertificateRevocationListDer;
-    CertificateRevocationListDer::pem_slice_iter(list.as_bytes())
-        .map(|list| revoked_in(&list.unwrap()).unwrap())
-        .map(|list| (list.issuer, list.number, list.serials.len()))
-        .collect()
-}
-
-#[test]
-fn each_ca_has_a_list_of_its_own_and_only_its_own_certificates_are_on_it() {
-    let (dir, first) = directory();
-    let (second, second_ca) = Authority::new("test CA", NOW, 30).unwrap();
-    #[allow(clippy::disallowed_methods, reason = "a test puts two CAs into one file")]
-    let first_ca = std::fs::read_to_string(dir.path().join("ca.pem")).unwrap();
-    write(dir.path(), "ca.pem", &format!("{first_ca}{}", second_ca.certificate));
-    let path = dir.path().join("one.pem");
-    let ada = first.issue(&client("ada"), NOW, 30).unwrap();
-    let bob = second.issue(&client("bob"), NOW, 30).unwrap();
-    let kept = second.issue(&client("kept"), NOW, 30).unwrap();
-    let one = |issued: &Issued| issued.certificate.clone().into_bytes();
-
-    let revoke = |ca: &Authority, before: &[&str], pem: &[u8]| {
-        let before: Vec<_> = before.iter().map(|list| (&*path, list.as_bytes())).collect();
-        ca.revoke(&before, &[(&path, pem)], NOW).map(|(list, _)| list)
-    };
-    let list = revoke(&first, &[], &one(&ada)).unwrap();
-    let both = revoke(&second, &[&list], &one(&bob)).unwrap();
-    let numbers = |list| listed(list).into_iter().map(|(_, n, len)| (n, len)).collect::<Vec<_>>();
-    assert_eq!(numbers(&both), [(1, 1), (1, 1)]);
-    assert!(both.ends_with(&list), "the other CA's is as it was: {both}");
-    // Given several copies, the newest list of each CA counts, with the entries of all.
-    let again = revoke(&first, &[&both, &list], &one(&first.issue(&client("c"), NOW, 1).unwrap()));
-    assert_eq!(numbers(&again.unwrap()), [(2, 2), (1, 1)]);
-
-    write(dir.path(), "crl.pem", &both);
-    let tls = Tls::open(TlsFiles::in_dir(dir.path(), "node"), None).unwrap();
-    tls.now().lets_in(&chain(&kept), NOW).unwrap();
-    for gone in [&ada, &bob] {
-        let refused = tls.now().lets_in(&chain(gone), NOW).unwrap_err();
-        assert!(refused.contains("is revoked"), "{refused}");
-    }
-    // If the list of one CA is missing, its revoked certificates would be accepted again.
-    write(dir.path(), "crl.pem", &list);
-    assert!(tls.reload(false).unwrap_err().to_string().contains("is gone"));
-    // A list may be removed together with its CA.
-    write(dir.path(), "ca.pem", &first_ca);
-    assert_eq!(tls.reload(true).unwrap(), Reloaded::Changed);
-
-    for (pem, expected) in [
-        (one(&bob), "was not signed by this CA (CN=test CA "),
-        (first_ca.clone().into_bytes(), "is the certificate of a CA"),
-        (second_ca.certificate.into_bytes(), "is the certificate of a CA"),
-    ] {
-        let refused = revoke(&first, &[&both], &pem).unwrap_err();
-        assert!(refused.to_string().contains(expected), "{refused}");
-    }
-}
-
-#[test]
-fn cas_of_one_name_are_told_of_before_a_list_mixes_them_up() {
-    let (dir, authority) = directory();
-    let (_, long) = Authority::new(&"x".repeat(100), NOW, 30).unwrap();
-    let named = describe(&chain(&long)[0]).unwrap().subject;
-    assert_eq!(named.len(), "CN=".len() + 64, "{named}");
-
-    let twin = || {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
-        params.distinguished_name.push(DnType::CommonName, "twin");
-        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let certificate = params.self_signed(&key).unwrap().pem();
-        Issued { certificate, key: key.serialize_pem() }
-    };
-    let (one, other) = (twin(), twin());
-    let read = |ca: &Issued| {
-        let (cert, key) = (ca.certificate.as_bytes(), ca.key.as_bytes());
-        Authority::read((Path::new("ca.pem"), cert), (Path::new("ca-key.pem"), key)).unwrap()
-    };
-    let ada = read(&one).issue(&client("ada"), NOW, 30).unwrap();
-    let path = dir.path().join("ada.pem");
-    let ada = [(&*path, ada.certificate.as_bytes())];
-    let (list, _) = read(&one).revoke(&[], &ada, NOW).unwrap();
-    let refused = read(&other).revoke(&[(&path, list.as_bytes())], &[], NOW).unwrap_err();
-    assert!(refused.to_string().contains("another CA of the same name (CN=twin"), "{refused}");
-    let refused = read(&other).revoke(&[], &ada, NOW).unwrap_err();
-    assert!(refused.to_string().contains("was not signed by this CA"), "{refused}");
-
-    put(dir.path(), "node", &authority.issue(&node("n1"), NOW, 30).unwrap());
-    write(dir.path(), "ca.pem", &format!("{}{}", one.certificate, other.certificate));
-    let files = TlsFiles::in_dir(dir.path(), "node");
-    files.load().unwrap();
-    write(dir.path(), "crl.pem", &list);
-    let refused = files.load().unwrap_err().to_string();
-    assert!(refused.contains("ca.pem") && refused.contains("two CAs of the name"), "{refused}");
-    // Several certificates of one CA with the same key are allowed.
-    write(dir.path(), "ca.pem", &format!("{}{}", one.certificate, one.certificate));
-    files.load().unwrap();
-}
-
-#[test]
 fn what_is_amiss_with_certificates_that_can_be_read_is_found() {
     let (dir, authority) = directory();
     let files = TlsFiles::in_dir(dir.path(), "node");
@@ -369,61 +227,12 @@ fn what_a_node_shows_is_judged_as_others_with_its_settings_would() {
 fn a_wildcard_names_hosts() {
     let (dir, authority) = directory();
     let hosts = vec![Host::Name("*.example.org".into())];
-    let wanted = Wanted::Node { name: "n1".into(), hosts, also_client: false };
+    let wanted = CertificateOwner::Node { name: "n1".into(), hosts, also_client: false };
     put(dir.path(), "node", &authority.issue(&wanted, NOW, 30).unwrap());
     let tls = Tls::open(TlsFiles::in_dir(dir.path(), "node"), None).unwrap();
     assert_eq!(tls.faults(NOW).served, Vec::<String>::new());
     let late = Timestamp(NOW.0 + 40 * DAY);
     assert!(tls.faults(late).served[0].ends_with("has expired"), "{:?}", tls.faults(late));
-}
-
-#[test]
-fn a_list_goes_with_its_ca_and_that_of_one_that_stands_nowhere_with_the_last() {
-    let (dir, authority) = directory();
-    let path = dir.path().join("x.pem");
-    let revoked_by = |authority: &Authority| {
-        let own = authority.issue(&client("ada"), NOW, 30).unwrap();
-        authority.revoke(&[], &[(&path, own.certificate.as_bytes())], NOW).unwrap().0
-    };
-    let (intermediate, _) = Authority::new("between", NOW, 30).unwrap();
-    let own = revoked_by(&authority);
-    write(dir.path(), "crl.pem", &format!("{own}{}", revoked_by(&intermediate)));
-    let tls = Tls::open(TlsFiles::in_dir(dir.path(), "node"), None).unwrap();
-    write(dir.path(), "crl.pem", &own);
-    let gone = tls.reload(false).unwrap_err().to_string();
-    assert!(gone.contains("the list of CN=between") && gone.contains("is gone"), "{gone}");
-
-    let (next, ca) = Authority::new("the next CA", NOW, 30).unwrap();
-    write(dir.path(), "ca.pem", &ca.certificate);
-    put(dir.path(), "node", &next.issue(&node("n1"), NOW, 30).unwrap());
-    #[allow(clippy::disallowed_methods, reason = "a test takes a list away")]
-    std::fs::remove_file(dir.path().join("crl.pem")).unwrap();
-    assert_eq!(tls.reload(false).unwrap(), Reloaded::Changed, "earlier certificates are rejected");
-    let of_before = chain(&authority.issue(&client("bob"), NOW, 30).unwrap());
-    assert!(tls.now().lets_in(&of_before, NOW).is_err());
-}
-
-#[test]
-fn a_lists_number_counts_whole() {
-    let listed = |number: &[u8]| {
-        let key = KeyPair::generate().unwrap();
-        let mut params = CertificateParams::default();
-        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        params.key_usages = vec![rcgen::KeyUsagePurpose::CrlSign];
-        let issuer = rcgen::Issuer::new(params, key);
-        let list = rcgen::CertificateRevocationListParams {
-            this_update: rcgen::date_time_ymd(2026, 1, 1),
-            next_update: rcgen::date_time_ymd(2027, 1, 1),
-            crl_number: rcgen::SerialNumber::from_slice(number),
-            issuing_distribution_point: None,
-            revoked_certs: Vec::new(),
-            key_identifier_method: rcgen::KeyIdMethod::Sha256,
-        };
-        revoked_in(list.signed_by(&issuer).unwrap().der()).unwrap().number
-    };
-    assert_eq!(listed(&[7]), 7);
-    assert_eq!(listed(&[1, 0, 0, 0, 0, 0, 0, 0, 2]), (1 << 64) + 2);
-    assert_eq!(listed(&[0x7f; 20]), u128::MAX, "more than counts");
 }
 
 #[test]
@@ -459,7 +268,7 @@ fn a_certificate_is_good_between_two_moments_and_for_one_side_of_a_connection() 
 }
 
 #[test]
-fn whoever_looks_for_another_host_hears_of_which_ones_the_certificate_is() {
+fn the_error_for_a_wrong_host_lists_the_hosts_of_the_certificate() {
     let (dir, authority) = directory();
     let tls = Tls::open(TlsFiles::in_dir(dir.path(), "node"), None).unwrap();
     let n2 = chain(&authority.issue(&node("n2"), NOW, 30).unwrap());

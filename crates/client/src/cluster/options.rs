@@ -1,0 +1,58 @@
+//! The options of a [`ClusterClient`](super::ClusterClient).
+
+use crate::ClientOptions;
+use duramen_guards::{BreakerOptions, BreakerState, RetryPolicy};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Options for a client of a cluster.
+#[derive(Debug, Clone)]
+pub struct ClusterOptions {
+    /// How to connect to each node.
+    pub client: ClientOptions,
+    /// When to stop trying a node that cannot be reached, and for how long. The pause is shorter
+    /// than a breaker's default: a node that comes back may be the only one that can answer.
+    pub breaker: BreakerOptions,
+    /// The pauses between retries. Deadlines limit their number; `retries_max` is ignored.
+    pub pauses: RetryPolicy,
+    /// Called when a node's circuit breaker changes its state. Default: no callback.
+    pub told: Option<BreakerListener>,
+}
+
+/// A callback for a node's circuit breaker: it gets the node's address, the old state and the new one.
+#[derive(Clone)]
+pub struct BreakerListener(pub(super) Arc<OnBreakerChange>);
+
+type OnBreakerChange = dyn Fn(&str, BreakerState, BreakerState) + Send + Sync;
+
+impl BreakerListener {
+    /// Wraps a function.
+    pub fn by(listener: impl Fn(&str, BreakerState, BreakerState) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(listener))
+    }
+}
+
+impl fmt::Debug for BreakerListener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("BreakerListener")
+    }
+}
+
+impl Default for ClusterOptions {
+    fn default() -> Self {
+        let millis = Duration::from_millis;
+        Self {
+            client: ClientOptions { connect_timeout: millis(1000), ..ClientOptions::default() },
+            breaker: BreakerOptions { open_for: millis(500), ..BreakerOptions::default() },
+            pauses: RetryPolicy {
+                initial: millis(25),
+                // Pauses grow slowly, so that a new leader is found soon even after a long election.
+                factor: 1.5,
+                pause_max: millis(250),
+                ..RetryPolicy::default()
+            },
+            told: None,
+        }
+    }
+}
