@@ -43,7 +43,7 @@ impl Action {
     ];
 
     /// Whether the action concerns topics. Others concern the node or the cluster; in rules their object is `*`.
-    pub fn is_of_topics(self) -> bool {
+    pub(crate) fn is_of_topics(self) -> bool {
         !matches!(self, Self::Observe | Self::Admin | Self::Peer)
     }
 

@@ -69,7 +69,7 @@ pub struct AuditEntry {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct HashedEntry {
     entry: AuditEntry,
     hash: String,
 }
@@ -121,7 +121,7 @@ impl Chain {
         entry.previous.clone_from(&self.hash);
         let hash = hash_of(&entry);
         *self = Self { number: entry.number, hash: hash.clone() };
-        serde_json::to_string(&Line { entry, hash }).expect("plain values")
+        serde_json::to_string(&HashedEntry { entry, hash }).expect("plain values")
     }
 }
 
@@ -131,7 +131,8 @@ impl Chain {
 /// # Errors
 /// [`AuditFault`].
 pub fn verify_line(chain: &mut Option<Chain>, line: &str) -> Result<AuditEntry, AuditFault> {
-    let Line { entry, hash } = serde_json::from_str(line).map_err(|_| AuditFault::Unreadable)?;
+    let HashedEntry { entry, hash } =
+        serde_json::from_str(line).map_err(|_| AuditFault::Unreadable)?;
     if hash_of(&entry) != hash {
         return Err(AuditFault::Changed);
     }

@@ -3,26 +3,25 @@
 
 use super::action::Action;
 use super::audit::AUDIT_TOPIC;
-use super::judge::Judge;
+use super::evaluator::Evaluator;
 use super::policy::{ANYONE, SUBJECT_BYTES_MAX, TOPIC_BYTES_MAX, is_subject};
 use arc_swap::ArcSwap;
-use duramen_model::{Caller, Disposition};
+use duramen_model::Caller;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
 /// Decisions remembered by one stream.
-const PASS_MAX: usize = 8;
+const DECISIONS_MAX: usize = 8;
 
 /// The state of one policy.
 #[derive(Debug, Default)]
-pub enum Law {
+pub enum PolicyState {
     /// Not in force: it denies nothing.
     #[default]
     Off,
-    /// It decides.
-    Judge(Judge),
+    InForce(Evaluator),
     /// It cannot be used, for this reason: everything is denied.
     Broken(String),
     /// This node does not know the current one, for this reason: everything is denied until it does.
@@ -31,13 +30,13 @@ pub enum Law {
 
 /// The policies in force on a node. Each of them must permit a request.
 #[derive(Debug, Default)]
-pub struct Laws {
+pub struct Policies {
     /// The policy of the cluster.
-    pub cluster: Law,
+    pub cluster: PolicyState,
     /// The generation of the cluster's policy.
     pub generation: u64,
     /// The policy in files of this node.
-    pub files: Law,
+    pub files: PolicyState,
     /// Subjects to which the node's settings permit everything, even if a policy cannot be used.
     pub admins: BTreeSet<String>,
 }
@@ -95,11 +94,6 @@ pub enum Denied {
 }
 
 impl Denied {
-    /// Who must act on it: always the caller.
-    pub fn disposition(&self) -> Disposition {
-        Disposition::TellCaller
-    }
-
     /// The denial for callers without a name, worded as in the book *Distributed Services with Go*.
     pub fn nobody() -> Self {
         Self::Unauthenticated("no transport security being used".into())
@@ -117,14 +111,14 @@ impl Denied {
 
 #[derive(Debug, Default)]
 struct State {
-    laws: Laws,
+    policies: Policies,
     is_open: bool,
 }
 
-impl Laws {
+impl Policies {
     /// Whether everything is permitted to everybody.
     fn are_off(&self) -> bool {
-        matches!((&self.cluster, &self.files), (Law::Off, Law::Off))
+        matches!((&self.cluster, &self.files), (PolicyState::Off, PolicyState::Off))
     }
 
     fn has_admin(&self, subject: &str) -> bool {
@@ -132,10 +126,10 @@ impl Laws {
     }
 
     fn decide(&self, subject: &str, action: Action, object: &str) -> bool {
-        [&self.cluster, &self.files].into_iter().all(|law| match law {
-            Law::Off => true,
-            Law::Judge(judge) => judge.permits(subject, action, object),
-            Law::Broken(_) | Law::Unknown(_) => false,
+        [&self.cluster, &self.files].into_iter().all(|policy| match policy {
+            PolicyState::Off => true,
+            PolicyState::InForce(evaluator) => evaluator.permits(subject, action, object),
+            PolicyState::Broken(_) | PolicyState::Unknown(_) => false,
         })
     }
 }
@@ -148,7 +142,7 @@ pub fn nameable(object: &str) -> &str {
 
 /// The permission that an action needs. For the audit topic that is `observe` to read it and `admin`
 /// to create it. Clients never write, alter or delete it (`None`), whatever the policy says.
-fn judged_as(action: Action, object: &str) -> Option<(Action, &str)> {
+fn required_permission(action: Action, object: &str) -> Option<(Action, &str)> {
     match action {
         _ if object != AUDIT_TOPIC => Some((action, object)),
         Action::Consume | Action::Describe | Action::Observe => Some((Action::Observe, ANYONE)),
@@ -166,7 +160,7 @@ fn denied_to_all(caller: &Caller, action: Action) -> Denied {
     }
 }
 
-/// See the module. Clones share it.
+/// Clones share it.
 #[derive(Debug, Clone)]
 pub struct Gate(Arc<Shared>);
 
@@ -174,31 +168,31 @@ pub struct Gate(Arc<Shared>);
 struct Shared {
     state: ArcSwap<State>,
     generation: AtomicU64,
-    news: watch::Sender<u64>,
+    changes: watch::Sender<u64>,
 }
 
 impl Default for Gate {
     fn default() -> Self {
-        Self::new(Laws::default())
+        Self::new(Policies::default())
     }
 }
 
 impl Gate {
     /// A gate with these policies.
-    pub fn new(laws: Laws) -> Self {
-        let state = State { is_open: laws.are_off(), laws };
-        let (generation, news) = (AtomicU64::new(0), watch::Sender::new(0));
-        Self(Arc::new(Shared { state: ArcSwap::from_pointee(state), generation, news }))
+    pub fn new(policies: Policies) -> Self {
+        let state = State { is_open: policies.are_off(), policies };
+        let (generation, changes) = (AtomicU64::new(0), watch::Sender::new(0));
+        Self(Arc::new(Shared { state: ArcSwap::from_pointee(state), generation, changes }))
     }
 
     /// Replaces the policies. Must not be called from two threads at once.
-    pub fn set(&self, laws: Laws) {
+    pub fn set(&self, policies: Policies) {
         let generation = self.generation() + 1;
-        let is_open = laws.are_off();
-        self.0.state.store(Arc::new(State { laws, is_open }));
+        let is_open = policies.are_off();
+        self.0.state.store(Arc::new(State { policies, is_open }));
         // Stored after the state: a thread that sees the number also sees the policies.
         self.0.generation.store(generation, Ordering::Release);
-        self.0.news.send_replace(generation);
+        self.0.changes.send_replace(generation);
     }
 
     /// Grows with every change of the policies.
@@ -208,23 +202,24 @@ impl Gate {
 
     /// The generation of the cluster's policy in force here.
     pub fn in_force(&self) -> u64 {
-        self.0.state.load().laws.generation
+        self.0.state.load().policies.generation
     }
 
     /// Reports each new [`Gate::generation`].
     pub fn watch(&self) -> watch::Receiver<u64> {
-        self.0.news.subscribe()
+        self.0.changes.subscribe()
     }
 
     /// Waits until this generation of the cluster's policy, or a newer one, is in force here.
     pub async fn until(&self, generation: u64) {
-        let mut news = self.watch();
+        let mut changes = self.watch();
         let is_in_force = |_: &u64| {
-            let laws = &self.0.state.load().laws;
-            laws.generation >= generation && !matches!(laws.cluster, Law::Unknown(_))
+            let policies = &self.0.state.load().policies;
+            policies.generation >= generation
+                && !matches!(policies.cluster, PolicyState::Unknown(_))
         };
         // The sender lives in `self`.
-        let _ = news.wait_for(is_in_force).await;
+        let _ = changes.wait_for(is_in_force).await;
     }
 
     /// Whether everything is permitted to everybody.
@@ -234,50 +229,52 @@ impl Gate {
 
     /// Whether the node's settings permit everything to this subject.
     pub fn is_admin(&self, subject: &str) -> bool {
-        self.0.state.load().laws.has_admin(subject)
+        self.0.state.load().policies.has_admin(subject)
     }
 
     /// Describes what decides on this node. `on` and `generation` are those of the cluster's newest policy.
     pub fn basis(&self, on: bool, generation: u64) -> String {
         let state = self.0.state.load();
-        let laws = &state.laws;
+        let policies = &state.policies;
         if state.is_open {
             return "everybody may do everything".into();
         }
         let decides = match (state.unknown(), state.broken()) {
             (Some(reason), _) => format!("everything is denied: {reason}"),
             (None, Some(reason)) => format!("everything is denied: {reason}"),
-            (None, None) => match (&laws.cluster, &laws.files) {
-                (Law::Off, _) => "the policy in its own files decides".into(),
+            (None, None) => match (&policies.cluster, &policies.files) {
+                (PolicyState::Off, _) => "the policy in its own files decides".into(),
                 // With another generation, the newest policy is just not applied here yet.
-                (_, Law::Off) if !on && laws.generation == generation => {
+                (_, PolicyState::Off) if !on && policies.generation == generation => {
                     "the policy decides all the same (access.enabled)".into()
                 }
-                (_, Law::Off) => "the policy decides".into(),
+                (_, PolicyState::Off) => "the policy decides".into(),
                 _ => "the policy and that in its own files must both permit".to_owned(),
             },
         };
-        let is_any = laws.admins.iter().any(|subject| is_subject(subject));
+        let is_any = policies.admins.iter().any(|subject| is_subject(subject));
         if is_any { format!("{decides}; to access.admins all is permitted") } else { decides }
     }
 
     /// Explains a decision that does not follow from the rules of the cluster's policy alone.
     pub fn ground(&self, subject: &str, action: Action, object: &str) -> Option<String> {
         let state = self.0.state.load();
-        let laws = &state.laws;
+        let policies = &state.policies;
         if state.is_open {
             return Some("access control is off".into());
         }
-        let judged = judged_as(action, object)?;
-        if laws.has_admin(subject) {
+        let judged = required_permission(action, object)?;
+        if policies.has_admin(subject) {
             return Some(format!("access.admins has {subject}"));
         }
-        let permits = |judge: &Judge| judge.permits(subject, judged.0, judged.1);
-        match (&laws.cluster, &laws.files) {
-            (Law::Off, Law::Judge(files)) if permits(files) => {
+        let permits = |evaluator: &Evaluator| evaluator.permits(subject, judged.0, judged.1);
+        match (&policies.cluster, &policies.files) {
+            (PolicyState::Off, PolicyState::InForce(files)) if permits(files) => {
                 Some("the policy is not in force, and this node's own files permit it".into())
             }
-            (Law::Off | Law::Judge(_), Law::Judge(files)) if !permits(files) => {
+            (PolicyState::Off | PolicyState::InForce(_), PolicyState::InForce(files))
+                if !permits(files) =>
+            {
                 Some("this node's own files do not permit it".into())
             }
             _ if judged != (action, object) => {
@@ -289,7 +286,7 @@ impl Gate {
 
     /// Whether requests are judged by the cluster's policy.
     pub fn goes_by_policy(&self) -> bool {
-        matches!(self.0.state.load().laws.cluster, Law::Judge(_))
+        matches!(self.0.state.load().policies.cluster, PolicyState::InForce(_))
     }
 
     /// Checks whether the caller may do this.
@@ -298,27 +295,29 @@ impl Gate {
     /// [`Denied`].
     pub fn check(&self, caller: &Caller, action: Action, object: &str) -> Result<(), Denied> {
         let state = self.0.state.load();
-        let judged = judged_as(action, object);
+        let judged = required_permission(action, object);
         if state.is_open {
             // Another node, to which this request may be forwarded, can have access control
             // on. Without a subject it would take the request for an audit entry of this node.
             let is_note = judged.is_none() && action == Action::Produce;
             return if is_note { Err(denied_to_all(caller, action)) } else { Ok(()) };
         }
-        let Some(subject) = &caller.subject else { return Err(state.denied_to_nobody()) };
+        let Some(subject) = &caller.subject else { return Err(state.denied_to_anonymous()) };
         let (action, object) = judged.ok_or_else(|| denied_to_all(caller, action))?;
-        if state.laws.has_admin(subject) {
+        if state.policies.has_admin(subject) {
             return Ok(());
         }
-        let is_permitted = state.laws.decide(subject, action, object);
+        let is_permitted = state.policies.decide(subject, action, object);
         if is_permitted { Ok(()) } else { Err(state.denied(caller, action, object)) }
     }
 
     /// An object on which the caller has this permission if it has it on any; otherwise `*`.
     pub fn some_object(&self, caller: &Caller, action: Action) -> String {
         let state = self.0.state.load();
-        let found = match (&state.laws.cluster, &caller.subject) {
-            (Law::Judge(judge), Some(subject)) => judge.some_object(subject, action),
+        let found = match (&state.policies.cluster, &caller.subject) {
+            (PolicyState::InForce(evaluator), Some(subject)) => {
+                evaluator.some_object(subject, action)
+            }
             _ => None,
         };
         found.unwrap_or(ANYONE).to_owned()
@@ -331,7 +330,7 @@ impl Gate {
     pub fn check_known(&self, caller: &Caller) -> Result<(), Denied> {
         let state = self.0.state.load();
         let may_pass = state.is_open || caller.subject.is_some();
-        if may_pass { Ok(()) } else { Err(state.denied_to_nobody()) }
+        if may_pass { Ok(()) } else { Err(state.denied_to_anonymous()) }
     }
 
     /// What this node waits for before it can decide; `None` if it can.
@@ -348,24 +347,24 @@ impl Gate {
 
 impl State {
     fn unknown(&self) -> Option<String> {
-        let laws = [&self.laws.cluster, &self.laws.files];
-        laws.iter().find_map(|law| match law {
-            Law::Unknown(reason) => Some(reason.clone()),
+        let policies = [&self.policies.cluster, &self.policies.files];
+        policies.iter().find_map(|policy| match policy {
+            PolicyState::Unknown(reason) => Some(reason.clone()),
             _ => None,
         })
     }
 
     fn broken(&self) -> Option<String> {
-        let laws = [&self.laws.cluster, &self.laws.files];
-        laws.iter().find_map(|law| match law {
-            Law::Broken(reason) => Some(format!("its policy cannot be used ({reason})")),
+        let policies = [&self.policies.cluster, &self.policies.files];
+        policies.iter().find_map(|policy| match policy {
+            PolicyState::Broken(reason) => Some(format!("its policy cannot be used ({reason})")),
             _ => None,
         })
     }
 
     /// The denial for callers without a name. If this node does not know yet whether a name
     /// is required, it says that instead: the request may be permitted a moment later.
-    fn denied_to_nobody(&self) -> Denied {
+    fn denied_to_anonymous(&self) -> Denied {
         self.unknown().map_or_else(Denied::nobody, |reason| Denied::NotKnownYet {
             subject: Caller::nobody().to_string(),
             reason,
@@ -373,14 +372,14 @@ impl State {
     }
 
     fn denied(&self, caller: &Caller, action: Action, object: &str) -> Denied {
-        let laws = [&self.laws.cluster, &self.laws.files];
+        let policies = [&self.policies.cluster, &self.policies.files];
         let subject = caller.to_string();
         if let Some(reason) = self.unknown() {
             return Denied::NotKnownYet { subject, reason };
         }
         let reason = self.broken();
-        let object = laws.iter().fold(object, |object, law| match law {
-            Law::Judge(judge) => judge.object_of(object),
+        let object = policies.iter().fold(object, |object, policy| match policy {
+            PolicyState::InForce(evaluator) => evaluator.object_of(object),
             _ => object,
         });
         Denied::Forbidden { subject, action, object: nameable(object).to_owned(), reason }
@@ -390,22 +389,21 @@ impl State {
 /// The latest permissions granted to one stream. While the policies stay the same,
 /// checking a request again costs the comparison of a number and a few names.
 #[derive(Debug)]
-pub struct Pass {
+pub struct DecisionCache {
     gate: Gate,
     generation: u64,
-    pub(super) given: Vec<(Option<Arc<str>>, Action, Box<str>)>,
+    pub(super) granted: Vec<(Option<Arc<str>>, Action, Box<str>)>,
 }
 
-impl Clone for Pass {
+impl Clone for DecisionCache {
     fn clone(&self) -> Self {
         Self::new(self.gate.clone())
     }
 }
 
-impl Pass {
-    /// An empty one.
+impl DecisionCache {
     pub fn new(gate: Gate) -> Self {
-        Self { generation: gate.generation(), gate, given: Vec::new() }
+        Self { generation: gate.generation(), gate, granted: Vec::new() }
     }
 
     /// The gate that decides.
@@ -420,12 +418,12 @@ impl Pass {
     pub fn check(&mut self, caller: &Caller, action: Action, object: &str) -> Result<(), Denied> {
         let generation = self.gate.generation();
         if self.generation != generation {
-            (self.generation, self.given) = (generation, Vec::new());
+            (self.generation, self.granted) = (generation, Vec::new());
         }
-        let is_it = |given: &(Option<Arc<str>>, Action, Box<str>)| {
-            given.1 == action && *given.2 == *object && given.0 == caller.subject
+        let is_it = |granted: &(Option<Arc<str>>, Action, Box<str>)| {
+            granted.1 == action && *granted.2 == *object && granted.0 == caller.subject
         };
-        if self.given.iter().any(is_it) {
+        if self.granted.iter().any(is_it) {
             return Ok(());
         }
         self.gate.check(caller, action, object)?;
@@ -433,10 +431,10 @@ impl Pass {
         if object.len() > TOPIC_BYTES_MAX || subject_bytes > SUBJECT_BYTES_MAX {
             return Ok(());
         }
-        if self.given.len() >= PASS_MAX {
-            self.given.clear();
+        if self.granted.len() >= DECISIONS_MAX {
+            self.granted.clear();
         }
-        self.given.push((caller.subject.clone(), action, object.into()));
+        self.granted.push((caller.subject.clone(), action, object.into()));
         Ok(())
     }
 }

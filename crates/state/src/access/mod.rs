@@ -7,8 +7,8 @@
 mod action;
 mod audit;
 mod csv;
+mod evaluator;
 mod gate;
-mod judge;
 mod policy;
 mod token;
 
@@ -16,13 +16,14 @@ pub use action::{Action, Actions};
 pub use audit::{
     AUDIT_TOPIC, AuditCounts, AuditEntry, AuditFault, AuditNote, AuditSink, Chain, verify_line,
 };
-pub use gate::{Denied, Gate, Law, Laws, Pass, nameable};
-pub use judge::{BrokenPolicy, Judge};
+pub use evaluator::{BrokenPolicy, Evaluator};
+pub use gate::{DecisionCache, Denied, Gate, Policies, PolicyState, nameable};
 pub use policy::{
     ANYONE, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule, is_subject,
 };
 pub use token::{
-    KeyKind, KeyMark, Proven, Secret, TokenError, TokenKeys, TokenKeysError, TokenTerms, new_token,
+    KeyFingerprint, KeyKind, Secret, TokenError, TokenKeys, TokenKeysError, TokenTerms,
+    VerifiedToken, new_token,
 };
 
 #[cfg(test)]

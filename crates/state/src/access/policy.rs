@@ -21,7 +21,6 @@ pub(super) const TOPIC_BYTES_MAX: usize = 249;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Effect {
-    /// Allows.
     Allow,
     /// Denies, whatever other rules allow.
     Deny,

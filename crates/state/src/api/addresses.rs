@@ -14,10 +14,15 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::sync::watch;
 
+// Names in earlier releases.
+#[doc(hidden)]
+pub use MemberState as Standing;
+#[doc(hidden)]
+pub use NodeLocation as Whereabouts;
+
 /// This node's identity in its cluster. Never changes while the process runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalIdentity {
-    /// The cluster.
     pub cluster_id: String,
     /// The node's number.
     pub node: NodeId,
@@ -27,7 +32,7 @@ pub struct LocalIdentity {
 
 /// The address and the identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Whereabouts {
+pub struct NodeLocation {
     /// The identity of its data directory.
     pub uuid: String,
     /// Its address.
@@ -37,7 +42,7 @@ pub struct Whereabouts {
     pub name: String,
 }
 
-impl Whereabouts {
+impl NodeLocation {
     /// Whether both mean the same node at the same address.
     pub fn is_same_place(&self, other: &Self) -> bool {
         (&self.uuid, &self.rpc_addr) == (&other.uuid, &other.rpc_addr)
@@ -46,7 +51,7 @@ impl Whereabouts {
 
 /// Whether a node is a member, as far as this node knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Standing {
+pub enum MemberState {
     /// It is a member, with this data directory.
     Member {
         /// The identity of its data directory.
@@ -58,12 +63,12 @@ pub enum Standing {
     Unknown,
 }
 
-/// See the module. Callable from any thread.
+/// Callable from any thread.
 pub struct Addresses {
     control: Arc<dyn ControlApi>,
     presence: PresenceBoard,
     /// Used only for nodes that the catalogue does not know.
-    listed: Mutex<BTreeMap<NodeId, Whereabouts>>,
+    listed: Mutex<BTreeMap<NodeId, NodeLocation>>,
 }
 
 impl Addresses {
@@ -74,7 +79,7 @@ impl Addresses {
 
     /// Sets the members that this node learnt when it joined, or knew in
     /// its last run. Must be called before the replicators are started.
-    pub fn set_listed(&self, members: impl IntoIterator<Item = (NodeId, Whereabouts)>) {
+    pub fn set_listed(&self, members: impl IntoIterator<Item = (NodeId, NodeLocation)>) {
         *self.listed.lock() = members.into_iter().collect();
     }
 
@@ -84,13 +89,13 @@ impl Addresses {
     }
 
     /// Whether a node is a member.
-    pub fn standing(&self, node: NodeId) -> Standing {
+    pub fn standing(&self, node: NodeId) -> MemberState {
         match self.control.catalogue().nodes.get(&node) {
-            Some(known) if known.state == NodeState::Removed => Standing::Removed,
-            Some(known) => Standing::Member { uuid: known.uuid.clone() },
+            Some(known) if known.state == NodeState::Removed => MemberState::Removed,
+            Some(known) => MemberState::Member { uuid: known.uuid.clone() },
             None => {
                 let listed = self.listed.lock();
-                listed.get(&node).map_or(Standing::Unknown, |place| Standing::Member {
+                listed.get(&node).map_or(MemberState::Unknown, |place| MemberState::Member {
                     uuid: place.uuid.clone(),
                 })
             }
@@ -109,14 +114,14 @@ impl Addresses {
     }
 
     /// All members with their addresses, including this node.
-    pub fn members(&self) -> BTreeMap<NodeId, Whereabouts> {
+    pub fn members(&self) -> BTreeMap<NodeId, NodeLocation> {
         let mut members = self.listed.lock().clone();
         for (node, known) in &self.control.catalogue().nodes {
             if known.state == NodeState::Removed {
                 members.remove(node);
             } else {
                 let (uuid, rpc_addr) = (known.uuid.clone(), known.rpc_addr.clone());
-                members.insert(*node, Whereabouts { uuid, rpc_addr, name: known.name.clone() });
+                members.insert(*node, NodeLocation { uuid, rpc_addr, name: known.name.clone() });
             }
         }
         let presence = self.presence.now();
@@ -133,7 +138,7 @@ impl Addresses {
     }
 
     /// The address of a member; `None` if it is not known.
-    pub fn of(&self, node: NodeId) -> Option<Whereabouts> {
+    pub fn of(&self, node: NodeId) -> Option<NodeLocation> {
         self.members().remove(&node)
     }
 

@@ -1,7 +1,7 @@
 //! A leader that is cut off does not know at once that it was replaced. So before it gives an answer that stores
 //! nothing but claims an end, an absence, a position or an effect, a majority confirms that it still leads.
 
-use super::partition::PartitionApi;
+use super::partition::{PartitionApi, ReadError};
 use duramen_model::{Offset, Term};
 use std::pin::pin;
 use std::time::Duration;
@@ -37,4 +37,16 @@ pub async fn confirm_leadership<P: PartitionApi>(
             return end.map_err(|_| Unconfirmed::NotYet);
         }
     }
+}
+
+/// If `offset` is beyond the high watermark, waits until this replica has all that was committed before the call.
+/// "Out of range" makes readers start over, and the replica may only be behind.
+///
+/// # Errors
+/// Those of [`PartitionApi::read_index`].
+pub async fn catch_up_to<P: PartitionApi>(partition: &P, offset: Offset) -> Result<(), ReadError> {
+    if offset > partition.high_watermark() {
+        partition.read_index().await?;
+    }
+    Ok(())
 }

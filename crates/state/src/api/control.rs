@@ -1,6 +1,6 @@
 //! The interface to the controller: how a node reads and changes the cluster's catalogue, whichever node leads it.
 
-use crate::cluster::{Catalogue, Command, NodeSelf, OnBehalf, Outcome, Rejection};
+use crate::cluster::{Catalogue, Command, NodeReport, OnBehalf, Outcome, Rejection};
 use bytes::Bytes;
 use duramen_model::{Disposition, NodeId};
 use std::fmt;
@@ -8,6 +8,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+
+// The name in earlier releases.
+#[doc(hidden)]
+pub use NodeJoinRequest as JoinAsked;
 
 /// A pending answer.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + Send>>;
@@ -57,7 +61,7 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     fn change_here(&self, command: Bytes) -> Answering<Answered<Bytes>>;
 
     /// Lets a new node join the cluster, if this node leads the controller.
-    fn join_here(&self, asked: JoinAsked) -> Answering<Answered<Joined>>;
+    fn join_here(&self, asked: NodeJoinRequest) -> Answering<Answered<Joined>>;
 
     /// A member reports that this node was removed, and the catalogue shows it from now on. The record
     /// of the removal may never arrive here, as a removed node is sent no more records. Removal is
@@ -76,9 +80,9 @@ pub enum Answered<T> {
 
 /// The request of a node that wants to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinAsked {
+pub struct NodeJoinRequest {
     /// What the node says of itself.
-    pub node: NodeSelf,
+    pub node: NodeReport,
     /// The cluster that its data directory belongs to; empty if none yet.
     pub cluster_id: String,
 }
@@ -86,7 +90,6 @@ pub struct JoinAsked {
 /// The answer to a node that has become a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
-    /// The cluster.
     pub cluster_id: String,
     /// The node's number from now on.
     pub node: NodeId,

@@ -18,7 +18,6 @@ pub enum DirectoryRequest {
     Register {
         /// The name of the service.
         service: String,
-        /// Its address.
         address: SocketAddr,
         /// For how long.
         ttl: Duration,

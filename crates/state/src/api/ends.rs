@@ -6,8 +6,12 @@ use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::pin::Pin;
 
+// The name in earlier releases.
+#[doc(hidden)]
+pub use PendingEnds as Ending;
+
 /// The pending ends of partitions, in the order in which they were asked for.
-pub type Ending = Pin<Box<dyn Future<Output = Vec<Option<Offset>>> + Send>>;
+pub type PendingEnds = Pin<Box<dyn Future<Output = Vec<Option<Offset>>> + Send>>;
 
 /// Finds out where partitions end. Callable from any thread.
 pub trait EndsApi: Send + Sync + fmt::Debug {
@@ -15,7 +19,7 @@ pub trait EndsApi: Send + Sync + fmt::Debug {
     fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>>;
 
     /// The same for all partitions, from the nodes that lead them. `None` where the leader cannot be asked.
-    fn ends(&self, partitions: Vec<TopicPartition>) -> Ending;
+    fn ends(&self, partitions: Vec<TopicPartition>) -> PendingEnds;
 }
 
 /// The ends of partitions that several groups may read: each is asked for once.

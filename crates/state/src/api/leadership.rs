@@ -9,14 +9,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
+// Names in earlier releases.
+#[doc(hidden)]
+pub use ElectionPermit as Standing;
+#[doc(hidden)]
+pub use KnownLeader as Known;
+
 /// How many replicas of this node may stand for election at a time. A thousand at
 /// once would slow each other down until every election times out and starts again.
 const STANDING_MAX: usize = 32;
 
-/// See the module. Shared; callable from any thread.
+/// Shared; callable from any thread.
 #[derive(Debug)]
 pub struct Leadership {
-    known: Mutex<BTreeMap<GroupId, Known>>,
+    known: Mutex<BTreeMap<GroupId, KnownLeader>>,
     /// Groups whose replicas hear no leader, and since when (monotonic time). Locked after `known`.
     leaderless: Mutex<BTreeMap<GroupId, Duration>>,
     clock: Arc<dyn Clock>,
@@ -27,9 +33,9 @@ pub struct Leadership {
 
 /// Permission to stand for election, until it is dropped.
 #[derive(Debug)]
-pub struct Standing(Arc<AtomicUsize>);
+pub struct ElectionPermit(Arc<AtomicUsize>);
 
-impl Drop for Standing {
+impl Drop for ElectionPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -37,7 +43,7 @@ impl Drop for Standing {
 
 /// What is known of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Known {
+pub struct KnownLeader {
     /// The newest term heard of.
     pub term: Term,
     /// Its leader; `None` if none is known.
@@ -74,22 +80,22 @@ impl Leadership {
         self.leaderless.lock().get(&group).copied()
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<GroupId, Known>> {
+    fn known(&self) -> MutexGuard<'_, BTreeMap<GroupId, KnownLeader>> {
         self.known.lock()
     }
 
     /// Permission for a replica of this node to stand for election; `None` while too many do.
     /// The controller's replica always gets it, because all other groups need the controller.
-    pub fn stand(&self, group: GroupId) -> Option<Standing> {
+    pub fn stand(&self, group: GroupId) -> Option<ElectionPermit> {
         let before = self.standing.fetch_add(1, Ordering::AcqRel);
-        let standing = Standing(Arc::clone(&self.standing));
+        let standing = ElectionPermit(Arc::clone(&self.standing));
         (before < STANDING_MAX || group == GroupId::CONTROLLER).then_some(standing)
     }
 
     /// Records the leader of a group. Reports of older terms are ignored. So
     /// is a report without a leader, if the leader of that term is known.
     pub fn learn(&self, group: GroupId, term: Term, leader: Option<ReplicaId>) {
-        self.put(group, Known { term, leader, led_here: None });
+        self.put(group, KnownLeader { term, leader, led_here: None });
         // Without contact to its leader a replica is leaderless, though requests are still sent to that leader.
         if self.of(group).is_none_or(|known| known.term <= term) {
             self.is_led(group, leader.is_some());
@@ -98,11 +104,11 @@ impl Leadership {
 
     /// Records that a replica of this node leads the group, with these members.
     pub fn leads_here(&self, group: GroupId, term: Term, me: ReplicaId, members: Arc<Membership>) {
-        self.put(group, Known { term, leader: Some(me), led_here: Some(members) });
+        self.put(group, KnownLeader { term, leader: Some(me), led_here: Some(members) });
         self.is_led(group, true);
     }
 
-    fn put(&self, group: GroupId, new: Known) {
+    fn put(&self, group: GroupId, new: KnownLeader) {
         let mut known = self.known();
         let is_news = known.get(&group).is_none_or(|old| {
             let says_more = new.leader.is_some() || old.leader.is_none();
@@ -118,7 +124,7 @@ impl Leadership {
     /// Records that the replica of this node stepped down or stopped. If it was the known leader, there is none now.
     pub fn leads_no_more(&self, group: GroupId, me: ReplicaId) {
         let mut known = self.known();
-        let led = |known: &&mut Known| known.leader == Some(me);
+        let led = |known: &&mut KnownLeader| known.leader == Some(me);
         let Some(entry) = known.get_mut(&group).filter(led) else {
             return;
         };
@@ -135,12 +141,12 @@ impl Leadership {
     }
 
     /// What is known of a group.
-    pub fn of(&self, group: GroupId) -> Option<Known> {
+    pub fn of(&self, group: GroupId) -> Option<KnownLeader> {
         self.known().get(&group).cloned()
     }
 
     /// All groups that replicas of this node lead.
-    pub fn led_here(&self) -> Vec<(GroupId, Known)> {
+    pub fn led_here(&self) -> Vec<(GroupId, KnownLeader)> {
         let known = self.known();
         let here = known.iter().filter(|(_, known)| known.led_here.is_some());
         here.map(|(group, known)| (*group, known.clone())).collect()

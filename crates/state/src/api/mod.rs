@@ -11,7 +11,7 @@ pub mod groups;
 pub mod leadership;
 pub mod observe;
 pub mod partition;
-mod place;
+mod parts;
 pub mod plugins;
 pub mod presence;
 pub mod queue;

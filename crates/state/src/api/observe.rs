@@ -1,6 +1,6 @@
 //! The inside of a node for front ends: its supervision tree, taps, explanations, and what an operator may do.
 
-pub use super::place::{InHand, PlaceKind, PlaceReport, TreeReport};
+pub use super::parts::{CurrentMessage, PartKind, PartReport, TreeReport};
 pub use super::reason::Reason;
 
 use super::plugins::PluginsApi;
@@ -11,6 +11,14 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
+
+// Names in earlier releases.
+#[doc(hidden)]
+pub use CurrentMessage as InHand;
+#[doc(hidden)]
+pub use PartKind as PlaceKind;
+#[doc(hidden)]
+pub use PartReport as PlaceReport;
 
 /// Everything a front end may see of the inside of a node, and do to it. Callable from any thread.
 pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {

@@ -214,7 +214,6 @@ impl PartitionState {
 /// A partition's state, for people and probes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionStatus {
-    /// Its state.
     pub state: PartitionState,
     /// Why it does not serve, or not fully (for example a full disk); else empty.
     pub reason: String,
@@ -286,7 +285,6 @@ impl ReplicaRole {
 /// The progress of a replica, as its leader sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaProgress {
-    /// The replica.
     pub replica: ReplicaId,
     /// Whether it does not vote.
     pub is_learner: bool,

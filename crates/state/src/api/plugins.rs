@@ -28,7 +28,6 @@ pub enum PluginRequest {
 /// A plugin at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PluginStatus {
-    /// Its name.
     pub name: String,
     /// Where it listens; `None` while it does not run.
     pub address: Option<String>,

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_gone_is_in_no_view() {
+    fn a_node_that_is_gone_is_in_no_view() {
         let claim = ReportVersion { generation: 1, version: 1 };
         let both =
             |seen| Presence::from([present("a", claim, Seen::Alive), present("b", claim, seen)]);

@@ -12,6 +12,10 @@ use std::pin::Pin;
 use std::str::FromStr;
 use std::time::Duration;
 
+// The name in earlier releases.
+#[doc(hidden)]
+pub use OfferRequest as Look;
+
 /// Longest name of a queue, longest unique key and fairness key (unit: bytes).
 pub const NAME_BYTES_MAX: usize = 255;
 /// Messages in one request.
@@ -21,7 +25,7 @@ pub const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// The size of an answer with several messages: what gRPC clients accept by default (unit: bytes).
 pub const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Results that may wait in a shard to be appended to their topics (unit: bytes of memory).
-pub const RESULT_BYTES_MAX: usize = 256 << 20;
+pub(crate) const RESULT_BYTES_MAX: usize = 256 << 20;
 /// Messages that a namespace's shard may hold.
 pub const HELD_MAX: usize = 50_000_000;
 /// Longest lease, delay and time to live.
@@ -83,7 +87,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint>;
 
     /// What a shard would deliver next; waits while there is nothing.
-    fn offer(&self, namespace: &Namespace, shard: u32, look: Look) -> Answering<Offer>;
+    fn offer(&self, namespace: &Namespace, shard: u32, look: OfferRequest) -> Answering<Offer>;
 
     /// Stores messages. Answers with one entry for each, in order. After [`QueueError::NotNow`] and
     /// [`QueueError::Full`] nothing is stored, so another shard may be tried.
@@ -140,14 +144,12 @@ pub struct Namespace {
     pub id: u32,
     /// Its name.
     pub name: TopicName,
-    /// Its shards.
     pub shards: Shards,
 }
 
 /// A message to store.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewMessage {
-    /// Its queue.
     pub queue: String,
     /// Lower numbers are delivered first.
     pub priority: i32,
@@ -193,7 +195,7 @@ pub struct Dequeue {
 
 /// A request for an [`Offer`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Look {
+pub struct OfferRequest {
     /// At this queue.
     pub queue: String,
     /// At most at so many messages.
@@ -216,7 +218,6 @@ pub struct Offer {
 /// A leased message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
-    /// Its id.
     pub id: MessageId,
     /// How often it has been delivered, this time included.
     pub attempt: u16,

@@ -15,7 +15,6 @@ pub enum Reason {
     Restarting,
     /// It has ended.
     Stopped,
-    /// It is stopping.
     Stopping,
     /// The node was removed from its cluster.
     Removed,

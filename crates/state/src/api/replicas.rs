@@ -3,6 +3,10 @@
 use duramen_model::{GroupId, PeerMessage, ReplicaId};
 use std::fmt;
 
+// The name in earlier releases.
+#[doc(hidden)]
+pub use ReplicaControl as GroupActs;
+
 /// Receives messages from other nodes.
 pub trait Inbox: Send + Sync + fmt::Debug {
     /// Delivers a message to the replica that it is addressed to. Never waits.
@@ -25,7 +29,7 @@ pub enum Undelivered {
 
 /// Requests to the groups that have a replica on this node. None of
 /// them waits. If one is refused, the caller repeats it or reports it.
-pub trait GroupActs: Send + Sync + fmt::Debug {
+pub trait ReplicaControl: Send + Sync + fmt::Debug {
     /// Sets the replicas that the group should have; the first is the preferred leader.
     ///
     /// # Errors

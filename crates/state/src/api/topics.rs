@@ -148,7 +148,6 @@ pub struct ClusterView {
 /// A topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicView {
-    /// Its name.
     pub name: String,
     /// Its number.
     pub id: u32,
@@ -257,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_asks_for_what_is_not_there_is_told_what_is() {
+    fn the_error_for_an_unknown_topic_or_partition_lists_the_existing_ones() {
         let names = ["a", "b", "c", "d", "e", "f"];
         let error = TopicError::unknown_topic("orders", names.into_iter());
         let expected = r#"there is no topic "orders"; there are "a", "b", "c", "d", "e", …"#;
@@ -269,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_at_the_wrong_node_is_told_the_right_ones() {
+    fn the_error_for_a_read_at_the_wrong_node_names_the_right_ones() {
         let node = |id| NodeAt {
             id: NodeId(id),
             name: "x".into(),

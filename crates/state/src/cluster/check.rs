@@ -2,7 +2,7 @@
 //! keeps the catalogue for ever, so all values in it are bounded and of a known form.
 
 use super::catalogue::{INTERNAL, INTERNAL_SINCE, TopicSettings};
-use super::command::{NodeSelf, Rejection, RejectionKind};
+use super::command::{NodeReport, Rejection, RejectionKind};
 use super::record::{PROTOCOL, PROTOCOL_MIN};
 use super::topic_settings::{CLEANUP, CLEANUP_SINCE, WITH_EFFECT, kind_of};
 use duramen_model::Durability;
@@ -104,7 +104,7 @@ fn is_name(name: &str) -> bool {
 }
 
 /// Checks what a node reports about itself.
-pub fn node(node: &NodeSelf) -> Result<(), Rejection> {
+pub fn node(node: &NodeReport) -> Result<(), Rejection> {
     if !is_name(&node.name) {
         return Err(Rejection::invalid(
             "the node's name is not valid: 1 to 255 of the characters A-Z a-z 0-9 . _ - (and \
@@ -134,8 +134,8 @@ pub fn node(node: &NodeSelf) -> Result<(), Rejection> {
 }
 
 /// Whether a node speaks the cluster's protocol.
-pub fn protocol(node: &NodeSelf, cluster: u32) -> Result<(), Rejection> {
-    let NodeSelf { name, protocol_min: min, protocol_max: max, version, .. } = node;
+pub fn protocol(node: &NodeReport, cluster: u32) -> Result<(), Rejection> {
+    let NodeReport { name, protocol_min: min, protocol_max: max, version, .. } = node;
     if (*min..=*max).contains(&cluster) {
         return Ok(());
     }

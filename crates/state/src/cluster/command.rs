@@ -20,13 +20,12 @@ pub enum Command {
         /// The cluster's identity.
         cluster_id: String,
         /// The first node.
-        node: NodeSelf,
+        node: NodeReport,
     },
     /// A node joins, or comes back with another address.
-    Register(NodeSelf),
+    Register(NodeReport),
     /// Creates a topic.
     CreateTopic {
-        /// Its name.
         name: TopicName,
         /// How many partitions.
         partitions: u32,
@@ -69,7 +68,6 @@ pub enum Command {
     RetireShard {
         /// The namespace's topic.
         topic: TopicId,
-        /// The shard.
         shard: u32,
         /// The generation of the namespace's shards in which it was sealed.
         generation: u64,
@@ -78,21 +76,18 @@ pub enum Command {
     AddReplica {
         /// The partition, by [`GroupId::raw`].
         group: u64,
-        /// The node.
         node: NodeId,
     },
     /// Removes a replica.
     DropReplica {
         /// The partition, by [`GroupId::raw`].
         group: u64,
-        /// The replica.
         replica: ReplicaId,
     },
     /// Makes a replica the preferred leader of its partition.
     PreferLeader {
         /// The partition, by [`GroupId::raw`].
         group: u64,
-        /// The replica.
         replica: ReplicaId,
     },
     /// A leader's report of its group's members. Joining replicas that vote become
@@ -102,7 +97,6 @@ pub enum Command {
         group: u64,
         /// The leader's term: older reports are ignored.
         term: Term,
-        /// The voters.
         voters: Vec<ReplicaId>,
         /// The replicas that follow without a vote.
         learners: Vec<ReplicaId>,
@@ -110,7 +104,7 @@ pub enum Command {
     /// Several reports at once, for the leaders of one node. If one is rejected, the others still count.
     GroupsAre {
         /// One report for each group.
-        groups: Vec<GroupNews>,
+        groups: Vec<GroupReport>,
     },
     /// A node hands over its replicas, and is then removed.
     Leave {
@@ -134,7 +128,7 @@ pub enum Command {
 /// A leader's report of its group's members; see [`Command::GroupIs`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "each is the field of the same name of the command")]
-pub struct GroupNews {
+pub struct GroupReport {
     pub group: u64,
     pub term: Term,
     pub voters: Vec<ReplicaId>,
@@ -144,7 +138,7 @@ pub struct GroupNews {
 /// What a node reports about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "each is the field of the same name of the catalogue's Node")]
-pub struct NodeSelf {
+pub struct NodeReport {
     pub uuid: String,
     pub name: String,
     pub rpc_addr: String,
@@ -158,7 +152,6 @@ pub struct NodeSelf {
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It is done.
     Done,
     /// The node's number.
     Node(NodeId),

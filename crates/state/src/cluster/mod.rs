@@ -21,8 +21,8 @@ pub use check::{
     UNLIMITED, is_storable, replication as check_replication, settings as check_settings,
     topic_setting_names,
 };
-pub use command::{Command, GroupNews, NodeSelf, Outcome, Rejection, RejectionKind};
-pub use placement::{Sight, controller_group, lost_without, next_step, plan};
+pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
+pub use placement::{Liveness, controller_group, lost_without, next_step, plan};
 pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
 pub use replay::{Folded, Replay, ReplayError};
 pub use shards::{SHARDS_SINCE, Shards};
@@ -30,6 +30,14 @@ pub use topic_settings::{
     CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
     has_no_effect, is_topic_only, kafka_settings, renamed,
 };
+
+// Names in earlier releases.
+#[doc(hidden)]
+pub use GroupReport as GroupNews;
+#[doc(hidden)]
+pub use Liveness as Sight;
+#[doc(hidden)]
+pub use NodeReport as NodeSelf;
 
 #[cfg(test)]
 mod tests;

@@ -18,7 +18,7 @@ const RACK: &str = "rack";
 
 /// The state of the nodes, as the planner sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Sight {
+pub struct Liveness {
     /// Nodes that are alive.
     pub alive: BTreeSet<NodeId>,
     /// Nodes that fell silent only lately: they get no replicas, and stay preferred leaders.
@@ -28,8 +28,8 @@ pub struct Sight {
 }
 
 /// The next step towards the intended placement; `None` if it is reached, or no step is possible now.
-pub fn next_step(catalogue: &Catalogue, sight: &Sight) -> Option<Command> {
-    let plan = Plan { catalogue, sight, loads: Loads::of(catalogue) };
+pub fn next_step(catalogue: &Catalogue, liveness: &Liveness) -> Option<Command> {
+    let plan = Plan { catalogue, liveness, loads: Loads::of(catalogue) };
     plan.take_out()
         .or_else(|| plan.mend_all())
         .or_else(|| plan.balance_leaders())
@@ -37,11 +37,11 @@ pub fn next_step(catalogue: &Catalogue, sight: &Sight) -> Option<Command> {
 }
 
 /// The steps that can be taken now, one after the other, at most `steps_max`.
-pub fn plan(catalogue: &Catalogue, sight: &Sight, steps_max: usize) -> Vec<Command> {
+pub fn plan(catalogue: &Catalogue, liveness: &Liveness, steps_max: usize) -> Vec<Command> {
     let mut ahead = catalogue.clone();
     let mut steps = Vec::new();
     while steps.len() < steps_max {
-        let Some(step) = next_step(&ahead, sight) else { break };
+        let Some(step) = next_step(&ahead, liveness) else { break };
         // A step that the catalogue rejects is not proposed: it would be planned again for ever.
         if ahead.apply(&step).is_err() {
             break;
@@ -155,13 +155,13 @@ fn rack_mates(
 
 struct Plan<'a> {
     catalogue: &'a Catalogue,
-    sight: &'a Sight,
+    liveness: &'a Liveness,
     loads: Loads,
 }
 
 impl Plan<'_> {
     fn is_alive(&self, node: NodeId) -> bool {
-        self.sight.alive.contains(&node)
+        self.liveness.alive.contains(&node)
     }
 
     fn is_active(&self, node: NodeId) -> bool {
@@ -192,9 +192,9 @@ impl Plan<'_> {
                 && !self.catalogue.partitions().any(|(.., p)| p.on(**id).is_some())
                 && !self.catalogue.controller.voters.iter().any(|voter| voter.node() == **id);
             let is_given_up = node.state != NodeState::Removed
-                && self.sight.given_up.contains(id)
+                && self.liveness.given_up.contains(id)
                 && !self.is_alive(**id)
-                && lost_without(self.catalogue, **id, &self.sight.alive).is_empty();
+                && lost_without(self.catalogue, **id, &self.liveness.alive).is_empty();
             (is_out || is_given_up) && others(**id)
         };
         let (node, _) = self.catalogue.nodes.iter().find(goes)?;
@@ -234,7 +234,7 @@ impl Plan<'_> {
         }
         let first = placement.staying().next()?;
         let is_silent_for_a_moment =
-            self.may_lead(first) && self.sight.doubtful.contains(&first.id.node());
+            self.may_lead(first) && self.liveness.doubtful.contains(&first.id.node());
         if !self.can_lead(first)
             && !is_silent_for_a_moment
             && let Some(replica) = self.successor(placement, None)

@@ -5,7 +5,7 @@ use super::access::OnBehalf;
 use super::catalogue::Catalogue;
 use super::command::{Command, Outcome, Rejection};
 use bytes::Bytes;
-use duramen_model::{Disposition, NodeId, Offset};
+use duramen_model::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
 
 pub use duramen_model::{PROTOCOL, PROTOCOL_MIN};
@@ -23,9 +23,7 @@ const ABSENT_MAX: usize = 1_000;
 /// A record of the controller's group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogueRecord {
-    /// A command.
     Command {
-        /// The command.
         command: Command,
         /// The nodes that the proposer took for absent: the command places nothing new on them.
         absent: Vec<NodeId>,
@@ -74,13 +72,6 @@ pub enum RecordError {
         /// What does not fit, without quoting the content.
         reason: String,
     },
-}
-
-impl RecordError {
-    /// Who must act: a person. After a restart the record would still be unreadable.
-    pub fn disposition(&self) -> Disposition {
-        Disposition::Quarantine
-    }
 }
 
 #[derive(Deserialize)]

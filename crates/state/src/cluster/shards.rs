@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 /// The first protocol in which a namespace can have several shards.
 pub const SHARDS_SINCE: u32 = 6;
 
-/// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shards {
     /// The shards that the namespace began with. A unique key chooses among these, so it always finds the same one.
@@ -99,13 +98,13 @@ impl Shards {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{Command, INTERNAL, NodeSelf, Placement};
+    use crate::cluster::{Command, INTERNAL, NodeReport, Placement};
 
     #[test]
     fn shards_are_added_drained_and_retired_only_by_a_current_report() {
         let node = serde_json::json!({"uuid": "u", "name": "n", "rpc_addr": "a", "gossip_addr": "",
             "version": "", "protocol_min": 1, "protocol_max": SHARDS_SINCE - 1, "labels": {}});
-        let node: NodeSelf = serde_json::from_value(node).unwrap();
+        let node: NodeReport = serde_json::from_value(node).unwrap();
         let mut catalogue = Catalogue::default();
         catalogue.apply(&Command::Found { cluster_id: "c".into(), node }).unwrap();
         let (name, topic) = catalogue.topics.iter_mut().next().unwrap();

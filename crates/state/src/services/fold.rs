@@ -19,7 +19,6 @@ const LOG_SLACK: u64 = 1_000;
 /// A change with an empty key adds to the state of other keys. It is kept as long as their records before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// The key.
     pub key: Bytes,
     /// Its state, encoded.
     pub value: Option<Bytes>,
@@ -48,9 +47,7 @@ impl<A> Default for Step<A> {
 /// A replicated service on one partition: plain code without I/O. Every replica folds the log;
 /// the leader's also handles requests.
 pub trait Service: Send + Sync + 'static {
-    /// A request.
     type Request: Send + 'static;
-    /// An answer.
     type Answer: Send + 'static;
     /// The key of a record, as it is kept in memory.
     type Key: Eq + Hash + Send + Sync + for<'a> From<&'a [u8]> + 'static;
@@ -99,9 +96,9 @@ pub struct Moment {
 
 /// Where the newest record of each key is in the log, and so how much of the log is needed.
 #[derive(Debug)]
-pub struct LiveRecords<K> {
+pub(crate) struct LiveRecords<K> {
     /// In the order of their offsets. The first one is live; outdated ones stay until there are too many.
-    places: VecDeque<Place<K>>,
+    places: VecDeque<LiveRecord<K>>,
     /// The number of the first place. Numbers wrap around.
     first: u32,
     /// The numbers of the live places.
@@ -111,7 +108,7 @@ pub struct LiveRecords<K> {
 }
 
 #[derive(Debug)]
-struct Place<K> {
+struct LiveRecord<K> {
     key: K,
     /// As bytes, which need no padding.
     offset: [u8; 8],
@@ -120,7 +117,7 @@ struct Place<K> {
 /// In place of an offset: the key has a newer record.
 const OUTDATED: [u8; 8] = [0xff; 8];
 
-impl<K> Place<K> {
+impl<K> LiveRecord<K> {
     fn offset(&self) -> Offset {
         Offset(u64::from_ne_bytes(self.offset))
     }
@@ -140,7 +137,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
 
     /// The log is needed from here on.
     pub fn needed_from(&self) -> Offset {
-        self.places.front().map_or(self.next, Place::offset)
+        self.places.front().map_or(self.next, LiveRecord::offset)
     }
 
     /// Where the newest record of a key is.
@@ -165,7 +162,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
         }
         if !is_removed {
             let number = first.wrapping_add(places.len() as u32);
-            places.push_back(Place { key, offset: offset.0.to_ne_bytes() });
+            places.push_back(LiveRecord { key, offset: offset.0.to_ne_bytes() });
             by_key.insert_unique(hash, number, |at| hasher.hash_one(&places[index(at)].key));
         }
         self.drop_outdated();

@@ -48,6 +48,8 @@ pub enum NotServed {
 enum Request<S: Service> {
     /// For the service.
     Ask(S::Request, oneshot::Sender<S::Answer>),
+    /// For the service, and the answer needs no confirmation of the leader.
+    Hint(S::Request, oneshot::Sender<S::Answer>),
     /// For the host: where the newest record of each key is.
     Locate(Vec<S::Key>, oneshot::Sender<Vec<Option<Offset>>>),
 }
@@ -69,6 +71,17 @@ impl<S: Service> ServiceHandle<S> {
     pub async fn ask(&self, request: S::Request) -> Result<S::Answer, NotServed> {
         let (answer, answered) = oneshot::channel();
         self.send(Request::Ask(request, answer))?;
+        answered.await.map_err(|_| NotServed::NotLeader)
+    }
+
+    /// As [`ServiceHandle::ask`], but an answer that is given at once needs no confirmation of the leader: a deposed
+    /// leader may give an old one. For metrics, whose polling would otherwise wake the partition's Raft group.
+    ///
+    /// # Errors
+    /// [`NotServed`].
+    pub async fn ask_hint(&self, request: S::Request) -> Result<S::Answer, NotServed> {
+        let (answer, answered) = oneshot::channel();
+        self.send(Request::Hint(request, answer))?;
         answered.await.map_err(|_| NotServed::NotLeader)
     }
 
@@ -261,10 +274,13 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
         let mut round = Step::default();
         loop {
             let (mut taken, mut bytes) = (0, round.bytes());
+            let mut hints = Vec::new();
             while let Some(request) = next.take() {
+                let is_hint = matches!(request, Request::Hint(..));
                 match request {
-                    Request::Ask(request, answer) => {
+                    Request::Ask(request, answer) | Request::Hint(request, answer) => {
                         let ticket = waiting.add(answer);
+                        hints.extend(is_hint.then_some(ticket));
                         let step = self.service.handle(ticket, request, self.now());
                         bytes += step.bytes();
                         round.add(step);
@@ -288,7 +304,9 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
                 round.add(self.service.tick(now));
             }
             let Step { changes, answers } = round;
-            let has_claims = !answers.iter().all(|(_, answer)| S::is_hint(answer));
+            let has_claims = !answers
+                .iter()
+                .all(|(ticket, answer)| S::is_hint(answer) || hints.contains(ticket));
             if !self.finish(term, changes, has_claims).await {
                 return;
             }

@@ -45,20 +45,20 @@ impl Default for TokenTerms {
 
 /// What a token proves.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proven {
+pub struct VerifiedToken {
     /// The name of the caller.
     pub subject: Arc<str>,
     /// When the token stops being valid, leeway included.
     pub until: Timestamp,
     /// The key that it was signed with.
-    pub key: KeyMark,
+    pub key: KeyFingerprint,
 }
 
 /// Identifies a key in every set that holds it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct KeyMark([u8; 32]);
+pub struct KeyFingerprint([u8; 32]);
 
-impl KeyMark {
+impl KeyFingerprint {
     fn of(kid: &str, algorithm: Algorithm, key: &[u8]) -> Self {
         // The zero byte separates the name from the key.
         let marked = [kid.as_bytes(), &[0, algorithm as u8], key].concat();
@@ -69,9 +69,9 @@ impl KeyMark {
 }
 
 /// Hides the value, which may be derived from a secret.
-impl fmt::Debug for KeyMark {
+impl fmt::Debug for KeyFingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("KeyMark")
+        f.write_str("KeyFingerprint")
     }
 }
 
@@ -125,7 +125,7 @@ struct Key {
     kid: Option<String>,
     algorithm: Algorithm,
     key: DecodingKey,
-    mark: KeyMark,
+    mark: KeyFingerprint,
 }
 
 /// The keys by which tokens are verified.
@@ -208,7 +208,8 @@ impl TokenKeys {
                 }
             };
             own.with_private |= jwk.d.is_some();
-            let mark = KeyMark::of(jwk.kid.as_deref().unwrap_or_default(), algorithm, &bytes);
+            let mark =
+                KeyFingerprint::of(jwk.kid.as_deref().unwrap_or_default(), algorithm, &bytes);
             let key = match algorithm {
                 Algorithm::EdDSA => DecodingKey::from_ed_der(&bytes),
                 _ => DecodingKey::from_secret(&bytes),
@@ -240,7 +241,7 @@ impl TokenKeys {
     }
 
     /// Whether the set holds this key.
-    pub fn hold(&self, key: &KeyMark) -> bool {
+    pub fn hold(&self, key: &KeyFingerprint) -> bool {
         self.keys.iter().any(|known| known.mark == *key)
     }
 
@@ -248,7 +249,7 @@ impl TokenKeys {
     ///
     /// # Errors
     /// [`TokenError`]: why the token is rejected.
-    pub fn verify(&self, token: &str, now: Timestamp) -> Result<Proven, TokenError> {
+    pub fn verify(&self, token: &str, now: Timestamp) -> Result<VerifiedToken, TokenError> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(TokenError::Unreadable);
         }
@@ -280,7 +281,7 @@ impl TokenKeys {
         if !is_subject(&sub) {
             return Err(TokenError::Subject);
         }
-        Ok(Proven { subject: sub.into(), until: Timestamp(until), key: mark })
+        Ok(VerifiedToken { subject: sub.into(), until: Timestamp(until), key: mark })
     }
 
     /// The key that has signed the token: the one that the token names, else one without a name.
@@ -289,7 +290,7 @@ impl TokenKeys {
         head: &ShownHead,
         content: &str,
         signature: &str,
-    ) -> Result<KeyMark, TokenError> {
+    ) -> Result<KeyFingerprint, TokenError> {
         let of = |kid: &Option<String>| -> Vec<&Key> {
             self.keys.iter().filter(|key| key.kid == *kid).collect()
         };

@@ -51,7 +51,7 @@ fn keys_of_several_files_are_one_set_and_each_has_a_name_of_its_own() {
 }
 
 #[test]
-fn a_set_says_whether_who_reads_it_can_make_tokens() {
+fn a_key_set_says_whether_it_can_sign_tokens() {
     let read = |text: &str| TokenKeys::read(text, TokenTerms::default()).unwrap();
     let (pair, shared) = (
         Secret::generate(KeyKind::EdDsa, "k1").unwrap(),
@@ -166,7 +166,7 @@ fn foreign(members: &str, head: &str, claims: &str) -> (String, String) {
     (keys, format!("{content}.{signature}"))
 }
 
-fn proven(keys: &str, token: &str) -> Result<Proven, TokenError> {
+fn proven(keys: &str, token: &str) -> Result<VerifiedToken, TokenError> {
     TokenKeys::read(keys, TokenTerms::default()).unwrap().verify(token, NOW)
 }
 

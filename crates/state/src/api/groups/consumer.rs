@@ -29,7 +29,7 @@ pub fn topics(subscription: &Payload) -> Vec<TopicName> {
 }
 
 /// Adds the topics of a subscription to `topics`. Returns whether it could be read to their end.
-pub fn read_topics(subscription: &Payload, topics: &mut Vec<TopicName>) -> bool {
+pub(crate) fn read_topics(subscription: &Payload, topics: &mut Vec<TopicName>) -> bool {
     let mut rest = subscription.0.clone();
     let Ok(count) = rest.try_get_i16().and_then(|_| rest.try_get_i32()) else { return false };
     for _ in 0..count {

@@ -13,28 +13,32 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+// The name in earlier releases.
+#[doc(hidden)]
+pub use CallerPermissions as Asker;
+
 /// Longest name of a group (unit: bytes).
-pub const GROUP_ID_BYTES_MAX: usize = 255;
+pub(crate) const GROUP_ID_BYTES_MAX: usize = 255;
 /// Longest id, host or protocol name of a member (unit: bytes).
-pub const MEMBER_TEXT_BYTES_MAX: usize = 1024;
+pub(crate) const MEMBER_TEXT_BYTES_MAX: usize = 1024;
 /// Protocols that a member may offer.
-pub const PROTOCOLS_MAX: usize = 32;
+pub(crate) const PROTOCOLS_MAX: usize = 32;
 /// Members of a group.
 pub const MEMBERS_MAX: usize = 1_000;
 /// What all members of a group may send as metadata; as much again may be assigned to them (unit: bytes).
-pub const GROUP_BYTES_MAX: usize = 2 << 20;
+pub(crate) const GROUP_BYTES_MAX: usize = 2 << 20;
 /// Groups that one partition of the internal topic holds.
-pub const GROUPS_MAX: usize = 100_000;
+pub(crate) const GROUPS_MAX: usize = 100_000;
 /// Positions that a group may have.
-pub const POSITIONS_MAX: usize = 10_000;
+pub(crate) const POSITIONS_MAX: usize = 10_000;
 /// Longest text that a client may store with a position (unit: bytes).
 pub const POSITION_TEXT_BYTES_MAX: usize = 4096;
 /// Largest commit (unit: bytes).
-pub const COMMIT_BYTES_MAX: usize = 4 << 20;
+pub(crate) const COMMIT_BYTES_MAX: usize = 4 << 20;
 /// Shortest time without a heartbeat after which a member may be removed.
-pub const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+pub(crate) const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Longest time without a heartbeat after which a member is removed.
-pub const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
+pub(crate) const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// A pending answer.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, GroupError>> + Send>>;
@@ -42,14 +46,25 @@ pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, GroupError>> + Sen
 /// Everything that a front end may do with consumer groups. Callable from any thread.
 pub trait GroupsApi: Send + Sync + fmt::Debug {
     /// Asks a group that this node coordinates. Joining can take as long as a rebalance.
-    fn ask(&self, group: &str, request: GroupRequest, by: Asker) -> Answering<GroupAnswer>;
+    fn ask(
+        &self,
+        group: &str,
+        request: GroupRequest,
+        by: CallerPermissions,
+    ) -> Answering<GroupAnswer>;
 
     /// The groups that this node coordinates. [`GroupError::Loading`] while some of them may be missing.
     fn list(&self) -> Answering<Vec<ListedGroup>>;
 
     /// The same without those whose coordinator is still loading or being elected.
+    /// For metrics: a coordinator that was just deposed may still answer.
     fn list_loaded(&self) -> Answering<Vec<ListedGroup>> {
         self.list()
+    }
+
+    /// All positions of a group. For metrics, as [`GroupsApi::list_loaded`].
+    fn positions_hint(&self, group: &str) -> Answering<GroupAnswer> {
+        self.ask(group, GroupRequest::Fetch(None), None)
     }
 
     /// The node that coordinates a group, whether the group exists or not; `None` while there is none.
@@ -57,7 +72,7 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
 }
 
 /// The permissions of the client that asks a group; `None` for the node itself, and while access control is off.
-pub type Asker = Option<Arc<dyn Permissions>>;
+pub type CallerPermissions = Option<Arc<dyn Permissions>>;
 
 /// What a client may do. The coordinator checks it for every request that changes a group, whichever port it came by.
 pub trait Permissions: Send + Sync + fmt::Debug {
@@ -185,7 +200,6 @@ pub struct CommitPositions {
 /// A partition of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
-    /// The topic.
     pub topic: TopicName,
     /// The number of the partition.
     pub partition: u32,
@@ -217,7 +231,6 @@ pub enum GroupAnswer {
     Described(DescribedGroup),
     /// The positions are removed, except in these topics, which members read.
     Kept(BTreeSet<TopicName>),
-    /// It is done.
     Done,
 }
 
@@ -316,7 +329,6 @@ pub struct DescribedGroup {
     pub rebalanced_because: String,
     /// How long it has been rebalancing; `None` if it is not.
     pub rebalances_for: Option<Duration>,
-    /// Its members.
     pub members: Vec<DescribedMember>,
 }
 
@@ -392,7 +404,6 @@ pub enum GroupError {
          member offers at most {PROTOCOLS_MAX} protocols"
     )]
     InvalidMember,
-    /// The text of a position is too long.
     #[error("the text stored with a position has at most {POSITION_TEXT_BYTES_MAX} bytes")]
     PositionTextTooLong,
     /// The commit is too large.

@@ -45,7 +45,7 @@ fn what_may_have_been_done_can_be_asked_again() {
 fn a_wiped_directory_does_not_come_back_under_its_name() {
     let mut catalogue = founded();
     catalogue.apply(&Command::Register(node_self(2, None))).unwrap();
-    let wiped = NodeSelf { uuid: "another".into(), ..node_self(2, None) };
+    let wiped = NodeReport { uuid: "another".into(), ..node_self(2, None) };
     let (kind, message) = rejected(&mut catalogue, &Command::Register(wiped));
     assert_eq!(kind, RejectionKind::Foreign);
     for part in ["name-2 belongs to node 2", "uuid uuid-2", "duramen node replace name-2"] {
@@ -54,9 +54,9 @@ fn a_wiped_directory_does_not_come_back_under_its_name() {
 }
 
 #[test]
-fn who_speaks_another_protocol_or_was_removed_stays_out() {
+fn a_removed_node_or_one_with_another_protocol_cannot_register() {
     let mut catalogue = founded();
-    let newer = NodeSelf { protocol_min: 90, protocol_max: 99, ..node_self(2, None) };
+    let newer = NodeReport { protocol_min: 90, protocol_max: 99, ..node_self(2, None) };
     let (kind, message) = rejected(&mut catalogue, &Command::Register(newer));
     assert_eq!(kind, RejectionKind::Foreign);
     let all = format!("speaks protocols 90 to 99, the cluster {PROTOCOL}:");
@@ -66,7 +66,7 @@ fn who_speaks_another_protocol_or_was_removed_stays_out() {
     let (kind, message) = rejected(&mut catalogue, &Command::Register(node_self(2, None)));
     assert_eq!(kind, RejectionKind::Foreign);
     assert!(message.contains("was removed"), "{message}");
-    let next = NodeSelf { uuid: "fresh".into(), ..node_self(2, None) };
+    let next = NodeReport { uuid: "fresh".into(), ..node_self(2, None) };
     let next = catalogue.apply(&Command::Register(next));
     assert_eq!(next, Ok(Outcome::Node(NodeId(3))), "numbers are not given out again");
 }
@@ -74,7 +74,7 @@ fn who_speaks_another_protocol_or_was_removed_stays_out() {
 #[test]
 fn a_node_comes_back_under_another_address() {
     let mut catalogue = founded();
-    let moved = NodeSelf { rpc_addr: "10.0.0.9:1".into(), ..node_self(1, Some("r1")) };
+    let moved = NodeReport { rpc_addr: "10.0.0.9:1".into(), ..node_self(1, Some("r1")) };
     assert_eq!(catalogue.apply(&Command::Register(moved)), Ok(Outcome::Node(NodeId(1))));
     assert_eq!(catalogue.nodes[&NodeId(1)].rpc_addr, "10.0.0.9:1");
     assert_eq!(catalogue.nodes[&NodeId(1)].labels["rack"], "r1");
@@ -112,7 +112,7 @@ fn topics_are_bounded_and_their_settings_known() {
 }
 
 #[test]
-fn a_topic_changes_as_told_and_never_shrinks() {
+fn a_topic_changes_as_requested_and_never_shrinks() {
     let mut catalogue = founded();
     catalogue.apply(&create("orders", 3, 2)).unwrap();
     let alter = |partitions, pairs: &[(&str, &str)]| Command::AlterTopic {
@@ -136,7 +136,7 @@ fn a_topic_changes_as_told_and_never_shrinks() {
 }
 
 #[test]
-fn replicas_of_a_new_partition_begin_together_and_who_they_were_never_changes() {
+fn replicas_of_a_new_partition_begin_together_and_its_founders_never_change() {
     let mut catalogue = founded();
     for number in 2..=4 {
         catalogue.apply(&Command::Register(node_self(number, None))).unwrap();
@@ -154,7 +154,7 @@ fn replicas_of_a_new_partition_begin_together_and_who_they_were_never_changes() 
     let Ok(Outcome::Replica(added)) = added else { panic!("{added:?}") };
     catalogue.apply(&Command::DropReplica { group, replica: gone }).unwrap();
     let voters = vec![first.founders[0], first.founders[1], added];
-    let news = GroupNews { group, term: Term(2), voters, learners: Vec::new() };
+    let news = GroupReport { group, term: Term(2), voters, learners: Vec::new() };
     catalogue.apply(&Command::GroupsAre { groups: vec![news] }).unwrap();
     let now = orders(&catalogue).partitions[0].clone();
     assert!(!now.wanted().contains(&gone));
@@ -163,7 +163,7 @@ fn replicas_of_a_new_partition_begin_together_and_who_they_were_never_changes() 
 
 #[test]
 fn before_protocol_2_one_replica_begins_and_the_others_join() {
-    let old = NodeSelf { protocol_max: 1, ..node_self(1, None) };
+    let old = NodeReport { protocol_max: 1, ..node_self(1, None) };
     let mut catalogue = Catalogue::default();
     catalogue.apply(&Command::Found { cluster_id: "c1".into(), node: old }).unwrap();
     catalogue.apply(&Command::Register(node_self(2, None))).unwrap();
@@ -388,7 +388,7 @@ fn a_setting_of_a_newer_protocol_is_refused_until_the_cluster_speaks_it() {
         settings: settings(&[("segment_age_max", "")]),
     };
     assert_eq!(rejected(&mut catalogue, &removed).0, RejectionKind::Invalid);
-    let speaks = NodeSelf { protocol_max: 4, ..node_self(1, None) };
+    let speaks = NodeReport { protocol_max: 4, ..node_self(1, None) };
     catalogue.apply(&Command::Register(speaks)).unwrap();
     catalogue.apply(&Command::RaiseProtocol { protocol: 4 }).unwrap();
     assert_eq!(catalogue.apply(&aged("a")), Ok(Outcome::Done));
@@ -398,7 +398,7 @@ fn a_setting_of_a_newer_protocol_is_refused_until_the_cluster_speaks_it() {
 fn a_protocol_is_raised_once_every_member_speaks_it() {
     let mut catalogue = founded();
     let speaks = |number, protocol_max| {
-        Command::Register(NodeSelf { protocol_max, ..node_self(number, None) })
+        Command::Register(NodeReport { protocol_max, ..node_self(number, None) })
     };
     let old = catalogue.protocol;
     assert_eq!(catalogue.protocol_to_raise(), None, "nobody speaks another");
@@ -412,7 +412,7 @@ fn a_protocol_is_raised_once_every_member_speaks_it() {
 }
 
 #[test]
-fn who_may_do_what_is_changed_as_a_whole_or_not_at_all() {
+fn a_change_of_access_control_applies_as_a_whole_or_not_at_all() {
     use super::super::AccessChange::{Add, Load, Remove, Switch};
     let mut catalogue = founded();
     let mut change = |change| {

@@ -134,7 +134,7 @@ fn each_command_of_a_client_needs_its_right_and_what_nodes_do_needs_none() {
 }
 
 #[test]
-fn records_of_before_are_read_and_a_cluster_that_does_not_know_better_is_told_nothing_new() {
+fn old_records_are_read_and_a_cluster_with_an_old_protocol_gets_no_new_fields() {
     let old = br#"{"v":1,"command":{"DeleteTopic":{"name":"x"}}}"#;
     let command = Command::DeleteTopic { name: topic("x") };
     let read = CatalogueRecord::decode(old).unwrap();

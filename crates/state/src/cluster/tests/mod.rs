@@ -9,8 +9,8 @@ use super::*;
 use duramen_model::{GroupId, NodeId, ReplicaId, Term, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
-fn node_self(number: u32, rack: Option<&str>) -> NodeSelf {
-    NodeSelf {
+fn node_self(number: u32, rack: Option<&str>) -> NodeReport {
+    NodeReport {
         uuid: format!("uuid-{number}"),
         name: format!("name-{number}"),
         rpc_addr: format!("127.0.0.1:{}", 8000 + number),
@@ -41,15 +41,15 @@ fn founded() -> Catalogue {
 #[derive(Clone)]
 struct World {
     catalogue: Catalogue,
-    sight: Sight,
+    liveness: Liveness,
     /// The voters of each group, which the catalogue may not know yet.
     voters: BTreeMap<GroupId, Vec<ReplicaId>>,
 }
 
 impl World {
     fn of(nodes: u32) -> Self {
-        let sight = Sight { alive: BTreeSet::from([NodeId(1)]), ..Sight::default() };
-        let mut world = Self { catalogue: founded(), sight, voters: BTreeMap::new() };
+        let liveness = Liveness { alive: BTreeSet::from([NodeId(1)]), ..Liveness::default() };
+        let mut world = Self { catalogue: founded(), liveness, voters: BTreeMap::new() };
         for number in 2..=nodes {
             world.join(number, None);
         }
@@ -59,11 +59,11 @@ impl World {
     fn join(&mut self, number: u32, rack: Option<&str>) {
         let joined = self.catalogue.apply(&Command::Register(node_self(number, rack)));
         let Ok(Outcome::Node(node)) = joined else { panic!("{joined:?}") };
-        self.sight.alive.insert(node);
+        self.liveness.alive.insert(node);
     }
 
     fn has_majority(&self, voters: &[ReplicaId]) -> bool {
-        let alive = voters.iter().filter(|voter| self.sight.alive.contains(&voter.node()));
+        let alive = voters.iter().filter(|voter| self.liveness.alive.contains(&voter.node()));
         2 * alive.count() > voters.len()
     }
 
@@ -85,7 +85,7 @@ impl World {
                 continue;
             }
             let stays = |r: &&Replica| match r.state {
-                ReplicaState::Joining => self.sight.alive.contains(&r.id.node()),
+                ReplicaState::Joining => self.liveness.alive.contains(&r.id.node()),
                 ReplicaState::Member => true,
                 ReplicaState::Leaving => false,
             };
@@ -110,14 +110,14 @@ impl World {
                 before = Some(self.catalogue.clone());
                 self.groups_follow();
             }
-            let Some(step) = next_step(&self.catalogue, &self.sight) else { return taken };
+            let Some(step) = next_step(&self.catalogue, &self.liveness) else { return taken };
             let able: Vec<GroupId> = self.able_groups();
             self.catalogue.apply(&step).unwrap_or_else(|no| panic!("{step:?}: {no}"));
             assert_eq!(self.catalogue.fault(), None, "after {step:?}");
             let after = self.able_groups();
             assert!(able.iter().all(|group| after.contains(group)), "{step:?} cost a majority");
         }
-        panic!("there is no end: {:?}", next_step(&self.catalogue, &self.sight));
+        panic!("there is no end: {:?}", next_step(&self.catalogue, &self.liveness));
     }
 
     /// Groups that can elect a leader, also after the leaving replicas are gone.

@@ -119,7 +119,7 @@ fn a_leaving_node_hands_over_everything_and_is_taken_out() {
 }
 
 #[test]
-fn a_leaving_node_goes_also_where_nobody_can_take_its_replicas() {
+fn a_node_leaves_even_if_no_other_can_take_its_replicas() {
     let mut world = World::of(3);
     world.converge();
     world.catalogue.apply(&Command::Leave { node: NodeId(1) }).unwrap();
@@ -133,12 +133,12 @@ fn a_dead_node_is_not_taken_out_because_it_is_silent() {
     let mut world = World::of(3);
     world.catalogue.apply(&create("orders", 6, 3)).unwrap();
     world.converge();
-    world.sight.alive.remove(&NodeId(3));
+    world.liveness.alive.remove(&NodeId(3));
     world.converge();
     world.assert_whole();
     let leads = world.loads()[&NodeId(3)].1;
     assert_eq!(leads, 0, "it is preferred nowhere while it is away");
-    world.sight.alive.insert(NodeId(3));
+    world.liveness.alive.insert(NodeId(3));
     world.converge();
     world.assert_balanced();
 }
@@ -148,24 +148,24 @@ fn a_short_silence_changes_nothing() {
     let mut world = World::of(3);
     world.catalogue.apply(&create("orders", 6, 3)).unwrap();
     world.converge();
-    world.sight.alive.remove(&NodeId(3));
-    world.sight.doubtful.insert(NodeId(3));
+    world.liveness.alive.remove(&NodeId(3));
+    world.liveness.doubtful.insert(NodeId(3));
     assert_eq!(world.converge(), 0, "it leads on, as far as is known");
-    world.sight.doubtful.clear();
+    world.liveness.doubtful.clear();
     assert!(world.converge() > 0, "a long one does");
 }
 
 #[test]
 fn a_replica_that_never_came_up_does_not_hold_up_a_leave() {
     let mut world = World::of(2);
-    let added = next_step(&world.catalogue, &world.sight).unwrap();
+    let added = next_step(&world.catalogue, &world.liveness).unwrap();
     world.catalogue.apply(&added).unwrap();
     world.catalogue.apply(&Command::Leave { node: NodeId(2) }).unwrap();
     let placement = world.catalogue.placement(GroupId::LOG).unwrap();
     let joining = placement.replicas[1];
     assert_eq!(joining.state, ReplicaState::Joining);
     let drop = Command::DropReplica { group: GroupId::LOG.raw(), replica: joining.id };
-    assert_eq!(next_step(&world.catalogue, &world.sight), Some(drop));
+    assert_eq!(next_step(&world.catalogue, &world.liveness), Some(drop));
 }
 
 #[test]
@@ -173,30 +173,30 @@ fn a_dead_node_is_given_up_only_where_each_of_its_groups_goes_on() {
     let mut world = World::of(4);
     world.catalogue.apply(&create("orders", 4, 3)).unwrap();
     world.converge();
-    world.sight.alive.remove(&NodeId(4));
-    world.sight.given_up.insert(NodeId(4));
+    world.liveness.alive.remove(&NodeId(4));
+    world.liveness.given_up.insert(NodeId(4));
     world.converge();
     world.assert_whole();
     assert_eq!(world.catalogue.nodes[&NodeId(4)].state, NodeState::Removed);
-    world.sight.alive.remove(&NodeId(3));
-    world.sight.alive.remove(&NodeId(2));
-    world.sight.given_up.extend([NodeId(2), NodeId(3)]);
+    world.liveness.alive.remove(&NodeId(3));
+    world.liveness.alive.remove(&NodeId(2));
+    world.liveness.given_up.extend([NodeId(2), NodeId(3)]);
     assert_eq!(world.converge(), 0, "one of three is no majority");
     assert_eq!(world.catalogue.nodes[&NodeId(3)].state, NodeState::Active);
-    let lost = lost_without(&world.catalogue, NodeId(3), &world.sight.alive);
+    let lost = lost_without(&world.catalogue, NodeId(3), &world.liveness.alive);
     assert_eq!(lost.len(), 6, "five partitions and the controller: {lost:?}");
 }
 
 #[test]
-fn nobody_alive_leaves_a_group_that_needs_them() {
+fn a_living_replica_stays_in_a_group_that_needs_it() {
     let mut world = World::of(3);
     world.converge();
     world.catalogue.apply(&Command::Leave { node: NodeId(2) }).unwrap();
-    world.sight.alive.remove(&NodeId(3));
+    world.liveness.alive.remove(&NodeId(3));
     world.converge();
     let placement = world.catalogue.placement(GroupId::LOG).unwrap();
     assert_eq!(nodes_of(placement), [1, 2, 3].into(), "1 alone is no majority of 1 and 3");
-    world.sight.alive.insert(NodeId(3));
+    world.liveness.alive.insert(NodeId(3));
     world.converge();
     assert_eq!(world.catalogue.nodes[&NodeId(2)].state, NodeState::Removed);
 }
@@ -228,7 +228,7 @@ fn what_is_planned_ahead_is_taken_step_by_step() {
     let replication_factor = Some(3);
     let alter = Command::AlterTopic { name, partitions, replication_factor, settings };
     world.catalogue.apply(&alter).unwrap();
-    let steps = plan(&world.catalogue, &world.sight, 1_000);
+    let steps = plan(&world.catalogue, &world.liveness, 1_000);
     assert_eq!(steps.len(), 64, "no more replicas are brought up at a time: {steps:?}");
     for step in &steps {
         world.catalogue.apply(step).unwrap();
@@ -264,25 +264,25 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 fn happen(world: &mut World, number: u32, event: Event) {
     match event {
         Event::Join(rack) => world.join(100 + number, rack),
-        Event::Die(node) => drop(world.sight.alive.remove(&NodeId(node))),
+        Event::Die(node) => drop(world.liveness.alive.remove(&NodeId(node))),
         Event::Return(node) => {
             let state = world.catalogue.nodes.get(&NodeId(node)).map(|node| node.state);
             if state.is_some_and(|state| state != NodeState::Removed) {
-                world.sight.alive.insert(NodeId(node));
+                world.liveness.alive.insert(NodeId(node));
             }
         }
         // The catalogue rejects this if no active node would be left.
         Event::Leave(node) => drop(world.catalogue.apply(&Command::Leave { node: NodeId(node) })),
-        Event::GiveUp(node) => drop(world.sight.given_up.insert(NodeId(node))),
+        Event::GiveUp(node) => drop(world.liveness.given_up.insert(NodeId(node))),
         Event::Create(partitions, factor) => {
             let absent: Vec<_> = world.catalogue.nodes.keys().copied().collect();
             let absent: Vec<_> =
-                absent.into_iter().filter(|id| !world.sight.alive.contains(id)).collect();
+                absent.into_iter().filter(|id| !world.liveness.alive.contains(id)).collect();
             let command = create(&format!("t{number}"), partitions, factor);
             world.catalogue.apply_avoiding(&command, &absent).unwrap();
         }
         Event::Steps(steps) => {
-            for step in plan(&world.catalogue, &world.sight, steps) {
+            for step in plan(&world.catalogue, &world.liveness, steps) {
                 world.catalogue.apply(&step).unwrap();
             }
             world.groups_follow();
@@ -310,7 +310,7 @@ proptest! {
             prop_assert!(able.iter().all(|group| after.contains(group)));
         }
         let back = world.catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
-        world.sight.alive = back.map(|(id, _)| *id).collect();
+        world.liveness.alive = back.map(|(id, _)| *id).collect();
         world.converge();
         world.assert_whole();
         prop_assert_eq!(world.converge(), 0);

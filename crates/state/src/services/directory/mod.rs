@@ -53,7 +53,6 @@ impl Registrations {
     }
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Directory {
     known: Registrations,

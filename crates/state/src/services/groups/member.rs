@@ -46,7 +46,7 @@ impl Subscription {
         for protocol in protocols {
             is_whole &= consumer::read_topics(&protocol.metadata, &mut topics);
         }
-        topics.sort();
+        topics.sort_unstable();
         topics.dedup();
         Self { topics, is_whole }
     }

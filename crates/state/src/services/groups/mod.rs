@@ -30,7 +30,8 @@ pub use turn::Options;
 
 use super::fold::{Moment, Service, Step, Ticket};
 use crate::api::groups::{
-    Asker, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest, ListedGroup,
+    CallerPermissions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest,
+    ListedGroup,
 };
 use bytes::Bytes;
 use cleanup::Cleanup;
@@ -53,10 +54,9 @@ pub enum Request {
     Group {
         /// The group's name.
         group: String,
-        /// The request.
         request: GroupRequest,
         /// The client's permissions.
-        by: Asker,
+        by: CallerPermissions,
     },
     /// For all groups of this partition.
     List,
@@ -140,7 +140,7 @@ impl Groups {
         ticket: Ticket,
         id: &str,
         request: GroupRequest,
-        by: &Asker,
+        by: &CallerPermissions,
         turn: &mut Turn,
     ) {
         let answer = match self.groups.get_mut(id) {
@@ -190,7 +190,7 @@ fn ask(
     group: &mut Group,
     ticket: Ticket,
     request: GroupRequest,
-    by: &Asker,
+    by: &CallerPermissions,
     turn: &mut Turn,
 ) -> Result<Option<GroupAnswer>, GroupError> {
     if group.is_unreadable {

@@ -31,8 +31,8 @@ pub use sweep::SweepCursor;
 
 use super::fold::{Change, Moment, Service, Step, Ticket};
 use crate::api::queue::{
-    Dequeue, Enqueued, HELD_MAX, Look, MessageId, NewMessage, Offer, QueueError, QueueStatus,
-    Settle, Verdict, Xid,
+    Dequeue, Enqueued, HELD_MAX, MessageId, NewMessage, Offer, OfferRequest, QueueError,
+    QueueStatus, Settle, Verdict, Xid,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use changes::{SEAL, note, note_ready, removal, room, stored};
@@ -50,7 +50,6 @@ const BACKLOG_KEPT_MAX: usize = 10_000;
 /// Messages that become due, or are swept, in one step.
 const STEP_MESSAGES_MAX: usize = 10_000;
 
-/// See the module.
 #[derive(Debug)]
 pub struct Shard {
     number: u32,
@@ -313,7 +312,7 @@ impl Shard {
                 next_in: next_in.get(name).map(|at| micros(at - now)),
             })
             .collect();
-        queues.sort_by(|a, b| a.queue.cmp(&b.queue));
+        queues.sort_unstable_by(|a, b| a.queue.cmp(&b.queue));
         queues
     }
 
@@ -419,7 +418,7 @@ impl Service for Shard {
                 Answer::Enqueued(self.enqueue(messages, now, &mut step))
             }
             Request::Seal(generation) => Answer::Sealed(self.seal(generation, &mut step)),
-            Request::Look(Look { queue, limit, wait, workers }) => {
+            Request::Look(OfferRequest { queue, limit, wait, workers }) => {
                 let offer = self.messages.offer(&queue, limit, now);
                 if offer.ranks.is_empty() && !wait.is_zero() {
                     let until = moment.monotonic + wait;

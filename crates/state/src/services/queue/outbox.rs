@@ -96,7 +96,6 @@ pub enum Cause {
     Fenced,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     numbers: HashMap<Target, StoredNumbers>,

@@ -13,7 +13,6 @@ pub(super) struct Poll<A> {
     pub until: Duration,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Polls<A> {
     by_queue: HashMap<Box<str>, BTreeMap<Ticket, Poll<A>>>,

@@ -10,7 +10,6 @@ const BYTES_MAX: usize = 8 << 20;
 /// Ids of messages that are gone are kept in `order` up to this many and as many as there are messages.
 const GONE_MAX: usize = 1_000;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Recent {
     messages: HashMap<Xid, Bytes>,

@@ -3,8 +3,8 @@
 use super::stored::{Head, StoredMessage};
 use super::{Outgoing, Progress, SweepCursor, Target};
 use crate::api::queue::{
-    Delivery, Dequeue, Enqueued, Look, MessageId, NewMessage, Offer, QueueError, QueueStatus,
-    Settle, Sweep, Xid,
+    Delivery, Dequeue, Enqueued, MessageId, NewMessage, Offer, OfferRequest, QueueError,
+    QueueStatus, Settle, Sweep, Xid,
 };
 use bytes::Bytes;
 use duramen_model::{Payload, Timestamp};
@@ -20,7 +20,7 @@ pub enum Request {
     /// behind cannot store a message where no worker looks any more. Answered with [`Answer::Sealed`].
     Seal(u64),
     /// Answered with [`Answer::Offered`], at the latest when the time to wait is over.
-    Look(Look),
+    Look(OfferRequest),
     /// Answered with [`Answer::Leased`], at the latest when the time to wait is over.
     Dequeue(Dequeue),
     /// Answered with [`Answer::Settled`].
@@ -69,7 +69,6 @@ pub enum Answer {
 /// A leased message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leased {
-    /// Its id.
     pub id: MessageId,
     /// How often it has been delivered.
     pub attempt: u16,

@@ -82,7 +82,7 @@ struct Queue {
     counts: [usize; 3],
 }
 
-/// See the module. Messages are named by their place, which is only valid until they are removed.
+/// Messages are named by their place, which is only valid until they are removed.
 #[derive(Debug, Default)]
 pub(super) struct Messages {
     messages: Slab<Message>,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// A queue and the key that a message has there.
 type Key = Arc<(Box<str>, Box<str>)>;
 
-/// See the module. Messages are named by their place.
+/// Messages are named by their place.
 #[derive(Debug, Default)]
 pub(super) struct UniqueKeys {
     by_message: HashMap<u32, Key>,

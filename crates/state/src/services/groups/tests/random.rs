@@ -207,7 +207,7 @@ fn settle(world: &mut World, clients: &mut [Client], checker: &mut Checker, chan
 }
 
 #[test]
-fn whatever_happens_to_clients_and_coordinators_what_they_are_told_fits_together() {
+fn a_random_schedule_never_gives_clients_contradicting_answers() {
     let mut syncs = 0;
     for seed in 0..40 {
         println!("seed {seed}");

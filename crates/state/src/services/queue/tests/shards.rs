@@ -5,7 +5,7 @@ use crate::api::queue::*;
 use crate::services::queue::{Answer, Request};
 
 fn look(wait: u64) -> Request {
-    Request::Look(Look { queue: "q".into(), limit: 10, wait: seconds(wait), workers: 1 })
+    Request::Look(OfferRequest { queue: "q".into(), limit: 10, wait: seconds(wait), workers: 1 })
 }
 
 #[test]

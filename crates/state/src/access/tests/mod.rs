@@ -1,11 +1,10 @@
-use super::judge::enforcer;
-use super::policy::covers;
+//! Decisions by policies, and the text of a policy.
+
+mod audit;
+mod random;
+
 use super::*;
-use casbin::function_map::OperatorFunction;
-use casbin::rhai::ImmutableString;
-use casbin::{CoreApi, Enforcer};
 use duramen_model::{Caller, Proof};
-use proptest::prelude::*;
 use std::sync::Arc;
 
 const BOOK_MODEL: &str = "
@@ -32,8 +31,8 @@ fn caller(name: &str) -> Caller {
 }
 
 fn gate(policy: &str) -> Gate {
-    let judge = Judge::of(&policy.parse().unwrap()).unwrap();
-    Gate::new(Laws { cluster: Law::Judge(judge), ..Laws::default() })
+    let evaluator = Evaluator::of(&policy.parse().unwrap()).unwrap();
+    Gate::new(Policies { cluster: PolicyState::InForce(evaluator), ..Policies::default() })
 }
 
 fn may(gate: &Gate, user: &str, action: Action, object: &str) -> bool {
@@ -44,8 +43,9 @@ fn may(gate: &Gate, user: &str, action: Action, object: &str) -> bool {
 
 #[test]
 fn the_books_model_and_policy_work_unchanged() {
-    let judge = Judge::of_files(BOOK_MODEL, BOOK_POLICY).unwrap();
-    let gate = Gate::new(Laws { files: Law::Judge(judge), ..Laws::default() });
+    let evaluator = Evaluator::of_files(BOOK_MODEL, BOOK_POLICY).unwrap();
+    let gate =
+        Gate::new(Policies { files: PolicyState::InForce(evaluator), ..Policies::default() });
     assert!(may(&gate, "root", Action::Produce, "log"));
     assert!(may(&gate, "root", Action::Consume, "log"));
     assert!(!may(&gate, "root", Action::Admin, "*"), "what no line says is denied");
@@ -56,15 +56,15 @@ fn the_books_model_and_policy_work_unchanged() {
 }
 
 #[test]
-fn where_it_is_not_known_yet_who_may_do_what_nobody_is_asked_to_come_again() {
-    let reason = || Law::Unknown("it waits".into());
-    let gate = Gate::new(Laws { cluster: reason(), ..Laws::default() });
+fn while_the_policy_is_unknown_even_an_anonymous_caller_gets_a_retriable_error() {
+    let reason = || PolicyState::Unknown("it waits".into());
+    let gate = Gate::new(Policies { cluster: reason(), ..Policies::default() });
     let again = |denied: Result<(), Denied>| matches!(denied, Err(Denied::NotKnownYet { .. }));
     assert!(again(gate.check(&Caller::nobody(), Action::Produce, "log")));
     assert!(again(gate.check_known(&Caller::nobody())));
     assert!(again(gate.check(&caller("ada"), Action::Produce, "log")));
     assert_eq!(gate.waits_for().as_deref(), Some("it waits"));
-    gate.set(Laws::default());
+    gate.set(Policies::default());
     assert_eq!((gate.waits_for(), gate.check_known(&Caller::nobody())), (None, Ok(())));
 }
 
@@ -73,7 +73,7 @@ fn where_it_is_not_known_yet_who_may_do_what_nobody_is_asked_to_come_again() {
 fn a_matcher_that_is_no_small_expression_is_refused() {
     let with = |matcher: &str| {
         let (before, _) = BOOK_MODEL.split_once("m = ").unwrap();
-        Judge::of_files(&format!("{before}m = {matcher}\n"), "p, root, *, produce")
+        Evaluator::of_files(&format!("{before}m = {matcher}\n"), "p, root, *, produce")
     };
     let deep = format!("{}true{}", "(".repeat(300), ")".repeat(300));
     let odd = [
@@ -89,9 +89,9 @@ fn a_matcher_that_is_no_small_expression_is_refused() {
         assert!(refused.0.contains("one expression"), "{refused}");
     }
     let nested = format!("{}r.sub == p.sub{}", "(".repeat(16), ")".repeat(16));
-    let judge = with(&nested).unwrap();
-    assert!(judge.permits("root", Action::Produce, "log"));
-    assert!(!judge.permits("ada", Action::Produce, "log"));
+    let evaluator = with(&nested).unwrap();
+    assert!(evaluator.permits("root", Action::Produce, "log"));
+    assert!(!evaluator.permits("ada", Action::Produce, "log"));
     let flat = vec!["r.sub == p.sub"; 20].join(" && ");
     assert!(with(&flat).unwrap().permits("root", Action::Produce, "log"));
 }
@@ -113,26 +113,29 @@ fn files_that_are_empty_cut_off_or_odd_permit_nothing_and_say_so() {
         (BOOK_MODEL, "p, root, , produce"),
     ];
     for (model, policy) in odd {
-        match Judge::of_files(model, policy) {
+        match Evaluator::of_files(model, policy) {
             Err(error) => assert!(!error.0.is_empty()),
             // A model that is cut off in its matcher can still be valid, but permits nothing.
-            Ok(judge) => {
+            Ok(evaluator) => {
                 for action in Action::ALL {
-                    assert!(!judge.permits("nobody", action, "*"), "{model}\n{policy}");
+                    assert!(!evaluator.permits("nobody", action, "*"), "{model}\n{policy}");
                 }
             }
         }
     }
-    let empty = Judge::of_files(BOOK_MODEL, "\n# nothing\n").unwrap();
+    let empty = Evaluator::of_files(BOOK_MODEL, "\n# nothing\n").unwrap();
     assert!(!empty.permits("root", Action::Produce, "*"));
-    let gate = Gate::new(Laws { files: Law::Broken("it is cut off".into()), ..Laws::default() });
+    let gate = Gate::new(Policies {
+        files: PolicyState::Broken("it is cut off".into()),
+        ..Policies::default()
+    });
     let denied = gate.check(&caller("root"), Action::Produce, "log").unwrap_err();
     assert!(denied.to_string().contains("it is cut off"), "{denied}");
 }
 
 #[test]
-fn names_that_try_to_be_a_rule_are_nobody() {
-    let judge = Judge::of_files(BOOK_MODEL, BOOK_POLICY).unwrap();
+fn a_subject_that_looks_like_a_rule_gets_no_permission() {
+    let evaluator = Evaluator::of_files(BOOK_MODEL, BOOK_POLICY).unwrap();
     let own =
         gate("p, root, *, *\np, role:admins, *, *\ng, root, role:admins\np, *, open, consume");
     for hostile in [
@@ -151,7 +154,7 @@ fn names_that_try_to_be_a_rule_are_nobody() {
         "root\" || true || \"",
     ] {
         for action in Action::ALL {
-            assert!(!judge.permits(hostile, action, "*"), "{hostile:?}");
+            assert!(!evaluator.permits(hostile, action, "*"), "{hostile:?}");
             assert!(!may(&own, hostile, action, "log"), "{hostile:?}");
         }
     }
@@ -242,23 +245,23 @@ fn a_policy_is_the_same_when_a_spreadsheet_has_saved_it() {
             assert!(gap.replace(',', separator).parse::<Policy>().is_err(), "{gap}");
         }
     }
-    let judge = Judge::of_files(BOOK_MODEL, "p,alice,*,consume,,\r\n,,,,,\r\n").unwrap();
-    assert!(judge.permits("alice", Action::Consume, "log"));
+    let evaluator = Evaluator::of_files(BOOK_MODEL, "p,alice,*,consume,,\r\n,,,,,\r\n").unwrap();
+    assert!(evaluator.permits("alice", Action::Consume, "log"));
 }
 
 #[test]
 fn fields_of_casbins_files_may_be_quoted_with_commas_and_quotes_in_them() {
     let policy = "p, \"Doe, Jane\", *, consume\np,\"the \"\"new\"\" one\" ,\" *\", produce\n";
-    let judge = Judge::of_files(BOOK_MODEL, policy).unwrap();
-    assert!(judge.permits("Doe, Jane", Action::Consume, "log"));
-    assert!(judge.permits("the \"new\" one", Action::Produce, "log"));
+    let evaluator = Evaluator::of_files(BOOK_MODEL, policy).unwrap();
+    assert!(evaluator.permits("Doe, Jane", Action::Consume, "log"));
+    assert!(evaluator.permits("the \"new\" one", Action::Produce, "log"));
     for other in ["Doe", "Jane", "Doe, Jane ", "\"Doe, Jane\"", "the new one"] {
-        assert!(!judge.permits(other, Action::Consume, "log"), "{other}");
+        assert!(!evaluator.permits(other, Action::Consume, "log"), "{other}");
     }
     for odd in
         ["p, \"Doe, Jane, *, consume", "p, \"Doe\" Jane, *, consume", "p, Doe \"J\", *, consume"]
     {
-        let error = Judge::of_files(BOOK_MODEL, odd).unwrap_err().to_string();
+        let error = Evaluator::of_files(BOOK_MODEL, odd).unwrap_err().to_string();
         assert!(error.contains("line 1"), "{error}");
     }
     // Names in the cluster's own rules cannot have commas: their text is written without quotes.
@@ -266,41 +269,48 @@ fn fields_of_casbins_files_may_be_quoted_with_commas_and_quotes_in_them() {
 }
 
 #[test]
-fn a_change_of_the_laws_is_seen_by_whoever_has_a_pass() {
+fn a_change_of_the_policies_invalidates_cached_decisions() {
     let gate = gate("p, alice, log, produce");
-    let mut pass = Pass::new(gate.clone());
+    let mut cache = DecisionCache::new(gate.clone());
     let alice = caller("alice");
-    assert!(pass.check(&alice, Action::Produce, "log").is_ok());
+    assert!(cache.check(&alice, Action::Produce, "log").is_ok());
     let before = gate.generation();
-    gate.set(Laws {
-        cluster: Law::Judge(Judge::of(&Policy::default()).unwrap()),
-        ..Laws::default()
+    gate.set(Policies {
+        cluster: PolicyState::InForce(Evaluator::of(&Policy::default()).unwrap()),
+        ..Policies::default()
     });
     assert!(gate.generation() > before);
-    assert!(pass.check(&alice, Action::Produce, "log").is_err());
-    gate.set(Laws { cluster: Law::Unknown("no catalogue yet".into()), ..Laws::default() });
-    let denied = pass.check(&alice, Action::Produce, "log").unwrap_err();
+    assert!(cache.check(&alice, Action::Produce, "log").is_err());
+    gate.set(Policies {
+        cluster: PolicyState::Unknown("no catalogue yet".into()),
+        ..Policies::default()
+    });
+    let denied = cache.check(&alice, Action::Produce, "log").unwrap_err();
     assert!(matches!(denied, Denied::NotKnownYet { .. }));
-    gate.set(Laws::default());
-    assert!(pass.check(&Caller::nobody(), Action::Produce, "log").is_ok(), "off");
+    gate.set(Policies::default());
+    assert!(cache.check(&Caller::nobody(), Action::Produce, "log").is_ok(), "off");
 }
 
 #[test]
-fn a_pass_keeps_what_can_be_names_and_no_more() {
+fn the_decision_cache_stores_only_possible_names() {
     let gate = Gate::default();
-    let mut pass = Pass::new(gate);
-    let kept = |pass: &Pass| pass.given.iter().map(|given| given.2.len()).sum::<usize>();
+    let mut cache = DecisionCache::new(gate);
+    let kept =
+        |cache: &DecisionCache| cache.granted.iter().map(|given| given.2.len()).sum::<usize>();
     let long = "x".repeat(250);
     for _ in 0..20 {
-        assert!(pass.check(&Caller::nobody(), Action::Produce, &long).is_ok(), "nothing is judged");
-        assert!(pass.check(&caller(&"s".repeat(256)), Action::Produce, "log").is_ok());
+        assert!(
+            cache.check(&Caller::nobody(), Action::Produce, &long).is_ok(),
+            "nothing is judged"
+        );
+        assert!(cache.check(&caller(&"s".repeat(256)), Action::Produce, "log").is_ok());
     }
-    assert_eq!(kept(&pass), 0);
+    assert_eq!(kept(&cache), 0);
     for number in 0..20 {
         let name = format!("{number:x<249}");
-        assert!(pass.check(&Caller::nobody(), Action::Produce, &name).is_ok());
+        assert!(cache.check(&Caller::nobody(), Action::Produce, &name).is_ok());
     }
-    assert!((249..=8 * 249).contains(&kept(&pass)), "{}", kept(&pass));
+    assert!((249..=8 * 249).contains(&kept(&cache)), "{}", kept(&cache));
 }
 
 #[test]
@@ -328,7 +338,7 @@ fn what_was_noted_is_written_by_no_client_also_where_nothing_is_judged() {
 }
 
 #[test]
-fn a_policy_has_an_admin_where_somebody_would_pass_as_one() {
+fn a_policy_has_an_admin_if_some_subject_is_permitted_to_administer() {
     for (policy, has) in [
         ("", false),
         ("p, root, *, *", true),
@@ -354,12 +364,12 @@ fn a_policy_has_an_admin_where_somebody_would_pass_as_one() {
 
 #[test]
 fn both_policies_must_permit_and_an_admin_by_settings_may_always() {
-    let cluster = Judge::of(&"p, alice, *, *\np, bob, *, *".parse().unwrap()).unwrap();
-    let files = Judge::of_files(BOOK_MODEL, "p, alice, *, produce").unwrap();
+    let cluster = Evaluator::of(&"p, alice, *, *\np, bob, *, *".parse().unwrap()).unwrap();
+    let files = Evaluator::of_files(BOOK_MODEL, "p, alice, *, produce").unwrap();
     let admins = ["ops".to_owned()].into();
-    let gate = Gate::new(Laws {
-        cluster: Law::Judge(cluster),
-        files: Law::Judge(files),
+    let gate = Gate::new(Policies {
+        cluster: PolicyState::InForce(cluster),
+        files: PolicyState::InForce(files),
         admins,
         generation: 1,
     });
@@ -370,17 +380,23 @@ fn both_policies_must_permit_and_an_admin_by_settings_may_always() {
 }
 
 #[test]
-fn what_decides_is_told_and_why_where_the_policy_alone_does_not() {
-    let judge = |text: &str| Law::Judge(Judge::of(&text.parse().unwrap()).unwrap());
-    let files = |text: &str| Law::Judge(Judge::of_files(BOOK_MODEL, text).unwrap());
+fn the_gate_explains_decisions_that_the_policy_alone_does_not() {
+    let evaluator =
+        |text: &str| PolicyState::InForce(Evaluator::of(&text.parse().unwrap()).unwrap());
+    let files = |text: &str| PolicyState::InForce(Evaluator::of_files(BOOK_MODEL, text).unwrap());
     let gate = Gate::default();
     let ground = |user: &str, object: &str| gate.ground(user, Action::Consume, object);
     assert_eq!(gate.basis(false, 0), "everybody may do everything");
     assert_eq!(ground("ada", "log").as_deref(), Some("access control is off"));
 
     let admins = || ["ops".to_owned()].into();
-    let cluster = || judge("p, ada, *, consume");
-    gate.set(Laws { cluster: cluster(), admins: admins(), generation: 3, ..Laws::default() });
+    let cluster = || evaluator("p, ada, *, consume");
+    gate.set(Policies {
+        cluster: cluster(),
+        admins: admins(),
+        generation: 3,
+        ..Policies::default()
+    });
     assert_eq!(gate.basis(true, 3), "the policy decides; to access.admins all is permitted");
     assert!(gate.basis(false, 3).contains("all the same (access.enabled)"));
     assert!(!gate.basis(false, 4).contains("access.enabled"), "it is about to be taken over");
@@ -388,21 +404,28 @@ fn what_decides_is_told_and_why_where_the_policy_alone_does_not() {
     assert_eq!((ground("ada", "log"), ground("bob", "log")), (None, None), "rules show it");
     assert!(ground("ada", AUDIT_TOPIC).unwrap().ends_with("judged as observe of *"));
 
-    gate.set(Laws { files: files("p, bob, *, consume"), ..Laws::default() });
+    gate.set(Policies { files: files("p, bob, *, consume"), ..Policies::default() });
     assert_eq!(gate.basis(false, 0), "the policy in its own files decides");
     assert!(ground("bob", "log").unwrap().ends_with("own files permit it"));
     assert!(ground("ada", "log").unwrap().ends_with("own files do not permit it"));
 
-    gate.set(Laws { cluster: cluster(), files: files("p, bob, *, consume"), ..Laws::default() });
+    gate.set(Policies {
+        cluster: cluster(),
+        files: files("p, bob, *, consume"),
+        ..Policies::default()
+    });
     assert!(gate.basis(true, 0).ends_with("must both permit"));
     assert!(ground("ada", "log").unwrap().ends_with("own files do not permit it"));
-    gate.set(Laws { files: Law::Broken("it is cut off".into()), ..Laws::default() });
+    gate.set(Policies {
+        files: PolicyState::Broken("it is cut off".into()),
+        ..Policies::default()
+    });
     assert!(gate.basis(false, 0).starts_with("everything is denied: "));
     assert_eq!(ground("ada", "log"), None, "the refusal says it");
 }
 
 #[test]
-fn a_rule_that_would_never_count_can_stand_and_is_told() {
+fn a_rule_without_effect_can_be_stored_and_is_reported() {
     for (rule, counts) in [
         ("p, ada, orders, admin", false),
         ("p, ada, orders-*, observe, deny", false),
@@ -420,162 +443,8 @@ fn a_rule_that_would_never_count_can_stand_and_is_told() {
     }
 }
 
-fn names() -> impl Strategy<Value = String> {
-    prop_oneof![Just("a".to_owned()), Just("b".to_owned()), Just("c".to_owned())]
-}
-
-fn policies() -> impl Strategy<Value = Policy> {
-    let subject = prop_oneof![
-        names(),
-        Just("*".to_owned()),
-        Just("role:x".to_owned()),
-        Just("role:y".to_owned())
-    ];
-    let object = prop_oneof![Just("*"), Just("t*"), Just("t1"), Just("u")];
-    let action = prop_oneof![
-        Just(Actions::All),
-        proptest::sample::select(&Action::ALL[..]).prop_map(Actions::One)
-    ];
-    let effect = prop_oneof![3 => Just(Effect::Allow), 1 => Just(Effect::Deny)];
-    let rule = (subject, object, action, effect).prop_map(|(subject, object, action, effect)| {
-        Rule { subject, object: object.into(), action, effect }
-    });
-    let member = (names(), prop_oneof![Just("role:x"), Just("role:y")])
-        .prop_map(|(subject, role)| Membership { subject, role: role.into() });
-    let rules = proptest::collection::btree_set(rule, 0..12);
-    let members = proptest::collection::btree_set(member, 0..4);
-    (rules, members).prop_map(|(rules, members)| Policy { rules, members })
-}
-
-/// The cluster's own rules as a casbin model.
-const OWN_MODEL: &str = r#"
-[request_definition]
-r = sub, obj, act
-
-[policy_definition]
-p = sub, obj, act, eft
-
-[role_definition]
-g = _, _
-
-[policy_effect]
-e = some(where (p.eft == allow)) && !some(where (p.eft == deny))
-
-[matchers]
-m = (r.act == p.act || p.act == "*" && r.act != "peer") && covers(p.obj, r.obj) && (p.sub == "*" || g(r.sub, p.sub))
-"#;
-
-/// The same policy, decided by casbin.
-fn casbin_of(policy: &Policy) -> Enforcer {
-    let rules = policy.rules.iter().map(|rule| {
-        let (subject, object) = (rule.subject.clone(), rule.object.clone());
-        vec![subject, object, rule.action.to_string(), rule.effect.name().into()]
-    });
-    let roles = policy.members.iter().map(|member| {
-        let (subject, role) = (member.subject.clone(), member.role.clone());
-        vec![subject, role]
-    });
-    let mut enforcer = enforcer(OWN_MODEL, rules.collect(), roles.collect()).unwrap();
-    let function = OperatorFunction::Arg2(|rule, asked| {
-        let rule: ImmutableString = rule.cast();
-        let asked: ImmutableString = asked.cast();
-        covers(&rule, &asked).into()
-    });
-    enforcer.add_function("covers", function);
-    enforcer
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
-    #[test]
-    fn our_own_rules_are_judged_as_casbin_judges_them_and_as_they_are_explained(policy in policies()) {
-        let read: Policy = policy.to_string().parse().unwrap();
-        prop_assert_eq!(&read, &policy);
-        let gate = Gate::new(Laws {
-            cluster: Law::Judge(Judge::of(&policy).unwrap()),
-            ..Laws::default()
-        });
-        let casbin = (!policy.rules.is_empty()).then(|| casbin_of(&policy));
-        let mut pass = Pass::new(gate.clone());
-        for user in ["a", "b", "d"] {
-            for action in [Action::Produce, Action::Consume, Action::Admin, Action::Peer] {
-                for object in ["*", "t", "t1", "u"] {
-                    let asked = (user, object, action.name());
-                    let expected = casbin.as_ref().is_some_and(|casbin| casbin.enforce(asked).unwrap());
-                    prop_assert_eq!(may(&gate, user, action, object), expected, "{} {} {}", user, action, object);
-                    let passed = pass.check(&caller(user), action, object).is_ok();
-                    prop_assert_eq!(passed, expected);
-                    let passed = pass.check(&caller(user), action, object).is_ok();
-                    prop_assert_eq!(passed, expected, "remembered");
-                    let speaking = policy.speaking(user, action, object);
-                    let is_taken = speaking.iter().any(|rule| rule.effect == Effect::Deny);
-                    prop_assert_eq!(!is_taken && !speaking.is_empty(), expected, "explained");
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn no_text_makes_the_reader_panic_or_permit_a_stranger(text in "(p|g|#|,|\\*|\"|[a-c]|\n| |produce){0,60}") {
-        if let Ok(policy) = text.parse::<Policy>() {
-            prop_assert!(policy.check().is_ok());
-            let again: Policy = policy.to_string().parse().unwrap();
-            prop_assert_eq!(again, policy);
-        }
-        if let Ok(judge) = Judge::of_files(BOOK_MODEL, &text) {
-            prop_assert!(!judge.permits("stranger", Action::Produce, "*"));
-        }
-    }
-}
-
-// -- audit
-
-fn entry(what: &str) -> AuditEntry {
-    AuditEntry {
-        number: 0,
-        at_ms: 1,
-        kind: "denied".into(),
-        subject: Some("mallory\n".into()),
-        peer: "127.0.0.1:1".into(),
-        call: "duramen.v1.Log/Produce".into(),
-        what: what.into(),
-        outcome: "denied".into(),
-        times: 1,
-        previous: String::new(),
-    }
-}
-
-fn read_all(lines: &[String]) -> Result<usize, (usize, AuditFault)> {
-    let mut chain = Some(Chain::default());
-    for (at, line) in lines.iter().enumerate() {
-        verify_line(&mut chain, line).map_err(|fault| (at, fault))?;
-    }
-    Ok(lines.len())
-}
-
 #[test]
-fn a_line_that_is_changed_taken_out_or_put_in_shows() {
-    let mut chain = Chain::default();
-    let lines: Vec<String> = (0..5).map(|i| chain.append(entry(&format!("{i}")))).collect();
-    assert!(lines.iter().all(|line| !line.contains('\n')));
-    assert_eq!(read_all(&lines), Ok(5));
-    let mut changed = lines.clone();
-    changed[2] = changed[2].replace("mallory", "alice");
-    assert_eq!(read_all(&changed), Err((2, AuditFault::Changed)));
-    let mut cut = lines.clone();
-    cut.remove(2);
-    assert_eq!(read_all(&cut), Err((2, AuditFault::Broken)));
-    let mut twice = lines.clone();
-    twice.insert(2, lines[1].clone());
-    assert_eq!(read_all(&twice), Err((2, AuditFault::Broken)));
-    assert_eq!(read_all(&lines[2..]), Err((0, AuditFault::Headless { number: 3 })));
-    let mut half = lines;
-    half[4].truncate(20);
-    assert_eq!(read_all(&half), Err((4, AuditFault::Unreadable)));
-}
-
-#[test]
-fn a_decision_over_a_full_policy_is_quick_enough_to_make_on_the_way() {
+fn a_policy_with_the_most_rules_allowed_still_decides() {
     let text: String = (0..RULES_MAX).map(|i| format!("p, s{i}, t{i}-*, produce\n")).collect();
     let gate = gate(&text);
     let caller = Caller { subject: Some(Arc::from("s999")), proof: Proof::Token, peer: None };

@@ -1,4 +1,4 @@
-//! Reports on the parts of a node, which are the *places* of its supervision tree:
+//! Reports on the parts of a node, which make up its supervision tree:
 //! supervisors, actors, and the workers of an actor. A report joins a part's status
 //! in the tree with the counters of its recorder. Workers have only a recorder.
 
@@ -11,7 +11,7 @@ pub struct TreeReport {
     /// When the report was made.
     pub time: Timestamp,
     /// Parents before their children, children in the order of their start.
-    pub places: Vec<PlaceReport>,
+    pub places: Vec<PartReport>,
     /// Taps open now.
     pub taps: usize,
     /// Messages that were dropped because the queue of a tap was full, since the node started.
@@ -22,7 +22,7 @@ pub struct TreeReport {
 
 /// What kind of part a report is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PlaceKind {
+pub enum PartKind {
     /// Has children.
     Supervisor,
     /// Does the work.
@@ -31,7 +31,7 @@ pub enum PlaceKind {
     Worker,
 }
 
-impl PlaceKind {
+impl PartKind {
     /// The name in answers.
     pub const fn name(self) -> &'static str {
         match self {
@@ -44,7 +44,7 @@ impl PlaceKind {
 
 /// A message that is being handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct InHand {
+pub struct CurrentMessage {
     /// Its name.
     pub message: &'static str,
     /// Its number.
@@ -55,11 +55,11 @@ pub struct InHand {
 
 /// The state of one part at one moment.
 #[derive(Debug, Clone, PartialEq)]
-pub struct PlaceReport {
+pub struct PartReport {
     /// Its path in the supervision tree.
     pub path: String,
     /// Its kind.
-    pub kind: PlaceKind,
+    pub kind: PartKind,
     /// Its state, in one word.
     pub state: &'static str,
     /// Why it is quarantined, and since when.
@@ -85,7 +85,7 @@ pub struct PlaceReport {
     /// The slowest message of the last minute or two.
     pub slowest: Option<(&'static str, Duration)>,
     /// The message that is being handled.
-    pub handling: Option<InHand>,
+    pub handling: Option<CurrentMessage>,
     /// How its last run ended.
     pub last_exit: Option<String>,
     /// What it looks after, for people.

@@ -37,7 +37,7 @@ pub struct BrokenPolicy(pub String);
 
 /// Decides by one policy.
 #[derive(Debug)]
-pub enum Judge {
+pub enum Evaluator {
     /// The cluster's own policy.
     Own(Index),
     /// An operator's files.
@@ -83,7 +83,7 @@ fn at_once<T>(
     }
 }
 
-impl Judge {
+impl Evaluator {
     /// Decides by the cluster's own policy.
     ///
     /// # Errors
@@ -171,7 +171,7 @@ impl Judge {
     }
 
     /// The object by which this policy decides: `*` for casbin's files.
-    pub fn object_of<'o>(&self, object: &'o str) -> &'o str {
+    pub(crate) fn object_of<'o>(&self, object: &'o str) -> &'o str {
         if matches!(self, Self::Files(_)) { ANYONE } else { object }
     }
 }

@@ -1,0 +1,117 @@
+//! Random policies: our index and casbin decide alike, and no text makes the parser panic.
+
+use super::*;
+use crate::access::evaluator::enforcer;
+use crate::access::policy::covers;
+use casbin::function_map::OperatorFunction;
+use casbin::rhai::ImmutableString;
+use casbin::{CoreApi, Enforcer};
+use proptest::prelude::*;
+
+fn names() -> impl Strategy<Value = String> {
+    prop_oneof![Just("a".to_owned()), Just("b".to_owned()), Just("c".to_owned())]
+}
+
+fn policies() -> impl Strategy<Value = Policy> {
+    let subject = prop_oneof![
+        names(),
+        Just("*".to_owned()),
+        Just("role:x".to_owned()),
+        Just("role:y".to_owned())
+    ];
+    let object = prop_oneof![Just("*"), Just("t*"), Just("t1"), Just("u")];
+    let action = prop_oneof![
+        Just(Actions::All),
+        proptest::sample::select(&Action::ALL[..]).prop_map(Actions::One)
+    ];
+    let effect = prop_oneof![3 => Just(Effect::Allow), 1 => Just(Effect::Deny)];
+    let rule = (subject, object, action, effect).prop_map(|(subject, object, action, effect)| {
+        Rule { subject, object: object.into(), action, effect }
+    });
+    let member = (names(), prop_oneof![Just("role:x"), Just("role:y")])
+        .prop_map(|(subject, role)| Membership { subject, role: role.into() });
+    let rules = proptest::collection::btree_set(rule, 0..12);
+    let members = proptest::collection::btree_set(member, 0..4);
+    (rules, members).prop_map(|(rules, members)| Policy { rules, members })
+}
+
+/// The cluster's own rules as a casbin model.
+const OWN_MODEL: &str = r#"
+[request_definition]
+r = sub, obj, act
+
+[policy_definition]
+p = sub, obj, act, eft
+
+[role_definition]
+g = _, _
+
+[policy_effect]
+e = some(where (p.eft == allow)) && !some(where (p.eft == deny))
+
+[matchers]
+m = (r.act == p.act || p.act == "*" && r.act != "peer") && covers(p.obj, r.obj) && (p.sub == "*" || g(r.sub, p.sub))
+"#;
+
+/// The same policy, decided by casbin.
+fn casbin_of(policy: &Policy) -> Enforcer {
+    let rules = policy.rules.iter().map(|rule| {
+        let (subject, object) = (rule.subject.clone(), rule.object.clone());
+        vec![subject, object, rule.action.to_string(), rule.effect.name().into()]
+    });
+    let roles = policy.members.iter().map(|member| {
+        let (subject, role) = (member.subject.clone(), member.role.clone());
+        vec![subject, role]
+    });
+    let mut enforcer = enforcer(OWN_MODEL, rules.collect(), roles.collect()).unwrap();
+    let function = OperatorFunction::Arg2(|rule, asked| {
+        let rule: ImmutableString = rule.cast();
+        let asked: ImmutableString = asked.cast();
+        covers(&rule, &asked).into()
+    });
+    enforcer.add_function("covers", function);
+    enforcer
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+    #[test]
+    fn our_own_rules_are_judged_as_casbin_judges_them_and_as_they_are_explained(policy in policies()) {
+        let read: Policy = policy.to_string().parse().unwrap();
+        prop_assert_eq!(&read, &policy);
+        let gate = Gate::new(Policies {
+            cluster: PolicyState::InForce(Evaluator::of(&policy).unwrap()),
+            ..Policies::default()
+        });
+        let casbin = (!policy.rules.is_empty()).then(|| casbin_of(&policy));
+        let mut cache = DecisionCache::new(gate.clone());
+        for user in ["a", "b", "d"] {
+            for action in [Action::Produce, Action::Consume, Action::Admin, Action::Peer] {
+                for object in ["*", "t", "t1", "u"] {
+                    let asked = (user, object, action.name());
+                    let expected = casbin.as_ref().is_some_and(|casbin| casbin.enforce(asked).unwrap());
+                    prop_assert_eq!(may(&gate, user, action, object), expected, "{} {} {}", user, action, object);
+                    let passed = cache.check(&caller(user), action, object).is_ok();
+                    prop_assert_eq!(passed, expected);
+                    let passed = cache.check(&caller(user), action, object).is_ok();
+                    prop_assert_eq!(passed, expected, "remembered");
+                    let speaking = policy.speaking(user, action, object);
+                    let is_taken = speaking.iter().any(|rule| rule.effect == Effect::Deny);
+                    prop_assert_eq!(!is_taken && !speaking.is_empty(), expected, "explained");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn no_text_makes_the_reader_panic_or_permit_a_stranger(text in "(p|g|#|,|\\*|\"|[a-c]|\n| |produce){0,60}") {
+        if let Ok(policy) = text.parse::<Policy>() {
+            prop_assert!(policy.check().is_ok());
+            let again: Policy = policy.to_string().parse().unwrap();
+            prop_assert_eq!(again, policy);
+        }
+        if let Ok(evaluator) = Evaluator::of_files(BOOK_MODEL, &text) {
+            prop_assert!(!evaluator.permits("stranger", Action::Produce, "*"));
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Applies commands to the catalogue. The result is the same on every node. Repeating
+//! a command is harmless: the caller may not know whether it was carried out.
+
+mod nodes;
+mod replicas;
+mod topics;
+
+use super::catalogue::{Catalogue, Replica};
+use super::check::{NODES_MAX, PARTITIONS_MAX};
+use super::command::{Command, Outcome, Rejection, RejectionKind};
+use duramen_model::{NodeId, ReplicaId};
+use std::collections::BTreeSet;
+
+type Applied = Result<Outcome, Rejection>;
+
+fn not_found(message: impl Into<String>) -> Rejection {
+    Rejection::new(RejectionKind::NotFound, message)
+}
+
+fn not_now(message: impl Into<String>) -> Rejection {
+    Rejection::new(RejectionKind::NotNow, message)
+}
+
+fn foreign(message: impl Into<String>) -> Rejection {
+    Rejection::new(RejectionKind::Foreign, message)
+}
+
+fn exists(message: impl Into<String>) -> Rejection {
+    Rejection::new(RejectionKind::Exists, message)
+}
+
+fn ids_exhausted() -> Rejection {
+    not_now("the cluster has given out all numbers that there are")
+}
+
+impl Catalogue {
+    /// Carries out a command.
+    ///
+    /// # Errors
+    /// [`Rejection`]: nothing is changed.
+    pub fn apply(&mut self, command: &Command) -> Applied {
+        self.apply_avoiding(command, &[])
+    }
+
+    /// As [`Catalogue::apply`], but uses absent nodes for new replicas only if there are no others.
+    ///
+    /// # Errors
+    /// [`Rejection`]: nothing is changed.
+    pub fn apply_avoiding(&mut self, command: &Command, absent: &[NodeId]) -> Applied {
+        if let Command::Found { cluster_id, node } = command {
+            return self.found(cluster_id, node);
+        }
+        if !self.is_founded() {
+            return Err(not_now("there is no cluster yet: its first node is still founding it"));
+        }
+        self.check_protocol(command)?;
+        match command {
+            Command::Found { .. } => unreachable!("answered above"),
+            Command::Register(node) => self.register(node),
+            Command::CreateTopic { name, partitions, replication_factor, settings } => {
+                self.create_topic(name, (*partitions, *replication_factor), settings, absent)
+            }
+            Command::AlterTopic { name, partitions, replication_factor, settings } => {
+                self.alter_topic(name, (*partitions, *replication_factor), settings, absent)
+            }
+            Command::DeleteTopic { name } => self.delete_topic(name),
+            Command::DeleteRecords { name, before } => self.delete_records(name, before),
+            Command::ResizeNamespace { name, shards } => {
+                self.resize_namespace(name, *shards, absent)
+            }
+            Command::RetireShard { topic, shard, generation } => {
+                Ok(self.retire_shard(*topic, *shard, *generation))
+            }
+            Command::AddReplica { group, node } => self.add_replica(*group, *node),
+            Command::DropReplica { group, replica } => self.drop_replica(*group, *replica),
+            Command::PreferLeader { group, replica } => self.prefer_leader(*group, *replica),
+            Command::GroupIs { group, term, voters, learners } => {
+                self.group_is(*group, *term, voters, learners)
+            }
+            Command::GroupsAre { groups } => self.groups_are(groups),
+            Command::Leave { node } => self.leave(*node),
+            Command::Remove { node } => self.remove(*node),
+            Command::RaiseProtocol { protocol } => self.raise_protocol(*protocol),
+            Command::Access(change) => self.access.apply(change).map(|()| Outcome::Done),
+        }
+    }
+
+    /// Whether all nodes know this command. Asked before it is proposed, too.
+    ///
+    /// # Errors
+    /// The cluster speaks an older protocol.
+    pub fn check_protocol(&self, command: &Command) -> Result<(), Rejection> {
+        if command.since() <= self.protocol {
+            return Ok(());
+        }
+        Err(not_now(
+            "not possible before the upgrade is finished: upgrade all nodes, then type `duramen \
+             cluster finish-upgrade`",
+        ))
+    }
+
+    /// An impossible value in this catalogue, if there is one.
+    pub fn fault(&self) -> Option<String> {
+        if self.nodes.keys().any(|id| id.0 == 0) || self.nodes.len() > NODES_MAX {
+            return Some("the nodes' numbers are not possible".into());
+        }
+        if let Err(error) = self.access.policy.check() {
+            return Some(error.to_string());
+        }
+        let mut topics = BTreeSet::new();
+        let mut replicas = BTreeSet::new();
+        for topic in self.topics.values() {
+            if topic.id.0 == 0 || topic.id.0 > self.last_topic || !topics.insert(topic.id) {
+                return Some(format!("the number {} of a topic is not possible", topic.id.0));
+            }
+            if topic.resized.is_some_and(|shards| !shards.fits(topic.partitions.len())) {
+                return Some(format!("the shards of topic {} are not possible", topic.id.0));
+            }
+            for placement in &topic.partitions {
+                let mut nodes = BTreeSet::new();
+                for Replica { id, .. } in &placement.replicas {
+                    let is_possible = ReplicaId::from_raw(id.raw()).is_some()
+                        && id.incarnation() <= self.last_incarnation
+                        && self.nodes.contains_key(&id.node())
+                        && nodes.insert(id.node())
+                        && replicas.insert(*id);
+                    if !is_possible {
+                        return Some(format!("the replica {id} is not possible"));
+                    }
+                }
+            }
+        }
+        let total: usize = self.topics.values().map(|topic| topic.partitions.len()).sum();
+        (total > PARTITIONS_MAX as usize).then(|| format!("{total} partitions are too many"))
+    }
+}

@@ -1,0 +1,174 @@
+//! Applies the commands that found a cluster, change its nodes, and raise its protocol.
+
+use super::{Applied, foreign, not_found, not_now};
+use crate::cluster::catalogue::{
+    Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic, TopicSettings,
+};
+use crate::cluster::check::{self, NODES_MAX};
+use crate::cluster::command::{NodeReport, Outcome, Rejection};
+use crate::cluster::record::PROTOCOL_MIN;
+use duramen_model::{FIRST_TOPIC, NodeId, ReplicaId, TopicId, TopicName};
+
+/// Replicas of the first topic of a cluster, as far as there are nodes.
+const FIRST_REPLICATION: u32 = 3;
+
+impl Catalogue {
+    pub(super) fn found(&mut self, cluster_id: &str, node: &NodeReport) -> Applied {
+        let first = NodeId(1);
+        if self.is_founded() {
+            let is_again = self.cluster_id == cluster_id
+                && self.nodes.get(&first).is_some_and(|known| known.uuid == node.uuid);
+            return if is_again {
+                Ok(Outcome::Node(first))
+            } else {
+                Err(foreign(format!(
+                    "there is a cluster already ({}): start the node with --join to become a \
+                     member",
+                    self.cluster_id
+                )))
+            };
+        }
+        check::node(node)?;
+        if cluster_id.is_empty() || cluster_id.len() > 64 {
+            return Err(Rejection::invalid("a cluster's identity has 1 to 64 bytes"));
+        }
+        check::protocol(node, PROTOCOL_MIN)?;
+        self.cluster_id = cluster_id.to_owned();
+        self.protocol = node.protocol_max;
+        self.nodes.insert(first, node_of(node, NodeState::Active));
+        (self.last_topic, self.last_incarnation) = (1, ReplicaId::FIRST.incarnation());
+        let replica = Replica { id: ReplicaId::FIRST, state: ReplicaState::Member };
+        let topic = Topic {
+            id: TopicId(1),
+            replication_factor: FIRST_REPLICATION,
+            settings: TopicSettings::default(),
+            partitions: vec![Placement { replicas: vec![replica], ..Placement::default() }],
+            resized: None,
+        };
+        let name = TopicName::new(FIRST_TOPIC).expect("the first topic's name is valid");
+        self.topics.insert(name, topic);
+        Ok(Outcome::Node(first))
+    }
+
+    pub(super) fn register(&mut self, node: &NodeReport) -> Applied {
+        check::node(node)?;
+        check::protocol(node, self.protocol)?;
+        if let Some((id, known)) = self.nodes.iter().find(|(_, known)| known.uuid == node.uuid)
+            && known.state == NodeState::Removed
+        {
+            return Err(foreign(format!(
+                "the node {id} of this directory (uuid {}) was removed from the cluster and does \
+                 not come back: start it with an empty directory (--data-dir) to join as a new \
+                 node",
+                node.uuid
+            )));
+        }
+        let others = self
+            .nodes
+            .iter()
+            .filter(|(_, other)| other.state != NodeState::Removed && other.uuid != node.uuid);
+        if let Some((id, other)) = others.into_iter().find(|(_, other)| other.name == node.name) {
+            return Err(foreign(format!(
+                "the name {name} belongs to node {id}, whose directory is another one (uuid \
+                 {uuid}): a wiped directory is a new node: start it under another --node-name, or \
+                 `duramen node replace {name}`",
+                name = node.name,
+                uuid = other.uuid
+            )));
+        }
+        let known = self.nodes.iter().find(|(_, known)| known.uuid == node.uuid);
+        let (id, state) = match known {
+            Some((id, known)) => (*id, known.state),
+            None if self.nodes.len() >= NODES_MAX => {
+                return Err(not_now(format!(
+                    "a cluster has at most {NODES_MAX} nodes in its life"
+                )));
+            }
+            None => (self.next_node(), NodeState::Active),
+        };
+        self.nodes.insert(id, node_of(node, state));
+        Ok(Outcome::Node(id))
+    }
+
+    fn next_node(&self) -> NodeId {
+        NodeId(self.nodes.last_key_value().map_or(1, |(id, _)| id.0 + 1))
+    }
+
+    pub(super) fn expect_node(&self, node: NodeId) -> Result<&Node, Rejection> {
+        self.nodes.get(&node).filter(|known| known.state != NodeState::Removed).ok_or_else(|| {
+            not_found(format!("there is no node {node}: `duramen node list` shows all"))
+        })
+    }
+
+    pub(super) fn leave(&mut self, node: NodeId) -> Applied {
+        self.expect_node(node)?;
+        if !self.active_nodes().any(|(other, _)| other != node) {
+            return Err(not_now(format!(
+                "node {node} is the last one that accepts replicas: start another one with --join \
+                 first"
+            )));
+        }
+        if let Some(known) = self.nodes.get_mut(&node) {
+            known.state = NodeState::Leaving;
+        }
+        Ok(Outcome::Node(node))
+    }
+
+    pub(super) fn remove(&mut self, node: NodeId) -> Applied {
+        if self.nodes.get(&node).is_some_and(|known| known.state == NodeState::Removed) {
+            return Ok(Outcome::Node(node));
+        }
+        self.expect_node(node)?;
+        if !self.active_nodes().any(|(other, _)| other != node) {
+            return Err(not_now(format!("node {node} is the last one that accepts replicas")));
+        }
+        let stranded = self.partitions().find(|(_, _, _, placement)| {
+            let is_member = |replica: &&Replica| replica.state == ReplicaState::Member;
+            let mut members = placement.replicas.iter().filter(is_member).peekable();
+            members.peek().is_some() && members.all(|member| member.id.node() == node)
+        });
+        if let Some((group, ..)) = stranded {
+            let name = self.name_of(group);
+            return Err(not_now(format!(
+                "all that is known to be in partition {name} is on node {node}: bring the node \
+                 back until `duramen cluster status` shows another member, or delete the topic"
+            )));
+        }
+        if let Some(known) = self.nodes.get_mut(&node) {
+            known.state = NodeState::Removed;
+        }
+        let placements = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
+        for replica in placements.flat_map(|placement| &mut placement.replicas) {
+            if replica.id.node() == node {
+                replica.state = ReplicaState::Leaving;
+            }
+        }
+        Ok(Outcome::Node(node))
+    }
+
+    pub(super) fn raise_protocol(&mut self, protocol: u32) -> Applied {
+        let members = self.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
+        if let Some((id, node)) = members.into_iter().find(|(_, node)| node.protocol_max < protocol)
+        {
+            return Err(not_now(format!(
+                "node {id} (version {}) speaks no protocol beyond {}: upgrade it first",
+                node.version, node.protocol_max
+            )));
+        }
+        self.protocol = self.protocol.max(protocol);
+        Ok(Outcome::Done)
+    }
+}
+
+fn node_of(node: &NodeReport, state: NodeState) -> Node {
+    Node {
+        uuid: node.uuid.clone(),
+        name: node.name.clone(),
+        rpc_addr: node.rpc_addr.clone(),
+        gossip_addr: node.gossip_addr.clone(),
+        version: node.version.clone(),
+        protocol_max: node.protocol_max,
+        labels: node.labels.clone(),
+        state,
+    }
+}

@@ -1,0 +1,136 @@
+//! Applies the commands that add and drop replicas, and the reports of leaders about their groups.
+
+use super::{Applied, exists, ids_exhausted, not_found, not_now};
+use crate::cluster::catalogue::{
+    Catalogue, GroupMembers, NodeState, Placement, Replica, ReplicaState,
+};
+use crate::cluster::check::REPLICAS_MAX;
+use crate::cluster::command::{GroupReport, Outcome, Rejection};
+use duramen_model::{GroupId, NodeId, ReplicaId, Term};
+
+/// Groups in one command.
+const REPORTS_MAX: usize = 1024;
+
+impl Catalogue {
+    fn placement_mut(&mut self, raw: u64) -> Result<(GroupId, &mut Placement), Rejection> {
+        let unknown = || not_found(format!("there is no partition with the group number {raw}"));
+        let group = GroupId::from_raw(raw).ok_or_else(unknown)?;
+        let (id, partition) = group.partition().ok_or_else(unknown)?;
+        let topic = self.topics.values_mut().find(|topic| topic.id == id).ok_or_else(unknown)?;
+        let placement = topic.partitions.get_mut(partition as usize).ok_or_else(unknown)?;
+        Ok((group, placement))
+    }
+
+    pub(super) fn add_replica(&mut self, group: u64, node: NodeId) -> Applied {
+        self.expect_node(node)?;
+        if self.nodes.get(&node).is_none_or(|known| known.state != NodeState::Active) {
+            return Err(not_now(format!("node {node} is leaving and accepts no replicas")));
+        }
+        let incarnation = self.last_incarnation.checked_add(1).ok_or_else(ids_exhausted)?;
+        let (group, placement) = self.placement_mut(group)?;
+        if placement.on(node).is_some() {
+            return Err(exists(format!("node {node} has a replica of partition {group} already")));
+        }
+        if placement.replicas.len() >= REPLICAS_MAX {
+            return Err(not_now(format!("partition {group} has {REPLICAS_MAX} replicas already")));
+        }
+        let id = ReplicaId::new(node, incarnation);
+        placement.replicas.push(Replica { id, state: ReplicaState::Joining });
+        self.last_incarnation = incarnation;
+        Ok(Outcome::Replica(id))
+    }
+
+    pub(super) fn drop_replica(&mut self, group: u64, replica: ReplicaId) -> Applied {
+        let (group, placement) = self.placement_mut(group)?;
+        // Only a voting member can carry the group on.
+        let goes_on = placement
+            .staying()
+            .any(|other| other.id != replica && other.state == ReplicaState::Member);
+        let found = placement.replicas.iter_mut().find(|known| known.id == replica);
+        let known = found
+            .ok_or_else(|| not_found(format!("partition {group} has no replica {replica}")))?;
+        if known.state != ReplicaState::Leaving && !goes_on {
+            return Err(not_now(format!(
+                "{replica} is the last member of partition {group}: add another one first"
+            )));
+        }
+        known.state = ReplicaState::Leaving;
+        Ok(Outcome::Replica(replica))
+    }
+
+    pub(super) fn prefer_leader(&mut self, group: u64, replica: ReplicaId) -> Applied {
+        let (group, placement) = self.placement_mut(group)?;
+        let index = placement
+            .replicas
+            .iter()
+            .position(|known| known.id == replica && known.state == ReplicaState::Member);
+        let index =
+            index.ok_or_else(|| not_found(format!("partition {group} has no member {replica}")))?;
+        let first = placement.replicas.remove(index);
+        placement.replicas.insert(0, first);
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn group_is(
+        &mut self,
+        group: u64,
+        term: Term,
+        voters: &[ReplicaId],
+        learners: &[ReplicaId],
+    ) -> Applied {
+        let all = || voters.iter().chain(learners);
+        let is_sound = all().count() <= 4 * REPLICAS_MAX && !voters.is_empty();
+        if !is_sound || all().any(|replica| ReplicaId::from_raw(replica.raw()).is_none()) {
+            return Err(Rejection::invalid("the members of the group are not valid"));
+        }
+        if group == GroupId::CONTROLLER.raw() {
+            if term >= self.controller.term {
+                let (voters, learners) = (voters.to_vec(), learners.to_vec());
+                self.controller = GroupMembers { term, voters, learners };
+            }
+            return Ok(Outcome::Done);
+        }
+        let (_, placement) = self.placement_mut(group)?;
+        if term >= placement.term {
+            *placement = placement.with_members(term, voters, learners);
+        }
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn groups_are(&mut self, groups: &[GroupReport]) -> Applied {
+        if groups.len() > REPORTS_MAX {
+            let message = format!("at most {REPORTS_MAX} groups are reported at once");
+            return Err(Rejection::invalid(message));
+        }
+        for GroupReport { group, term, voters, learners } in groups {
+            // A group may have been deleted meanwhile.
+            let _ = self.group_is(*group, *term, voters, learners);
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+impl Placement {
+    /// This placement after the group's leader reported its members: joining
+    /// replicas that vote become members, leaving ones that are gone are removed.
+    pub fn with_members(&self, term: Term, voters: &[ReplicaId], learners: &[ReplicaId]) -> Self {
+        let is_gone = |replica: &Replica| {
+            replica.state == ReplicaState::Leaving
+                && !voters.contains(&replica.id)
+                && !learners.contains(&replica.id)
+        };
+        let replicas = self.replicas.iter().filter(|replica| !is_gone(replica));
+        let replicas = replicas.map(|replica| match replica.state {
+            ReplicaState::Joining if voters.contains(&replica.id) => {
+                Replica { state: ReplicaState::Member, ..*replica }
+            }
+            _ => *replica,
+        });
+        Self {
+            replicas: replicas.collect(),
+            term,
+            founders: self.founders.clone(),
+            start: self.start,
+        }
+    }
+}

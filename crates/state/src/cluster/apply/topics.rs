@@ -1,0 +1,171 @@
+//! Applies the commands that create, alter and delete topics.
+
+use super::{Applied, exists, ids_exhausted, not_found, not_now};
+use crate::cluster::catalogue::{
+    Catalogue, Placement, Replica, ReplicaState, Topic, TopicSettings,
+};
+use crate::cluster::check::{self, PARTITIONS_MAX};
+use crate::cluster::command::{Outcome, Rejection};
+use crate::cluster::placement::Loads;
+use duramen_model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, TopicId, TopicName};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The first protocol in which the replicas of a new partition start their group together.
+const TOGETHER_SINCE: u32 = 2;
+
+impl Catalogue {
+    pub(super) fn create_topic(
+        &mut self,
+        name: &TopicName,
+        (partitions, replication_factor): (u32, u32),
+        settings: &TopicSettings,
+        absent: &[NodeId],
+    ) -> Applied {
+        if self.topics.contains_key(name) {
+            return Err(exists(format!(
+                "the topic {name} exists already: `duramen topic describe {name}` shows it"
+            )));
+        }
+        check::replication(replication_factor)?;
+        check::settings(settings, false, self.protocol)?;
+        self.check_room(partitions)?;
+        let id = TopicId(self.last_topic.checked_add(1).ok_or_else(ids_exhausted)?);
+        let topic = Topic {
+            id,
+            replication_factor,
+            settings: TopicSettings::default().changed(settings, self.protocol),
+            partitions: Vec::new(),
+            resized: None,
+        };
+        let placed = self.place(&topic, partitions, absent)?;
+        self.last_topic = id.0;
+        self.topics.insert(name.clone(), Topic { partitions: placed, ..topic });
+        Ok(Outcome::Done)
+    }
+
+    pub(in crate::cluster) fn alter_topic(
+        &mut self,
+        name: &TopicName,
+        (partitions, replication_factor): (Option<u32>, Option<u32>),
+        settings: &TopicSettings,
+        absent: &[NodeId],
+    ) -> Applied {
+        let Some(topic) = self.topics.get(name) else { return Err(unknown_topic(name)) };
+        let has = topic.partitions.len() as u32;
+        let wanted = partitions.unwrap_or(has);
+        if wanted < has {
+            return Err(Rejection::invalid(format!(
+                "the topic {name} has {has} partitions, and partitions are never taken away: give \
+                 {has} or more"
+            )));
+        }
+        if let Some(factor) = replication_factor {
+            check::replication(factor)?;
+        }
+        check::settings(settings, true, self.protocol)?;
+        let mut topic = topic.clone();
+        topic.replication_factor = replication_factor.unwrap_or(topic.replication_factor);
+        topic.settings = topic.settings.changed(settings, self.protocol);
+        if wanted > has {
+            self.check_room(wanted - has)?;
+            let placed = self.place(&topic, wanted - has, absent)?;
+            topic.partitions.extend(placed);
+        }
+        self.topics.insert(name.clone(), topic);
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn delete_topic(&mut self, name: &TopicName) -> Applied {
+        if name.as_str() == FIRST_TOPIC {
+            return Err(Rejection::invalid(format!(
+                "the topic {FIRST_TOPIC} is the one that log.v1 serves: it stays"
+            )));
+        }
+        self.topics.remove(name).map(|_| Outcome::Done).ok_or_else(|| unknown_topic(name))
+    }
+
+    pub(super) fn delete_records(
+        &mut self,
+        name: &TopicName,
+        before: &BTreeMap<u32, Offset>,
+    ) -> Applied {
+        let topic = self.topics.get_mut(name).ok_or_else(|| unknown_topic(name))?;
+        let partitions = topic.partitions.len();
+        if let Some((number, _)) = before.iter().find(|(number, _)| **number as usize >= partitions)
+        {
+            return Err(not_found(format!("the topic {name} has no partition {number}")));
+        }
+        for (number, start) in before {
+            let placement = &mut topic.partitions[*number as usize];
+            placement.start = placement.start.max(*start);
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Whether so many more partitions are allowed. The limit is for all
+    /// topics together, as each partition costs every node a little for ever.
+    ///
+    /// # Errors
+    /// When they are too many, or `more` is 0.
+    pub fn check_room(&self, more: u32) -> Result<(), Rejection> {
+        let has: u32 = self.topics.values().map(|topic| topic.partitions.len() as u32).sum();
+        if more == 0 {
+            return Err(Rejection::invalid("a topic has at least one partition"));
+        }
+        if more > PARTITIONS_MAX.saturating_sub(has) {
+            return Err(Rejection::invalid(format!(
+                "{more} more partitions are too many: there are {has}, and at most \
+                 {PARTITIONS_MAX} in all topics together; `duramen topic delete` makes room"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Places the replicas of new partitions. They start their group together, because
+    /// without data none has to catch up. (Before protocol 2 the first one started alone.)
+    fn place(
+        &mut self,
+        topic: &Topic,
+        partitions: u32,
+        absent: &[NodeId],
+    ) -> Result<Vec<Placement>, Rejection> {
+        let mut loads = Loads::of(self);
+        let needed = partitions.checked_mul(topic.replication_factor).ok_or_else(ids_exhausted)?;
+        let last = self.last_incarnation;
+        last.checked_add(needed).ok_or_else(ids_exhausted)?;
+        let present: BTreeSet<_> =
+            self.active_nodes().map(|(id, _)| id).filter(|id| !absent.contains(id)).collect();
+        let all: BTreeSet<_> = self.active_nodes().map(|(id, _)| id).collect();
+        let nodes = if present.is_empty() { &all } else { &present };
+        if nodes.is_empty() {
+            return Err(not_now("no node accepts replicas: all of them are leaving"));
+        }
+        let begin_together = self.protocol >= TOGETHER_SINCE;
+        let mut placed = Vec::new();
+        for _ in 0..partitions {
+            let mut placement = Placement::default();
+            while (placement.replicas.len() as u32) < topic.replication_factor {
+                let is_first = placement.replicas.is_empty();
+                let Some(node) = loads.choose(self, &placement, nodes, is_first) else { break };
+                let begins = is_first || begin_together;
+                let state = if begins { ReplicaState::Member } else { ReplicaState::Joining };
+                self.last_incarnation += 1;
+                let id = ReplicaId::new(node, self.last_incarnation);
+                placement.replicas.push(Replica { id, state });
+                loads.add(node, is_first);
+            }
+            if begin_together {
+                placement.founders = placement.wanted();
+            }
+            placed.push(placement);
+        }
+        Ok(placed)
+    }
+}
+
+fn unknown_topic(name: &TopicName) -> Rejection {
+    not_found(format!(
+        "there is no topic {name}: `duramen topic list` shows all, `duramen topic create {name}` \
+         makes it"
+    ))
+}
