@@ -3,7 +3,7 @@
 use super::{Class, Failure, misdirected, path, secure};
 use clap::Args;
 use duramen::ops::settings::{CLIENTS_VARIABLE, SERVERS_VARIABLE, Sources};
-use duramen::wire::client::{Client, ClusterClient, ClusterOptions, Observer, WayTold};
+use duramen::wire::client::{BreakerListener, Client, ClusterClient, ClusterOptions, Observer};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -170,7 +170,7 @@ impl ClusterAddress {
     pub async fn connect(&self, traceparent: Option<String>) -> Result<ClusterClient, Failure> {
         let addresses = addresses(&self.addr);
         let on_change = self.verbose.then(|| {
-            WayTold::by(|address, from, to| {
+            BreakerListener::by(|address, from, to| {
                 eprintln!("the circuit breaker for {address} changed from {from} to {to}");
             })
         });

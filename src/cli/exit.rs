@@ -8,7 +8,7 @@ use duramen::node::NodeError;
 use duramen::ops::data_dir::DataDirError;
 use duramen::ops::settings::{Fault, SettingsError};
 use duramen::ops::signals::StopSignal;
-use duramen::wire::client::{ClientError, Refusal, TurnedAway};
+use duramen::wire::client::{ClientError, Refusal, TlsRejection};
 use std::error::Error;
 use std::fmt;
 use std::io;
@@ -255,17 +255,17 @@ impl From<ClientError> for Failure {
 }
 
 /// What to try where the handshake with a node has failed.
-fn way_in(turned_away: &TurnedAway) -> &'static str {
+fn way_in(turned_away: &TlsRejection) -> &'static str {
     match turned_away {
-        TurnedAway::NeedsTls => {
+        TlsRejection::NeedsTls => {
             "--tls-dir DIR with the certificate of a client: `duramen tls client NAME` makes one"
         }
-        TurnedAway::NoTls => "remove --tls-dir and DURAMEN_TLS_DIR, or check the address",
-        TurnedAway::Shown(_) if turned_away.is_the_nodes_word() => {
+        TlsRejection::NoTls => "remove --tls-dir and DURAMEN_TLS_DIR, or check the address",
+        TlsRejection::Shown(_) if turned_away.is_the_nodes_word() => {
             "check this client's certificate with `duramen tls verify DIR`; the node's log shows why it \
              rejects a client"
         }
-        TurnedAway::Shown(_) => {
+        TlsRejection::Shown(_) => {
             "check the node's certificate with `duramen tls show DIR` where the node runs: it must be \
              valid, name this address, and be signed by a CA that this client trusts (--tls-dir, --ca)"
         }
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_that_may_pass_is_told_from_one_that_will_not() {
+    fn temporary_and_permanent_refusals_have_different_classes() {
         let refused = |code| {
             let message = "no".into();
             Failure::from(ClientError::Refused(Refusal {
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn whom_a_rule_would_help_is_told_of_rules_and_nobody_else() {
+    fn rules_are_advised_only_where_a_rule_would_help() {
         use duramen::access::{Action, Denied};
         let advice = |reason: Option<&str>| {
             let denied = Denied::Forbidden {
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_shown_a_token_is_not_told_to_show_one() {
+    fn a_client_that_sent_a_token_is_not_advised_to_send_one() {
         use duramen::access::TokenError;
         let advice = |message: String| {
             let (code, retry_after, definite, leader) = (Code::Unauthenticated, None, true, None);
@@ -445,9 +445,9 @@ mod tests {
     }
 
     #[test]
-    fn whoever_does_not_trust_a_node_is_told_of_its_certificate_and_not_of_the_clients() {
+    fn the_advice_for_an_untrusted_node_is_about_its_certificate_and_not_the_clients() {
         let advice = |why: &str| {
-            let source = Box::new(TurnedAway::Shown(why.into()));
+            let source = Box::new(TlsRejection::Shown(why.into()));
             Failure::from(ClientError::Unavailable { address: "n:1".into(), source })
                 .advice
                 .unwrap()
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_names_a_topic_that_is_not_there_hears_what_makes_one() {
+    fn the_advice_for_an_unknown_topic_says_how_to_create_it() {
         let of = |message: &str| {
             let (code, message) = (Code::NotFound, message.to_owned());
             let (retry_after, definite, leader) = (None, true, None);

@@ -3,7 +3,7 @@
 
 use super::{Class, Failure};
 use duramen::ops::settings::HostPort;
-use duramen::wire::client::{ClientError, TurnedAway};
+use duramen::wire::client::{ClientError, TlsRejection};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -80,7 +80,7 @@ pub async fn http_port(addresses: &[String]) -> Option<Failure> {
 /// As [`http_port`], if TLS has already shown it.
 pub fn http_port_within_tls(error: &ClientError) -> Option<Failure> {
     match (error, error.turned_away()?) {
-        (ClientError::Unavailable { address, .. }, TurnedAway::Shown(why))
+        (ClientError::Unavailable { address, .. }, TlsRejection::Shown(why))
             if why.contains(NOTHING_IN_COMMON) =>
         {
             Some(is_http(address))

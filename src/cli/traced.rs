@@ -15,7 +15,6 @@ const ENDPOINT_VARIABLE: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 /// How long a command waits for its collector at the end.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// See the module.
 #[derive(Debug)]
 pub struct Traced {
     telemetry: Telemetry,

@@ -41,7 +41,7 @@ enum Act {
         #[arg(long)]
         cluster: bool,
         #[command(flatten)]
-        place: Place,
+        place: AuditDirArgs,
         #[command(flatten)]
         address: ClusterAddress,
     },
@@ -57,19 +57,19 @@ enum Act {
         #[arg(long)]
         cluster: bool,
         #[command(flatten)]
-        place: Place,
+        place: AuditDirArgs,
         #[command(flatten)]
         address: ClusterAddress,
     },
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct AuditDirArgs {
     #[command(flatten)]
     of: NodeDirectory,
 }
 
-impl Place {
+impl AuditDirArgs {
     fn directory(&self) -> Result<PathBuf, Failure> {
         let data_dir = self.of.path()?;
         let directory = data_dir.join(audit::DIRECTORY);
@@ -145,7 +145,7 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
 fn tail(
     lines: usize,
     json: bool,
-    place: &Place,
+    place: &AuditDirArgs,
     cluster: Option<&ClusterAddress>,
 ) -> Result<(), Failure> {
     let mut last = VecDeque::new();

@@ -3,10 +3,10 @@
 use super::BenchError;
 use super::case::{Case, Load};
 use super::connects;
-use super::disk_floor::{self, DiskFloor, Place};
+use super::disk_floor::{self, DiskFloor, FileState};
 use super::guarded::{Guard, Guarded};
 use super::load::{self, Sample, Until, Window};
-use super::process::{LogGrpc, Reach, Target};
+use super::process::{LogGrpc, ServerAccess, Target};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::fetch_request::Position;
 use std::path::PathBuf;
@@ -47,7 +47,7 @@ pub struct Run {
     /// The same load on a node behind each guard.
     pub guarded: Vec<(Guard, Measured)>,
     pub echo: Option<Sample>,
-    pub disk: Vec<(Place, DiskFloor)>,
+    pub disk: Vec<(FileState, DiskFloor)>,
 }
 
 /// Runs a row on the node, and on the floors if there is an echo server.
@@ -65,7 +65,7 @@ pub async fn run(
         run.echo = echo_floor(case, plan, echo, &run.node).await?;
         if let Some(bytes_per_flush) = run.spent.bytes_per_flush {
             let time = plan.window.measured / 2;
-            for place in Place::ALL {
+            for place in FileState::ALL {
                 let bytes = (bytes_per_flush as usize).max(1);
                 let floor = disk_floor::measure(&plan.floor_dir, place, bytes, time)?;
                 run.disk.push((place, floor));
@@ -155,7 +155,7 @@ impl Spent {
 async fn produce(
     case: &Case,
     plan: &Plan,
-    reach: &Reach,
+    reach: &ServerAccess,
     producers: Vec<LogGrpc>,
 ) -> Result<Sample, BenchError> {
     let bytes = case.record_bytes;

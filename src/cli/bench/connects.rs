@@ -3,7 +3,7 @@
 
 use super::BenchError;
 use super::load::{self, Sample, Window};
-use super::process::{Reach, connect};
+use super::process::{ServerAccess, connect};
 use bytes::Bytes;
 use duramen::model::{Clock, SystemClock};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -20,14 +20,18 @@ pub const CROWD: u32 = 256;
 pub const CROWD_EVERY: Duration = Duration::from_millis(200);
 
 /// Connects, sends one request and disconnects.
-async fn visit(reach: &Reach) -> Result<(), BenchError> {
+async fn visit(reach: &ServerAccess) -> Result<(), BenchError> {
     // Only the answer proves that the node accepted the client: with TLS 1.3 the handshake does not.
     connect(reach).await?.describe(pb::DescribeRequest { topic: "log".into() }).await?;
     Ok(())
 }
 
 /// Runs `at_once` clients at a time; each connects again and again.
-pub async fn visits(reach: &Reach, at_once: usize, window: Window) -> Result<Sample, BenchError> {
+pub async fn visits(
+    reach: &ServerAccess,
+    at_once: usize,
+    window: Window,
+) -> Result<Sample, BenchError> {
     let clock = SystemClock::new();
     let stop = window.warmup + window.measured;
     let mut visitors = JoinSet::new();
@@ -54,7 +58,7 @@ pub async fn visits(reach: &Reach, at_once: usize, window: Window) -> Result<Sam
 
 /// The first bytes that a client sends: the TLS ClientHello, or the HTTP/2 preface.
 /// Replaying them costs the crowd nothing, and the node the work of an answer.
-async fn greeting(reach: &Reach) -> Result<Vec<u8>, BenchError> {
+async fn greeting(reach: &ServerAccess) -> Result<Vec<u8>, BenchError> {
     let odd = "cannot listen to a client's greeting";
     let listener = TcpListener::bind("127.0.0.1:0").await.map_err(BenchError::io(odd))?;
     let addr = listener.local_addr().map_err(BenchError::io(odd))?.to_string();
@@ -65,7 +69,7 @@ async fn greeting(reach: &Reach) -> Result<Vec<u8>, BenchError> {
         said.truncate(length);
         Ok(said)
     };
-    let here = Reach { addr, ..reach.clone() };
+    let here = ServerAccess { addr, ..reach.clone() };
     // No answer comes, so an error is expected.
     let (said, _) = tokio::join!(listening, connect(&here));
     said.map_err(BenchError::io(odd))
@@ -82,7 +86,7 @@ async fn greet(addr: &str, greeting: &[u8]) -> Result<(), BenchError> {
 
 /// One producer in lock step, while crowds on another thread connect, greet and disconnect.
 pub async fn beside(
-    reach: &Reach,
+    reach: &ServerAccess,
     record_bytes: usize,
     window: Window,
 ) -> Result<Sample, BenchError> {

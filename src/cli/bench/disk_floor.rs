@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// What the file contains before the write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum FileState {
     /// Nothing: the file grows with every write.
     Append,
     /// Zeros that were written and synced before.
@@ -18,7 +18,7 @@ pub enum Place {
     Written,
 }
 
-impl Place {
+impl FileState {
     pub const ALL: [Self; 3] = [Self::Append, Self::Zeroed, Self::Written];
 
     pub const fn name(self) -> &'static str {
@@ -43,7 +43,7 @@ const FILE_BYTES_MAX: u64 = 128 << 20;
 /// Writes and syncs `bytes` again and again for `time`. Blocks.
 pub fn measure(
     directory: &Path,
-    place: Place,
+    place: FileState,
     bytes: usize,
     time: Duration,
 ) -> Result<DiskFloor, BenchError> {
@@ -58,7 +58,7 @@ pub fn measure(
     while spent < time {
         if position + bytes as u64 > file_bytes {
             position = 0;
-            if place != Place::Written {
+            if place != FileState::Written {
                 file = prepare(directory, place, file_bytes).map_err(failed())?;
             }
         }
@@ -74,12 +74,12 @@ pub fn measure(
     Ok(DiskFloor { flushes_per_second, p50_us: latency.value_at_quantile(0.5) as f64 / 1e3 })
 }
 
-fn prepare(directory: &Path, place: Place, file_bytes: u64) -> std::io::Result<File> {
+fn prepare(directory: &Path, place: FileState, file_bytes: u64) -> std::io::Result<File> {
     let file = tempfile::tempfile_in(directory)?;
     let rounds: &[u8] = match place {
-        Place::Append => &[],
-        Place::Zeroed => &[0],
-        Place::Written => &[0, 0x5A],
+        FileState::Append => &[],
+        FileState::Zeroed => &[0],
+        FileState::Written => &[0, 0x5A],
     };
     for fill in rounds {
         let block = vec![*fill; 1 << 20];

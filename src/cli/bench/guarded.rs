@@ -2,11 +2,11 @@
 //! allowed size, in which the rule that permits the benchmark is found late.
 
 use super::BenchError;
-use super::process::{Extra, READY_MAX, Reach, Target, connect, empty_home};
+use super::process::{Extra, READY_MAX, ServerAccess, Target, connect, empty_home};
 use duramen::access::{
     Effect, KeyKind, Membership, Policy, RULES_MAX, Rule, Secret, TokenTerms, new_token,
 };
-use duramen::guards::tls::{Authority, ClientTls, Host, TlsFiles, Wanted};
+use duramen::guards::tls::{Authority, CertificateOwner, ClientTls, Host, TlsFiles};
 use duramen::model::{Clock, SystemClock};
 use duramen::wire::client::{Bearer, Client, ClientError, ClientOptions};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -87,8 +87,8 @@ impl Secrets {
         let now = SystemClock::new().wall();
         let host = |text: &str| text.parse::<Host>();
         let hosts = vec![host("127.0.0.1").map_err(odd)?, host("localhost").map_err(odd)?];
-        let node = Wanted::Node { name: NODE.into(), hosts, also_client: false };
-        let client = Wanted::Client { name: CLIENT.into() };
+        let node = CertificateOwner::Node { name: NODE.into(), hosts, also_client: false };
+        let client = CertificateOwner::Client { name: CLIENT.into() };
         let made = Authority::new("duramen bench", now, DAYS).and_then(|(authority, ca)| {
             let (node, client) =
                 (authority.issue(&node, now, DAYS)?, authority.issue(&client, now, DAYS)?);
@@ -168,7 +168,7 @@ fn policy() -> Policy {
 }
 
 /// Puts the policy in force, and checks that it denies other topics: a guard that permits everything costs nothing.
-async fn close(reach: &Reach) -> Result<(), BenchError> {
+async fn close(reach: &ServerAccess) -> Result<(), BenchError> {
     let clock = SystemClock::new();
     for change in [Change::Load(policy().to_string()), Change::Switch(true)] {
         loop {
@@ -191,8 +191,8 @@ async fn close(reach: &Reach) -> Result<(), BenchError> {
     }
 }
 
-async fn ask(reach: &Reach, change: Change) -> Result<(), ClientError> {
-    let Reach { addr, tls, token } = reach.clone();
+async fn ask(reach: &ServerAccess, change: Change) -> Result<(), ClientError> {
+    let ServerAccess { addr, tls, token } = reach.clone();
     let options = ClientOptions { tls, token, ..ClientOptions::default() };
     let mut admin = Client::connect(&addr, options).await?.admin();
     admin.change_access(pb::ChangeAccessRequest { change: Some(change) }).await.map(drop)
@@ -201,14 +201,14 @@ async fn ask(reach: &Reach, change: Change) -> Result<(), ClientError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen::access::{Action, Judge};
+    use duramen::access::{Action, Evaluator};
 
     #[test]
     fn the_policy_is_as_large_as_one_may_be_and_lets_the_benchmark_in_by_a_prefix() {
         let policy = policy();
         assert_eq!(policy.rules.len() + policy.members.len(), RULES_MAX);
         policy.check().unwrap();
-        let judge = Judge::of(&policy).unwrap();
+        let judge = Evaluator::of(&policy).unwrap();
         for action in [Action::Produce, Action::Consume, Action::Describe] {
             assert!(judge.permits(CLIENT, action, "log"), "{action}");
             assert!(!judge.permits(CLIENT, action, "another"), "{action}");

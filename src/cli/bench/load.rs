@@ -2,7 +2,7 @@
 //! The same code loads a node and the echo server.
 
 use super::BenchError;
-use super::process::{LogGrpc, Reach, connect};
+use super::process::{LogGrpc, ServerAccess, connect};
 use bytes::Bytes;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock, Timestamp};
@@ -115,7 +115,10 @@ fn acknowledged(response: Option<pb::ProduceResponse>) -> Result<pb::ProduceResp
 }
 
 /// Connects producers in lock step before the load, so that connecting is not measured.
-pub async fn connected(reach: &Reach, connections: usize) -> Result<Vec<LogGrpc>, BenchError> {
+pub async fn connected(
+    reach: &ServerAccess,
+    connections: usize,
+) -> Result<Vec<LogGrpc>, BenchError> {
     let mut clients = Vec::new();
     for _ in 0..connections {
         clients.push(connect(reach).await?);
@@ -200,7 +203,7 @@ pub enum Until {
 
 /// One producer of whole batches, with `outstanding` of them in flight.
 pub async fn pipe(
-    reach: &Reach,
+    reach: &ServerAccess,
     batch_records: usize,
     record_bytes: usize,
     outstanding: usize,
@@ -244,7 +247,7 @@ pub async fn pipe(
 }
 
 /// Reads a fetch to its end.
-pub async fn read(reach: &Reach, request: pb::FetchRequest) -> Result<Sample, BenchError> {
+pub async fn read(reach: &ServerAccess, request: pb::FetchRequest) -> Result<Sample, BenchError> {
     let mut client = connect(reach).await?;
     let clock = SystemClock::new();
     let began = clock.monotonic();
@@ -262,7 +265,7 @@ pub async fn read(reach: &Reach, request: pb::FetchRequest) -> Result<Sample, Be
 
 /// The time from sending a record to its receipt by a follower, one record at a time.
 pub async fn tail(
-    reach: &Reach,
+    reach: &ServerAccess,
     record_bytes: usize,
     window: Window,
 ) -> Result<Sample, BenchError> {

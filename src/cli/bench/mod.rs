@@ -27,7 +27,7 @@ use case::{Case, Mode};
 use cluster::Cluster;
 use duramen::wire::client::ClientOptions;
 use guarded::Guarded;
-use process::{Reach, Target};
+use process::{ServerAccess, Target};
 use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -37,13 +37,13 @@ use std::time::Duration;
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
     #[command(subcommand)]
-    special: Option<Special>,
+    special: Option<BenchCommand>,
     #[command(flatten)]
     loads: Loads,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Special {
+enum BenchCommand {
     /// Time from an empty directory to the first durable acknowledgement; idle memory and disk
     Startup(startup::StartupArgs),
     /// Time to the first read after a kill -9 of a node with much data
@@ -195,11 +195,11 @@ pub fn run(args: Args) -> Result<(), Failure> {
         .map_err(BenchError::io("cannot start the client's runtime"))?;
     runtime.block_on(async {
         match args.special {
-            Some(Special::EchoServer) => echo::serve().await,
-            Some(Special::Startup(args)) => startup::run(args).await,
-            Some(Special::Recovery(args)) => recovery::run(args).await,
-            Some(Special::Partitions(args)) => partitions::run(args).await,
-            Some(Special::Queue(args)) => queue::run(args).await,
+            Some(BenchCommand::EchoServer) => echo::serve().await,
+            Some(BenchCommand::Startup(args)) => startup::run(args).await,
+            Some(BenchCommand::Recovery(args)) => recovery::run(args).await,
+            Some(BenchCommand::Partitions(args)) => partitions::run(args).await,
+            Some(BenchCommand::Queue(args)) => queue::run(args).await,
             None => run_loads(args.loads, reached).await,
         }
     })?;
@@ -211,7 +211,7 @@ async fn run_loads(loads: Loads, reached: ClientOptions) -> Result<(), BenchErro
     let target = match &loads.rpc_addr {
         Some(addr) => {
             let ClientOptions { tls, token, .. } = reached;
-            Target::attached(Reach { addr: addr.clone(), tls, token }, loads.pid)
+            Target::attached(ServerAccess { addr: addr.clone(), tls, token }, loads.pid)
         }
         None => Target::start(&loads.dir, &loads.durability).await?,
     };

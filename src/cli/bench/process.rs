@@ -3,7 +3,7 @@
 use super::BenchError;
 use duramen::guards::tls::ClientTls;
 use duramen::model::{Clock, SystemClock};
-use duramen::wire::client::{Bearer, roomy};
+use duramen::wire::client::{Bearer, with_large_windows};
 use duramen::wire::dial;
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::log_client::LogClient;
@@ -42,7 +42,7 @@ pub type LogGrpc = LogClient<InterceptedService<Channel, Bearer>>;
 
 /// The address of a server, and the credentials for it.
 #[derive(Debug, Clone, Default)]
-pub struct Reach {
+pub struct ServerAccess {
     pub addr: String,
     /// `Some`: connect with TLS.
     pub tls: Option<ClientTls>,
@@ -61,7 +61,7 @@ pub struct Extra {
 /// A server under load. A process that was started for the benchmark dies with this value.
 #[derive(Debug)]
 pub struct Target {
-    pub reach: Reach,
+    pub reach: ServerAccess,
     pid: Option<u32>,
     child: Option<Child>,
     /// Its data directory, if it was started here.
@@ -70,7 +70,7 @@ pub struct Target {
 
 impl Target {
     /// A node that somebody else runs.
-    pub fn attached(reach: Reach, pid: Option<u32>) -> Self {
+    pub fn attached(reach: ServerAccess, pid: Option<u32>) -> Self {
         Self { reach, pid, child: None, home: None }
     }
 
@@ -115,7 +115,7 @@ impl Target {
         let diagnostics = home.path().join("node.log");
         let child = serve(&data_dir, durability, gossip, &arguments, &diagnostics)?;
         let pid = Some(child.id());
-        let reach = Reach { addr: String::new(), tls, token };
+        let reach = ServerAccess { addr: String::new(), tls, token };
         let mut target = Self { reach, pid, child: Some(child), home: Some(home) };
         target.reach.addr = target.await_ports(&ports, &diagnostics).await?;
         Ok(target)
@@ -130,7 +130,7 @@ impl Target {
             .spawn()
             .map_err(BenchError::io("cannot start the echo server"))?;
         let stdout = child.stdout.take().expect("stdout is piped");
-        let (reach, pid) = (Reach::default(), Some(child.id()));
+        let (reach, pid) = (ServerAccess::default(), Some(child.id()));
         let mut target = Self { reach, pid, child: Some(child), home: None };
         let mut line = String::new();
         let read = BufReader::new(stdout).read_line(&mut line);
@@ -230,11 +230,11 @@ impl Drop for Target {
 }
 
 /// Connects to a server.
-pub async fn connect(reach: &Reach) -> Result<LogGrpc, BenchError> {
-    let Reach { addr, tls, token } = reach;
+pub async fn connect(reach: &ServerAccess) -> Result<LogGrpc, BenchError> {
+    let ServerAccess { addr, tls, token } = reach;
     let failed = |source| BenchError::Connect { addr: addr.clone(), source };
     let endpoint = Endpoint::from_shared(format!("http://{addr}"));
-    let endpoint = roomy(endpoint.map_err(|source| failed(source.into()))?);
+    let endpoint = with_large_windows(endpoint.map_err(|source| failed(source.into()))?);
     let channel = dial::connect(endpoint, addr, tls.as_ref()).await.map_err(failed)?;
     Ok(LogClient::new(InterceptedService::new(channel, token.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)

@@ -2,7 +2,7 @@
 
 use super::case::{Case, Load};
 use super::compare::{Measured, Run, Spent};
-use super::disk_floor::Place;
+use super::disk_floor::FileState;
 use super::guarded::Guard;
 use super::load::Sample;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ impl Spread {
     /// `None` where no run has the figure.
     pub fn of(figures: impl Iterator<Item = f64>) -> Option<Self> {
         let mut sorted: Vec<f64> = figures.filter(|figure| figure.is_finite()).collect();
-        sorted.sort_by(f64::total_cmp);
+        sorted.sort_unstable_by(f64::total_cmp);
         let (min, max) = (*sorted.first()?, *sorted.last()?);
         let middle = sorted.len() / 2;
         let median = match sorted.len() % 2 {
@@ -135,7 +135,7 @@ impl Row {
     }
 
     /// The ratio of the node's rate to what the disk allows with flushes of the same size.
-    fn disk_ratio(&self, place: Place) -> Option<Spread> {
+    fn disk_ratio(&self, place: FileState) -> Option<Spread> {
         self.figure(|run| {
             let floor = run.disk.iter().find(|(at, _)| *at == place)?.1;
             Some(run.node.rate() / (floor.flushes_per_second * run.spent.records_per_flush?))
@@ -147,7 +147,7 @@ impl Row {
         let Load::LockStep { connections: 1, .. } = self.case.load else { return None };
         self.figure(|run| {
             let median = |sample: &Sample| sample.latency.value_at_quantile(0.5) as f64 / 1e3;
-            let flush = run.disk.iter().find(|(place, _)| *place == Place::Zeroed)?.1.p50_us;
+            let flush = run.disk.iter().find(|(place, _)| *place == FileState::Zeroed)?.1.p50_us;
             Some(median(&run.node) - median(run.echo.as_ref()?) - flush)
         })
     }
@@ -169,9 +169,9 @@ impl Row {
             ("bytes_per_record", self.figure(|run| run.spent.bytes_per_record)),
             ("records_per_flush", self.figure(|run| run.spent.records_per_flush)),
             ("ratio_to_echo", self.echo_ratio()),
-            ("ratio_to_disk_append", self.disk_ratio(Place::Append)),
-            ("ratio_to_disk_zeroed", self.disk_ratio(Place::Zeroed)),
-            ("ratio_to_disk_written", self.disk_ratio(Place::Written)),
+            ("ratio_to_disk_append", self.disk_ratio(FileState::Append)),
+            ("ratio_to_disk_zeroed", self.disk_ratio(FileState::Zeroed)),
+            ("ratio_to_disk_written", self.disk_ratio(FileState::Written)),
             ("p50_over_echo_and_flush_us", self.over_floors_us()),
         ]
     }
@@ -194,7 +194,7 @@ impl Row {
     }
 
     fn disk_json(&self) -> Value {
-        let places = Place::ALL.into_iter().filter_map(|place| {
+        let places = FileState::ALL.into_iter().filter_map(|place| {
             let of = |run: &Run| run.disk.iter().find(|(at, _)| *at == place).map(|found| found.1);
             let rate = self.figure(|run| Some(of(run)?.flushes_per_second))?;
             let p50 = self.figure(|run| Some(of(run)?.p50_us))?;

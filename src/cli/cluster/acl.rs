@@ -23,9 +23,9 @@ enum Act {
     /// Show the policy, and whether it is in force.
     List(Nothing),
     /// Add a rule (SUBJECT OBJECT ACTIONS), or give a client a role (SUBJECT role:NAME).
-    Add(Line),
+    Add(RuleArgs),
     /// Remove a rule, or take a role from a client.
-    Remove(Line),
+    Remove(RuleArgs),
     /// Check whether the policy permits a request; exit code 77 if not.
     Test(Case),
     /// Show the rules that decide about a request.
@@ -45,7 +45,7 @@ struct Nothing {
 }
 
 #[derive(Debug, Args)]
-struct Line {
+struct RuleArgs {
     /// The name of a client, role:NAME, or * for every authenticated client.
     subject: String,
     /// A topic, a prefix of topic names (orders-*), or * for everything; or a role (role:NAME).
@@ -88,15 +88,15 @@ fn odd(error: impl Into<String>) -> Failure {
 }
 
 /// The lines to add. Rules that could never apply are rejected here, before a request is sent.
-fn new_policy(line: &Line) -> Result<Policy, Failure> {
+fn new_policy(line: &RuleArgs) -> Result<Policy, Failure> {
     let policy = policy(line)?;
     policy.check_applies().map_err(|error| odd(error.to_string()))?;
     Ok(policy)
 }
 
 /// The policy lines that the arguments describe.
-fn policy(line: &Line) -> Result<Policy, Failure> {
-    let Line { subject, object, actions, deny, .. } = line;
+fn policy(line: &RuleArgs) -> Result<Policy, Failure> {
+    let RuleArgs { subject, object, actions, deny, .. } = line;
     let mut policy = Policy::default();
     if object.starts_with(ROLE_PREFIX) && actions.is_empty() {
         if *deny {
@@ -224,7 +224,7 @@ mod tests {
     #[derive(Debug, Parser)]
     struct Command {
         #[command(flatten)]
-        line: Line,
+        line: RuleArgs,
     }
 
     fn line(words: &[&str]) -> Result<String, String> {
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_and_roles_are_told_apart() {
+    fn arguments_become_a_rule_or_a_role() {
         let two = line(&["alice", "orders-*", "produce,consume"]).unwrap();
         assert_eq!(two, "p, alice, orders-*, produce, allow\np, alice, orders-*, consume, allow\n");
         assert_eq!(line(&["*", "x", "*", "--deny"]).unwrap(), "p, *, x, *, deny\n");
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn whether_everybody_may_do_everything_is_for_a_node_to_say() {
+    fn the_listing_repeats_what_the_node_says_decides() {
         let state = |on, here: &str| {
             as_text(&AccessState { on, generation: 3, policy: String::new(), here: here.into() })
         };

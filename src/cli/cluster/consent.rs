@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_terminal_it_acts_and_says_that_nobody_was_asked() {
+    fn without_a_terminal_a_command_acts_and_says_that_it_did_not_ask() {
         let consent = Consent::of(false, false).unwrap();
         let note = consent.note("topic orders was deleted").unwrap();
         for part in ["without confirmation", "topic orders was deleted", "--yes"] {

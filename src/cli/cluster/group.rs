@@ -62,8 +62,8 @@ struct Reset {
     places: Vec<(String, Option<u32>)>,
     /// The new position: start, end, an offset, @TIME as in `duramen consume`, or -N or +N for so
     /// many records back or on. It is kept within the log.
-    #[arg(long, value_name = "POSITION", value_parser = aim, allow_hyphen_values = true)]
-    to: Aim,
+    #[arg(long, value_name = "POSITION", value_parser = reset_target, allow_hyphen_values = true)]
+    to: ResetTarget,
     /// Only show what would change.
     #[arg(long)]
     dry_run: bool,
@@ -95,26 +95,26 @@ fn place(text: &str) -> Result<(String, Option<u32>), String> {
 
 /// Where a position is moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Aim {
+enum ResetTarget {
     /// To a place in the log.
     At(Position),
     /// So many records from the present position.
     By(i64),
 }
 
-fn aim(text: &str) -> Result<Aim, String> {
+fn reset_target(text: &str) -> Result<ResetTarget, String> {
     let (sign, digits) = match text.split_at_checked(1) {
         Some(("-", digits)) => (-1, digits),
         Some(("+", digits)) => (1, digits),
         _ => {
             let position = parse_position(text, &now(&SystemClock::new()));
-            return position.map(Aim::At).map_err(|NotAPosition { .. }| {
+            return position.map(ResetTarget::At).map_err(|NotAPosition { .. }| {
                 format!("{text:?} is none of start, end, an offset, @TIME, -N and +N")
             });
         }
     };
     let count = digits.parse::<u32>().map_err(|_| format!("{text:?} has no number of records"))?;
-    Ok(Aim::By(sign * i64::from(count)))
+    Ok(ResetTarget::By(sign * i64::from(count)))
 }
 
 /// A partition's position before and after a reset.
@@ -270,7 +270,7 @@ async fn wanted(
         };
         wanted.extend(partitions.map(|partition| Target { topic: topic.clone(), partition }));
     }
-    wanted.sort();
+    wanted.sort_unstable();
     wanted.dedup();
     Ok(wanted)
 }
@@ -280,14 +280,14 @@ async fn moved_to(
     cluster: &ClusterClient,
     at: &Target,
     before: Option<i64>,
-    to: Aim,
+    to: ResetTarget,
 ) -> Result<Offset, ClientError> {
     let offset_of = async |position| cluster.offset_of(at, position, PATIENCE).await;
     let wanted = match to {
-        Aim::At(Position::Offset(offset)) => offset.0,
-        Aim::At(position) => return offset_of(position).await,
+        ResetTarget::At(Position::Offset(offset)) => offset.0,
+        ResetTarget::At(position) => return offset_of(position).await,
         // Without a position, a group begins at the start.
-        Aim::By(count) => {
+        ResetTarget::By(count) => {
             let before = before.and_then(|before| u64::try_from(before).ok()).unwrap_or(0);
             before.saturating_add_signed(count)
         }
@@ -374,15 +374,15 @@ mod tests {
     #[test]
     fn a_position_is_a_place_in_the_log_or_a_shift() {
         for (text, expected) in [
-            ("start", Aim::At(Position::Start)),
-            ("17", Aim::At(Position::Offset(Offset(17)))),
-            ("-10", Aim::By(-10)),
-            ("+3", Aim::By(3)),
+            ("start", ResetTarget::At(Position::Start)),
+            ("17", ResetTarget::At(Position::Offset(Offset(17)))),
+            ("-10", ResetTarget::By(-10)),
+            ("+3", ResetTarget::By(3)),
         ] {
-            assert_eq!(aim(text), Ok(expected), "{text}");
+            assert_eq!(reset_target(text), Ok(expected), "{text}");
         }
         for wrong in ["", "-", "+x", "soon", "-1.5", "--1"] {
-            assert!(aim(wrong).is_err(), "{wrong}");
+            assert!(reset_target(wrong).is_err(), "{wrong}");
         }
     }
 

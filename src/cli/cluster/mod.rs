@@ -15,8 +15,8 @@ pub mod status;
 mod tests;
 pub mod topic;
 
-use super::observe::table::{align, dash};
 use super::shape::Shape;
+use super::table::{align, dash};
 use super::{Class, ClusterAddress, Failure, block_on, stdout};
 use clap::Args;
 use consent::Consent;

@@ -2,7 +2,7 @@
 
 use super::{About, Class, Failure, align, block_on};
 use crate::cli::duration::duration;
-use crate::cli::observe::table::time_ms;
+use crate::cli::table::time_ms;
 use clap::{Args, Subcommand, ValueEnum};
 use duramen::model::escape::one_line;
 use duramen::wire::client::Client;

@@ -223,7 +223,7 @@ pub(super) fn nodes_table(nodes: &[NodeStatus]) -> String {
     for node in nodes {
         let mut labels: Vec<_> =
             node.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        labels.sort();
+        labels.sort_unstable();
         rows.push(vec![
             node_name(node.id),
             node.name.clone(),

@@ -41,7 +41,7 @@ fn status() -> ClusterStatus {
 }
 
 #[test]
-fn a_topic_is_told_with_its_settings_and_what_its_replicas_are() {
+fn a_topic_is_printed_with_its_settings_and_the_states_of_its_replicas() {
     let text = topic::as_text(&topic());
     assert!(text.contains("topic orders (id 2): 2 partitions, 3 replicas wanted"), "{text}");
     assert!(text.contains("retention_age = 7d"), "{text}");
@@ -51,7 +51,7 @@ fn a_topic_is_told_with_its_settings_and_what_its_replicas_are() {
 }
 
 #[test]
-fn a_new_topic_that_nobody_leads_is_told_of() {
+fn a_new_topic_without_a_leader_is_a_temporary_failure() {
     let failure = topic::led(&topic()).unwrap_err();
     assert_eq!(failure.class, Class::Temporary);
     assert_eq!(failure.error, "topic orders was created, but 1 of its 2 partitions have no leader");
@@ -62,7 +62,7 @@ fn a_new_topic_that_nobody_leads_is_told_of() {
 }
 
 #[test]
-fn a_cluster_is_told_with_what_is_not_well_and_moves_no_cursor() {
+fn a_cluster_is_printed_with_its_problems_and_without_control_characters() {
     let text = status::as_text(&status());
     assert!(text.contains("controller - in term 0"), "nobody is known to lead it: {text}");
     assert!(text.ends_with("not healthy\n  partition orders/1 has no leader\n"), "{text}");

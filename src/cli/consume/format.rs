@@ -145,13 +145,13 @@ fn escape(rest: &mut std::str::Chars<'_>) -> String {
 
 /// Where a record is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct RecordPosition {
     /// `None`: read from a file, which does not say.
     pub partition: Option<u32>,
     pub offset: Offset,
 }
 
-impl From<Offset> for Place {
+impl From<Offset> for RecordPosition {
     fn from(offset: Offset) -> Self {
         Self { partition: None, offset }
     }
@@ -162,7 +162,7 @@ impl Format {
     pub fn write(
         &self,
         output: &mut Vec<u8>,
-        place: impl Into<Place>,
+        place: impl Into<RecordPosition>,
         record: &Record,
         for_terminal: bool,
     ) {
@@ -177,7 +177,7 @@ impl Format {
                 output.push(b'\n');
             }
             Self::Json => {
-                let line = Line::of(place, record);
+                let line = JsonRecord::of(place, record);
                 serde_json::to_writer(&mut *output, &line).expect("a vector accepts any JSON");
                 output.push(b'\n');
             }
@@ -191,7 +191,7 @@ impl Format {
 }
 
 impl Piece {
-    fn write(&self, output: &mut Vec<u8>, place: Place, record: &Record) {
+    fn write(&self, output: &mut Vec<u8>, place: RecordPosition, record: &Record) {
         let number = |output: &mut Vec<u8>, number: i128| {
             write!(output, "{number}").expect("a vector accepts any bytes");
         };
@@ -246,7 +246,7 @@ fn push_printable(output: &mut Vec<u8>, bytes: &[u8]) {
 
 /// A record as JSON. Bytes that are UTF-8 are a string; others are base64 under another name.
 #[derive(Serialize)]
-struct Line<'r> {
+struct JsonRecord<'r> {
     #[serde(skip_serializing_if = "Option::is_none")]
     partition: Option<u32>,
     offset: u64,
@@ -260,11 +260,11 @@ struct Line<'r> {
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    headers: Vec<HeaderLine<'r>>,
+    headers: Vec<JsonHeader<'r>>,
 }
 
 #[derive(Serialize)]
-struct HeaderLine<'r> {
+struct JsonHeader<'r> {
     key: &'r str,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Option<&'r str>>,
@@ -283,13 +283,13 @@ fn text_or_base64(payload: &Option<Payload>) -> (Option<Option<&str>>, Option<St
     }
 }
 
-impl<'r> Line<'r> {
-    fn of(place: Place, record: &'r Record) -> Self {
+impl<'r> JsonRecord<'r> {
+    fn of(place: RecordPosition, record: &'r Record) -> Self {
         let (key, key_base64) = text_or_base64(&record.key);
         let (value, value_base64) = text_or_base64(&record.value);
         let headers = record.headers.iter().map(|header| {
             let (value, value_base64) = text_or_base64(&header.value);
-            HeaderLine { key: &header.key, value, value_base64 }
+            JsonHeader { key: &header.key, value, value_base64 }
         });
         Self {
             partition: place.partition,
@@ -323,7 +323,7 @@ mod tests {
 
     fn shown(format: &str, record: &Record) -> Vec<u8> {
         let mut output = Vec::new();
-        let place = Place { partition: Some(3), offset: Offset(7) };
+        let place = RecordPosition { partition: Some(3), offset: Offset(7) };
         format.parse::<Format>().unwrap().write(&mut output, place, record, false);
         output
     }

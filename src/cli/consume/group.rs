@@ -27,13 +27,12 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the partitions that can be read wait for others to get their first position.
 const PLACING_MAX: Duration = Duration::from_secs(5);
 /// How long the last records may take to be printed, and their positions to be committed.
-const FAREWELL_MAX: Duration = Duration::from_secs(5);
+const LAST_COMMIT_MAX: Duration = Duration::from_secs(5);
 
 /// The reads of all assigned partitions.
 type Reads<'r> = FuturesUnordered<Pin<Box<dyn Future<Output = Result<(), Failure>> + 'r>>>;
 
-/// See the module.
-pub struct Sharing<'r> {
+pub struct GroupReader<'r> {
     reading: &'r Reading<'r>,
     member: GroupMember,
     to_print: Sender<Piece>,
@@ -44,7 +43,7 @@ pub struct Sharing<'r> {
     sent: Option<BTreeMap<u32, Offset>>,
 }
 
-impl<'r> Sharing<'r> {
+impl<'r> GroupReader<'r> {
     pub fn new(
         reading: &'r Reading<'r>,
         group: &str,
@@ -65,7 +64,7 @@ impl<'r> Sharing<'r> {
             ended = self.take_part(follow) => ended.map(|()| None),
         };
         // Whatever the end was, what is printed by now counts.
-        let _ = tokio::time::timeout(FAREWELL_MAX, self.commit_last()).await;
+        let _ = tokio::time::timeout(LAST_COMMIT_MAX, self.commit_last()).await;
         self.member.leave().await;
         ended
     }

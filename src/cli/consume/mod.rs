@@ -15,7 +15,7 @@ use clap::Args;
 use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::wire::client::{Consistency, Position};
 use format::Format;
-use group::Sharing;
+use group::GroupReader;
 use jiff::Zoned;
 use jiff::tz::TimeZone;
 use print::{Piece, Printed, Printer};
@@ -191,7 +191,7 @@ async fn consume(
     let reading = Reading::of_group(&args, position).await?;
     let printed = Printed::default();
     let printer = start_printer(&args, printing, Some(Arc::clone(&printed)))?;
-    let ended = Sharing::new(&reading, group, to_print, printed).run(args.follow).await;
+    let ended = GroupReader::new(&reading, group, to_print, printed).run(args.follow).await;
     if let Ok(Some(signal)) = ended {
         // Do not wait for the printer: the program that reads the output may have stopped reading.
         std::process::exit(signal.exit_code().into());

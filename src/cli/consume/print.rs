@@ -1,7 +1,7 @@
 //! Prints chunks of records: verifies checksums, and skips records outside the requested
 //! range and count. Runs on a thread of its own, beside the one that receives.
 
-use super::format::{Format, Place};
+use super::format::{Format, RecordPosition};
 use crate::cli::progress::Progress;
 use crate::cli::stdout::settle;
 use crate::cli::{Class, Failure};
@@ -48,7 +48,7 @@ pub struct Printer<W> {
 
 /// Whether more pieces are wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Appetite {
+pub enum Demand {
     /// Yes.
     More,
     /// No: enough was printed, or the reader is gone.
@@ -78,7 +78,7 @@ impl<W: Write> Printer<W> {
                     }
                 }
             };
-            if self.print(piece)? == Appetite::Enough {
+            if self.print(piece)? == Demand::Enough {
                 return settle(self.output.flush()).map(|_| ());
             }
         }
@@ -88,7 +88,7 @@ impl<W: Write> Printer<W> {
     ///
     /// # Errors
     /// A batch has a wrong checksum or offset: none of its records are printed.
-    pub fn print(&mut self, piece: Piece) -> Result<Appetite, Failure> {
+    pub fn print(&mut self, piece: Piece) -> Result<Demand, Failure> {
         let Piece { partition, first, end, chunk } = piece;
         let mut next = chunk.base;
         let mut text = Vec::with_capacity(PIECE_BYTES * 2);
@@ -113,12 +113,12 @@ impl<W: Write> Printer<W> {
                     break;
                 }
                 self.wanted = self.wanted.map(|wanted| wanted - 1);
-                let place = Place { partition: Some(partition), offset };
+                let place = RecordPosition { partition: Some(partition), offset };
                 self.format.write(&mut text, place, &record, self.for_terminal);
                 printed += 1;
                 if text.len() >= PIECE_BYTES {
                     if !settle(self.output.write_all(&text))? {
-                        return Ok(Appetite::Enough);
+                        return Ok(Demand::Enough);
                     }
                     text.clear();
                 }
@@ -140,7 +140,7 @@ impl<W: Write> Printer<W> {
                 report.send_modify(|printed| printed.extend([(partition, next)]));
             }
         }
-        Ok(if is_read && self.wanted != Some(0) { Appetite::More } else { Appetite::Enough })
+        Ok(if is_read && self.wanted != Some(0) { Demand::More } else { Demand::Enough })
     }
 }
 
@@ -197,28 +197,28 @@ mod tests {
         Printer { output, format, for_terminal, wanted, progress, printed }
     }
 
-    fn printed(range: Range<u64>, wanted: Option<u64>, chunks: Vec<Chunk>) -> (String, Appetite) {
+    fn printed(range: Range<u64>, wanted: Option<u64>, chunks: Vec<Chunk>) -> (String, Demand) {
         let mut output = Vec::new();
         let mut printer = printer(&mut output, wanted);
-        let mut appetite = Appetite::More;
+        let mut demand = Demand::More;
         for chunk in chunks {
             let (first, end) = (Offset(range.start), Offset(range.end));
-            appetite = printer.print(Piece { first, end, ..everything(chunk) }).unwrap();
-            if appetite == Appetite::Enough {
+            demand = printer.print(Piece { first, end, ..everything(chunk) }).unwrap();
+            if demand == Demand::Enough {
                 break;
             }
         }
-        (String::from_utf8(output).unwrap().replace('\n', " "), appetite)
+        (String::from_utf8(output).unwrap().replace('\n', " "), demand)
     }
 
     #[test]
     fn records_outside_of_the_range_are_left_out_and_no_more_than_wanted_are_printed() {
         let chunks = || vec![chunk(0, 5, &[batch(0, 3), batch(3, 2)]), chunk(5, 9, &[batch(5, 4)])];
-        let all = ("0 1 2 3 4 5 6 7 8 ".to_owned(), Appetite::More);
+        let all = ("0 1 2 3 4 5 6 7 8 ".to_owned(), Demand::More);
         assert_eq!(printed(0..99, None, chunks()), all);
         assert_eq!(printed(4..99, None, chunks()).0, "4 5 6 7 8 ");
         assert_eq!(printed(4..6, None, chunks()).0, "4 5 ");
-        let some = ("1 2 3 ".to_owned(), Appetite::Enough);
+        let some = ("1 2 3 ".to_owned(), Demand::Enough);
         assert_eq!(printed(1..99, Some(3), chunks()), some);
     }
 
@@ -273,6 +273,6 @@ mod tests {
     #[test]
     fn a_reader_that_goes_away_ends_it_without_a_failure() {
         let mut printer = printer(Closed, None);
-        assert_eq!(printer.print(everything(chunk(0, 1, &[batch(0, 1)]))), Ok(Appetite::Enough));
+        assert_eq!(printer.print(everything(chunk(0, 1, &[batch(0, 1)]))), Ok(Demand::Enough));
     }
 }

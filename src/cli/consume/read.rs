@@ -30,7 +30,6 @@ const FOLLOWED_MAX: usize = 500;
 /// How often to check for new partitions when following all of them.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// See the module.
 pub struct Reading<'a> {
     address: &'a ClusterAddress,
     cluster: ClusterClient,

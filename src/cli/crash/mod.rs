@@ -4,6 +4,7 @@ mod show;
 
 use super::shape::Shape;
 use super::stdout;
+use super::table::align;
 use super::{Class, Failure, NodeDirectory};
 use clap::{Args, Subcommand};
 use duramen::model::escape;
@@ -27,7 +28,7 @@ enum CrashCommand {
     /// List the crash reports, the oldest first.
     List {
         #[command(flatten)]
-        place: Place,
+        place: CrashDirArgs,
     },
     /// Show a crash report: the reason, the last messages and the backtrace.
     Show {
@@ -38,19 +39,19 @@ enum CrashCommand {
         #[arg(long, value_name = "N", default_value_t = 20)]
         messages: usize,
         #[command(flatten)]
-        place: Place,
+        place: CrashDirArgs,
     },
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct CrashDirArgs {
     #[command(flatten)]
     of: NodeDirectory,
     #[command(flatten)]
     shape: Shape,
 }
 
-impl Place {
+impl CrashDirArgs {
     /// Where the reports are.
     fn directory(&self) -> Result<PathBuf, Failure> {
         let data_dir = self.of.path()?;
@@ -121,14 +122,14 @@ fn list_table(listed: &[Summary], directory: &Path) -> String {
     if listed.is_empty() {
         return format!("no crash reports in {}\n", directory.display());
     }
-    let mut rows = vec![["NAME", "SIZE", "LIFE", "KIND", "REASON"].map(String::from)];
+    let mut rows = vec![["NAME", "SIZE", "LIFE", "KIND", "REASON"].map(String::from).into()];
     for summary in listed {
-        let mut reason = on_one_line(&summary.reason);
+        let mut reason = escape::one_line(&summary.reason).into_owned();
         if let Some((end, _)) = reason.char_indices().nth(REASON_CHARS_MAX) {
             reason.truncate(end);
             reason.push('…');
         }
-        rows.push([
+        rows.push(vec![
             summary.name.trim_end_matches(".json").to_owned(),
             ByteSize(summary.bytes).approximate(),
             summary.generation.to_string(),
@@ -136,28 +137,7 @@ fn list_table(listed: &[Summary], directory: &Path) -> String {
             reason,
         ]);
     }
-    table(&rows, "") + "\n`duramen crash show NAME` prints a report; without a name, the latest.\n"
-}
-
-/// Aligns rows in columns, indented by `indent`.
-fn table<const COLUMNS: usize>(rows: &[[String; COLUMNS]], indent: &str) -> String {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let mut text = String::new();
-    for row in rows {
-        let mut line = indent.to_owned();
-        for (column, cell) in row.iter().enumerate() {
-            let width = width(column).unwrap_or(0);
-            line.push_str(&format!("{cell:<width$}  "));
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
-    }
-    text
-}
-
-/// Text from a report, with control characters escaped.
-fn on_one_line(text: &str) -> String {
-    escape::one_line(text).into_owned()
+    align(&rows) + "\n`duramen crash show NAME` prints a report; without a name, the latest.\n"
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Prints a crash report for people: the reason, the last messages, and duramen's own frames of the backtrace.
 
-use super::{on_one_line, table};
+use crate::cli::table::align;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -16,7 +16,7 @@ struct Report {
     restarts: u64,
     mailbox: u64,
     in_flight: u64,
-    in_hand: Option<InHand>,
+    in_hand: Option<CurrentMessage>,
     exits: Vec<Exit>,
     recorders: Vec<Recorder>,
     recorders_left_out: usize,
@@ -38,7 +38,7 @@ struct Frame {
 }
 
 #[derive(Deserialize)]
-struct InHand {
+struct CurrentMessage {
     message: String,
     id: u64,
 }
@@ -82,9 +82,20 @@ struct Message {
 }
 
 /// Every contained panic passes through these files, so backtraces leave them out.
-const OWN_MACHINERY: [&str; 2] = ["supervision/exit.rs", "supervision/life.rs"];
+/// The last two are their names in reports of older releases.
+const OWN_FILES: [&str; 4] = [
+    "supervision/src/exit.rs",
+    "supervision/src/instance.rs",
+    "supervision/exit.rs",
+    "supervision/life.rs",
+];
 /// The same by function: a release build has no line numbers.
-const OWN_FUNCTIONS: [&str; 2] = ["duramen::supervision::exit::", "duramen::supervision::life::"];
+const OWN_FUNCTIONS: [&str; 4] = [
+    "duramen_supervision::exit::",
+    "duramen_supervision::instance::",
+    "duramen::supervision::exit::",
+    "duramen::supervision::life::",
+];
 /// Source code of others.
 const FOREIGN: [&str; 2] = ["/.cargo/registry/", "/rustc/"];
 
@@ -118,36 +129,36 @@ fn head(report: &Report) -> String {
     let Report { at, path, event, generation, reason, restarts, mailbox, in_flight, .. } = report;
     let build = |name: &str| report.build.get(name).map_or("unknown", String::as_str);
     let mut rows = vec![
-        ["actor".into(), format!("{path}, life {generation}, {restarts} restarts before")],
-        ["when".into(), at.clone()],
-        [event.clone(), format!("{}: {}", reason.kind, on_one_line(&reason.text))],
+        vec!["actor".into(), format!("{path}, life {generation}, {restarts} restarts before")],
+        vec!["when".into(), at.clone()],
+        vec![event.clone(), format!("{}: {}", reason.kind, reason.text)],
     ];
-    if let Some(InHand { message, id }) = &report.in_hand {
-        rows.push(["message".into(), format!("{message}, id {id}")]);
+    if let Some(CurrentMessage { message, id }) = &report.in_hand {
+        rows.push(vec!["message".into(), format!("{message}, id {id}")]);
     }
-    rows.push([
+    rows.push(vec![
         "waiting".into(),
         format!("{mailbox} messages in the mailbox, {in_flight} requests without an answer"),
     ]);
     for Recorder { path, wait, .. } in &report.recorders {
         if let Some(Wait { what, since }) = wait {
-            rows.push(["waits".into(), format!("{path} for {what}, since {since}")]);
+            rows.push(vec!["waits".into(), format!("{path} for {what}, since {since}")]);
         }
     }
     if report.suppressed > 0 {
         let more = format!("{} crashes before it, without a report", report.suppressed);
-        rows.push(["more".into(), more]);
+        rows.push(vec!["more".into(), more]);
     }
-    rows.push(["build".into(), format!("duramen {} ({})", build("version"), build("commit"))]);
-    table(&rows, "")
+    rows.push(vec!["build".into(), format!("duramen {} ({})", build("version"), build("commit"))]);
+    align(&rows)
 }
 
 fn exits(exits: &[Exit]) -> String {
     let row = |exit: &Exit| {
         let Exit { at, path, generation, text } = exit;
-        [at.clone(), path.clone(), format!("life {generation}"), on_one_line(text)]
+        vec![at.clone(), path.clone(), format!("life {generation}"), text.clone()]
     };
-    table(&exits.iter().map(row).collect::<Vec<_>>(), "  ")
+    indented(&exits.iter().map(row).collect::<Vec<_>>())
 }
 
 fn rows(messages: &[Message]) -> String {
@@ -156,7 +167,8 @@ fn rows(messages: &[Message]) -> String {
             "SENT", "ID", "CAUSE", "REQUEST", "MESSAGE", "FROM", "WAITED", "HANDLED", "OUTCOME",
             "ITEMS", "BYTES",
         ]
-        .map(String::from),
+        .map(String::from)
+        .to_vec(),
     ];
     let or_none = |number: u64| if number == 0 { "-".into() } else { number.to_string() };
     rows.extend(messages.iter().map(|message| {
@@ -165,7 +177,7 @@ fn rows(messages: &[Message]) -> String {
             .map_or(message.outcome.clone(), |answer| format!("{}, {answer}", message.outcome));
         // The head shows the date.
         let time = message.sent_at.split_once('T').map_or(&*message.sent_at, |(_, time)| time);
-        [
+        vec![
             time.to_owned(),
             message.id.to_string(),
             or_none(message.cause),
@@ -179,7 +191,13 @@ fn rows(messages: &[Message]) -> String {
             message.bytes.to_string(),
         ]
     }));
-    table(&rows, "  ")
+    indented(&rows)
+}
+
+/// A table below a heading: an empty first column indents it.
+fn indented(rows: &[Vec<String>]) -> String {
+    let shifted = |row: &Vec<String>| [&[String::new()], row.as_slice()].concat();
+    align(&rows.iter().map(shifted).collect::<Vec<_>>())
 }
 
 /// A duration in a readable unit.
@@ -200,9 +218,9 @@ fn backtrace(frames: &[Frame]) -> String {
     let is_ours = |frame: &&Frame| {
         let lies_in = |places: &[&str]| places.iter().any(|place| frame.at.contains(place));
         let name = frame.function.trim_start_matches('<');
-        let is_known = name.starts_with("duramen::") || !frame.at.is_empty();
-        let is_news = !OWN_FUNCTIONS.iter().any(|own| name.starts_with(own));
-        is_known && is_news && !lies_in(&OWN_MACHINERY) && !lies_in(&FOREIGN)
+        let is_known = name.starts_with("duramen") || !frame.at.is_empty();
+        let is_informative = !OWN_FUNCTIONS.iter().any(|own| name.starts_with(own));
+        is_known && is_informative && !lies_in(&OWN_FILES) && !lies_in(&FOREIGN)
     };
     let mut ours: Vec<&Frame> = frames.iter().filter(is_ours).collect();
     if ours.is_empty() {
@@ -210,8 +228,8 @@ fn backtrace(frames: &[Frame]) -> String {
     }
     let left_out = frames.len() - ours.len();
     let rows: Vec<_> =
-        ours.iter().map(|frame| [frame.at.clone(), frame.function.clone()]).collect();
-    format!("\nbacktrace: duramen's frames, {left_out} others with --json\n{}", table(&rows, "  "))
+        ours.iter().map(|frame| vec![frame.at.clone(), frame.function.clone()]).collect();
+    format!("\nbacktrace: duramen's frames, {left_out} others with --json\n{}", indented(&rows))
 }
 
 #[cfg(test)]
@@ -270,6 +288,19 @@ mod tests {
         assert!(places.is_sorted(), "{text}");
         assert!(!text.contains("{{closure}}") && !text.contains("core::panicking"), "{text}");
         assert!(!text.contains("  40  "), "{text}");
+    }
+
+    #[test]
+    fn a_backtrace_without_line_numbers_keeps_the_frames_of_all_our_crates() {
+        let functions = [
+            "core::panicking::panic",
+            "duramen_state::services::host::run",
+            "duramen_supervision::exit::contained",
+            "<duramen_supervision::instance::Instance<A> as Future>::poll",
+        ];
+        let frames = functions.map(|name| Frame { function: name.into(), at: String::new() });
+        let text = backtrace(&frames);
+        assert!(text.contains("3 others") && text.contains("duramen_state::"), "{text}");
     }
 
     #[test]

@@ -2,9 +2,9 @@
 
 mod purges;
 
-use super::observe::table::{align, time_ms};
 use super::path::path;
 use super::shape::Shape;
+use super::table::{align, time_ms};
 use super::{Class, Failure, block_on, serve};
 use bytes::Bytes;
 use clap::{Args, Subcommand};

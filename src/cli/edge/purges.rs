@@ -7,8 +7,8 @@ use duramen::edge::Edge;
 use duramen::log::batch::{BatchBuilder, BatchLimits, records};
 use duramen::model::{Clock, Offset, Record, SystemClock, TopicName};
 use duramen::wire::client::{
-    ClusterChunks, ClusterClient, Consistency, FetchOptions, Place, Position, ProducerOptions,
-    Target,
+    ClusterChunks, ClusterClient, Consistency, FetchOptions, Partitioning, Position,
+    ProducerOptions, Target,
 };
 use duramen::wire::pb::duramen::v1::{CreateTopicRequest, TopicSettings};
 use http::Uri;
@@ -108,7 +108,7 @@ pub async fn purge(PurgeArgs { url, topic }: PurgeArgs) -> Result<(), Failure> {
     let batch = pushed.ok_or_else(|| Failure::new(Class::BadInput, "the URL is too long"))?;
     let name = topic.purge_topic.as_str();
     let mut producer = cluster.producer(name, ProducerOptions::default());
-    let stored = producer.send(Place::Partition(0), batch.into_bytes()).await?.await?;
+    let stored = producer.send(Partitioning::Partition(0), batch.into_bytes()).await?.await?;
     let offset = stored.ack.base_offset;
     stdout::write_text(&format!("purged {url} (offset {offset} of {name})\n"))
 }

@@ -1,7 +1,7 @@
 //! `duramen actor`: acts on a part of a running node, and prints what happens next.
 
-use super::table::align;
 use super::{Common, Failure, asked, block_on, connect};
+use crate::cli::table::align;
 use clap::{Args, Subcommand};
 use duramen::model::escape::one_line;
 use duramen::wire::pb::duramen::v1::{Action, CommandResponse};

@@ -1,8 +1,8 @@
 //! `duramen dns`: rules that spoil answers of a node's DNS port, for tests of its clients.
 
-use super::table::align;
 use super::{Class, Common, Failure, asked, block_on, connect};
 use crate::cli::duration::duration;
+use crate::cli::table::align;
 use clap::{Args, Subcommand};
 use duramen::wire::pb::duramen::v1::{DnsFault, DnsFaults};
 use std::time::Duration;

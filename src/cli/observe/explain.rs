@@ -1,10 +1,10 @@
 //! `duramen explain`: why something waits, since when, what will happen next and what to type.
 
-use super::table::time_ms;
 use super::{Common, Failure, asked, block_on, connect};
 use crate::cli::cluster::About;
 use crate::cli::cluster::group::explained as explained_group;
 use crate::cli::cluster::queue::explained as explained_queue;
+use crate::cli::table::time_ms;
 use clap::{Args, Subcommand};
 use duramen::model::escape::one_line;
 use duramen::wire::pb::duramen::v1::Explanation;

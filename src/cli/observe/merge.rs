@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_unseen_is_told_by_its_time() {
+    fn a_message_whose_sending_was_not_seen_is_ordered_by_its_time() {
         let one = vec![sent(1, 20, "Heartbeat(1/0 n2#4->n3#7 term 5, commit 3)")];
         assert_eq!(merged(vec![one, vec![received(8, 10, VOTE)]]), [(1, 8), (0, 1)]);
     }

@@ -12,7 +12,6 @@ mod merge;
 pub mod plugin;
 pub mod ps;
 mod sequence;
-pub mod table;
 pub mod tap;
 pub mod top;
 

@@ -1,7 +1,7 @@
 //! `duramen plugin`: lists and calls the plugins of a running node.
 
-use super::table::{align, dash};
 use super::{Class, Common, Failure, NodeAddress, asked, block_on, connect, explained, stdout};
+use crate::cli::table::{align, dash};
 use clap::{Args, Subcommand};
 use duramen::wire::client::{ClientError, Observer};
 use duramen::wire::pb::duramen::v1::{ListPluginsResponse, PluginText};

@@ -1,7 +1,7 @@
 //! `duramen ps`: the parts of a node and their current state.
 
-use super::table::{align, dash, time, time_ms};
 use super::{Failure, NodeAddress, Shape, asked, block_on, connect};
+use crate::cli::table::{align, dash, time, time_ms};
 use clap::Args;
 use duramen::model::Timestamp;
 use duramen::model::escape::one_line;

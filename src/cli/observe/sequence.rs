@@ -4,7 +4,7 @@
 //! another request. The chain is therefore followed backwards: from the message whose handler
 //! gave the answer, along the causes, to the first message handled after the request arrived.
 
-use crate::cli::observe::table::time;
+use crate::cli::table::time;
 use duramen::wire::pb::duramen::v1::Envelope;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_request_that_set_the_flush_going_is_told_as_another_one() {
+    fn a_later_request_that_started_the_flush_is_drawn_as_another_one() {
         let request = envelope(10, 0, "", RAFT, "Propose", 100);
         let later = envelope(11, 0, "", RAFT, "Propose", 200);
         let mut story = vec![request.clone(), later];

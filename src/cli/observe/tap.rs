@@ -2,7 +2,6 @@
 //! sequence diagram.
 
 use super::sequence::Sequencer;
-use super::table::time;
 use super::{
     Class, Failure, NodeAddress, Shape, block_on, connect, explained, failed, json_line, many,
     stdout,
@@ -11,6 +10,7 @@ use crate::cli::address::addresses;
 use crate::cli::duration::duration;
 use crate::cli::path::path;
 use crate::cli::secure::ClientArgs;
+use crate::cli::table::time;
 use clap::Args;
 use duramen::model::Timestamp;
 use duramen::model::escape::one_line;

@@ -1,9 +1,9 @@
 //! `duramen top`: lists a node's parts, the busiest first, again and again.
 
 use super::ps::{handling, headline, remarks, slowest};
-use super::table::align;
 use super::{Failure, NodeAddress, Shape, asked, block_on, connect, json_line, stdout};
 use crate::cli::duration::duration;
+use crate::cli::table::align;
 use clap::Args;
 use duramen::model::escape;
 use duramen::wire::pb::duramen::v1::{Place, TreeResponse};

@@ -34,7 +34,6 @@ pub struct Sent {
     largest: Largest,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Ledger {
     totals: Totals,
@@ -177,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_of_several_partitions_are_not_told_as_those_of_one() {
+    fn offsets_of_several_partitions_are_not_reported_as_those_of_one() {
         let mut ledger = Ledger::default();
         let sent: Vec<Sent> = [1, 1, 1].map(|records| ledger.sent(&batch(records))).into();
         ledger.settle(sent[0], vec![stored_in(1, 0, Durability::Fsync)]);
@@ -188,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_batch_that_failed_nothing_counts_and_what_may_be_stored_is_told() {
+    fn nothing_counts_after_a_failed_batch_and_what_may_be_stored_is_reported() {
         let mut ledger = Ledger::default();
         let sent: Vec<Sent> = [1, 2, 4].map(|records| ledger.sent(&batch(records))).into();
         ledger.settle(sent[0], vec![failed(true)]);

@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_cannot_be_stored_is_told_with_what_is_stored_and_the_line_to_go_on_with() {
+    fn the_error_for_a_bad_line_says_what_is_stored_and_where_to_continue() {
         let failure = || Failure::new(Class::BadInput, "line 1001 is too large").advice("split it");
         let text = with_place(failure(), totals(), 0, true, &args()).to_string();
         assert!(text.contains("acknowledged 1000 records"), "{text}");

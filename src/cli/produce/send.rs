@@ -5,7 +5,7 @@ use super::ledger::{Failed, Ledger, Sent};
 use crate::cli::progress::Progress;
 use crate::cli::{Class, Failure};
 use duramen::ops::signals::StopSignal;
-use duramen::wire::client::{ClientError, ClusterProducer, Delivered, Place};
+use duramen::wire::client::{ClientError, ClusterProducer, Delivered, Partitioning};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc;
@@ -74,7 +74,7 @@ impl Sending {
                         let mut receipts = Vec::new();
                         for (chosen, batch) in encoded.batches {
                             let partition = chosen.or(self.partition);
-                            let place = partition.map_or(Place::Any, Place::Partition);
+                            let place = partition.map_or(Partitioning::Any, Partitioning::Partition);
                             receipts.push(producer.send(place, batch).await);
                         }
                         open.push_back(async move {

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_end_is_told_and_is_no_failure() {
+    fn a_torn_end_is_reported_and_is_no_failure() {
         let report = report(Tail::Torn { reason: "a short frame".into() });
         assert_eq!(
             report_text(&report, &file_name(&report.path)),

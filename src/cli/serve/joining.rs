@@ -9,7 +9,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Resolves if the node can never join, because none of the given ports is for gossip.
-pub async fn nobody_to_join(node: &Node, gossip: GossipSettings) -> Failure {
+pub async fn no_node_to_join(node: &Node, gossip: GossipSettings) -> Failure {
     let GossipSettings { join, multicast, .. } = gossip;
     let mut pause = PATIENCE;
     while !join.is_empty() && multicast.is_none() && node.data_dir().cluster().is_none() {

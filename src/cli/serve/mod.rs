@@ -1,33 +1,26 @@
 //! `duramen serve`: runs a node with its settings and logger, until a signal stops it.
 
+mod flags;
 mod greeting;
 mod joining;
 mod reload;
+mod running;
 
-use super::exit::Class;
 use super::path::path;
-use super::{Failure, allocator};
+use super::{Class, Failure};
 use clap::Args;
-use duramen::api::partition::PartitionState;
 use duramen::model::SystemClock;
-use duramen::node::{MirrorPlan, Node, Surroundings};
-use duramen::ops::logger::{self, LoggerHandle};
-use duramen::ops::notify::Notifier;
+use duramen::node::{MirrorPlan, Node};
+use duramen::ops::logger;
 use duramen::ops::settings::fields::addresses;
-use duramen::ops::settings::{Flag, Loaded, Settings, Sources, show_duration};
-use duramen::ops::signals::{Request, Signals, StopSignal};
+use duramen::ops::settings::{Loaded, Settings, Sources};
 use reload::Reloader;
+use running::serve;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use slog::{Logger, crit, error, info, warn};
-use std::path::{Path, PathBuf};
-use std::pin::pin;
+use slog::{Logger, error, info, warn};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// The multicast group of --discover.
-const MULTICAST_GROUP: &str = "239.255.84.0:8402";
-/// How often the progress of recovery is reported to the service manager.
-const RECOVERY_NOTICE_INTERVAL: Duration = Duration::from_secs(3);
 /// Arguments of `duramen serve`. Each is also a setting: see `duramen config sample`.
 #[derive(Debug, Default, Args)]
 pub struct ServeArgs {
@@ -136,66 +129,6 @@ pub struct ServeArgs {
     pub(super) dry_run: bool,
 }
 
-impl ServeArgs {
-    fn flags(&self) -> Result<Vec<Flag>, Failure> {
-        let insecure = self.insecure_listen.then(|| "true".to_owned());
-        let debug_dir = self.debug.then(|| std::env::temp_dir().display().to_string());
-        let debug_ratio = self.debug.then(|| "1".to_owned());
-        let list = |parts: &[String]| (!parts.is_empty()).then(|| parts.join(","));
-        let discover = self.discover.then(|| MULTICAST_GROUP.to_owned());
-        let gossip_key = self.gossip_key_file.as_deref().map(read_key).transpose()?;
-        // An empty name means none, as in the book *Distributed Services with Go*.
-        let named = |file: &Option<String>| {
-            file.clone().map(|file| if file.is_empty() { "none".to_owned() } else { file })
-        };
-        let flags = [
-            ("--data-dir", "data_dir", &self.data_dir),
-            ("--rpc-addr", "rpc.addr", &self.rpc_addr),
-            ("--http-addr", "http.addr", &self.http_addr),
-            ("--kafka-addr", "kafka.addr", &self.kafka_addr),
-            ("--dns-addr", "dns.addr", &self.dns_addr),
-            ("--dns-records", "dns.records", &self.dns_records),
-            ("--dns-upstream", "dns.upstream", &self.dns_upstream),
-            ("--gossip-addr", "gossip.addr", &self.gossip_addr),
-            ("--join", "gossip.join", &list(&self.join)),
-            ("--discover", "gossip.multicast", &discover),
-            ("--gossip-key-file", "gossip.key", &gossip_key),
-            ("--node-name", "node.name", &self.node_name),
-            ("--peer-addr", "cluster.advertise_rpc", &self.peer_addr),
-            ("--label", "node.labels", &list(&self.label)),
-            ("--forward", "rpc.forward", &self.forward),
-            ("--token-keys-file", "access.token_keys_file", &self.token_keys_file),
-            ("--acl-model-file", "access.model_file", &named(&self.acl_model_file)),
-            ("--acl-policy-file", "access.policy_file", &named(&self.acl_policy_file)),
-            ("--durability", "log.durability", &self.durability),
-            ("--log", "logger.spec", &self.log),
-            ("--log-format", "logger.format", &self.log_format),
-            ("--debug", "telemetry.debug_dir", &debug_dir),
-            ("--debug", "telemetry.traces_ratio", &debug_ratio),
-            ("--tls-dir", "tls.dir", &self.tls_dir),
-            ("--server-tls-cert-file", "tls.cert_file", &named(&self.server_tls_cert_file)),
-            ("--server-tls-key-file", "tls.key_file", &named(&self.server_tls_key_file)),
-            ("--server-tls-ca-file", "tls.ca_file", &named(&self.server_tls_ca_file)),
-            ("--peer-tls-cert-file", "tls.peer_cert_file", &named(&self.peer_tls_cert_file)),
-            ("--peer-tls-key-file", "tls.peer_key_file", &named(&self.peer_tls_key_file)),
-            ("--peer-tls-ca-file", "tls.peer_ca_file", &named(&self.peer_tls_ca_file)),
-            ("--insecure-listen", "insecure_listen", &insecure),
-        ];
-        let given = flags.into_iter();
-        Ok(given
-            .filter_map(|(name, key, value)| Some(Flag { name, key, value: value.clone()? }))
-            .collect())
-    }
-}
-
-/// Reads the key from its file: on the command line everyone on the machine could see it.
-#[allow(clippy::disallowed_methods, reason = "the edge where the file of the key is read")]
-fn read_key(file: &Path) -> Result<String, Failure> {
-    let what = format!("cannot read the gossip key from {}", file.display());
-    let text = std::fs::read(file).and_then(duramen::model::text_of);
-    text.map_err(|error| Failure::io(&what, &error))
-}
-
 /// Serves until a signal or a failure that the node cannot contain. Blocks.
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
     run_as(args, None)
@@ -280,254 +213,5 @@ pub(super) fn raise_open_files(logger: &Logger) {
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
         warn!(logger, "cannot raise the limit of open files"; "error" => %error);
-    }
-}
-
-/// Runs a node from its start to its end. Needs an actix system.
-async fn serve(
-    reloader: Reloader,
-    mirror: Option<MirrorPlan>,
-    logger: &Logger,
-    handle: &LoggerHandle,
-) -> Result<(), Failure> {
-    // Listen first: a signal during the start must not kill the process before it can stop in order.
-    let mut signals =
-        Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
-    let settings = reloader.settings().clone();
-    let grace = settings.shutdown.grace;
-    let notifier = Notifier::new(logger.clone());
-    let log_control = Some(handle.control());
-    let surroundings = Surroundings { log_control, mirror, ..Surroundings::of(logger.clone()) };
-    let node = Node::start_with(&settings, surroundings)?;
-    node.show_settings(reloader.loaded());
-    let mut life = Life { node: &node, settings, reloader, notifier, logger, handle };
-    let ended = life.until_its_end(&mut signals).await;
-    life.notifier.stopping();
-    node.data_dir().remove_ports();
-    tokio::select! {
-        () = node.shutdown(grace) => {
-            info!(logger, "duramen has stopped");
-            ended
-        }
-        signal = second_stop(&mut signals) => {
-            Err(Failure::new(Class::Signal(signal), "stopped before everything was closed")
-                .cause(format!("it received a second signal ({signal})"))
-                .advice("nothing: acknowledged records are stored, and the next start recovers \
-                         them"))
-        }
-    }
-}
-
-/// Waits for a second signal to stop.
-async fn second_stop(signals: &mut Signals) -> StopSignal {
-    loop {
-        if let Request::Drain(signal) | Request::LeaveNow(signal) = signals.next().await {
-            return signal;
-        }
-    }
-}
-
-struct Life<'n> {
-    node: &'n Node,
-    settings: Settings,
-    reloader: Reloader,
-    notifier: Notifier,
-    logger: &'n Logger,
-    handle: &'n LoggerHandle,
-}
-
-impl Life<'_> {
-    /// Handles signals until one asks to stop (`Ok`) or the node fails.
-    async fn until_its_end(&mut self, signals: &mut Signals) -> Result<(), Failure> {
-        let (node, notifier) = (self.node, self.notifier.clone());
-        let mut announced =
-            pin!(announce(node, self.settings.clone(), notifier.clone(), self.logger.clone()));
-        let mut failed = pin!(node.failed());
-        let mut watched = pin!(notifier.feed_watchdog(async || !node.tree().status().is_empty()));
-        let mut given_back = pin!(allocator::give_back());
-        let mut nobody_to_join = pin!(joining::nobody_to_join(node, self.settings.gossip.clone()));
-        let (mut is_announced, mut is_watched) = (false, true);
-        loop {
-            tokio::select! {
-                request = signals.next() => match request {
-                    Request::Drain(signal) | Request::LeaveNow(signal) => {
-                        info!(self.logger, "draining"; "signal" => %signal,
-                            "grace" => show_duration(self.settings.shutdown.grace));
-                        return Ok(());
-                    }
-                    Request::Reload => self.reload(is_announced),
-                    Request::DumpTree => self.dump_tree(),
-                    Request::ReopenFiles => info!(self.logger, "there are no log files to reopen"),
-                },
-                reason = &mut failed => {
-                    crit!(self.logger, "the node gives up"; "reason" => &reason);
-                    return Err(Failure::new(Class::Runtime, "the node gave up").cause(reason)
-                        .advice("the log lines above show the cause; a restart recovers from disk"));
-                }
-                failure = &mut nobody_to_join => return Err(failure),
-                () = &mut announced, if !is_announced => is_announced = true,
-                () = &mut watched, if is_watched => is_watched = false,
-                never = &mut given_back => match never {},
-            }
-        }
-    }
-
-    fn reload(&mut self, is_announced: bool) {
-        self.notifier.reloading();
-        self.node.reload_certificates();
-        self.reloader.reload(self.handle, self.logger);
-        self.node.show_settings(self.reloader.loaded());
-        self.node.advertise_kafka(self.reloader.settings().kafka.advertised_addr.as_ref());
-        // This notice also says "ready": send it only when that is true.
-        if is_announced {
-            self.notifier.ready("serving");
-        }
-    }
-
-    fn dump_tree(&self) {
-        let root = self.node.tree().status();
-        let mut places = vec![&root];
-        while let Some(place) = places.pop() {
-            info!(self.logger, "tree"; "actor" => %place.path, "state" => %place.state,
-                "life" => place.generation, "restarts" => place.restarts,
-                "in_flight" => place.in_flight, "refused" => place.refused);
-            places.extend(place.children.iter().rev());
-        }
-    }
-}
-
-/// Reports the progress of recovery, then announces that the node is ready.
-async fn announce(node: &Node, settings: Settings, notifier: Notifier, logger: Logger) {
-    let mut ready = pin!(node.ready());
-    let mut recovering = tokio::time::interval(RECOVERY_NOTICE_INTERVAL);
-    let state = loop {
-        tokio::select! {
-            biased;
-            state = &mut ready => break state,
-            _ = recovering.tick() => {
-                notifier.extend_start(RECOVERY_NOTICE_INTERVAL * 10);
-                let all = node.partitions().list();
-                let handles =
-                    all.iter().filter_map(|(topic, n, _)| node.partitions().get(topic.as_str(), *n));
-                let mut states = handles.map(|partition| partition.state());
-                if let Some((state, reason)) =
-                    states.find(|(state, _)| *state != PartitionState::Serving)
-                {
-                    notifier.status(&format!("{} {reason}", state.name()));
-                }
-            }
-        }
-    };
-    let addresses = node.ports().listening().map(|(port, addr)| (port.section, addr));
-    if let Err(error) = node.data_dir().write_addresses(addresses.collect()) {
-        // The disk may be full. The node serves all the same, and its addresses are logged below.
-        warn!(logger, "cannot write ports.json to the data directory"; "error" => %error);
-    }
-    if !node.data_dir().keeps_names() {
-        warn!(
-            logger,
-            "the file system of the data directory cannot sync directories (shared folders, 9p \
-            and old CIFS): after a power cut of the host files may be missing; keep data on a local disk"
-        );
-    }
-    notifier.ready(state.name());
-    info!(logger, "ready"; "state" => state.name(), "node_id" => node.node_id(), node.ports());
-    greeting::print(node, &settings);
-}
-
-#[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "a test writes the file of a key")]
-mod tests {
-    use super::*;
-    use clap::Parser;
-    use duramen::ops::settings::{GossipKey, HostPort};
-
-    #[derive(Debug, Parser)]
-    struct Line {
-        #[command(flatten)]
-        serve: ServeArgs,
-    }
-
-    fn flags(line: &[&str]) -> Result<Vec<Flag>, Failure> {
-        let line = ["duramen"].iter().chain(line);
-        Line::try_parse_from(line).unwrap().serve.flags()
-    }
-
-    #[test]
-    fn the_flags_of_a_cluster_are_settings() {
-        let key = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(key.path(), format!("{}\n", "07".repeat(32))).unwrap();
-        let key_file = key.path().display().to_string();
-        let flags = flags(&[
-            "--gossip-addr=127.0.0.1:1",
-            "--join=10.0.0.7:8401,n2.example.net:8401",
-            "--join=n3.example.net:8401",
-            "--node-name=n9",
-            "--peer-addr=n9.example.net:8400",
-            "--label=rack=a",
-            "--label=zone=b",
-            "--discover",
-            "--gossip-key-file",
-            &key_file,
-        ]);
-        let loaded = Sources { flags: flags.unwrap(), ..Sources::default() }.layer().unwrap();
-        let Settings { gossip, node, cluster, .. } = &loaded.settings;
-        assert_eq!(gossip.addr, "127.0.0.1:1".parse().unwrap());
-        assert_eq!(gossip.join.len(), 3);
-        assert_eq!(gossip.key.as_ref().map(GossipKey::bytes), Some([7; 32]));
-        assert_eq!(gossip.multicast, Some(MULTICAST_GROUP.parse().unwrap()));
-        assert_eq!(node.shown_name(), "n9");
-        assert_eq!((node.labels.0["rack"].as_str(), node.labels.0["zone"].as_str()), ("a", "b"));
-        let peer_addr = cluster.advertise_rpc.as_ref().map(HostPort::as_str);
-        assert_eq!(peer_addr, Some("n9.example.net:8400"));
-    }
-
-    const BOOKS: [&str; 8] = [
-        "server-tls-cert-file",
-        "server-tls-key-file",
-        "server-tls-ca-file",
-        "peer-tls-cert-file",
-        "peer-tls-key-file",
-        "peer-tls-ca-file",
-        "acl-model-file",
-        "acl-policy-file",
-    ];
-
-    /// A configuration file with the book's names, each with a path of its own below `dir`.
-    fn books_file(dir: &str) -> Option<(PathBuf, String)> {
-        let lines = BOOKS.map(|name| format!("{name}: {dir}/{name}\n"));
-        Some(("config.yaml".into(), lines.concat()))
-    }
-
-    #[test]
-    fn flags_with_the_books_names_set_what_its_file_sets() {
-        let line = BOOKS.map(|name| format!("--{name}=/etc/{name}"));
-        let flags = flags(&line.each_ref().map(String::as_str)).unwrap();
-        let of_flags = Sources { flags, ..Sources::default() }.layer().unwrap();
-        let of_file = Sources { file: books_file("/etc"), ..Sources::default() }.layer().unwrap();
-        assert_eq!(of_flags.settings, of_file.settings);
-        assert!(of_flags.settings.tls.is_on());
-    }
-
-    #[test]
-    fn a_flag_with_the_books_name_goes_before_the_environment_and_the_file() {
-        let given = flags(&["--server-tls-cert-file=/flag", "--peer-tls-ca-file="]).unwrap();
-        let environment = ["CERT_FILE", "KEY_FILE", "PEER_CA_FILE"]
-            .map(|key| (format!("DURAMEN_TLS_{key}"), "/environment".to_owned()));
-        let (flags, environment, file) = (given, environment.into(), books_file("/file"));
-        let sources = Sources { flags, environment, file, ..Sources::default() };
-        let loaded = sources.layer().unwrap();
-        let tls = &loaded.settings.tls;
-        assert_eq!(tls.cert_file.as_deref(), Some(Path::new("/flag")));
-        assert_eq!(tls.key_file.as_deref(), Some(Path::new("/environment")));
-        assert_eq!(tls.ca_file.as_deref(), Some(Path::new("/file/server-tls-ca-file")));
-        assert_eq!(tls.peer_ca_file, None, "an empty name is none, as in the book");
-        assert_eq!(loaded.origin("tls.cert_file").to_string(), "--server-tls-cert-file");
-    }
-
-    #[test]
-    fn a_file_of_a_key_that_is_not_there_is_named() {
-        let failure = flags(&["--gossip-key-file=/nowhere/key"]).unwrap_err();
-        assert!(failure.to_string().contains("/nowhere/key"), "{failure}");
     }
 }

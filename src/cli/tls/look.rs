@@ -1,8 +1,8 @@
 //! Shows certificates and revocation lists, and checks whether they can be used.
 
 use super::{Class, Failure, ShowArgs, VerifyArgs};
-use crate::cli::observe::table::align;
 use crate::cli::stdout;
+use crate::cli::table::align;
 use duramen::guards::tls::{
     Credentials, Described, RevokedList, Side, TlsFiles, certificates_in, describe, lists_in, unfit,
 };
@@ -149,7 +149,7 @@ fn pem_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
             files.push(path);
         }
     }
-    files.sort();
+    files.sort_unstable();
     Ok(files)
 }
 

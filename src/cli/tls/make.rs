@@ -3,7 +3,9 @@
 
 use super::{Class, ClientArgs, Failure, InitArgs, NodeArgs, RevokeArgs};
 use crate::cli::stdout;
-use duramen::guards::tls::{Authority, Host, IssueError, Issued, TlsError, Wanted, is_name};
+use duramen::guards::tls::{
+    Authority, CertificateOwner, Host, IssueError, Issued, TlsError, is_name,
+};
 use duramen::model::{Clock, SystemClock, Timestamp};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -51,9 +53,10 @@ pub fn init(args: InitArgs) -> Result<(), Failure> {
     }
     let now = now();
     let (authority, ca) = Authority::new(&format!("duramen CA of {name}"), now, CA_DAYS)?;
-    let node = Wanted::Node { name: name.clone(), hosts, also_client: false };
+    let node = CertificateOwner::Node { name: name.clone(), hosts, also_client: false };
     let node = authority.issue(&node, now, made.days)?;
-    let first = authority.issue(&Wanted::Client { name: client.clone() }, now, made.days)?;
+    let first =
+        authority.issue(&CertificateOwner::Client { name: client.clone() }, now, made.days)?;
     make_directory(dir)?;
     for (stem, issued) in [("ca", &ca), ("node", &node), ("client", &first)] {
         put(dir, stem, issued)?;
@@ -71,7 +74,7 @@ pub fn client(args: ClientArgs) -> Result<(), Failure> {
     let ClientArgs { name, made } = args;
     check_name(&name)?;
     let to = made.dir.join("clients").join(&name);
-    let wanted = Wanted::Client { name: name.clone() };
+    let wanted = CertificateOwner::Client { name: name.clone() };
     issue_into(&made, &to, "client", &wanted)?;
     let to = to.display();
     stdout::write_text(&format!(
@@ -85,7 +88,7 @@ pub fn node(args: NodeArgs) -> Result<(), Failure> {
     check_name(&name)?;
     let to = made.dir.join("nodes").join(&name);
     let hosts = hosts(&host)?;
-    let wanted = Wanted::Node { name: name.clone(), hosts, also_client: client };
+    let wanted = CertificateOwner::Node { name: name.clone(), hosts, also_client: client };
     issue_into(&made, &to, "node", &wanted)?;
     let to = to.display();
     stdout::write_text(&format!(
@@ -94,7 +97,12 @@ pub fn node(args: NodeArgs) -> Result<(), Failure> {
     ))
 }
 
-fn issue_into(made: &super::Made, to: &Path, stem: &str, wanted: &Wanted) -> Result<(), Failure> {
+fn issue_into(
+    made: &super::IssueArgs,
+    to: &Path,
+    stem: &str,
+    wanted: &CertificateOwner,
+) -> Result<(), Failure> {
     let (ca, authority) = authority(&made.dir)?;
     let files =
         [to.join("ca.pem"), to.join(format!("{stem}.pem")), to.join(format!("{stem}-key.pem"))];
@@ -119,7 +127,7 @@ pub fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
     // Skip files, such as an archive of a node's directory.
     let nodes = nodes.map(|node| node.path()).filter(|node| node.is_dir());
     let mut lists: Vec<PathBuf> = nodes.map(|node| node.join("crl.pem")).collect();
-    lists.sort();
+    lists.sort_unstable();
     lists.insert(0, dir.join("crl.pem"));
     let mut before = Vec::new();
     // Nodes' lists too: the CA's own may be an older copy, and no revocation may be lost.

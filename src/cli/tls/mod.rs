@@ -49,7 +49,7 @@ enum TlsCommand {
 }
 
 #[derive(Debug, Args)]
-struct Made {
+struct IssueArgs {
     /// The directory of the CA and of the files that it creates.
     #[arg(
         long, value_name = "DIR", env = "DURAMEN_TLS_DIR",
@@ -64,7 +64,7 @@ struct Made {
 #[derive(Debug, Args)]
 struct InitArgs {
     #[command(flatten)]
-    made: Made,
+    made: IssueArgs,
     /// The node's name, the same as its --node-name [default: the host's name].
     #[arg(long, value_name = "NAME")]
     node_name: Option<String>,
@@ -82,7 +82,7 @@ struct ClientArgs {
     /// The client's name, to which permissions are given.
     name: String,
     #[command(flatten)]
-    made: Made,
+    made: IssueArgs,
 }
 
 #[derive(Debug, Args)]
@@ -97,7 +97,7 @@ struct NodeArgs {
     #[arg(long)]
     client: bool,
     #[command(flatten)]
-    made: Made,
+    made: IssueArgs,
 }
 
 #[derive(Debug, Args)]

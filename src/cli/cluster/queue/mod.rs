@@ -57,15 +57,15 @@ enum Act {
 
 /// A queue within its namespace.
 #[derive(Debug, Clone)]
-struct Place {
+struct QueuePath {
     namespace: String,
     queue: String,
 }
 
-fn place(text: &str) -> Result<Place, String> {
+fn queue_path(text: &str) -> Result<QueuePath, String> {
     match text.split_once('/') {
         Some((namespace, queue)) if !namespace.is_empty() && !queue.is_empty() => {
-            Ok(Place { namespace: namespace.into(), queue: queue.into() })
+            Ok(QueuePath { namespace: namespace.into(), queue: queue.into() })
         }
         _ => Err("expected NAMESPACE/QUEUE, for example mail/welcome".into()),
     }
@@ -74,8 +74,8 @@ fn place(text: &str) -> Result<Place, String> {
 #[derive(Debug, Args)]
 struct Enqueue {
     /// The queue, as NAMESPACE/QUEUE.
-    #[arg(value_parser = place)]
-    to: Place,
+    #[arg(value_parser = queue_path)]
+    to: QueuePath,
     /// The message; without one, each line of standard input is a message.
     text: Option<String>,
     /// Lower numbers are delivered first.
@@ -103,8 +103,8 @@ struct Enqueue {
 #[derive(Debug, Args)]
 struct Dequeue {
     /// The queue, as NAMESPACE/QUEUE.
-    #[arg(value_parser = place)]
-    from: Place,
+    #[arg(value_parser = queue_path)]
+    from: QueuePath,
     /// How many messages at most.
     #[arg(short = 'n', long, default_value_t = 1)]
     limit: u32,
@@ -148,8 +148,8 @@ struct Nack {
 #[derive(Debug, Args)]
 struct Peek {
     /// The queue, as NAMESPACE/QUEUE.
-    #[arg(value_parser = place)]
-    queue: Place,
+    #[arg(value_parser = queue_path)]
+    queue: QueuePath,
     /// How many messages at most.
     #[arg(short = 'n', long, default_value_t = 10)]
     limit: u32,
@@ -168,8 +168,8 @@ struct Stats {
 #[derive(Debug, Args)]
 struct Purge {
     /// The queue, as NAMESPACE/QUEUE.
-    #[arg(value_parser = place)]
-    queue: Place,
+    #[arg(value_parser = queue_path)]
+    queue: QueuePath,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
@@ -180,8 +180,8 @@ struct Purge {
 #[derive(Debug, Args)]
 struct Redrive {
     /// The dead-letter queue, as NAMESPACE/QUEUE.dead.
-    #[arg(value_parser = place)]
-    queue: Place,
+    #[arg(value_parser = queue_path)]
+    queue: QueuePath,
     #[command(flatten)]
     about: About,
 }
@@ -213,7 +213,7 @@ pub fn run(args: QueueArgs) -> Result<(), Failure> {
         Act::Nack(Nack { ids, delay, attempt, about }) => {
             settle(&about, ids, attempt.unwrap_or_default(), Verdict::ReturnAfterMs(millis(delay)))
         }
-        Act::Peek(Peek { queue: Place { namespace, queue }, limit, about }) => {
+        Act::Peek(Peek { queue: QueuePath { namespace, queue }, limit, about }) => {
             let request = pb::PeekQueueRequest { namespace, queue, limit };
             let peeked = ask(&about, async |queue| queue.peek_queue(request.clone()).await)?;
             print(&about, &peeked.messages).map(drop)
@@ -223,7 +223,7 @@ pub fn run(args: QueueArgs) -> Result<(), Failure> {
             let stats = ask(&about, async |queue| queue.describe_queues(request.clone()).await)?;
             about.shape.print(&stats, status::as_tables)
         }
-        Act::Purge(Purge { queue: Place { namespace, queue }, yes, about }) => {
+        Act::Purge(Purge { queue: QueuePath { namespace, queue }, yes, about }) => {
             let what = format!("this removes all waiting messages of {namespace}/{queue}");
             let consent = Consent::to(&what, &queue, yes)?;
             let request = pb::SweepQueueRequest { namespace, queue };
@@ -231,7 +231,7 @@ pub fn run(args: QueueArgs) -> Result<(), Failure> {
             consent.tell(&format!("{} messages were removed", done.messages));
             counted(&about, done.messages, "removed")
         }
-        Act::Redrive(Redrive { queue: Place { namespace, queue }, about }) => {
+        Act::Redrive(Redrive { queue: QueuePath { namespace, queue }, about }) => {
             if !queue.ends_with(".dead") {
                 return Err(Failure::new(Class::BadInput, "this is no dead-letter queue")
                     .advice(format!("did you mean {namespace}/{queue}.dead?")));
@@ -275,7 +275,7 @@ fn counted(about: &About, messages: u64, done: &str) -> Result<(), Failure> {
 }
 
 fn enqueue(args: Enqueue) -> Result<(), Failure> {
-    let Place { namespace, queue } = args.to;
+    let QueuePath { namespace, queue } = args.to;
     let message = pb::QueueMessage {
         queue,
         priority: args.priority,
@@ -300,7 +300,7 @@ fn enqueue(args: Enqueue) -> Result<(), Failure> {
 }
 
 fn dequeue(args: Dequeue) -> Result<(), Failure> {
-    let Dequeue { from: Place { namespace, queue }, limit, wait, lease, ack, about } = args;
+    let Dequeue { from: QueuePath { namespace, queue }, limit, wait, lease, ack, about } = args;
     let mut left = wait;
     let messages = loop {
         let at_once = left.min(WAIT_AT_ONCE);

@@ -1,6 +1,6 @@
 //! What `duramen queue stats` and `duramen explain queue` print.
 
-use super::{Place, ask};
+use super::{QueuePath, ask};
 use crate::cli::cluster::{About, Class, Failure, align, dash};
 use duramen::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
@@ -44,13 +44,13 @@ fn as_table(stats: &pb::DescribeQueuesResponse) -> String {
 }
 
 /// Why workers get nothing from a queue, from its numbers.
-pub fn explained(place: &str, about: &About) -> Result<pb::Explanation, Failure> {
-    let Place { namespace, queue } =
-        super::place(place).map_err(|error| Failure::new(Class::BadInput, error))?;
+pub fn explained(path: &str, about: &About) -> Result<pb::Explanation, Failure> {
+    let QueuePath { namespace, queue } =
+        super::queue_path(path).map_err(|error| Failure::new(Class::BadInput, error))?;
     let request = pb::DescribeQueuesRequest { namespace };
     let stats = ask(about, async |queue| queue.describe_queues(request.clone()).await)?;
     let status = stats.queues.into_iter().find(|status| status.queue == queue);
-    let known = explanation(place, status.unwrap_or_default());
+    let known = explanation(path, status.unwrap_or_default());
     let away = stats.shards.iter().find(|shard| !shard.error.is_empty());
     let Some(pb::ShardStatus { shard, error, .. }) = away else { return Ok(known) };
     let rest = &known.sentence;
@@ -62,7 +62,7 @@ pub fn explained(place: &str, about: &About) -> Result<pb::Explanation, Failure>
     })
 }
 
-fn explanation(place: &str, status: pb::QueueStatus) -> pb::Explanation {
+fn explanation(path: &str, status: pb::QueueStatus) -> pb::Explanation {
     let pb::QueueStatus { ready, delayed, leased, next_in_ms, .. } = status;
     let next = next_in_ms.map_or_else(String::new, |millis| {
         format!("; the next one is ready in {:.1} s", millis as f64 / 1e3)
@@ -89,7 +89,7 @@ fn explanation(place: &str, status: pb::QueueStatus) -> pb::Explanation {
         }
     };
     pb::Explanation {
-        subject: format!("queue/{place}"),
+        subject: format!("queue/{path}"),
         reason: reason.into(),
         sentence,
         advice: advice.into(),

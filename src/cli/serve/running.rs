@@ -1,0 +1,170 @@
+//! Runs a node: starts it, announces that it is ready, handles signals, and stops it.
+
+use super::reload::Reloader;
+use super::{greeting, joining};
+use crate::cli::{Class, Failure, allocator};
+use duramen::api::partition::PartitionState;
+use duramen::node::{MirrorPlan, Node, Surroundings};
+use duramen::ops::logger::LoggerHandle;
+use duramen::ops::notify::Notifier;
+use duramen::ops::settings::{Settings, show_duration};
+use duramen::ops::signals::{Request, Signals, StopSignal};
+use slog::{Logger, crit, info, warn};
+use std::pin::pin;
+use std::time::Duration;
+
+/// How often the progress of recovery is reported to the service manager.
+const RECOVERY_NOTICE_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Runs a node from its start to its end. Needs an actix system.
+pub(super) async fn serve(
+    reloader: Reloader,
+    mirror: Option<MirrorPlan>,
+    logger: &Logger,
+    handle: &LoggerHandle,
+) -> Result<(), Failure> {
+    // Listen first: a signal during the start must not kill the process before it can stop in order.
+    let mut signals =
+        Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
+    let settings = reloader.settings().clone();
+    let grace = settings.shutdown.grace;
+    let notifier = Notifier::new(logger.clone());
+    let log_control = Some(handle.control());
+    let surroundings = Surroundings { log_control, mirror, ..Surroundings::of(logger.clone()) };
+    let node = Node::start_with(&settings, surroundings)?;
+    node.show_settings(reloader.loaded());
+    let mut running = RunningNode { node: &node, settings, reloader, notifier, logger, handle };
+    let ended = running.handle_signals(&mut signals).await;
+    running.notifier.stopping();
+    node.data_dir().remove_ports();
+    tokio::select! {
+        () = node.shutdown(grace) => {
+            info!(logger, "duramen has stopped");
+            ended
+        }
+        signal = second_stop(&mut signals) => {
+            Err(Failure::new(Class::Signal(signal), "stopped before everything was closed")
+                .cause(format!("it received a second signal ({signal})"))
+                .advice("nothing: acknowledged records are stored, and the next start recovers \
+                         them"))
+        }
+    }
+}
+
+/// Waits for a second signal to stop.
+async fn second_stop(signals: &mut Signals) -> StopSignal {
+    loop {
+        if let Request::Drain(signal) | Request::LeaveNow(signal) = signals.next().await {
+            return signal;
+        }
+    }
+}
+
+struct RunningNode<'n> {
+    node: &'n Node,
+    settings: Settings,
+    reloader: Reloader,
+    notifier: Notifier,
+    logger: &'n Logger,
+    handle: &'n LoggerHandle,
+}
+
+impl RunningNode<'_> {
+    /// Handles signals until one asks to stop (`Ok`) or the node fails.
+    async fn handle_signals(&mut self, signals: &mut Signals) -> Result<(), Failure> {
+        let (node, notifier) = (self.node, self.notifier.clone());
+        let mut announced =
+            pin!(announce(node, self.settings.clone(), notifier.clone(), self.logger.clone()));
+        let mut failed = pin!(node.failed());
+        let mut watched = pin!(notifier.feed_watchdog(async || !node.tree().status().is_empty()));
+        let mut given_back = pin!(allocator::give_back());
+        let mut no_node_to_join =
+            pin!(joining::no_node_to_join(node, self.settings.gossip.clone()));
+        let (mut is_announced, mut is_watched) = (false, true);
+        loop {
+            tokio::select! {
+                request = signals.next() => match request {
+                    Request::Drain(signal) | Request::LeaveNow(signal) => {
+                        info!(self.logger, "draining"; "signal" => %signal,
+                            "grace" => show_duration(self.settings.shutdown.grace));
+                        return Ok(());
+                    }
+                    Request::Reload => self.reload(is_announced),
+                    Request::DumpTree => self.dump_tree(),
+                    Request::ReopenFiles => info!(self.logger, "there are no log files to reopen"),
+                },
+                reason = &mut failed => {
+                    crit!(self.logger, "the node gives up"; "reason" => &reason);
+                    return Err(Failure::new(Class::Runtime, "the node gave up").cause(reason)
+                        .advice("the log lines above show the cause; a restart recovers from disk"));
+                }
+                failure = &mut no_node_to_join => return Err(failure),
+                () = &mut announced, if !is_announced => is_announced = true,
+                () = &mut watched, if is_watched => is_watched = false,
+                never = &mut given_back => match never {},
+            }
+        }
+    }
+
+    fn reload(&mut self, is_announced: bool) {
+        self.notifier.reloading();
+        self.node.reload_certificates();
+        self.reloader.reload(self.handle, self.logger);
+        self.node.show_settings(self.reloader.loaded());
+        self.node.advertise_kafka(self.reloader.settings().kafka.advertised_addr.as_ref());
+        // This notice also says "ready": send it only when that is true.
+        if is_announced {
+            self.notifier.ready("serving");
+        }
+    }
+
+    fn dump_tree(&self) {
+        let root = self.node.tree().status();
+        let mut places = vec![&root];
+        while let Some(place) = places.pop() {
+            info!(self.logger, "tree"; "actor" => %place.path, "state" => %place.state,
+                "life" => place.generation, "restarts" => place.restarts,
+                "in_flight" => place.in_flight, "refused" => place.refused);
+            places.extend(place.children.iter().rev());
+        }
+    }
+}
+
+/// Reports the progress of recovery, then announces that the node is ready.
+async fn announce(node: &Node, settings: Settings, notifier: Notifier, logger: Logger) {
+    let mut ready = pin!(node.ready());
+    let mut recovering = tokio::time::interval(RECOVERY_NOTICE_INTERVAL);
+    let state = loop {
+        tokio::select! {
+            biased;
+            state = &mut ready => break state,
+            _ = recovering.tick() => {
+                notifier.extend_start(RECOVERY_NOTICE_INTERVAL * 10);
+                let all = node.partitions().list();
+                let handles =
+                    all.iter().filter_map(|(topic, n, _)| node.partitions().get(topic.as_str(), *n));
+                let mut states = handles.map(|partition| partition.state());
+                if let Some((state, reason)) =
+                    states.find(|(state, _)| *state != PartitionState::Serving)
+                {
+                    notifier.status(&format!("{} {reason}", state.name()));
+                }
+            }
+        }
+    };
+    let addresses = node.ports().listening().map(|(port, addr)| (port.section, addr));
+    if let Err(error) = node.data_dir().write_addresses(addresses.collect()) {
+        // The disk may be full. The node serves all the same, and its addresses are logged below.
+        warn!(logger, "cannot write ports.json to the data directory"; "error" => %error);
+    }
+    if !node.data_dir().keeps_names() {
+        warn!(
+            logger,
+            "the file system of the data directory cannot sync directories (shared folders, 9p \
+            and old CIFS): after a power cut of the host files may be missing; keep data on a local disk"
+        );
+    }
+    notifier.ready(state.name());
+    info!(logger, "ready"; "state" => state.name(), "node_id" => node.node_id(), node.ports());
+    greeting::print(node, &settings);
+}
