@@ -98,21 +98,19 @@ impl Node {
         let mirrored = surroundings.mirror.take();
         let (base, sockets) = Base::open(settings, surroundings, mirrored.as_ref(), more)?;
         let partitions = base.partitions(mirrored.is_some())?;
-        let (audit, actor_logger) = (base.audit(), base.named("node/access"));
-        let access = Access::new(&base.settings, &base.data_dir, &base.clock, &audit, actor_logger);
+        let (audit, access) = base.audit_and_access();
         let read_only = mirrored.as_ref().map(MirrorPlan::read_only);
-        let (cluster, copies) = base.cluster(mirrored, partitions.registry());
+        let registry = partitions.registry();
+        let (cluster, copies) = base.cluster(mirrored, registry);
         access.clone().spawn(&base.root, Arc::clone(&cluster.control));
-        let metrics = base.metrics(partitions.registry(), copies, &access);
+        let metrics = base.metrics(registry, copies, &access);
         base.spawn_maintenance(&partitions, &cluster, &metrics);
         let view = base.view(&cluster, &access);
         let groups = base.groups(&view, &cluster);
-        let registry = partitions.registry().clone();
-        let topics = NodeTopics { partitions: registry, groups: groups.clone(), read_only };
+        let topics = NodeTopics { partitions: registry.clone(), groups: groups.clone(), read_only };
         base.copy_audit(&audit, &topics, &access);
-        let invalid_requests =
-            InvalidRequestLog::new(Arc::clone(&base.clock), base.named("node/frontends"));
-        let observer = base.observer(partitions.registry(), groups, &invalid_requests, &metrics);
+        let invalid_requests = base.invalid_request_log();
+        let observer = base.observer(registry, groups, &invalid_requests, &metrics);
         let ends = base.ends(&topics, &access);
         let context = FrontendContext {
             root: base.root.clone(),
@@ -137,8 +135,7 @@ impl Node {
             loaded: Arc::default(),
         };
         base.listen(&context, sockets);
-        let tree = metrics.tree.get_or_init(|| base.root.start()).clone();
-        base.announce(&tree);
+        let tree = base.start_tree(&metrics);
         Ok(Self {
             is_new: base.is_new,
             tree,
@@ -198,8 +195,7 @@ impl Base {
         let kafka_addr = ports.addr("kafka");
         let settings = Arc::new(advertise::settled(settings, rpc_addr, kafka_addr, &actor_logger));
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
-        let filter = log_control.clone().map(|control| Arc::new(control) as Arc<dyn MessageFilter>);
-        let hub = Hub::new(logger.clone(), filter, hub_limits(&settings));
+        let hub = new_hub(&settings, &logger, log_control.clone());
         let crashes = CrashStore::new(&settings, logger.clone());
         // Not the time itself: services combine the seed with the time, and the two would cancel out.
         let seed = seed.unwrap_or_else(|| chance_of_machine().next_u64());
@@ -335,11 +331,13 @@ impl Base {
         }
     }
 
-    fn audit(&self) -> AuditLog {
+    fn audit_and_access(&self) -> (AuditLog, Access) {
         let directory = self.data_dir.path();
         let audit = AuditLog::new(directory, Arc::clone(&self.clock), self.named("node"));
         report_cut_off(&audit, directory, &self.named("node/audit"));
-        audit
+        let logger = self.named("node/access");
+        let access = Access::new(&self.settings, &self.data_dir, &self.clock, &audit, logger);
+        (audit, access)
     }
 
     /// Copies the audit log to its topic, unless `access.audit_topic` is off or the node is read-only.
@@ -366,6 +364,10 @@ impl Base {
             clock: Arc::clone(&self.clock),
             logger: self.named("node/alerts"),
         }
+    }
+
+    fn invalid_request_log(&self) -> Arc<InvalidRequestLog> {
+        InvalidRequestLog::new(Arc::clone(&self.clock), self.named("node/frontends"))
     }
 
     fn hand_over(&self) -> HandOver {
@@ -444,20 +446,24 @@ impl Base {
         })
     }
 
-    /// Logs where the node listens, and watches its certificates from now on.
-    fn announce(&self, tree: &TreeHandle) {
+    /// Starts all actors, logs where the node listens, and watches its certificates from now on.
+    fn start_tree(&self, metrics: &NodeMetrics) -> TreeHandle {
+        let tree = metrics.tree.get_or_init(|| self.root.start()).clone();
         info!(self.logger, "listening"; &self.ports, "tls" => self.certificates.is_some());
         if let Some(certificates) = self.certificates.clone() {
             actix_rt::spawn(certificates.watch(tree.clone()));
         }
+        tree
     }
 }
 
-fn hub_limits(settings: &Settings) -> HubLimits {
-    HubLimits {
+fn new_hub(settings: &Settings, logger: &Logger, log_control: Option<LogControl>) -> Arc<Hub> {
+    let filter = log_control.map(|control| Arc::new(control) as Arc<dyn MessageFilter>);
+    let limits = HubLimits {
         entries_max: settings.recorder.messages_max as usize,
         lines_per_second_max: u64::from(settings.logger.messages_per_second_max),
-    }
+    };
+    Hub::new(logger.clone(), filter, limits)
 }
 
 /// Rejects the data directory of a cluster member if `controller/` is gone: with it the
