@@ -4,7 +4,9 @@
 #![allow(clippy::unwrap_used, missing_docs, reason = "a bench ends at the first failure")]
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use duramen::access::{Action, Gate, Judge, Law, Laws, Pass, Policy, RULES_MAX};
+use duramen::access::{
+    Action, DecisionCache, Evaluator, Gate, Policies, Policy, PolicyState, RULES_MAX,
+};
 use duramen::model::{Caller, Proof};
 use std::fmt::Write;
 use std::hint::black_box;
@@ -48,27 +50,27 @@ fn caller(name: &str) -> Caller {
     Caller { subject: Some(name.into()), proof: Proof::Token, peer: None }
 }
 
-fn of(judge: Judge) -> Gate {
-    Gate::new(Laws { cluster: Law::Judge(judge), ..Laws::default() })
+fn of(judge: Evaluator) -> Gate {
+    Gate::new(Policies { cluster: PolicyState::InForce(judge), ..Policies::default() })
 }
 
 fn decisions(c: &mut Criterion) {
     let mut group = c.benchmark_group("access");
     let ada = caller("ada");
-    let gate = of(Judge::of(&policy()).unwrap());
+    let gate = of(Evaluator::of(&policy()).unwrap());
     let open = Gate::default();
     group.bench_function("off", |bencher| {
         bencher
             .iter(|| open.check(black_box(&ada), Action::Produce, black_box("orders-1")).unwrap());
     });
     group.bench_function("on a stream, asked before", |bencher| {
-        let mut pass = Pass::new(gate.clone());
+        let mut pass = DecisionCache::new(gate.clone());
         bencher.iter(|| pass.check(black_box(&ada), Action::Produce, "orders-1").unwrap());
     });
     let mut name = String::new();
     let mut at = 0_u64;
     for (policy, what) in [(policy(), "20 roles"), (all_of_one(), "all rules one subject's")] {
-        let gate = of(Judge::of(&policy).unwrap());
+        let gate = of(Evaluator::of(&policy).unwrap());
         group.bench_function(format!("a name never asked about, {what}"), |bencher| {
             bencher.iter(|| {
                 at += 1;
@@ -82,7 +84,7 @@ fn decisions(c: &mut Criterion) {
         });
     }
     let rules: String = (1..RULES_MAX).map(|at| format!("p, name-{at}, *, produce\n")).collect();
-    let files = Judge::of_files(BOOK_MODEL, &format!("{rules}p, ada, *, produce\n")).unwrap();
+    let files = Evaluator::of_files(BOOK_MODEL, &format!("{rules}p, ada, *, produce\n")).unwrap();
     let gate = of(files);
     group.bench_function("by files, a name never asked about", |bencher| {
         bencher.iter(|| {
@@ -92,7 +94,7 @@ fn decisions(c: &mut Criterion) {
             gate.check(&ada, Action::Produce, &name).unwrap();
         });
     });
-    let judge = || Judge::of(black_box(&policy())).unwrap();
+    let judge = || Evaluator::of(black_box(&policy())).unwrap();
     group.bench_function("a policy is read", |bencher| bencher.iter(judge));
     group.finish();
 }

@@ -7,10 +7,9 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "",
         "\
-  duramen                                               a node, with its data in ./duramen-data
-  echo 'hello, log' | duramen produce log               in another terminal
-  duramen consume log
-  duramen describe log",
+  duramen                                    a node, with data in ./duramen-data
+  echo 'hello, log' | duramen produce log    in another terminal
+  duramen consume log",
     ),
     (
         "serve",

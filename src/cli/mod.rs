@@ -30,6 +30,7 @@ mod segment;
 mod serve;
 mod shape;
 mod stdout;
+mod table;
 mod tls;
 mod token;
 mod traced;
@@ -46,11 +47,8 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::process::ExitCode;
 
-/// A durable commit log in one binary.
-///
-/// Without a subcommand it runs a node: data in ./duramen-data, gRPC on 127.0.0.1:8400, HTTP on
-/// 127.0.0.1:8080, Kafka's protocol on 127.0.0.1:9092. Every acknowledged record is on stable
-/// storage.
+/// A durable commit log in one binary. Without a command it runs a node, with the
+/// options that `duramen serve --help` lists.
 #[derive(Debug, Parser)]
 #[command(name = "duramen", version = duramen::ops::build_info::VERSION_AND_COMMIT)]
 #[command(args_conflicts_with_subcommands = true, args_override_self = true)]
@@ -72,7 +70,7 @@ struct Cli {
 #[derive(Debug, Parser)]
 #[command(name = "duramen", args_override_self = true)]
 enum NodeAlone {
-    /// Run a node (what `duramen` alone does).
+    /// Run a node: gRPC on 127.0.0.1:8400, HTTP :8080, Kafka :9092.
     Serve(Box<serve::ServeArgs>),
 }
 
@@ -89,20 +87,25 @@ impl Cli {
     }
 }
 
-/// Parses arguments as [`Parser::try_parse_from`] does, with examples in the help.
+/// The command line as `--help` shows it: with examples, and with a node's flags under `serve` only.
+fn with_help<P: Parser>() -> clap::Command {
+    examples::added_to(P::command().mut_args(|flag| flag.hide(true)))
+}
+
+/// Parses arguments as [`Parser::try_parse_from`] does.
 fn parsed<P: Parser>(args: &[OsString]) -> Result<P, clap::Error> {
-    let mut command = examples::added_to(P::command());
+    let mut command = with_help::<P>();
     let mut matches = command.try_get_matches_from_mut(args)?;
     P::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a node (what `duramen` alone does).
+    /// Run a node: gRPC on 127.0.0.1:8400, HTTP :8080, Kafka :9092.
     Serve(Box<serve::ServeArgs>),
     /// Copy a topic of another cluster, and serve it for reading.
     Mirror(Box<mirror::MirrorArgs>),
-    /// Cache the answers of an HTTP server, and remove them on demand.
+    /// Cache the answers of an HTTP server.
     Edge(Box<edge::EdgeArgs>),
     /// Append records: the lines of a file or of standard input.
     Produce(produce::ProduceArgs),
@@ -112,13 +115,13 @@ enum Command {
     Describe(describe::DescribeArgs),
     /// Create, list, describe, alter and delete topics.
     Topic(cluster::topic::TopicArgs),
-    /// List and describe consumer groups, set their positions, or delete them.
+    /// List, describe, reset and delete consumer groups.
     Group(cluster::group::GroupArgs),
-    /// Use the work queue: enqueue, dequeue and acknowledge messages.
+    /// Enqueue, dequeue and acknowledge messages of the work queue.
     Queue(cluster::queue::QueueArgs),
-    /// Register, list and deregister services of yours, which DNS clients find by name.
+    /// Register, list and deregister services for DNS clients.
     Service(cluster::service::ServiceArgs),
-    /// Spoil DNS answers of a running node, to test clients.
+    /// Inject faults into DNS answers, to test clients.
     Dns(observe::dns::DnsArgs),
     /// List and call the plugins of a running node.
     Plugin(observe::plugin::PluginArgs),
@@ -128,7 +131,7 @@ enum Command {
     Acl(cluster::acl::AclArgs),
     /// Create access tokens, and the keys that sign and verify them.
     Token(token::TokenCommands),
-    /// Show and check the audit log of denied requests and administrative actions.
+    /// Show and check the log of denials and administrative actions.
     Audit(audit::AuditArgs),
     /// List the nodes of a cluster, remove one, or replace a dead one.
     Node(cluster::node::NodeArgs),
@@ -136,17 +139,17 @@ enum Command {
     Health(health::HealthArgs),
     /// Print the names and addresses of a cluster's nodes.
     Getservers(cluster::getservers::GetserversArgs),
-    /// List the parts of a running node, with state, restarts, mailbox and messages.
+    /// List a node's actors, with state, restarts and messages.
     Ps(observe::ps::PsArgs),
-    /// Watch the busiest parts of a running node; Ctrl-C ends it.
+    /// Watch a node's busiest actors; Ctrl-C ends it.
     Top(observe::top::TopArgs),
-    /// Print the messages between the parts of a running node.
+    /// Print the messages between a node's actors.
     Tap(observe::tap::TapArgs),
-    /// Explain why a node, a partition or an actor waits, and what to do about it.
+    /// Explain why something waits, and what to do about it.
     Explain(observe::explain::ExplainArgs),
-    /// Show what is unusual at a running node: a slow disk, a lagging follower, a flood.
+    /// Show what is unusual: a slow disk, a lagging follower, a flood.
     Alerts(observe::alerts::AlertsArgs),
-    /// Restart a part of a running node, take it out of service or bring it back.
+    /// Restart an actor, take it out of service or bring it back.
     Actor(observe::actor::ActorArgs),
     /// Show or change the log levels of a running node.
     Log(observe::levels::LogArgs),
@@ -283,6 +286,16 @@ mod tests {
     #[test]
     fn the_arguments_are_sound() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn the_help_fits_two_screens_and_lists_the_flags_of_a_node_under_serve() {
+        let mut command = with_help::<Cli>().term_width(80);
+        let help = command.render_long_help().to_string();
+        assert!(help.lines().count() <= 60 && !help.contains("--data-dir"), "{help}");
+        let serve = command.find_subcommand_mut("serve").unwrap().render_long_help().to_string();
+        assert!(serve.contains("--gossip-key-file"), "{serve}");
+        assert!(parsed::<Cli>(&["duramen", "--data-dir", "a"].map(OsString::from)).is_ok());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use crate::rights::client_options;
 use bytes::Bytes;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Record, Timestamp};
-use duramen::wire::client::{Client, ClusterClient, ClusterOptions, Place, ProducerOptions};
+use duramen::wire::client::{Client, ClusterClient, ClusterOptions, Partitioning, ProducerOptions};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -188,7 +188,7 @@ async fn produce(
                 let first = next;
                 next += RECORDS;
                 shared.ledger.lock().expect("nobody panics with it").sent.insert(producer, next);
-                let sent = client.send(Place::Partition(partition), batch(run, producer, first)).await;
+                let sent = client.send(Partitioning::Partition(partition), batch(run, producer, first)).await;
                 open.push_back(async move {
                     match sent {
                         Ok(receipt) => (first, receipt.await.map(|it| it.ack.base_offset.0)),

@@ -2,7 +2,7 @@
 
 use crate::port::free_port;
 use crate::process::{EXE, Process};
-use duramen::guards::tls::{Authority, ClientTls, Issued, TlsFiles, Wanted};
+use duramen::guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles};
 use duramen::model::{Clock, SystemClock};
 use duramen::testing::{block_on, until_ok_async};
 use duramen::wire::client::{Client, ClientOptions};
@@ -79,10 +79,11 @@ impl Pki {
     fn issue(&self, name: &str, is_node: bool) -> PathBuf {
         let host = "127.0.0.1".parse().expect("an address");
         let (who, wanted) = match is_node {
-            true => {
-                ("node", Wanted::Node { name: name.into(), hosts: vec![host], also_client: false })
-            }
-            false => ("client", Wanted::Client { name: name.into() }),
+            true => (
+                "node",
+                CertificateOwner::Node { name: name.into(), hosts: vec![host], also_client: false },
+            ),
+            false => ("client", CertificateOwner::Client { name: name.into() }),
         };
         let issued = self.authority.issue(&wanted, SystemClock::new().wall(), 30).expect("signed");
         let at = self.directory.join(name);

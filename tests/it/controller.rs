@@ -2,18 +2,21 @@
 //! join clusters. Two nodes read one log, as if it were replicated, and call each other within the process.
 
 use duramen::actors::controller::{
-    Control, ControlParts, DutyOptions, Formation, FormationOptions, GroupActs, Home, PeerCalls,
+    Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
+    PeerCalls, ReplicaControl,
 };
 use duramen::actors::handle::PartitionHandle;
-use duramen::api::control::{Answered, Answering, ControlApi, ControlError, JoinAsked, Joined};
+use duramen::api::control::{
+    Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
+};
 use duramen::api::leadership::Leadership;
 use duramen::api::partition::PartitionApi;
 use duramen::api::presence::{Presence, PresenceBoard, Present, Seen};
 use duramen::cluster::{
-    Catalogue, Command, NodeSelf, NodeState, Outcome, RejectionKind, ReplicaState, TopicSettings,
+    Catalogue, Command, NodeReport, NodeState, Outcome, RejectionKind, ReplicaState, TopicSettings,
 };
 use duramen::model::{GroupId, NodeId, Record, ReplicaId, SystemClock, Term, Timestamp, TopicName};
-use duramen::node::controller::controller_below;
+use duramen::node::controller::spawn_controller;
 use duramen::observe::{Hub, HubLimits};
 use duramen::raft::Membership;
 use duramen::supervision::{
@@ -54,7 +57,7 @@ impl PeerCalls for Calls {
         Box::pin(async move { there?.change_here(command).await })
     }
 
-    fn join(&self, addr: String, asked: JoinAsked) -> Answering<Answered<Joined>> {
+    fn join(&self, addr: String, asked: NodeJoinRequest) -> Answering<Answered<Joined>> {
         let there = self.0.at(&addr);
         Box::pin(async move { there?.join_here(asked).await })
     }
@@ -64,7 +67,7 @@ impl PeerCalls for Calls {
 #[derive(Debug, Default)]
 struct Acts(Mutex<Vec<ReplicaId>>);
 
-impl GroupActs for Acts {
+impl ReplicaControl for Acts {
     fn desire(&self, group: GroupId, replicas: Vec<ReplicaId>) -> Result<(), String> {
         assert_eq!(group, GroupId::CONTROLLER);
         *self.0.lock().unwrap() = replicas;
@@ -84,7 +87,7 @@ struct Directory {
     handle: PartitionHandle,
 }
 
-impl Home for Directory {
+impl FormationHost for Directory {
     fn meet(&self, _: &[(NodeId, String, String)]) {}
 
     fn cluster(&self) -> Option<(String, NodeId)> {
@@ -111,8 +114,8 @@ struct Member {
     tree: TreeHandle,
 }
 
-fn told(number: u32) -> NodeSelf {
-    NodeSelf {
+fn told(number: u32) -> NodeReport {
+    NodeReport {
         uuid: format!("uuid-{number}"),
         name: format!("name-{number}"),
         rpc_addr: format!("127.0.0.1:{number}"),
@@ -124,15 +127,15 @@ fn told(number: u32) -> NodeSelf {
     }
 }
 
-fn asked(node: NodeSelf) -> JoinAsked {
-    JoinAsked { node, cluster_id: String::new() }
+fn asked(node: NodeReport) -> NodeJoinRequest {
+    NodeJoinRequest { node, cluster_id: String::new() }
 }
 
 impl Member {
     fn start(
         node: &TestNode,
         network: &Arc<Network>,
-        me: NodeSelf,
+        me: NodeReport,
         joins: bool,
         cluster: Option<(String, NodeId)>,
     ) -> Self {
@@ -166,8 +169,8 @@ impl Member {
         );
         let addrs = if joins { vec!["127.0.0.1:1".into()] } else { Vec::new() };
         let formation = FormationOptions::new(me, joins, addrs, "cluster-1".into());
-        let dir = Arc::clone(&home) as Arc<dyn Home>;
-        controller_below(&root, &control, dir, formation, DutyOptions::default());
+        let dir = Arc::clone(&home) as Arc<dyn FormationHost>;
+        spawn_controller(&root, &control, dir, formation, MaintenanceOptions::default());
         Self { control, leadership, presence, acts, home, tree: root.start() }
     }
 
@@ -179,7 +182,7 @@ impl Member {
         member
     }
 
-    fn joiner(node: &TestNode, network: &Arc<Network>, me: NodeSelf) -> Self {
+    fn joiner(node: &TestNode, network: &Arc<Network>, me: NodeReport) -> Self {
         let member = Self::start(node, network, me, true, None);
         member.leadership.learn(GroupId::CONTROLLER, Term(1), Some(ReplicaId::FIRST));
         member
@@ -245,7 +248,7 @@ fn a_lone_node_founds_a_cluster_and_finds_it_again_after_a_restart() {
 
         let node = node.stop().start();
         let known = Some(("cluster-1".into(), NodeId(1)));
-        let moved = NodeSelf { rpc_addr: "127.0.0.1:77".into(), ..told(1) };
+        let moved = NodeReport { rpc_addr: "127.0.0.1:77".into(), ..told(1) };
         let member = Member::start(&node, &network, moved, false, known);
         let after = member.catalogue_when("read again", |c| c.topics.len() == 2).await;
         assert_eq!(after.topics, before.topics);
@@ -344,17 +347,18 @@ fn a_node_of_another_cluster_does_not_join() {
         let network = Arc::new(Network::default());
         let first = Member::founder(&node, &network);
         first.catalogue_when("founded", Catalogue::is_founded).await;
-        let refused = async |asked: JoinAsked| {
+        let refused = async |asked: NodeJoinRequest| {
             let refused = first.control.join_here(asked).await.unwrap_err();
             let ControlError::Rejected(no) = refused else { panic!("{refused:?}") };
             assert_eq!(no.kind, RejectionKind::Foreign);
             no.message
         };
-        let other = refused(JoinAsked { cluster_id: "other".into(), ..asked(told(2)) }).await;
+        let other = refused(NodeJoinRequest { cluster_id: "other".into(), ..asked(told(2)) }).await;
         assert!(other.contains("of another cluster (other)"), "{other}");
-        let wiped = refused(asked(NodeSelf { uuid: "fresh".into(), ..told(1) })).await;
+        let wiped = refused(asked(NodeReport { uuid: "fresh".into(), ..told(1) })).await;
         assert!(wiped.contains("duramen node replace name-1"), "{wiped}");
-        let newer = refused(asked(NodeSelf { protocol_min: 2, protocol_max: 2, ..told(2) })).await;
+        let newer =
+            refused(asked(NodeReport { protocol_min: 2, protocol_max: 2, ..told(2) })).await;
         assert!(newer.contains("speaks protocols 2 to 2, the cluster 1"), "{newer}");
         assert_eq!(first.control.catalogue().nodes.len(), 1);
         first.end().await;

@@ -8,7 +8,7 @@ use duramen::api::partition::{PartitionApi, ProduceError};
 use duramen::log::disk::sim::SimDisk;
 use duramen::model::{Clock, Durability, Record, SystemClock, Timestamp};
 use duramen::node::{Node, Surroundings};
-use duramen::observe::Mishap;
+use duramen::observe::MessageFault;
 use duramen::ops::logger::{LoggerHandle, start_on};
 use duramen::ops::settings::{LogFormat, Settings};
 use duramen::testing::{until_async, until_ok_async};
@@ -186,7 +186,7 @@ fn a_partition_that_crashes_on_every_request_is_named_with_the_panic() {
         let recorders = scenario.node.hub().recorders();
         let is_raft = |path: &str| path.ends_with("log/0/raft");
         let raft = recorders.iter().find(|known| is_raft(known.path_text())).unwrap();
-        raft.plan(Some("Propose"), Mishap::Panic("the index is wrong".into()), 3);
+        raft.plan(Some("Propose"), MessageFault::Panic("the index is wrong".into()), 3);
         let send = async || match scenario.node.log().propose_records(one("a")) {
             Ok(pending) => drop(pending.await),
             Err(ProduceError::Restarting { .. } | ProduceError::Quarantined { .. }) => {}
@@ -239,7 +239,7 @@ fn a_crash_records_the_unanswered_requests() {
             proposals.map(|entry| entry.outcome_name()).collect()
         };
         until_async("the first is handled", async || outcomes() == ["done"]).await;
-        raft.plan(Some("Propose"), Mishap::Panic("boom".into()), 1);
+        raft.plan(Some("Propose"), MessageFault::Panic("boom".into()), 1);
         let crashing = scenario.node.log().propose_records(one("b")).unwrap();
         assert!(matches!(crashing.await, Err(ProduceError::Unknown { .. })));
         assert!(matches!(pending.await, Err(ProduceError::Unknown { .. })));
@@ -261,7 +261,7 @@ fn a_full_mailbox_is_named_with_its_limit() {
         until_async("the cluster is founded", async || control.catalogue().is_founded()).await;
         scenario.node.log().propose_records(one("first")).unwrap().await.unwrap();
         until_async("the mailbox is empty", async || raft.reading().mailbox == 0).await;
-        raft.plan(Some("Persisted"), Mishap::Delay(Duration::from_millis(800)), 1);
+        raft.plan(Some("Persisted"), MessageFault::Delay(Duration::from_millis(800)), 1);
         let mut pending = vec![scenario.node.log().propose_records(one("a")).unwrap()];
         let refused = until_ok_async("a request is refused", async || {
             assert!(pending.len() < 1000, "four may be under way");

@@ -6,7 +6,7 @@ mod visitors;
 use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::free_addr;
 use crate::harness::process::Process;
-use duramen::guards::tls::{Authority, Host, Wanted};
+use duramen::guards::tls::{Authority, CertificateOwner, Host};
 use duramen::model::{Clock, SystemClock};
 use duramen::testing::{PATIENCE, until};
 use rustls::pki_types::pem::PemObject;
@@ -296,7 +296,7 @@ fn an_origin_with_tls_must_have_a_certificate_of_the_given_ca() {
     let (authority, ca) = Authority::new("origin", now, 1).unwrap();
     let (_, other) = Authority::new("other", now, 1).unwrap();
     let hosts = vec![Host::Address([127, 0, 0, 1].into())];
-    let wanted = Wanted::Node { name: "origin".into(), hosts, also_client: false };
+    let wanted = CertificateOwner::Node { name: "origin".into(), hosts, also_client: false };
     let own = authority.issue(&wanted, now, 1).unwrap();
     let chain = vec![CertificateDer::from_pem_slice(own.certificate.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(own.key.as_bytes()).unwrap();

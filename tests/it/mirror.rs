@@ -11,7 +11,7 @@ use duramen::supervision::State;
 use duramen::testing::{TestNode, until_async};
 use duramen::wire::client::{
     Bearer, Client, ClientError, ClientOptions, ClusterClient, ClusterOptions, Consistency,
-    FetchOptions, Place, Position, ProducerOptions, Target,
+    FetchOptions, Partitioning, Position, ProducerOptions, Target,
 };
 use duramen::wire::pb::duramen::v1::{AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest};
 use std::path::Path;
@@ -113,7 +113,7 @@ fn a_mirror_copies_all_partitions_serves_them_and_takes_nothing() {
         for round in 0..20 {
             let values = [format!("a{round}"), "b".repeat(round * 100)];
             let sent = batch(&[&values[0], &values[1]]);
-            let place = Place::Partition(u32::from(round % 3 == 0));
+            let place = Partitioning::Partition(u32::from(round % 3 == 0));
             producer.send(place, sent).await.unwrap().await.unwrap();
         }
         let node = mirror(directory.path(), &from, "orders");
@@ -134,8 +134,8 @@ fn a_mirror_copies_all_partitions_serves_them_and_takes_nothing() {
         cluster.admin().await.unwrap().alter_topic(alter).await.unwrap();
         let sent = batch(&["late"]);
         let mut late = cluster.producer("orders", ProducerOptions::default());
-        late.send(Place::Partition(2), sent.clone()).await.unwrap().await.unwrap();
-        late.send(Place::Partition(0), sent.clone()).await.unwrap().await.unwrap();
+        late.send(Partitioning::Partition(2), sent.clone()).await.unwrap().await.unwrap();
+        late.send(Partitioning::Partition(0), sent.clone()).await.unwrap().await.unwrap();
         until_async("the new partition is copied", async || {
             end(&node, "orders", 2) == 1 && end(&node, "orders", 0) == 27
         })
@@ -273,7 +273,7 @@ fn a_mirror_refuses_a_recreated_topic_and_another_cluster() {
         };
         admin.create_topic(asked.clone()).await.unwrap();
         let mut producer = cluster.producer("orders", ProducerOptions::default());
-        producer.send(Place::Any, batch(&["one"])).await.unwrap().await.unwrap();
+        producer.send(Partitioning::Any, batch(&["one"])).await.unwrap().await.unwrap();
         let node = mirror(directory.path(), &from, "orders");
         until_async("it is copied", async || end(&node, "orders", 0) == 1).await;
         node.shutdown(GRACE).await;

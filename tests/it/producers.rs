@@ -12,7 +12,7 @@ use duramen::observe::MessageFault;
 use duramen::testing::{TestNode, block_on, runtime, until, until_ok};
 use duramen::wire::client::{
     Client, ClientError, ClientOptions, ClusterClient, ClusterOptions, ClusterProducer,
-    Consistency, FetchOptions, Place, Position, ProducerOptions, Target,
+    Consistency, FetchOptions, Partitioning, Position, ProducerOptions, Target,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -173,7 +173,7 @@ async fn stream(
         if let Some(before_last) = before_last.take_if(|_| is_last(number)) {
             before_last.await;
         }
-        let receipt = producer.send(Place::Partition(0), plain(&number.to_string())).await;
+        let receipt = producer.send(Partitioning::Partition(0), plain(&number.to_string())).await;
         receipts.push(receipt.unwrap());
         sent.store(number + 1, Ordering::Release);
     }

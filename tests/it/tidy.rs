@@ -1,101 +1,23 @@
-// The house rules that a program can check: which room (top-level module) may use which,
-// and what every file needs. Where a rule does not fit, change the code or the rule.
+// The rules of structure that Cargo cannot check: borders between the modules of one crate, and what every file
+// needs. Where a rule does not fit, change the code or the rule.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Each room with the rooms that it may name. `ARCHITECTURE.md` says why each exists.
-const BORDERS: [(&str, &[&str]); 20] = [
-    ("model", &[]),
-    ("log", &["model"]),
-    ("raft", &["model"]),
-    ("observe", &["model"]),
-    ("access", &["model"]),
-    ("cluster", &["model", "access"]),
-    ("guards", &["model"]),
-    ("wire", &["model", "guards"]),
-    ("cache", &[]),
-    ("ops", &["model", "observe", "access"]),
-    ("supervision", &["model", "observe"]),
-    ("api", &["model", "observe", "cluster", "supervision"]),
-    ("net", &["model", "observe", "access", "cluster", "guards", "wire"]),
-    ("services", &["model", "observe", "api"]),
-    ("edge", &["model", "wire", "cache", "net"]),
-    (
-        "actors",
-        &["model", "observe", "log", "raft", "cluster", "guards", "wire", "supervision", "api"],
-    ),
-    (
-        "frontends",
-        &["model", "observe", "access", "cluster", "guards", "wire", "cache", "api", "net"],
-    ),
-    (
-        "node",
-        &[
-            "model",
-            "observe",
-            "log",
-            "raft",
-            "access",
-            "cluster",
-            "guards",
-            "wire",
-            "ops",
-            "supervision",
-            "api",
-            "net",
-            "actors",
-            "frontends",
-            "services",
-        ],
-    ),
-    (
-        "testing",
-        &[
-            "model",
-            "observe",
-            "log",
-            "raft",
-            "access",
-            "cluster",
-            "guards",
-            "wire",
-            "ops",
-            "supervision",
-            "api",
-            "net",
-            "actors",
-            "frontends",
-            "node",
-        ],
-    ),
-    (
-        "cli",
-        &[
-            "model", "observe", "log", "access", "cluster", "guards", "wire", "ops", "api", "net",
-            "actors", "edge", "node",
-        ],
-    ),
-];
-
-/// External crates that only some rooms may name.
-const KEPT_TO: [(&str, &[&str]); 15] = [
-    ("actix", &["supervision", "actors", "node", "cli"]),
-    ("actix_rt", &["supervision", "actors", "node", "cli", "testing"]),
-    ("raft", &["raft"]),
-    ("memmap2", &["log"]),
-    ("tonic", &["wire", "frontends", "cli"]),
-    ("axum", &["frontends"]),
-    ("rustls", &["guards", "wire", "net"]),
-    ("tokio_rustls", &["wire", "net"]),
-    ("x509_parser", &["guards"]),
-    ("rcgen", &["guards"]),
-    ("ring", &["guards", "access", "wire", "testing"]),
-    ("casbin", &["access"]),
-    ("jsonwebtoken", &["access"]),
-    ("moka", &["cache"]),
-    ("hickory_proto", &["frontends"]),
+/// A folder, with names that no path in its code may contain. `ARCHITECTURE.md` gives the reasons.
+const BORDERS: [(&str, &[&str]); 12] = [
+    ("src/log", &["raft", "actors", "node", "observe", "api", "wire", "actix", "tokio"]),
+    ("src/raft", &["log", "actors", "node", "observe", "api", "wire", "actix", "tokio"]),
+    ("src/actors", &["node", "frontends", "services", "net", "ops", "access", "tonic", "memmap2"]),
+    ("src/node", &["testing", "edge", "tonic"]),
+    ("src/cli", &["testing", "frontends", "services", "raft"]),
+    ("crates/state/src/access", &["cluster", "api", "services"]),
+    ("crates/state/src/cluster", &["api", "services"]),
+    ("crates/state/src/api", &["services"]),
+    ("crates/frontends", &["services"]),
+    ("crates/frontends/src/net", &["api", "grpc", "kafka", "dns", "edge"]),
+    ("crates/frontends/src/edge", &["duramen_state", "grpc", "kafka", "dns"]),
+    ("crates/ops", &["cluster", "api", "services"]),
 ];
 
 const LINES_MAX: usize = 600;
@@ -103,109 +25,88 @@ const FUNCTION_LINES_MAX: usize = 70;
 
 #[derive(Debug)]
 struct Source {
+    /// From the top of the repository.
     path: PathBuf,
-    room: String,
     text: String,
 }
 
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
 fn sources() -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut found = Vec::new();
-    collect(&root, &root, &mut found);
-    assert!(found.len() > 40, "only {} sources found below {}", found.len(), root.display());
+    collect(&root().join("src"), &mut found);
+    collect(&root().join("crates"), &mut found);
     found
 }
 
-fn collect(root: &Path, directory: &Path, found: &mut Vec<Source>) {
+fn collect(directory: &Path, found: &mut Vec<Source>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            collect(root, &path, found);
+            collect(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let inside = path.strip_prefix(root).unwrap().to_path_buf();
-            let first = inside.components().next().unwrap().as_os_str().to_string_lossy();
-            let room = first.trim_end_matches(".rs").to_owned();
             let text = fs::read_to_string(&path).unwrap();
-            found.push(Source { path: inside, room, text });
+            found.push(Source { path: path.strip_prefix(root()).unwrap().to_path_buf(), text });
         }
     }
 }
 
-/// The rooms named by `crate::room` and `use crate::{room::…, room}` in code, comments left out.
-fn rooms_named(text: &str) -> Vec<(usize, String)> {
-    let mut named = Vec::new();
-    for (number, line) in text.lines().enumerate() {
-        let code = line.split("//").next().unwrap_or_default();
-        for (at, _) in code.match_indices("crate::") {
-            let before = code[..at].chars().next_back();
-            if before.is_some_and(|c| c.is_alphanumeric() || c == '_' || c == '$') {
-                continue;
-            }
-            let rest = &code[at + "crate::".len()..];
-            let word: String =
-                rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-            assert!(!word.is_empty(), "line {}: name the room right behind crate::", number + 1);
-            named.push((number + 1, word));
-        }
-    }
-    named
+/// Whether a line of code has a path that begins with `name`, from the top of its own crate or of another.
+fn names(line: &str, name: &str) -> bool {
+    let code = line.split("//").next().unwrap_or_default();
+    let mut paths = code.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
+    paths.any(|path| {
+        let inside = ["crate::", "duramen::", "duramen_state::"].map(|top| path.strip_prefix(top));
+        let begins = |path: &str| path.strip_prefix(name).is_some_and(|r| r.starts_with("::"));
+        let is_crate = ["actix", "tokio", "tonic", "memmap2", "duramen_state"].contains(&name);
+        is_crate && begins(path) || inside.into_iter().flatten().any(|p| p == name || begins(p))
+    })
 }
 
 #[test]
-fn every_room_knows_only_those_below_it() {
-    let borders: BTreeMap<&str, &[&str]> = BORDERS.into_iter().collect();
-    let mut wrong = Vec::new();
-    for source in sources() {
-        if source.room == "lib" || source.room == "main" {
-            continue;
-        }
-        let Some(allowed) = borders.get(source.room.as_str()) else {
-            wrong.push(format!("{}: no such room in the table", source.path.display()));
-            continue;
-        };
-        for (line, room) in rooms_named(&source.text) {
-            if room != source.room && !allowed.contains(&room.as_str()) {
-                wrong.push(format!(
-                    "{}:{line}: {} may not know {room}",
-                    source.path.display(),
-                    source.room
-                ));
-            }
+fn modules_keep_their_borders() {
+    assert!(names("use crate::log::Log;", "log") && names("x(tokio::spawn)", "tokio"));
+    assert!(!names("use crate::logger; // crate::log::Log", "log"));
+    let (sources, mut wrong) = (sources(), Vec::new());
+    for (folder, forbidden) in BORDERS {
+        assert!(root().join(folder).is_dir(), "{folder}");
+        for source in sources.iter().filter(|source| source.path.starts_with(folder)) {
+            let crosses = |line: &&str| forbidden.iter().any(|name| names(line, name));
+            let lines = source.text.lines().filter(crosses);
+            wrong.extend(lines.map(|line| format!("{}: {line}", source.path.display())));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
-fn front_ends_see_neither_actors_nor_the_log_nor_raft() {
-    for source in sources().iter().filter(|source| source.room == "frontends") {
-        for (line, room) in rooms_named(&source.text) {
-            let is_hidden = ["actors", "log", "raft"].contains(&room.as_str());
-            assert!(!is_hidden, "{}:{line}", source.path.display());
+fn the_client_crate_needs_nothing_of_the_server() {
+    let lock = fs::read_to_string(root().join("Cargo.lock")).unwrap();
+    let mut needed = vec!["duramen-client"];
+    let mut next = 0;
+    while let Some(name) = needed.get(next) {
+        let head = format!("\nname = \"{name}\"\n");
+        let packages = lock.split("[[package]]").filter(|package| package.starts_with(&head));
+        let lines = packages.flat_map(str::lines).filter_map(|line| line.strip_prefix(" \""));
+        for dependency in lines.filter_map(|line| line.split([' ', '"']).next()) {
+            if !needed.contains(&dependency) {
+                needed.push(dependency);
+            }
         }
+        next += 1;
+    }
+    assert!(needed.contains(&"hyper"), "{needed:?}");
+    for server in ["actix", "raft", "casbin", "memberlist"] {
+        assert!(!needed.contains(&server), "{server}");
     }
 }
 
 #[test]
-fn engines_and_protocols_stay_in_their_rooms() {
-    let mut wrong = Vec::new();
-    for source in sources() {
-        for (name, rooms) in KEPT_TO {
-            let uses = source.text.lines().enumerate().find(|(_, line)| {
-                let code = line.split("//").next().unwrap_or_default().trim_start();
-                code.starts_with(&format!("use {name}::"))
-                    || code.starts_with(&format!("pub use {name}::"))
-                    || code.contains(&format!(" {name}::"))
-                        && !code.contains(&format!("::{name}::"))
-            });
-            if let Some((line, text)) = uses
-                && !rooms.contains(&source.room.as_str())
-            {
-                wrong.push(format!("{}:{}: {name}: {text}", source.path.display(), line + 1));
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+fn the_manual_shows_the_example_of_the_client_crate() {
+    let example = include_str!("../../crates/client/examples/append_and_read.rs");
+    assert!(include_str!("../../docs/clients.md").contains(example));
 }
 
 #[test]
@@ -216,6 +117,9 @@ fn every_module_says_why_it_exists_and_stays_readable() {
             || source.path.ends_with("tests.rs");
         if !is_test && !source.text.starts_with("//!") {
             wrong.push(format!("{}: no //! header", source.path.display()));
+        }
+        if root().join(source.path.with_extension("")).is_dir() {
+            wrong.push(format!("{}: the module of a folder is its mod.rs", source.path.display()));
         }
         let lines = source.text.lines().count();
         if lines > LINES_MAX {
@@ -273,7 +177,7 @@ fn unsafe_code_is_kept_to_the_disk_the_allocator_and_the_resolver() {
             code.contains("unsafe {") || code.contains("unsafe impl") || code.contains("unsafe fn")
         });
         if has_unsafe {
-            let places = ["log/disk", "cli/allocator.rs", "cli/resolver.rs"];
+            let places = ["src/log/disk", "src/cli/allocator.rs", "src/cli/resolver.rs"];
             let is_allowed = places.iter().any(|place| source.path.starts_with(place));
             assert!(is_allowed, "{}", source.path.display());
             assert!(source.text.contains("// SAFETY:"), "{}", source.path.display());
@@ -283,15 +187,6 @@ fn unsafe_code_is_kept_to_the_disk_the_allocator_and_the_resolver() {
 
 #[test]
 fn the_release_profile_unwinds() {
-    let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml");
-    let manifest = fs::read_to_string(manifest).unwrap();
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     assert!(!manifest.contains("panic = \"abort\""), "supervision contains panics by unwinding");
-}
-
-#[test]
-fn the_border_check_sees_a_trespass() {
-    let named =
-        rooms_named("use crate::log::Log; // crate::raft in a comment\nlet x = crate::node::Node;");
-    let rooms: Vec<&str> = named.iter().map(|(_, room)| room.as_str()).collect();
-    assert_eq!(rooms, ["log", "node"]);
 }

@@ -11,7 +11,7 @@ use crate::net::listener::{ConnectionCounters, Listener};
 use crate::net::quota::Quotas;
 use duramen_guards::tls::{ClientTls, ExpectedServer, Tls};
 use duramen_model::Clock;
-use duramen_observe::{InvalidRequestLog, Instruments};
+use duramen_observe::{Instruments, InvalidRequestLog};
 use duramen_state::api::observe::ObserveApi;
 use duramen_state::api::queue::QueueApi;
 use duramen_state::api::readiness::{NodeInfo, Readiness};

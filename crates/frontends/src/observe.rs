@@ -5,9 +5,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Clock;
 use duramen_observe::TappedMessage;
 use duramen_observe::alerts::Alert;
-use duramen_state::api::observe::{
-    Acted, Explanation, LogLevels, PartReport, Subject, TreeReport,
-};
+use duramen_state::api::observe::{Acted, Explanation, LogLevels, PartReport, Subject, TreeReport};
 use duramen_state::api::plugins::PluginStatus;
 use duramen_state::api::readiness::NodeInfo;
 use hickory_proto::rr::Name;

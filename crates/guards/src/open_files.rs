@@ -50,6 +50,9 @@ pub struct OpenFiles {
     opening: AtomicUsize,
 }
 
+// As released: a panic leaves its locks usable.
+impl std::panic::RefUnwindSafe for OpenFiles {}
+
 /// A log that is being opened. Until this is dropped its files count as open, even if they are not yet.
 #[derive(Debug)]
 pub struct OpeningLog<'a>(&'a AtomicUsize);

@@ -18,7 +18,10 @@ pub use maintenance::MaintenanceOptions;
 
 // `node::controller` was released with these names.
 #[doc(hidden)]
-pub use {formation::FormationHost as Home, maintenance::MaintenanceOptions as DutyOptions};
+pub use {
+    calls::ReplicaControl as GroupActs, formation::FormationHost as Home,
+    maintenance::MaintenanceOptions as DutyOptions,
+};
 
 use crate::supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use actix::prelude::*;

@@ -15,6 +15,10 @@ pub use jobs::{Report, RetentionDone};
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
 
+// `node::controller` was released with these names.
+#[doc(hidden)]
+pub use {plan::SharedLogState as Lives, pool::IoPool as Crew};
+
 use super::raft::{LogReady, RaftActor, RetentionDue};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, ResetTo};

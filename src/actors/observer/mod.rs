@@ -6,8 +6,8 @@ mod report;
 mod resolve;
 
 pub use crate::api::observe::{
-    Acted, Acting, Action, Explainer, LogLevelControl, LogLevels, ObserveApi, ObserveError,
-    OpenTap, PartKind, PartReport, TreeReport,
+    Acted, Acting, Action, Explainer, InHand, LogLevelControl, LogLevels, ObserveApi, ObserveError,
+    OpenTap, PartKind, PartReport, PlaceKind, PlaceReport, TreeReport,
 };
 
 use super::plugins::Plugins;

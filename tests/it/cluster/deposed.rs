@@ -115,3 +115,19 @@ fn a_service_does_not_answer_from_memory_without_a_majority() {
     let asked = runtime.block_on(counters.ask(Add { counter: "a", by: 0 }));
     assert_eq!(asked, Err(NotServed::NotLeader));
 }
+
+#[test]
+fn a_request_for_metrics_does_not_wake_a_quiet_group() {
+    let cluster = cluster();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let _inside = runtime.enter();
+    let services: Vec<_> =
+        cluster.nodes().map(|(_, node)| (node.log().clone(), serve(node.log().clone()))).collect();
+    // A confirmation before each answer would keep the group awake.
+    cluster.until("the leader answers and is quiet", |_| {
+        services.iter().any(|(log, counters)| {
+            let asked = runtime.block_on(counters.ask_hint(Add { counter: "a", by: 0 }));
+            asked == Ok(0) && log.published().is_quiet()
+        })
+    });
+}

@@ -189,10 +189,10 @@ fn a_directory_in_use_is_not_taken_over() {
 
 #[test]
 fn a_node_of_a_later_protocol_is_rejected_with_the_reason() {
-    use duramen::api::control::{ControlError, JoinAsked};
-    use duramen::cluster::{NodeSelf, PROTOCOL};
+    use duramen::api::control::{ControlError, NodeJoinRequest};
+    use duramen::cluster::{NodeReport, PROTOCOL};
     let cluster = Cluster::start(1);
-    let node = NodeSelf {
+    let node = NodeReport {
         uuid: "later".into(),
         name: "later".into(),
         rpc_addr: "127.0.0.1:1".into(),
@@ -202,7 +202,7 @@ fn a_node_of_a_later_protocol_is_rejected_with_the_reason() {
         protocol_max: PROTOCOL + 2,
         labels: Default::default(),
     };
-    let asked = JoinAsked { node, cluster_id: String::new() };
+    let asked = NodeJoinRequest { node, cluster_id: String::new() };
     let control = Arc::clone(&cluster.node(1).cluster().control);
     let refused = block_on(control.join_here(asked)).unwrap_err();
     let ControlError::Rejected(refused) = refused else { panic!("{refused:?}") };

@@ -3,7 +3,9 @@
 use crate::frontends::kafka::Client;
 use crate::frontends::kafka_groups as kafka;
 use duramen::testing::{Cluster, PATIENCE, block_on};
-use duramen::wire::client::{ClientError, ClusterClient, ClusterOptions, Place, ProducerOptions};
+use duramen::wire::client::{
+    ClientError, ClusterClient, ClusterOptions, Partitioning, ProducerOptions,
+};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::log::v1::GetServersRequest;
 use duramen::wire::pb::log::v1::log_client::LogClient;
@@ -100,5 +102,10 @@ async fn send_with_key(cluster: &Cluster) -> ClientError {
     let client = ClusterClient::connect(&addresses, ClusterOptions::default(), None).await.unwrap();
     let options = ProducerOptions { deadline: Duration::from_millis(1), ..Default::default() };
     let mut producer = client.producer("late", options);
-    producer.send(Place::Key(b"k"), crate::access::batch("x")).await.unwrap().await.unwrap_err()
+    producer
+        .send(Partitioning::Key(b"k"), crate::access::batch("x"))
+        .await
+        .unwrap()
+        .await
+        .unwrap_err()
 }

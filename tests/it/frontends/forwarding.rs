@@ -2,6 +2,7 @@
 //! its address; reads that another node must answer.
 
 use super::http_server::HttpServer;
+use super::limits::rpc_limits;
 use super::memory::MemoryPartition;
 use super::server::Server;
 use bytes::Bytes;
@@ -42,12 +43,12 @@ async fn follower_and_leader(limits: RpcLimits) -> (Server, Server) {
 }
 
 fn no_forward() -> RpcLimits {
-    RpcLimits { forward: false, ..RpcLimits::default() }
+    RpcLimits { forward: false, ..rpc_limits() }
 }
 
 #[tokio::test]
 async fn requests_for_another_leader_are_forwarded_and_answered_in_order() {
-    let (follower, leader) = follower_and_leader(RpcLimits::default()).await;
+    let (follower, leader) = follower_and_leader(rpc_limits()).await;
     let requests = tokio_stream::iter((0..100).map(|id| produce("log", 0, id)));
     let responses = follower.duramen().await.produce(requests).await.unwrap().into_inner();
     let told: Vec<_> = responses.map(|response| response.unwrap()).collect().await;
@@ -62,7 +63,7 @@ async fn requests_for_another_leader_are_forwarded_and_answered_in_order() {
 
 #[tokio::test]
 async fn a_forwarded_request_is_never_forwarded_again() {
-    let (first, second) = follower_and_leader(RpcLimits::default()).await;
+    let (first, second) = follower_and_leader(rpc_limits()).await;
     // Each takes the other for the leader.
     second.partition.follows();
     second.topics.led_by("log", 0, 1, &first.address.to_string());
@@ -82,7 +83,7 @@ async fn a_forwarded_request_is_never_forwarded_again() {
 
 #[tokio::test]
 async fn a_request_that_must_not_be_forwarded_is_refused_with_the_leaders_address() {
-    let (follower, leader) = follower_and_leader(RpcLimits::default()).await;
+    let (follower, leader) = follower_and_leader(rpc_limits()).await;
     let request = pb::ProduceRequest { no_forward: true, ..produce("log", 0, 5) };
     let requests = tokio_stream::iter([request]);
     let mut responses = follower.duramen().await.produce(requests).await.unwrap().into_inner();
@@ -110,7 +111,7 @@ async fn with_forwarding_off_log_v1_clients_get_the_original_error() {
 
 #[tokio::test]
 async fn a_leader_that_is_gone_is_a_definite_refusal_and_one_that_goes_is_an_unknown_outcome() {
-    let (follower, leader) = follower_and_leader(RpcLimits::default()).await;
+    let (follower, leader) = follower_and_leader(rpc_limits()).await;
     let mut client = follower.duramen().await;
     leader.partition.hold();
     let asking = {
@@ -137,7 +138,7 @@ async fn a_leader_that_is_gone_is_a_definite_refusal_and_one_that_goes_is_an_unk
 
 #[tokio::test]
 async fn a_refusal_of_the_leader_comes_back_in_its_own_words() {
-    let (follower, leader) = follower_and_leader(RpcLimits::default()).await;
+    let (follower, leader) = follower_and_leader(rpc_limits()).await;
     let mut client = follower.duramen().await;
     let (message, retry_after) = ("slow down".to_owned(), Duration::from_millis(7));
     for (error, code) in [
@@ -232,7 +233,7 @@ async fn a_linearizable_read_waits_until_the_replica_has_all_acknowledged_record
 
 #[tokio::test]
 async fn a_linearizable_read_that_times_out_is_an_error_and_not_a_stale_answer() {
-    let limits = RpcLimits { request_deadline: Duration::from_millis(20), ..RpcLimits::default() };
+    let limits = RpcLimits { request_deadline: Duration::from_millis(20), ..rpc_limits() };
     let server = Server::start_with(limits).await;
     server.partition.read_index_is(1);
     let request = pb::FetchRequest {
@@ -247,7 +248,7 @@ async fn a_linearizable_read_that_times_out_is_an_error_and_not_a_stale_answer()
 
 #[tokio::test]
 async fn get_servers_lists_all_nodes_and_marks_the_leader_of_the_first_partition() {
-    let (follower, leader) = follower_and_leader(RpcLimits::default()).await;
+    let (follower, leader) = follower_and_leader(rpc_limits()).await;
     let servers = follower.book().await.get_servers(book::GetServersRequest {}).await.unwrap();
     let servers = servers.into_inner().servers;
     let told: Vec<_> = servers.iter().map(|s| (s.id.as_str(), s.is_leader)).collect();

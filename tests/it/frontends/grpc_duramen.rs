@@ -1,5 +1,6 @@
 //! `duramen.v1`: produce with flow control and typed refusals, fetch from anywhere.
 
+use super::limits::rpc_limits;
 use super::memory::fake_batch;
 use super::raw_http2;
 use super::server::{NOW_MS, Server};
@@ -62,7 +63,7 @@ async fn a_stream_goes_on_behind_a_refused_request_and_every_answer_has_its_corr
 
 #[tokio::test]
 async fn a_stream_stops_reading_when_enough_is_outstanding_and_reads_on_when_it_is_not() {
-    let limits = RpcLimits { outstanding_batches_max: 3, ..RpcLimits::default() };
+    let limits = RpcLimits { outstanding_batches_max: 3, ..rpc_limits() };
     let server = Server::start_with(limits).await;
     server.partition.hold();
     let mut client = server.duramen().await;
@@ -313,7 +314,7 @@ async fn a_log_that_cannot_be_read_yet_is_unavailable_and_not_empty() {
 #[tokio::test]
 async fn a_unary_produce_waits_no_longer_than_the_node_allows() {
     let request_deadline = Duration::from_millis(30);
-    let server = Server::start_with(RpcLimits { request_deadline, ..RpcLimits::default() }).await;
+    let server = Server::start_with(RpcLimits { request_deadline, ..rpc_limits() }).await;
     server.partition.hold();
     let status = server.duramen().await.produce_once(produce(1, &["x"])).await.unwrap_err();
     assert_eq!(status.code(), Code::DeadlineExceeded);

@@ -1,5 +1,6 @@
 //! The gRPC port itself: health, reflection, limits and shutdown.
 
+use super::limits::rpc_limits;
 use super::server::Server;
 use duramen::api::readiness::Condition;
 use duramen::frontends::grpc::RpcLimits;
@@ -59,7 +60,7 @@ async fn health_knows_every_service_that_is_served_and_keeps_the_watch_of_an_unk
 #[tokio::test]
 async fn a_connection_that_has_said_nothing_does_not_hold_a_drain() {
     let hour = Duration::from_secs(3600);
-    let limits = RpcLimits { grace: hour, handshake_max: hour, ..RpcLimits::default() };
+    let limits = RpcLimits { grace: hour, handshake_max: hour, ..rpc_limits() };
     let server = Server::start_with(limits).await;
     let mut silent = TcpStream::connect(server.address).await.unwrap();
     until_async("it is open", async || server.counters.open() == 1).await;
@@ -111,7 +112,7 @@ async fn an_http_1_client_gets_an_answer_that_this_is_the_wrong_port() {
 
 #[tokio::test]
 async fn a_connection_that_says_nothing_is_closed() {
-    let limits = RpcLimits { handshake_max: Duration::from_millis(30), ..RpcLimits::default() };
+    let limits = RpcLimits { handshake_max: Duration::from_millis(30), ..rpc_limits() };
     let server = Server::start_with(limits).await;
     for begun in [&b""[..], b"PRI * HT"] {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
@@ -124,7 +125,7 @@ async fn a_connection_that_says_nothing_is_closed() {
 
 #[tokio::test]
 async fn connections_over_the_limit_are_closed_and_counted_and_the_others_go_on() {
-    let server = Server::start_with(RpcLimits { connections_max: 2, ..RpcLimits::default() }).await;
+    let server = Server::start_with(RpcLimits { connections_max: 2, ..rpc_limits() }).await;
     let mut first = server.duramen().await;
     let mut second = server.duramen().await;
     for used in [&mut first, &mut second] {
@@ -142,7 +143,7 @@ async fn connections_over_the_limit_are_closed_and_counted_and_the_others_go_on(
 
 #[tokio::test]
 async fn connections_without_calls_lock_no_client_out() {
-    let server = Server::start_with(RpcLimits { connections_max: 4, ..RpcLimits::default() }).await;
+    let server = Server::start_with(RpcLimits { connections_max: 4, ..rpc_limits() }).await;
     let mut first = server.duramen().await;
     first.describe(describe()).await.unwrap();
     let mut strangers = Vec::new();
@@ -205,7 +206,7 @@ async fn a_drain_answers_open_requests_ends_endless_streams_and_then_the_port() 
 
 #[tokio::test]
 async fn the_grace_time_bounds_a_drain() {
-    let limits = RpcLimits { grace: Duration::from_millis(30), ..RpcLimits::default() };
+    let limits = RpcLimits { grace: Duration::from_millis(30), ..rpc_limits() };
     let server = Server::start_with(limits).await;
     server.partition.hold();
     let mut client = server.duramen().await;

@@ -2,6 +2,7 @@
 //! with a Windows editor, send everything before they read anything.
 
 use super::http_server::HttpServer;
+use super::limits::http_limits;
 use duramen::frontends::http::HttpLimits;
 
 fn get(headers: &str) -> Vec<u8> {
@@ -85,7 +86,7 @@ async fn a_body_with_a_byte_order_mark_is_the_same_request() {
 
 #[tokio::test]
 async fn a_client_that_sends_everything_before_it_reads_hears_why_it_was_refused() {
-    let limits = HttpLimits { body_bytes_max: 64, ..HttpLimits::default() };
+    let limits = HttpLimits { body_bytes_max: 64, ..http_limits() };
     let server = HttpServer::start_with(limits).await;
     // More than the buffers at both ends of a connection hold.
     let body = vec![b'x'; 32 << 20];

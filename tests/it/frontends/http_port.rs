@@ -1,6 +1,7 @@
 //! The HTTP port itself: health, limits and shutdown.
 
 use super::http_server::{HttpServer, read_answer};
+use super::limits::http_limits;
 use duramen::api::readiness::Condition;
 use duramen::frontends::http::HttpLimits;
 use duramen::testing::until_async;
@@ -40,7 +41,7 @@ async fn a_degraded_node_stays_ready_and_says_why_and_a_broken_part_makes_it_unr
 
 #[tokio::test]
 async fn a_body_over_the_limit_is_refused_whether_or_not_its_length_is_announced() {
-    let limits = HttpLimits { body_bytes_max: 64, ..HttpLimits::default() };
+    let limits = HttpLimits { body_bytes_max: 64, ..http_limits() };
     let server = HttpServer::start_with(limits).await;
     let large = "x".repeat(65);
     let chunked = format!(
@@ -59,8 +60,7 @@ async fn a_body_over_the_limit_is_refused_whether_or_not_its_length_is_announced
 
 #[tokio::test]
 async fn a_body_that_does_not_come_is_not_waited_for_for_ever() {
-    let limits =
-        HttpLimits { request_deadline: Duration::from_millis(30), ..HttpLimits::default() };
+    let limits = HttpLimits { request_deadline: Duration::from_millis(30), ..http_limits() };
     let server = HttpServer::start_with(limits).await;
     let begun = b"POST /v1/topics/log/records HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\
         content-length: 10\r\n\r\n{";
@@ -71,8 +71,7 @@ async fn a_body_that_does_not_come_is_not_waited_for_for_ever() {
 #[tokio::test]
 async fn a_silent_connection_is_closed() {
     let header_read_max = Duration::from_millis(300);
-    let server =
-        HttpServer::start_with(HttpLimits { header_read_max, ..HttpLimits::default() }).await;
+    let server = HttpServer::start_with(HttpLimits { header_read_max, ..http_limits() }).await;
     let connect = async || TcpStream::connect(server.address).await.unwrap();
     let (mut silent, _other) = (connect().await, connect().await);
     until_async("both are accepted", async || server.counters.accepted() == 2).await;
@@ -85,7 +84,7 @@ async fn a_silent_connection_is_closed() {
 
 #[tokio::test]
 async fn at_the_connection_limit_idle_connections_are_closed_first() {
-    let limits = HttpLimits { connections_max: 2, ..HttpLimits::default() };
+    let limits = HttpLimits { connections_max: 2, ..http_limits() };
     let server = Arc::new(HttpServer::start_with(limits).await);
     let connect = async || TcpStream::connect(server.address).await.unwrap();
     let mut silent = [connect().await, connect().await];

@@ -1,6 +1,7 @@
 //! Records as JSON: what goes in comes out, and errors say what to do.
 
 use super::http_server::HttpServer;
+use super::limits::http_limits;
 use super::server::NOW_MS;
 use duramen::api::partition::{ProduceError, ReadError, SequenceFault};
 use duramen::frontends::http::HttpLimits;
@@ -171,8 +172,7 @@ async fn a_read_outside_the_log_or_of_damaged_data_says_so() {
 
 #[tokio::test]
 async fn an_acknowledgement_that_does_not_come_in_time_is_a_gateway_timeout() {
-    let limits =
-        HttpLimits { request_deadline: Duration::from_millis(30), ..HttpLimits::default() };
+    let limits = HttpLimits { request_deadline: Duration::from_millis(30), ..http_limits() };
     let server = HttpServer::start_with(limits).await;
     server.partition.hold();
     let answer = server.send("POST", RECORDS, r#"{"records":[{"value":"a"}]}"#).await;

@@ -1,5 +1,6 @@
 //! An HTTP front end over the partition in memory, and a client that sends just the bytes given.
 
+use super::limits::http_limits;
 use super::memory::MemoryPartition;
 use super::server::backend;
 use super::topics::MemoryTopics;
@@ -67,7 +68,7 @@ impl Answer {
 
 impl HttpServer {
     pub async fn start() -> Self {
-        Self::start_with(HttpLimits::default()).await
+        Self::start_with(http_limits()).await
     }
 
     pub async fn start_with(limits: HttpLimits) -> Self {
@@ -75,7 +76,7 @@ impl HttpServer {
     }
 
     pub async fn start_with_quotas(quotas: Quotas) -> Self {
-        Self::start_as(HttpLimits::default(), quotas)
+        Self::start_as(http_limits(), quotas)
     }
 
     fn start_as(limits: HttpLimits, quotas: Quotas) -> Self {

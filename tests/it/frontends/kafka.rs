@@ -1,12 +1,13 @@
 //! Kafka's protocol over real sockets, in front of a partition in memory. Requests are encoded, and answers decoded, by
 //! the crate that real clients in Rust use.
 
+use super::limits::kafka_limits;
 use super::memory::{MemoryPartition, fake_batch};
 use super::peer_nodes::{Controller, N1};
 use super::topics::MemoryTopics;
 use bytes::{Bytes, BytesMut};
 use duramen::api::groups::{
-    Answering, Asker, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
+    Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
 };
 use duramen::api::partition::{PartitionApi, ProduceError, SequenceFault};
 use duramen::frontends::backend::Backend;
@@ -14,7 +15,7 @@ use duramen::frontends::kafka::{KafkaFrontend, KafkaLimits};
 use duramen::model::{ManualClock, NodeId, Record, Timestamp};
 use duramen::net::drain::{Drain, DrainSwitch};
 use duramen::net::quota::{QuotaLimits, Quotas};
-use duramen::observe::Complaints;
+use duramen::observe::InvalidRequestLog;
 use duramen::testing::{PATIENCE, until_async};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -41,7 +42,7 @@ use tokio::net::TcpStream;
 struct NoGroups;
 
 impl GroupsApi for NoGroups {
-    fn ask(&self, _: &str, _: GroupRequest, _: Asker) -> Answering<GroupAnswer> {
+    fn ask(&self, _: &str, _: GroupRequest, _: CallerPermissions) -> Answering<GroupAnswer> {
         Box::pin(std::future::ready(Err(GroupError::NotCoordinator)))
     }
 
@@ -58,7 +59,7 @@ struct Server {
     partition: MemoryPartition,
     topics: MemoryTopics,
     address: SocketAddr,
-    complaints: Arc<Complaints>,
+    invalid_requests: Arc<InvalidRequestLog>,
     drain: DrainSwitch,
 }
 
@@ -68,7 +69,7 @@ impl Server {
     }
 
     fn start_with_quotas(quotas: Quotas) -> Self {
-        Self::start_with(KafkaLimits::default(), quotas)
+        Self::start_with(kafka_limits(), quotas)
     }
 
     fn start_with(limits: KafkaLimits, quotas: Quotas) -> Self {
@@ -76,7 +77,8 @@ impl Server {
             (MemoryPartition::new(), TcpListener::bind("127.0.0.1:0").unwrap());
         let address = socket.local_addr().unwrap();
         let backend = super::server::backend(&partition, address);
-        let (complaints, topics) = (Arc::clone(&backend.complaints), backend.topics.clone());
+        let (invalid_requests, topics) =
+            (Arc::clone(&backend.invalid_requests), backend.topics.clone());
         let frontend = KafkaFrontend {
             backend: Backend { quotas, ..backend },
             control: Arc::new(Controller::of_nodes(&[N1])),
@@ -85,7 +87,7 @@ impl Server {
         };
         let (switch, drain) = Drain::channel();
         tokio::spawn(frontend.serve(socket, drain));
-        Self { partition, topics, address, complaints, drain: switch }
+        Self { partition, topics, address, invalid_requests, drain: switch }
     }
 
     async fn client(&self) -> Client {
@@ -369,7 +371,7 @@ async fn a_fetch_waits_for_the_next_record_and_no_longer_than_its_client_or_the_
 #[tokio::test]
 async fn a_fetch_does_not_wait_for_its_minimum_behind_a_backlog() {
     let request_deadline = Duration::from_secs(3600);
-    let limits = KafkaLimits { request_deadline, ..KafkaLimits::default() };
+    let limits = KafkaLimits { request_deadline, ..kafka_limits() };
     let server = Server::start_with(limits, Quotas::default());
     for value in ["a", "b", "c"] {
         server.partition.fill(&[value]);
@@ -456,7 +458,7 @@ async fn a_request_that_cannot_be_read_ends_its_connection_alone() {
         client.0.write_all(&bad).await.unwrap();
         assert!(client.is_closed().await, "{told}");
         until_async(told, async || {
-            server.complaints.list().iter().any(|one| one.reason.contains(told))
+            server.invalid_requests.list().iter().any(|one| one.reason.contains(told))
         })
         .await;
     }

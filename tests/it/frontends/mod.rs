@@ -19,6 +19,7 @@ mod kafka_admin;
 pub mod kafka_groups;
 mod kafka_producers;
 pub mod kafka_settings;
+mod limits;
 pub mod memory;
 mod peer_nodes;
 mod peers;

@@ -1,14 +1,17 @@
 //! Nodes that talk to each other: the real replicators and the real gRPC front end, a
 //! scripted controller, and replicas that only record what they receive.
 
+use super::limits::rpc_limits;
 use super::server::Server;
 use bytes::Bytes;
 use duramen::actors::groups::Undelivered;
 use duramen::actors::peers::{Outgoing, PeerPost};
 use duramen::actors::replicator::{Inbox, PeerEvents, Peers, PeersParts, ReplicatorOptions};
 use duramen::api::addresses::{Addresses, LocalIdentity};
-use duramen::api::control::{Answered, Answering, ControlApi, ControlError, JoinAsked, Joined};
-use duramen::api::ends::{Ending, EndsApi};
+use duramen::api::control::{
+    Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
+};
+use duramen::api::ends::{EndsApi, PendingEnds};
 use duramen::api::groups::TopicPartition;
 use duramen::api::leadership::Leadership;
 use duramen::api::presence::PresenceBoard;
@@ -20,11 +23,11 @@ use duramen::model::{
     GroupId, NodeId, Offset, PeerEntry, PeerKind, PeerMessage, PeerPayload, RaftIndex, ReplicaId,
     SystemClock, Term, TopicId,
 };
-use duramen::node::peers::replicators_below;
+use duramen::node::peers::spawn_replicators;
 use duramen::observe::metrics::Snapshot;
 use duramen::observe::{Hub, HubLimits};
 use duramen::supervision::{
-    Environment, Exhausted, ActorThread, Strategy, Supervisor, SupervisorSpec, TreeHandle,
+    ActorThread, Environment, Exhausted, Strategy, Supervisor, SupervisorSpec, TreeHandle,
 };
 use duramen::testing::{PATIENCE, until_async};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +114,7 @@ impl ControlApi for Controller {
         Box::pin(async { answer })
     }
 
-    fn join_here(&self, asked: JoinAsked) -> Answering<Answered<Joined>> {
+    fn join_here(&self, asked: NodeJoinRequest) -> Answering<Answered<Joined>> {
         let members =
             vec![(N1, uuid(N1), format!("{} of {}", asked.node.name, asked.node.labels["rack"]))];
         let joined = Joined { cluster_id: "birch".into(), node: N3, members };
@@ -175,7 +178,7 @@ impl EndsApi for Nowhere {
         vec![None; partitions.len()]
     }
 
-    fn ends(&self, partitions: Vec<TopicPartition>) -> Ending {
+    fn ends(&self, partitions: Vec<TopicPartition>) -> PendingEnds {
         Box::pin(ready(self.here(&partitions)))
     }
 }
@@ -189,7 +192,7 @@ pub struct Receiver {
 
 impl Receiver {
     pub fn start(me: LocalIdentity, controller: &Controller) -> Self {
-        Self::start_with(me, controller, RpcLimits::default())
+        Self::start_with(me, controller, rpc_limits())
     }
 
     pub fn start_with(me: LocalIdentity, controller: &Controller, limits: RpcLimits) -> Self {
@@ -237,7 +240,7 @@ impl Sender {
             SupervisorSpec::new("node", Strategy::OneForOne, Exhausted::Escalate),
             Environment { clock, seed: 7, logger: logger(), hub, crashes: None },
         );
-        let above = replicators_below(&root);
+        let above = spawn_replicators(&root);
         let tree = root.start();
         let (lost, leadership) = (Arc::<Unreachable>::default(), Arc::<Leadership>::default());
         let presence = PresenceBoard::default();

@@ -1,11 +1,12 @@
 //! What nodes may rely on when they talk to each other: replicators on one side, the real gRPC front
 //! end on the other, over loopback. Only the replicas behind them are scripted.
 
+use super::limits::rpc_limits;
 use super::peer_nodes::*;
 use bytes::Bytes;
 use duramen::actors::peers::{Outgoing, PeerPost};
 use duramen::actors::replicator::{OutboxLimits, ReplicatorOptions};
-use duramen::api::addresses::{Addresses, LocalIdentity, Standing, Whereabouts};
+use duramen::api::addresses::{Addresses, LocalIdentity, MemberState, NodeLocation};
 use duramen::api::control::ControlApi;
 use duramen::api::presence::{PresenceBoard, Present, Seen};
 use duramen::cluster::NodeState;
@@ -439,7 +440,7 @@ fn a_node_asks_to_join_and_to_change_and_learns_the_kind_of_each_refusal() {
 fn clients_however_many_lock_no_node_out() {
     on_system(async {
         let controller = Controller::of_nodes(&[N1, N2]);
-        let limits = RpcLimits { connections_max: 1, ..RpcLimits::default() };
+        let limits = RpcLimits { connections_max: 1, ..rpc_limits() };
         let receiver = Receiver::start_with(identity(N2), &controller, limits);
         let describe = pb::DescribeRequest { topic: "log".into() };
         let mut first = receiver.server.duramen().await;
@@ -462,15 +463,15 @@ fn a_node_uses_the_reported_address_of_a_peer_that_the_catalogue_lacks() {
     let controller = Controller(Arc::new(watch::Sender::default()));
     let addresses = Addresses::new(Arc::new(controller.clone()), PresenceBoard::default());
     assert!(addresses.members().is_empty() && addresses.of(N1).is_none());
-    let place = |node| Whereabouts {
+    let place = |node| NodeLocation {
         uuid: uuid(node),
         rpc_addr: format!("host-{node}:1"),
         name: String::new(),
     };
     addresses.set_listed([N1, N2].map(|node| (node, place(node))));
     assert_eq!(addresses.of(N1), Some(place(N1)));
-    assert_eq!(addresses.standing(N1), Standing::Member { uuid: uuid(N1) });
-    assert_eq!(addresses.standing(N3), Standing::Unknown);
+    assert_eq!(addresses.standing(N1), MemberState::Member { uuid: uuid(N1) });
+    assert_eq!(addresses.standing(N3), MemberState::Unknown);
     // The beginning of the catalogue, as a node reads it again after a start.
     let catalogue = Controller::of_nodes(&[N2]).catalogue();
     controller.alter(|known| *known = (*catalogue).clone());
@@ -480,5 +481,5 @@ fn a_node_uses_the_reported_address_of_a_peer_that_the_catalogue_lacks() {
     let catalogue = Controller::of_nodes(&[N1, N2]).catalogue();
     controller.alter(|known| *known = (*catalogue).clone());
     controller.alter(|known| known.nodes.get_mut(&N1).unwrap().state = NodeState::Removed);
-    assert_eq!((addresses.of(N1), addresses.standing(N1)), (None, Standing::Removed));
+    assert_eq!((addresses.of(N1), addresses.standing(N1)), (None, MemberState::Removed));
 }

@@ -1,5 +1,6 @@
 //! Calls that end before they are complete, as bytes on an HTTP/2 connection: its other calls go on.
 
+use super::limits::rpc_limits;
 use super::server::Server;
 use duramen::frontends::grpc::RpcLimits;
 use std::collections::BTreeSet;
@@ -92,9 +93,9 @@ async fn cancelling_many_calls_at_once_leaves_the_other_calls_of_the_connection_
         connection.write_all(&bytes).await.unwrap();
         answered(&mut connection, [other].into()).await
     };
-    assert_eq!(answer(RpcLimits::default()).await, Ok(()));
+    assert_eq!(answer(rpc_limits()).await, Ok(()));
     // The control: the library's default limit.
-    let limits = RpcLimits { cancelled_max: 20, ..RpcLimits::default() };
+    let limits = RpcLimits { cancelled_max: 20, ..rpc_limits() };
     assert_eq!(answer(limits).await, Err("too_many_resets".into()));
 }
 

@@ -1,6 +1,7 @@
 //! A gRPC front end over the partition in memory, on a socket of its own.
 
 use super::http_server::ReportedReadiness;
+use super::limits::rpc_limits;
 use super::memory::MemoryPartition;
 use super::topics::MemoryTopics;
 use duramen::api::readiness::{NodeInfo, Readiness};
@@ -12,7 +13,7 @@ use duramen::net::drain::{Drain, DrainSwitch};
 use duramen::net::listener::ConnectionCounters;
 use duramen::net::quota::Quotas;
 use duramen::observe::metrics::{Outcome, ProtocolMetrics};
-use duramen::observe::{Complaints, Instruments};
+use duramen::observe::{Instruments, InvalidRequestLog};
 use duramen::wire::pb::duramen::v1::log_client::LogClient as DuramenClient;
 use duramen::wire::pb::log::v1::log_client::LogClient as BookClient;
 use std::net::{SocketAddr, TcpListener};
@@ -36,7 +37,7 @@ pub struct Server {
 
 impl Server {
     pub async fn start() -> Self {
-        Self::start_with(RpcLimits::default()).await
+        Self::start_with(rpc_limits()).await
     }
 
     pub async fn start_with(limits: RpcLimits) -> Self {
@@ -45,7 +46,7 @@ impl Server {
 
     pub async fn start_with_quotas(quotas: Quotas) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
-        Self::start_as(socket, RpcLimits::default(), None, quotas)
+        Self::start_as(socket, rpc_limits(), None, quotas)
     }
 
     /// On this socket, with this service for other nodes.
@@ -106,7 +107,7 @@ pub fn backend(partition: &MemoryPartition, address: SocketAddr) -> Backend<Memo
         readiness: Arc::<ReportedReadiness>::default(),
         clock: clock.clone(),
         counters: Arc::default(),
-        complaints: Complaints::new(clock.clone(), logger.clone()),
+        invalid_requests: InvalidRequestLog::new(clock.clone(), logger.clone()),
         observer: None,
         authenticator: Authenticator::open(clock),
         quotas: Quotas::default(),

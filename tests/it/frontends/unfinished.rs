@@ -2,6 +2,7 @@
 //! other client has to wait for them.
 
 use super::http_server::{HttpServer, read_answer};
+use super::limits::{http_limits, rpc_limits};
 use super::server::Server;
 use crate::harness::binary::{Binary, signal_to};
 use bytes::Bytes;
@@ -56,7 +57,7 @@ async fn incomplete_messages_share_a_budget_and_the_oldest_is_dropped() {
     let limits = RpcLimits {
         message_bytes_max: 4 * MIB,
         request_budget: RequestBudget::new(8 * MIB),
-        ..RpcLimits::default()
+        ..rpc_limits()
     };
     let server = Server::start_with(limits).await;
     let (_oldest_body, oldest) = begun(&server, 3 * MIB).await;
@@ -80,7 +81,7 @@ async fn incomplete_bodies_share_a_budget_and_the_oldest_is_dropped() {
     let limits = HttpLimits {
         body_bytes_max: 100_000,
         request_budget: RequestBudget::new(200_000),
-        ..HttpLimits::default()
+        ..http_limits()
     };
     let server = HttpServer::start_with(limits).await;
     let begun = || async {

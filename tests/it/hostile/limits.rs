@@ -4,7 +4,7 @@
 use super::{Unread, framed, metric, resident, start};
 use crate::harness::binary::{Binary, http, http_with, run};
 use bytes::Bytes;
-use duramen::cluster::{Catalogue, Command, NodeSelf, RejectionKind, TopicSettings};
+use duramen::cluster::{Catalogue, Command, NodeReport, RejectionKind, TopicSettings};
 use duramen::model::TopicName;
 use duramen::testing::{PATIENCE, block_on, until, until_async, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -217,7 +217,7 @@ fn create(name: &str, partitions: u32) -> Command {
 
 #[test]
 fn a_catalogue_takes_ten_thousand_partitions_and_not_one_more_however_often_it_is_asked() {
-    let node = NodeSelf {
+    let node = NodeReport {
         uuid: "u".into(),
         name: "n".into(),
         rpc_addr: "127.0.0.1:1".into(),

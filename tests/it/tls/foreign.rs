@@ -3,7 +3,7 @@
 
 use super::{LoggedNode, Pki, Port, issued, knock, now, replace};
 use crate::harness::binary::{run, serve};
-use duramen::guards::tls::{Authority, Wanted};
+use duramen::guards::tls::{Authority, CertificateOwner};
 use duramen::model::Timestamp;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -61,8 +61,8 @@ fn of_an_expired_ca(dir: &Path) -> (Authority, String) {
     let old = Timestamp(now().0 - 31 * DAY);
     let (authority, ca) = Authority::new("old CA", old, 30).unwrap();
     let hosts = vec!["localhost".parse().unwrap(), "127.0.0.1".parse().unwrap()];
-    let node = Wanted::Node { name: "n1".into(), hosts, also_client: false };
-    let client = Wanted::Client { name: "ada".into() };
+    let node = CertificateOwner::Node { name: "n1".into(), hosts, also_client: false };
+    let client = CertificateOwner::Client { name: "ada".into() };
     for (who, wanted) in [("node", node), ("client", client)] {
         let made = authority.issue(&wanted, now(), 30).unwrap();
         replace(&dir.join(format!("{who}.pem")), &made.certificate);

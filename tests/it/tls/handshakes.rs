@@ -3,7 +3,7 @@
 use super::{LoggedNode, Pki, Port, issued};
 use duramen::api::partition::PartitionApi;
 use duramen::model::{Record, Timestamp};
-use duramen::observe::{Mishap, Outcome};
+use duramen::observe::{MessageFault, Outcome};
 use duramen::testing::{block_on, runtime, until};
 use rustls::pki_types::ServerName;
 use std::time::Duration;
@@ -40,7 +40,7 @@ fn clients_shake_hands_while_the_thread_that_serves_hangs() {
     let mut hang = Duration::from_millis(250);
     until("handshakes end during a hang", || {
         hang *= 2;
-        told.node.on_message(RAFT, "Propose", 1, Mishap::Delay(hang));
+        told.node.on_message(RAFT, "Propose", 1, MessageFault::Delay(hang));
         let record = Record::of_value("held up", Timestamp(0));
         let stored = runtime().spawn(told.node.log().propose_records(vec![record]).unwrap());
         until("the handler runs", || hangs() || stored.is_finished());

@@ -1,7 +1,7 @@
 // All clients that must be refused, on every port: the reason is logged, and later clients are not affected.
 
 use super::{LoggedNode, Odd, Pki, Port, issued, knock, now, options, until_closed};
-use duramen::guards::tls::{Issued, Wanted};
+use duramen::guards::tls::{CertificateOwner, Issued};
 use duramen::testing::{PATIENCE, block_on};
 use duramen::wire::client::{Client, ClientError, ClientOptions};
 use duramen::wire::peer::PeerClient;
@@ -54,7 +54,8 @@ fn an_untrusted_client_is_refused_on_every_port_and_logged() {
     let gone = pki.client("gone");
     pki.revoke(&gone, &dir);
     let told = LoggedNode::start(&dir, |_| {});
-    let impostor = pki.impostor().issue(&Wanted::Client { name: "ada".into() }, now(), 30).unwrap();
+    let impostor =
+        pki.impostor().issue(&CertificateOwner::Client { name: "ada".into() }, now(), 30).unwrap();
     let (good, gone) = (issued(&pki.client("ada"), "client"), issued(&gone, "client"));
     let stranger = issued(&other.client("ada"), "client");
     let odd = |odd: Odd| pki.odd(&odd);

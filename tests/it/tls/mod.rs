@@ -10,7 +10,7 @@ mod nodes;
 mod rejected;
 
 use crate::harness::Lines;
-use duramen::guards::tls::{Authority, ClientTls, Issued, TlsFiles, Wanted, describe};
+use duramen::guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles, describe};
 use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::ops::logger::{LoggerHandle, start_on};
 use duramen::ops::settings::{LogFormat, Settings};
@@ -72,12 +72,13 @@ impl Pki {
 
     pub fn node(&self, name: &str) -> PathBuf {
         let hosts = ["localhost", "127.0.0.1", "::1"].map(|host| host.parse().unwrap()).to_vec();
-        let wanted = Wanted::Node { name: name.into(), hosts, also_client: false };
+        let wanted = CertificateOwner::Node { name: name.into(), hosts, also_client: false };
         self.put(name, "node", &self.authority.issue(&wanted, now(), 30).unwrap())
     }
 
     pub fn client(&self, name: &str) -> PathBuf {
-        let issued = self.authority.issue(&Wanted::Client { name: name.into() }, now(), 30);
+        let issued =
+            self.authority.issue(&CertificateOwner::Client { name: name.into() }, now(), 30);
         self.put(name, "client", &issued.unwrap())
     }
 

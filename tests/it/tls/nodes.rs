@@ -8,7 +8,7 @@ use duramen::model::{Record, Timestamp};
 use duramen::observe::Outcome;
 use duramen::testing::{Cluster, block_on};
 use duramen::wire::client::{
-    Client, ClientOptions, ClusterClient, ClusterOptions, Place, ProducerOptions, Target,
+    Client, ClientOptions, ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target,
 };
 use duramen::wire::pb::duramen::v1 as pb;
 use std::rc::Rc;
@@ -49,7 +49,7 @@ fn append(addresses: &[String], client: &ClientOptions, value: &'static [u8]) ->
     block_on(async {
         let cluster = ClusterClient::connect(addresses, options, None).await.unwrap();
         let mut producer = cluster.producer("orders", ProducerOptions::default());
-        let receipt = producer.send(Place::Partition(0), batch(value)).await.unwrap();
+        let receipt = producer.send(Partitioning::Partition(0), batch(value)).await.unwrap();
         receipt.await.unwrap().ack.base_offset.0
     })
 }

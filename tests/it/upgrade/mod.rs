@@ -3,6 +3,7 @@
 
 mod kafka;
 mod library;
+mod paths;
 mod writer;
 
 use crate::harness::binary::{Binary, run};

@@ -12,7 +12,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{FRAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN, message_from_pb};
 use duramen_model::{Caller, Clock, GroupId, NodeId, ReplicaId, Term, TopicName};
 use duramen_state::api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
-use duramen_state::api::control::{Answered, ControlApi, ControlError, NodeJoinRequest, Joined};
+use duramen_state::api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_state::api::ends::EndsApi;
 use duramen_state::api::groups::TopicPartition;
 use duramen_state::api::leadership::Leadership;

@@ -122,7 +122,8 @@ impl<T: TopicsApi> HttpFrontend<T> {
         };
         let header_read_max = limits.header_read_max;
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
-        let (logger, invalid_requests) = (backend.logger.clone(), Arc::clone(&backend.invalid_requests));
+        let (logger, invalid_requests) =
+            (backend.logger.clone(), Arc::clone(&backend.invalid_requests));
         let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, 2 * limits.body_bytes_max);
         let wait_max = limits.request_deadline;
@@ -149,7 +150,8 @@ impl<T: TopicsApi> HttpFrontend<T> {
         listener
             .run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
                 let stream = Accepted { stream, metrics: Arc::clone(&metrics), slot: slot.clone() };
-                let client = Client { peer, caller, slot, invalid_requests: Arc::clone(&invalid_requests) };
+                let client =
+                    Client { peer, caller, slot, invalid_requests: Arc::clone(&invalid_requests) };
                 let port = Arc::clone(&port);
                 let router = service_fn(move |asked| {
                     Arc::clone(&port).admit(client.clone(), is_kept, asked)
@@ -160,7 +162,8 @@ impl<T: TopicsApi> HttpFrontend<T> {
                     let served = serve_connection(stream, router, header_read_max, drain).await;
                     if let Err(error) = served {
                         if error.is_parse() {
-                            invalid_requests.note(peer, &format!("it does not speak HTTP/1.1: {error}"));
+                            invalid_requests
+                                .note(peer, &format!("it does not speak HTTP/1.1: {error}"));
                         }
                         debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
                     }

@@ -61,8 +61,9 @@ impl<T: TopicsApi> KafkaFrontend<T> {
         let secured = backend.secured("", HANDSHAKE_MAX, limits.rotation_grace);
         let listener =
             backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
-        let Backend { topics, authenticator, invalid_requests, quotas, instruments, logger, .. } =
-            backend;
+        let Backend {
+            topics, authenticator, invalid_requests, quotas, instruments, logger, ..
+        } = backend;
         let metrics = instruments.metrics.protocol(&PROTOCOL);
         let calls = Arc::new(Calls::new(instruments, &PROTOCOL));
         let (ids, memory) = (TopicIds::default(), RequestMemory::new(limits.request_bytes_max));

@@ -7,7 +7,7 @@ use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_observe::{Attribute, TraceContext};
 use duramen_state::api::queue::{
-    Delivery, Dequeue, LEASE_DEFAULT, OfferRequest, Namespace, Offer, Settle, Sweep,
+    Delivery, Dequeue, LEASE_DEFAULT, Namespace, Offer, OfferRequest, Settle, Sweep,
 };
 use std::ops::Range;
 use std::sync::Arc;
@@ -128,7 +128,8 @@ impl QueueRoute {
             return link.ask(request, async |to, ask| to.get_offer(ask).await).await;
         }
         let (limit, wait) = (limit(request.limit), self.wait(request.wait_ms));
-        let look = OfferRequest { queue: request.queue, limit, wait, workers: request.workers as usize };
+        let look =
+            OfferRequest { queue: request.queue, limit, wait, workers: request.workers as usize };
         let Offer { ranks, fairness_key } = tokio::select! {
             offer = self.queue.offer(&scope.namespace, shard, look) => offer?,
             () = self.drain.clone().begun() => return Err(Refusal::draining()),

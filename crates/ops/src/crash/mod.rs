@@ -58,6 +58,10 @@ pub struct CrashStore {
     state: Mutex<State>,
 }
 
+// As released: a panic leaves its locks usable.
+impl std::panic::RefUnwindSafe for CrashStore {}
+impl std::panic::UnwindSafe for CrashStore {}
+
 #[derive(Debug, Default)]
 struct State {
     queue: VecDeque<CrashReport>,

@@ -66,6 +66,9 @@ pub struct DataDir {
     _lock: File,
 }
 
+// As released: a panic leaves its locks usable.
+impl std::panic::RefUnwindSafe for DataDir {}
+
 /// The content of `ports.json`: where a running node listens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct Ports<'a> {

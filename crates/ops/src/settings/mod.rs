@@ -14,7 +14,7 @@ mod file;
 pub mod home;
 mod kafka;
 mod layers;
-mod list;
+pub mod list;
 mod plugins;
 mod proglog;
 mod rules;

@@ -26,5 +26,9 @@ pub use token::{
     VerifiedToken, new_token,
 };
 
+// `duramen::node` was released with these names.
+#[doc(hidden)]
+pub use {Evaluator as Judge, Policies as Laws, PolicyState as Law};
+
 #[cfg(test)]
 mod tests;

@@ -11,8 +11,8 @@ pub use positions::{commit, delete_positions, fetch};
 use bytes::Bytes;
 use duramen_model::{NodeId, Payload};
 use duramen_state::api::groups::{
-    Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, JoinGroup, Joined,
-    LeavingMember, Membership, Protocol, SyncGroup,
+    Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, JoinGroup,
+    Joined, LeavingMember, Membership, Protocol, SyncGroup,
 };
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;

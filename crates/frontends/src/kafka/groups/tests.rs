@@ -27,7 +27,12 @@ struct Fake {
 }
 
 impl GroupsApi for Fake {
-    fn ask(&self, group: &str, request: GroupRequest, _: CallerPermissions) -> Answering<GroupAnswer> {
+    fn ask(
+        &self,
+        group: &str,
+        request: GroupRequest,
+        _: CallerPermissions,
+    ) -> Answering<GroupAnswer> {
         *self.asked.lock() = Some((group.into(), request));
         Box::pin(ready(self.answer.clone()))
     }

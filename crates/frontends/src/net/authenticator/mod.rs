@@ -15,7 +15,8 @@ use duramen_model::{Caller, Clock, Proof, Timestamp};
 use duramen_observe::metrics::catalogue as of;
 use duramen_observe::metrics::{Protocol, Snapshot};
 use duramen_state::access::{
-    Action, AuditCounts, AuditNote, AuditSink, Denied, Gate, KeyFingerprint, VerifiedToken, TokenKeys, nameable,
+    Action, AuditCounts, AuditNote, AuditSink, Denied, Gate, KeyFingerprint, TokenKeys,
+    VerifiedToken, nameable,
 };
 use duramen_state::cluster::OnBehalf;
 use http::Extensions;

@@ -2,7 +2,7 @@
 
 use super::{AuthContext, Authenticator, Needed};
 use duramen_model::Caller;
-use duramen_state::access::{AUDIT_TOPIC, Action, Denied, DecisionCache, nameable};
+use duramen_state::access::{AUDIT_TOPIC, Action, DecisionCache, Denied, nameable};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
