@@ -1,0 +1,25 @@
+"""Producers and workers for duramen's work queue."""
+
+from pkgutil import extend_path
+
+from ._client import Client
+from ._errors import Error, OutcomeUnknown, Rejected, Unavailable
+from ._messages import Dead, Job, Message, Payload, Result
+from ._worker import Worker
+
+__all__ = [
+    "Client",
+    "Dead",
+    "Error",
+    "Job",
+    "Message",
+    "OutcomeUnknown",
+    "Payload",
+    "Rejected",
+    "Result",
+    "Unavailable",
+    "Worker",
+]
+
+# protoc writes `duramen.v1` and `duramen.plugin` into a directory of the same name, which this package would hide.
+__path__ = extend_path(__path__, __name__)
