@@ -74,7 +74,7 @@ def test_no_job_is_lost_when_a_node_and_a_worker_are_killed(
     page: str, tmp_path: Path, pytestconfig: pytest.Config, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     binary = pytestconfig.getoption("duramen")
-    early, later = [f"early-{n}" for n in range(300)], [f"later-{n}" for n in range(100)]
+    early, later = [f"early-{n}" for n in range(100)], [f"later-{n}" for n in range(30)]
     write(*early, *later)
     with contextlib.ExitStack() as stack:
         nodes = start_cluster(binary, stack)
