@@ -1,7 +1,7 @@
-// Each page in both themes and on a phone: axe finds no violation, and nothing is wider than the screen.
+// How each page looks. The tests of actions look at their own dialogs.
 
-import { AxeBuilder } from "@axe-core/playwright";
 import { expect } from "@playwright/test";
+import { look } from "./look.js";
 import { test, user } from "./nodes.js";
 
 /** Each page, with a text that shows that its data has arrived. */
@@ -10,7 +10,7 @@ const PAGES = {
   topics: "3,000",
   "topic?topic=orders": "billing",
   groups: "billing",
-  "group?group=billing": "it has no members",
+  "group?group=billing": "no members",
   queues: "welcome",
   "queues?namespace=mail&queue=welcome": "ada@example.net",
   services: "web.service.duramen.",
@@ -31,30 +31,6 @@ const ALERT = {
   reaction: "",
   since_ms: Date.UTC(2025, 0),
 };
-
-/** @type {(page: import("@playwright/test").Page, name: string) => Promise<void>} */
-async function look(page, name) {
-  /** @type {["light" | "dark", number, string[]?][]} */
-  const looks = [
-    ["light", 360, ["target-size", "scrollable-region-focusable"]],
-    ["dark", 1360, ["color-contrast"]],
-    ["light", 1360],
-  ];
-  for (const [colorScheme, width, rules] of looks) {
-    await page.emulateMedia({ colorScheme });
-    await page.setViewportSize({ width, height: 800 });
-    await page.screenshot({ path: test.info().outputPath(`${name}-${colorScheme}-${width}.png`), caret: "initial" });
-    const axe = new AxeBuilder({ page }).setLegacyMode().options({ preload: false, resultTypes: ["violations"] });
-    const { violations } = await (rules ? axe.withRules(rules) : axe).analyze();
-    expect
-      .soft(
-        violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`),
-        `${name}, ${colorScheme}, ${width}`,
-      )
-      .toEqual([]);
-    expect.soft(await page.evaluate(() => document.documentElement.scrollWidth), name).toBe(width);
-  }
-}
 
 test("every page is accessible", async ({ page, nodes }) => {
   const { press, sees } = user(page);

@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { test as base, expect } from "@playwright/test";
 
 const BINARY = process.env.BINARY ?? "duramen";
+const SOURCES = "../../crates/frontends/src/http";
 export const GOSSIP_KEY = "5a".repeat(32);
 
 export class Nodes {
@@ -15,10 +16,12 @@ export class Nodes {
   /** @type {import("node:child_process").ChildProcess[]} */ processes = [];
   /** Where the console of each node is. @type {string[]} */ urls = [];
   /** The variables of commands. @type {Record<string, string>} */ env = {};
+  /** The variables of the nodes that start from now on. @type {Record<string, string>} */
+  nodeEnv = { DURAMEN_GOSSIP_KEY: GOSSIP_KEY };
 
-  /** Runs a command of duramen. @param {string} line */
+  /** Runs a command of duramen. @param {string | string[]} line */
   run(line, input = "") {
-    return execFileSync(BINARY, line.split(" "), {
+    return execFileSync(BINARY, Array.isArray(line) ? line : line.split(" "), {
       cwd: this.directory,
       env: this.env,
       input,
@@ -26,6 +29,11 @@ export class Nodes {
       stdio: "pipe",
       timeout: 60_000,
     }).trim();
+  }
+
+  /** Starts a command that runs until the test ends, and whose output nobody reads. @param {string} line */
+  background(line) {
+    this.processes.push(spawn(BINARY, line.split(" "), { env: this.env, stdio: ["ignore", "pipe", "ignore"] }));
   }
 
   /** Starts a node; all but the first join the first. @param {string[]} flags */
@@ -39,7 +47,7 @@ export class Nodes {
     }
     const line = ["serve", "--data-dir", name, "--node-name", name, ...free, ...flags];
     const log = openSync(base.info().outputPath(`${name}.log`), "w");
-    const env = { DURAMEN_GOSSIP_KEY: GOSSIP_KEY };
+    const env = this.nodeEnv;
     this.processes.push(spawn(BINARY, line, { cwd: this.directory, env, stdio: ["ignore", "ignore", log] }));
     const file = join(this.directory, name, "ports.json");
     await expect.poll(() => existsSync(file)).toBe(true);
@@ -77,8 +85,8 @@ export class Nodes {
   }
 
   /** Creates a little of everything. Order N of 3,000 is in partition N % 3, and from N seconds after 2025 began. */
-  async fill() {
-    this.run("topic create orders --partitions 3");
+  async fill(topicFlags = "") {
+    this.run(`topic create orders --partitions 3 ${topicFlags}`.trim());
     this.run("cluster health --exit-when-healthy");
     const orders = Array.from({ length: 3000 }, (_, order) => ({
       key: `customer-${order % 300}`,
@@ -101,6 +109,19 @@ export class Nodes {
     this.run("service register web 10.0.0.7:8080 --ttl 1h");
   }
 
+  /**
+   * Enqueues messages whose only attempt fails, and returns their ids.
+   * @param {string} namespace @param {string} queue @param {string[]} payloads @param {string} error
+   */
+  deadLetters(namespace, queue, payloads, error) {
+    return payloads.map((payload) => {
+      this.run(`queue enqueue ${namespace}/${queue} ${payload} --attempts 1`);
+      const { id } = JSON.parse(this.run(`queue dequeue ${namespace}/${queue} --json`));
+      this.run(["queue", "nack", id, "--error", error]);
+      return `${id}`;
+    });
+  }
+
   async stop() {
     await Promise.all(this.processes.map((process) => process.kill("SIGKILL") && once(process, "exit")));
     rmSync(this.directory, { recursive: true });
@@ -116,6 +137,11 @@ const fixtures = {
     const errors = [];
     page.on("pageerror", (error) => errors.push(`${error.stack}`));
     page.on("console", (line) => /Content Security Policy/.test(line.text()) && errors.push(line.text()));
+    if (process.env.FROM_DISK) {
+      await page.route(/\/console\/.*\.(js|css)$/, (route) =>
+        route.fulfill({ path: join(SOURCES, new URL(route.request().url()).pathname) }),
+      );
+    }
     const nodes = new Nodes();
     await use(nodes);
     await page.close();
@@ -130,7 +156,7 @@ export function user(page) {
   /** @param {string} name */
   const press = (name) => page.getByRole("button", { name, exact: true }).last().click();
   /** @type {(name: string, text: string) => Promise<void>} */
-  const type = (name, text) => page.getByLabel(name, { exact: true }).fill(text);
+  const type = (name, text) => page.getByLabel(name, { exact: true }).and(page.locator("input, textarea")).fill(text);
   return {
     press,
     type,
@@ -138,6 +164,8 @@ export function user(page) {
     follow: (name) => page.getByRole("link", { name }).first().click(),
     /** @param {string | RegExp} text */
     sees: (text) => expect(page.locator("body")).toContainText(text, { useInnerText: true }),
+    /** The open dialog reports an error. @param {string | RegExp} text */
+    fails: (text) => expect(page.getByRole("dialog").getByRole("alert")).toContainText(text),
     /** @param {string} token */
     signIn: async (token) => {
       await type("Token", token);

@@ -4,6 +4,7 @@ export default defineConfig({
   outputDir: "../../target/console",
   reporter: "list",
   workers: 2,
+  fullyParallel: true,
   timeout: 300_000,
   expect: { timeout: 30_000 },
   use: {

@@ -73,7 +73,7 @@ test("a token permits in the console what it permits elsewhere", async ({ page, 
   await produce("forbidden");
   await expect(page.getByRole("alert")).toContainText(/alice.*produce/);
   await press("Close");
-  for (const name of ["Actors", "Settings", "Crashes", "Alerts", "Services", "Cluster"]) {
+  for (const name of ["Actors", "Settings", "Crashes", "Alerts", "Services", "Cluster", "Access"]) {
     await follow(name);
     await expect(page.locator("[aria-current]").first()).toHaveText(name);
     await sees("Not permitted");
@@ -95,7 +95,7 @@ test("a token permits in the console what it permits elsewhere", async ({ page, 
   expect(await status("Groups/ListGroups", { "duramen-on-behalf-of-bin": btoa("root") })).toBe("16");
   expect(await status("Groups/ListGroups", { ...root, "duramen-node": "9" })).toBe("5");
   expect(await status("Observe/Tree", { ...root, "duramen-node": "9" })).toBe("3");
-  expect(await status("Admin/DeleteTopic", root)).toBe("12");
+  expect(await status("Admin/RemoveNode", root)).toBe("12");
 });
 
 test("a certificate signs in, and its permissions hold at other nodes", async ({ browser, nodes }) => {

@@ -376,7 +376,7 @@ fn refused(why: impl Into<Refusal>) -> BoxFuture<Reply, Infallible> {
 fn relayed(relay: Arc<Relay>, address: String, call: Call) -> BoxFuture<Reply, Infallible> {
     Box::pin(async move {
         let reply = relay.pass_on(&address, call.map(tonic::body::Body::new)).await;
-        Ok(reply.unwrap_or_else(|refusal| Status::from(refusal).into_http()))
+        Ok(reply.unwrap_or_else(Status::into_http))
     })
 }
 

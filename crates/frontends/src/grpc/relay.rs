@@ -4,12 +4,19 @@
 use crate::links::{CONNECT_MAX, NodeLinks, ON_BEHALF_OF, gone, on_behalf_of};
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
+use duramen_client::wire::convert::MESSAGE_BYTES_MAX_KEY;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{NodeId, with_causes};
+use duramen_state::access::Action;
 use duramen_state::api::control::ControlApi;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response, Version};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use prost::Message;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tower::ServiceExt;
@@ -17,8 +24,16 @@ use tower::ServiceExt;
 /// The header with the number of the node that is to answer.
 const NODE: &str = "duramen-node";
 
-/// The methods that are relayed. None changes anything or returns records.
-const RELAYED: [&str; 3] = [
+/// The largest request that is relayed. It is held in memory until the other node answers.
+const REQUEST_BYTES_MAX: usize = 1 << 20;
+
+const FETCH: &str = "/duramen.v1.Log/FetchOnce";
+const COMMIT: &str = "/duramen.v1.Groups/CommitPositions";
+
+/// The methods that are relayed. None waits for news, and each can be repeated.
+const RELAYED: [&str; 5] = [
+    FETCH,
+    COMMIT,
     "/duramen.v1.Log/Describe",
     "/duramen.v1.Groups/ListGroups",
     "/duramen.v1.Groups/DescribeGroup",
@@ -57,16 +72,44 @@ impl Relay {
         Some(address.ok_or_else(|| Refusal::not_found(unknown)))
     }
 
-    /// Makes an authorized call at another node, which checks the client's permissions itself.
+    /// Makes an authorized call at another node, which checks the client's permissions itself. Records and positions
+    /// need the permission here too, because this node may have access settings of its own.
     pub async fn pass_on(
         &self,
         address: &str,
+        call: Request<Body>,
+    ) -> Result<Response<Body>, Status> {
+        let auth = AuthContext::of(call.extensions());
+        let (head, body) = call.into_parts();
+        let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(|error| {
+            if !error.is::<LengthLimitError>() {
+                return Status::from_error(error);
+            }
+            let message =
+                format!("only {REQUEST_BYTES_MAX} bytes are relayed: ask that node itself");
+            Refusal::invalid(message).into()
+        })?;
+        let body = body.to_bytes();
+        for topic in consumed_topics(head.uri.path(), &body)? {
+            auth.check(Action::Consume, &topic).map_err(Refusal::from)?;
+        }
+        let call = Request::from_parts(head, Body::new(Full::new(body)));
+        Ok(self.send(address, auth.name(), call).await?)
+    }
+
+    async fn send(
+        &self,
+        address: &str,
+        client: &str,
         mut call: Request<Body>,
     ) -> Result<Response<Body>, Refusal> {
-        let client = AuthContext::of(call.extensions()).name().to_owned();
-        let (link, marked) = self.links.prepare(address, &client, ()).await?;
+        let (link, marked) = self.links.prepare(address, client, ()).await?;
+        let message_limit = call.headers_mut().remove(MESSAGE_BYTES_MAX_KEY);
         *call.headers_mut() = marked.into_parts().0.into_headers();
         call.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        if let Some(limit) = message_limit {
+            call.headers_mut().insert(MESSAGE_BYTES_MAX_KEY, limit);
+        }
         *call.version_mut() = Version::HTTP_2;
         let reason =
             match tokio::time::timeout(Self::ANSWER_MAX, link.channel().oneshot(call)).await {
@@ -76,5 +119,34 @@ impl Relay {
             };
         self.links.forget(address);
         Err(gone(address, &reason))
+    }
+}
+
+/// The topics whose records a request reads, or whose positions it sets.
+fn consumed_topics(path: &str, body: &[u8]) -> Result<BTreeSet<String>, Refusal> {
+    match path {
+        FETCH => match only_message(body)? {
+            pb::FetchRequest { follow: true, .. } => Err(Refusal::invalid(
+                "a relayed read cannot wait for records: leave out `follow`, or ask that node itself",
+            )),
+            pb::FetchRequest { topic, .. } => Ok([topic].into()),
+        },
+        COMMIT => {
+            let pb::CommitPositionsRequest { positions, .. } = only_message(body)?;
+            Ok(positions.into_iter().map(|position| position.topic).collect())
+        }
+        _ => Ok(BTreeSet::new()),
+    }
+}
+
+/// The message of a body that has exactly one, so that the other node reads what was checked here.
+fn only_message<M: Message + Default>(body: &[u8]) -> Result<M, Refusal> {
+    match body.split_first_chunk::<5>() {
+        Some(([0, length @ ..], message))
+            if u32::from_be_bytes(*length) as usize == message.len() =>
+        {
+            M::decode(message).map_err(|error| Refusal::invalid(error.to_string()))
+        }
+        _ => Err(Refusal::invalid("a relayed request must be exactly one uncompressed message")),
     }
 }

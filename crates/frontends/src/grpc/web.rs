@@ -20,23 +20,31 @@ const MEDIA_TYPE: &str = "application/grpc-web+proto";
 /// The first byte of the frame with the trailers.
 const TRAILERS: u8 = 0x80;
 
-/// The methods of `duramen.v1` that are offered. None deletes data, or changes nodes or permissions.
-const OFFERED: [&str; 22] = [
+/// The methods of `duramen.v1` that are offered. None adds or removes nodes.
+const OFFERED: &[&str] = &[
     "Log/ProduceOnce",
     "Log/Fetch",
     "Log/FetchOnce",
     "Log/Describe",
     "Log/Metadata",
     "Admin/CreateTopic",
+    "Admin/AlterTopic",
+    "Admin/DeleteTopic",
     "Admin/DescribeTopic",
     "Admin/ListTopics",
     "Admin/ClusterStatus",
+    "Admin/GetAccess",
+    "Admin/ChangeAccess",
     "Groups/ListGroups",
     "Groups/DescribeGroup",
+    "Groups/CommitPositions",
     "Queue/ListNamespaces",
     "Queue/DescribeQueues",
     "Queue/PeekQueue",
     "Queue/RedriveQueue",
+    "Queue/GetMessage",
+    "Queue/RedriveMessage",
+    "Queue/DeleteMessage",
     "Observe/Tree",
     "Observe/Tap",
     "Observe/Explain",

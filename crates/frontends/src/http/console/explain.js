@@ -1,6 +1,6 @@
 // Findings: why something waits, and alerts.
 
-/** @import {Alert, Explanation} from "duramen" */
+/** @import {Alert, Explanation, GroupFinding} from "duramen" */
 /** @import {Child} from "./dom.js" */
 import { h } from "./dom.js";
 import { millis, shortPath, time } from "./format.js";
@@ -23,6 +23,20 @@ export function explanation({ subject = "", reason, sentence, since_ms, next, ad
   const state = badge(reason, WELL.includes(reason) ? "good" : undefined);
   const head = h("div.row", {}, state, about(subject), !!since_ms && muted(`for ${millis(since_ms)}`));
   return h("div.finding", {}, head, h("p", {}, sentence), line("Next", next), line("Try", advice && code(advice)));
+}
+
+/** @type {Record<string, string>} */
+const TONES = { error: "bad", warning: "warn", info: "", ok: "good" };
+
+/** A node of an older release has no findings. @param {GroupFinding} [finding] */
+export const verdict = (finding) =>
+  finding ? badge(finding.kind, TONES[finding.severity] ?? "warn") : badge("unknown");
+
+/** @param {GroupFinding} finding */
+export function groupFinding(finding) {
+  const { since_ms, sentence, advice } = finding;
+  const head = h("div.row", {}, verdict(finding), !!since_ms && muted(`for ${millis(since_ms)}`));
+  return h("div.finding", {}, head, h("p", {}, sentence), line("Try", advice));
 }
 
 /** @param {Alert} alert */

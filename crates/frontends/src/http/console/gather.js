@@ -60,6 +60,12 @@ export async function allGroups(cluster) {
   return { groups: (await Promise.all(lists)).flat().sort((a, b) => a.group.localeCompare(b.group)), missing };
 }
 
+/**
+ * The records yet to be read, also in partitions without a position. Nodes of older releases know only `lag`.
+ * @param {{unread?: number, lag?: number}} of
+ */
+export const lagOf = ({ unread, lag }) => unread ?? lag;
+
 /** Returns a function that finds the groups of each topic, the one that lags most first. */
 export function lagByTopic() {
   /** @type {{topic: string, group: string, lag: number}[]} */
@@ -67,11 +73,15 @@ export function lagByTopic() {
   let askedAt = -Infinity;
   return async (/** @type {MetadataResponse} */ cluster) => {
     if (performance.now() - askedAt < LAG_KEPT_MS) return known;
-    const groups = (await allGroups(cluster)).groups.sort((a, b) => (b.lag ?? 0) - (a.lag ?? 0));
+    const groups = (await allGroups(cluster)).groups.sort((a, b) => (lagOf(b) ?? 0) - (lagOf(a) ?? 0));
     const lags = groups.slice(0, LAG_GROUPS_MAX).map(async ({ group, node }) => {
       const described = await optional(call("Groups/DescribeGroup", { group }, { node }));
       const topics = [...Map.groupBy(described?.partitions ?? [], ({ topic }) => topic)];
-      return topics.map(([topic, all]) => ({ topic, group, lag: all.reduce((sum, { lag = 0 }) => sum + lag, 0) }));
+      return topics.map(([topic, all]) => ({
+        topic,
+        group,
+        lag: all.reduce((sum, one) => sum + (lagOf(one) ?? 0), 0),
+      }));
     });
     known = (await Promise.all(lags)).flat().sort((a, b) => b.lag - a.lag);
     askedAt = performance.now();

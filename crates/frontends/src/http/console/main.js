@@ -6,6 +6,7 @@ import { CODE, call, denied, hasCode } from "./api.js";
 import { h, update } from "./dom.js";
 import { troubles } from "./explain.js";
 import { nodeName } from "./gather.js";
+import { access } from "./pages/access.js";
 import { actors } from "./pages/actors.js";
 import { alerts } from "./pages/alerts.js";
 import { cluster } from "./pages/cluster.js";
@@ -39,6 +40,7 @@ const MENU = [
   ["Queues", { queues }, "M2 4v8M5.5 4v8M9 8h6M12 5l3 3-3 3"],
   ["Services", { services }, "M8 1.5a6.5 6.5 0 1 0 .01 0c-4 3-4 10 0 13c4-3 4-10 0-13M2 8h12"],
   ["Cluster", { cluster }, "M2 2h12v5H2zM2 9.5h12v5H2zM5 4.5h0M5 12h0"],
+  ["Access", { access }, "M3 7h10v7H3zM5 7V5a3 3 0 0 1 6 0v2"],
   ["Actors", { actors }, "M2 2h5v3H2zM4 5v8h5M4 8h5M9 6.5h5v3H9zM9 11.5h5v3H9z"],
   ["Requests", { requests }, "M2 5h12l-3-3M14 11H2l3 3"],
   ["Alerts", { alerts }, "M2 12h12l-2-3V6a4 4 0 0 0-8 0v3zM7 14.5h2"],

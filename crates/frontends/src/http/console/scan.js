@@ -10,6 +10,11 @@ import { sum } from "./format.js";
 const STEP_MIN = 8;
 const STEP_MAX = 2048;
 const STEP_BYTES = 256 << 10;
+/** Another replica would answer the same. */
+const FINAL = [CODE.denied, CODE.outOfRange];
+
+/** The consistency of a read that sees all that was acknowledged before it. */
+export const LINEARIZABLE = 1;
 
 /** @param {LogRecord} record */
 export const sizeOf = ({ key, value, headers }) =>
@@ -19,6 +24,9 @@ export class Reader {
   /** @param {MetadataTopic} topic @param {number} partition */
   constructor(topic, partition) {
     this.place = { topic: topic.name, topic_id: topic.id, partition };
+    const { leader = 0, replicas = [] } = topic.partitions.find((one) => one.partition === partition) ?? {};
+    /** The nodes to ask, beginning with the one that answered last. 0 is the node that was opened. */
+    this.nodes = [...new Set([0, leader, ...replicas])];
     /** The offsets that there were when the reader was opened. */
     this.start = 0;
     this.end = 0;
@@ -29,8 +37,18 @@ export class Reader {
 
   /** @param {Partial<FetchRequest>} from */
   async fetch(from) {
-    const answer = await call("Log/FetchOnce", { ...this.place, ...from });
-    return { ...answer, records: answer.records.map((record) => ({ ...record, partition: this.place.partition })) };
+    let failure;
+    for (const node of this.nodes) {
+      try {
+        const answer = await call("Log/FetchOnce", { ...this.place, ...from }, { node });
+        this.nodes = [...new Set([node, ...this.nodes])];
+        return { ...answer, records: answer.records.map((record) => ({ ...record, partition: this.place.partition })) };
+      } catch (error) {
+        if (FINAL.some((code) => hasCode(error, code))) throw error;
+        failure = error;
+      }
+    }
+    throw failure;
   }
 
   async open() {

@@ -7,9 +7,9 @@ import { h, update } from "./dom.js";
 import { count } from "./format.js";
 import { href, param, refresh, setParams } from "./route.js";
 
-const GOOD = ["running", "serving", "alive", "active", "Stable", "healthy", "done"];
+const GOOD = ["running", "serving", "alive", "active", "healthy", "done"];
 const BAD = ["quarantined", "dead", "hung", "panic", "panicked", "failed", "no_leader", "no_majority", "disk_full"];
-const NEUTRAL = ["Empty", "unknown", "internal", "removed", "left", "ended", "controller", "this node"];
+const NEUTRAL = ["Empty", "Stable", "unknown", "internal", "removed", "left", "ended", "controller", "this node"];
 const TOAST_MS = 6000;
 
 /** @param {string} state */
@@ -22,6 +22,7 @@ export const link = (text, page, params) => h("a", { href: href(page, params) },
 /** @type {(text: Child, onclick: () => unknown, attributes?: Attributes) => Node} */
 export const button = (text, onclick, attributes) => h("button", { type: "button", onclick, ...attributes }, text);
 export const PRIMARY = { class: "primary" };
+export const DANGER = { class: "danger" };
 /** @param {Child} text */
 export const code = (text) => h("code", {}, text);
 /** @param {Child} text */
@@ -84,16 +85,16 @@ export function table(label, rows, columns, { none, key } = {}) {
 }
 
 /**
- * The rows of the current page of a long list, and the buttons to turn it.
- * @type {<T>(all: T[], size: number) => {rows: T[], pager: Child}}
+ * The rows of the current page of a long list, and the buttons to turn it. `name` is the parameter with its number.
+ * @type {<T>(all: T[], size: number, name?: string) => {rows: T[], pager: Child}}
  */
-export function paged(all, size) {
+export function paged(all, size, name = "page") {
   const last = Math.ceil(all.length / size) - 1;
-  const page = Math.max(0, Math.min(Number(param("page")) || 0, last));
+  const page = Math.max(0, Math.min(Number(param(name)) || 0, last));
   const rows = all.slice(page * size, (page + 1) * size);
   const range = muted(`${count(page * size + 1)} to ${count(page * size + rows.length)} of ${count(all.length)}`);
-  const previous = button("Previous", () => setParams({ page: page - 1 }), { disabled: page === 0 });
-  const next = button("Next", () => setParams({ page: page + 1 }), { disabled: page === last });
+  const previous = button("Previous", () => setParams({ [name]: page - 1 }), { disabled: page === 0 });
+  const next = button("Next", () => setParams({ [name]: page + 1 }), { disabled: page === last });
   return { rows, pager: last > 0 && h("div.row.foot", {}, range, previous, next) };
 }
 
@@ -134,7 +135,10 @@ export function form(kind, submit, ...content) {
   return h(`form.${kind}`, { onsubmit }, content);
 }
 
-/** Opens a dialog. @type {(title: string, view: () => Child) => {draw: () => void, close: () => void}} */
+/**
+ * Opens a dialog.
+ * @type {(title: string, view: () => Child) => {draw: () => void, close: () => void, isOpen: () => boolean}}
+ */
 export function dialog(title, view) {
   const element = /** @type {HTMLDialogElement} */ (
     h("dialog", { "aria-label": title, onclose: () => element.remove() })
@@ -145,35 +149,65 @@ export function dialog(title, view) {
   draw();
   document.body.append(element);
   element.showModal();
-  return { draw, close };
+  return { draw, close, isOpen: () => element.open };
 }
 
 /**
- * Asks before it acts. `act` returns what it has done.
- * @type {(title: string, verb: string, fields: () => Child, act: (values: Record<string, string>) =>
- *   Promise<string>) => void}
+ * Asks before it acts. `act` returns what it has done, or nothing if there is a further step in the same dialog.
+ * `isOpen` becomes false when the user closes the dialog.
+ * @typedef {{draw: () => void, isOpen: () => boolean}} Asking
+ * @param {string} title
+ * @param {string | (() => string)} verb
+ * @param {(asking: Asking) => Child} fields
+ * @param {(values: Record<string, string>, asking: Asking) => Promise<string | undefined>} act
+ * @param {"" | "danger"} tone
  */
-export function ask(title, verb, fields, act) {
+export function ask(title, verb, fields, act, tone = "") {
   /** @type {unknown} */
   let failure;
   let isBusy = false;
+  /** @type {Asking} */
+  const asking = { draw: () => opened.draw(), isOpen: () => opened.isOpen() };
   /** @param {Record<string, string>} values */
   const submit = async (values) => {
     if (isBusy) return;
     [isBusy, failure] = [true, undefined];
-    draw();
+    opened.draw();
     denied.clear();
     try {
-      const toast = h("p.card", {}, await act(values));
-      close();
-      document.querySelector(".toasts")?.append(toast);
-      setTimeout(() => toast.remove(), TOAST_MS);
-      refresh();
+      const done = await act(values, asking);
+      if (done) return finish(done);
     } catch (error) {
-      [isBusy, failure] = [false, error];
-      draw();
+      failure = error;
     }
+    isBusy = false;
+    opened.draw();
   };
-  const confirm = () => h("button.primary", { "aria-disabled": `${isBusy}` }, verb);
-  const { draw, close } = dialog(title, () => form("stack", submit, fields(), problem(failure), confirm()));
+  /** @param {string} done */
+  const finish = (done) => {
+    const toast = h("p.card", {}, done);
+    opened.close();
+    document.querySelector(".toasts")?.append(toast);
+    setTimeout(() => toast.remove(), TOAST_MS);
+    refresh();
+  };
+  const confirm = () =>
+    h(`button.primary.${tone}`, { "aria-disabled": `${isBusy}` }, typeof verb === "string" ? verb : verb());
+  // The fields have an element of their own, so that the button keeps its focus when their number changes.
+  const view = () => form("stack", submit, h("div.stack", {}, fields(asking)), problem(failure), confirm());
+  const opened = dialog(title, view);
+}
+
+/**
+ * Deletes something after its name was typed, as the command line does.
+ * @type {(title: string, consequence: () => Child, name: string, act: () => Promise<string>) => void}
+ */
+export function askToDelete(title, consequence, name, act) {
+  const fields = () => [consequence(), field(`Type "${name}" to continue`, "name", { required: true })];
+  /** @param {Record<string, string>} typed */
+  const checked = async (typed) => {
+    if (typed.name.trim() !== name) throw new Error(`nothing was done: type "${name}" exactly`);
+    return act();
+  };
+  ask(title, "Delete", fields, checked, "danger");
 }

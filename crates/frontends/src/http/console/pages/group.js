@@ -1,4 +1,4 @@
-// A consumer group: why it waits, its positions, and its members.
+// A consumer group: how it does, its positions, and its members.
 
 /** @import {GroupDescription} from "duramen" */
 /** @import {Page} from "../route.js" */
@@ -6,24 +6,26 @@
 import { call } from "../api.js";
 import { bar, chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
-import { explanation } from "../explain.js";
+import { explanation, groupFinding } from "../explain.js";
 import { count, millis, perSecond, sum } from "../format.js";
-import { allGroups, nodeName } from "../gather.js";
+import { allGroups, lagOf, nodeName } from "../gather.js";
+import { resetPositions } from "../reset.js";
 import { param } from "../route.js";
-import { badge, card, heading, link, paged, table } from "../widgets.js";
+import { badge, button, card, firstOf, heading, link, muted, paged, table } from "../widgets.js";
 
 const ROWS = 100;
 
 /** @param {GroupDescription} group */
-function positions({ partitions, lag: total }) {
-  const { rows, pager } = paged(partitions, ROWS);
+function positions(group) {
+  const { rows, pager } = paged(group.partitions, ROWS);
   const list = table("Positions", rows, {
     Partition: ({ topic, partition, position }) =>
-      link(`${topic}/${partition}`, "records", { topic, partition, from: "offset", at: position ?? 0 }),
+      link(`${topic}/${partition}`, "records", { topic, partition, from: "offset", at: Math.max(position ?? 0, 0) }),
     Member: ({ member }) => member || "–",
-    "#Position": ({ position }) => count(position),
+    "#Position": ({ position }) => (position === undefined ? muted("none") : count(position)),
     "#End": ({ end }) => count(end),
-    "#Lag": ({ lag }) => bar(lag, total ?? 0),
+    "#Lag": (row) => bar(lagOf(row), lagOf(group) ?? 0),
+    "#Oldest unread": ({ oldest_unread_ms }) => millis(oldest_unread_ms),
   });
   return card("Positions", list, pager);
 }
@@ -41,7 +43,10 @@ export function group() {
       if (!node) throw new Error(`no node that answers has a group "${name}"`);
       return describe();
     });
-    const lags = sample(`lag ${name}`, group.lag);
+    const lags = sample(`lag ${name}`, lagOf(group));
+    const ages = sample(`age ${name}`, lagOf(group) === 0 ? 0 : group.oldest_unread_ms);
+    // A node of an older release has only troubles.
+    const findings = () => (group.findings.length ? group.findings.map(groupFinding) : group.troubles.map(explanation));
     const read = rate(
       sample(
         `read ${name}`,
@@ -53,8 +58,16 @@ export function group() {
         name,
         `Consumer group in generation ${group.generation}, coordinated by ${nodeName(cluster, group.coordinator)}`,
         badge(group.state),
+        button("Reset positions", () => resetPositions(group)),
       ),
-      h("div.charts", {}, chart("Lag", lags, count), chart("Records committed", read, perSecond(count))),
+      group.findings.length + group.troubles.length > 0 && card("Progress", firstOf(findings())),
+      h(
+        "div.charts",
+        {},
+        chart("Lag", lags, count),
+        chart("Oldest unread record", ages, millis),
+        chart("Records committed", read, perSecond(count)),
+      ),
       positions(group),
       group.members.length > 0 &&
         card(
@@ -66,7 +79,6 @@ export function group() {
             "#Silent for": ({ silent_ms }) => millis(silent_ms),
           }),
         ),
-      group.troubles.length > 0 && card("Why it waits", group.troubles.map(explanation)),
     ];
   };
 }

@@ -4,8 +4,9 @@
 
 import { call } from "../api.js";
 import { sample, spark } from "../charts.js";
-import { count } from "../format.js";
-import { allGroups, nodeName } from "../gather.js";
+import { verdict } from "../explain.js";
+import { count, millis } from "../format.js";
+import { allGroups, lagOf, nodeName } from "../gather.js";
 import { badge, card, empty, filterBox, heading, link, paged, passes, table, warnings } from "../widgets.js";
 
 const ROWS = 50;
@@ -15,17 +16,19 @@ export const groups = () => async () => {
   const cluster = await call("Log/Metadata");
   const { groups, missing } = await allGroups(cluster);
   const all = groups.filter(({ group }) => passes(group));
-  const rows = paged(all, ROWS).rows.map((row) => ({ ...row, lags: sample(`lag ${row.group}`, row.lag) }));
+  const rows = paged(all, ROWS).rows.map((row) => ({ ...row, lags: sample(`lag ${row.group}`, lagOf(row)) }));
   const list = () =>
     table(
       "Groups",
       rows,
       {
         Group: ({ group }) => link(group, "group", { group }),
+        Progress: ({ findings }) => verdict(findings[0]),
         State: ({ state }) => badge(state),
         Coordinator: ({ node }) => nodeName(cluster, node),
         "#Members": ({ members }) => count(members),
         "#Lag": ({ lags }) => spark(lags),
+        "#Oldest unread": ({ oldest_unread_ms }) => millis(oldest_unread_ms),
       },
       { none: empty("No consumer group yet.", "duramen consume log --group billing") },
     );

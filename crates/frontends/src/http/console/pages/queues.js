@@ -1,34 +1,17 @@
-// The work queues of each namespace, and the next messages of one.
+// The work queues of each namespace.
 
-/** @import {DeliveredMessage, Namespace, QueueStatus} from "duramen" */
-/** @import {Child} from "../dom.js" */
+/** @import {Namespace, QueueStatus} from "duramen" */
 /** @import {Page} from "../route.js" */
 
 import { call } from "../api.js";
 import { sample, spark } from "../charts.js";
-import { count, millis, plural, time } from "../format.js";
-import { inspect, preview } from "../payload.js";
+import { count, millis, plural } from "../format.js";
 import { param } from "../route.js";
-import {
-  ask,
-  badge,
-  button,
-  card,
-  empty,
-  filterBox,
-  heading,
-  link,
-  muted,
-  PRIMARY,
-  paged,
-  passes,
-  problem,
-  table,
-} from "../widgets.js";
+import { badge, card, empty, filterBox, heading, link, paged, passes, problem, table } from "../widgets.js";
+import { peek } from "./queue.js";
 
 const NAMESPACES = 10;
 const QUEUES_MAX = 100;
-const PEEKED = 20;
 
 /** @param {QueueStatus} status */
 function waitsFor({ queue, ready, leased, delayed, ready_for_ms, next_in_ms }) {
@@ -75,45 +58,6 @@ async function namespaceCard({ name: namespace }) {
   } catch (error) {
     return () => card(namespace, problem(error));
   }
-}
-
-/** @type {(namespace: string, queue: string) => Promise<() => Child>} */
-async function peek(namespace, queue) {
-  const { messages } = await call("Queue/PeekQueue", { namespace, queue, limit: PEEKED });
-  const redrive = () =>
-    ask(
-      `Redrive ${queue}`,
-      "Redrive",
-      () => "Its messages go back to the queue that they came from.",
-      async () => {
-        const sent = await call("Queue/RedriveQueue", { namespace, queue });
-        return `Sent ${plural(sent.messages, "message")} back`;
-      },
-    );
-  /** @param {DeliveredMessage} delivered */
-  const show = ({ id, message }) => inspect(id, () => ({ Metadata: preview(message?.metadata) }), message?.payload);
-  return () => [
-    heading(
-      `${namespace}/${queue}`,
-      "The next messages. Looking at them leases none.",
-      queue.endsWith(".dead") && button("Redrive", redrive, PRIMARY),
-    ),
-    card(
-      "",
-      table(
-        "Messages",
-        messages,
-        {
-          Message: (one) => button(one.id, () => show(one), { class: "link cover" }),
-          Enqueued: ({ enqueued_ms }) => muted(time(enqueued_ms)),
-          "#Priority": ({ message }) => message?.priority,
-          "#Deliveries": ({ attempt }) => attempt,
-          Payload: ({ message }) => preview(message?.payload),
-        },
-        { key: ({ id }) => id, none: empty("No message is ready.") },
-      ),
-    ),
-  ];
 }
 
 /** @type {Page} */

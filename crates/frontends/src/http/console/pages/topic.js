@@ -12,7 +12,21 @@ import { bytes, count, perSecond, plural, sum } from "../format.js";
 import { findTopic, lagByTopic, nodeName, partitionsOf } from "../gather.js";
 import { produce } from "../produce.js";
 import { href, pageName, param } from "../route.js";
-import { badge, button, card, facts, firstOf, heading, link, PRIMARY, paged, prose, table } from "../widgets.js";
+import { changeTopic, deleteTopic } from "../topic-actions.js";
+import {
+  badge,
+  button,
+  card,
+  DANGER,
+  facts,
+  firstOf,
+  heading,
+  link,
+  PRIMARY,
+  paged,
+  prose,
+  table,
+} from "../widgets.js";
 
 const ROWS = 50;
 
@@ -28,6 +42,8 @@ export function topicHeading(topic, stored) {
     heading(
       topic.name,
       `Topic with ${plural(topic.partitions.length, "partition")}`,
+      button("Change", () => changeTopic(topic)),
+      button("Delete", () => deleteTopic(topic.name), DANGER),
       button("Produce", () => produce(topic, stored), PRIMARY),
     ),
     h("nav.tabs", { "aria-label": "Topic" }, tabs),

@@ -1,0 +1,64 @@
+// A record as a line of a file: the same as `duramen consume` writes with `--format json` and `--format csv`.
+
+/** @import {Found} from "./scan.js" */
+
+export const CSV_HEADER = "partition,offset,timestamp,key,value,headers\n";
+
+/** A spreadsheet that expects semicolons or tabs does not see our quotes, and begins a cell after each of these. */
+const AFTER_SEPARATOR = /(?<=[;\t\r\n])/;
+/** Some spreadsheets trim a cell first, or accept full-width signs. */
+const FORMULA = /^[\s"\u200b]*[=+\-@＝＋－＠]/;
+const NEGATIVE_NUMBER = /^-\d+(\.\d+)?$/;
+/** One character of valid UTF-8 beyond ASCII, or else one such byte, in text that has a character for each byte. */
+const NOT_ASCII =
+  /[\xc2-\xdf][\x80-\xbf]|(?:\xe0[\xa0-\xbf]|\xed[\x80-\x9f]|[\xe1-\xec\xee\xef][\x80-\xbf]|(?:\xf0[\x90-\xbf]|\xf4[\x80-\x8f]|[\xf1-\xf3][\x80-\xbf])[\x80-\xbf])[\x80-\xbf]|[\x80-\xff]/g;
+const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+/** @param {Uint8Array} bytes */
+function utf8(bytes) {
+  try {
+    return strict.decode(bytes);
+  } catch {
+    return undefined;
+  }
+}
+
+/** A character for each byte. @param {Uint8Array} bytes */
+const latin1 = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
+/** @param {string} character */
+const escaped = (character) => `\\x${character.charCodeAt(0).toString(16).padStart(2, "0")}`;
+/** @param {string} sequence */
+const decoded = (sequence) => utf8(Uint8Array.from(sequence, (byte) => byte.charCodeAt(0))) ?? escaped(sequence);
+/** Text, with `\xNN` for each byte that is not UTF-8. @param {Uint8Array} [bytes] */
+const textOf = (bytes) => bytes && (utf8(bytes) ?? latin1(bytes).replace(NOT_ASCII, decoded));
+
+/** Text or null; other bytes as base64 under another name. @type {(name: string, bytes?: Uint8Array) => object} */
+function member(name, bytes) {
+  if (!bytes) return { [name]: null };
+  const text = utf8(bytes);
+  return text === undefined ? { [`${name}_base64`]: btoa(latin1(bytes)) } : { [name]: text };
+}
+
+/** @param {Found} record */
+export function jsonLine({ partition, offset, timestamp_ms: timestamp, key, value, headers }) {
+  const all = headers.map((header) => ({ key: header.key, ...member("value", header.value) }));
+  const content = { ...member("key", key), ...member("value", value), ...(all.length && { headers: all }) };
+  return `${JSON.stringify({ partition, offset, timestamp, ...content })}\n`;
+}
+
+/** Null is nothing, and an empty text is `""`. @param {string} [given] */
+function cell(given) {
+  if (given === undefined) return "";
+  // Some spreadsheets drop control characters, and would find a formula behind them.
+  const parts = given.replace(/[^\P{Cc}\t\r\n]/gu, escaped).split(AFTER_SEPARATOR);
+  const text = parts.map((part) => (FORMULA.test(part) && !NEGATIVE_NUMBER.test(part) ? `'${part}` : part)).join("");
+  return /^$|[,";\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+}
+
+/** @param {Found} record */
+export function csvLine({ partition, offset, timestamp_ms, key, value, headers }) {
+  const time = new Date(timestamp_ms).toJSON() ?? `${timestamp_ms}`;
+  const pairs = headers.map((header) => `${header.key}=${textOf(header.value) ?? ""}`);
+  const cells = [time, textOf(key), textOf(value), pairs.length ? pairs.join(",") : undefined].map(cell);
+  return `${[partition, offset, ...cells].join(",")}\n`;
+}

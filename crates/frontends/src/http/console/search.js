@@ -1,0 +1,103 @@
+// A search in the records of a topic. It reads the records and compares them here.
+
+/** @import {MetadataTopic} from "duramen" */
+/** @import {Found} from "./scan.js" */
+
+import { sum } from "./format.js";
+import { partitionsOf } from "./gather.js";
+import { text } from "./payload.js";
+import { param, redraw } from "./route.js";
+import { merged, Reader, sizeOf } from "./scan.js";
+
+/** A search pauses at the first of these limits, until the user asks for more. */
+const STEP = { matches: 50, records: 200_000, bytes: 128 << 20 };
+/** The page drops rows beyond these limits. */
+const KEPT = { records: 500, bytes: 256 << 20 };
+
+export class Search {
+  /** @type {Found[]} */ rows = [];
+  /** @type {Reader[]} */ readers = [];
+  /** Why partitions cannot be read. @type {string[]} */ missing = [];
+  /** The records yet to be read; not set at their end. @type {AsyncGenerator<Found> | undefined} */ rest;
+  /** @type {unknown} */ error;
+  read = 0;
+  isRunning = false;
+  key = param("key");
+  text = param("text").toLowerCase();
+
+  /** @param {MetadataTopic} topic */
+  async open(topic) {
+    const [from, at] = [param("from"), param("at")];
+    const wanted = topic.partitions.filter(({ partition }) => ["", `${partition}`].includes(param("partition")));
+    for (const opened of await Promise.allSettled(wanted.map(({ partition }) => new Reader(topic, partition).open()))) {
+      if (opened.status === "fulfilled") this.readers.push(opened.value);
+      else if (!this.missing.includes(opened.reason.message)) this.missing.push(opened.reason.message);
+    }
+    const sources = this.readers.map((reader) => {
+      if (from === "time") return reader.since(Date.parse(at) || 0);
+      return from ? reader.forwards(Number.parseInt(at, 10) || 0) : reader.backwards();
+    });
+    this.rest = merged(sources, from ? 1 : -1);
+  }
+
+  /** @param {Found} record */
+  matches({ key, value, headers }) {
+    if (this.key && text(key) !== this.key) return false;
+    const texts = () => [text(key), text(value), ...headers.map((header) => `${header.key}=${text(header.value)}`)];
+    return !this.text || texts().some((one) => one.toLowerCase().includes(this.text));
+  }
+
+  async more() {
+    if (this.isRunning) return;
+    this.isRunning = true;
+    const progress = setInterval(redraw, 250);
+    try {
+      for (
+        const left = { ...STEP };
+        this.rest && Math.min(left.matches, left.records, left.bytes) > 0;
+        left.records--
+      ) {
+        const { value: record } = await this.rest.next();
+        if (!record) return this.stop();
+        this.read++;
+        left.bytes -= sizeOf(record);
+        if (!this.matches(record)) continue;
+        left.matches--;
+        this.rows.push(record);
+        while (this.isFull()) this.rows.shift();
+      }
+    } catch (error) {
+      this.error = error;
+      this.stop();
+    } finally {
+      clearInterval(progress);
+      this.isRunning = false;
+      redraw();
+    }
+  }
+
+  /** @param {MetadataTopic} topic */
+  async follow(topic) {
+    const states = (await partitionsOf(topic)).found;
+    const behind = this.readers.filter(
+      ({ place, followed }) => states.get(place.partition)?.high_watermark !== followed,
+    );
+    const answers = await Promise.allSettled(behind.map((reader) => reader.news()));
+    const news = answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : []));
+    this.error = answers.find((answer) => answer.status === "rejected")?.reason;
+    this.read += news.length;
+    const found = news.filter((record) => this.matches(record)).sort((a, b) => a.timestamp_ms - b.timestamp_ms);
+    this.rows.unshift(...found.slice(-KEPT.records).reverse());
+    // Older records would no longer join those that are kept.
+    if (this.isFull()) this.stop();
+    while (this.isFull()) this.rows.pop();
+  }
+
+  isFull() {
+    return this.rows.length > KEPT.records || sum(this.rows, sizeOf) > KEPT.bytes;
+  }
+
+  stop() {
+    this.rest = undefined;
+  }
+}
