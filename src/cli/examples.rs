@@ -57,6 +57,9 @@ const EXAMPLES: &[(&str, &str)] = &[
   tail -F access.log | duramen produce log              each line as it arrives
   duramen produce log -f access.log --compression zstd
   echo 'ada=42' | duramen produce scores --partition key --key-separator =
+  duramen produce orders -f orders.csv --input csv --key-field customer
+  duramen produce events -f events.jsonl --input jsonl --key-field user.id
+  duramen consume orders --format json | duramen produce copy --input records
   duramen produce log -f access.log --addr n1:8400,n2:8400",
     ),
     (
@@ -69,6 +72,8 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen consume log -o @9:00 --until 10:00            one hour of today
   duramen consume log --partition 2 -o 100 -n 5         offsets 100 to 104 of partition 2
   duramen consume orders --group billing --follow       shares the partitions with other members
+  duramen consume orders --where-key ada --grep paid    only records with this key and text
+  duramen consume orders --format csv > orders.csv      for a spreadsheet
   duramen consume log --format json | jq .value",
     ),
     (
@@ -96,7 +101,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "group",
         "\
-  duramen group list
+  duramen group list                                    unread records, their age, and a verdict
   duramen group describe billing                        members, positions and lag
   duramen group reset billing --topic orders --to start
   duramen group reset billing --to -100 --dry-run       a hundred records back, in each partition
@@ -109,8 +114,11 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen queue enqueue mail/welcome 'to ada' --priority -1
   duramen queue enqueue mail/digest --delay 1h          each line of standard input
   duramen queue dequeue mail/welcome --wait 30s --ack   prints a message and finishes it
+  duramen queue work mail/welcome -c 4 -- ./send-mail   runs it for each message, four at a time
   duramen queue stats mail
-  duramen queue redrive mail/welcome.dead               messages that failed too often",
+  duramen queue peek mail/welcome --leased              what workers have now; also --delayed
+  duramen queue peek mail/welcome.dead                  messages that failed too often, and why
+  duramen queue redrive mail/welcome.dead               sends them back; one only with --id",
     ),
     (
         "service",
@@ -207,7 +215,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "\
   duramen explain node                                  the most serious problem first
   duramen explain partition orders/3
-  duramen explain group billing                         why a consumer group does not progress
+  duramen explain group billing                         whether a consumer group is stuck or too slow
   duramen explain actor log/0/raft",
     ),
     (

@@ -49,7 +49,9 @@ fn the_calls_of_foqs_work_from_an_empty_directory_and_after_a_crash() {
     let ask = json!({"namespace": id, "topic": "welcome", "limit": 1, "timeoutSeconds": 15});
     let (status, first) = post(&node, "/message/dequeue", &ask);
     let expected = json!({"messages": [{"id": early["msgId"], "topic": "welcome", "namespace": id,
-        "priority": 1, "payload": "early", "metadata": "m", "attempt": 1}]});
+        "priority": 1, "payload": "early", "metadata": "m", "attempt": 1,
+        "enqueuedMs": first["messages"][0]["enqueuedMs"].as_i64().unwrap(),
+        "leaseEndsMs": first["messages"][0]["leaseEndsMs"].as_i64().unwrap()}]});
     assert_eq!((status, first), (200, expected));
     let settle = |id: &Value, ack| json!([{"id": id, "ack": ack}]);
     assert_eq!(post(&node, "/message/ack", &settle(&early["msgId"], true)).0, 200);
@@ -180,7 +182,7 @@ fn every_node_serves_the_queue_and_the_loss_of_its_leader_loses_nothing() {
                     id: message.id.clone(),
                     attempt: 0,
                     verdict: Some(Verdict::Done(true)),
-                    produce: None,
+                    ..Default::default()
                 });
                 let request = pb::SettleRequest { messages: settled.collect() };
                 patiently(queues, &mut turn, async |queue| queue.settle(request.clone()).await)

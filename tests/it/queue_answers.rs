@@ -27,7 +27,8 @@ fn runtime() -> Runtime {
 
 fn done(id: &str, produce: Option<pb::ProducedResult>) -> pb::SettleRequest {
     let (id, verdict) = (id.into(), Some(Verdict::Done(true)));
-    pb::SettleRequest { messages: vec![pb::SettledMessage { id, attempt: 0, verdict, produce }] }
+    let done = pb::SettledMessage { id, verdict, produce, ..Default::default() };
+    pb::SettleRequest { messages: vec![done] }
 }
 
 fn result(topic: &str, value: String) -> Option<pb::ProducedResult> {

@@ -55,6 +55,14 @@ calls! {
     purge_queue(SweepQueueRequest) -> SweepQueueResponse;
     /// Sends the messages of a dead-letter queue back.
     redrive_queue(SweepQueueRequest) -> SweepQueueResponse;
+    /// Shows one message, without a lease.
+    get_message(MessageRequest) -> DeliveredMessage;
+    /// Sends one dead letter back.
+    redrive_message(MessageRequest) -> SweepQueueResponse;
+    /// Removes one message.
+    delete_message(MessageRequest) -> SweepQueueResponse;
+    /// Lists the delayed or the leased messages of a queue.
+    list_messages(ListMessagesRequest) -> ListMessagesResponse;
 }
 
 impl Queue {

@@ -142,7 +142,7 @@ async fn done(queue: &mut Queue, messages: Vec<pb::DeliveredMessage>) -> Result<
         id: message.id,
         attempt: message.attempt,
         verdict: Some(Verdict::Done(true)),
-        produce: None,
+        ..Default::default()
     });
     let request = pb::SettleRequest { messages: messages.collect() };
     let settled = queue.settle(request).await.map_err(refused)?.settled;

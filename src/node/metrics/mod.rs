@@ -2,6 +2,7 @@
 //! actor, so it answers even while a shard hangs.
 
 pub(super) mod alerts;
+mod backlogs;
 pub(super) mod explainer;
 pub(super) mod groups;
 pub(super) mod instruments;

@@ -1,15 +1,19 @@
 //! Metrics of the shards that this node leads, by namespace. They are gathered now and then, and metrics show the latest.
 
+use super::alerts::dead_letters::DeadLetters;
+use super::backlogs::Backlogs;
 use crate::api::queue::{DEAD_SUFFIX, QueueApi, QueueStatus};
 use crate::model::TopicName;
 use crate::node::services::queue_failures::ResultFailures;
 use crate::node::services::queues::NodeQueues;
+use crate::observe::alerts::Condition;
 use crate::observe::metrics::Snapshot;
 use crate::observe::metrics::catalogue as of;
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How often the metrics are gathered.
 const GATHER_INTERVAL: Duration = Duration::from_secs(5);
@@ -20,6 +24,10 @@ const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
 #[derive(Debug, Default)]
 pub(crate) struct QueueMetrics {
     latest: ArcSwap<Vec<NamespaceMetrics>>,
+    backlogs: ArcSwap<Backlogs>,
+    dead_letters: ArcSwap<DeadLetters>,
+    /// Set at the first look.
+    began: OnceLock<Instant>,
     /// For `explain`.
     pub failures: Arc<ResultFailures>,
 }
@@ -38,22 +46,35 @@ impl QueueMetrics {
     pub async fn run(&self, queue: &NodeQueues) {
         loop {
             tokio::time::sleep(GATHER_INTERVAL).await;
-            let mut gathered = Vec::new();
+            let (mut gathered, mut backlogs) = (Vec::new(), Backlogs::default());
+            let (before, mut dead) = (self.dead_letters.load_full(), DeadLetters::default());
+            let now = self.began.get_or_init(Instant::now).elapsed();
             for namespace in queue.namespaces().into_iter().flatten().take(NAMESPACES_MAX) {
                 let shards =
                     (0..namespace.shards.used).map(|shard| queue.queues_hint(&namespace, shard));
                 // No answer means that another node leads the shard, or that it is about to start.
-                let led: Vec<_> = join_all(shards).await.into_iter().flatten().collect();
+                let shards = join_all(shards).await;
+                dead.add(&before, &namespace.name, &shards, now);
+                let led: Vec<_> = shards.into_iter().flatten().collect();
                 if !led.is_empty() {
+                    backlogs.add(&namespace.name, led.iter().flatten());
                     gathered.push(NamespaceMetrics::of(namespace.name, &led.concat()));
                 }
             }
+            self.backlogs.store(Arc::new(backlogs));
+            self.dead_letters.store(Arc::new(dead));
             self.latest.store(Arc::new(gathered));
         }
     }
 
+    /// One for each queue with new dead letters.
+    pub fn conditions(&self) -> Vec<Condition> {
+        self.dead_letters.load().conditions()
+    }
+
     /// Adds the metrics to a snapshot.
     pub fn read(&self, snapshot: &mut Snapshot) {
+        self.backlogs.load().read(snapshot);
         for NamespaceMetrics { namespace, messages, ready_for } in &**self.latest.load() {
             for (state, count) in STATES.iter().zip(messages) {
                 let labels = [namespace.as_str(), state];

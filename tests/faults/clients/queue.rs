@@ -70,6 +70,7 @@ fn done(id: String) -> pb::SettledMessage {
         attempt: 0,
         verdict: Some(pb::settled_message::Verdict::Done(true)),
         produce: Some(pb::ProducedResult { topic: RESULTS.into(), value, ..Default::default() }),
+        error: String::new(),
     }
 }
 

@@ -71,6 +71,11 @@ impl Scene {
                 let mut described = root.groups().describe(&listed.group).await.unwrap();
                 described.members.iter_mut().for_each(|member| member.silent_ms = 0);
                 described.troubles.clear();
+                described.findings.clear();
+                described.oldest_unread_ms = None;
+                let partitions = described.partitions.iter_mut();
+                let partitions = partitions.chain(&mut described.other_partitions);
+                partitions.for_each(|at| at.oldest_unread_ms = None);
                 groups.push(described);
             }
             let queues = pb::DescribeQueuesRequest { namespace: NAMESPACE.into() };
@@ -327,6 +332,7 @@ fn message(scene: &Scene, path: &str) -> Bytes {
         ("Queue", method) if method.ends_with("Namespace") || method == "Enqueue" => {
             naming(&[NAMESPACE])
         }
+        ("Queue", method) if method.ends_with("Message") => naming(&["", "", &scene.job]),
         ("Queue", _) => naming(&[NAMESPACE, "q"]),
         _ => Vec::new(),
     };
@@ -367,7 +373,7 @@ fn http_requests(scene: &Scene, route: &str) -> Vec<(&'static str, String, Strin
             let read = ("GET", route.to_owned(), r#"{"offset":0}"#.to_owned(), 403);
             vec![read, post(route, r#"{"record":{"value":"aGk="}}"#)]
         }
-        "/livez" | "/readyz" => vec![get(route, 200)],
+        "/livez" | "/readyz" | "/openapi.json" => vec![get(route, 200)],
         "/metrics" | "/observe/tree" | "/observe/explain" | "/observe/alerts" => {
             vec![get(route, 403)]
         }
@@ -377,11 +383,25 @@ fn http_requests(scene: &Scene, route: &str) -> Vec<(&'static str, String, Strin
             vec![post(route, r#"{"name":"a","address":"127.0.0.1:1","ttl_ms":1000}"#), end]
         }
         "/ns" => vec![get(route, 200), post(route, r#"{"name":"new"}"#)],
-        "/message/enqueue" | "/message/dequeue" => vec![post(route, &queue)],
+        "/ns/resize" => vec![post(route, &format!(r#"{{"namespace":"{NAMESPACE}","shards":2}}"#))],
+        "/ns/delete" | "/queue/stats" => {
+            vec![post(route, &format!(r#"{{"namespace":"{NAMESPACE}"}}"#))]
+        }
+        "/message/enqueue" => vec![post(route, &queue), post(route, &format!("[{queue}]"))],
+        "/message/dequeue" | "/queue/peek" | "/queue/purge" | "/queue/redrive" => {
+            vec![post(route, &queue)]
+        }
+        "/queue/list" => vec![post(route, &queue.replace('}', r#","state":"leased"}"#))],
+        "/message/get" | "/message/redrive" | "/message/delete" => {
+            vec![post(route, &format!(r#"{{"id":"{}"}}"#, scene.job))]
+        }
+        "/message/extend" => vec![post(route, &format!(r#"[{{"id":"{}"}}]"#, scene.job))],
         "/message/ack" => vec![post(route, &format!(r#"[{{"id":"{}","ack":true}}]"#, scene.job))],
         "/v1/topics/{topic}/records" => {
             let path = route.replace("{topic}", TOPIC);
-            vec![get(&path, 403), post(&path, r#"{"records":[{"value":"aGk="}]}"#)]
+            let records = r#"{"records":[{"value":"aGk="}]}"#;
+            let by_key = post(&format!("{path}?partition=key"), records);
+            vec![get(&path, 403), post(&path, records), by_key]
         }
         _ => panic!("{route} is served, and not tried here"),
     }

@@ -4,18 +4,27 @@ use super::groups::NodeFinder;
 use super::{Client, ClientError, ClusterClient};
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
-use duramen_model::Timestamp;
+use duramen_model::{Timestamp, with_causes};
 use pb::settled_message::Verdict;
-use std::pin::Pin;
+use std::any::{Any, type_name};
+use std::error::Error;
+use std::fmt::Display;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::Poll;
 use std::time::Duration;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 
 /// How long a node waits for a message before it answers that there is none.
 const WAIT: Duration = Duration::from_secs(10);
 /// How long to look for a node that answers.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a worker that stops waits for an answer that may be on its way, to release the messages in it.
+const LAST_ANSWER_MAX: Duration = Duration::from_millis(500);
 /// A message that failed waits a second at first, then twice as long each time, up to this.
 const DELAY_MAX: Duration = Duration::from_secs(5 * 60);
+/// Characters of an error that are sent. The node keeps fewer, and a request must not fail for its size.
+const ERROR_CHARS_MAX: usize = 16 << 10;
 
 /// A message to work on.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,6 +53,12 @@ pub struct JobResult {
     /// The record's value.
     pub value: Bytes,
 }
+
+/// The error of a handler that could not begin its work: the message is ready again at once, and this delivery does not
+/// count. Stop the worker too, or it gets the message again. It also counts inside a `Box<dyn Error + Send + Sync>`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the work has not begun")]
+pub struct NotBegun;
 
 /// Works on the messages of one queue; see [`ClusterClient::worker`].
 pub struct Worker {
@@ -95,6 +110,9 @@ impl Worker {
     /// one. If it fails or panics, the message comes
     /// again after a while; after too many attempts it goes to the dead-letter queue.
     ///
+    /// The message keeps the text of a panic, or of an error that is a string, an [`std::io::Error`], a [`ClientError`]
+    /// or a `Box<dyn Error + Send + Sync>`. Of other errors it keeps the name of the type: see [`Worker::run_reporting`].
+    ///
     /// # Errors
     /// The queue cannot be used, or no node answered for a minute.
     pub async fn run<F, W, E>(self, handler: F) -> Result<(), ClientError>
@@ -103,36 +121,71 @@ impl Worker {
         W: Future<Output = Result<Option<JobResult>, E>> + Send + 'static,
         E: Send + 'static,
     {
+        self.run_with(handler, |error| {
+            text_of(error)
+                .unwrap_or_else(|| format!("the handler failed with a {}", type_name::<E>()))
+        })
+        .await
+    }
+
+    /// As [`Worker::run`], and the message keeps the text of any error.
+    ///
+    /// # Errors
+    /// The queue cannot be used, or no node answered for a minute.
+    pub async fn run_reporting<F, W, E>(self, handler: F) -> Result<(), ClientError>
+    where
+        F: Fn(Job) -> W,
+        W: Future<Output = Result<Option<JobResult>, E>> + Send + 'static,
+        E: Display + Send + 'static,
+    {
+        self.run_with(handler, |error| text_of(error).unwrap_or_else(|| format!("{error:#}"))).await
+    }
+
+    async fn run_with<F, W, E>(
+        self,
+        handler: F,
+        describe: fn(&E) -> String,
+    ) -> Result<(), ClientError>
+    where
+        F: Fn(Job) -> W,
+        W: Future<Output = Result<Option<JobResult>, E>> + Send + 'static,
+        E: Send + 'static,
+    {
         let Self { source, mut stop } = self;
         let mut working = JoinSet::new();
         let mut finder = NodeFinder::new(source.cluster.clone(), PATIENCE);
-        loop {
+        // No request begins after the stop.
+        while poll_fn(|context| Poll::Ready(stop.as_mut().poll(context).is_pending())).await {
             let (busy, concurrency) = (working.len(), source.concurrency as usize);
+            let mut asking = pin!(source.lease_next(&mut finder, busy));
             let messages = tokio::select! {
                 biased;
-                () = &mut stop => break,
+                () = &mut stop => {
+                    if busy < concurrency
+                        && let Ok(Ok(late)) = tokio::time::timeout(LAST_ANSWER_MAX, asking).await
+                    {
+                        for delivered in &late {
+                            working.spawn(source.held(delivered).release());
+                        }
+                    }
+                    break;
+                }
                 // A panic of a handler was caught where it was called.
                 _ = working.join_next(), if busy >= concurrency => continue,
-                answer = source.lease_next(&mut finder, busy), if busy < concurrency => answer?,
+                answer = &mut asking, if busy < concurrency => answer?,
             };
             for delivered in messages {
+                let held = source.held(&delivered);
                 let message = delivered.message.unwrap_or_default();
                 let job = Job {
-                    id: delivered.id.clone(),
+                    id: delivered.id,
                     attempt: delivered.attempt,
                     enqueued: Timestamp(delivered.enqueued_ms),
                     payload: message.payload,
                     metadata: message.metadata,
                     traceparent: message.traceparent,
                 };
-                let held = LeasedMessage {
-                    cluster: source.cluster.clone(),
-                    id: delivered.id,
-                    attempt: delivered.attempt,
-                    trace: job.traceparent.clone(),
-                    lease: source.lease,
-                };
-                working.spawn(held.work(handler(job)));
+                working.spawn(held.work(handler(job), describe));
             }
         }
         while working.join_next().await.is_some() {}
@@ -141,6 +194,17 @@ impl Worker {
 }
 
 impl Source {
+    fn held(&self, delivered: &pb::DeliveredMessage) -> LeasedMessage {
+        let trace = delivered.message.as_ref().map(|message| message.traceparent.clone());
+        LeasedMessage {
+            cluster: self.cluster.clone(),
+            id: delivered.id.clone(),
+            attempt: delivered.attempt,
+            trace: trace.unwrap_or_default(),
+            lease: self.lease,
+        }
+    }
+
     /// Leases as many messages as there is room for beside those that it works on.
     async fn lease_next(
         &self,
@@ -176,6 +240,7 @@ impl LeasedMessage {
     async fn work<E: Send + 'static>(
         self,
         work: impl Future<Output = Result<Option<JobResult>, E>> + Send + 'static,
+        describe: fn(&E) -> String,
     ) {
         // A task of its own, so that a panic ends nothing else.
         let mut work = tokio::spawn(work);
@@ -185,22 +250,38 @@ impl LeasedMessage {
                 () = tokio::time::sleep(self.lease / 3) => {
                     let lease = Verdict::ExtendMs(self.lease.as_millis() as u64);
                     // If it fails, the next attempt may succeed while the lease lasts.
-                    let _ = self.settle(lease, None).await;
+                    let _ = self.settle(lease, None, String::new()).await;
                 }
             }
         };
-        let (verdict, result) = match worked {
-            Ok(Ok(result)) => (Verdict::Done(true), result),
-            Ok(Err(_)) | Err(_) => {
+        if matches!(&worked, Ok(Err(error)) if is_not_begun(error)) {
+            return self.release().await;
+        }
+        let worked =
+            worked.map_err(panic_text).and_then(|done| done.map_err(|error| describe(&error)));
+        let (verdict, result, error) = match worked {
+            Ok(result) => (Verdict::Done(true), result, String::new()),
+            Err(error) => {
+                let error = error.chars().take(ERROR_CHARS_MAX).collect();
                 let delay = Duration::from_secs(1) * 2u32.pow(self.attempt.clamp(1, 10) - 1);
-                (Verdict::ReturnAfterMs(delay.min(DELAY_MAX).as_millis() as u64), None)
+                (Verdict::ReturnAfterMs(delay.min(DELAY_MAX).as_millis() as u64), None, error)
             }
         };
         // If no node answers, the lease ends by itself, and the message is delivered again.
-        let _ = self.settle(verdict, result).await;
+        let _ = self.settle(verdict, result, error).await;
     }
 
-    async fn settle(&self, verdict: Verdict, result: Option<JobResult>) -> Result<(), ClientError> {
+    /// Gives the message back, so that this delivery does not count. If no node answers, the lease ends by itself.
+    async fn release(self) {
+        let _ = self.settle(Verdict::Release(true), None, String::new()).await;
+    }
+
+    async fn settle(
+        &self,
+        verdict: Verdict,
+        result: Option<JobResult>,
+        error: String,
+    ) -> Result<(), ClientError> {
         let produce = result.map(|JobResult { topic, key, value }| pb::ProducedResult {
             topic,
             partition: None,
@@ -209,7 +290,7 @@ impl LeasedMessage {
         });
         let (id, attempt, verdict) = (self.id.clone(), self.attempt, Some(verdict));
         let request = pb::SettleRequest {
-            messages: vec![pb::SettledMessage { id, attempt, verdict, produce }],
+            messages: vec![pb::SettledMessage { id, attempt, verdict, produce, error }],
         };
         let settle = |client: Client| {
             let request = request.clone();
@@ -217,4 +298,25 @@ impl LeasedMessage {
         };
         NodeFinder::new(self.cluster.clone(), self.lease).ask(settle).await.map(drop)
     }
+}
+
+/// The text of an error or a panic, if it has one of the usual types. [`Worker::run`] does not require `Display`.
+fn text_of(error: &dyn Any) -> Option<String> {
+    let boxed = || error.downcast_ref::<Box<dyn Error + Send + Sync>>();
+    let text = error.downcast_ref::<String>().cloned();
+    text.or_else(|| error.downcast_ref::<&str>().map(|text| (*text).to_owned()))
+        .or_else(|| boxed().map(|error| with_causes(&**error)))
+        .or_else(|| error.downcast_ref::<std::io::Error>().map(ToString::to_string))
+        .or_else(|| error.downcast_ref::<ClientError>().map(ToString::to_string))
+}
+
+fn is_not_begun(error: &dyn Any) -> bool {
+    let boxed = error.downcast_ref::<Box<dyn Error + Send + Sync>>();
+    error.is::<NotBegun>() || boxed.is_some_and(|error| error.is::<NotBegun>())
+}
+
+fn panic_text(error: JoinError) -> String {
+    let Ok(panic) = error.try_into_panic() else { return "the handler was cancelled".into() };
+    let text = text_of(&*panic).map(|text| format!(": {text}"));
+    format!("the handler panicked{}", text.unwrap_or_default())
 }

@@ -136,4 +136,38 @@ impl pb::queue_server::Queue for QueueService {
         };
         self.answer(request, redrive).await
     }
+
+    async fn get_message(
+        &self,
+        request: Request<pb::MessageRequest>,
+    ) -> Answer<pb::DeliveredMessage> {
+        self.answer(request, async |asked, client| self.0.message(asked, client).await).await
+    }
+
+    async fn redrive_message(
+        &self,
+        request: Request<pb::MessageRequest>,
+    ) -> Answer<pb::SweepQueueResponse> {
+        let redrive = async |asked, client: &mut QueueClient| {
+            self.0.sweep_message(asked, Sweep::Redrive, client).await
+        };
+        self.answer(request, redrive).await
+    }
+
+    async fn delete_message(
+        &self,
+        request: Request<pb::MessageRequest>,
+    ) -> Answer<pb::SweepQueueResponse> {
+        let delete = async |asked, client: &mut QueueClient| {
+            self.0.sweep_message(asked, Sweep::Purge, client).await
+        };
+        self.answer(request, delete).await
+    }
+
+    async fn list_messages(
+        &self,
+        request: Request<pb::ListMessagesRequest>,
+    ) -> Answer<pb::ListMessagesResponse> {
+        self.answer(request, async |asked, client| self.0.list(asked, client).await).await
+    }
 }

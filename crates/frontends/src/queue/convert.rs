@@ -4,8 +4,8 @@ use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Payload;
 use duramen_state::api::queue::{
-    Delivery, MESSAGES_MAX, MessageId, NAME_BYTES_MAX, Namespace, NewMessage, QueueStatus,
-    REQUEST_BYTES_MAX, SHARDS_MAX, Settle, TIME_MAX, Verdict,
+    Delivery, Failure, MESSAGES_MAX, MessageId, MessageStatus, NAME_BYTES_MAX, Namespace,
+    NewMessage, QueueStatus, REQUEST_BYTES_MAX, SHARDS_MAX, Settle, TIME_MAX, Verdict,
 };
 use pb::settled_message::Verdict as PbVerdict;
 use std::time::Duration;
@@ -48,6 +48,21 @@ pub fn checked(messages: &[pb::QueueMessage]) -> Result<usize, Refusal> {
     Ok(bytes)
 }
 
+/// What the producer should know about messages that are accepted: one sentence for each kind.
+pub fn warnings(messages: &[pb::QueueMessage]) -> Vec<String> {
+    let mut lost = messages.iter().filter(|new| (1..=new.delay_ms).contains(&new.lifetime_ms));
+    let Some(first) = lost.next() else { return Vec::new() };
+    let which = match lost.count() {
+        0 => "a message expires before its delay ends".to_owned(),
+        more => format!("{} messages expire before their delay ends", more + 1),
+    };
+    let [lifetime, delay] = [first.lifetime_ms, first.delay_ms].map(Duration::from_millis);
+    vec![format!(
+        "{which}, and will never be delivered (time to live {lifetime:?}, delay {delay:?}). The time to live counts \
+         from the enqueueing: make it longer than the delay"
+    )]
+}
+
 pub fn time(what: &str, millis: u64) -> Result<Duration, Refusal> {
     let time = Duration::from_millis(millis);
     if time <= TIME_MAX {
@@ -73,7 +88,8 @@ pub fn new_message(message: pb::QueueMessage) -> NewMessage {
 }
 
 pub fn delivered(delivery: Delivery) -> pb::DeliveredMessage {
-    let Delivery { id, attempt, enqueued, message } = delivery;
+    let Delivery { id, attempt, enqueued, message, status } = delivery;
+    let MessageStatus { lease_ends, delay_ends, failure } = status;
     let message = pb::QueueMessage {
         queue: message.queue,
         priority: message.priority,
@@ -85,18 +101,35 @@ pub fn delivered(delivery: Delivery) -> pb::DeliveredMessage {
         ..pb::QueueMessage::default()
     };
     let id = id.to_string();
+    let (dead, last_failure) = match failure {
+        Some(failure) if failure.is_dead => (Some(wire_failure(*failure)), None),
+        failure => (None, failure.map(|failure| wire_failure(*failure))),
+    };
     pb::DeliveredMessage {
         id,
         attempt: attempt.into(),
         enqueued_ms: enqueued.0,
         message: Some(message),
+        lease_ends_ms: lease_ends.map_or(0, |time| time.0),
+        delay_ends_ms: delay_ends.map_or(0, |time| time.0),
+        dead,
+        last_failure,
+        ..pb::DeliveredMessage::default()
     }
 }
 
-pub fn verdict(message: &pb::SettledMessage) -> Result<Settle, Refusal> {
-    let id: MessageId = message.id.parse().map_err(|_| {
+fn wire_failure(Failure { attempts, error, time, .. }: Failure) -> pb::MessageFailure {
+    pb::MessageFailure { attempts, error, time_ms: time.0 }
+}
+
+pub fn message_id(text: &str) -> Result<MessageId, Refusal> {
+    text.parse().map_err(|_| {
         Refusal::invalid("this is not the id of a message, as Enqueue and Dequeue have it")
-    })?;
+    })
+}
+
+pub fn verdict(message: &pb::SettledMessage) -> Result<Settle, Refusal> {
+    let id = message_id(&message.id)?;
     let verdict = match message.verdict {
         Some(PbVerdict::Done(true)) => Verdict::Done,
         Some(PbVerdict::ReturnAfterMs(delay)) => Verdict::Return(time("delay", delay)?),
@@ -108,8 +141,12 @@ pub fn verdict(message: &pb::SettledMessage) -> Result<Settle, Refusal> {
             ));
         }
     };
+    let error = message.error.clone();
+    if !error.is_empty() && !matches!(verdict, Verdict::Return(_)) {
+        return Err(Refusal::invalid("only a message that is returned can have an error"));
+    }
     let attempt = u16::try_from(message.attempt).unwrap_or(u16::MAX);
-    Ok(Settle { id, attempt: (attempt > 0).then_some(attempt), verdict, produce: None })
+    Ok(Settle { id, attempt: (attempt > 0).then_some(attempt), verdict, produce: None, error })
 }
 
 pub fn shard_count(shards: u32) -> Result<u32, Refusal> {

@@ -8,7 +8,7 @@ use duramen_state::api::partition::LeaderHint;
 use std::error::Error;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 /// The key of the number of the shard that a node asks.
 const SHARD: &str = "duramen-shard";
@@ -48,6 +48,11 @@ impl ShardLink<'_> {
         answered.map(Response::into_inner).map_err(|status| match status.source() {
             // The connection broke. Workers give up at any other code.
             Some(cause) => gone(&leader.rpc_addr, &with_causes(cause)),
+            None if status.code() == Code::Unimplemented => Refusal::not_now(format!(
+                "node {} leads the shard, and runs an earlier release that cannot do this. Nothing was changed: \
+                 upgrade that node, and ask again",
+                leader.node
+            )),
             None => Refusal::of_leader(status),
         })
     }

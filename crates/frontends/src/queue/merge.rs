@@ -243,7 +243,7 @@ impl QueueRoute {
                 id,
                 attempt,
                 verdict: Some(Verdict::Release(true)),
-                produce: None,
+                ..Default::default()
             };
             if let Ok(settle) = verdict(&asked)
                 && let Some(part) = by_shard.get_mut(settle.id.partition() as usize)

@@ -2,6 +2,7 @@
 //! shards, on this node or on others. Requests and answers are those of `duramen.v1.Queue`.
 
 mod convert;
+mod inspect;
 mod links;
 mod merge;
 mod order;
@@ -18,7 +19,7 @@ use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::net::quota::Quotas;
 use bytes::Bytes;
-use convert::{checked, shard_count, size, time, too_many, verdict, wire_namespace};
+use convert::{checked, shard_count, size, time, too_many, verdict, warnings, wire_namespace};
 use duramen_client::partition_of_key;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, Payload, TopicName};
@@ -179,7 +180,7 @@ impl QueueRoute {
     ) -> Result<pb::EnqueueResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Produce, client).await?;
         let mut messages = request.messages;
-        let bytes = checked(&messages)?;
+        let (bytes, warnings) = (checked(&messages)?, warnings(&messages));
         self.quotas.admit(client.pass.client(), || bytes)?;
         if let Some(trace) = client.trace.map(|trace| trace.to_string()) {
             let untraced = messages.iter_mut().filter(|message| message.traceparent.is_empty());
@@ -189,7 +190,7 @@ impl QueueRoute {
             Some(shard) => self.enqueue_at(&scope, shard, messages).await?,
             None => Box::pin(self.enqueue_spread(&scope, messages)).await?,
         };
-        Ok(pb::EnqueueResponse { messages })
+        Ok(pb::EnqueueResponse { messages, warnings })
     }
 
     /// As `Dequeue`.
@@ -273,11 +274,13 @@ impl QueueRoute {
                 done.map(|done| (places, done))
             });
         }
+        let mut stores_errors = true;
         for answer in join_all(settling).await {
             let (places, done) = answer?;
-            places.into_iter().zip(done).for_each(|(place, done)| settled[place] = done);
+            stores_errors &= done.stores_errors;
+            places.into_iter().zip(done.settled).for_each(|(place, done)| settled[place] = done);
         }
-        Ok(pb::SettleResponse { settled })
+        Ok(pb::SettleResponse { settled, stores_errors })
     }
 
     /// The result of a message, if the client may append it.

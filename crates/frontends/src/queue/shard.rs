@@ -47,7 +47,11 @@ impl QueueRoute {
     }
 
     /// Where a request goes on to; `None`: this node answers.
-    fn link<'r>(&'r self, scope: &'r Scope, shard: u32) -> Result<Option<ShardLink<'r>>, Refusal> {
+    pub(super) fn link<'r>(
+        &'r self,
+        scope: &'r Scope,
+        shard: u32,
+    ) -> Result<Option<ShardLink<'r>>, Refusal> {
         let Some(leader) = self.queue.leader_elsewhere(&scope.namespace, shard) else {
             return Ok(None);
         };
@@ -144,12 +148,13 @@ impl QueueRoute {
         shard: u32,
         messages: Vec<Settle>,
         as_asked: &(dyn Fn() -> Vec<pb::SettledMessage> + Sync),
-    ) -> Result<Vec<bool>, Refusal> {
+    ) -> Result<pb::SettleResponse, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
             let request = pb::SettleRequest { messages: as_asked() };
-            return Ok(link.ask(request, async |to, ask| to.settle(ask).await).await?.settled);
+            return link.ask(request, async |to, ask| to.settle(ask).await).await;
         }
-        Ok(self.queue.settle(&scope.namespace, shard, messages).await?)
+        let settled = self.queue.settle(&scope.namespace, shard, messages).await?;
+        Ok(pb::SettleResponse { settled, stores_errors: true })
     }
 
     pub(super) async fn describe_at(

@@ -417,6 +417,9 @@ impl From<QueueError> for Refusal {
     fn from(error: QueueError) -> Self {
         let (code, reason) = match &error {
             QueueError::UnknownNamespace => (Code::NotFound, "UNKNOWN_NAMESPACE"),
+            QueueError::UnknownMessage(_) | QueueError::InOtherQueue { .. } => {
+                (Code::NotFound, "UNKNOWN_MESSAGE")
+            }
             QueueError::NameTaken => (Code::AlreadyExists, "EXISTS"),
             QueueError::Full => (Code::ResourceExhausted, "TOO_MANY"),
             QueueError::DiskFull => (Code::ResourceExhausted, "DISK_FULL"),

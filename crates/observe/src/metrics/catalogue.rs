@@ -235,11 +235,21 @@ catalogue! {
         "Rebalances of the groups that this node coordinates.";
     GROUP_LAG = "duramen_group_lag_records" Gauge "{record}" ["group", "topic"]
         "Records that a group has yet to read, from the node that coordinates it. A node shows at most 1000 series.";
+    GROUP_UNREAD = "duramen_group_unread_records" Gauge "{record}" ["group", "topic"]
+        "As duramen_group_lag_records, but partitions without a position count with all their records, and records that retention has removed do not.";
+    GROUP_OLDEST_UNREAD = "duramen_group_oldest_unread_seconds" Gauge "s" ["group", "topic"]
+        "Age of the oldest record that a group has yet to read, by its timestamp; 0 if it has read all.";
 
     QUEUE_MESSAGES = "duramen_queue_messages" Gauge "{message}" ["namespace", "state"]
         "Messages of the work queue that are ready, delayed, leased or dead, in the shards that this node leads.";
     QUEUE_READY_FOR = "duramen_queue_ready_seconds" Gauge "s" ["namespace"]
         "How long the next message of the work queue has been ready.";
+    QUEUE_BACKLOG = "duramen_queue_backlog_messages" Gauge "{message}" ["namespace", "queue", "state"]
+        "Messages of one queue that are ready, delayed, leased or dead, in the shards that this node leads. A node names at most 200 queues: those with the most dead letters, then the fullest. An empty queue has no series.";
+    QUEUE_BACKLOG_READY_FOR = "duramen_queue_backlog_ready_seconds" Gauge "s" ["namespace", "queue"]
+        "How long the next message of one queue has been ready.";
+    QUEUE_BACKLOG_OMITTED = "duramen_queue_backlog_omitted_queues" Gauge "{queue}" []
+        "Queues with messages that this node does not name in its metrics.";
 
     PLUGIN_REQUESTS = "duramen_plugin_requests_total" Counter "{request}" ["plugin", "outcome"]
         "Produce requests that a plugin accepted or rejected, or for which it was unavailable.";

@@ -1,7 +1,7 @@
 //! `duramen queue enqueue` without a text: each line of standard input is a message. Lines are sent as soon as the input
 //! pauses, and after a signal those that were read are still sent.
 
-use super::{About, Class, Failure, ask_cluster, block_on, counted};
+use super::{About, Class, Failure, ask_cluster, block_on, counted, warn};
 use crate::cli::produce::LineSplitter;
 use bytes::Bytes;
 use duramen::api::queue::REQUEST_BYTES_MAX;
@@ -140,6 +140,10 @@ impl Sender {
                 ask_cluster(&self.cluster, async |queue| queue.enqueue(request.clone()).await);
             let done = done.await?;
             self.is_sending = false;
+            // All lines have the same times, so later requests get the same warnings.
+            if self.lines == 0 {
+                warn(&done.warnings);
+            }
             self.lines += now.len() as u64;
             self.added += done.messages.iter().filter(|message| !message.existed).count() as u64;
             lines = later;

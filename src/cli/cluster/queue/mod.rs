@@ -1,24 +1,23 @@
 //! `duramen queue`: the work queue from a shell.
 
+mod inspect;
 mod lines;
 mod namespace;
+mod printed;
 mod status;
+mod work;
 
 pub use status::explained;
 
 use super::{About, Class, Consent, Failure, block_on, failed, in_time};
 use crate::cli::duration::duration;
-use crate::cli::shape::json_line;
-use crate::cli::stdout;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use duramen::model::escape;
 use duramen::wire::client::{ClientError, ClusterClient, Queue};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::settled_message::Verdict;
+use printed::print;
 use serde::Serialize;
-use std::io::Write;
 use std::time::Duration;
 
 /// How long to look for a node that answers.
@@ -41,18 +40,24 @@ enum Act {
     Enqueue(Enqueue),
     /// Lease messages and print them.
     Dequeue(Dequeue),
+    /// Run a command for each message, until Ctrl-C.
+    Work(work::WorkArgs),
     /// Finish leased messages.
     Ack(Ack),
     /// Return leased messages, so that they are delivered again.
     Nack(Nack),
     /// Print the next messages of a queue, which stay there.
-    Peek(Peek),
+    Peek(inspect::Peek),
+    /// Show one message: its queue, its state and its last error.
+    Show(inspect::Show),
     /// Show the queues of a namespace that are not empty.
     Stats(Stats),
     /// Remove the waiting messages of a queue.
     Purge(Purge),
     /// Send the messages of a dead-letter queue back to where they came from.
-    Redrive(Redrive),
+    Redrive(inspect::Redrive),
+    /// Remove one message.
+    Delete(inspect::Delete),
 }
 
 /// A queue within its namespace.
@@ -141,18 +146,9 @@ struct Nack {
     /// The attempt that dequeue printed: a message that was delivered again since is left to its new worker.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     attempt: Option<u32>,
-    #[command(flatten)]
-    about: About,
-}
-
-#[derive(Debug, Args)]
-struct Peek {
-    /// The queue, as NAMESPACE/QUEUE.
-    #[arg(value_parser = queue_path)]
-    queue: QueuePath,
-    /// How many messages at most.
-    #[arg(short = 'n', long, default_value_t = 10)]
-    limit: u32,
+    /// Why the work failed. A dead letter shows the last error.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    error: Option<String>,
     #[command(flatten)]
     about: About,
 }
@@ -177,27 +173,6 @@ struct Purge {
     about: About,
 }
 
-#[derive(Debug, Args)]
-struct Redrive {
-    /// The dead-letter queue, as NAMESPACE/QUEUE.dead.
-    #[arg(value_parser = queue_path)]
-    queue: QueuePath,
-    #[command(flatten)]
-    about: About,
-}
-
-/// A message as it is printed.
-#[derive(Debug, Serialize)]
-struct Printed {
-    id: String,
-    attempt: u32,
-    priority: i32,
-    payload: String,
-    /// The exact bytes, if they are not UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    payload_base64: Option<String>,
-}
-
 #[derive(Debug, Serialize)]
 struct Counted {
     messages: u64,
@@ -209,15 +184,23 @@ pub fn run(args: QueueArgs) -> Result<(), Failure> {
         Act::Namespace(args) => namespace::run(args),
         Act::Enqueue(enqueue) => self::enqueue(enqueue),
         Act::Dequeue(dequeue) => self::dequeue(dequeue),
-        Act::Ack(Ack { ids, about }) => settle(&about, ids, 0, Verdict::Done(true)),
-        Act::Nack(Nack { ids, delay, attempt, about }) => {
-            settle(&about, ids, attempt.unwrap_or_default(), Verdict::ReturnAfterMs(millis(delay)))
+        Act::Work(args) => work::run(args),
+        Act::Ack(Ack { ids, about }) => {
+            settle(&about, ids, &settled(String::new(), 0, Verdict::Done(true)))
         }
-        Act::Peek(Peek { queue: QueuePath { namespace, queue }, limit, about }) => {
-            let request = pb::PeekQueueRequest { namespace, queue, limit };
-            let peeked = ask(&about, async |queue| queue.peek_queue(request.clone()).await)?;
-            print(&about, &peeked.messages).map(drop)
+        Act::Nack(Nack { ids, delay, attempt, error, about }) => {
+            let verdict = Verdict::ReturnAfterMs(millis(delay));
+            let returned = settled(String::new(), attempt.unwrap_or_default(), verdict);
+            settle(
+                &about,
+                ids,
+                &pb::SettledMessage { error: error.unwrap_or_default(), ..returned },
+            )
         }
+        Act::Peek(peek) => inspect::peek(peek),
+        Act::Show(show) => inspect::show(show),
+        Act::Redrive(redrive) => inspect::redrive(redrive),
+        Act::Delete(delete) => inspect::delete(delete),
         Act::Stats(Stats { namespace, about }) => {
             let request = pb::DescribeQueuesRequest { namespace };
             let stats = ask(&about, async |queue| queue.describe_queues(request.clone()).await)?;
@@ -230,15 +213,6 @@ pub fn run(args: QueueArgs) -> Result<(), Failure> {
             let done = ask(&about, async |queue| queue.purge_queue(request.clone()).await)?;
             consent.tell(&format!("{} messages were removed", done.messages));
             counted(&about, done.messages, "removed")
-        }
-        Act::Redrive(Redrive { queue: QueuePath { namespace, queue }, about }) => {
-            if !queue.ends_with(".dead") {
-                return Err(Failure::new(Class::BadInput, "this is no dead-letter queue")
-                    .advice(format!("did you mean {namespace}/{queue}.dead?")));
-            }
-            let request = pb::SweepQueueRequest { namespace, queue };
-            let done = ask(&about, async |queue| queue.redrive_queue(request.clone()).await)?;
-            counted(&about, done.messages, "sent back")
         }
     }
 }
@@ -271,7 +245,14 @@ async fn ask_cluster<T>(
 }
 
 fn counted(about: &About, messages: u64, done: &str) -> Result<(), Failure> {
-    about.shape.print(&Counted { messages }, |_| format!("{messages} messages {done}\n"))
+    let noun = if messages == 1 { "message" } else { "messages" };
+    about.shape.print(&Counted { messages }, |_| format!("{messages} {noun} {done}\n"))
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", escape::one_line(warning));
+    }
 }
 
 fn enqueue(args: Enqueue) -> Result<(), Failure> {
@@ -290,6 +271,7 @@ fn enqueue(args: Enqueue) -> Result<(), Failure> {
     let messages = vec![pb::QueueMessage { payload: text.into(), ..message }];
     let request = pb::EnqueueRequest { namespace, messages };
     let done = ask(&args.about, async |queue| queue.enqueue(request.clone()).await)?;
+    warn(&done.warnings);
     args.about.shape.print(&done, |done| {
         let ids = done.messages.iter().map(|message| match message.existed {
             true => format!("{} (it was there already)\n", message.id),
@@ -331,36 +313,21 @@ fn dequeue(args: Dequeue) -> Result<(), Failure> {
     ask(&about, async |queue| queue.settle(request.clone()).await).map(drop)
 }
 
-/// Prints each message on a line. Returns how many were written before the reader of the output went away.
-fn print(about: &About, messages: &[pb::DeliveredMessage]) -> Result<usize, Failure> {
-    let mut output = stdout::buffered()?;
-    for (number, delivered) in messages.iter().enumerate() {
-        let pb::DeliveredMessage { id, attempt, message, .. } = delivered.clone();
-        let pb::QueueMessage { priority, payload, .. } = message.unwrap_or_default();
-        let payload_base64 = str::from_utf8(&payload).is_err().then(|| STANDARD.encode(&payload));
-        let payload = String::from_utf8_lossy(&payload).into_owned();
-        let line = match payload_base64 {
-            _ if about.shape.is_json() => {
-                json_line(&Printed { id, attempt, priority, payload, payload_base64 })
-            }
-            Some(encoded) => format!("{id} {{\"base64\":\"{encoded}\"}}\n"),
-            None => format!("{id} {}\n", escape::lines(&payload)),
-        };
-        if !stdout::settle(output.write_all(line.as_bytes()).and_then(|()| output.flush()))? {
-            return Ok(number);
-        }
-    }
-    Ok(messages.len())
-}
-
 fn settled(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMessage {
-    pb::SettledMessage { id, attempt, verdict: Some(verdict), produce: None }
+    pb::SettledMessage { id, attempt, verdict: Some(verdict), ..Default::default() }
 }
 
-fn settle(about: &About, ids: Vec<String>, attempt: u32, verdict: Verdict) -> Result<(), Failure> {
-    let messages = ids.iter().map(|id| settled(id.clone(), attempt, verdict)).collect();
-    let request = pb::SettleRequest { messages };
-    let settled = ask(about, async |queue| queue.settle(request.clone()).await)?.settled;
+/// Settles each message as `template` says.
+fn settle(about: &About, ids: Vec<String>, template: &pb::SettledMessage) -> Result<(), Failure> {
+    let messages = ids.iter().map(|id| pb::SettledMessage { id: id.clone(), ..template.clone() });
+    let request = pb::SettleRequest { messages: messages.collect() };
+    let pb::SettleResponse { settled, stores_errors } =
+        ask(about, async |queue| queue.settle(request.clone()).await)?;
+    if !template.error.is_empty() && !stores_errors {
+        eprintln!(
+            "warning: the error was not stored: a node runs an earlier release. `duramen node list` shows the nodes"
+        );
+    }
     let without_effect = ids.iter().zip(&settled).filter(|(_, settled)| !**settled);
     for (id, _) in without_effect {
         eprintln!("note: no effect on {id}: it is done, or its lease has ended");

@@ -2,6 +2,7 @@
 
 use super::{QueuePath, ask};
 use crate::cli::cluster::{About, Class, Failure, align, dash};
+use duramen::api::queue::DEAD_SUFFIX;
 use duramen::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 
@@ -49,8 +50,11 @@ pub fn explained(path: &str, about: &About) -> Result<pb::Explanation, Failure> 
         super::queue_path(path).map_err(|error| Failure::new(Class::BadInput, error))?;
     let request = pb::DescribeQueuesRequest { namespace };
     let stats = ask(about, async |queue| queue.describe_queues(request.clone()).await)?;
-    let status = stats.queues.into_iter().find(|status| status.queue == queue);
-    let known = explanation(path, status.unwrap_or_default());
+    let status = |name: &str| {
+        stats.queues.iter().find(|status| status.queue == name).cloned().unwrap_or_default()
+    };
+    let dead = status(&format!("{queue}{DEAD_SUFFIX}"));
+    let known = with_dead_letters(explanation(path, status(&queue)), path, &dead);
     let away = stats.shards.iter().find(|shard| !shard.error.is_empty());
     let Some(pb::ShardStatus { shard, error, .. }) = away else { return Ok(known) };
     let rest = &known.sentence;
@@ -60,6 +64,30 @@ pub fn explained(path: &str, about: &About) -> Result<pb::Explanation, Failure> 
         advice: "`duramen cluster status` shows which nodes and partitions are missing".into(),
         ..known
     })
+}
+
+/// Adds what the dead-letter queue holds. The reason stays, as it says why workers get nothing.
+fn with_dead_letters(
+    known: pb::Explanation,
+    path: &str,
+    dead: &pb::QueueStatus,
+) -> pb::Explanation {
+    let path = format!("{path}{DEAD_SUFFIX}");
+    let subject = match dead.ready + dead.delayed + dead.leased {
+        0 => return known,
+        1 => "1 message has failed too often, and is".to_owned(),
+        count => format!("{count} messages have failed too often, and are"),
+    };
+    let about_dead = format!(
+        "`duramen queue peek {path}` shows the errors of dead letters, `duramen queue redrive {path}` sends them back"
+    );
+    // The name of an empty queue is right if it has dead letters.
+    let is_replaced = known.advice.is_empty() || known.reason == "empty";
+    pb::Explanation {
+        sentence: format!("{}. {subject} in the dead-letter queue {path}", known.sentence),
+        advice: if is_replaced { about_dead } else { format!("{}. {about_dead}", known.advice) },
+        ..known
+    }
 }
 
 fn explanation(path: &str, status: pb::QueueStatus) -> pb::Explanation {

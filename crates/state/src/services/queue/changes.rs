@@ -34,6 +34,7 @@ pub(super) fn stored(message: NewMessage, now: i64, ready: i64) -> StoredMessage
         attempts_max: attempts_max.into(),
         unique_key: message.unique_key,
         fairness_key: message.fairness_key,
+        failure: None,
     };
     let (payload, metadata) = (message.payload.0, message.metadata.0);
     StoredMessage { head: Some(head), payload, metadata, trace: message.trace, result: None }
@@ -62,12 +63,8 @@ pub(super) fn note(
     add(Note { event: event.into(), at, queue: queue.to_owned(), ..Note::default() }, ids, step);
 }
 
-/// Notes that messages are ready again at once, if there are any.
-pub(super) fn note_ready(event: Event, at: i64, ids: Vec<Xid>, step: &mut Step<Answer>) {
-    add(Note { event: event.into(), at, is_ready: true, ..Note::default() }, ids, step);
-}
-
-fn add(note: Note, ids: impl IntoIterator<Item = Xid>, step: &mut Step<Answer>) {
+/// Stores a note about these messages, if there are any.
+pub(super) fn add(note: Note, ids: impl IntoIterator<Item = Xid>, step: &mut Step<Answer>) {
     let ids: Vec<u8> = ids.into_iter().flat_map(|id| id.0).collect();
     if !ids.is_empty() {
         let value = Some(Note { ids: ids.into(), ..note }.encode_to_vec().into());

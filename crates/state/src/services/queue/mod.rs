@@ -11,11 +11,14 @@
 //! stored: it follows from the time.
 
 mod changes;
+mod failures;
+mod inspect;
 mod lane;
 mod outbox;
 mod polls;
 mod recent;
 mod request;
+mod settle;
 mod size;
 mod state;
 mod stored;
@@ -32,16 +35,15 @@ pub use sweep::SweepCursor;
 use super::fold::{Change, Moment, Service, Step, Ticket};
 use crate::api::queue::{
     Dequeue, Enqueued, HELD_MAX, MessageId, NewMessage, Offer, OfferRequest, QueueError,
-    QueueStatus, Settle, Verdict, Xid,
+    QueueStatus, Xid,
 };
 use bytes::{BufMut, Bytes, BytesMut};
-use changes::{SEAL, note, note_ready, removal, room, stored};
+use changes::{SEAL, note, removal, room, stored};
 use duramen_model::{Chance, Timestamp};
 use outbox::Outbox;
 use polls::{Poll, Polls};
 use prost::Message as _;
-use state::{Message, Messages};
-use std::collections::HashSet;
+use state::Messages;
 use std::time::Duration;
 use stored::{Event, Note, StoredHead, StoredMessage, StoredState as State};
 
@@ -174,9 +176,8 @@ impl Shard {
         let leased: Vec<Leased> = places
             .into_iter()
             .map(|at| {
-                let message = self.messages.get(at);
-                let stored = self.recent.take(message.id);
-                Leased { id: self.id(message.id), attempt: message.attempts, stored }
+                let stored = self.recent.take(self.messages.get(at).id);
+                Leased { stored, ..self.shown(at) }
             })
             .collect();
         note(Event::Leased, until, leased.iter().map(|leased| leased.id.xid), "", step);
@@ -203,76 +204,6 @@ impl Shard {
         }
     }
 
-    fn settle(
-        &mut self,
-        settled: &[Settle],
-        now: i64,
-        step: &mut Step<Answer>,
-    ) -> Result<Vec<bool>, QueueError> {
-        if self.outbox.is_full() && settled.iter().any(|settle| settle.produce.is_some()) {
-            return Err(QueueError::ResultsFull);
-        }
-        let (mut returned, mut released) = (Vec::new(), Vec::new());
-        let done = settled.iter().map(|Settle { id, attempt, verdict, produce }| {
-            let Some(at) = self.messages.find(id.xid) else { return false };
-            let message = self.messages.get(at);
-            let is_held = message.state == State::Leased
-                && attempt.is_none_or(|attempt| attempt == message.attempts);
-            match verdict {
-                Verdict::Done => {
-                    self.messages.remove(at);
-                    match produce {
-                        None => step.changes.push(removal(id.xid)),
-                        Some(produce) => {
-                            let at = Timestamp(now / 1_000);
-                            self.outbox.add(id.xid, produce, at, &mut step.changes);
-                        }
-                    }
-                }
-                _ if !is_held => return false,
-                Verdict::Release => released.push(id.xid),
-                Verdict::Return(delay) if delay.is_zero() => returned.push(id.xid),
-                Verdict::Return(delay) => {
-                    let at_time = after(now, *delay);
-                    self.messages.give_back(at, State::Delayed, at_time);
-                    note(Event::Returned, at_time, [id.xid], "", step);
-                }
-                Verdict::Extend(lease) => {
-                    let until = after(now, *lease);
-                    self.messages.set(at, State::Leased, until);
-                    note(Event::Extended, until, [id.xid], "", step);
-                }
-            }
-            true
-        });
-        let done = done.collect();
-        if !released.is_empty() {
-            // A message that is named twice must not be handed to two waiting workers.
-            let mut seen: HashSet<Xid> = returned.iter().copied().collect();
-            released.retain(|id| seen.insert(*id));
-            self.give_back(released, Event::Undelivered, now, step);
-        }
-        self.give_back(returned, Event::Returned, now, step);
-        Ok(done)
-    }
-
-    /// Makes messages ready again at once, and delivers them to requests that wait.
-    fn give_back(&mut self, ids: Vec<Xid>, event: Event, now: i64, step: &mut Step<Answer>) {
-        let first = self.ready_now(now, ids.len());
-        let mut queues = Vec::new();
-        for (id, time) in ids.iter().zip(first..) {
-            let Some(at) = self.messages.find(*id) else { continue };
-            if event == Event::Undelivered {
-                self.messages.count_attempt(at, false);
-            }
-            self.messages.give_back(at, State::Ready, time);
-            queues.push(self.messages.queue_of(at));
-        }
-        note_ready(event, first, ids, step);
-        queues.dedup();
-        queues.iter().for_each(|queue| self.serve(queue, now, step));
-    }
-
     /// Does what has become due to messages: delays and leases end, and messages expire.
     fn pass(&mut self, now: i64, step: &mut Step<Answer>) {
         let mut queues = Vec::new();
@@ -286,7 +217,7 @@ impl Shard {
             }
             let (state, time) = (message.state, message.at);
             match state {
-                State::Leased => self.messages.give_back(at, State::Ready, time),
+                State::Leased => self.messages.end_lease(at),
                 State::Delayed | State::Ready => self.messages.set(at, State::Ready, time),
             }
             queues.push(self.messages.queue_of(at));
@@ -318,7 +249,7 @@ impl Shard {
 
     fn apply_note(&mut self, note: &Note) {
         let event = Event::try_from(note.event).unwrap_or(Event::Unknown);
-        for (id, time) in note.messages() {
+        for (index, (id, time)) in note.messages().enumerate() {
             let Some(at) = self.messages.find(id) else { continue };
             if note.is_ready || event == Event::Redriven {
                 self.last_ready = self.last_ready.max(time);
@@ -327,21 +258,19 @@ impl Shard {
                 Event::Unknown => {}
                 Event::Leased => {
                     // The lease before this one has ended, perhaps with the last attempt.
-                    let Message { state, at: before, .. } = *self.messages.get(at);
-                    if state == State::Leased {
-                        self.messages.give_back(at, State::Ready, before);
+                    if self.messages.get(at).state == State::Leased {
+                        self.messages.end_lease(at);
                     }
                     self.messages.set(at, State::Leased, time);
                     self.messages.count_attempt(at, true);
                 }
                 Event::Extended => self.messages.set(at, State::Leased, time),
-                Event::Returned if note.is_ready => self.messages.give_back(at, State::Ready, time),
-                Event::Returned => self.messages.give_back(at, State::Delayed, time),
+                Event::Returned => self.return_message(at, note, index),
                 Event::Undelivered => {
                     self.messages.count_attempt(at, false);
                     self.messages.set(at, State::Ready, time);
                 }
-                Event::Redriven => self.messages.transfer(at, &note.queue, time),
+                Event::Redriven => self.messages.redrive(at, &note.queue, time),
             }
         }
     }
@@ -438,7 +367,7 @@ impl Service for Shard {
             }
             Request::Settle(settled) => Answer::Settled(self.settle(&settled, now, &mut step)),
             Request::Undelivered(ids) => {
-                self.give_back(ids, Event::Undelivered, now, &mut step);
+                self.release(ids, now, &mut step);
                 Answer::Noted
             }
             Request::Queues => Answer::Queues(self.queues(now)),
@@ -449,11 +378,12 @@ impl Service for Shard {
             }
             Request::Peek(queue, limit) => {
                 let places = self.messages.peek(&queue, limit, now);
-                let peeked = places.into_iter().map(|at| {
-                    let Message { id, attempts, .. } = self.messages.get(at);
-                    Leased { id: self.id(*id), attempt: *attempts, stored: None }
-                });
-                Answer::Peeked(peeked.collect())
+                Answer::Peeked(places.into_iter().map(|at| self.shown(at)).collect())
+            }
+            Request::Show(message) => self.show(&message),
+            Request::List(list) => self.list(&list),
+            Request::SweepMessage(message, sweep) => {
+                Answer::MessageSwept(self.sweep_message((&message, sweep), now, &mut step))
             }
             Request::Sweep(queue, sweep, cursor) => {
                 self.sweep(&queue, (sweep, cursor), now, &mut step)
@@ -491,7 +421,7 @@ impl Service for Shard {
         let (now, mut step) = (micros(moment.wall), Step::default());
         if let Answer::Leased(leased) = answer {
             let ids = leased.into_iter().map(|leased| leased.id.xid).collect();
-            self.give_back(ids, Event::Undelivered, now, &mut step);
+            self.release(ids, now, &mut step);
         }
         step
     }

@@ -3,8 +3,8 @@
 use super::stored::{Head, StoredMessage};
 use super::{Outgoing, Progress, SweepCursor, Target};
 use crate::api::queue::{
-    Delivery, Dequeue, Enqueued, MessageId, NewMessage, Offer, OfferRequest, QueueError,
-    QueueStatus, Settle, Sweep, Xid,
+    Delivery, Dequeue, Enqueued, ListCursor, ListRequest, MessageId, MessageRef, MessageStatus,
+    NewMessage, Offer, OfferRequest, QueueError, QueueStatus, Settle, Sweep, Xid,
 };
 use bytes::Bytes;
 use duramen_model::{Payload, Timestamp};
@@ -37,6 +37,12 @@ pub enum Request {
     Peek(String, usize),
     /// One step of a sweep. Answered with [`Answer::Swept`].
     Sweep(String, Sweep, SweepCursor),
+    /// Answered with [`Answer::Shown`].
+    Show(MessageRef),
+    /// One step of a list. Answered with [`Answer::Listed`].
+    List(ListRequest),
+    /// Answered with [`Answer::MessageSwept`].
+    SweepMessage(MessageRef, Sweep),
 }
 
 /// The answer to a [`Request`].
@@ -64,6 +70,12 @@ pub enum Answer {
     Peeked(Vec<Leased>),
     /// How many messages were removed or moved, and where to go on if more may be left.
     Swept(usize, Option<SweepCursor>),
+    /// The message, and the queue that it is in.
+    Shown(Result<(Leased, String), QueueError>),
+    /// The messages, and where to go on if there may be more.
+    Listed(Vec<Leased>, Option<ListCursor>),
+    /// The message was removed or moved.
+    MessageSwept(Result<(), QueueError>),
 }
 
 /// A leased message.
@@ -74,6 +86,7 @@ pub struct Leased {
     pub attempt: u16,
     /// The message as it is stored; `None`: it must be read from the log.
     pub stored: Option<Bytes>,
+    pub status: MessageStatus,
 }
 
 impl Leased {
@@ -93,6 +106,7 @@ impl Leased {
             ..NewMessage::default()
         };
         let enqueued = Timestamp(enqueued / 1_000);
-        Some(Delivery { id: self.id, attempt: self.attempt, enqueued, message })
+        let status = self.status.clone();
+        Some(Delivery { id: self.id, attempt: self.attempt, enqueued, message, status })
     }
 }

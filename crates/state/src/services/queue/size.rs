@@ -1,6 +1,6 @@
 //! How much of an answer a message takes, so that a shard leases no more than a worker can receive.
 
-/// What a delivery has beside the stored message: its id as text, its attempt, and framing (unit: bytes).
+/// What a delivery has beside the stored message: its id as text, its attempt, the end of its lease, and framing (unit: bytes).
 const DELIVERY_BYTES: usize = 64;
 
 /// The size of a delivery in one byte: three bits of mantissa and five of exponent, rounded up.

@@ -3,11 +3,13 @@
 //! Each queue has a lane for each fairness key. The lanes take turns; within a lane messages are delivered by the time
 //! when they became ready, and each step of priority counts as much as [`AGEING`]. So no message waits for ever.
 
+use super::failures::Failures;
 use super::lane::{Lane, Ranked, Turns};
 use super::size::Size;
-use super::stored::{Head, StoredState as State};
+use super::stored::{Head, StoredFailure, StoredState as State};
 use super::unique::UniqueKeys;
-use crate::api::queue::{ANSWER_BYTES_MAX, DEAD_SUFFIX, Offer, Xid};
+use crate::api::queue::{ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, Offer, Xid};
+use duramen_model::Timestamp;
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use slab::Slab;
 use std::cmp::Reverse;
@@ -53,6 +55,10 @@ impl Message {
         }
     }
 
+    fn has_attempts_left(&self) -> bool {
+        self.attempts_max == 0 || self.attempts < self.attempts_max
+    }
+
     /// Lower numbers are delivered first.
     fn rank(&self) -> i64 {
         self.at + i64::from(self.priority) * AGEING
@@ -94,6 +100,7 @@ pub(super) struct Messages {
     /// When something happens to a message by itself.
     timers: BTreeSet<(i64, u32)>,
     unique: UniqueKeys,
+    pub failures: Failures,
 }
 
 impl Messages {
@@ -135,6 +142,9 @@ impl Messages {
         let hash_of = |at: &u32| hasher.hash_one(messages[*at as usize].id);
         self.by_id.insert_unique(hasher.hash_one(id), at, hash_of);
         self.unique.add(at, &head.queue, &head.unique_key);
+        if let Some(failure) = &head.failure {
+            self.failures.set(at, failure.clone());
+        }
         self.enter(at);
         at
     }
@@ -143,6 +153,7 @@ impl Messages {
     pub fn remove(&mut self, at: u32) -> Xid {
         self.leave(at);
         self.unique.remove(at);
+        self.failures.remove(at);
         let message = self.messages.remove(at as usize);
         let hash = self.hasher.hash_one(message.id);
         if let Ok(entry) = self.by_id.find_entry(hash, |known| *known == at) {
@@ -166,18 +177,47 @@ impl Messages {
         *attempts = if counts { attempts.saturating_add(1) } else { attempts.saturating_sub(1) };
     }
 
+    /// Records why a delivery failed, before [`Messages::give_back`]. A dead letter keeps its failure, unless a worker
+    /// of the dead-letter queue gives another error.
+    pub fn fail(&mut self, at: u32, failure: StoredFailure) {
+        let message = self.get(at);
+        let attempts = u32::from(message.attempts);
+        if self.is_dead(at) {
+            if !failure.error.is_empty() {
+                let attempts = self.failures.get(at).map_or(attempts, |first| first.attempts);
+                self.failures.set(at, StoredFailure { attempts, ..failure });
+            }
+        } else if failure.at == 0 || (failure.text().is_empty() && message.has_attempts_left()) {
+            // Nothing is known of this failure, and the one before is no longer the last.
+            self.failures.remove(at);
+        } else {
+            self.failures.set(at, StoredFailure { attempts, ..failure });
+        }
+    }
+
+    /// Returns a message whose lease has ended.
+    pub fn end_lease(&mut self, at: u32) {
+        let time = self.get(at).at;
+        self.fail(at, StoredFailure::lease_ended(time));
+        self.give_back(at, State::Ready, time);
+    }
+
+    /// Sends a dead letter back, as if it had never been delivered.
+    pub fn redrive(&mut self, at: u32, queue: &str, time: i64) {
+        self.failures.remove(at);
+        self.transfer(at, queue, time);
+    }
+
     /// Returns a message after a delivery that failed: to its queue, or to the dead-letter queue, where no limit counts.
     pub fn give_back(&mut self, at: u32, state: State, time: i64) {
-        let Message { attempts, attempts_max, .. } = self.messages[at as usize];
-        let name = self.queue_of(at);
-        if attempts_max == 0 || attempts < attempts_max || name.ends_with(DEAD_SUFFIX) {
+        if self.get(at).has_attempts_left() || self.is_dead(at) {
             return self.set(at, state, time);
         }
-        self.transfer(at, &format!("{name}{DEAD_SUFFIX}"), time);
+        self.transfer(at, &format!("{}{DEAD_SUFFIX}", self.queue_of(at)), time);
     }
 
     /// Puts a message in another queue, ready and as if it had never been delivered.
-    pub fn transfer(&mut self, at: u32, queue: &str, time: i64) {
+    fn transfer(&mut self, at: u32, queue: &str, time: i64) {
         self.leave(at);
         self.unique.transfer(at, queue);
         let before = self.messages[at as usize].lane;
@@ -203,6 +243,7 @@ impl Messages {
                 continue;
             };
             bytes += self.messages[next.at as usize].size.bytes();
+            bytes += self.failures.answer_bytes(next.at);
             if bytes > ANSWER_BYTES_MAX && !leased.is_empty() {
                 lane.ready.push(Reverse(next));
                 break;
@@ -224,6 +265,7 @@ impl Messages {
             let Some(number) = turns.next().or_else(|| again.pop_front()) else { break };
             if let Some(next) = self.lanes[number as usize].pop(number, &self.messages, now) {
                 bytes += self.messages[next.at as usize].size.bytes();
+                bytes += self.failures.answer_bytes(next.at);
                 taken.push((number, next));
                 again.push_back(number);
             }
@@ -281,6 +323,27 @@ impl Messages {
         Arc::clone(&self.queues[lane.queue as usize].name)
     }
 
+    fn is_dead(&self, at: u32) -> bool {
+        self.queue_of(at).ends_with(DEAD_SUFFIX)
+    }
+
+    pub fn status(&self, at: u32) -> MessageStatus {
+        let message = self.get(at);
+        let ends = |state| (message.state == state).then_some(Timestamp(message.at / 1_000));
+        let failure = self.failures.get(at).map(|last| Box::new(last.shown(self.is_dead(at))));
+        MessageStatus { lease_ends: ends(State::Leased), delay_ends: ends(State::Delayed), failure }
+    }
+
+    /// What a message takes in an answer (unit: bytes).
+    pub fn answer_bytes(&self, at: u32) -> usize {
+        self.get(at).size.bytes() + self.failures.answer_bytes(at)
+    }
+
+    /// The timers from this one on, each with its time and the place of its message.
+    pub fn timers_from(&self, first: (i64, u32)) -> impl Iterator<Item = (i64, u32)> {
+        self.timers.range(first..).copied()
+    }
+
     /// The current state of a message, for its record.
     pub fn head(&self, at: u32, enqueued: i64) -> Head {
         let message = &self.messages[at as usize];
@@ -296,6 +359,7 @@ impl Messages {
             attempts_max: message.attempts_max.into(),
             unique_key: self.unique.of(at).to_owned(),
             fairness_key: lane.key.to_string(),
+            failure: self.failures.get(at).cloned(),
         }
     }
 
@@ -330,6 +394,13 @@ impl Messages {
     /// The places of all messages are below this number.
     pub fn places(&self) -> usize {
         self.messages.capacity()
+    }
+
+    /// How many messages of a queue are in this state.
+    pub fn count(&self, queue: &str, state: State) -> usize {
+        self.by_name
+            .get(queue)
+            .map_or(0, |queue| self.queues[*queue as usize].counts[state as usize])
     }
 
     pub fn has_queue(&self, queue: &str) -> bool {

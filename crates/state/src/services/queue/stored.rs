@@ -88,6 +88,22 @@ pub(super) struct Head {
     pub unique_key: String,
     #[prost(string, tag = "10")]
     pub fairness_key: String,
+    #[prost(message, optional, tag = "11")]
+    pub failure: Option<StoredFailure>,
+}
+
+/// The last delivery of a message that failed.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct StoredFailure {
+    #[prost(uint32, tag = "1")]
+    pub attempts: u32,
+    #[prost(int64, tag = "2")]
+    pub at: i64,
+    /// What the worker said.
+    #[prost(string, tag = "3")]
+    pub error: String,
+    #[prost(bool, tag = "4")]
+    pub lease_ended: bool,
 }
 
 /// What a message waits for.
@@ -118,6 +134,12 @@ pub(super) struct Note {
     /// Returned messages are ready at once. Their time only orders them, and may be ahead of the clock.
     #[prost(bool, tag = "5")]
     pub is_ready: bool,
+    /// When the messages were returned. 0: an earlier release wrote the note.
+    #[prost(int64, tag = "6")]
+    pub returned: i64,
+    /// Why they were returned: one text for each message, or none at all.
+    #[prost(string, repeated, tag = "7")]
+    pub errors: Vec<String>,
 }
 
 /// The event of a [`Note`].

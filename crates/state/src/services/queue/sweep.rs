@@ -1,9 +1,9 @@
 //! Emptying: purges and redrives a queue in steps, so that other requests do not wait for long, and seals an empty shard.
 
 use super::changes::{note, removal, seal};
-use super::stored::Event;
+use super::stored::{Event, StoredState as State};
 use super::{Answer, STEP_MESSAGES_MAX, Shard};
-use crate::api::queue::{DEAD_SUFFIX, Sweep};
+use crate::api::queue::{DEAD_SUFFIX, MessageRef, QueueError, Sweep};
 use crate::services::fold::Step;
 
 /// Places that a step looks at: the messages of all queues lie among each other.
@@ -49,17 +49,46 @@ impl Shard {
                 step.changes.extend(removed);
             }
             (Sweep::Redrive, None) => return Answer::Swept(0, None),
-            (Sweep::Redrive, Some(source)) => {
-                let first = self.ready_now(now, waiting.len());
-                let ids = waiting.iter().map(|at| self.messages.get(*at).id).collect::<Vec<_>>();
-                note(Event::Redriven, first, ids, source, step);
-                for (at, time) in waiting.iter().zip(first..) {
-                    self.messages.transfer(*at, source, time);
-                }
-                self.serve(source, now, step);
-            }
+            (Sweep::Redrive, Some(source)) => self.redrive(&waiting, source, now, step),
         }
         let has_more = place < end && self.messages.has_queue(queue);
         Answer::Swept(waiting.len(), has_more.then_some(SweepCursor { leader: self.own, place }))
+    }
+
+    /// Removes one message, or sends one dead letter back.
+    pub(super) fn sweep_message(
+        &mut self,
+        (message, sweep): (&MessageRef, Sweep),
+        now: i64,
+        step: &mut Step<Answer>,
+    ) -> Result<(), QueueError> {
+        let (at, id) = (self.place_of(message)?, message.id);
+        let queue = self.messages.queue_of(at);
+        match (sweep, queue.strip_suffix(DEAD_SUFFIX)) {
+            (Sweep::Purge, _) => step.changes.push(removal(self.messages.remove(at))),
+            (Sweep::Redrive, None) => {
+                return Err(QueueError::NotNow(format!(
+                    "message {id} is no dead letter: it is in the queue {queue:?}"
+                )));
+            }
+            (Sweep::Redrive, Some(_)) if self.messages.get(at).state == State::Leased => {
+                return Err(QueueError::NotNow(format!(
+                    "a worker of {queue:?} has leased message {id}: wait until the lease ends, or end it with \
+                     `duramen queue nack {id}`"
+                )));
+            }
+            (Sweep::Redrive, Some(source)) => self.redrive(&[at], source, now, step),
+        }
+        Ok(())
+    }
+
+    fn redrive(&mut self, places: &[u32], source: &str, now: i64, step: &mut Step<Answer>) {
+        let first = self.ready_now(now, places.len());
+        let ids = places.iter().map(|at| self.messages.get(*at).id);
+        note(Event::Redriven, first, ids, source, step);
+        for (at, time) in places.iter().zip(first..) {
+            self.messages.redrive(*at, source, time);
+        }
+        self.serve(source, now, step);
     }
 }

@@ -10,7 +10,7 @@ const TARGET: Target = (3, 1);
 fn result(id: MessageId, (topic, partition): Target, value: &Payload) -> Settle {
     let (key, value, on_behalf_of) = (None, Some(value.clone()), "ada".into());
     let produce = Some(ToProduce { topic, partition, key, value, on_behalf_of });
-    Settle { id, attempt: None, verdict: Verdict::Done, produce }
+    Settle { id, attempt: None, verdict: Verdict::Done, produce, error: String::new() }
 }
 
 fn payload(bytes: usize) -> Payload {

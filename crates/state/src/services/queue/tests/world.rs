@@ -128,7 +128,8 @@ impl World {
         attempt: Option<u16>,
         verdict: Verdict,
     ) -> bool {
-        match self.ask(Request::Settle(vec![Settle { id, attempt, verdict, produce: None }])) {
+        let settle = Settle { id, attempt, verdict, produce: None, error: String::new() };
+        match self.ask(Request::Settle(vec![settle])) {
             Answer::Settled(done) => done.unwrap()[0],
             other => panic!("{other:?}"),
         }

@@ -1,13 +1,15 @@
 //! The work queue on this node: each namespace is an internal topic, and the leader of each partition serves a shard.
 
+mod reads;
+
 use super::headroom::Headroom;
 use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated};
 use super::queue_results::QueueResults;
 use crate::api::control::ControlError;
 use crate::api::partition::{LeaderHint, PartitionApi};
 use crate::api::queue::{
-    Answering, Delivery, Dequeue, Enqueued, MessageId, Namespace, NewMessage, Offer, OfferRequest,
-    QueueApi, QueueError, QueueStatus, Settle, Sweep, Xid,
+    Answering, Delivery, Dequeue, Enqueued, ListCursor, ListRequest, MessageId, MessageRef,
+    Namespace, NewMessage, Offer, OfferRequest, QueueApi, QueueError, QueueStatus, Settle, Sweep,
 };
 use crate::api::topics::TopicsApi;
 use crate::cluster::{Catalogue, Command, OnBehalf, SHARDS_SINCE, Topic};
@@ -16,9 +18,8 @@ use crate::model::{Clock, TopicId, TopicName};
 use crate::node::metrics::queues::QueueMetrics;
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::task;
-use crate::services::queue::{Answer, Leased, Recent, Request, Shard, SweepCursor};
+use crate::services::queue::{Answer, Recent, Request, Shard, SweepCursor};
 use crate::supervision::{ActorThread, Supervisor};
-use bytes::Bytes;
 use parking_lot::Mutex;
 use slog::Logger;
 use std::fmt;
@@ -36,10 +37,6 @@ const REPLICATION_FACTOR: u32 = 3;
 const CREATION_MAX: Duration = Duration::from_secs(10);
 /// How long a request waits for this node to catch up with the catalogue.
 const CATCH_UP_MAX: Duration = Duration::from_secs(2);
-/// Messages read from the log at a time, and about how many bytes of them.
-const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);
-/// A message can be moved within the log while it is read; then it is looked for again, so often.
-const READS_MAX: usize = 3;
 
 /// A namespace's topic, and the number of a shard.
 type ShardAt = (TopicId, u32);
@@ -127,63 +124,6 @@ impl NodeQueues {
         }
     }
 
-    /// The deliveries of messages. Those that cannot be read now are ready again at once, if they were leased.
-    async fn deliveries(
-        &self,
-        at: ShardAt,
-        messages: Vec<Leased>,
-        are_leased: bool,
-    ) -> Result<Vec<Delivery>, QueueError> {
-        let (mut deliveries, mut undelivered) = (Vec::new(), Vec::new());
-        for mut message in messages {
-            let stored = match message.stored.take() {
-                None => self.stored(at, message.id.xid).await,
-                stored => stored,
-            };
-            match stored {
-                // A message that a newer program has stored is left to it: the lease ends by itself.
-                Some(stored) => deliveries.extend(message.delivery(stored)),
-                None => undelivered.push(message.id.xid),
-            }
-        }
-        let is_unread = !undelivered.is_empty();
-        if are_leased && is_unread {
-            self.ask(at, Request::Undelivered(undelivered)).await?;
-        }
-        if is_unread && deliveries.is_empty() { Err(QueueError::Busy) } else { Ok(deliveries) }
-    }
-
-    /// Reads a message from the log, with those behind it: as a rule, these are delivered next.
-    async fn stored(&self, at: ShardAt, id: Xid) -> Option<Bytes> {
-        let ahead = || self.ahead.lock();
-        let found = ahead().take(id);
-        if found.is_some() {
-            return found;
-        }
-        let name = by_number(&self.topics.control().catalogue(), at.0.0)?.name;
-        let partition = self.topics.partitions.get(name.as_str(), at.1)?;
-        let host = self.hosts.get(at.0, at.1)?;
-        for _ in 0..READS_MAX {
-            let offset = host.locate(vec![id]).await.ok()?.pop()??;
-            let (records, bytes) = READ_AT_ONCE;
-            // An error means that the message has been moved since.
-            let read = partition.read_records(offset, records, bytes).await;
-            let mut found = None;
-            for (place, record) in read.unwrap_or_default() {
-                if let (Some(key), Some(value)) = (record.key, record.value) {
-                    match Xid::from(&key.0[..]) {
-                        known if known == id && place == offset => found = Some(value.0),
-                        other => ahead().add(other, value.0),
-                    }
-                }
-            }
-            if found.is_some() {
-                return found;
-            }
-        }
-        None
-    }
-
     /// Retires the draining shards that this node leads, once they are empty.
     async fn retire_drained(&self) {
         let control = self.topics.control();
@@ -267,6 +207,10 @@ fn not_changed(error: ControlError) -> QueueError {
 fn namespace((name, topic): (&TopicName, &Topic)) -> Option<Namespace> {
     let is_one = topic.internal() == Some(SERVICE);
     is_one.then(|| Namespace { id: topic.id.0, name: name.clone(), shards: topic.shards() })
+}
+
+fn shard_of(id: MessageId) -> ShardAt {
+    (TopicId(id.namespace()), id.partition())
 }
 
 fn all_in(catalogue: &Catalogue) -> Vec<Namespace> {
@@ -483,6 +427,45 @@ impl QueueApi for NodeQueues {
                 (swept, next) = (swept + count, rest);
             }
             Ok(swept)
+        })
+    }
+
+    fn message(&self, message: MessageRef) -> Answering<(Delivery, String)> {
+        let (queues, at) = (self.clone(), shard_of(message.id));
+        Box::pin(async move {
+            let Answer::Shown(shown) = queues.ask(at, Request::Show(message)).await? else {
+                return Err(QueueError::Busy);
+            };
+            let (shown, queue) = shown?;
+            let delivery = queues.deliveries(at, vec![shown], false).await?.pop();
+            Ok((delivery.ok_or(QueueError::Busy)?, queue))
+        })
+    }
+
+    fn sweep_message(&self, message: MessageRef, sweep: Sweep) -> Answering<()> {
+        let (queues, at) = (self.clone(), shard_of(message.id));
+        Box::pin(async move {
+            match queues.ask(at, Request::SweepMessage(message, sweep)).await? {
+                Answer::MessageSwept(swept) => swept,
+                _ => Err(QueueError::Busy),
+            }
+        })
+    }
+
+    fn list(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        list: ListRequest,
+    ) -> Answering<(Vec<Delivery>, Option<ListCursor>)> {
+        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        Box::pin(async move {
+            match queues.ask(at, Request::List(list)).await? {
+                Answer::Listed(listed, next) => {
+                    Ok((queues.deliveries(at, listed, false).await?, next))
+                }
+                _ => Err(QueueError::Busy),
+            }
         })
     }
 }

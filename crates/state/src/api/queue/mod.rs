@@ -4,12 +4,15 @@
 //! A *namespace* is an internal topic of the log, whose partitions are the namespace's *shards*. Within a namespace, each
 //! message belongs to a queue. Queues are only names, and cost nothing while they are empty.
 
+mod id;
+
+pub use id::{InvalidId, MessageId, SHARDS_MAX, Xid};
+
 use super::partition::LeaderHint;
 use crate::cluster::{OnBehalf, Shards};
 use duramen_model::{Payload, Timestamp, TopicName};
 use std::fmt;
 use std::pin::Pin;
-use std::str::FromStr;
 use std::time::Duration;
 
 // The name in earlier releases.
@@ -36,6 +39,12 @@ pub const LEASE_DEFAULT: Duration = Duration::from_secs(30);
 pub const ATTEMPTS_DEFAULT: u16 = 25;
 /// What the name of a queue ends with that holds the messages which were delivered too often.
 pub const DEAD_SUFFIX: &str = ".dead";
+
+/// Longest error that is stored with a message (unit: bytes).
+pub const ERROR_BYTES_MAX: usize = 1_024;
+/// The error of a message whose lease has ended.
+pub const LEASE_ENDED: &str =
+    "the lease ended: the worker stopped, or took too long and did not extend it";
 
 /// A pending answer.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, QueueError>> + Send>>;
@@ -135,6 +144,20 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         queue: String,
         sweep: Sweep,
     ) -> Answering<usize>;
+
+    /// One message without a lease, and the queue that it is in now.
+    fn message(&self, message: MessageRef) -> Answering<(Delivery, String)>;
+
+    /// Removes one message, or sends one dead letter back.
+    fn sweep_message(&self, message: MessageRef, sweep: Sweep) -> Answering<()>;
+
+    /// Delayed or leased messages, and where to continue if there may be more.
+    fn list(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        list: ListRequest,
+    ) -> Answering<(Vec<Delivery>, Option<ListCursor>)>;
 }
 
 /// A namespace.
@@ -225,6 +248,55 @@ pub struct Delivery {
     pub enqueued: Timestamp,
     /// The message; its delay, lifetime and limit of attempts are not filled in.
     pub message: NewMessage,
+    pub status: MessageStatus,
+}
+
+/// What has happened to a message since it was enqueued.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct MessageStatus {
+    pub lease_ends: Option<Timestamp>,
+    pub delay_ends: Option<Timestamp>,
+    /// Boxed, as most messages have none.
+    pub failure: Option<Box<Failure>>,
+}
+
+/// The last delivery of a message that failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// How often the message had been delivered by then.
+    pub attempts: u32,
+    /// What the worker said, or [`LEASE_ENDED`]. May be empty for a dead letter.
+    pub error: String,
+    pub time: Timestamp,
+    /// The message is in a dead-letter queue.
+    pub is_dead: bool,
+}
+
+/// Names one message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MessageRef {
+    pub id: MessageId,
+    /// The queue that it must be in. Empty: any.
+    pub queue: String,
+}
+
+/// A request for the delayed or the leased messages of a queue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListRequest {
+    pub queue: String,
+    /// The leased ones rather than the delayed ones.
+    pub leased: bool,
+    pub limit: usize,
+    pub from: ListCursor,
+}
+
+/// Where a list continues within a shard. The default is the beginning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ListCursor {
+    /// Each leader has the messages in other places.
+    pub leader: u64,
+    pub due: i64,
+    pub place: u32,
 }
 
 /// What a worker does with a message.
@@ -239,6 +311,8 @@ pub struct Settle {
     pub verdict: Verdict,
     /// With [`Verdict::Done`]: a record that is appended to a topic, once and only if this finishes the message.
     pub produce: Option<ToProduce>,
+    /// With [`Verdict::Return`]: why the work failed. May be empty.
+    pub error: String,
 }
 
 /// The result of a message, for a topic of the log.
@@ -297,98 +371,18 @@ pub struct QueueStatus {
     pub next_in: Option<Duration>,
 }
 
-/// The id of a message, unique in the cluster: its shard, the time and a number. As text: the shard's number, a hyphen,
-/// and twenty letters and digits that sort by time (the form of <https://github.com/rs/xid>).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct MessageId {
-    /// The namespace's number and, in the lowest byte, the number of the shard.
-    pub shard: u32,
-    /// The rest.
-    pub xid: Xid,
-}
-
-/// Shards of a namespace.
-pub const SHARDS_MAX: u32 = 256;
-
-impl MessageId {
-    /// The number that stands for a shard in ids; `None` if the namespace's number is too high.
-    pub fn shard(namespace: u32, partition: u32) -> Option<u32> {
-        let high = namespace.checked_mul(SHARDS_MAX)?;
-        (partition < SHARDS_MAX).then_some(high | partition)
-    }
-
-    /// The number of the namespace.
-    pub fn namespace(self) -> u32 {
-        self.shard / SHARDS_MAX
-    }
-
-    /// The number of the shard within its namespace.
-    pub fn partition(self) -> u32 {
-        self.shard % SHARDS_MAX
-    }
-}
-
-/// Twelve bytes: seconds since 1970, five random ones, and a counter of three.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
-pub struct Xid(pub [u8; 12]);
-
-/// From a record's key. Keys of another length give an id that no message has.
-impl From<&[u8]> for Xid {
-    fn from(key: &[u8]) -> Self {
-        Self(key.try_into().unwrap_or_default())
-    }
-}
-
-const DIGITS: &[u8; 32] = b"0123456789abcdefghijklmnopqrstuv";
-const XID_LENGTH: usize = 20;
-
-impl fmt::Display for MessageId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut bytes = [0; 16];
-        bytes[..12].copy_from_slice(&self.xid.0);
-        // 96 bits are nineteen digits and one bit: the text is filled up with zeros.
-        let bits = u128::from_be_bytes(bytes);
-        let digits: [u8; XID_LENGTH] =
-            std::array::from_fn(|place| DIGITS[(bits >> (123 - 5 * place)) as usize & 31]);
-        write!(f, "{}-{}", self.shard, str::from_utf8(&digits).unwrap_or_default())
-    }
-}
-
-/// The text is not the id of a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not the id of a message: give it as the answer to its enqueueing has it")]
-pub struct InvalidId;
-
-impl FromStr for MessageId {
-    type Err = InvalidId;
-
-    fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let (shard, xid) = text.split_once('-').ok_or(InvalidId)?;
-        let shard = shard.parse().map_err(|_| InvalidId)?;
-        if xid.len() != XID_LENGTH {
-            return Err(InvalidId);
-        }
-        let mut bits = 0u128;
-        for (place, letter) in xid.bytes().enumerate() {
-            let digit = match letter {
-                b'0'..=b'9' => letter - b'0',
-                b'a'..=b'v' => letter - b'a' + 10,
-                _ => return Err(InvalidId),
-            };
-            bits |= u128::from(digit) << (123 - 5 * place);
-        }
-        let bytes = bits.to_be_bytes();
-        let (xid, rest) = bytes.split_first_chunk().ok_or(InvalidId)?;
-        if rest == [0; 4] { Ok(Self { shard, xid: Xid(*xid) }) } else { Err(InvalidId) }
-    }
-}
-
 /// Why the queue did not do what it was asked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QueueError {
     /// There is no such namespace.
     #[error("there is no such namespace: `duramen queue namespace create NAME` makes one")]
     UnknownNamespace,
+    /// There is no such message.
+    #[error("there is no message {0}: it is done, has expired or was deleted")]
+    UnknownMessage(MessageId),
+    /// The message is not in the queue that the request names.
+    #[error("message {id} is in the queue {queue:?}, not in the one that was named")]
+    InOtherQueue { id: MessageId, queue: String },
     /// A topic has the name.
     #[error("there is a topic of this name, and a namespace needs one of its own")]
     NameTaken,
@@ -422,37 +416,4 @@ pub enum QueueError {
     /// The cluster does not allow it now.
     #[error("{0}")]
     NotNow(String),
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    proptest! {
-        #[test]
-        fn an_id_survives_as_text_and_sorts_by_time(a: (u32, [u8; 12]), b: [u8; 12]) {
-            let id = |xid| MessageId { shard: a.0, xid: Xid(xid) };
-            let (first, second) = (id(a.1), id(b));
-            prop_assert_eq!(first.to_string().parse(), Ok(first));
-            prop_assert_eq!(first.cmp(&second), first.to_string().cmp(&second.to_string()));
-        }
-    }
-
-    #[test]
-    fn other_texts_are_no_ids() {
-        for text in ["", "1", "1-", "-1-00000000000000000000", "1-0000000000000000000w"] {
-            assert_eq!(text.parse::<MessageId>(), Err(InvalidId), "{text}");
-        }
-        assert!("7-0000000000000000000g".parse::<MessageId>().is_ok());
-        assert!("7-00000000000000000001".parse::<MessageId>().is_err(), "bits that no id has");
-    }
-
-    #[test]
-    fn an_id_names_its_namespace_and_shard() {
-        let shard = MessageId::shard(70_000, 255).unwrap();
-        let id = MessageId { shard, xid: Xid::default() };
-        assert_eq!((id.namespace(), id.partition()), (70_000, 255));
-        assert_eq!((MessageId::shard(1 << 24, 0), MessageId::shard(1, 256)), (None, None));
-    }
 }

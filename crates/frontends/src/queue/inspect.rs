@@ -1,0 +1,115 @@
+//! Requests about single messages, and lists of those that are delayed or leased.
+
+use super::convert::{delivered, limit, message_id};
+use super::shard::Scope;
+use super::{QueueClient, QueueRoute};
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_state::access::Action;
+use duramen_state::api::queue::{ListCursor, ListRequest, MessageRef, QueueError, Sweep};
+
+/// Steps without a message that one request for a list makes. The client then continues by itself.
+const LIST_STEPS_MAX: usize = 32;
+
+impl QueueRoute {
+    /// As `GetMessage`.
+    pub async fn message(
+        &self,
+        request: pb::MessageRequest,
+        client: &mut QueueClient,
+    ) -> Result<pb::DeliveredMessage, Refusal> {
+        let (scope, message) = self.find_message(&request, client).await?;
+        if let Some(link) = self.link(&scope, message.id.partition())? {
+            return link.ask(request, async |to, ask| to.get_message(ask).await).await;
+        }
+        let (delivery, current_queue) = self.queue.message(message).await?;
+        let namespace = scope.namespace.name.to_string();
+        Ok(pb::DeliveredMessage { current_queue, namespace, ..delivered(delivery) })
+    }
+
+    /// As `DeleteMessage` and `RedriveMessage`.
+    pub async fn sweep_message(
+        &self,
+        request: pb::MessageRequest,
+        sweep: Sweep,
+        client: &mut QueueClient,
+    ) -> Result<pb::SweepQueueResponse, Refusal> {
+        let (scope, message) = self.find_message(&request, client).await?;
+        if let Some(link) = self.link(&scope, message.id.partition())? {
+            let answer = link.ask(request, async |to, ask| match sweep {
+                Sweep::Purge => to.delete_message(ask).await,
+                Sweep::Redrive => to.redrive_message(ask).await,
+            });
+            return answer.await;
+        }
+        self.queue.sweep_message(message, sweep).await?;
+        Ok(pb::SweepQueueResponse { messages: 1 })
+    }
+
+    /// As `ListMessages`.
+    pub async fn list(
+        &self,
+        mut request: pb::ListMessagesRequest,
+        client: &mut QueueClient,
+    ) -> Result<pb::ListMessagesResponse, Refusal> {
+        let scope = self.find(&request.namespace, Action::Consume, client).await?;
+        if let Some(shard) = scope.forwarded_to {
+            return self.list_at(&scope, shard, request).await;
+        }
+        for _ in 0..LIST_STEPS_MAX {
+            let shard = request.from.map_or(0, |from| from.shard);
+            if !scope.shards().contains(&shard) {
+                // The shard was retired since the answer before, so it is empty.
+                return Ok(pb::ListMessagesResponse::default());
+            }
+            let pb::ListMessagesResponse { messages, next } =
+                self.list_at(&scope, shard, request.clone()).await?;
+            let following = pb::ListPosition { shard: shard + 1, ..pb::ListPosition::default() };
+            let next = next.or(scope.shards().contains(&following.shard).then_some(following));
+            if !messages.is_empty() || next.is_none() {
+                return Ok(pb::ListMessagesResponse { messages, next });
+            }
+            request.from = next;
+        }
+        Ok(pb::ListMessagesResponse { messages: Vec::new(), next: request.from })
+    }
+
+    async fn list_at(
+        &self,
+        scope: &Scope,
+        shard: u32,
+        request: pb::ListMessagesRequest,
+    ) -> Result<pb::ListMessagesResponse, Refusal> {
+        if let Some(link) = self.link(scope, shard)? {
+            return link.ask(request, async |to, ask| to.list_messages(ask).await).await;
+        }
+        let pb::ListPosition { leader, due, place, .. } = request.from.unwrap_or_default();
+        let (from, limit) = (ListCursor { leader, due, place }, limit(request.limit));
+        let list = ListRequest { queue: request.queue, leased: request.leased, limit, from };
+        let (deliveries, next) = self.queue.list(&scope.namespace, shard, list).await?;
+        let position =
+            |ListCursor { leader, due, place }| pb::ListPosition { shard, leader, due, place };
+        let messages = deliveries.into_iter().map(delivered).collect();
+        Ok(pb::ListMessagesResponse { messages, next: next.map(position) })
+    }
+
+    /// The namespace of the message that a request names, if the client may consume there.
+    async fn find_message(
+        &self,
+        request: &pb::MessageRequest,
+        client: &mut QueueClient,
+    ) -> Result<(Scope, MessageRef), Refusal> {
+        let named = match request.namespace.as_str() {
+            "" => None,
+            name => Some(self.find(name, Action::Consume, client).await?.namespace),
+        };
+        let id = message_id(&request.id)?;
+        if let Some(named) = named.filter(|named| named.id != id.namespace()) {
+            let name = named.name;
+            return Err(Refusal::not_found(format!("message {id} is not of the namespace {name}")));
+        }
+        let found = self.confirmed(|| self.queue.namespace_of(id)).await?;
+        let scope = client.scope(Action::Consume, found.ok_or(QueueError::UnknownMessage(id))?)?;
+        Ok((scope, MessageRef { id, queue: request.queue.clone() }))
+    }
+}

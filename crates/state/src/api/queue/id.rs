@@ -1,0 +1,123 @@
+//! The id of a message, and its form as text.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// The id of a message, unique in the cluster: its shard, the time and a number. As text: the shard's number, a hyphen,
+/// and twenty letters and digits that sort by time (the form of <https://github.com/rs/xid>).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct MessageId {
+    /// The namespace's number and, in the lowest byte, the number of the shard.
+    pub shard: u32,
+    /// The rest.
+    pub xid: Xid,
+}
+
+/// Shards of a namespace.
+pub const SHARDS_MAX: u32 = 256;
+
+impl MessageId {
+    /// The number that stands for a shard in ids; `None` if the namespace's number is too high.
+    pub fn shard(namespace: u32, partition: u32) -> Option<u32> {
+        let high = namespace.checked_mul(SHARDS_MAX)?;
+        (partition < SHARDS_MAX).then_some(high | partition)
+    }
+
+    /// The number of the namespace.
+    pub fn namespace(self) -> u32 {
+        self.shard / SHARDS_MAX
+    }
+
+    /// The number of the shard within its namespace.
+    pub fn partition(self) -> u32 {
+        self.shard % SHARDS_MAX
+    }
+}
+
+/// Twelve bytes: seconds since 1970, five random ones, and a counter of three.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
+pub struct Xid(pub [u8; 12]);
+
+/// From a record's key. Keys of another length give an id that no message has.
+impl From<&[u8]> for Xid {
+    fn from(key: &[u8]) -> Self {
+        Self(key.try_into().unwrap_or_default())
+    }
+}
+
+const DIGITS: &[u8; 32] = b"0123456789abcdefghijklmnopqrstuv";
+const XID_LENGTH: usize = 20;
+
+impl fmt::Display for MessageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut bytes = [0; 16];
+        bytes[..12].copy_from_slice(&self.xid.0);
+        // 96 bits are nineteen digits and one bit: the text is filled up with zeros.
+        let bits = u128::from_be_bytes(bytes);
+        let digits: [u8; XID_LENGTH] =
+            std::array::from_fn(|place| DIGITS[(bits >> (123 - 5 * place)) as usize & 31]);
+        write!(f, "{}-{}", self.shard, str::from_utf8(&digits).unwrap_or_default())
+    }
+}
+
+/// The text is not the id of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("not the id of a message: give it as the answer to its enqueueing has it")]
+pub struct InvalidId;
+
+impl FromStr for MessageId {
+    type Err = InvalidId;
+
+    fn from_str(text: &str) -> Result<Self, InvalidId> {
+        let (shard, xid) = text.split_once('-').ok_or(InvalidId)?;
+        let shard = shard.parse().map_err(|_| InvalidId)?;
+        if xid.len() != XID_LENGTH {
+            return Err(InvalidId);
+        }
+        let mut bits = 0u128;
+        for (place, letter) in xid.bytes().enumerate() {
+            let digit = match letter {
+                b'0'..=b'9' => letter - b'0',
+                b'a'..=b'v' => letter - b'a' + 10,
+                _ => return Err(InvalidId),
+            };
+            bits |= u128::from(digit) << (123 - 5 * place);
+        }
+        let bytes = bits.to_be_bytes();
+        let (xid, rest) = bytes.split_first_chunk().ok_or(InvalidId)?;
+        if rest == [0; 4] { Ok(Self { shard, xid: Xid(*xid) }) } else { Err(InvalidId) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn an_id_survives_as_text_and_sorts_by_time(a: (u32, [u8; 12]), b: [u8; 12]) {
+            let id = |xid| MessageId { shard: a.0, xid: Xid(xid) };
+            let (first, second) = (id(a.1), id(b));
+            prop_assert_eq!(first.to_string().parse(), Ok(first));
+            prop_assert_eq!(first.cmp(&second), first.to_string().cmp(&second.to_string()));
+        }
+    }
+
+    #[test]
+    fn other_texts_are_no_ids() {
+        for text in ["", "1", "1-", "-1-00000000000000000000", "1-0000000000000000000w"] {
+            assert_eq!(text.parse::<MessageId>(), Err(InvalidId), "{text}");
+        }
+        assert!("7-0000000000000000000g".parse::<MessageId>().is_ok());
+        assert!("7-00000000000000000001".parse::<MessageId>().is_err(), "bits that no id has");
+    }
+
+    #[test]
+    fn an_id_names_its_namespace_and_shard() {
+        let shard = MessageId::shard(70_000, 255).unwrap();
+        let id = MessageId { shard, xid: Xid::default() };
+        assert_eq!((id.namespace(), id.partition()), (70_000, 255));
+        assert_eq!((MessageId::shard(1 << 24, 0), MessageId::shard(1, 256)), (None, None));
+    }
+}

@@ -1,0 +1,105 @@
+//! Metrics that name the queue. Clients choose the names, so only a bounded number of queues get them.
+
+use crate::api::queue::{DEAD_SUFFIX, QueueStatus};
+use crate::model::{TopicName, escape};
+use crate::observe::metrics::Snapshot;
+use crate::observe::metrics::catalogue as of;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Queues that a node names in its metrics.
+const QUEUES_MAX: usize = 200;
+const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
+
+/// The queues with the most dead letters, then those with the most messages.
+#[derive(Debug, Default)]
+pub(super) struct Backlogs {
+    named: Vec<(TopicName, String, Backlog)>,
+    omitted: usize,
+}
+
+/// A queue together with its dead-letter queue.
+#[derive(Debug, Default)]
+struct Backlog {
+    /// In the order of [`STATES`].
+    messages: [usize; 4],
+    ready_for: Duration,
+}
+
+impl Backlogs {
+    /// Adds the queues of a namespace. One that is in several shards has a status for each.
+    pub fn add<'s>(
+        &mut self,
+        namespace: &TopicName,
+        statuses: impl IntoIterator<Item = &'s QueueStatus>,
+    ) {
+        let mut by_name: BTreeMap<String, Backlog> = BTreeMap::new();
+        for QueueStatus { queue, ready, delayed, leased, ready_for, .. } in statuses {
+            let source = queue.strip_suffix(DEAD_SUFFIX);
+            let name = escape::one_line(source.unwrap_or(queue)).into_owned();
+            let backlog = by_name.entry(name).or_default();
+            if source.is_some() {
+                backlog.messages[3] += ready + delayed + leased;
+                continue;
+            }
+            for (sum, count) in backlog.messages.iter_mut().zip([ready, delayed, leased]) {
+                *sum += count;
+            }
+            backlog.ready_for = backlog.ready_for.max(ready_for.unwrap_or_default());
+        }
+        self.named
+            .extend(by_name.into_iter().map(|(name, backlog)| (namespace.clone(), name, backlog)));
+        if self.named.len() > QUEUES_MAX {
+            self.named.sort_by_key(|(.., Backlog { messages, .. })| {
+                Reverse((messages[3], messages.iter().sum::<usize>()))
+            });
+            self.omitted += self.named.len() - QUEUES_MAX;
+            self.named.truncate(QUEUES_MAX);
+        }
+    }
+
+    /// Adds the metrics to a snapshot.
+    pub fn read(&self, snapshot: &mut Snapshot) {
+        for (namespace, queue, Backlog { messages, ready_for }) in &self.named {
+            let (namespace, queue) = (namespace.as_str(), queue.as_str());
+            for (state, count) in STATES.into_iter().zip(messages) {
+                snapshot.number(&of::QUEUE_BACKLOG, &[namespace, queue, state], *count as f64);
+            }
+            snapshot.number(
+                &of::QUEUE_BACKLOG_READY_FOR,
+                &[namespace, queue],
+                ready_for.as_secs_f64(),
+            );
+        }
+        if !self.named.is_empty() {
+            snapshot.number(&of::QUEUE_BACKLOG_OMITTED, &[], self.omitted as f64);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_queues_with_dead_letters_and_the_fullest_are_named() {
+        let status = |queue: String, ready| QueueStatus {
+            queue,
+            ready,
+            delayed: 0,
+            leased: 0,
+            waiting_workers: 0,
+            ready_for: None,
+            next_in: None,
+        };
+        let mut statuses: Vec<_> =
+            (1..=QUEUES_MAX + 5).map(|n| status(format!("q{n}"), n)).collect();
+        statuses.extend([status("q1.dead".into(), 1), status("q1.dead".into(), 2)]);
+        let mut backlogs = Backlogs::default();
+        backlogs.add(&TopicName::new("n").unwrap(), &statuses);
+        assert_eq!((backlogs.named.len(), backlogs.omitted), (QUEUES_MAX, 5));
+        assert_eq!((&*backlogs.named[0].1, backlogs.named[0].2.messages), ("q1", [1, 0, 0, 3]));
+        assert_eq!(backlogs.named[QUEUES_MAX - 1].1, "q7");
+    }
+}

@@ -1,0 +1,71 @@
+//! Reads the payloads of messages from a shard's log.
+
+use super::{NodeQueues, ShardAt, by_number};
+use crate::api::partition::PartitionApi;
+use crate::api::queue::{Delivery, QueueError, Xid};
+use crate::services::queue::{Leased, Request};
+use bytes::Bytes;
+
+/// Messages read from the log at a time, and about how many bytes of them.
+const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);
+/// A message can be moved within the log while it is read; then it is looked for again, so often.
+const READS_MAX: usize = 3;
+
+impl NodeQueues {
+    /// The deliveries of messages. Those that cannot be read now are ready again at once, if they were leased.
+    pub(super) async fn deliveries(
+        &self,
+        at: ShardAt,
+        messages: Vec<Leased>,
+        are_leased: bool,
+    ) -> Result<Vec<Delivery>, QueueError> {
+        let (mut deliveries, mut undelivered) = (Vec::new(), Vec::new());
+        for mut message in messages {
+            let stored = match message.stored.take() {
+                None => self.stored(at, message.id.xid).await,
+                stored => stored,
+            };
+            match stored {
+                // A message that a newer program has stored is left to it: the lease ends by itself.
+                Some(stored) => deliveries.extend(message.delivery(stored)),
+                None => undelivered.push(message.id.xid),
+            }
+        }
+        let is_unread = !undelivered.is_empty();
+        if are_leased && is_unread {
+            self.ask(at, Request::Undelivered(undelivered)).await?;
+        }
+        if is_unread && deliveries.is_empty() { Err(QueueError::Busy) } else { Ok(deliveries) }
+    }
+
+    /// Reads a message from the log, with those behind it: as a rule, these are delivered next.
+    async fn stored(&self, at: ShardAt, id: Xid) -> Option<Bytes> {
+        let ahead = || self.ahead.lock();
+        let found = ahead().take(id);
+        if found.is_some() {
+            return found;
+        }
+        let name = by_number(&self.topics.control().catalogue(), at.0.0)?.name;
+        let partition = self.topics.partitions.get(name.as_str(), at.1)?;
+        let host = self.hosts.get(at.0, at.1)?;
+        for _ in 0..READS_MAX {
+            let offset = host.locate(vec![id]).await.ok()?.pop()??;
+            let (records, bytes) = READ_AT_ONCE;
+            // An error means that the message has been moved since.
+            let read = partition.read_records(offset, records, bytes).await;
+            let mut found = None;
+            for (place, record) in read.unwrap_or_default() {
+                if let (Some(key), Some(value)) = (record.key, record.value) {
+                    match Xid::from(&key.0[..]) {
+                        known if known == id && place == offset => found = Some(value.0),
+                        other => ahead().add(other, value.0),
+                    }
+                }
+            }
+            if found.is_some() {
+                return found;
+            }
+        }
+        None
+    }
+}
