@@ -1,8 +1,9 @@
 //! Formats records for standard output. Pure.
 
+use super::csv;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen::model::{Offset, Payload, Record};
+use duramen::model::{Offset, Payload, Record, escape};
 use duramen::ops::logger::rfc3339;
 use serde::Serialize;
 use std::io::Write;
@@ -11,12 +12,14 @@ use std::str::FromStr;
 /// What a record looks like.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Format {
-    /// The value and a newline; on a terminal, control characters and invalid UTF-8 are escaped.
+    /// The value and a newline.
     Text,
     /// The value and a newline, byte for byte.
     Raw,
     /// One JSON object a line.
     Json,
+    /// One row of CSV, after a header.
+    Csv,
     /// A template.
     Template(Vec<Piece>),
 }
@@ -50,7 +53,9 @@ pub enum Piece {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// It is neither a name nor a template.
-    #[error("\"{text}\" is not a format; write text, raw, json, or a template such as '%o %v%n'")]
+    #[error(
+        "\"{text}\" is not a format; write text, raw, json, csv, or a template such as '%o %v%n'"
+    )]
     UnknownName {
         /// The given text.
         text: String,
@@ -75,6 +80,7 @@ impl FromStr for Format {
             "text" => Ok(Self::Text),
             "raw" => Ok(Self::Raw),
             "json" => Ok(Self::Json),
+            "csv" => Ok(Self::Csv),
             template if template.contains('%') => parse_template(template).map(Self::Template),
             _ => Err(FormatError::UnknownName { text: text.into() }),
         }
@@ -111,7 +117,7 @@ fn parse_template(template: &str) -> Result<Vec<Piece>, FormatError> {
                 }
             },
             '\\' => {
-                literal.extend_from_slice(escape(&mut rest).as_bytes());
+                literal.extend_from_slice(unescape(&mut rest).as_bytes());
                 continue;
             }
             c => {
@@ -131,7 +137,7 @@ fn parse_template(template: &str) -> Result<Vec<Piece>, FormatError> {
 }
 
 /// The meaning of a backslash and the next character. An unknown escape stays as it is.
-fn escape(rest: &mut std::str::Chars<'_>) -> String {
+fn unescape(rest: &mut std::str::Chars<'_>) -> String {
     match rest.next() {
         Some('n') => "\n".into(),
         Some('t') => "\t".into(),
@@ -158,7 +164,12 @@ impl From<Offset> for RecordPosition {
 }
 
 impl Format {
-    /// Writes one record. `for_terminal`: [`Format::Text`] escapes control characters.
+    /// What is written once, before the records.
+    pub fn header(&self) -> &'static str {
+        if *self == Self::Csv { csv::HEADER } else { "" }
+    }
+
+    /// Writes one record. `for_terminal`: all formats but [`Format::Raw`] escape its control characters.
     pub fn write(
         &self,
         output: &mut Vec<u8>,
@@ -168,22 +179,22 @@ impl Format {
     ) {
         let place = place.into();
         match self {
-            Self::Text if for_terminal => {
-                push_printable(output, bytes_of(&record.value));
-                output.push(b'\n');
-            }
             Self::Text | Self::Raw => {
-                output.extend_from_slice(bytes_of(&record.value));
+                push_bytes(output, bytes_of(&record.value), for_terminal && *self == Self::Text);
                 output.push(b'\n');
             }
             Self::Json => {
-                let line = JsonRecord::of(place, record);
+                let (line, start) = (JsonRecord::of(place, record), output.len());
                 serde_json::to_writer(&mut *output, &line).expect("a vector accepts any JSON");
+                if for_terminal {
+                    escape_json(output, start);
+                }
                 output.push(b'\n');
             }
+            Self::Csv => push_row(output, place, record, for_terminal),
             Self::Template(pieces) => {
                 for piece in pieces {
-                    piece.write(output, place, record);
+                    piece.write(output, place, record, for_terminal);
                 }
             }
         }
@@ -191,7 +202,13 @@ impl Format {
 }
 
 impl Piece {
-    fn write(&self, output: &mut Vec<u8>, place: RecordPosition, record: &Record) {
+    fn write(
+        &self,
+        output: &mut Vec<u8>,
+        place: RecordPosition,
+        record: &Record,
+        for_terminal: bool,
+    ) {
         let number = |output: &mut Vec<u8>, number: i128| {
             write!(output, "{number}").expect("a vector accepts any bytes");
         };
@@ -203,8 +220,8 @@ impl Piece {
                 }
             }
             Self::Offset => number(output, place.offset.0.into()),
-            Self::Key => output.extend_from_slice(bytes_of(&record.key)),
-            Self::Value => output.extend_from_slice(bytes_of(&record.value)),
+            Self::Key => push_bytes(output, bytes_of(&record.key), for_terminal),
+            Self::Value => push_bytes(output, bytes_of(&record.value), for_terminal),
             Self::TimestampMs => number(output, record.timestamp.0.into()),
             Self::TimestampText => output.extend_from_slice(rfc3339(record.timestamp).as_bytes()),
             Self::ValueBytes => number(output, bytes_of(&record.value).len() as i128),
@@ -214,9 +231,9 @@ impl Piece {
                     if position > 0 {
                         output.push(b',');
                     }
-                    output.extend_from_slice(header.key.as_bytes());
+                    push_bytes(output, header.key.as_bytes(), for_terminal);
                     output.push(b'=');
-                    output.extend_from_slice(bytes_of(&header.value));
+                    push_bytes(output, bytes_of(&header.value), for_terminal);
                 }
             }
         }
@@ -227,15 +244,57 @@ fn bytes_of(payload: &Option<Payload>) -> &[u8] {
     payload.as_deref().unwrap_or_default()
 }
 
-/// Writes text, with control characters (except tabs) and invalid UTF-8 as `\xNN`.
-fn push_printable(output: &mut Vec<u8>, bytes: &[u8]) {
+/// Writes the columns of [`csv::HEADER`].
+fn push_row(output: &mut Vec<u8>, place: RecordPosition, record: &Record, for_terminal: bool) {
+    for piece in [Piece::Partition, Piece::Offset] {
+        piece.write(output, place, record, for_terminal);
+        output.push(b',');
+    }
+    let time = rfc3339(record.timestamp);
+    for cell in [Some(time.as_bytes()), record.key.as_deref(), record.value.as_deref()] {
+        csv::push_cell(output, cell, for_terminal);
+        output.push(b',');
+    }
+    if !record.headers.is_empty() {
+        let mut headers = Vec::new();
+        Piece::Headers.write(&mut headers, place, record, false);
+        csv::push_cell(output, Some(&headers), for_terminal);
+    }
+    output.push(b'\n');
+}
+
+/// Escapes, from `start` on, the characters that JSON permits and a terminal obeys. They occur only in
+/// strings, so the JSON means the same.
+pub fn escape_json(output: &mut Vec<u8>, start: usize) {
+    let json = output.split_off(start);
+    for c in String::from_utf8_lossy(&json).chars() {
+        if escape::is_odd(c) {
+            write!(output, "\\u{:04x}", u32::from(c)).expect("a vector accepts any bytes");
+        } else {
+            output.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
+        }
+    }
+}
+
+/// Writes bytes of a record: as they are, or for a terminal with control characters (except tabs) escaped.
+fn push_bytes(output: &mut Vec<u8>, bytes: &[u8], for_terminal: bool) {
+    if for_terminal {
+        push_escaped(output, bytes, |c| escape::is_odd(c) && c != '\t');
+    } else {
+        output.extend_from_slice(bytes);
+    }
+}
+
+/// Writes text, with the chosen characters as `\xNN` or `\u{NNNN}`, and invalid UTF-8 as `\xNN`.
+pub(super) fn push_escaped(output: &mut Vec<u8>, bytes: &[u8], is_escaped: impl Fn(char) -> bool) {
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
-            if c.is_control() && c != '\t' {
-                let code = u32::from(c);
+            if !is_escaped(c) {
+                output.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
+            } else if let Ok(code) = u8::try_from(c) {
                 write!(output, "\\x{code:02x}").expect("a vector accepts any bytes");
             } else {
-                output.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
+                write!(output, "{}", c.escape_unicode()).expect("a vector accepts any bytes");
             }
         }
         for byte in chunk.invalid() {
@@ -361,6 +420,35 @@ mod tests {
         let mut output = Vec::new();
         Format::Text.write(&mut output, Offset(0), &record, true);
         assert_eq!(String::from_utf8(output).unwrap(), "\\x1b[2J \\xff é\t\\x0d\n");
+    }
+
+    #[test]
+    fn on_a_terminal_only_raw_lets_control_codes_through() {
+        let odd = "\x1b[2J\x7f\u{9b}\u{202e}\u{2066}\u{2028}\r\n";
+        let headers = vec![Header { key: odd.into(), value: Some(odd.into()) }];
+        let record = Record { key: Some(odd.into()), value: Some(odd.into()), headers, ..record() };
+        let on_terminal = |format: &str| {
+            let mut output = Vec::new();
+            let place = RecordPosition { partition: Some(3), offset: Offset(7) };
+            format.parse::<Format>().unwrap().write(&mut output, place, &record, true);
+            String::from_utf8(output).unwrap()
+        };
+        for format in ["text", "json", "csv", "%k %v %h%n"] {
+            assert_eq!(on_terminal(format).matches(escape::is_odd).collect::<String>(), "\n");
+        }
+        assert_eq!(on_terminal("raw"), format!("{odd}\n"));
+        assert_eq!(on_terminal("\x1b[1m%o"), "\x1b[1m7", "a template's own codes stay");
+        assert_eq!(shown("%k", &record), odd.as_bytes());
+        let piped = String::from_utf8(shown("json", &record)).unwrap();
+        assert!(piped.contains("\x7f\u{9b}\u{202e}"));
+        let read = |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap();
+        assert_eq!(read(&on_terminal("json")), read(&piped));
+    }
+
+    #[test]
+    fn a_row_has_the_columns_of_the_header() {
+        let row = String::from_utf8(shown("csv", &record())).unwrap();
+        assert_eq!(row, "3,7,2026-11-21T10:00:00.123Z,k,a value,\"h=1,n=\"\n");
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! `duramen consume`: prints records of a log.
 
+mod csv;
+mod filter;
 pub mod format;
 mod group;
 mod position;
@@ -14,6 +16,7 @@ use super::{Class, ClusterAddress, Failure, block_on, stdout};
 use clap::Args;
 use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::wire::client::{Consistency, Position};
+use filter::Filter;
 use format::Format;
 use group::GroupReader;
 use jiff::Zoned;
@@ -35,11 +38,13 @@ Times, in the time zone of this machine unless they name one:
   @2026-12-18  '@2026-12-18 22:00'  @2026-12-18T22:00Z  @yesterday
   @22:00 (the most recent one)  @10min or @2h (ago)  @$(date +%s) (seconds or ms since 1970)
 
-Formats:
-  text   the value and a newline; on a terminal, control characters are shown as \\xNN
+Formats; on a terminal, all but raw escape a record's control characters:
+  text   the value and a newline
   raw    the value and a newline, byte for byte
   json   one object per line: partition, offset, timestamp (ms since 1970), key, value, headers
          ({key, value}); bytes that are not UTF-8 are key_base64 or value_base64 instead
+  csv    a header, then partition,offset,timestamp,key,value,headers; for spreadsheets, not exact:
+         text that could be a formula (= + - @) gets a ' before it, and binary bytes become \\xNN
   a template, such as '%o %k: %v%n':
          %p partition  %o offset  %k key  %v value  %t timestamp (ms)  %T timestamp (text)
          %h headers (name=value,...)  %s size of the value  %K size of the key  %n newline  %%
@@ -61,13 +66,15 @@ pub struct ConsumeArgs {
     /// Stop at the first record of this time or later, in each partition; see below.
     #[arg(long, value_name = "TIME", conflicts_with = "follow")]
     until: Option<String>,
-    /// Stop after this many records.
+    /// Stop after this many printed records.
     #[arg(short = 'n', long, value_name = "RECORDS")]
     count: Option<u64>,
     /// At the end, wait for new records instead of stopping.
     #[arg(short = 'F', long)]
     follow: bool,
-    /// How to print a record: text, raw, json or a template; see below.
+    #[command(flatten)]
+    filter: Filter,
+    /// How to print a record: text, raw, json, csv or a template; see below.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     format: Format,
     /// Read as a member of this consumer group: it shares the partitions with the group's other members,
@@ -209,10 +216,10 @@ fn start_printer(
     let output = stdout::buffered()?;
     // Progress only for files: else the terminal may show the records, or another program's output.
     let is_file = output.get_ref().metadata().is_ok_and(|metadata| metadata.is_file());
-    let (format, wanted) = (args.format.clone(), args.count);
+    let (filter, format, wanted) = (args.filter.clone(), args.format.clone(), args.count);
     let print = move || {
         let progress = if is_file { Progress::begin(None) } else { Progress::none() };
-        Printer { output, format, for_terminal, wanted, progress, printed }.run(pieces)
+        Printer { output, filter, format, for_terminal, wanted, progress, printed }.run(pieces)
     };
     let started = thread::Builder::new().name("printer".into()).spawn(print);
     started.map_err(|error| Failure::io("cannot start a thread", &error))

@@ -1,6 +1,7 @@
 //! Prints chunks of records: verifies checksums, and skips records outside the requested
-//! range and count. Runs on a thread of its own, beside the one that receives.
+//! range, filter and count. Runs on a thread of its own, beside the one that receives.
 
+use super::filter::Filter;
 use super::format::{Format, RecordPosition};
 use crate::cli::progress::Progress;
 use crate::cli::stdout::settle;
@@ -27,13 +28,15 @@ pub struct Piece {
     pub chunk: Chunk,
 }
 
-/// How far each partition is printed: the next offset. Others may follow it.
+/// How far each partition is printed or filtered out: the next offset. Others may follow it.
 pub type Printed = Arc<watch::Sender<BTreeMap<u32, Offset>>>;
 
 /// Prints records.
 pub struct Printer<W> {
     /// Where to write.
     pub output: W,
+    /// Which records are printed.
+    pub filter: Filter,
     /// What a record looks like.
     pub format: Format,
     /// Whether the output is a terminal.
@@ -65,6 +68,9 @@ impl<W: Write> Printer<W> {
     }
 
     fn run_through(&mut self, pieces: &mut mpsc::Receiver<Piece>) -> Result<(), Failure> {
+        if !settle(self.output.write_all(self.format.header().as_bytes()))? {
+            return Ok(());
+        }
         loop {
             let piece = match pieces.try_recv() {
                 Ok(piece) => piece,
@@ -111,6 +117,9 @@ impl<W: Write> Printer<W> {
                 if self.wanted == Some(0) {
                     unprinted.get_or_insert(offset);
                     break;
+                }
+                if !self.filter.accepts(&record) {
+                    continue;
                 }
                 self.wanted = self.wanted.map(|wanted| wanted - 1);
                 let place = RecordPosition { partition: Some(partition), offset };
@@ -194,7 +203,15 @@ mod tests {
     fn printer<W: Write>(output: W, wanted: Option<u64>) -> Printer<W> {
         let progress = Progress::begin(None);
         let (format, for_terminal, printed) = (Format::Text, false, None);
-        Printer { output, format, for_terminal, wanted, progress, printed }
+        Printer {
+            output,
+            filter: Filter::default(),
+            format,
+            for_terminal,
+            wanted,
+            progress,
+            printed,
+        }
     }
 
     fn printed(range: Range<u64>, wanted: Option<u64>, chunks: Vec<Chunk>) -> (String, Demand) {

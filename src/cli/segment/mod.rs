@@ -89,6 +89,10 @@ fn dump(path: &Path, as_json: bool, with_records: bool) -> Result<(), Failure> {
         text.clear();
         if as_json {
             push_json(&mut text, &frame, with_records)?;
+            if for_terminal {
+                super::consume::format::escape_json(&mut text, 0);
+            }
+            text.push(b'\n');
         } else {
             push_text(&mut text, &frame, with_records, for_terminal)?;
         }
@@ -158,7 +162,7 @@ fn push_json(text: &mut Vec<u8>, frame: &DumpedFrame, with_records: bool) -> Res
         })?;
         object["records"] = list.into();
     }
-    writeln!(text, "{object}").expect("a vector accepts any text");
+    write!(text, "{object}").expect("a vector accepts any text");
     Ok(())
 }
 
