@@ -21,7 +21,8 @@ pub const CLIENTS_VARIABLE: &str = "DURAMEN_ADDR";
 /// Without [`CLIENTS_VARIABLE`], client commands connect there too.
 pub const SERVERS_VARIABLE: &str = "DURAMEN_RPC_ADDR";
 /// Variables with the same prefix that only client commands use.
-const CLIENT_VARIABLES: [&str; 3] = [CLIENTS_VARIABLE, "DURAMEN_TOKEN", "DURAMEN_TOKEN_FILE"];
+const CLIENT_VARIABLES: [&str; 4] =
+    [CLIENTS_VARIABLE, "DURAMEN_TOKEN", "DURAMEN_TOKEN_FILE", "DURAMEN_URL"];
 /// The least similarity for a suggested name (Jaro-Winkler, 1 is equal).
 const SIMILAR_ENOUGH: f64 = 0.8;
 
@@ -241,7 +242,9 @@ impl Layers {
     }
 
     fn take_variable(&mut self, variable: &str, value: &str) {
-        let is_of_clients = CLIENT_VARIABLES.contains(&variable);
+        // `duramen queue work` describes a message to its command in `DURAMEN_MESSAGE_*`.
+        let is_of_clients =
+            CLIENT_VARIABLES.contains(&variable) || variable.starts_with("DURAMEN_MESSAGE_");
         if !variable.starts_with("DURAMEN_") || variable == CONFIG_VARIABLE || is_of_clients {
             return;
         }
