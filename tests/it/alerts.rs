@@ -79,6 +79,25 @@ fn the_leader_reports_a_follower_until_it_has_caught_up() {
     cluster.until("its end", |cluster| !is_reported(cluster));
 }
 
+#[test]
+fn a_dead_letter_raises_an_alert_that_names_its_queue() {
+    let node = TestNode::builder().settings(quick).start();
+    let post = |path: &str, body: &str| http(&node.http_addr().to_string(), "POST", path, body);
+    let job = r#""namespace":"mail","topic":"welcome""#;
+    assert!(post("/ns", r#"{"name":"mail"}"#).0 < 300);
+    let enqueue = format!(r#"{{{job},"payload":"x","attempts":1}}"#);
+    node.until("it is stored", |_| post("/message/enqueue", &enqueue).0 < 300);
+    let alert = node.until_some("an alert", |node| {
+        let (_, leased) = post("/message/dequeue", &format!(r#"{{{job},"timeoutSeconds":1}}"#));
+        let leased: serde_json::Value = serde_json::from_str(&leased).unwrap_or_default();
+        if let Some(id) = leased["messages"][0]["id"].as_str() {
+            post("/message/ack", &format!(r#"[{{"id":"{id}","ack":false}}]"#));
+        }
+        active(node, "dead_letters", "queue/mail/welcome")
+    });
+    assert_eq!(alert.advice, "duramen explain queue mail/welcome");
+}
+
 /// A soak: it runs for a fixed time, and needs a steady thousand records a second.
 #[test]
 #[ignore = "soak: run by .ci/nightly"]

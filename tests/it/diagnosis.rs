@@ -136,9 +136,8 @@ fn a_slow_disk_is_named_while_it_is_slow_and_afterwards() {
             .until_line(&["slow flush", "elapsed_us=", "actor=node/partitions/log/0/log"])
             .await;
         // The flush thread may still be finishing the sync that was acknowledged.
-        let is_past = |explained: &Explanation| {
-            explained.sentence.contains("slowest Write of the last minute")
-        };
+        let is_past =
+            |explained: &Explanation| explained.sentence.contains("a write in the last minute");
         until_async("it is remembered", async || scenario.explanations().iter().any(is_past)).await;
         scenario.end().await;
     });
@@ -170,7 +169,7 @@ fn a_slow_disk_is_remembered_for_any_request_and_at_every_durability() {
             scenario.until_line(&["slow flush", "elapsed_us=30"]).await;
             let explained = scenario.until_explained(Reason::SlowFlush).await;
             assert!(
-                explained.sentence.contains("of the last minute took 5 min"),
+                explained.sentence.contains("in the last minute took 5 min"),
                 "{}",
                 explained.sentence
             );

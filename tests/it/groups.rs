@@ -139,7 +139,9 @@ fn a_group_continues_where_it_stopped_and_its_positions_can_be_set() {
     assert_eq!(world.describe("billing")["lag"], 0, "nothing was changed");
     world.ok(&back);
     let listed = world.ok(&["group", "list", "--table"]);
-    assert_eq!(listed.lines().nth(1), Some("billing  Empty  0        2"), "{listed}");
+    let row = listed.lines().nth(1).unwrap();
+    assert!(row.starts_with("billing  Empty  0        2    2 "), "{listed}");
+    assert!(row.ends_with(" no_members"), "{listed}");
     assert_eq!(world.ok(&consume), "c\nd\n");
     world.ok(&["group", "reset", "new", "--topic", "orders:0", "--to", "start"]);
     assert_eq!(world.describe("new")["lag"], 4);
@@ -153,6 +155,33 @@ fn a_group_continues_where_it_stopped_and_its_positions_can_be_set() {
     world.ok(&["group", "delete", "new", "--yes"]);
     assert!(world.fails(64, &["group", "describe", "new"]).contains("no such group"));
     assert!(world.fails(64, &["consume", "nope", "--group", "g"]).contains("no topic"));
+}
+
+#[test]
+fn partitions_without_a_position_count_and_have_an_age_whichever_node_leads_them() {
+    let cluster = Cluster::start(3);
+    cluster.create_topic("orders", 3, 1);
+    let address = cluster.node(1).rpc_addr().to_string();
+    let ok = |line: &str| {
+        let output = run(&line.split(' ').chain(["--addr", &address]).collect::<Vec<_>>(), b"");
+        assert!(output.status.success(), "{line}: {}", text(&output.stderr));
+        output.stdout
+    };
+    for partition in 0..3 {
+        ok(&format!("produce orders a b --partition {partition}"));
+    }
+    ok("group reset billing --topic orders:0 --to 1");
+    until("all three partitions have an age", || {
+        let group: Value = serde_json::from_slice(&ok("group describe billing")).unwrap();
+        let all = ["partitions", "other_partitions"].map(|name| group[name].as_array().unwrap());
+        let with_age = all.into_iter().flatten().filter(|at| at["oldest_unread_ms"].is_u64());
+        with_age.count() == 3 && {
+            assert_eq!((&group["lag"], &group["unread"]), (&1.into(), &5.into()));
+            let named = &group["findings"][1]["partitions"];
+            assert_eq!(*named, serde_json::json!(["orders/1", "orders/2"]), "{group}");
+            true
+        }
+    });
 }
 
 #[test]

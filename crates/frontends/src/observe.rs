@@ -4,15 +4,17 @@ use crate::dns::{DELAY_MAX, DnsFaults, Fault, FaultKind};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Clock;
 use duramen_observe::TappedMessage;
-use duramen_observe::alerts::Alert;
-use duramen_state::api::observe::{Acted, Explanation, LogLevels, PartReport, Subject, TreeReport};
+use duramen_observe::alerts::{Alert, Condition, ServiceAlert};
+use duramen_state::api::observe::{
+    Acted, Explanation, LogLevels, ObserveApi, PartReport, Subject, TreeReport,
+};
 use duramen_state::api::plugins::PluginStatus;
 use duramen_state::api::readiness::NodeInfo;
 use hickory_proto::rr::Name;
 use std::time::Duration;
 
-/// The alerts of a node.
-pub fn alerts(alerts: Vec<Alert>) -> pb::AlertsResponse {
+/// The alerts of a node: the active ones, then those that have ended, the newest first.
+pub fn alerts(observer: &dyn ObserveApi) -> pb::AlertsResponse {
     let alert = |alert: Alert| pb::Alert {
         kind: alert.worst.cause.kind().into(),
         subject: alert.subject(),
@@ -22,7 +24,15 @@ pub fn alerts(alerts: Vec<Alert>) -> pb::AlertsResponse {
         ended_ms: alert.ended.map(|at| at.0),
         reaction: alert.reaction,
     };
-    pb::AlertsResponse { alerts: alerts.into_iter().map(alert).collect() }
+    let of_service = |ServiceAlert { condition, since, ended }| {
+        let Condition { kind, subject, sentence, advice } = condition;
+        let (kind, since_ms, ended_ms) = (kind.into(), since.0, ended.map(|at| at.0));
+        pb::Alert { kind, subject, sentence, advice, since_ms, ended_ms, reaction: String::new() }
+    };
+    let mut alerts: Vec<_> = observer.alerts().into_iter().map(alert).collect();
+    alerts.extend(observer.service_alerts().into_iter().map(of_service));
+    alerts.sort_by_key(|alert| alert.ended_ms.map(std::cmp::Reverse));
+    pb::AlertsResponse { alerts }
 }
 
 /// A plugin.

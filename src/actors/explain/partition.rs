@@ -12,8 +12,9 @@ use std::time::Duration;
 
 /// A flush that takes longer is a slow one.
 pub const SLOW_FLUSH: Duration = Duration::from_millis(100);
-/// The jobs of a flush thread that take as long as the disk needs.
-const DISK_JOBS: [&str; 3] = ["Write", "Sync", "Tend"];
+/// The jobs of a flush thread that take as long as the disk needs, and what users call them.
+const DISK_JOBS: [(&str, &str); 3] =
+    [("Write", "a write"), ("Sync", "a flush"), ("Tend", "housekeeping (retention, a checkpoint)")];
 /// A client that accepts nothing for longer is reported.
 pub const CLIENT_STUCK: Duration = Duration::from_secs(5);
 
@@ -208,16 +209,20 @@ fn overload(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
     })
 }
 
+/// The disk's job that has lately taken longest for a partition, and its time.
+pub(super) fn longest_job(
+    known: &PartitionFacts,
+    facts: &Facts,
+) -> Option<(&'static str, Duration)> {
+    let (message, took_ns) = facts.reading(&format!("{}/log/flush", known.path()))?.slowest?;
+    let (_, job) = DISK_JOBS.into_iter().find(|(name, _)| *name == message)?;
+    Some((job, Duration::from_nanos(took_ns)))
+}
+
 fn slow_lately(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
-    let flush = format!("{}/log/flush", known.path());
-    let (message, took_ns) =
-        facts.reading(&flush)?.slowest.filter(|(name, _)| DISK_JOBS.contains(name))?;
-    let took = Duration::from_nanos(took_ns);
+    let (job, took) = longest_job(known, facts)?;
     (took >= SLOW_FLUSH).then(|| Explanation {
-        sentence: format!(
-            "the disk is slow: the slowest {message} of the last minute took {}",
-            time(took)
-        ),
+        sentence: format!("the disk is slow: {job} in the last minute took {}", time(took)),
         next: "each flush that takes long holds up the requests behind it".into(),
         advice: format!(
             "look at the disk: iostat -x 1; duramen tap '{}/log/flush' --slower-than 100ms",

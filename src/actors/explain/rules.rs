@@ -2,7 +2,7 @@
 
 use super::actor::{actor, of_state, visit_tree};
 use super::cluster::{elsewhere, of_cluster};
-use super::partition::partition;
+use super::partition::{longest_job, partition};
 use super::wording::{blank, plural};
 use super::{Explanation, Facts, Reason, Subject};
 use crate::observe::InvalidRequests;
@@ -65,9 +65,29 @@ fn node(facts: &Facts) -> Explanation {
         };
     }
     found.retain(|other| !other.reason.is_well());
+    one_disk(&mut found, facts);
     name_a_few(&mut found);
     let worst = found.remove(0);
     Explanation { also: found, ..worst }
+}
+
+/// All partitions of a node share its disk: only the one that suffers most is listed.
+fn one_disk(found: &mut Vec<Explanation>, facts: &Facts) {
+    let Some(place) = found.iter().position(|one| one.reason == Reason::SlowFlush) else { return };
+    let slow: Vec<_> = found.extract_if(.., |one| one.reason == Reason::SlowFlush).collect();
+    let count = slow.len();
+    let worst = slow.into_iter().max_by_key(|one| {
+        let known = facts.partitions.iter().find(|known| known.path() == one.subject);
+        let holds_up_clients = known.is_some_and(|it| !it.is_controller() && it.in_flight > 0);
+        let longest = known.and_then(|known| longest_job(known, facts)).map(|(_, took)| took);
+        (one.since.map(|since| (holds_up_clients, since)), longest)
+    });
+    if let Some(mut worst) = worst {
+        if count > 1 {
+            worst.sentence += &format!("; {count} partitions on this disk are affected");
+        }
+        found.insert(place, worst);
+    }
 }
 
 /// After the loss of a node a thousand partitions can have the same problem: only a few are listed.

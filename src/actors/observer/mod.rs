@@ -14,7 +14,7 @@ use super::plugins::Plugins;
 use crate::api::observe::{Explanation, Subject};
 use crate::api::plugins::PluginsApi;
 use crate::model::Clock;
-use crate::observe::alerts::{Alert, Alerts};
+use crate::observe::alerts::{Alert, Alerts, ServiceAlert};
 use crate::observe::{Hub, Pattern, TapFilter};
 use crate::ops::suggest::nearest;
 use crate::supervision::{ActorPath, State, TreeError, TreeHandle, TreeStatus};
@@ -165,6 +165,10 @@ impl ObserveApi for Observer {
 
     fn alerts(&self) -> Vec<Alert> {
         self.alerts.load().list()
+    }
+
+    fn service_alerts(&self) -> Vec<ServiceAlert> {
+        self.alerts.load().services.list()
     }
 
     fn plugins(&self) -> &dyn PluginsApi {

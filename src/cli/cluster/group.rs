@@ -2,7 +2,9 @@
 
 use super::{About, Class, Consent, Failure, align, block_on, dash, node_name, stdout};
 use crate::cli::consume::{NotAPosition, now, parse_position};
+use crate::cli::table::time_ms;
 use clap::{Args, Subcommand};
+use duramen::model::escape::one_line;
 use duramen::model::{Offset, SystemClock};
 use duramen::wire::client::{ClientError, ClusterClient, GroupList, Position, Target};
 use duramen::wire::pb::duramen::v1::{
@@ -27,9 +29,9 @@ pub struct GroupArgs {
 
 #[derive(Debug, Subcommand)]
 enum Act {
-    /// List all groups, with the number of records that they have yet to read.
+    /// List all groups, with how many records they have yet to read, how old these are, and a verdict.
     List(List),
-    /// Show a group's members, and its position and lag in each partition.
+    /// Show a group's members, how it does, and what it has yet to read in each partition.
     Describe(One),
     /// Set the positions of a group without members.
     Reset(Reset),
@@ -176,20 +178,35 @@ pub fn explained(name: &str, about: &About) -> Result<Explanation, Failure> {
 
 fn explanation(group: GroupDescription) -> Explanation {
     let subject = format!("group/{}", group.group);
-    let troubles = group.troubles.into_iter().map(|trouble| Explanation {
+    let explained = |reason, sentence, since_ms, advice| Explanation {
         subject: subject.clone(),
-        reason: trouble.reason,
-        sentence: trouble.sentence,
-        since_ms: trouble.since_ms,
-        advice: trouble.advice,
+        reason,
+        sentence,
+        since_ms,
+        advice,
         ..Explanation::default()
+    };
+    let findings = group.findings.into_iter().map(|found| {
+        // Scripts know a group without trouble by these two released reasons.
+        let reason = match (&*found.kind, group.unread) {
+            ("fine", Some(0)) => "idle".into(),
+            ("fine", _) => "lag".into(),
+            _ => found.kind,
+        };
+        explained(reason, found.sentence, found.since_ms, found.advice)
     });
-    let mut troubles = troubles.collect::<Vec<_>>().into_iter();
-    match troubles.next() {
-        Some(worst) => Explanation { also: troubles.collect(), ..worst },
+    let mut all: Vec<_> = findings.collect();
+    // A coordinator of an older release has no findings.
+    if all.is_empty() {
+        let troubles = group.troubles.into_iter();
+        all.extend(troubles.map(|it| explained(it.reason, it.sentence, it.since_ms, it.advice)));
+    }
+    let mut all = all.into_iter();
+    match all.next() {
+        Some(worst) => Explanation { also: all.collect(), ..worst },
         None => {
-            let sentence = "its members have read everything".into();
-            Explanation { subject, reason: "idle".into(), sentence, ..Explanation::default() }
+            let sentence = "it has read everything where it has a position".into();
+            explained("idle".into(), sentence, None, String::new())
         }
     }
 }
@@ -313,24 +330,40 @@ fn number(number: Option<impl ToString>) -> String {
 }
 
 fn as_table(listed: &ListGroupsResponse) -> String {
-    let mut rows = vec![["GROUP", "STATE", "MEMBERS", "LAG"].map(String::from).to_vec()];
+    let heads = ["GROUP", "STATE", "MEMBERS", "LAG", "UNREAD", "OLDEST", "FINDING"];
+    let mut rows = vec![heads.map(String::from).to_vec()];
     rows.extend(listed.groups.iter().map(|known| {
-        vec![known.group.clone(), known.state.clone(), known.members.to_string(), number(known.lag)]
+        vec![
+            known.group.clone(),
+            known.state.clone(),
+            known.members.to_string(),
+            number(known.lag),
+            number(known.unread),
+            time_ms(known.oldest_unread_ms),
+            known.findings.first().map_or_else(dash, |worst| worst.kind.clone()),
+        ]
     }));
     align(&rows)
 }
 
 fn as_text(group: &GroupDescription) -> String {
     let mut text = format!(
-        "group {}: {}, lag {}, generation {}, coordinated by node {}\n",
-        group.group,
+        "group {}: {}, lag {}, unread {}, generation {}, coordinated by node {}\n",
+        one_line(&group.group),
         group.state,
         number(group.lag),
+        number(group.unread),
         group.generation,
         node_name(group.coordinator)
     );
     if !group.rebalanced_because.is_empty() {
-        writeln!(text, "last rebalance: {}", group.rebalanced_because).expect("a string");
+        writeln!(text, "last rebalance: {}", one_line(&group.rebalanced_because))
+            .expect("a string");
+    }
+    for found in &group.findings {
+        let since = found.since_ms.map(|ms| format!(" for {}", time_ms(Some(ms))));
+        let (kind, since) = (one_line(&found.kind), since.unwrap_or_default());
+        writeln!(text, "{kind}{since}: {}", one_line(&found.sentence)).expect("a string");
     }
     if !group.members.is_empty() {
         let heads = ["MEMBER", "CLIENT", "HOST", "PARTITIONS"].map(String::from).to_vec();
@@ -338,9 +371,11 @@ fn as_text(group: &GroupDescription) -> String {
         let rows: Vec<_> = std::iter::once(heads).chain(members).collect();
         write!(text, "\n{}", align(&rows)).expect("a string accepts any text");
     }
-    let heads = ["TOPIC", "PARTITION", "POSITION", "END", "LAG", "MEMBER"];
+    let heads = ["TOPIC", "PARTITION", "POSITION", "END", "LAG", "MEMBER", "UNREAD", "OLDEST"];
     let mut rows = vec![heads.map(String::from).to_vec()];
-    rows.extend(group.partitions.iter().map(|at| {
+    let mut partitions: Vec<_> = group.partitions.iter().chain(&group.other_partitions).collect();
+    partitions.sort_by_key(|at| (&at.topic, at.partition));
+    rows.extend(partitions.into_iter().map(|at| {
         let member = if at.member.is_empty() { dash() } else { at.member.clone() };
         vec![
             at.topic.clone(),
@@ -349,6 +384,8 @@ fn as_text(group: &GroupDescription) -> String {
             number(at.end),
             number(at.lag),
             member,
+            number(at.unread),
+            time_ms(at.oldest_unread_ms),
         ]
     }));
     format!("{text}\n{}", align(&rows))
@@ -404,6 +441,7 @@ mod tests {
             end: Some(10),
             lag: Some(7),
             member: member.into(),
+            ..Default::default()
         };
         let member = GroupMember { id: "m1".into(), client: "c".into(), ..Default::default() };
         let text = as_text(&GroupDescription {
@@ -416,6 +454,6 @@ mod tests {
         });
         assert!(text.starts_with("group billing: Stable, lag 21, "), "{text}");
         assert!(text.contains("orders:0,1\n"), "{text}");
-        assert!(text.contains("orders  2          3         10   7    -\n"), "{text}");
+        assert!(text.contains("orders  2          3         10   7    -  "), "{text}");
     }
 }

@@ -3,12 +3,13 @@
 use super::{Common, Failure, asked, block_on, connect};
 use clap::Args;
 use duramen::model::Timestamp;
+use duramen::model::escape::one_line;
 use duramen::wire::pb::duramen::v1::{Alert, AlertsResponse};
 
 /// Arguments of `duramen alerts`.
 #[derive(Debug, Args)]
 pub struct AlertsArgs {
-    /// Also show the last 100 alerts that have ended.
+    /// Also show the latest alerts that have ended.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -32,7 +33,7 @@ fn as_text(answer: &AlertsResponse) -> String {
 
 fn paragraph(alert: &Alert) -> String {
     let time = |ms| Timestamp(ms).rfc3339();
-    let mut text = format!("{}: {}\n", alert.kind, alert.sentence);
+    let mut text = format!("{}: {}\n", alert.kind, one_line(&alert.sentence));
     for (label, value) in [
         ("since", &time(alert.since_ms)),
         ("ended", &alert.ended_ms.map(time).unwrap_or_default()),
@@ -40,7 +41,7 @@ fn paragraph(alert: &Alert) -> String {
         ("try", &alert.advice),
     ] {
         if !value.is_empty() {
-            text += &format!("  {label:<9} {value}\n");
+            text += &format!("  {label:<9} {}\n", one_line(value));
         }
     }
     text

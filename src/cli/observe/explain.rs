@@ -39,7 +39,7 @@ enum What {
         #[command(flatten)]
         common: Common,
     },
-    /// Explain why a consumer group does not progress.
+    /// Explain whether a consumer group is stuck, too slow, catching up or fine.
     Group {
         /// The group.
         name: String,

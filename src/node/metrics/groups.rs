@@ -1,9 +1,11 @@
-//! Metrics of the consumer groups that this node coordinates. Coordinators and other nodes have to be asked for
-//! them, so they are gathered now and then, and metrics show the latest.
+//! Metrics, histories and alerts of the consumer groups that this node coordinates. Coordinators and other nodes have to
+//! be asked for them, so they are gathered now and then, in ways that wake no Raft group.
 
-use crate::api::ends::{EndsApi, KnownEnds};
-use crate::api::groups::{GroupAnswer, GroupState, GroupsApi};
-use crate::model::TopicName;
+use crate::api::ends::EndsApi;
+use crate::api::groups::{DescribedGroup, GroupAnswer, GroupState, GroupsApi};
+use crate::api::lag::{self, Finding, History, HistoryApi, Kind, LOOK_INTERVAL, Progress, Times};
+use crate::model::{Clock, Timestamp, TopicName};
+use crate::observe::alerts::{Condition, STUCK_GROUP};
 use crate::observe::metrics::catalogue as of;
 use crate::observe::metrics::{Counter, Snapshot};
 use arc_swap::ArcSwap;
@@ -11,15 +13,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the metrics are gathered.
-const GATHER_INTERVAL: Duration = Duration::from_secs(5);
 /// So many groups are asked for their positions, and so many pairs of a group and a topic have a series. Later
 /// groups are only counted.
 const SERIES_MAX: usize = 1_000;
+/// So many partitions have a history, in all groups together. Each takes about a kilobyte.
+const WATCHED_MAX: usize = 20_000;
+/// A member that is stuck for so long raises an alert. Some clients commit only once a minute.
+const ALERT_AFTER: Duration = Duration::from_secs(60);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct GroupMetrics {
     pub rebalances: Arc<Counter>,
+    clock: Arc<dyn Clock>,
     latest: ArcSwap<Gathered>,
 }
 
@@ -27,7 +32,22 @@ pub(crate) struct GroupMetrics {
 struct Gathered {
     states: [u64; 4],
     members: u64,
-    lag: Vec<(String, TopicName, u64)>,
+    series: Vec<Series>,
+    histories: BTreeMap<String, History>,
+    /// Some groups have no history because of the limits.
+    is_full: bool,
+    /// By group.
+    alerts: BTreeMap<String, Condition>,
+}
+
+/// A group in a topic.
+#[derive(Debug)]
+struct Series {
+    group: String,
+    topic: TopicName,
+    lag: Option<u64>,
+    unread: u64,
+    oldest: Option<Duration>,
 }
 
 const STATES: [GroupState; 4] = [
@@ -38,12 +58,53 @@ const STATES: [GroupState; 4] = [
 ];
 
 impl GroupMetrics {
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { rebalances: Arc::default(), clock, latest: ArcSwap::default() }
+    }
+
     /// Gathers the metrics for as long as the node runs.
     pub async fn run(&self, groups: &dyn GroupsApi, ends: &dyn EndsApi) {
+        let mut times = Times::default();
         loop {
-            tokio::time::sleep(GATHER_INTERVAL).await;
-            self.latest.store(Arc::new(gather(groups, ends).await));
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            self.gather(groups, ends, &mut times).await;
         }
+    }
+
+    async fn gather(&self, groups: &dyn GroupsApi, ends: &dyn EndsApi, times: &mut Times) {
+        let mut listed = groups.list_loaded().await.unwrap_or_default();
+        listed.sort_by(|a, b| a.group.cmp(&b.group));
+        let mut gathered = Gathered { is_full: listed.len() > SERIES_MAX, ..Gathered::default() };
+        let (mut found, mut partitions) = (Vec::new(), Vec::new());
+        for (number, group) in listed.into_iter().enumerate() {
+            let state = STATES.iter().position(|state| *state == group.state).unwrap_or(0);
+            gathered.states[state] += 1;
+            gathered.members += group.members as u64;
+            if number < SERIES_MAX
+                && let Ok(GroupAnswer::Described(one)) = groups.describe_hint(&group.group).await
+                && let Ok(GroupAnswer::Positions(all)) = groups.positions_hint(&group.group).await
+            {
+                partitions.push(lag::progress_of(&one, all, ends));
+                found.push((group.group, one));
+            }
+        }
+        lag::measure(ends, &mut partitions, times).await;
+        let (before, now, mut room) = (self.latest.load_full(), self.now(), WATCHED_MAX);
+        for ((name, group), partitions) in found.into_iter().zip(partitions) {
+            gathered.add_series(&name, &partitions, now.1);
+            if let Some(left) = room.checked_sub(partitions.len()) {
+                room = left;
+                gathered.watch(&before, name, &group, &partitions, now);
+            } else {
+                gathered.is_full = true;
+            }
+        }
+        self.latest.store(Arc::new(gathered));
+    }
+
+    /// One for each group that is stuck.
+    pub fn conditions(&self) -> Vec<Condition> {
+        self.latest.load().alerts.values().cloned().collect()
     }
 
     /// How many groups there are, for people; `None` if there are none.
@@ -61,42 +122,81 @@ impl GroupMetrics {
         }
         snapshot.number(&of::GROUP_MEMBERS, &[], latest.members as f64);
         snapshot.counter(&of::GROUP_REBALANCES, &[], &self.rebalances);
-        for (group, topic, lag) in &latest.lag {
-            snapshot.number(&of::GROUP_LAG, &[group, topic.as_str()], *lag as f64);
+        for Series { group, topic, lag, unread, oldest } in &latest.series {
+            let labels = [group, topic.as_str()];
+            snapshot.number(&of::GROUP_UNREAD, &labels, *unread as f64);
+            if let Some(lag) = lag {
+                snapshot.number(&of::GROUP_LAG, &labels, *lag as f64);
+            }
+            if let Some(oldest) = oldest {
+                snapshot.number(&of::GROUP_OLDEST_UNREAD, &labels, oldest.as_secs_f64());
+            }
         }
     }
 }
 
-async fn gather(groups: &dyn GroupsApi, ends: &dyn EndsApi) -> Gathered {
-    let mut gathered = Gathered::default();
-    let mut listed = groups.list_loaded().await.unwrap_or_default();
-    listed.sort_by(|a, b| a.group.cmp(&b.group));
-    let mut positions = Vec::new();
-    for (number, group) in listed.into_iter().enumerate() {
-        let state = STATES.iter().position(|state| *state == group.state).unwrap_or(0);
-        gathered.states[state] += 1;
-        gathered.members += group.members as u64;
-        if number < SERIES_MAX
-            && let Ok(GroupAnswer::Positions(found)) = groups.positions_hint(&group.group).await
-        {
-            positions.push((group.group, found));
+impl HistoryApi for GroupMetrics {
+    fn history(&self, group: &str) -> History {
+        let latest = self.latest.load();
+        match latest.histories.get(group) {
+            Some(history) => history.clone(),
+            None if latest.is_full => History::skipped(),
+            None => History::default(),
         }
     }
-    // For all groups at once: a node that does not answer is waited for only once.
-    let mut known = KnownEnds::default();
-    known.learn(ends, positions.iter().flat_map(|(_, found)| found).map(|(at, _)| at)).await;
-    for (group, positions) in positions {
-        let mut topics: BTreeMap<TopicName, u64> = BTreeMap::new();
-        for (at, position) in positions {
-            if let Some(lag) = position.and_then(|position| known.lag(&at, &position)) {
-                *topics.entry(at.topic).or_default() += lag;
-            }
-        }
-        let left = SERIES_MAX - gathered.lag.len();
-        let topics = topics.into_iter().take(left);
-        gathered.lag.extend(topics.map(|(topic, lag)| (group.clone(), topic, lag)));
+
+    fn now(&self) -> (Duration, Timestamp) {
+        (self.clock.monotonic(), self.clock.wall())
     }
-    gathered
+}
+
+impl Gathered {
+    fn add_series(&mut self, group: &str, partitions: &[Progress], wall: Timestamp) {
+        let topics = partitions.chunk_by(|a, b| a.at.topic == b.at.topic).filter_map(|same| {
+            let unread = lag::unread(same)?;
+            let is_read = same.iter().all(|one| one.unread() == Some(0));
+            Some(Series {
+                group: group.into(),
+                topic: same[0].at.topic.clone(),
+                lag: same.iter().filter_map(Progress::lag).reduce(u64::saturating_add),
+                unread,
+                oldest: lag::oldest(same, wall).or(is_read.then_some(Duration::ZERO)),
+            })
+        });
+        let left = SERIES_MAX - self.series.len();
+        self.series.extend(topics.take(left));
+    }
+
+    /// Continues the history of a group, and its alert.
+    fn watch(
+        &mut self,
+        before: &Self,
+        name: String,
+        group: &DescribedGroup,
+        partitions: &[Progress],
+        now: (Duration, Timestamp),
+    ) {
+        let mut history = before.histories.get(&name).cloned().unwrap_or_default();
+        history.observe(group, partitions, now.0);
+        let lasts = before.alerts.contains_key(&name);
+        let raises = |found: &Finding| match found.kind {
+            Kind::Stuck => lasts || found.since >= Some(ALERT_AFTER),
+            // A client that hangs is removed from its group in the end, and its records still wait.
+            Kind::NoMembers => lasts && !found.partitions.is_empty(),
+            _ => false,
+        };
+        let findings = lag::findings(&name, group, partitions, &history, now);
+        if let Some(Finding { sentence, .. }) = findings.into_iter().find(raises) {
+            let condition = Condition {
+                kind: STUCK_GROUP,
+                subject: format!("group/{name}"),
+                sentence: format!("group {name}: {sentence}"),
+                advice: format!("duramen explain group {}", lag::quoted(&name)),
+            };
+            self.alerts.insert(name.clone(), condition);
+        }
+        self.histories.insert(name, history);
+    }
 }
 
 #[cfg(test)]
@@ -104,18 +204,41 @@ mod tests {
     use super::*;
     use crate::api::ends::PendingEnds;
     use crate::api::groups::{
-        Answering, CallerPermissions, GroupRequest, ListedGroup, Position, TopicPartition,
+        Answering, CallerPermissions, DescribedMember, GroupRequest, ListedGroup, Position,
+        TopicPartition, consumer,
     };
-    use crate::model::{NodeId, Offset};
+    use crate::model::{ManualClock, NodeId, Offset};
     use std::future::ready;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// So many groups, each at position 1 of two partitions of `a` and one of its own topic.
+    /// So many groups, each at position 1 of two partitions of `a` and one of its own topic. A member reads `a/0`.
     #[derive(Debug)]
     struct Fake(usize);
 
     fn at(topic: &str, partition: u32) -> TopicPartition {
         TopicPartition { topic: TopicName::new(topic).unwrap(), partition }
+    }
+
+    fn described() -> DescribedGroup {
+        let member = DescribedMember {
+            member: "m".into(),
+            instance: None,
+            client: "c".into(),
+            host: "h".into(),
+            metadata: consumer::subscription(&[]),
+            assignment: consumer::assignment(&[(at("a", 0).topic, vec![0])]),
+            silent_for: Duration::ZERO,
+            is_awaited: false,
+        };
+        DescribedGroup {
+            state: GroupState::Stable,
+            protocol_type: "consumer".into(),
+            protocol: "range".into(),
+            generation: 1,
+            rebalanced_because: String::new(),
+            rebalances_for: None,
+            members: vec![member],
+        }
     }
 
     impl GroupsApi for Fake {
@@ -125,7 +248,9 @@ mod tests {
             request: GroupRequest,
             _: CallerPermissions,
         ) -> Answering<GroupAnswer> {
-            assert_eq!(request, GroupRequest::Fetch(None));
+            if request == GroupRequest::Describe {
+                return Box::pin(ready(Ok(GroupAnswer::Described(described()))));
+            }
             let position = Position { offset: 1, leader_epoch: -1, text: String::new() };
             let all = [at("a", 0), at("a", 1), at(group, 0)];
             let positions = all.map(|at| (at, Some(position.clone())));
@@ -162,21 +287,38 @@ mod tests {
         }
     }
 
+    async fn gather(groups: &Fake, ends: &Ends) -> Arc<Gathered> {
+        let metrics = GroupMetrics::new(Arc::new(ManualClock::at(Timestamp(0))));
+        metrics.gather(groups, ends, &mut Times::default()).await;
+        metrics.latest.load_full()
+    }
+
     #[tokio::test]
     async fn the_lag_is_that_of_a_group_in_a_topic_and_the_number_of_series_has_a_limit() {
         let gathered = gather(&Fake(1), &Ends::default()).await;
-        let lag: Vec<_> =
-            gathered.lag.iter().map(|(_, topic, lag)| (topic.as_str(), *lag)).collect();
-        assert_eq!(lag, [("a", 8), ("g0000", 4)]);
+        let lag: Vec<_> = gathered.series.iter().map(|one| (one.topic.as_str(), one.lag)).collect();
+        assert_eq!(lag, [("a", Some(8)), ("g0000", Some(4))]);
         let gathered = gather(&Fake(700), &Ends::default()).await;
-        assert_eq!((gathered.lag.len(), gathered.states[3]), (SERIES_MAX, 700));
+        assert_eq!((gathered.series.len(), gathered.states[3]), (SERIES_MAX, 700));
         assert_eq!(gathered.members, 1400);
     }
 
     #[tokio::test]
-    async fn the_ends_of_all_groups_partitions_are_asked_for_at_once() {
+    async fn the_ends_of_all_groups_partitions_are_asked_for_at_once_and_then_the_times() {
         let ends = Ends::default();
-        assert_eq!(gather(&Fake(10), &ends).await.lag.len(), 20);
-        assert_eq!(ends.0.into_inner(), 1);
+        assert_eq!(gather(&Fake(10), &ends).await.series.len(), 20);
+        assert_eq!(ends.0.into_inner(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_group_that_is_stuck_for_a_minute_raises_an_alert_until_it_moves_to_another_node() {
+        let clock = Arc::new(ManualClock::at(Timestamp(0)));
+        let (metrics, mut alerts) = (GroupMetrics::new(clock.clone()), Vec::new());
+        for groups in [1, 1, 1, 0, 1] {
+            metrics.gather(&Fake(groups), &Ends::default(), &mut Times::default()).await;
+            alerts.push(metrics.conditions().len());
+            clock.advance(ALERT_AFTER / 2);
+        }
+        assert_eq!(alerts, [0, 0, 1, 0, 0]);
     }
 }

@@ -1,22 +1,25 @@
-//! Where partitions end: from the replica here if it leads, otherwise from the node that does.
+//! Where partitions begin and end, and how old a record is: from the replica here if it leads, otherwise from the node that does.
 
 use super::topics::NodeTopics;
-use crate::api::ends::{EndsApi, PendingEnds};
+use crate::api::ends::{EndsApi, Extent, PendingEnds, PendingExtents, Sought, TIMES_MAX};
 use crate::api::groups::TopicPartition;
 use crate::api::partition::PartitionApi;
 use crate::api::topics::{Found, TopicsApi};
 use crate::frontends::links::NodeLinks;
 use crate::guards::tls::ClientTls;
-use crate::model::{NodeId, Offset};
+use crate::model::{NodeId, Offset, Timestamp, TopicId, TopicName};
 use crate::wire::pb::duramen::v1 as pb;
 use crate::wire::peer::{ENDS_MAX, PeerProof};
 use futures_util::future::join_all;
 use pb::peer_client::PeerClient;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 /// How long another node may take to answer.
 const CALL_MAX: Duration = Duration::from_secs(2);
+/// How long one request may read records for their time: a slow disk must not keep the ends from being told.
+const READING_MAX: Duration = Duration::from_millis(500);
 
 /// Clones share the connections to other nodes.
 #[derive(Debug, Clone)]
@@ -26,7 +29,7 @@ pub(crate) struct NodeEnds {
 }
 
 /// Partitions that another node leads, and their positions among all that were asked for.
-type Asked = Vec<(usize, TopicPartition)>;
+type Asked = Vec<(usize, Sought)>;
 
 impl NodeEnds {
     /// `streams_max`: the calls that a node serves on one connection.
@@ -39,39 +42,63 @@ impl NodeEnds {
         Self { topics, links: NodeLinks::new(tls, proof, CALL_MAX, streams_max) }
     }
 
-    fn end_here(&self, at: &TopicPartition, must_lead: bool) -> Option<Offset> {
-        match self.topics.partition(at.topic.as_str(), at.partition) {
-            Ok(Found::Here(replica)) if !must_lead || replica.leads().is_some() => {
-                replica.readable().ok().map(|()| replica.high_watermark())
+    /// What the replica here knows, whether it leads or not.
+    fn extent_here(&self, at: &TopicPartition) -> Option<Extent> {
+        let Ok(Found::Here(replica)) = self.topics.partition(at.topic.as_str(), at.partition)
+        else {
+            return None;
+        };
+        replica.readable().ok()?;
+        let (start, end) = (Some(replica.start_offset()), replica.high_watermark());
+        Some(Extent { start, end, time: None, is_led: replica.leads().is_some() })
+    }
+
+    async fn time_here(&self, at: &TopicPartition, offset: Offset) -> Option<Timestamp> {
+        let Ok(Found::Here(replica)) = self.topics.partition(at.topic.as_str(), at.partition)
+        else {
+            return None;
+        };
+        let records = replica.read_records(offset, 1, 1).await.ok()?;
+        records.first().map(|(_, record)| record.timestamp)
+    }
+
+    /// The partitions that this node leads. One record is read at a time, so one batch is in memory.
+    async fn led_here(&self, sought: &[Sought]) -> Vec<Option<Extent>> {
+        let led = |(at, _): &Sought| self.extent_here(at).filter(|extent| extent.is_led);
+        let mut extents: Vec<_> = sought.iter().map(led).collect();
+        let (until, mut reads) = (Instant::now() + READING_MAX, 0);
+        for ((at, offset), extent) in sought.iter().zip(&mut extents) {
+            let (Some(offset), Some(extent)) = (*offset, extent) else { continue };
+            if offset < extent.end && reads < TIMES_MAX && Instant::now() < until {
+                reads += 1;
+                extent.time = timeout_at(until, self.time_here(at, offset)).await.ok().flatten();
+                tokio::task::yield_now().await;
             }
-            _ => None,
         }
+        extents
     }
 
     /// `None` if the node does not answer. The next call then opens a new connection, because this one may be
     /// broken without a sign.
-    async fn ask(&self, node: NodeId, asked: &Asked) -> Option<Vec<i64>> {
+    async fn ask(&self, node: NodeId, asked: &Asked) -> Option<Vec<Option<Extent>>> {
         let address = self.topics.address_of(node);
-        let mut ends = Vec::with_capacity(asked.len());
+        let mut extents = Vec::with_capacity(asked.len());
         for some in asked.chunks(ENDS_MAX) {
             let Some(answer) = self.call(&address, some).await else {
                 self.links.forget(&address);
                 return None;
             };
-            ends.extend(answer.ends);
+            extents.extend((0..some.len()).map(|index| extent_in(&answer, index)));
         }
-        Some(ends)
+        Some(extents)
     }
 
-    async fn call(
-        &self,
-        address: &str,
-        asked: &[(usize, TopicPartition)],
-    ) -> Option<pb::EndsResponse> {
+    async fn call(&self, address: &str, asked: &[(usize, Sought)]) -> Option<pb::EndsResponse> {
         let cluster_id = self.topics.control().catalogue().cluster_id.clone();
-        let partitions = asked.iter().map(|(_, at)| pb::PartitionName {
+        let partitions = asked.iter().map(|(_, (at, offset))| pb::PartitionName {
             topic: at.topic.to_string(),
             partition: at.partition,
+            time_of: offset.map(|offset| offset.0),
         });
         let request = pb::EndsRequest { cluster_id, partitions: partitions.collect() };
         // The node asks for itself, so it names no client.
@@ -82,37 +109,64 @@ impl NodeEnds {
     }
 }
 
+fn extent_in(answer: &pb::EndsResponse, index: usize) -> Option<Extent> {
+    let offset = |all: &[i64]| u64::try_from(*all.get(index)?).ok().map(Offset);
+    let time = answer.times_ms.get(index).copied().filter(|ms| *ms >= 0).map(Timestamp);
+    Some(Extent { start: offset(&answer.starts), end: offset(&answer.ends)?, time, is_led: true })
+}
+
 impl EndsApi for NodeEnds {
     fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
-        partitions.iter().map(|at| self.end_here(at, true)).collect()
+        let led = |at| self.extent_here(at).filter(|extent| extent.is_led);
+        partitions.iter().map(|at| led(at).map(|extent| extent.end)).collect()
     }
 
     fn ends(&self, partitions: Vec<TopicPartition>) -> PendingEnds {
+        let extents = self.extents(partitions.into_iter().map(|at| (at, None)).collect());
+        Box::pin(async move { extents.await.into_iter().map(|one| Some(one?.end)).collect() })
+    }
+
+    fn extents_here(&self, sought: Vec<Sought>) -> PendingExtents {
+        let node = self.clone();
+        Box::pin(async move { node.led_here(&sought).await })
+    }
+
+    fn extents(&self, sought: Vec<Sought>) -> PendingExtents {
         let node = self.clone();
         Box::pin(async move {
-            let mut ends = node.here(&partitions);
+            let mut extents = node.led_here(&sought).await;
             let mut elsewhere: BTreeMap<NodeId, Asked> = BTreeMap::new();
-            for (position, at) in partitions.into_iter().enumerate() {
-                if ends[position].is_some() {
+            for (position, (at, offset)) in sought.into_iter().enumerate() {
+                if extents[position].is_some() {
                     continue;
                 }
                 // The end that a follower knows may be a moment old. It counts only if the leader cannot be asked.
-                ends[position] = node.end_here(&at, false);
+                extents[position] = node.extent_here(&at);
                 let leader = node.topics.leader(at.topic.as_str(), at.partition);
                 let other = leader.filter(|known| Some(known.node) != node.topics.control().node());
                 if let Some(leader) = other {
-                    elsewhere.entry(leader.node).or_default().push((position, at));
+                    elsewhere.entry(leader.node).or_default().push((position, (at, offset)));
                 }
             }
             let asking = elsewhere.iter().map(|(leader, asked)| node.ask(*leader, asked));
             for (answer, asked) in join_all(asking).await.into_iter().zip(elsewhere.values()) {
                 // A node that is away, or too old to answer, leaves its partitions as they are.
-                for (end, (position, _)) in answer.unwrap_or_default().into_iter().zip(asked) {
-                    let end = u64::try_from(end).ok().map(Offset);
-                    ends[*position] = end.or(ends[*position]);
+                for (told, (position, _)) in answer.unwrap_or_default().into_iter().zip(asked) {
+                    let Some(told) = told else { continue };
+                    let start = told.start.or(extents[*position].and_then(|own| own.start));
+                    extents[*position] = Some(Extent { start, ..told });
                 }
             }
-            ends
+            extents
         })
+    }
+
+    fn partitions(&self, topic: &TopicName) -> u32 {
+        let catalogue = self.topics.control().catalogue();
+        catalogue.topics.get(topic).map_or(0, |topic| topic.partitions.len() as u32)
+    }
+
+    fn topic_id(&self, topic: &TopicName) -> Option<TopicId> {
+        self.topics.control().catalogue().topics.get(topic).map(|topic| topic.id)
     }
 }

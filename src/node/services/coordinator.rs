@@ -306,6 +306,10 @@ impl GroupsApi for NodeGroups {
         self.ask_coordinator(group, GroupRequest::Fetch(None), None, Confirmation::Skipped)
     }
 
+    fn describe_hint(&self, group: &str) -> Answering<GroupAnswer> {
+        self.ask_coordinator(group, GroupRequest::Describe, None, Confirmation::Skipped)
+    }
+
     fn list(&self) -> Answering<Vec<ListedGroup>> {
         let groups = self.clone();
         Box::pin(async move {

@@ -17,6 +17,7 @@ use super::cluster::membership::advertised_rpc;
 use super::cluster::{Cluster, advertise};
 use super::metrics::alerts::Alerter;
 use super::metrics::explainer::{NodeExplainer, OwnLogger};
+use super::metrics::groups::GroupMetrics;
 use super::metrics::{NodeMetrics, instruments, open_files};
 use super::mirror::{Copies, Mirror, MirrorControl};
 use super::partitions::partition::{PartitionContext, log_options};
@@ -403,7 +404,7 @@ impl Base {
             tree: OnceLock::new(),
             certificates: self.certificates.clone(),
             authenticator: Arc::clone(&access.authenticator),
-            groups: Arc::default(),
+            groups: Arc::new(GroupMetrics::new(Arc::clone(&self.clock))),
             queue: Arc::default(),
             alerts: Arc::default(),
             plugins: Arc::clone(&self.partition_context.plugins),

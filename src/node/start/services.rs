@@ -43,12 +43,13 @@ impl Base {
     ) -> GroupParts {
         let (clock, actor_logger) = (Arc::clone(&self.clock), self.named("node/coordinator"));
         let (seed, metrics) = (self.partition_context.seed, Arc::clone(&metrics.groups));
-        let groups = NodeGroups::new(topics.clone(), clock, seed, actor_logger, metrics);
+        let groups =
+            NodeGroups::new(topics.clone(), clock, seed, actor_logger, Arc::clone(&metrics));
         // Also without the Kafka port: another node may have one, and the log of groups has to be kept short.
         if topics.read_only.is_none() {
             groups.spawn(&self.root, Arc::clone(&ends));
         }
-        GroupParts { groups: Arc::new(groups), ends }
+        GroupParts { groups: Arc::new(groups), ends, histories: metrics }
     }
 
     /// The services of users; a mirror has none.

@@ -48,6 +48,9 @@ fn positions_are_shown_set_and_deleted_only_by_clients_that_may_read_the_topic()
     assert_eq!((partitions(&alice), partitions(&bob)), (1, 0));
     let lag = |client: &ClusterClient| block_on(client.groups()).unwrap().groups[0].lag;
     assert_eq!((lag(&alice), lag(&bob)), (Some(0), None));
+    let hidden = block_on(bob.groups()).unwrap().groups.remove(0);
+    assert_eq!((hidden.unread, hidden.oldest_unread_ms), (None, None));
+    assert!(hidden.findings[0].advice.starts_with("duramen consume TOPIC "), "{hidden:?}");
     let delete = |client: &ClusterClient| {
         block_on(client.ask_group(PATIENCE, async |groups| groups.delete(GROUP).await))
     };

@@ -189,7 +189,7 @@ impl pb::observe_server::Observe for ObserveService {
     }
 
     async fn alerts(&self, _: Request<pb::AlertsRequest>) -> Answer<pb::AlertsResponse> {
-        Ok(Response::new(words::alerts(self.observer.alerts())))
+        Ok(Response::new(words::alerts(&*self.observer)))
     }
 
     async fn list_plugins(

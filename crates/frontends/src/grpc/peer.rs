@@ -10,7 +10,7 @@ use crate::net::drain::Drain;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{FRAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN, message_from_pb};
-use duramen_model::{Caller, Clock, GroupId, NodeId, ReplicaId, Term, TopicName};
+use duramen_model::{Caller, Clock, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_state::api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
 use duramen_state::api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_state::api::ends::EndsApi;
@@ -411,12 +411,17 @@ impl Peer for Serving {
         let partitions = asked.partitions.into_iter().map(|named| {
             let topic = TopicName::new(&named.topic);
             let topic = topic.map_err(|error| Status::invalid_argument(error.to_string()))?;
-            Ok(TopicPartition { topic, partition: named.partition })
+            Ok((TopicPartition { topic, partition: named.partition }, named.time_of.map(Offset)))
         });
-        let partitions = partitions.collect::<Result<Vec<_>, Status>>()?;
-        let ends = self.service.parts.ends.here(&partitions).into_iter();
-        let ends = ends.map(|end| end.and_then(|end| i64::try_from(end.0).ok()).unwrap_or(-1));
-        Ok(Response::new(pb::EndsResponse { ends: ends.collect() }))
+        let sought = partitions.collect::<Result<Vec<_>, Status>>()?;
+        let number = |offset: Option<Offset>| offset.and_then(|at| at.0.try_into().ok());
+        let mut answer = pb::EndsResponse::default();
+        for extent in self.service.parts.ends.extents_here(sought).await {
+            answer.ends.push(number(extent.map(|known| known.end)).unwrap_or(-1));
+            answer.starts.push(number(extent.and_then(|known| known.start)).unwrap_or(-1));
+            answer.times_ms.push(extent.and_then(|known| known.time).map_or(-1, |time| time.0));
+        }
+        Ok(Response::new(answer))
     }
 }
 

@@ -64,7 +64,7 @@ pub async fn explain<T: TopicsApi>(
 pub async fn alerts<T: TopicsApi>(
     State(app): State<Arc<App<T>>>,
 ) -> Result<Json<pb::AlertsResponse>, HttpError> {
-    Ok(Json(words::alerts(observer(&app)?.alerts())))
+    Ok(Json(words::alerts(observer(&app)?)))
 }
 
 fn observer<T: TopicsApi>(app: &App<T>) -> Result<&dyn ObserveApi, HttpError> {

@@ -6,12 +6,14 @@
 //! ```
 
 mod partition;
+mod services;
 mod signal;
 #[cfg(test)]
 mod tests;
 mod wording;
 
 pub use partition::{PartitionWatch, Sample};
+pub use services::{Condition, DEAD_LETTERS, STUCK_GROUP, ServiceAlert, ServiceAlerts};
 pub use signal::{Departure, Quantity};
 
 use super::metrics::{Snapshot, catalogue};
@@ -88,6 +90,8 @@ pub struct Alerts {
     pub active: BTreeMap<Cause, Alert>,
     /// The newest first.
     ended: VecDeque<Alert>,
+    /// Those about consumer groups and queues.
+    pub services: ServiceAlerts,
 }
 
 impl Alerts {
@@ -135,6 +139,9 @@ impl Alerts {
         for kind in Cause::KINDS {
             let count = self.active.keys().filter(|cause| cause.kind() == kind).count();
             snapshot.number(&catalogue::ALERTS, &[kind], count as f64);
+        }
+        for kind in [STUCK_GROUP, DEAD_LETTERS] {
+            snapshot.number(&catalogue::ALERTS, &[kind], self.services.count(kind) as f64);
         }
     }
 }

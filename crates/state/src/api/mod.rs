@@ -8,6 +8,7 @@ pub mod control;
 pub mod directory;
 pub mod ends;
 pub mod groups;
+pub mod lag;
 pub mod leadership;
 pub mod observe;
 pub mod partition;

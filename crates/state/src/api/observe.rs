@@ -5,7 +5,7 @@ pub use super::reason::Reason;
 
 use super::plugins::PluginsApi;
 use duramen_model::Disposition;
-use duramen_observe::alerts::Alert;
+use duramen_observe::alerts::{Alert, ServiceAlert};
 use duramen_observe::{Pattern, Tap, TapFilter, TooManyTaps};
 use std::fmt;
 use std::future::Future;
@@ -42,6 +42,11 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
 
     /// The active alerts, then those that have ended, the newest first.
     fn alerts(&self) -> Vec<Alert>;
+
+    /// The same for alerts about consumer groups and queues.
+    fn service_alerts(&self) -> Vec<ServiceAlert> {
+        Vec::new()
+    }
 
     /// The node's plugins.
     fn plugins(&self) -> &dyn PluginsApi;

@@ -151,6 +151,28 @@ fn a_slow_flush_is_remembered_for_a_while() {
 }
 
 #[test]
+fn a_slow_disk_is_one_finding_for_all_partitions() {
+    let mut facts = calm();
+    for number in 1..=10 {
+        let path = format!("node/partitions/orders/{number}");
+        let mut known = calm().partitions.remove(0);
+        known.raft = format!("{path}/raft");
+        facts.partitions.push(known);
+        let slowest = Some(("Tend", number * 100_000_000));
+        facts
+            .readings
+            .push((format!("{path}/log/flush"), Reading { slowest, ..Reading::default() }));
+    }
+    let slow = of_node(&facts);
+    assert_eq!(
+        slow.sentence,
+        "the disk is slow: housekeeping (retention, a checkpoint) in the last minute took 1.0 s; \
+         10 partitions on this disk are affected"
+    );
+    assert!(slow.also.is_empty(), "{slow:?}");
+}
+
+#[test]
 fn slow_housekeeping_is_a_slow_disk_only_while_requests_wait() {
     let mut facts = calm();
     facts.partitions[0].flush = (Wait::Tend, ago(30_000));

@@ -1,6 +1,7 @@
 //! The actor that raises alerts. In each round it samples all replicas, and shows the active alerts to each
 //! [`Reaction`]. It reads only what partitions publish, so it works while a shard or a disk hangs.
 
+pub(super) mod dead_letters;
 mod reactions;
 
 use super::NodeMetrics;
@@ -9,7 +10,7 @@ use crate::model::{Clock, RaftIndex, ReplicaId};
 use crate::node::partitions::partition::Partition;
 use crate::node::task;
 use crate::observe::Wait;
-use crate::observe::alerts::{Alerts, Finding, PartitionWatch, Sample};
+use crate::observe::alerts::{Alerts, Condition, Finding, PartitionWatch, Sample, ServiceAlert};
 use crate::ops::settings::AlertSettings;
 use crate::supervision::Supervisor;
 use reactions::{HandOverLeadership, Reaction, ThrottleFloods};
@@ -53,18 +54,27 @@ impl Alerter {
             let mut alerts = Alerts::clone(&self.metrics.alerts.load());
             for alert in alerts.update(self.findings(&mut watches), self.clock.wall()) {
                 let (kind, subject) = (alert.worst.cause.kind(), alert.subject());
-                match alert.ended {
-                    None => warn!(self.logger, "alert"; "kind" => kind, "subject" => subject,
-                        "reason" => alert.sentence(), "advice" => alert.advice()),
-                    Some(_) => {
-                        info!(self.logger, "alert ended"; "kind" => kind, "subject" => subject)
-                    }
-                }
+                let (sentence, advice) = (alert.sentence(), alert.advice());
+                self.log(Condition { kind, subject, sentence, advice }, alert.ended.is_some());
+            }
+            let conditions = [self.metrics.groups.conditions(), self.metrics.queue.conditions()];
+            let changed = alerts.services.update(conditions.concat(), self.clock.wall());
+            for ServiceAlert { condition, ended, .. } in changed {
+                self.log(condition, ended.is_some());
             }
             for reaction in &mut reactions {
                 reaction.react(&mut alerts.active);
             }
             self.metrics.alerts.store(Arc::new(alerts));
+        }
+    }
+
+    fn log(&self, Condition { kind, subject, sentence, advice }: Condition, has_ended: bool) {
+        if has_ended {
+            info!(self.logger, "alert ended"; "kind" => kind, "subject" => subject);
+        } else {
+            warn!(self.logger, "alert"; "kind" => kind, "subject" => subject, "reason" => sentence,
+                "advice" => advice);
         }
     }
 

@@ -1,6 +1,7 @@
 //! `duramen.v1.Groups`: shows consumer groups, sets their positions, and lets clients be members. The node that
 //! coordinates a group answers; others name it.
 
+mod judged;
 mod member;
 mod range;
 mod troubles;
@@ -15,15 +16,16 @@ use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{NodeId, Term, TopicName};
 use duramen_state::access::Action;
-use duramen_state::api::ends::{EndsApi, KnownEnds};
+use duramen_state::api::ends::EndsApi;
 use duramen_state::api::groups::{
     CommitPositions, DescribedGroup, DescribedMember, GroupAnswer, GroupError, GroupRequest,
-    GroupsApi, ListedGroup, Position, TopicPartition, consumer,
+    GroupsApi, ListedGroup, Position, TopicPartition,
 };
+use duramen_state::api::lag::{self, HistoryApi, Progress, Times};
 use duramen_state::api::partition::LeaderHint;
 use duramen_state::api::topics::TopicsApi;
+use judged::{Judged, millis};
 use member::Member;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -42,6 +44,8 @@ pub struct GroupParts {
     pub groups: Arc<dyn GroupsApi>,
     /// Where partitions end.
     pub ends: Arc<dyn EndsApi>,
+    /// What was seen of the groups lately.
+    pub histories: Arc<dyn HistoryApi>,
 }
 
 #[derive(Debug, Clone)]
@@ -82,18 +86,20 @@ impl<T: TopicsApi> GroupsService<T> {
         }
     }
 
-    /// The positions of a group in the topics that the client may consume.
-    async fn positions(
+    /// The partitions of a group in the topics that the client may consume, not measured yet.
+    async fn partitions(
         &self,
         group: &str,
+        described: &DescribedGroup,
         auth: &AuthContext,
-    ) -> Result<BTreeMap<TopicPartition, Position>, Refusal> {
-        match self.ask(group, GroupRequest::Fetch(None), auth).await? {
-            GroupAnswer::Positions(all) => {
-                visible(all.into_iter().filter_map(|(at, position)| Some((at, position?))), auth)
-            }
-            _ => Err(GroupError::Loading.into()),
-        }
+    ) -> Result<Vec<Progress>, Refusal> {
+        let GroupAnswer::Positions(positions) =
+            self.ask(group, GroupRequest::Fetch(None), auth).await?
+        else {
+            return Err(GroupError::Loading.into());
+        };
+        let all = lag::progress_of(described, positions, &*self.parts.ends);
+        Ok(auth.permitted(&[Action::Consume], all, |one| one.at.topic.as_str())?)
     }
 
     async fn describe(
@@ -106,27 +112,19 @@ impl<T: TopicsApi> GroupsService<T> {
         else {
             return Err(GroupError::Loading.into());
         };
-        let positions = self.positions(&group, auth).await?;
-        let readers = visible(readers(&described), auth)?;
-        let mut ends = KnownEnds::default();
-        ends.learn(&*self.parts.ends, positions.keys().chain(readers.keys())).await;
-        let mut all: Vec<&TopicPartition> = positions.keys().chain(readers.keys()).collect();
-        all.sort_unstable();
-        all.dedup();
-        let partitions = all.into_iter().map(|at| {
-            let position = positions.get(at);
-            pb::GroupPartition {
-                topic: at.topic.to_string(),
-                partition: at.partition,
-                position: position.map(|position| position.offset),
-                end: ends.end(at).map(|end| end.0),
-                lag: position.and_then(|position| ends.lag(at, position)),
-                member: readers.get(at).cloned().unwrap_or_default(),
-            }
-        });
-        let partitions: Vec<pb::GroupPartition> = partitions.collect();
+        let GroupParts { groups, ends, histories } = &self.parts;
+        let mut all = [self.partitions(&group, &described, auth).await?];
+        lag::measure(&**ends, &mut all, &mut Times::default()).await;
+        let ([all], (_, wall)) = (all, histories.now());
+        let Judged { lag, unread, oldest_unread_ms, findings } =
+            Judged::of(&group, &described, &all, &**histories);
+        let shown = |is_untouched: bool| {
+            let some = all.iter().filter(|one| one.is_untouched() == is_untouched);
+            some.map(|one| judged::partition(one, wall)).collect::<Vec<_>>()
+        };
+        let (partitions, other_partitions) = (shown(false), shown(true));
         let troubles = troubles::of(&group, &described, &partitions);
-        let coordinator = self.parts.groups.coordinator(&group);
+        let coordinator = groups.coordinator(&group);
         let DescribedGroup { state, protocol_type, protocol, generation, .. } = described;
         Ok(pb::GroupDescription {
             group,
@@ -137,32 +135,61 @@ impl<T: TopicsApi> GroupsService<T> {
             coordinator: coordinator.map_or(0, |NodeId(node)| node),
             rebalanced_because: described.rebalanced_because,
             members: described.members.into_iter().map(member).collect(),
-            lag: sum(partitions.iter().map(|partition| partition.lag)),
+            lag,
             partitions,
             troubles,
+            unread,
+            oldest_unread_ms,
+            findings,
+            other_partitions,
         })
     }
 
-    /// The groups with their lag, as far as the client may see it.
+    /// A group of a list with its partitions; `None` if it was deleted or has moved meanwhile.
+    async fn found(
+        &self,
+        group: &str,
+        auth: &AuthContext,
+    ) -> Option<(DescribedGroup, Vec<Progress>)> {
+        // The coordinator confirms that it leads when it is asked for the positions.
+        let Ok(GroupAnswer::Described(described)) = self.parts.groups.describe_hint(group).await
+        else {
+            return None;
+        };
+        let partitions = self.partitions(group, &described, auth).await.ok()?;
+        Some((described, partitions))
+    }
+
+    /// The groups with their lag and findings, as far as the client may see them.
     async fn summaries(
         &self,
         groups: Vec<ListedGroup>,
-        ends: &mut KnownEnds,
         auth: &AuthContext,
     ) -> Result<Vec<pb::GroupSummary>, Refusal> {
-        let mut positions = Vec::with_capacity(groups.len());
+        let (mut described, mut partitions) = (Vec::new(), Vec::new());
         for listed in &groups {
-            // A group that was deleted or has moved meanwhile is listed without its lag.
-            positions.push(self.positions(&listed.group, auth).await.unwrap_or_default());
+            let (group, own) = self.found(&listed.group, auth).await.unzip();
+            described.push(group);
+            partitions.push(own.unwrap_or_default());
         }
         auth.check_policy_known()?;
-        // For all groups at once: a node that does not answer is waited for only once.
-        ends.learn(&*self.parts.ends, positions.iter().flat_map(BTreeMap::keys)).await;
-        let summaries = groups.into_iter().zip(positions).map(|(listed, positions)| {
+        lag::measure(&*self.parts.ends, &mut partitions, &mut Times::default()).await;
+        let all = groups.into_iter().zip(described).zip(partitions);
+        let summaries = all.map(|((listed, described), partitions)| {
             let ListedGroup { group, protocol_type, state, members } = listed;
-            let lag = sum(positions.iter().map(|(at, position)| ends.lag(at, position)));
-            let (state, members) = (state.name().into(), members as u32);
-            pb::GroupSummary { group, state, protocol_type, members, lag }
+            let judge = |known| Judged::of(&group, &known, &partitions, &*self.parts.histories);
+            let Judged { lag, unread, oldest_unread_ms, findings } =
+                described.map(judge).unwrap_or_default();
+            pb::GroupSummary {
+                group,
+                state: state.name().into(),
+                protocol_type,
+                members: members as u32,
+                lag,
+                unread,
+                oldest_unread_ms,
+                findings,
+            }
         });
         Ok(summaries.collect())
     }
@@ -184,40 +211,15 @@ impl<T: TopicsApi> GroupsService<T> {
     }
 }
 
-/// The entries of the topics that the client may consume.
-fn visible<V>(
-    all: impl IntoIterator<Item = (TopicPartition, V)>,
-    auth: &AuthContext,
-) -> Result<BTreeMap<TopicPartition, V>, Refusal> {
-    let shown = auth.permitted(&[Action::Consume], all, |(at, _)| at.topic.as_str())?;
-    Ok(shown.into_iter().collect())
-}
-
-/// The member that reads each partition.
-fn readers(group: &DescribedGroup) -> BTreeMap<TopicPartition, String> {
-    let is_of_consumers = group.protocol_type == consumer::PROTOCOL_TYPE;
-    let members = group.members.iter().filter(|_| is_of_consumers);
-    let assigned = members.flat_map(|member| {
-        let partitions = consumer::partitions(&member.assignment).into_iter();
-        partitions.map(|at| (at, member.member.clone()))
-    });
-    assigned.collect()
-}
-
 fn member(member: DescribedMember) -> pb::GroupMember {
     pb::GroupMember {
         id: member.member,
         instance: member.instance,
         client: member.client,
         host: member.host,
-        silent_ms: u64::try_from(member.silent_for.as_millis()).unwrap_or(u64::MAX),
+        silent_ms: millis(member.silent_for),
         awaited: member.is_awaited,
     }
-}
-
-/// The sum of what is known; `None` if nothing is.
-fn sum(lags: impl Iterator<Item = Option<u64>>) -> Option<u64> {
-    lags.flatten().reduce(u64::saturating_add)
 }
 
 #[tonic::async_trait]
@@ -231,18 +233,17 @@ impl<T: TopicsApi> pb::groups_server::Groups for GroupsService<T> {
         let auth = AuthContext::of(request.extensions());
         let mut groups = self.parts.groups.list().await.map_err(Refusal::from)?;
         groups.sort_unstable_by(|a, b| b.group.cmp(&a.group));
-        let state = (self.clone(), groups, KnownEnds::default(), auth);
-        let lists =
-            futures_util::stream::unfold(state, |(service, mut left, mut ends, auth)| async {
-                if left.is_empty() {
-                    return None;
-                }
-                let mut next = left.split_off(left.len().saturating_sub(LISTED_AT_ONCE));
-                next.reverse();
-                let groups = service.summaries(next, &mut ends, &auth).await;
-                let listed = groups.map(|groups| pb::ListGroupsResponse { groups });
-                Some((listed.map_err(Status::from), (service, left, ends, auth)))
-            });
+        let state = (self.clone(), groups, auth);
+        let lists = futures_util::stream::unfold(state, |(service, mut left, auth)| async {
+            if left.is_empty() {
+                return None;
+            }
+            let mut next = left.split_off(left.len().saturating_sub(LISTED_AT_ONCE));
+            next.reverse();
+            let groups = service.summaries(next, &auth).await;
+            let listed = groups.map(|groups| pb::ListGroupsResponse { groups });
+            Some((listed.map_err(Status::from), (service, left, auth)))
+        });
         Ok(Response::new(Box::pin(lists)))
     }
 

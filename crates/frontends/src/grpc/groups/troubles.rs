@@ -1,4 +1,5 @@
-//! Why a group does not progress. Pure: what is known of the group in, sentences out.
+//! The released field `troubles`: what keeps a group from progressing at one moment. Pure. Findings, which also consider
+//! its history, are made in `api::lag`.
 
 use crate::cluster::named;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -101,7 +102,7 @@ mod tests {
     fn partition(partition: u32, lag: u64, member: &str) -> pb::GroupPartition {
         let (topic, member) = ("orders".into(), member.into());
         let end = (partition != 9).then_some(100);
-        pb::GroupPartition { topic, partition, end, lag: Some(lag), member, position: None }
+        pb::GroupPartition { topic, partition, end, lag: Some(lag), member, ..Default::default() }
     }
 
     fn reasons(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<String> {

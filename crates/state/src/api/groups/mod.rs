@@ -67,6 +67,11 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         self.ask(group, GroupRequest::Fetch(None), None)
     }
 
+    /// A group and its members. For metrics, as [`GroupsApi::list_loaded`].
+    fn describe_hint(&self, group: &str) -> Answering<GroupAnswer> {
+        self.ask(group, GroupRequest::Describe, None)
+    }
+
     /// The node that coordinates a group, whether the group exists or not; `None` while there is none.
     fn coordinator(&self, group: &str) -> Option<NodeId>;
 }

@@ -1,0 +1,61 @@
+//! How far a group is behind and why, as protobuf messages.
+
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::Timestamp;
+use duramen_state::api::groups::DescribedGroup;
+use duramen_state::api::lag::{self, Finding, HistoryApi, Progress};
+use std::time::Duration;
+
+/// What descriptions and lists say of a group's progress.
+#[derive(Debug, Default)]
+pub struct Judged {
+    pub lag: Option<u64>,
+    pub unread: Option<u64>,
+    pub oldest_unread_ms: Option<u64>,
+    pub findings: Vec<pb::GroupFinding>,
+}
+
+impl Judged {
+    /// Judges a group by the partitions that the client may see, which were just measured.
+    pub fn of(
+        name: &str,
+        group: &DescribedGroup,
+        partitions: &[Progress],
+        histories: &dyn HistoryApi,
+    ) -> Self {
+        let mut history = histories.history(name);
+        let (now, wall) = histories.now();
+        history.observe(group, partitions, now);
+        let findings = lag::findings(name, group, partitions, &history, (now, wall));
+        Self {
+            lag: partitions.iter().filter_map(Progress::lag).reduce(u64::saturating_add),
+            unread: lag::unread(partitions),
+            oldest_unread_ms: lag::oldest(partitions, wall).map(millis),
+            findings: findings.into_iter().map(finding).collect(),
+        }
+    }
+}
+
+pub fn partition(progress: &Progress, wall: Timestamp) -> pb::GroupPartition {
+    pb::GroupPartition {
+        topic: progress.at.topic.to_string(),
+        partition: progress.at.partition,
+        position: progress.position,
+        end: progress.extent.map(|extent| extent.end.0),
+        lag: progress.lag(),
+        member: progress.member.clone().unwrap_or_default(),
+        unread: progress.unread(),
+        oldest_unread_ms: progress.age(wall).map(millis),
+    }
+}
+
+fn finding(finding: Finding) -> pb::GroupFinding {
+    let Finding { kind, severity, sentence, since, advice, member, partitions } = finding;
+    let (kind, severity) = (kind.name().into(), severity.name().into());
+    let since_ms = since.map(millis);
+    pb::GroupFinding { kind, severity, sentence, since_ms, advice, member, partitions }
+}
+
+pub fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

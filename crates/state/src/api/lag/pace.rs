@@ -1,0 +1,60 @@
+//! Compares how fast a member reads with how fast records arrive.
+
+use super::Kind;
+use super::history::{LOOK_INTERVAL, Look, Trail};
+use std::time::Duration;
+
+/// Rates are measured over at least so long …
+const SPAN_MIN: Duration = Duration::from_secs(15);
+/// … and over so long if the history allows.
+const SPAN_USUAL: Duration = Duration::from_secs(30);
+
+/// Records in a second.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Pace {
+    pub read: f64,
+    pub arriving: f64,
+}
+
+/// The trend in the partitions of one member; `None` if too few of its commits were seen.
+pub(super) fn trend(trails: &[&Trail]) -> Option<(Kind, Pace)> {
+    // From commit to commit: between two, the position says nothing about how much was read.
+    let sums = sums(trails);
+    let commits = sums.windows(2).filter(|pair| pair[0].read > pair[1].read);
+    let commits: Vec<Look> = commits.map(|pair| pair[0]).collect();
+    let (last, first) = (commits.first()?, commits.last()?);
+    let whole = last.at.saturating_sub(first.at);
+    if whole < SPAN_MIN {
+        return None;
+    }
+    let mut pace = Pace::default();
+    // The shortest span that shows a difference: it is the first to show that a trend has turned.
+    for from in commits.iter().filter(|from| from.at + whole.min(SPAN_USUAL) <= last.at) {
+        let span = last.at.saturating_sub(from.at).as_secs_f64();
+        let rate = |to: u64, from: u64| to.saturating_sub(from) as f64 / span;
+        pace = Pace { read: rate(last.read, from.read), arriving: rate(last.end, from.end) };
+        // A commit is seen up to one look late.
+        let error = pace.read * LOOK_INTERVAL.as_secs_f64() / span;
+        if pace.arriving > pace.read + error {
+            return Some((Kind::FallingBehind, pace));
+        }
+        if pace.arriving < pace.read - error {
+            return Some((Kind::CatchingUp, pace));
+        }
+    }
+    Some((Kind::Behind, pace))
+}
+
+/// The sums of positions and ends at each look that all trails have, the newest first.
+fn sums(trails: &[&Trail]) -> Vec<Look> {
+    let shared = trails.iter().map(|trail| trail.looks.len()).min().unwrap_or(0);
+    let mut sums = vec![Look { at: Duration::ZERO, read: 0, end: 0 }; shared];
+    for trail in trails {
+        for (sum, look) in sums.iter_mut().zip(trail.looks.iter().rev()) {
+            sum.at = look.at;
+            sum.read = sum.read.saturating_add(look.read);
+            sum.end = sum.end.saturating_add(look.end);
+        }
+    }
+    sums
+}

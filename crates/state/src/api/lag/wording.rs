@@ -1,0 +1,49 @@
+//! The pieces from which findings build their sentences.
+
+use super::Progress;
+use std::time::Duration;
+
+/// How many items of a list a sentence names.
+const NAMED_MAX: usize = 5;
+
+/// A name that a client chose, as one word of a shell's command.
+pub fn quoted(name: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/".contains(c);
+    if name.chars().all(is_plain) {
+        name.into()
+    } else {
+        format!("'{}'", name.replace('\'', r"'\''"))
+    }
+}
+
+pub(super) fn place(one: &Progress) -> String {
+    format!("{}/{}", one.at.topic, one.at.partition)
+}
+
+pub(super) fn places(all: &[&Progress]) -> String {
+    named(all.iter().copied().map(place))
+}
+
+pub(super) fn named(names: impl ExactSizeIterator<Item = String>) -> String {
+    let more = names.len().saturating_sub(NAMED_MAX);
+    let shown = names.take(NAMED_MAX).collect::<Vec<_>>().join(", ");
+    if more == 0 { shown } else { format!("{shown} and {more} more") }
+}
+
+pub(super) fn time(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+pub(super) fn rate(per_second: f64) -> String {
+    let digits = match per_second {
+        rate if rate <= 0.0 || rate >= 10.0 => 0,
+        rate if rate >= 1.0 => 1,
+        _ => 2,
+    };
+    format!("{per_second:.digits$}")
+}

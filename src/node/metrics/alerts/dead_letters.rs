@@ -1,0 +1,106 @@
+//! Finds queues with new dead letters, by comparing their numbers from one look to the next. Pure.
+
+use crate::api::lag::quoted;
+use crate::api::queue::{DEAD_SUFFIX, QueueStatus};
+use crate::model::TopicName;
+use crate::observe::alerts::{Condition, DEAD_LETTERS};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// For so long a dead letter is new.
+const NEW_FOR: Duration = Duration::from_secs(300);
+/// So many queues of dead letters are watched; a queue counts once for each shard that holds some.
+const WATCHED_MAX: usize = 10_000;
+
+/// The dead letters in the shards that this node leads, at one look.
+#[derive(Debug, Default)]
+pub(crate) struct DeadLetters(BTreeMap<(String, usize), Watched>);
+
+#[derive(Debug)]
+struct Watched {
+    count: usize,
+    /// When the count last grew.
+    grew: Option<Duration>,
+}
+
+impl DeadLetters {
+    /// Adds the queues of a namespace's shards. `None`: another node leads the shard.
+    pub fn add(
+        &mut self,
+        before: &Self,
+        namespace: &TopicName,
+        shards: &[Option<Vec<QueueStatus>>],
+        now: Duration,
+    ) {
+        for (shard, queues) in shards.iter().enumerate() {
+            for status in queues.iter().flatten() {
+                let Some(queue) = status.queue.strip_suffix(DEAD_SUFFIX) else { continue };
+                let count = status.ready + status.delayed + status.leased;
+                if count == 0 || self.0.len() == WATCHED_MAX {
+                    continue;
+                }
+                let key = (format!("{namespace}/{queue}"), shard);
+                let grew = match before.0.get(&key) {
+                    Some(known) if count <= known.count => known.grew,
+                    // After a start or a failover, old dead letters are no news.
+                    None if status.ready_for.is_some_and(|age| age >= NEW_FOR) => None,
+                    _ => Some(now),
+                };
+                let grew = grew.filter(|at| now.saturating_sub(*at) < NEW_FOR);
+                self.0.insert(key, Watched { count, grew });
+            }
+        }
+    }
+
+    /// One for each queue with new dead letters.
+    pub fn conditions(&self) -> Vec<Condition> {
+        let mut queues = BTreeMap::<&str, (usize, bool)>::new();
+        for ((queue, _), watched) in &self.0 {
+            let (count, has_new) = queues.entry(queue).or_default();
+            *count += watched.count;
+            *has_new |= watched.grew.is_some();
+        }
+        let with_new = queues.into_iter().filter(|(_, (_, has_new))| *has_new);
+        let conditions = with_new.map(|(queue, (count, _))| Condition {
+            kind: DEAD_LETTERS,
+            subject: format!("queue/{queue}"),
+            sentence: format!(
+                "{queue} has new dead letters; the shards that this node leads hold {count}"
+            ),
+            advice: format!("duramen explain queue {}", quoted(queue)),
+        });
+        conditions.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_letters_are_new_for_a_while_after_their_number_has_grown() {
+        let mut known = DeadLetters::default();
+        let mut look = |second, ready, age| {
+            let status = |queue: &str| QueueStatus {
+                queue: queue.into(),
+                ready,
+                delayed: 0,
+                leased: 0,
+                waiting_workers: 0,
+                ready_for: Some(Duration::from_secs(age)),
+                next_in: None,
+            };
+            let shards = [None, Some(vec![status("mail"), status("mail.dead")])];
+            let (before, namespace) = (std::mem::take(&mut known), TopicName::new("n").unwrap());
+            known.add(&before, &namespace, &shards, Duration::from_secs(second));
+            known.conditions().into_iter().map(|one| one.subject).collect::<Vec<_>>()
+        };
+        assert_eq!(look(0, 3, 900), [""; 0], "they were there before");
+        assert_eq!(look(5, 4, 905), ["queue/n/mail"]);
+        assert_eq!(look(300, 2, 1_200), ["queue/n/mail"]);
+        assert_eq!(look(305, 2, 1_205), [""; 0]);
+        assert_eq!(look(310, 0, 0), [""; 0]);
+        assert_eq!(look(315, 1, 2), ["queue/n/mail"]);
+        assert_eq!(look(320, 0, 0), [""; 0], "they were sent back");
+    }
+}
