@@ -89,6 +89,21 @@ impl<T: TopicsApi> Route<T> {
         client: Option<&AuthContext>,
     ) -> Result<PendingAck, NotTaken> {
         self.quotas.admit(client, || what.len_bytes())?;
+        self.append_admitted(topic, partition, what, forward_for, client)
+    }
+
+    /// As [`Route::append`], for a part of a request that the client's quota has admitted as a whole.
+    ///
+    /// # Errors
+    /// [`NotTaken`]: nothing is stored.
+    pub fn append_admitted(
+        &self,
+        topic: &str,
+        partition: u32,
+        what: ToAppend,
+        forward_for: Option<&str>,
+        client: Option<&AuthContext>,
+    ) -> Result<PendingAck, NotTaken> {
         if let (Some(flood), Some(client)) = (self.quotas.floods().find(topic, partition), client) {
             flood.admit(client, what.len_bytes()).map_err(|retry_after| {
                 let message = format!(

@@ -1,6 +1,6 @@
 //! Bodies and queries of the HTTP port.
 
-use crate::frontends::http::fuzz::{log_v1, queries, records, shown};
+use crate::frontends::http::fuzz::{log_v1, queries, queue, records, shown};
 use crate::model::{Offset, Timestamp};
 use ::http::Uri;
 use serde_json::{Value, json};
@@ -15,6 +15,7 @@ pub(super) fn run(bytes: &[u8]) {
         1 => {
             let read = log_v1(bytes);
             assert_eq!(read, log_v1(bytes), "two looks at the same body");
+            assert_eq!(queue(bytes), queue(bytes), "two looks at the same body");
         }
         _ => query(bytes),
     }
@@ -45,7 +46,7 @@ fn query(bytes: &[u8]) {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let texts: [(u8, &str); 11] = [
+    let texts: [(u8, &str); 15] = [
         (
             0,
             r#"{"records":[{"value":"one"},{"key":"k","value":{"base64":"/w=="},"timestamp_ms":5}]}"#,
@@ -60,6 +61,10 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         (1, r#"{"record":{"value":"SGVsbG8=","offset":3}}"#),
         (1, r#"{"Record":{"Value":"SGVs\nbG8="}} and more"#),
         (1, r#"{"offset":18446744073709551615}"#),
+        (1, r#"[{"namespace":2,"topic":"q","uniqueKey":"k","attempts":3,"ttlSeconds":0.5}]"#),
+        (1, r#"[{"id":"a","ack":false,"delaySeconds":2,"error":"e"},{"id":"b","ack":true}]"#),
+        (1, r#"{"namespace":"n","topic":"q","state":"leased","from":"0.7.-5.1"}"#),
+        (2, "partition=key"),
         (2, "partition=3&forward=false"),
         (2, "offset=7&max_records=10&max_bytes=1000&wait_ms=5&consistency=linearizable"),
         (2, "time=-1&partition=%30"),

@@ -14,6 +14,7 @@ mod http_people;
 mod http_port;
 mod http_records;
 mod http_server;
+mod http_spread;
 pub mod kafka;
 mod kafka_admin;
 pub mod kafka_groups;

@@ -1,7 +1,7 @@
 //! Keeps a busy HTTP port usable: probes have connections of their own, and waiting workers leave some for others.
 
 use super::error::HttpError;
-use super::queue::QueueFailure;
+use super::queue::{self, QueueFailure};
 use super::serve::HttpLimits;
 use crate::net::listener::ConnectionCounters;
 use axum::response::{IntoResponse, Response};
@@ -62,7 +62,7 @@ impl Crowded {
         };
         let error = HttpError::new(StatusCode::TOO_MANY_REQUESTS, "overloaded", message);
         let error = HttpError { retry_after: Some(RETRY_AFTER), ..error };
-        closing(match path == "/ns" || path.starts_with("/message/") {
+        closing(match queue::serves(path) {
             true => QueueFailure::from(error).into_response(),
             false => error.into_response(),
         })

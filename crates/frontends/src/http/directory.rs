@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Registration {
+pub struct Registration {
     name: String,
     address: String,
     ttl_ms: u64,
@@ -28,7 +28,7 @@ struct Registration {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Deregistration {
+pub struct Deregistration {
     name: String,
     address: Option<String>,
 }

@@ -12,7 +12,7 @@ use duramen_state::api::partition::{ProduceError, ReadError};
 use duramen_state::api::topics::TopicError;
 use http::{HeaderValue, StatusCode, Uri, header};
 use serde_json::error::Category;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 use tonic::Code;
 
@@ -98,22 +98,26 @@ impl HttpError {
             && self.status != StatusCode::TOO_MANY_REQUESTS
             && self.code != "out_of_range"
     }
-}
 
-impl IntoResponse for HttpError {
-    fn into_response(self) -> Response {
+    /// The error as clients get it.
+    pub fn json(&self) -> Value {
+        let millis = self.retry_after.map(|after| after.as_millis().max(1));
+        json!({
+            "code": self.code,
+            "message": self.message,
+            "retry_after_ms": millis.map(|millis| u64::try_from(millis).unwrap_or(u64::MAX)),
+        })
+    }
+
+    /// The response, whose body is this object with the field `error` added.
+    pub fn into_response_with(self, mut body: Value) -> Response {
         let mistake = match &self.noted {
             _ if !self.is_mistake() => None,
             Noted::Message => Some(Mistake(self.message.clone())),
             Noted::Unquoted(words) => Some(Mistake(words.clone())),
             Noted::Nothing => None,
         };
-        let millis = self.retry_after.map(|after| after.as_millis().max(1));
-        let body = json!({"error": {
-            "code": self.code,
-            "message": self.message,
-            "retry_after_ms": millis.map(|millis| u64::try_from(millis).unwrap_or(u64::MAX)),
-        }});
+        body["error"] = self.json();
         let mut response = (self.status, Json(body)).into_response();
         if self.status == StatusCode::UNAUTHORIZED {
             let scheme = HeaderValue::from_static("Bearer");
@@ -126,6 +130,12 @@ impl IntoResponse for HttpError {
             response.headers_mut().insert(header::RETRY_AFTER, seconds);
         }
         response
+    }
+}
+
+impl IntoResponse for HttpError {
+    fn into_response(self) -> Response {
+        self.into_response_with(json!({}))
     }
 }
 

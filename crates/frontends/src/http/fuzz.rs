@@ -2,8 +2,10 @@
 
 use super::json::OutRecord;
 use super::log_v1;
+use super::queue::{enqueue, inspect, work};
 use super::records::{Append, AppendTo, Read};
 use axum::extract::Query;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record, Timestamp};
 use http::Uri;
 use serde_json::Value;
@@ -22,6 +24,16 @@ pub fn shown(offset: Offset, record: Record) -> Value {
 /// Whether the query is valid for POST, and for GET.
 pub fn queries(uri: &Uri) -> [bool; 2] {
     [Query::<AppendTo>::try_from_uri(uri).is_ok(), Query::<Read>::try_from_uri(uri).is_ok()]
+}
+
+/// What a body means to `/message/enqueue`, to `/message/ack` and to `/queue/list`.
+pub fn queue(
+    body: &[u8],
+) -> (Option<pb::EnqueueRequest>, Option<Vec<pb::SettledMessage>>, Option<pb::ListMessagesRequest>)
+{
+    let enqueue = enqueue::read(body).ok().map(|(request, _)| request);
+    let acks = work::read_acks(body).ok().map(|(messages, _)| messages);
+    (enqueue, acks, inspect::read_list(body).ok())
 }
 
 /// What the two requests of `log.v1` contain: the value to store, the offset to read.

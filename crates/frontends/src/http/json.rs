@@ -4,10 +4,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_model::{Header, Offset, Payload, Record, Timestamp};
-use serde::de::{Error, MapAccess, Visitor};
+use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
+use std::marker::PhantomData;
 
 /// Bytes in one of their two forms.
 #[derive(Debug, PartialEq, Eq)]
@@ -60,6 +61,43 @@ impl<'de> Visitor<'de> for TextVisitor {
         }
         let bytes = STANDARD.decode(encoded).map_err(A::Error::custom)?;
         Ok(Text(bytes.into()))
+    }
+}
+
+/// Reads a list of at most `max` items, which errors call `what`. An item can take far more memory than text.
+pub fn list_of_at_most<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    max: usize,
+    what: &'static str,
+    decoder: D,
+) -> Result<Vec<T>, D::Error> {
+    decoder.deserialize_seq(ListVisitor { max, what, item: PhantomData })
+}
+
+struct ListVisitor<T> {
+    max: usize,
+    what: &'static str,
+    item: PhantomData<T>,
+}
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
+    type Value = Vec<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a list of {}", self.what)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Vec<T>, A::Error> {
+        let Self { max, what, .. } = self;
+        let mut items = Vec::new();
+        while let Some(item) = list.next_element()? {
+            if items.len() == max {
+                return Err(A::Error::custom(format!(
+                    "more than {max} {what}; send fewer at once"
+                )));
+            }
+            items.push(item);
+        }
+        Ok(items)
     }
 }
 

@@ -19,7 +19,9 @@ pub static PROTOCOL: Protocol = Protocol {
         ("enqueue", "POST /message/enqueue"),
         ("dequeue", "POST /message/dequeue"),
         ("settle", "POST /message/ack"),
+        ("extend", "POST /message/extend"),
         ("namespace", "/ns"),
+        ("queue", "queue"),
         // A released label of metrics: the JSON form of `log.v1`.
         ("book", "/"),
         ("probe", "probe"),
@@ -47,10 +49,12 @@ pub async fn note(State(calls): State<Arc<Calls>>, mut request: Request, next: N
 fn method_of(verb: &Method, path: &str) -> &'static str {
     match path {
         "/" => "book",
-        "/ns" => "namespace",
+        "/ns" | "/ns/resize" | "/ns/delete" => "namespace",
         "/message/enqueue" => "enqueue",
         "/message/dequeue" => "dequeue",
         "/message/ack" => "settle",
+        "/message/extend" => "extend",
+        path if super::queue::serves(path) => "queue",
         "/livez" | "/readyz" | "/metrics" => "probe",
         path if path.starts_with("/v1/topics/") && path.ends_with("/records") => {
             if verb == Method::POST { "append" } else { "read" }

@@ -1,4 +1,5 @@
-//! HTTP: the JSON form of `log.v1` on `/`, records as JSON on `/v1`, health, metrics and the web console.
+//! HTTP: the JSON form of `log.v1` on `/`, records as JSON on `/v1`, the work queue, health, metrics and the web console.
+//! `openapi/` describes all of it.
 
 mod admit;
 mod body;
@@ -6,6 +7,7 @@ mod console;
 mod crowding;
 mod directory;
 mod error;
+mod fields;
 #[cfg(any(debug_assertions, fuzzing))]
 pub mod fuzz;
 mod health;
@@ -13,11 +15,13 @@ mod json;
 mod log_v1;
 mod measured;
 mod observe;
+mod openapi;
 mod origin;
 mod queue;
 mod records;
 mod reports;
 mod serve;
+mod spread;
 
 pub use measured::PROTOCOL;
 pub use origin::HostNames;

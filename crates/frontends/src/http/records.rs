@@ -2,8 +2,9 @@
 
 use super::body;
 use super::error::HttpError;
-use super::json::{InRecord, OutRecord};
+use super::json::{InRecord, OutRecord, list_of_at_most};
 use super::serve::App;
+use super::spread::{self, Spread};
 use crate::net::authenticator::AuthContext;
 use crate::route::{ToAppend, catch_up};
 use axum::Json;
@@ -14,12 +15,10 @@ use axum::response::{IntoResponse, Response};
 use duramen_model::{Offset, Timestamp};
 use duramen_observe::Call;
 use duramen_state::access::Action;
-use duramen_state::api::partition::{PartitionApi, ProduceError};
+use duramen_state::api::partition::{Ack, PartitionApi, ProduceError};
 use duramen_state::api::topics::TopicsApi;
 use http::header::CONTENT_TYPE;
-use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,27 +43,7 @@ pub struct Append {
 const RECORDS_MAX: usize = 100_000;
 
 fn bounded<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<InRecord>, D::Error> {
-    struct Records;
-    impl<'de> Visitor<'de> for Records {
-        type Value = Vec<InRecord>;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a list of records")
-        }
-
-        fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-            let mut records = Vec::new();
-            while let Some(record) = list.next_element()? {
-                if records.len() == RECORDS_MAX {
-                    let message = format!("more than {RECORDS_MAX} records; send fewer at once");
-                    return Err(A::Error::custom(message));
-                }
-                records.push(record);
-            }
-            Ok(records)
-        }
-    }
-    decoder.deserialize_seq(Records)
+    list_of_at_most(RECORDS_MAX, "records", decoder)
 }
 
 /// The query of POST.
@@ -72,18 +51,57 @@ fn bounded<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<InRecord>, D::Er
 #[serde(deny_unknown_fields)]
 pub struct AppendTo {
     #[serde(default)]
-    partition: u32,
+    partition: Partitioning,
     /// False: if this node does not lead, reject the request instead of forwarding it.
     forward: Option<bool>,
 }
 
-/// The answer to POST.
+/// Where records go, in the words of `duramen produce --partition`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+enum Partitioning {
+    Number(u32),
+    Key,
+    Any,
+}
+
+impl Default for Partitioning {
+    fn default() -> Self {
+        Self::Number(0)
+    }
+}
+
+impl TryFrom<String> for Partitioning {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let wrong = |_| "expected a whole number, 0 or more, or key or any";
+        match text.as_str() {
+            "key" => Ok(Self::Key),
+            "any" => Ok(Self::Any),
+            number => number.parse().map(Self::Number).map_err(wrong),
+        }
+    }
+}
+
+/// The answer to POST for one partition.
 #[derive(Debug, Serialize)]
 pub struct Appended {
     base_offset: u64,
     count: u32,
     timestamp_ms: i64,
     durability: &'static str,
+}
+
+impl From<Ack> for Appended {
+    fn from(ack: Ack) -> Self {
+        Self {
+            base_offset: ack.base_offset.0,
+            count: ack.records,
+            timestamp_ms: ack.timestamp.0,
+            durability: ack.durability.name(),
+        }
+    }
 }
 
 /// The query of GET.
@@ -118,13 +136,14 @@ pub async fn append<T: TopicsApi>(
     auth: Option<Extension<AuthContext>>,
     query: Result<Query<AppendTo>, QueryRejection>,
     body: Body,
-) -> Result<Json<Appended>, HttpError> {
+) -> Result<Response, HttpError> {
     let auth =
         auth.map_or_else(|| AuthContext::of(&http::Extensions::new()), |Extension(auth)| auth);
     auth.check(Action::Produce, &topic)?;
     // Before the body is read, so that a request to an unknown partition fails early.
     let Query(AppendTo { partition, forward }) = query.map_err(|error| HttpError::query(&error))?;
-    app.route.topics.partition(&topic, partition)?;
+    let number = if let Partitioning::Number(number) = partition { Some(number) } else { None };
+    app.route.topics.partition(&topic, number.unwrap_or_default())?;
     let limits = &app.limits;
     let body = body::read(body, limits).await?;
     // Checked again: the permission may be revoked while a slow client sends the body.
@@ -138,20 +157,20 @@ pub async fn append<T: TopicsApi>(
     }
     let arrival = app.backend.clock.wall();
     let records = request.records.into_iter().map(|record| record.into_record(arrival)).collect();
+    let forward_for = forward.unwrap_or(true).then_some(auth.name());
+    let Some(partition) = number else {
+        let by_key = partition == Partitioning::Key;
+        let asked = Spread { topic: &topic, by_key, forward_for, auth: &auth, call };
+        return spread::append(&app, asked, records).await;
+    };
     let pending = {
         let _for_it = app.calls.enter(call);
-        let forward_for = forward.unwrap_or(true).then_some(auth.name());
         app.route.append(&topic, partition, ToAppend::Records(records), forward_for, Some(&auth))?
     };
     let acknowledged = tokio::time::timeout(limits.request_deadline, pending).await;
     let ack = acknowledged.unwrap_or(Err(ProduceError::Deadline));
     let ack = ack.map_err(|error| app.route.with_address(error))?;
-    Ok(Json(Appended {
-        base_offset: ack.base_offset.0,
-        count: ack.records,
-        timestamp_ms: ack.timestamp.0,
-        durability: ack.durability.name(),
-    }))
+    Ok(Json(Appended::from(ack)).into_response())
 }
 
 /// Reads from an offset, a time or the start; waits for records at the end when asked to.

@@ -4,8 +4,9 @@ use super::crowding::{Crowding, PROBE_CONNECTIONS, closing};
 use super::error::Mistake;
 use super::measured::PROTOCOL;
 use super::origin::HostNames;
+use super::queue::{enqueue, inspect, namespaces, work};
 use super::reports::{self, Reports};
-use super::{admit, directory, error, health, log_v1, measured, observe, origin, queue, records};
+use super::{admit, directory, error, health, log_v1, measured, observe, openapi, origin, records};
 use crate::backend::Backend;
 use crate::calls::Calls;
 use crate::grpc::{Client, GrpcFrontend, GrpcWeb};
@@ -37,6 +38,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 use tower::{Service, ServiceExt, service_fn};
 
@@ -105,6 +107,8 @@ pub struct App<T> {
     pub queue: Option<QueueRoute>,
     pub directory: Option<Arc<dyn DirectoryApi>>,
     pub reports: Option<Arc<dyn Reports>>,
+    /// Counts requests, so that records without a key use the partitions in turn.
+    pub turn: AtomicU32,
 }
 
 impl<T: TopicsApi> HttpFrontend<T> {
@@ -145,6 +149,7 @@ impl<T: TopicsApi> HttpFrontend<T> {
                 queue,
                 directory,
                 reports,
+                turn: AtomicU32::new(0),
             }),
         });
         listener
@@ -189,11 +194,23 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
         .route("/metrics", get(measured::metrics::<T>))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz::<T>))
+        .route("/openapi.json", get(openapi::serve))
         .route("/v1/services", post(directory::register::<T>).delete(directory::deregister::<T>))
-        .route("/ns", get(queue::namespaces::<T>).post(queue::create_namespace::<T>))
-        .route("/message/enqueue", post(queue::enqueue::<T>))
-        .route("/message/dequeue", post(queue::dequeue::<T>))
-        .route("/message/ack", post(queue::ack::<T>))
+        .route("/ns", get(namespaces::list).post(namespaces::create))
+        .route("/ns/resize", post(namespaces::resize))
+        .route("/ns/delete", post(namespaces::delete))
+        .route("/message/enqueue", post(enqueue::enqueue))
+        .route("/message/dequeue", post(work::dequeue))
+        .route("/message/ack", post(work::ack))
+        .route("/message/extend", post(work::extend))
+        .route("/message/get", post(inspect::get_message))
+        .route("/message/redrive", post(inspect::redrive_message))
+        .route("/message/delete", post(inspect::delete_message))
+        .route("/queue/stats", post(inspect::stats))
+        .route("/queue/peek", post(inspect::peek))
+        .route("/queue/list", post(inspect::list))
+        .route("/queue/redrive", post(inspect::redrive))
+        .route("/queue/purge", post(inspect::purge))
         .route("/observe/tree", get(observe::tree::<T>))
         .route("/observe/explain", get(observe::explain::<T>))
         .route("/observe/alerts", get(observe::alerts::<T>))

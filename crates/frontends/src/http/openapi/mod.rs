@@ -1,0 +1,97 @@
+//! `/openapi.json`: the description of the port. Its parts are the JSON files in this folder.
+
+use axum::response::IntoResponse;
+use http::header::CONTENT_TYPE;
+use serde_json::Value;
+use std::sync::LazyLock;
+
+const PARTS: [&str; 4] = [
+    include_str!("common.json"),
+    include_str!("records.json"),
+    include_str!("queue.json"),
+    include_str!("node.json"),
+];
+
+pub async fn serve() -> impl IntoResponse {
+    static TEXT: LazyLock<String> = LazyLock::new(|| description().to_string());
+    ([(CONTENT_TYPE, "application/json")], TEXT.as_str())
+}
+
+fn description() -> Value {
+    let mut whole = Value::Null;
+    for part in PARTS {
+        merge(&mut whole, serde_json::from_str(part).expect("the tests read these files"));
+    }
+    whole["info"]["version"] = env!("CARGO_PKG_VERSION").into();
+    whole
+}
+
+fn merge(whole: &mut Value, part: Value) {
+    match (whole, part) {
+        (Value::Object(whole), Value::Object(part)) => {
+            for (name, value) in part {
+                merge(whole.entry(name).or_insert(Value::Null), value);
+            }
+        }
+        (whole, part) => *whole = part,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::description;
+    use crate::http::fields::fields_of;
+    use crate::http::queue::{DELIVERY_FIELDS, enqueue, inspect, namespaces, work};
+    use crate::http::{directory, json, observe, records};
+    use std::collections::BTreeSet;
+
+    fn set<'a>(names: &[&'a str]) -> BTreeSet<&'a str> {
+        names.iter().copied().collect()
+    }
+
+    #[test]
+    fn bodies_have_the_fields_that_the_handlers_read() {
+        let description = description();
+        for (schema, fields) in [
+            ("Append", fields_of::<records::Append>()),
+            ("NewRecord", fields_of::<json::InRecord>()),
+            ("Header", fields_of::<json::JsonHeader>()),
+            ("Registration", fields_of::<directory::Registration>()),
+            ("Deregistration", fields_of::<directory::Deregistration>()),
+            ("NewNamespace", fields_of::<namespaces::NewNamespace>()),
+            ("Resize", fields_of::<namespaces::Resize>()),
+            ("WhichNamespace", fields_of::<namespaces::WhichNamespace>()),
+            ("NewMessage", fields_of::<enqueue::NewMessage>()),
+            ("Dequeue", fields_of::<work::Dequeue>()),
+            ("Ack", fields_of::<work::Ack>()),
+            ("ResultRecord", fields_of::<work::ResultRecord>()),
+            ("Extend", fields_of::<work::Extend>()),
+            ("Peek", fields_of::<inspect::Peek>()),
+            ("List", fields_of::<inspect::List>()),
+            ("WhichQueue", fields_of::<inspect::WhichQueue>()),
+            ("WhichMessage", fields_of::<inspect::WhichMessage>()),
+            ("Delivery", &DELIVERY_FIELDS[..]),
+        ] {
+            let described = description["components"]["schemas"][schema]["properties"].as_object();
+            let described: BTreeSet<&str> = described.unwrap().keys().map(String::as_str).collect();
+            assert_eq!(described, set(fields), "{schema}");
+        }
+    }
+
+    #[test]
+    fn queries_have_the_parameters_that_the_handlers_read() {
+        let description = description();
+        for (path, method, fields) in [
+            ("/v1/topics/{topic}/records", "post", fields_of::<records::AppendTo>()),
+            ("/v1/topics/{topic}/records", "get", fields_of::<records::Read>()),
+            ("/observe/tree", "get", fields_of::<observe::TreeQuery>()),
+            ("/observe/explain", "get", fields_of::<observe::ExplainQuery>()),
+        ] {
+            let all = description["paths"][path][method]["parameters"].as_array().unwrap();
+            let described = all.iter().filter(|one| one["in"] == "query");
+            let described: BTreeSet<&str> =
+                described.filter_map(|one| one["name"].as_str()).collect();
+            assert_eq!(described, set(fields), "{method} {path}");
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! What the calls of the queue share: how a request is read, and the form of answers and errors.
+
+use crate::http::body;
+use crate::http::error::HttpError;
+use crate::http::fields::fields_of;
+use crate::http::json::list_of_at_most;
+use crate::http::serve::App;
+use crate::net::authenticator::AuthContext;
+use crate::queue::{QueueClient, QueueRoute};
+use crate::refusal::Refusal;
+use axum::Json;
+use axum::extract::{FromRequest, Request};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use duramen_observe::Call;
+use duramen_state::api::queue::MESSAGES_MAX;
+use duramen_state::api::topics::TopicsApi;
+use http::StatusCode;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Messages in an answer, if the client does not say.
+pub const LIMIT_DEFAULT: u32 = 20;
+
+pub type Answer = Result<Response, QueueFailure>;
+
+/// A request whose body has arrived.
+pub struct QueueCall {
+    pub route: QueueRoute,
+    pub client: QueueClient,
+    pub body: Bytes,
+}
+
+impl<T: TopicsApi> FromRequest<Arc<App<T>>> for QueueCall {
+    type Rejection = QueueFailure;
+
+    async fn from_request(request: Request, app: &Arc<App<T>>) -> Result<Self, QueueFailure> {
+        let (head, body) = request.into_parts();
+        let body = body::read(body, &app.limits).await?;
+        let route = app.queue.clone();
+        let route = route.ok_or_else(|| Refusal::not_now("this node has no work queue"))?;
+        let client = QueueClient {
+            pass: AuthContext::of(&head.extensions).pass(false),
+            forwarded_to: None,
+            on_behalf_of: String::new(),
+            trace: head.extensions.get::<Call>().and_then(|call| call.trace),
+        };
+        Ok(Self { route, client, body })
+    }
+}
+
+/// An error in the form of these paths.
+pub struct QueueFailure(HttpError);
+
+impl<E: Into<HttpError>> From<E> for QueueFailure {
+    fn from(error: E) -> Self {
+        Self(error.into())
+    }
+}
+
+impl IntoResponse for QueueFailure {
+    fn into_response(self) -> Response {
+        let is_namespace = self.0.code == "unknown_namespace";
+        let message = if is_namespace { "invalid namespace" } else { self.0.message.as_str() };
+        let body = Json(json!({ "error": message }));
+        let after = self.0.retry_after_seconds();
+        let mut response = (self.0.status, body).into_response();
+        let headers = response.headers_mut();
+        headers.extend(after.map(|after| (http::header::RETRY_AFTER, after)));
+        response
+    }
+}
+
+/// Waits for an answer as long as the gRPC port does.
+pub async fn in_time<A>(
+    route: &QueueRoute,
+    answer: impl Future<Output = Result<A, Refusal>>,
+) -> Result<A, HttpError> {
+    let late = |_| {
+        let message = "the deadline passed (rpc.request_deadline); the request may have been \
+                       carried out, also in part: ask again";
+        HttpError::new(StatusCode::GATEWAY_TIMEOUT, "deadline", message)
+    };
+    Ok(tokio::time::timeout(2 * route.wait_max, answer).await.map_err(late)??)
+}
+
+/// Reads a request that must be an object.
+pub fn object<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
+    if !body.trim_ascii_start().starts_with(b"{") {
+        return Err(HttpError::invalid("the body is not a JSON object; see /openapi.json"));
+    }
+    parse(body)
+}
+
+/// Reads a request that may have unknown fields.
+///
+/// Their names are read in a second pass: `serde(flatten)` would decode their values, and fail on some.
+pub fn one<Q: DeserializeOwned>(body: &[u8]) -> Result<(Q, Ignored), HttpError> {
+    let request = parse(body)?;
+    // A request may be an array of its values, which has no names.
+    let fields = serde_json::from_slice(body).unwrap_or_default();
+    Ok((request, Ignored::among([fields], fields_of::<Q>())))
+}
+
+/// Reads a list of such requests.
+pub fn list<Q: DeserializeOwned>(body: &[u8]) -> Result<(Vec<Q>, Ignored), HttpError> {
+    let Messages(requests) = parse(body)?;
+    let fields: Vec<Fields> = serde_json::from_slice(body).unwrap_or_default();
+    Ok((requests, Ignored::among(fields, fields_of::<Q>())))
+}
+
+fn parse<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
+    serde_json::from_slice(body).map_err(|error| HttpError::malformed(&error))
+}
+
+struct Messages<Q>(Vec<Q>);
+
+impl<'de, Q: Deserialize<'de>> Deserialize<'de> for Messages<Q> {
+    fn deserialize<D: Deserializer<'de>>(decoder: D) -> Result<Self, D::Error> {
+        list_of_at_most(MESSAGES_MAX, "messages", decoder).map(Self)
+    }
+}
+
+/// The fields of an object, with `None` for `null`.
+type Fields = BTreeMap<String, Option<IgnoredAny>>;
+
+/// The fields of a request that have no meaning here. They do not fail it, and its answer names them.
+pub struct Ignored(pub BTreeSet<String>);
+
+impl Ignored {
+    fn among(fields: impl IntoIterator<Item = Fields>, known: &[&str]) -> Self {
+        let given = fields.into_iter().flatten().filter_map(|(name, value)| value.map(|_| name));
+        Self(given.filter(|name| !known.contains(&name.as_str())).collect())
+    }
+
+    pub fn answer(self, status: StatusCode, body: impl Serialize) -> Response {
+        #[derive(Serialize)]
+        struct Both<B> {
+            #[serde(flatten)]
+            body: B,
+            #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+            ignored: BTreeSet<String>,
+        }
+        (status, Json(Both { body, ignored: self.0 })).into_response()
+    }
+}
+
+/// The number or the name of a namespace.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "a namespace is given by its name or its number")]
+pub enum NamespaceKey {
+    Number(u32),
+    Name(String),
+}
+
+impl From<NamespaceKey> for String {
+    fn from(key: NamespaceKey) -> Self {
+        match key {
+            NamespaceKey::Number(number) => number.to_string(),
+            NamespaceKey::Name(name) => name,
+        }
+    }
+}
+
+/// A time in milliseconds; 0 if there is none.
+pub fn millis(seconds: Option<f64>) -> Result<u64, HttpError> {
+    match seconds.unwrap_or_default() {
+        seconds if seconds >= 0.0 => Ok((seconds * 1e3).ceil() as u64),
+        _ => Err(HttpError::invalid("a time is a number of seconds from 0")),
+    }
+}

@@ -1,0 +1,106 @@
+//! A message as clients get it.
+
+use crate::http::json::Text;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::Payload;
+use duramen_state::api::queue::MessageId;
+use serde::Serialize;
+
+/// The fields of a [`Delivery`]. Workers may send one back as it is, to acknowledge it or to extend its lease.
+pub const FIELDS: [&str; 15] = [
+    "id",
+    "topic",
+    "namespace",
+    "priority",
+    "payload",
+    "metadata",
+    "attempt",
+    "enqueuedMs",
+    "leaseEndsMs",
+    "delayEndsMs",
+    "uniqueKey",
+    "fairnessKey",
+    "traceparent",
+    "dead",
+    "lastFailure",
+];
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Delivery {
+    id: String,
+    topic: String,
+    namespace: u32,
+    priority: i32,
+    payload: Text,
+    metadata: Text,
+    attempt: u32,
+    enqueued_ms: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease_ends_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delay_ends_ms: Option<i64>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    unique_key: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    fairness_key: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    traceparent: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dead: Option<Failure>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_failure: Option<Failure>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Failure {
+    attempts: u32,
+    error: String,
+    time_ms: i64,
+}
+
+impl From<pb::MessageFailure> for Failure {
+    fn from(failure: pb::MessageFailure) -> Self {
+        Self { attempts: failure.attempts, error: failure.error, time_ms: failure.time_ms }
+    }
+}
+
+impl From<pb::DeliveredMessage> for Delivery {
+    fn from(delivered: pb::DeliveredMessage) -> Self {
+        let message = delivered.message.unwrap_or_default();
+        let time = |ms: i64| (ms != 0).then_some(ms);
+        Self {
+            namespace: delivered.id.parse::<MessageId>().map_or(0, |id| id.namespace()),
+            id: delivered.id,
+            topic: message.queue,
+            priority: message.priority,
+            payload: Text(Payload(message.payload)),
+            metadata: Text(Payload(message.metadata)),
+            attempt: delivered.attempt,
+            enqueued_ms: delivered.enqueued_ms,
+            lease_ends_ms: time(delivered.lease_ends_ms),
+            delay_ends_ms: time(delivered.delay_ends_ms),
+            unique_key: message.unique_key,
+            fairness_key: message.fairness_key,
+            traceparent: message.traceparent,
+            dead: delivered.dead.map(Failure::from),
+            last_failure: delivered.last_failure.map(Failure::from),
+        }
+    }
+}
+
+/// An answer with messages.
+#[derive(Serialize)]
+pub struct Deliveries {
+    messages: Vec<Delivery>,
+    /// Where a listing continues.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+}
+
+impl Deliveries {
+    pub fn new(messages: Vec<pb::DeliveredMessage>, next: Option<String>) -> Self {
+        Self { messages: messages.into_iter().map(Delivery::from).collect(), next }
+    }
+}

@@ -1,0 +1,115 @@
+//! `POST /message/enqueue`: one message, or a list of them.
+
+use super::call::{self, Answer, Ignored, NamespaceKey, QueueCall, millis};
+use crate::http::error::HttpError;
+use crate::http::json::Text;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+
+/// New fields have a default, so that an array of the first seven values stays a valid request.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NewMessage {
+    namespace: NamespaceKey,
+    topic: String,
+    priority: Option<i32>,
+    payload: Option<Text>,
+    metadata: Option<Text>,
+    deliver_after_seconds: Option<f64>,
+    ttl_seconds: Option<f64>,
+    #[serde(default)]
+    unique_key: Option<String>,
+    #[serde(default)]
+    fairness_key: Option<String>,
+    #[serde(default)]
+    attempts: Option<u16>,
+    #[serde(default)]
+    traceparent: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Created {
+    status: &'static str,
+    #[serde(flatten)]
+    ids: Ids,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+/// `existed` is left out unless a unique key was taken.
+#[derive(Serialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum Ids {
+    One {
+        msg_id: String,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        existed: bool,
+    },
+    List {
+        msg_ids: Vec<String>,
+        #[serde(skip_serializing_if = "is_all_new")]
+        existed: Vec<bool>,
+    },
+}
+
+fn is_all_new(existed: &[bool]) -> bool {
+    !existed.contains(&true)
+}
+
+pub async fn enqueue(QueueCall { route, mut client, body }: QueueCall) -> Answer {
+    let is_list = is_list(&body);
+    let (request, ignored) = read(&body)?;
+    // Frees its memory before the wait for the disk.
+    drop(body);
+    let pb::EnqueueResponse { mut messages, warnings } = match request.messages.is_empty() {
+        true => pb::EnqueueResponse::default(),
+        false => route.enqueue(request, &mut client).await?,
+    };
+    let ids = if is_list {
+        let (msg_ids, existed) = messages.into_iter().map(|one| (one.id, one.existed)).unzip();
+        Ids::List { msg_ids, existed }
+    } else {
+        let message = messages.pop().unwrap_or_default();
+        Ids::One { msg_id: message.id, existed: message.existed }
+    };
+    Ok(ignored.answer(StatusCode::CREATED, Created { status: "created", ids, warnings }))
+}
+
+/// Whether a body is a list of messages. An array of the values of one message begins with its namespace.
+fn is_list(body: &[u8]) -> bool {
+    let rest = body.trim_ascii_start().strip_prefix(b"[");
+    rest.is_some_and(|rest| matches!(rest.trim_ascii_start().first(), Some(b'{' | b']')))
+}
+
+/// The messages in a body.
+pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, Ignored), HttpError> {
+    let (all, ignored): (Vec<NewMessage>, _) = match is_list(body) {
+        true => call::list(body)?,
+        false => call::one(body).map(|(one, ignored)| (vec![one], ignored))?,
+    };
+    let mut request = pb::EnqueueRequest::default();
+    let bytes = |text: Option<Text>| text.map(|text| text.0.0).unwrap_or_default();
+    for asked in all {
+        let namespace = String::from(asked.namespace);
+        if !request.messages.is_empty() && namespace != request.namespace {
+            return Err(HttpError::invalid(
+                "the messages of a list have the same namespace: send a request for each namespace",
+            ));
+        }
+        request.namespace = namespace;
+        request.messages.push(pb::QueueMessage {
+            queue: asked.topic,
+            priority: asked.priority.unwrap_or_default(),
+            payload: bytes(asked.payload),
+            metadata: bytes(asked.metadata),
+            delay_ms: millis(asked.deliver_after_seconds)?,
+            lifetime_ms: millis(asked.ttl_seconds)?,
+            attempts_max: asked.attempts.unwrap_or_default().into(),
+            unique_key: asked.unique_key.unwrap_or_default(),
+            fairness_key: asked.fairness_key.unwrap_or_default(),
+            traceparent: asked.traceparent.unwrap_or_default(),
+        });
+    }
+    Ok((request, ignored))
+}

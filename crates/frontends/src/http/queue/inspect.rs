@@ -1,0 +1,197 @@
+//! Shows, sends back and removes messages without a lease: all of a queue below `/queue/`, one below `/message/`.
+//!
+//! Unknown fields fail these requests. Otherwise a purge that was given an `id` would remove all messages.
+
+use super::call::{self, Answer, LIMIT_DEFAULT, NamespaceKey, QueueCall, in_time};
+use super::delivery::{Deliveries, Delivery};
+use super::namespaces::WhichNamespace;
+use crate::http::error::HttpError;
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_state::api::queue::Sweep;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+#[derive(Serialize)]
+struct Stats {
+    queues: Vec<QueueStats>,
+    shards: Vec<pb::ShardStatus>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct QueueStats {
+    topic: String,
+    ready: u64,
+    delayed: u64,
+    leased: u64,
+    waiting_workers: u64,
+    ready_for_ms: Option<u64>,
+    next_in_ms: Option<u64>,
+}
+
+pub async fn stats(QueueCall { route, mut client, body }: QueueCall) -> Answer {
+    let WhichNamespace { namespace } = call::object(&body)?;
+    let request = pb::DescribeQueuesRequest { namespace: namespace.into() };
+    let described = in_time(&route, route.describe(request, &mut client)).await?;
+    let queues = described.queues.into_iter().map(|status| QueueStats {
+        topic: status.queue,
+        ready: status.ready,
+        delayed: status.delayed,
+        leased: status.leased,
+        waiting_workers: status.waiting_workers,
+        ready_for_ms: status.ready_for_ms,
+        next_in_ms: status.next_in_ms,
+    });
+    Ok(Json(Stats { queues: queues.collect(), shards: described.shards }).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Peek {
+    namespace: NamespaceKey,
+    topic: String,
+    limit: Option<u32>,
+}
+
+pub async fn peek(QueueCall { route, mut client, body }: QueueCall) -> Answer {
+    let Peek { namespace, topic, limit } = call::object(&body)?;
+    let limit = limit.unwrap_or(LIMIT_DEFAULT);
+    let request = pb::PeekQueueRequest { namespace: namespace.into(), queue: topic, limit };
+    let found = in_time(&route, route.peek(request, &mut client)).await?;
+    Ok(Json(Deliveries::new(found.messages, None)).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct List {
+    namespace: NamespaceKey,
+    topic: String,
+    state: ListedState,
+    limit: Option<u32>,
+    from: Option<String>,
+}
+
+#[derive(Deserialize, PartialEq)]
+#[serde(rename_all = "lowercase")]
+enum ListedState {
+    Delayed,
+    Leased,
+}
+
+/// The request in a body of `/queue/list`.
+pub fn read_list(body: &[u8]) -> Result<pb::ListMessagesRequest, HttpError> {
+    let List { namespace, topic, state, limit, from } = call::object(body)?;
+    let wrong = || HttpError::invalid("from is the next of an earlier answer; or leave it out");
+    Ok(pb::ListMessagesRequest {
+        namespace: namespace.into(),
+        queue: topic,
+        leased: state == ListedState::Leased,
+        limit: limit.unwrap_or(LIMIT_DEFAULT),
+        from: from.map(|text| position(&text).ok_or_else(wrong)).transpose()?,
+    })
+}
+
+pub async fn list(QueueCall { route, mut client, body }: QueueCall) -> Answer {
+    let request = read_list(&body)?;
+    let found = in_time(&route, route.list(request, &mut client)).await?;
+    Ok(Json(Deliveries::new(found.messages, found.next.map(position_text))).into_response())
+}
+
+/// A text, because JavaScript would round the numbers.
+fn position_text(pb::ListPosition { shard, leader, due, place }: pb::ListPosition) -> String {
+    format!("{shard}.{leader}.{due}.{place}")
+}
+
+fn position(text: &str) -> Option<pb::ListPosition> {
+    let mut parts = text.splitn(4, '.');
+    Some(pb::ListPosition {
+        shard: parts.next()?.parse().ok()?,
+        leader: parts.next()?.parse().ok()?,
+        due: parts.next()?.parse().ok()?,
+        place: parts.next()?.parse().ok()?,
+    })
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WhichQueue {
+    namespace: NamespaceKey,
+    topic: String,
+}
+
+pub async fn purge(call: QueueCall) -> Answer {
+    sweep_queue(call, Sweep::Purge).await
+}
+
+pub async fn redrive(call: QueueCall) -> Answer {
+    sweep_queue(call, Sweep::Redrive).await
+}
+
+async fn sweep_queue(QueueCall { route, mut client, body }: QueueCall, sweep: Sweep) -> Answer {
+    let WhichQueue { namespace, topic } = call::object(&body)?;
+    let request = pb::SweepQueueRequest { namespace: namespace.into(), queue: topic };
+    Ok(swept(in_time(&route, route.sweep(request, sweep, &mut client)).await?))
+}
+
+fn swept(answer: pb::SweepQueueResponse) -> Response {
+    Json(json!({ "count": answer.messages })).into_response()
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WhichMessage {
+    id: String,
+    namespace: Option<NamespaceKey>,
+    topic: Option<String>,
+}
+
+fn message_request(body: &[u8]) -> Result<pb::MessageRequest, HttpError> {
+    let WhichMessage { id, namespace, topic } = call::object(body)?;
+    let namespace = namespace.map(String::from).unwrap_or_default();
+    Ok(pb::MessageRequest { namespace, queue: topic.unwrap_or_default(), id })
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Found {
+    message: Delivery,
+    current_topic: String,
+}
+
+pub async fn get_message(QueueCall { route, mut client, body }: QueueCall) -> Answer {
+    let request = message_request(&body)?;
+    let found = in_time(&route, route.message(request, &mut client)).await?;
+    let current_topic = found.current_queue.clone();
+    Ok(Json(Found { message: found.into(), current_topic }).into_response())
+}
+
+pub async fn delete_message(call: QueueCall) -> Answer {
+    sweep_message(call, Sweep::Purge).await
+}
+
+pub async fn redrive_message(call: QueueCall) -> Answer {
+    sweep_message(call, Sweep::Redrive).await
+}
+
+async fn sweep_message(QueueCall { route, mut client, body }: QueueCall, sweep: Sweep) -> Answer {
+    let request = message_request(&body)?;
+    Ok(swept(in_time(&route, route.sweep_message(request, sweep, &mut client)).await?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_position_survives_its_text((shard, leader, due, place) in any::<(u32, u64, i64, u32)>()) {
+            let original = pb::ListPosition { shard, leader, due, place };
+            let text = position_text(original);
+            prop_assert_eq!(position(&text), Some(original));
+            prop_assert_eq!(position(&format!("{text}.0")), None);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! `/ns`, `/ns/resize` and `/ns/delete`.
+
+use super::call::{self, Answer, NamespaceKey, QueueCall, in_time};
+use axum::Json;
+use axum::response::IntoResponse;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+/// Namespaces that `GET /ns` lists.
+const LISTED_MAX: usize = 100;
+
+#[derive(Deserialize)]
+pub struct NewNamespace {
+    name: String,
+    #[serde(default)]
+    shards: Option<u32>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Namespace {
+    id: u32,
+    name: String,
+    shards: u32,
+    draining_shards: u32,
+}
+
+impl From<pb::Namespace> for Namespace {
+    fn from(pb::Namespace { id, name, shards, draining_shards }: pb::Namespace) -> Self {
+        Self { id, name, shards, draining_shards }
+    }
+}
+
+pub async fn create(QueueCall { route, client, body }: QueueCall) -> Answer {
+    let (NewNamespace { name, shards }, ignored) = call::one(&body)?;
+    let request = pb::CreateNamespaceRequest { name, shards: shards.unwrap_or(1) };
+    let created = route.create_namespace(request, &client).await?;
+    Ok(match shards {
+        // A namespace that existed may have another number than the request.
+        Some(_) => ignored.answer(StatusCode::OK, Namespace::from(created)),
+        None => ignored.answer(StatusCode::OK, json!({ "id": created.id, "name": created.name })),
+    })
+}
+
+pub async fn list(QueueCall { route, client, .. }: QueueCall) -> Answer {
+    let all = route.namespaces(&client)?.into_iter().take(LISTED_MAX);
+    let all = all.map(|known| json!({ "namespace": known.id, "name": known.name }));
+    Ok(Json(json!({ "namespaces": all.collect::<Vec<_>>() })).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Resize {
+    namespace: NamespaceKey,
+    shards: u32,
+}
+
+pub async fn resize(QueueCall { route, mut client, body }: QueueCall) -> Answer {
+    let Resize { namespace, shards } = call::object(&body)?;
+    let request = pb::ResizeNamespaceRequest { name: namespace.into(), shards };
+    let resized = in_time(&route, route.resize_namespace(request, &mut client)).await?;
+    Ok(Json(Namespace::from(resized)).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WhichNamespace {
+    pub(super) namespace: NamespaceKey,
+}
+
+pub async fn delete(QueueCall { route, client, body }: QueueCall) -> Answer {
+    let WhichNamespace { namespace } = call::object(&body)?;
+    let request = pb::DeleteNamespaceRequest { name: namespace.into() };
+    in_time(&route, route.delete_namespace(request, &client)).await?;
+    Ok(Json(json!({ "status": "ok" })).into_response())
+}

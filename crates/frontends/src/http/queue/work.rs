@@ -1,0 +1,150 @@
+//! The calls of a worker: `POST /message/dequeue`, `/message/ack` and `/message/extend`.
+
+use super::call::{self, Answer, Ignored, LIMIT_DEFAULT, NamespaceKey, QueueCall, millis};
+use super::delivery::{self, Deliveries};
+use crate::http::error::HttpError;
+use crate::http::json::Text;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_state::api::queue::LEASE_DEFAULT;
+use http::StatusCode;
+use pb::settled_message::Verdict;
+use serde::{Deserialize, Serialize};
+
+/// How long to wait for a message, if the client does not say (unit: seconds).
+const WAIT_DEFAULT: f64 = 30.0;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Dequeue {
+    namespace: NamespaceKey,
+    topic: String,
+    limit: Option<u32>,
+    timeout_seconds: Option<f64>,
+    lease_seconds: Option<f64>,
+}
+
+pub async fn dequeue(QueueCall { route, mut client, body }: QueueCall) -> Answer {
+    let (asked, ignored): (Dequeue, _) = call::one(&body)?;
+    drop(body);
+    let request = pb::DequeueRequest {
+        namespace: asked.namespace.into(),
+        queue: asked.topic,
+        limit: asked.limit.unwrap_or(LIMIT_DEFAULT),
+        wait_ms: millis(Some(asked.timeout_seconds.unwrap_or(WAIT_DEFAULT)))?,
+        lease_ms: millis(asked.lease_seconds)?,
+    };
+    let messages = route.dequeue(request, &mut client).await?.messages;
+    let status = if messages.is_empty() { StatusCode::NOT_FOUND } else { StatusCode::OK };
+    Ok(ignored.answer(status, Deliveries::new(messages, None)))
+}
+
+/// New fields have a default, so that an array of the first two values stays a valid request.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Ack {
+    id: String,
+    ack: bool,
+    #[serde(default)]
+    attempt: Option<u32>,
+    #[serde(default)]
+    delay_seconds: Option<f64>,
+    #[serde(default)]
+    error: Option<String>,
+    #[serde(default)]
+    release: Option<bool>,
+    #[serde(default)]
+    produce: Option<ResultRecord>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ResultRecord {
+    topic: String,
+    partition: Option<u32>,
+    key: Option<Text>,
+    value: Option<Text>,
+}
+
+impl Ack {
+    fn settled(self, ignored: &mut Ignored) -> Result<pb::SettledMessage, HttpError> {
+        let Self { id, ack, attempt, delay_seconds, error, release, produce } = self;
+        let of_return = [delay_seconds.map(|_| "delaySeconds"), error.as_ref().map(|_| "error")];
+        let mut of_return = of_return.into_iter().flatten();
+        if !ack && produce.is_some() {
+            return Err(HttpError::invalid(r#"produce needs "ack": true"#));
+        }
+        let (verdict, error) = match (ack, release.unwrap_or_default()) {
+            (true, false) => {
+                // No error: the work is done, and earlier versions accept these fields too.
+                ignored.0.extend(of_return.map(str::to_owned));
+                (Verdict::Done(true), None)
+            }
+            (false, false) => (Verdict::ReturnAfterMs(millis(delay_seconds)?), error),
+            (false, true) if of_return.next().is_none() => (Verdict::Release(true), None),
+            (_, true) => {
+                let message = r#"release needs "ack": false, without delaySeconds and error"#;
+                return Err(HttpError::invalid(message));
+            }
+        };
+        let bytes = |text: Option<Text>| text.map(|text| text.0.0);
+        let produce = produce.map(|ResultRecord { topic, partition, key, value }| {
+            pb::ProducedResult { topic, partition, key: bytes(key), value: bytes(value) }
+        });
+        let (attempt, error) = (attempt.unwrap_or_default(), error.unwrap_or_default());
+        Ok(pb::SettledMessage { id, attempt, verdict: Some(verdict), produce, error })
+    }
+}
+
+/// The verdicts in a body of `/message/ack`.
+pub fn read_acks(body: &[u8]) -> Result<(Vec<pb::SettledMessage>, Ignored), HttpError> {
+    let (asked, mut ignored): (Vec<Ack>, _) = call::list(body)?;
+    let messages = asked.into_iter().map(|ack| ack.settled(&mut ignored));
+    Ok((messages.collect::<Result<_, _>>()?, ignored))
+}
+
+pub async fn ack(call: QueueCall) -> Answer {
+    let (messages, ignored) = read_acks(&call.body)?;
+    settle(call, messages, ignored).await
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Extend {
+    id: String,
+    attempt: Option<u32>,
+    lease_seconds: Option<f64>,
+}
+
+pub async fn extend(call: QueueCall) -> Answer {
+    let (asked, ignored): (Vec<Extend>, _) = call::list(&call.body)?;
+    let mut messages = Vec::new();
+    for Extend { id, attempt, lease_seconds } in asked {
+        let lease_ms = Some(millis(lease_seconds)?).filter(|ms| *ms > 0);
+        let verdict = Some(Verdict::ExtendMs(lease_ms.unwrap_or(LEASE_DEFAULT.as_millis() as u64)));
+        let attempt = attempt.unwrap_or_default();
+        messages.push(pb::SettledMessage { id, attempt, verdict, ..Default::default() });
+    }
+    settle(call, messages, ignored).await
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Settled {
+    status: &'static str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    without_effect: Vec<String>,
+}
+
+async fn settle(
+    QueueCall { route, mut client, body }: QueueCall,
+    messages: Vec<pb::SettledMessage>,
+    mut ignored: Ignored,
+) -> Answer {
+    drop(body);
+    ignored.0.retain(|name| !delivery::FIELDS.contains(&name.as_str()));
+    let ids: Vec<String> = messages.iter().map(|message| message.id.clone()).collect();
+    let settled = route.settle(pb::SettleRequest { messages }, &mut client).await?.settled;
+    let without_effect = ids.into_iter().zip(settled).filter(|(_, settled)| !settled);
+    let without_effect = without_effect.map(|(id, _)| id).collect();
+    Ok(ignored.answer(StatusCode::OK, Settled { status: "ok", without_effect }))
+}

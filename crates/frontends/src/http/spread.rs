@@ -1,0 +1,149 @@
+//! Appends the records of one request to several partitions, and says what became of each part.
+
+use super::error::HttpError;
+use super::records::Appended;
+use super::serve::App;
+use crate::net::authenticator::AuthContext;
+use crate::refusal::Refusal;
+use crate::route::{NotTaken, ToAppend};
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use duramen_client::partition_of_key;
+use duramen_model::Record;
+use duramen_observe::Call;
+use duramen_state::api::partition::ProduceError;
+use duramen_state::api::topics::TopicsApi;
+use http::StatusCode;
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use tokio::time::{Instant, timeout_at};
+
+/// A request whose records may go to several partitions.
+pub struct Spread<'a> {
+    pub topic: &'a str,
+    /// False: keys do not count.
+    pub by_key: bool,
+    /// As in [`crate::route::Route::append`].
+    pub forward_for: Option<&'a str>,
+    pub auth: &'a AuthContext,
+    pub call: Call,
+}
+
+/// What became of the records for one partition.
+struct Part {
+    partition: u32,
+    /// Their places in the request.
+    places: Vec<usize>,
+    result: Result<Appended, NotTaken>,
+}
+
+#[derive(Serialize)]
+struct ShownPart<'a> {
+    partition: u32,
+    records: &'a [usize],
+    outcome: &'static str,
+    #[serde(flatten)]
+    appended: Option<&'a Appended>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<Value>,
+}
+
+#[derive(Serialize)]
+struct Stored<'a> {
+    partitions: Vec<ShownPart<'a>>,
+}
+
+/// Appends each record to its partition, and waits for all of them.
+pub async fn append<T: TopicsApi>(
+    app: &App<T>,
+    Spread { topic, by_key, forward_for, auth, call }: Spread<'_>,
+    records: Vec<Record>,
+) -> Result<Response, HttpError> {
+    let (route, partitions) = (&app.route, partitions(&app.route.topics, topic)?);
+    // Once for the whole request, so that a quota never rejects only some of its parts.
+    route.quotas.admit(Some(auth), || records.iter().map(Record::len_bytes).sum())?;
+    let in_turn = app.turn.fetch_add(1, Ordering::Relaxed) % partitions;
+    let mut split: BTreeMap<u32, (Vec<usize>, Vec<Record>)> = BTreeMap::new();
+    for (place, record) in records.into_iter().enumerate() {
+        let key = record.key.as_deref().filter(|_| by_key);
+        let partition = key.map_or(in_turn, |key| partition_of_key(key, partitions));
+        let (places, records) = split.entry(partition).or_default();
+        places.push(place);
+        records.push(record);
+    }
+    let proposed: Vec<_> = {
+        let _for_it = app.calls.enter(call);
+        let propose = |(partition, (places, records))| {
+            let what = ToAppend::Records(records);
+            let pending = route.append_admitted(topic, partition, what, forward_for, Some(auth));
+            (partition, places, pending)
+        };
+        split.into_iter().map(propose).collect()
+    };
+    let deadline = Instant::now() + app.limits.request_deadline;
+    let mut parts = Vec::new();
+    for (partition, places, pending) in proposed {
+        let result = match pending {
+            Ok(pending) => {
+                let ack =
+                    timeout_at(deadline, pending).await.unwrap_or(Err(ProduceError::Deadline));
+                ack.map(Appended::from).map_err(|error| route.with_address(error).into())
+            }
+            Err(error) => Err(error),
+        };
+        parts.push(Part { partition, places, result });
+    }
+    Ok(answer(&parts))
+}
+
+/// How many partitions a topic has. An outdated number would separate records that have the same key.
+fn partitions(topics: &impl TopicsApi, topic: &str) -> Result<u32, Refusal> {
+    let known = topics.is_current().then(|| topics.topic(topic)).flatten();
+    known.map(|view| view.partitions.len() as u32).filter(|count| *count > 0).ok_or_else(|| {
+        Refusal::unavailable("this node does not know the topic's partitions yet: ask again")
+    })
+}
+
+fn answer(parts: &[Part]) -> Response {
+    let partitions: Vec<ShownPart<'_>> = parts.iter().map(Part::shown).collect();
+    let failed = parts.iter().filter_map(|part| Some((part, part.result.as_ref().err()?)));
+    // An unknown outcome first: every other error tells clients that nothing was stored.
+    let Some((part, error)) = failed.min_by_key(|(_, error)| is_definite(error)) else {
+        return Json(Stored { partitions }).into_response();
+    };
+    let error = if parts.iter().any(|part| part.result.is_ok()) {
+        // Not the part's own status: after 429 and 503 clients send the whole request again.
+        let message = format!(
+            "only some of the records are stored; send again only those that `partitions` lists \
+             with an error. Partition {}: {error}",
+            part.partition
+        );
+        HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "partly_stored", message)
+    } else {
+        error.clone().into()
+    };
+    error.into_response_with(json!({ "partitions": partitions }))
+}
+
+fn is_definite(error: &NotTaken) -> bool {
+    !matches!(error, NotTaken::Produce(error) if !error.is_definite())
+}
+
+impl Part {
+    fn shown(&self) -> ShownPart<'_> {
+        let outcome = match &self.result {
+            Ok(_) => "stored",
+            Err(error) if is_definite(error) => "rejected",
+            Err(_) => "unknown",
+        };
+        ShownPart {
+            partition: self.partition,
+            records: &self.places,
+            outcome,
+            appended: self.result.as_ref().ok(),
+            error: self.result.as_ref().err().map(|error| HttpError::from(error.clone()).json()),
+        }
+    }
+}
