@@ -1,10 +1,11 @@
 //! Shows a command's progress on standard error, if that is a terminal.
 
+use duramen::model::escape;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::time::Duration;
 
 /// A line that is redrawn; nothing if standard error is no terminal.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Progress {
     bar: ProgressBar,
     records: u64,
@@ -38,6 +39,11 @@ impl Progress {
         if !self.bar.is_hidden() {
             self.bar.set_message(format!("{} records", self.records));
         }
+    }
+
+    /// Prints a note above the line, with its control characters escaped.
+    pub fn note(&self, text: &str) {
+        self.bar.suspend(|| eprintln!("note: {}", escape::one_line(text)));
     }
 
     /// Removes the line, before other output follows.

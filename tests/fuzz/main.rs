@@ -140,7 +140,7 @@ macro_rules! replays {
     };
 }
 
-replays!(batch frame index recovery store catalogue placement peer files http kafka settings policy
+replays!(batch frame index recovery store catalogue placement peer files input http kafka settings policy
     model records token certificate forwarded);
 
 #[test]

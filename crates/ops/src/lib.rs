@@ -7,6 +7,8 @@ pub mod audit;
 pub mod build_info;
 pub mod crash;
 pub mod data_dir;
+#[doc(hidden)]
+pub mod input;
 pub mod logger;
 pub mod notify;
 pub mod settings;

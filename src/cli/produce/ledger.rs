@@ -1,7 +1,7 @@
 //! The outcome of everything that was sent, in the order of the input. Pure.
 //!
 //! Invariant: the totals count acknowledged lines from the first on,
-//! without a gap. So their number is the line after which to continue.
+//! without a gap. So their last line is the one after which to continue.
 
 use super::encode::{Encoded, Largest};
 use duramen::model::{Durability, Offset};
@@ -14,6 +14,8 @@ pub struct Totals {
     pub records: u64,
     /// Their size in the input (unit: bytes).
     pub input_bytes: u64,
+    /// The last one's last line.
+    pub last_line: u64,
     /// The first one's offset.
     pub first: Option<Offset>,
     /// The last one's offset, in its partition.
@@ -32,6 +34,7 @@ pub struct Sent {
     records: u64,
     input_bytes: u64,
     largest: Largest,
+    last_line: u64,
 }
 
 #[derive(Debug, Default)]
@@ -79,8 +82,8 @@ impl Ledger {
     /// Notes that a run is sent, after all others.
     pub fn sent(&mut self, encoded: &Encoded) -> Sent {
         self.open_records += encoded.records;
-        let Encoded { records, input_bytes, largest, .. } = *encoded;
-        Sent { records, input_bytes, largest }
+        let Encoded { records, input_bytes, largest, last_line, .. } = *encoded;
+        Sent { records, input_bytes, largest, last_line }
     }
 
     /// Notes the outcome of a run, after those of all earlier runs.
@@ -112,6 +115,7 @@ impl Ledger {
         let totals = &mut self.totals;
         totals.records += sent.records;
         totals.input_bytes += sent.input_bytes;
+        totals.last_line = sent.last_line;
         for Delivered { ack, partition } in delivered {
             totals.is_spread |= totals.partition.is_some_and(|known| known != partition);
             totals.partition = Some(partition);
@@ -135,7 +139,7 @@ mod tests {
     fn batch(records: u64) -> Encoded {
         let batches = vec![(None, Bytes::from_static(b"batch"))];
         let largest = Largest { line: records, bytes: 10 };
-        Encoded { batches, records, input_bytes: records * 10, largest }
+        Encoded { batches, records, input_bytes: records * 10, largest, last_line: records }
     }
 
     fn stored(base: u64, durability: Durability) -> Result<Delivered, ClientError> {

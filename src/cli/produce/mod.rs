@@ -1,8 +1,11 @@
-//! `duramen produce`: appends lines or values as records.
+//! `duramen produce`: appends lines, values or the rows of a file as records.
 
 mod encode;
+mod file;
 mod ledger;
 mod lines;
+mod notes;
+mod report;
 mod send;
 
 pub(super) use lines::LineSplitter;
@@ -16,12 +19,14 @@ use clap::{ArgGroup, Args};
 use duramen::guards::chance_of_machine;
 use duramen::log::batch::Compression;
 use duramen::model::{Clock, SystemClock};
+use duramen::ops::input::{Format, Reader};
 use duramen::ops::settings::ByteSize;
 use duramen::wire::client::{ClusterClient, ProducerOptions};
-use encode::{EncodeOptions, Input, Spread};
-use ledger::{Ledger, Totals};
+use encode::{By, EncodeOptions, Input, Spread};
+use file::FileArgs;
+use ledger::Ledger;
+use report::{as_json, as_sentence, with_place};
 use send::Sending;
-use serde_json::json;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -33,11 +38,12 @@ use std::time::Duration;
 /// Arguments of `duramen produce`.
 #[derive(Debug, Args)]
 #[command(
-    group = ArgGroup::new("keys").args(["record_key", "key_separator"]),
+    group = ArgGroup::new("keys").args(["record_key", "key_separator", "key_field"]),
+    group = ArgGroup::new("keyed").multiple(true).args(["record_key", "key_separator", "key_field", "input"]),
     after_help = "\
-Each line is a record: all bytes before the newline. The last line needs no newline. Lines are
-appended in order. If a line cannot be stored, or the connection is lost, the error says how many
-records are acknowledged, and from which line to continue."
+Without --input, each line is a record: all bytes before the newline. The last line needs no
+newline. Lines are appended in order. If one cannot be stored, or the connection is lost, the error
+says how many records are acknowledged, and from which line to continue."
 )]
 pub struct ProduceArgs {
     /// The topic.
@@ -76,8 +82,9 @@ pub struct ProduceArgs {
     json: bool,
     /// The partition for the records: its number; `key`, to choose it by the record's key as
     /// Kafka's Java client does; or `any`, to use all partitions in turn. Records without a key also use
-    /// them in turn. Records keep their order within a partition [default: 0].
-    #[arg(long, value_name = "N|key|any", value_parser = partition, requires_if("key", "keys"))]
+    /// them in turn. Records keep their order within a partition [default: 0; with --key-field
+    /// `key`; with --input records each record's own].
+    #[arg(long, value_name = "N|key|any", value_parser = partition, requires_if("key", "keyed"))]
     partition: Option<Partition>,
     /// How long to retry a batch, with new leaders if necessary.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_duration)]
@@ -92,6 +99,8 @@ pub struct ProduceArgs {
     forward: bool,
     #[command(flatten)]
     cluster: ClusterAddress,
+    #[command(flatten)]
+    format: FileArgs,
 }
 
 /// Which partition lines go to.
@@ -102,15 +111,39 @@ enum Partition {
     Key,
     /// Each in turn.
     Any,
+    /// The one that an exported record names.
+    Own,
 }
 
 impl ProduceArgs {
+    /// The partition that was asked for, or that follows from the input.
+    fn chosen(&self) -> Option<Partition> {
+        let is_export = self.format.format() == Some(Format::Records);
+        let by_field = self.format.has_key_field().then_some(Partition::Key);
+        self.partition.or(by_field).or(is_export.then_some(Partition::Own))
+    }
+
+    /// Rejects flags that do not go together.
+    fn check(&self) -> Result<(), Failure> {
+        let (has_key, has_separator) = (self.record_key.is_some(), self.key_separator.is_some());
+        self.format.check(has_key, has_separator)?;
+        let has_keys = has_key
+            || has_separator
+            || self.format.has_key_field()
+            || self.format.format() == Some(Format::Records);
+        if self.partition == Some(Partition::Key) && !has_keys {
+            return Err(Failure::new(Class::BadInput, "--partition key needs keys")
+                .advice("give --key-field for csv and jsonl, or --key-separator for lines"));
+        }
+        Ok(())
+    }
+
     /// The one partition for all records; `None`: they are spread.
     fn number(&self) -> Option<u32> {
-        match self.partition {
+        match self.chosen() {
             None => Some(0),
             Some(Partition::Number(number)) => Some(number),
-            Some(Partition::Key | Partition::Any) => None,
+            Some(Partition::Key | Partition::Any | Partition::Own) => None,
         }
     }
 }
@@ -141,6 +174,7 @@ fn positive_duration(text: &str) -> Result<Duration, String> {
 
 /// Appends all lines or values.
 pub fn run(args: ProduceArgs) -> Result<(), Failure> {
+    args.check()?;
     let (input, progress) = open(&args)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let began = clock.monotonic();
@@ -195,6 +229,7 @@ async fn send(
         headers: args.headers.clone(),
         spread: spread(&cluster, args).await?,
         compression: args.compression,
+        progress: sending.progress.clone(),
     };
     let mut producer = cluster.producer(
         &args.topic,
@@ -220,13 +255,14 @@ async fn spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<Sp
         return Ok(None);
     }
     let known = cluster.partitions(topic).await.and_then(NonZeroU32::new);
-    let spread = |partitions, by_key| {
+    let spread = |partitions, by| {
         let turn = (chance_of_machine().next_u64() >> 32) as u32;
-        Some(Spread { partitions, by_key, turn })
+        Some(Spread { partitions, by, turn })
     };
-    match (args.partition, known) {
-        (Some(Partition::Key), Some(partitions)) => Ok(spread(partitions, true)),
-        (Some(Partition::Key), None) => {
+    match (args.chosen(), known) {
+        (Some(Partition::Key), Some(partitions)) => Ok(spread(partitions, By::Key)),
+        (Some(Partition::Own), Some(partitions)) => Ok(spread(partitions, By::Record)),
+        (Some(Partition::Key | Partition::Own), None) => {
             let error = format!("no node knows how many partitions {topic} has");
             Err(Failure::new(Class::Temporary, error).advice(format!(
                 "`duramen topic list` shows whether the topic exists, `duramen topic create \
@@ -234,7 +270,7 @@ async fn spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<Sp
             )))
         }
         // If no node knows the topic, the error for the first batch explains it best.
-        (Some(_), known) => Ok(known.and_then(|partitions| spread(partitions, false))),
+        (Some(_), known) => Ok(known.and_then(|partitions| spread(partitions, By::Turn))),
         (None, known) => {
             if let Some(count) = known.filter(|count| count.get() > 1) {
                 eprintln!(
@@ -254,15 +290,19 @@ fn open(args: &ProduceArgs) -> Result<(Input, Progress), Failure> {
         let values = args.values.iter().cloned().map(OsStringExt::into_vec);
         return Ok((Input::Values(values.collect()), Progress::none()));
     }
+    let input = |bytes: Box<dyn Read + Send>| match args.format.format() {
+        None => Input::Lines(bytes),
+        Some(format) => Input::File(bytes, Box::new(Reader::new(format, &args.format.options()))),
+    };
     let file = &args.file;
     if file == "-" {
         let lines: Box<dyn Read + Send> = Box::new(io::stdin());
         if io::stdin().is_terminal() {
             eprintln!("a line is a record; end with Ctrl-D");
             // A progress line would overwrite what is typed.
-            return Ok((Input::Lines(lines), Progress::none()));
+            return Ok((input(lines), Progress::none()));
         }
-        return Ok((Input::Lines(lines), Progress::begin(None)));
+        return Ok((input(lines), Progress::begin(None)));
     }
     let failed = |error: io::Error| Failure::io(format!("cannot read {file}"), &error);
     let opened = File::open(file).map_err(failed)?;
@@ -271,105 +311,7 @@ fn open(args: &ProduceArgs) -> Result<(Input, Progress), Failure> {
         return Err(Failure::new(Class::BadInput, format!("{file} is a directory")));
     }
     let length = metadata.is_file().then_some(metadata.len());
-    Ok((Input::Lines(Box::new(opened)), Progress::begin(length)))
-}
-
-fn per_second(amount: u64, elapsed: Duration) -> f64 {
-    amount as f64 / elapsed.as_secs_f64().max(1e-6)
-}
-
-fn as_sentence(totals: Totals, elapsed: Duration) -> String {
-    let (Some(first), Some(last), Some(durability)) =
-        (totals.first, totals.last, totals.durability)
-    else {
-        return "acknowledged 0 records: there was nothing to read".into();
-    };
-    let records = if totals.records == 1 { "record" } else { "records" };
-    let place = if totals.is_spread {
-        "over several partitions".into()
-    } else {
-        format!("at offsets {first}..={last}")
-    };
-    format!(
-        "acknowledged {} {records} ({}) {place}, durability {durability}, \
-         {:.0} records/s, {}/s",
-        totals.records,
-        ByteSize(totals.input_bytes).approximate(),
-        per_second(totals.records, elapsed),
-        ByteSize(per_second(totals.input_bytes, elapsed) as u64).approximate(),
-    )
-}
-
-fn as_json(topic: &str, totals: Totals, elapsed: Duration, complete: bool) -> String {
-    let object = json!({
-        "topic": topic,
-        "complete": complete,
-        "records": totals.records,
-        "bytes": totals.input_bytes,
-        "first_offset": totals.first.filter(|_| !totals.is_spread).map(|offset| offset.0),
-        "last_offset": totals.last.filter(|_| !totals.is_spread).map(|offset| offset.0),
-        "durability": totals.durability.map(|durability| durability.name()),
-        "elapsed_seconds": elapsed.as_secs_f64(),
-        "records_per_second": per_second(totals.records, elapsed),
-    });
-    format!("{object}\n")
-}
-
-/// Adds to a failure what was acknowledged, and how to go on.
-fn with_place(
-    failure: Failure,
-    totals: Totals,
-    unknown: u64,
-    is_input_bad: bool,
-    args: &ProduceArgs,
-) -> Failure {
-    if totals.records == 0 && unknown == 0 && !is_input_bad {
-        return failure;
-    }
-    let mut place = match totals.records {
-        0 if unknown > 0 => "no record is acknowledged".into(),
-        0 => "no record is stored".into(),
-        1 => "acknowledged 1 record".into(),
-        records => format!("acknowledged {records} records"),
-    };
-    if let (Some(first), Some(last), false) = (totals.first, totals.last, totals.is_spread) {
-        place += &format!(" at offsets {first}..={last}");
-    }
-    let mut advice = Vec::new();
-    if unknown > 0 {
-        let were = if unknown == 1 { "was" } else { "were" };
-        place += &format!("; {unknown} {were} sent without an answer and may be stored");
-        let which = match args.number() {
-            None => " -o -5000 (the last ones of each partition)".into(),
-            Some(partition) => {
-                let from = totals.last.map_or("start".into(), |last| last.next().to_string());
-                let partition = match partition {
-                    0 => String::new(),
-                    partition => format!(" --partition {partition}"),
-                };
-                format!("{partition} -o {from}")
-            }
-        };
-        advice.push("wait until `duramen explain node` finds nothing wrong: they can still appear until then".into());
-        advice.push(format!("see which of them are stored: duramen consume {}{which}", args.topic));
-    }
-    if is_input_bad {
-        // First what to do about the line, then how to go on.
-        advice.extend(failure.advice.clone());
-    }
-    let line = totals.records + 1;
-    let source = match args.file.as_str() {
-        _ if !args.values.is_empty() => "the values",
-        "-" => "the input",
-        file => file,
-    };
-    let stored = if unknown == 0 { "" } else { ", without the lines that are stored already" };
-    advice.push(format!("then continue with line {line} of {source}{stored}"));
-    if !is_input_bad {
-        advice.extend(failure.advice);
-    }
-    let cause = failure.cause.map_or(place.clone(), |cause| format!("{cause}\n{place}"));
-    Failure { cause: Some(cause), advice: Some(advice.join("\n")), ..failure }
+    Ok((input(Box::new(opened)), Progress::begin(length)))
 }
 
 #[cfg(test)]
@@ -377,59 +319,6 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
     use clap::Parser;
-    use duramen::model::{Durability, Offset};
-
-    fn totals() -> Totals {
-        Totals {
-            records: 1000,
-            input_bytes: 2 << 20,
-            first: Some(Offset(5)),
-            last: Some(Offset(1004)),
-            partition: Some(0),
-            is_spread: false,
-            durability: Some(Durability::Fsync),
-        }
-    }
-
-    fn args() -> ProduceArgs {
-        let cli = Cli::try_parse_from(["duramen", "produce", "log", "-f", "words"]).unwrap();
-        let Some(Command::Produce(args)) = cli.command else { panic!("produce was asked for") };
-        args
-    }
-
-    #[test]
-    fn the_last_line_tells_what_is_safe_and_how_safe() {
-        assert_eq!(
-            as_sentence(totals(), Duration::from_secs(2)),
-            "acknowledged 1000 records (2.0 MiB) at offsets 5..=1004, durability fsync, \
-             500 records/s, 1.0 MiB/s"
-        );
-    }
-
-    #[test]
-    fn a_failure_tells_how_many_are_acknowledged_and_where_to_go_on() {
-        let failure = Failure::new(Class::Unavailable, "the connection was lost").cause("reset");
-        let failure = with_place(failure, totals(), 40, false, &args());
-        let text = failure.to_string();
-        assert!(text.contains("acknowledged 1000 records at offsets 5..=1004"), "{text}");
-        assert!(text.contains("40 were sent without an answer and may be stored"), "{text}");
-        assert!(text.contains("duramen consume log -o 1005"), "{text}");
-        assert!(
-            text.contains("line 1001 of words, without the lines that are stored already"),
-            "{text}"
-        );
-        assert_eq!(failure.class, Class::Unavailable);
-    }
-
-    #[test]
-    fn the_error_for_a_bad_line_says_what_is_stored_and_where_to_continue() {
-        let failure = || Failure::new(Class::BadInput, "line 1001 is too large").advice("split it");
-        let text = with_place(failure(), totals(), 0, true, &args()).to_string();
-        assert!(text.contains("acknowledged 1000 records"), "{text}");
-        assert!(text.contains("split it\n       then continue with line 1001 of words"), "{text}");
-        let text = with_place(failure(), Totals::default(), 0, true, &args()).to_string();
-        assert!(text.contains("no record is stored") && text.contains("line 1 of words"), "{text}");
-    }
 
     #[test]
     fn values_keys_and_headers_are_arguments() {
@@ -460,12 +349,5 @@ mod tests {
         assert!(refused.contains("--key-separator <TEXT>"), "{refused}");
         let keyed = keyless.into_iter().chain(["--key-separator", ":"]);
         assert!(Cli::try_parse_from(keyed).is_ok());
-    }
-
-    #[test]
-    fn the_summary_for_programs_says_whether_it_is_complete() {
-        let text = as_json("log", totals(), Duration::from_secs(2), false);
-        let object: serde_json::Value = serde_json::from_str(&text).unwrap();
-        assert_eq!((&object["complete"], &object["last_offset"]), (&false.into(), &1004.into()));
     }
 }

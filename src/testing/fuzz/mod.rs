@@ -14,6 +14,7 @@ mod files;
 mod forwarded;
 mod frame;
 mod http;
+mod input;
 mod kafka;
 mod log;
 mod peer;
@@ -119,6 +120,14 @@ pub const TARGETS: &[Target] = &[
         seeds: files::seeds,
         memory_bytes: 16 * KIB,
         memory_per_byte: 256,
+    },
+    Target {
+        name: "input",
+        run: input::run,
+        seeds: input::seeds,
+        // Each record of a CSV file repeats the names of the columns, and the target keeps all records.
+        memory_bytes: MIB,
+        memory_per_byte: 4 * KIB,
     },
     Target {
         name: "http",

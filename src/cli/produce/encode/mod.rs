@@ -1,24 +1,29 @@
-//! Encodes lines or values as record batches. One thread reads and one
+//! Encodes lines, values or files as record batches. One thread reads and one
 //! encodes, so that neither waits for the network, nor the network for them.
 //!
 //! Batches are sent in runs. A run holds consecutive lines, even if keys spread them
 //! over several partitions. So the number of acknowledged lines shows where to continue.
 
+mod writer;
+
 #[cfg(test)]
 mod tests;
 
 use super::lines::LineSplitter;
+use super::notes::LineNotes;
+use crate::cli::progress::Progress;
 use crate::cli::{Class, Failure};
 use bytes::Bytes;
-use duramen::log::batch::{BatchBuilder, BatchError, Compression};
+use duramen::log::batch::Compression;
 use duramen::model::{Clock, SystemClock, Timestamp};
-use duramen::wire::client::partition_of_key;
-use std::collections::BTreeMap;
+use duramen::ops::input::{Entry, InputError, Reader, Sink};
 use std::io::{self, Read};
 use std::num::NonZeroU32;
-use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::thread;
+use std::time::Duration;
 use tokio::sync::mpsc;
+use writer::Writer;
 
 /// How much is read at once.
 const PIECE_BYTES: usize = 256 << 10;
@@ -26,13 +31,17 @@ const PIECE_BYTES: usize = 256 << 10;
 const PIECES_WAITING_MAX: usize = 4;
 /// Runs that may wait to be sent.
 const BATCHES_WAITING_MAX: usize = 2;
-/// The most input in a run, however many batches it has (unit: bytes).
-const RUN_BYTES_MAX: u64 = 16 << 20;
+/// After this silence of the input, rows are no longer held to find a header.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// A longer line exceeds any node's limit, so it is not read further.
+const UNFINISHED_BYTES_MAX: usize = 1 << 30;
 
 /// The source of the records.
 pub enum Input {
     /// Each line is a record.
     Lines(Box<dyn Read + Send>),
+    /// The reader finds the records.
+    File(Box<dyn Read + Send>, Box<Reader>),
     /// Each value is a record, newlines included.
     Values(Vec<Vec<u8>>),
 }
@@ -54,16 +63,28 @@ pub struct EncodeOptions {
     pub spread: Option<Spread>,
     /// How batches are compressed.
     pub compression: Compression,
+    /// Prints the notes.
+    pub progress: Progress,
 }
 
 /// How records are spread over partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Spread {
     pub partitions: NonZeroU32,
-    /// A record with a key goes to that key's partition; all others go to each in turn.
-    pub by_key: bool,
+    pub by: By,
     /// The first partition: random, so that many single records are spread as well.
     pub turn: u32,
+}
+
+/// What chooses a record's partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum By {
+    /// Each partition has its turn.
+    Turn,
+    /// The key; records without one take turns.
+    Key,
+    /// The partition that the record names, or else 0.
+    Record,
 }
 
 /// A run of lines, ready to send.
@@ -77,6 +98,8 @@ pub struct Encoded {
     pub input_bytes: u64,
     /// Its largest line.
     pub largest: Largest,
+    /// The last line of its last record.
+    pub last_line: u64,
 }
 
 /// The largest line of a run, which may exceed a node's limit.
@@ -94,15 +117,16 @@ pub fn start(
 ) -> io::Result<mpsc::Receiver<Result<Encoded, Failure>>> {
     let (pieces, cut) = sync_channel(PIECES_WAITING_MAX);
     let (batches, encoded) = mpsc::channel(BATCHES_WAITING_MAX);
-    let values = match input {
-        Input::Lines(input) => {
-            thread::Builder::new().name("reader".into()).spawn(move || read(input, &pieces))?;
-            Vec::new()
-        }
-        Input::Values(values) => values,
+    let (bytes, reader, values) = match input {
+        Input::Lines(bytes) => (Some(bytes), None, Vec::new()),
+        Input::File(bytes, reader) => (Some(bytes), Some(reader), Vec::new()),
+        Input::Values(values) => (None, None, values),
     };
+    if let Some(bytes) = bytes {
+        thread::Builder::new().name("reader".into()).spawn(move || read(bytes, &pieces))?;
+    }
     thread::Builder::new().name("encoder".into()).spawn(move || {
-        let mut encoder = Encoder::new(&options);
+        let mut encoder = Encoder::new(options, reader);
         let mut send = |encoded| batches.blocking_send(Ok(encoded)).map_err(|_| Stop::Unwanted);
         let mut outcome = encoder.take_values(&values, SystemClock::new().wall(), &mut send);
         if outcome.is_ok() {
@@ -162,16 +186,19 @@ fn encode(
             Err(TryRecvError::Empty) => {
                 // The input pauses: send what there is now, without waiting for more.
                 encoder.flush(send)?;
-                match pieces.recv() {
-                    Ok(piece) => piece,
-                    Err(_) => break,
+                let mut next = pieces.recv_timeout(SILENCE_MAX);
+                if matches!(next, Err(RecvTimeoutError::Timeout)) {
+                    encoder.pause(clock.wall(), send)?;
+                    next = pieces.recv().map_err(Into::into);
                 }
+                let Ok(piece) = next else { break };
+                piece
             }
             Err(TryRecvError::Disconnected) => break,
         };
         let piece = piece.map_err(|error| {
             Stop::Failed(Failure::io(
-                format!("cannot read the input after line {}", encoder.lines),
+                format!("cannot read the input after line {}", encoder.output.writer.last_line),
                 &error,
             ))
         })?;
@@ -180,49 +207,65 @@ fn encode(
     encoder.finish(clock.wall(), send)
 }
 
-/// Splits and encodes. Pure.
-struct Encoder {
-    splitter: LineSplitter,
-    writer: Writer,
-    /// Lines encoded so far.
-    lines: u64,
-}
-
-struct Writer {
-    /// One builder for each partition; only partition 0 if records are not spread.
-    builders: BTreeMap<u32, BatchBuilder>,
-    options: EncodeOptions,
-    records: u64,
-    input_bytes: u64,
-    largest: Largest,
-    /// The next partition in turn.
-    turn: u32,
-}
-
 type Emit<'s> = &'s mut dyn FnMut(Encoded) -> Result<(), Stop>;
 
+impl From<InputError> for Stop {
+    fn from(error: InputError) -> Self {
+        let failure = Failure::new(Class::BadInput, error.to_string());
+        Self::Failed(failure.cause(error.cause).advice(error.advice))
+    }
+}
+
+/// Finds the records in the input, and encodes them.
+struct Encoder {
+    splitter: LineSplitter,
+    /// Takes the place of the splitter, unless the input is plain lines.
+    reader: Option<Box<Reader>>,
+    output: Output,
+}
+
+struct Output {
+    writer: Writer,
+    notes: LineNotes,
+    options: EncodeOptions,
+}
+
+/// Takes the records that a reader finds in one piece.
+struct FileSink<'s> {
+    output: &'s mut Output,
+    now: Timestamp,
+    send: Emit<'s>,
+}
+
+impl Sink for FileSink<'_> {
+    type Error = Stop;
+
+    fn record(&mut self, entry: Entry<'_>) -> Result<(), Stop> {
+        self.output.writer.push(entry, 0, self.now, self.send)
+    }
+
+    fn note(&mut self, text: &str) {
+        self.output.options.progress.note(text);
+    }
+}
+
 impl Encoder {
-    fn new(options: &EncodeOptions) -> Self {
-        let writer = Writer {
-            builders: BTreeMap::new(),
-            options: options.clone(),
-            records: 0,
-            input_bytes: 0,
-            largest: Largest::default(),
-            turn: options.spread.map_or(0, |spread| spread.turn),
-        };
-        Self { splitter: LineSplitter::default(), writer, lines: 0 }
+    fn new(options: EncodeOptions, reader: Option<Box<Reader>>) -> Self {
+        let output = Output { writer: Writer::new(&options), notes: LineNotes::default(), options };
+        Self { splitter: LineSplitter::default(), reader, output }
     }
 
     fn take(&mut self, piece: &[u8], now: Timestamp, send: Emit<'_>) -> Result<(), Stop> {
-        let Self { splitter, writer, lines } = self;
-        splitter.split(piece, |line| {
-            *lines += 1;
-            writer.push(line, 1, now, *lines, send)
-        })?;
+        let Self { splitter, reader, output } = self;
+        if let Some(reader) = reader {
+            // Counted by piece: after decoding, a row no longer has its size in the file.
+            output.writer.input_bytes += piece.len() as u64;
+            return reader.take(piece, &mut FileSink { output, now, send });
+        }
+        splitter.split(piece, |line| output.line(line, 1, now, send))?;
         let unfinished = splitter.unfinished_bytes();
         if unfinished > UNFINISHED_BYTES_MAX {
-            return Err(too_large(*lines + 1, unfinished, UNFINISHED_BYTES_MAX));
+            return Err(too_large(output.writer.last_line + 1, unfinished, UNFINISHED_BYTES_MAX));
         }
         Ok(())
     }
@@ -233,29 +276,71 @@ impl Encoder {
         now: Timestamp,
         send: Emit<'_>,
     ) -> Result<(), Stop> {
-        for value in values {
-            self.lines += 1;
-            self.writer.push(value, 0, now, self.lines, send)?;
-        }
-        Ok(())
+        values.iter().try_for_each(|value| self.output.value(value, 0, now, send))
     }
 
     fn flush(&mut self, send: Emit<'_>) -> Result<(), Stop> {
-        self.writer.flush(send)
+        self.output.writer.flush(send)
+    }
+
+    fn pause(&mut self, now: Timestamp, send: Emit<'_>) -> Result<(), Stop> {
+        if let Some(reader) = &mut self.reader {
+            reader.pause(&mut FileSink { output: &mut self.output, now, send })?;
+        }
+        self.flush(send)
     }
 
     fn finish(&mut self, now: Timestamp, send: Emit<'_>) -> Result<(), Stop> {
-        let Self { splitter, writer, lines } = self;
-        splitter.finish(|line| {
-            *lines += 1;
-            writer.push(line, 0, now, *lines, send)
-        })?;
-        writer.flush(send)
+        let Self { splitter, reader, output } = self;
+        match reader {
+            Some(reader) => reader.finish(&mut FileSink { output, now, send })?,
+            None => splitter.finish(|line| output.line(line, 0, now, send))?,
+        }
+        self.flush(send)
     }
 }
 
-/// A longer line exceeds any node's limit, so it is not read further.
-const UNFINISHED_BYTES_MAX: usize = 1 << 30;
+impl Output {
+    fn line(
+        &mut self,
+        line: &[u8],
+        newline_bytes: u64,
+        now: Timestamp,
+        send: Emit<'_>,
+    ) -> Result<(), Stop> {
+        let number = self.writer.last_line + 1;
+        if number == 1
+            && let Some(note) = LineNotes::encoding(line)
+        {
+            self.options.progress.note(&note);
+        }
+        if newline_bytes > 0
+            && let Some(note) = self.notes.line_end(number, line)
+        {
+            self.options.progress.note(&note);
+        }
+        self.value(line, newline_bytes, now, send)
+    }
+
+    fn value(
+        &mut self,
+        text: &[u8],
+        newline_bytes: u64,
+        now: Timestamp,
+        send: Emit<'_>,
+    ) -> Result<(), Stop> {
+        let line = self.writer.last_line + 1;
+        let separator = self.options.key_separator.as_deref();
+        let (key, value) = split_key(text, separator);
+        if let (Some(separator), None) = (separator, key)
+            && let Some(note) = self.notes.lacks_separator(line, separator)
+        {
+            self.options.progress.note(&note);
+        }
+        let entry = Entry { line, last_line: line, key, value: Some(value), ..Entry::default() };
+        self.writer.push(entry, text.len() as u64 + newline_bytes, now, send)
+    }
+}
 
 fn too_large(line: u64, bytes: usize, bytes_max: usize) -> Stop {
     Stop::Failed(
@@ -263,90 +348,6 @@ fn too_large(line: u64, bytes: usize, bytes_max: usize) -> Stop {
             .cause(format!("it has at least {bytes} bytes; {bytes_max} are allowed"))
             .advice("split or leave out that line"),
     )
-}
-
-impl Writer {
-    fn push(
-        &mut self,
-        line: &[u8],
-        newline_bytes: u64,
-        now: Timestamp,
-        number: u64,
-        send: Emit<'_>,
-    ) -> Result<(), Stop> {
-        let (key, value) = split_key(line, self.options.key_separator.as_deref());
-        let place = self.place(key);
-        let pushed = match self.push_to(place, key, value, now) {
-            Err(BatchError::Full) => {
-                self.flush(send)?;
-                self.push_to(place, key, value, now)
-            }
-            pushed => pushed,
-        };
-        pushed.map_err(|error| match error {
-            BatchError::RecordTooLarge { record_bytes, record_bytes_max } => {
-                too_large(number, record_bytes, record_bytes_max)
-            }
-            error => Stop::Failed(
-                Failure::new(Class::BadInput, format!("line {number} cannot be a record"))
-                    .cause(error.to_string()),
-            ),
-        })?;
-        self.input_bytes += line.len() as u64 + newline_bytes;
-        self.records += 1;
-        if line.len() >= self.largest.bytes {
-            self.largest = Largest { line: number, bytes: line.len() };
-        }
-        let builder = &self.builders[&place];
-        let is_full = builder.len() >= self.options.records_max
-            || builder.estimated_bytes() >= self.options.bytes_max
-            || self.input_bytes >= RUN_BYTES_MAX;
-        if is_full { self.flush(send) } else { Ok(()) }
-    }
-
-    /// The partition for a record; 0 if records are not spread.
-    fn place(&mut self, key: Option<&[u8]>) -> u32 {
-        let Some(Spread { partitions, by_key, .. }) = self.options.spread else { return 0 };
-        match key.or(self.options.key.as_deref()).filter(|_| by_key) {
-            Some(key) => partition_of_key(key, partitions.get()),
-            None => {
-                let turn = self.turn % partitions;
-                self.turn = turn + 1;
-                turn
-            }
-        }
-    }
-
-    fn push_to(
-        &mut self,
-        place: u32,
-        key: Option<&[u8]>,
-        value: &[u8],
-        now: Timestamp,
-    ) -> Result<(), BatchError> {
-        let compression = self.options.compression;
-        let new = || BatchBuilder::new().with_compression(compression);
-        let builder = self.builders.entry(place).or_insert_with(new);
-        let key = key.or(self.options.key.as_deref());
-        let headers = self.options.headers.iter();
-        let headers = headers.map(|(name, value)| (name.as_str(), Some(value.as_slice())));
-        builder.push_parts(key, Some(value), headers, now)
-    }
-
-    fn flush(&mut self, send: Emit<'_>) -> Result<(), Stop> {
-        let records = std::mem::take(&mut self.records);
-        if records == 0 {
-            return Ok(());
-        }
-        let input_bytes = std::mem::take(&mut self.input_bytes);
-        let largest = std::mem::take(&mut self.largest);
-        let is_parted = self.options.spread.is_some();
-        let finished = self.builders.iter_mut().filter_map(|(place, builder)| {
-            let batch = builder.finish()?.into_bytes();
-            Some((is_parted.then_some(*place), batch))
-        });
-        send(Encoded { batches: finished.collect(), records, input_bytes, largest })
-    }
 }
 
 /// Splits a line into key and value. Without a separator there is no key.

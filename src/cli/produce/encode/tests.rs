@@ -2,7 +2,8 @@
 
 use super::*;
 use duramen::log::batch::{BatchLimits, records};
-use std::collections::VecDeque;
+use duramen::wire::client::partition_of_key;
+use std::collections::{BTreeMap, VecDeque};
 
 fn options() -> EncodeOptions {
     EncodeOptions {
@@ -13,6 +14,7 @@ fn options() -> EncodeOptions {
         headers: Vec::new(),
         spread: None,
         compression: Compression::None,
+        progress: Progress::none(),
     }
 }
 
@@ -55,13 +57,13 @@ fn a_batch_ends_at_its_size() {
     assert_eq!(values(&encoded).len(), 20);
 }
 
-fn over_four(by_key: bool) -> Spread {
-    Spread { partitions: NonZeroU32::new(4).unwrap(), by_key, turn: 3 }
+fn over_four(by: By) -> Spread {
+    Spread { partitions: NonZeroU32::new(4).unwrap(), by, turn: 3 }
 }
 
 #[test]
 fn lines_are_spread_over_all_partitions_also_within_one_run() {
-    let spread = EncodeOptions { spread: Some(over_four(false)), ..options() };
+    let spread = EncodeOptions { spread: Some(over_four(By::Turn)), ..options() };
     let keyed = EncodeOptions { key: Some(b"k".to_vec()), records_max: 99, ..spread };
     let encoded = all(lines("a\nb\nc\nd\ne\n"), keyed);
     assert_eq!(encoded.len(), 1);
@@ -96,7 +98,7 @@ fn records_are_parted_by_key_in_order_and_those_without_one_take_turns() {
     let parted = EncodeOptions {
         records_max: 20,
         key_separator: Some(b":".to_vec()),
-        spread: Some(over_four(true)),
+        spread: Some(over_four(By::Key)),
         ..options()
     };
     let encoded = all(lines(numbers.join("\n")), parted);

@@ -1,0 +1,254 @@
+//! Finds the separator, the header and the columns from the first lines of a CSV file.
+
+use super::rows::Rows;
+use crate::input::text::Line;
+use crate::input::{InputError, Options, Sink, listed, quoted};
+use std::collections::BTreeSet;
+
+/// The separators that are found without a flag.
+const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+/// The most rows of a title that is left out without a flag.
+const TITLE_ROWS_MAX: usize = 5;
+/// The name of a first column without one, as pandas and R write their index.
+const FIRST_NAME: &str = "column1";
+
+/// The first lines of a file, with their numbers.
+pub type Head = [(u64, String)];
+
+/// How the rows of a file are read.
+pub struct Layout {
+    pub separator: u8,
+    /// The name of each column. A column without one must have no values.
+    pub names: Vec<String>,
+    /// The first line after the header, and not before `--from-line`.
+    pub first_line: u64,
+    /// Whether spaces around cells are removed.
+    pub trims: bool,
+    /// The number of cells that all first rows have; else that of the names.
+    pub width: usize,
+    pub key_column: Option<usize>,
+}
+
+/// A row of the first lines.
+struct Row {
+    line: u64,
+    last_line: u64,
+    /// Without spaces around them. A row that cannot be split is one cell.
+    cells: Vec<String>,
+    is_spaced: bool,
+    error: Option<InputError>,
+}
+
+impl Row {
+    fn filled(&self) -> usize {
+        self.cells.iter().filter(|cell| !cell.is_empty()).count()
+    }
+}
+
+/// The number of cells up to the last one that is not empty.
+pub fn extent(cells: &[String]) -> usize {
+    cells.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1)
+}
+
+impl Layout {
+    /// `None` if the lines have no row with content.
+    pub fn of(
+        head: &Head,
+        options: &Options,
+        sink: &mut impl Sink,
+    ) -> Result<Option<Self>, InputError> {
+        let separator = options.separator.map_or_else(|| separator(head, options), Ok)?;
+        let mut rows = split(head, separator);
+        if options.columns.is_none() && options.header_line.is_none() {
+            skip_title(&mut rows, sink);
+        }
+        rows.retain(|row| row.filled() > 0);
+        let Some(first) = rows.first() else { return Ok(None) };
+        let (names, first_line) = match &options.columns {
+            Some(columns) => (columns.clone(), first.line),
+            None => (first.cells.clone(), first.last_line + 1),
+        };
+        // Rows before `--from-line` count too, so that a continued file has the same layout.
+        let data: Vec<&Row> =
+            rows.iter().filter(|row| row.line >= first_line && row.error.is_none()).collect();
+        let names = match options.columns {
+            Some(_) => names,
+            None => header(first, &data, options, sink)?,
+        };
+        let key_column = key_column(&names, first.line, options)?;
+        let common = data.first().map(|row| row.cells.len());
+        let common = common.filter(|width| data.iter().all(|row| row.cells.len() == *width));
+        let width = common.unwrap_or(0).max(names.len());
+        if width > names.len() && data.iter().all(|row| extent(&row.cells) <= names.len()) {
+            sink.note("rows end with more separators than there are columns; those are left out");
+        }
+        if first.is_spaced {
+            let line = first.line;
+            sink.note(&format!(
+                "line {line} has a space after each separator, so spaces around cells are removed, \
+                 except within quotes"
+            ));
+        }
+        let first_line = first_line.max(options.from_line);
+        Ok(Some(Self { separator, names, first_line, trims: first.is_spaced, width, key_column }))
+    }
+}
+
+fn split(head: &Head, separator: u8) -> Vec<Row> {
+    let mut rows = Rows::new(separator);
+    let mut found = Vec::new();
+    for (number, text) in head {
+        let (cells, error) = match rows.push(Line { number: *number, text }) {
+            Ok(false) => continue,
+            Ok(true) => (rows.cells(false).map(|cell| cell.trim().to_owned()).collect(), None),
+            Err(error) => (vec![text.clone()], Some(error)),
+        };
+        let is_spaced = rows.is_spaced();
+        found.push(Row { line: rows.line, last_line: *number, cells, is_spaced, error });
+    }
+    if let Err(error) = rows.finish() {
+        let (line, last_line, cells) = (rows.line, rows.last_line, vec!["\"".into()]);
+        found.push(Row { line, last_line, cells, is_spaced: false, error: Some(error) });
+    }
+    found
+}
+
+/// The separator that gives most rows the same number of cells, above one.
+fn separator(head: &Head, options: &Options) -> Result<u8, InputError> {
+    let named = options.columns.as_ref().map(Vec::len);
+    let mut scores = SEPARATORS.map(|separator| {
+        let rows = split(head, separator);
+        let widths = rows.iter().filter(|row| row.filled() > 0).map(|row| row.cells.len());
+        let widths: Vec<usize> = widths.filter(|width| *width > 1).collect();
+        let rows_of = |width: usize| widths.iter().filter(|other| **other == width).count();
+        let alike = widths.iter().map(|width| rows_of(*width)).max().unwrap_or(0);
+        ((named.map_or(0, rows_of), alike), separator)
+    });
+    scores.sort_by_key(|(score, _)| std::cmp::Reverse(*score));
+    let [(best, first), (next, second), ..] = scores;
+    if best == next && best != (0, 0) {
+        let (first, second) = (flag_value(first), flag_value(second));
+        return Err(InputError::new(
+            head.first().map_or(1, |(number, _)| *number),
+            "can be split in two ways",
+            format!("both {first} and {second} give rows of equal length"),
+            format!("choose with --separator {first} or --separator {second}"),
+        ));
+    }
+    Ok(first)
+}
+
+/// A separator as it is typed after `--separator`.
+pub fn flag_value(separator: u8) -> String {
+    if separator == b'\t' { "tab".into() } else { format!("'{}'", char::from(separator)) }
+}
+
+/// Removes a title: a few rows of one cell, then an empty row, above a table of several columns.
+fn skip_title(rows: &mut Vec<Row>, sink: &mut impl Sink) {
+    let Some(header) = rows.iter().position(|row| row.filled() > 1) else { return };
+    let above = &rows[..header];
+    let titles = above.iter().filter(|row| row.filled() == 1).count();
+    let is_apart = above.last().is_some_and(|row| row.filled() == 0);
+    if is_apart && (1..=TITLE_ROWS_MAX).contains(&titles) {
+        let line = rows[header].line;
+        sink.note(&format!(
+            "the title above line {line} is left out; --header-line names another header"
+        ));
+        rows.drain(..header);
+    }
+}
+
+/// The names in a header, if the rows below it show that it is one.
+fn header(
+    row: &Row,
+    data: &[&Row],
+    options: &Options,
+    sink: &mut impl Sink,
+) -> Result<Vec<String>, InputError> {
+    let (line, mut names) = (row.line, row.cells.clone());
+    if names[0].starts_with("{\"") {
+        return Err(InputError::new(
+            line,
+            "is not CSV",
+            "it begins like JSON",
+            "use --input jsonl",
+        ));
+    }
+    if let Some(error) = &row.error {
+        return Err(error.clone());
+    }
+    let rename = format!("name all columns: --columns a,b,… --from-line {}", row.last_line + 1);
+    let wrong = |cause: String, advice: String| {
+        Err(InputError::new(line, "cannot be the header", cause, advice))
+    };
+    if names[0].is_empty() && row.filled() + 1 == names.len() && has_value(data, 0) {
+        sink.note(&format!(
+            "the first column has no name in line {line}, and is called {FIRST_NAME}"
+        ));
+        names[0] = FIRST_NAME.into();
+    }
+    for below in data.iter().filter(|below| below.line >= options.from_line) {
+        let is_unnamed = |column: &usize| names.get(*column).is_none_or(String::is_empty);
+        let mut filled = (0..below.cells.len()).filter(|column| !below.cells[*column].is_empty());
+        if let Some(column) = filled.find(is_unnamed) {
+            let (other, column) = (below.line, column + 1);
+            return Err(InputError::new(
+                other,
+                format!("has a value in column {column}, which has no name"),
+                format!("line {line} is read as the header: {}", listed(&names)),
+                format!(
+                    "if that is a title, give the header's line, such as --header-line {other}\n\
+                     if a cell contains the separator, quote it, or give another --separator\n\
+                     or {rename}"
+                ),
+            ));
+        }
+    }
+    let mut seen = BTreeSet::new();
+    if let Some(twice) = names.iter().find(|name| !name.is_empty() && !seen.insert(*name)) {
+        let advice = format!("{rename}\nor give the header's line with --header-line");
+        return wrong(format!("two columns are called {}", quoted(twice)), advice);
+    }
+    let has_key = options.key_field.as_ref().is_some_and(|key| column_of(key, &names).is_some());
+    if options.header_line.is_none() && !has_key {
+        if let Some(number) = names.iter().find(|name| is_numeric(name)) {
+            let advice = format!(
+                "if the file has no header, name its columns: --columns a,b,…\n\
+                 if this is the header, say so: --header-line {line}"
+            );
+            return wrong(format!("{} looks like a value, not a name", quoted(number)), advice);
+        }
+        sink.note(&format!("line {line} names the columns: {}", listed(&names)));
+    }
+    Ok(names)
+}
+
+fn has_value(rows: &[&Row], column: usize) -> bool {
+    rows.iter().any(|row| row.cells.get(column).is_some_and(|cell| !cell.is_empty()))
+}
+
+/// Whether a text has digits and no letters, as numbers and dates do.
+fn is_numeric(text: &str) -> bool {
+    text.contains(|c: char| c.is_ascii_digit()) && !text.contains(char::is_alphabetic)
+}
+
+/// The column of this name, or else the only one whose name differs just in case.
+fn column_of(name: &str, names: &[String]) -> Option<usize> {
+    let lower = name.to_lowercase();
+    let mut alike = (0..names.len()).filter(|column| names[*column].to_lowercase() == lower);
+    let only = alike.next().filter(|_| alike.next().is_none());
+    names.iter().position(|other| other == name).or(only)
+}
+
+fn key_column(names: &[String], line: u64, options: &Options) -> Result<Option<usize>, InputError> {
+    let Some(key) = &options.key_field else { return Ok(None) };
+    column_of(key, names).map(Some).ok_or_else(|| {
+        InputError::new(
+            line,
+            format!("has no column {}", quoted(key)),
+            format!("the columns are {}", listed(names)),
+            "give one of them to --key-field; --header-line names another header, and --columns \
+             reads a file without one",
+        )
+    })
+}

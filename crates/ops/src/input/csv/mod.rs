@@ -1,0 +1,89 @@
+//! CSV: holds the first lines until they show the file's layout, then passes rows on as they come.
+
+mod layout;
+mod rows;
+mod table;
+
+use super::text::Line;
+use super::{InputError, Options, Sink};
+use layout::Layout;
+use table::Table;
+
+/// The most lines that are held to find the layout.
+const HEAD_LINES_MAX: usize = 100;
+/// No further line is held once they have this size (unit: bytes).
+const HEAD_BYTES_MAX: usize = 1 << 20;
+
+pub struct Csv {
+    options: Options,
+    head: Vec<(u64, String)>,
+    head_bytes: usize,
+    table: Option<Table>,
+}
+
+impl Csv {
+    pub fn new(options: &Options) -> Self {
+        Self { options: options.clone(), head: Vec::new(), head_bytes: 0, table: None }
+    }
+
+    pub fn take<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+        if let Some(table) = &mut self.table {
+            return table.take(line, sink);
+        }
+        if let (1, Some(separator)) = (line.number, declared_separator(line.text)) {
+            self.options.separator.get_or_insert(separator);
+            return Ok(());
+        }
+        let first_line = match self.options.columns {
+            Some(_) => self.options.from_line,
+            None => self.options.header_line.unwrap_or(0),
+        };
+        if line.number < first_line || (self.head.is_empty() && line.text.trim().is_empty()) {
+            return Ok(());
+        }
+        self.head.push((line.number, line.text.into()));
+        self.head_bytes += line.text.len();
+        let is_full = self.head.len() >= HEAD_LINES_MAX || self.head_bytes >= HEAD_BYTES_MAX;
+        if is_full { self.release(sink) } else { Ok(()) }
+    }
+
+    /// Releases the first lines, if they can hold a record and do not end within quotes.
+    pub fn pause<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
+        let texts = self.head.iter().map(|(_, text)| text);
+        let quotes: usize = texts.clone().map(|text| text.matches('"').count()).sum();
+        let lines = texts.filter(|text| !text.trim().is_empty()).count();
+        let header_lines = usize::from(self.options.columns.is_none());
+        if lines > header_lines && quotes.is_multiple_of(2) { self.release(sink) } else { Ok(()) }
+    }
+
+    pub fn finish<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
+        self.release(sink)?;
+        match (&self.table, self.options.header_line) {
+            (Some(table), _) => Ok(table.finish()?),
+            (None, Some(line)) => {
+                let (cause, advice) =
+                    ("the file has no row from there on", "correct --header-line");
+                Err(InputError::new(line, "cannot be the header", cause, advice).into())
+            }
+            (None, None) => Ok(()),
+        }
+    }
+
+    fn release<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
+        let head = std::mem::take(&mut self.head);
+        self.head_bytes = 0;
+        let Some(layout) = Layout::of(&head, &self.options, sink)? else { return Ok(()) };
+        let table = self.table.insert(Table::new(layout, self.options.pads_rows));
+        head.iter().try_for_each(|(number, text)| table.take(Line { number: *number, text }, sink))
+    }
+}
+
+/// The separator in Excel's first line, such as `sep=;`.
+fn declared_separator(line: &str) -> Option<u8> {
+    let line = line.trim_end_matches('\n').trim_matches('"');
+    let (word, rest) = line.split_at_checked(4)?;
+    let separator = *rest.as_bytes().first()?;
+    let is_usable = separator == b'\t' || (separator.is_ascii_punctuation() && separator != b'"');
+    let is_alone = rest.bytes().all(|byte| byte == separator);
+    (word.eq_ignore_ascii_case("sep=") && is_usable && is_alone).then_some(separator)
+}

@@ -1,0 +1,128 @@
+//! Turns the rows of a CSV file into JSON objects, once its layout is known.
+
+use super::layout::{Layout, extent, flag_value};
+use super::rows::Rows;
+use crate::input::text::Line;
+use crate::input::{Entry, InputError, Sink, listed, quoted};
+use std::collections::BTreeSet;
+
+/// First cells that mark a row of sums.
+const TOTALS: [&str; 4] = ["total", "totals", "grand total", "sum"];
+
+/// The kinds of notes about rows. Each is given for its first row only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Note {
+    RepeatedHeader,
+    EmptyKey,
+    SpacedKey,
+    Total,
+}
+
+pub struct Table {
+    layout: Layout,
+    pads_rows: bool,
+    rows: Rows,
+    /// Each name as JSON, with its colon; empty for a column without a name.
+    labels: Vec<Vec<u8>>,
+    object: Vec<u8>,
+    noted: BTreeSet<Note>,
+}
+
+impl Table {
+    pub fn new(layout: Layout, pads_rows: bool) -> Self {
+        let label = |name: &String| {
+            let mut label = Vec::new();
+            if !name.is_empty() {
+                push_string(&mut label, name);
+                label.push(b':');
+            }
+            label
+        };
+        let labels = layout.names.iter().map(label).collect();
+        let rows = Rows::new(layout.separator);
+        Self { layout, pads_rows, rows, labels, object: Vec::new(), noted: BTreeSet::new() }
+    }
+
+    pub fn take<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+        if line.number < self.layout.first_line || !self.rows.push(line)? {
+            return Ok(());
+        }
+        let Self { layout, rows, labels, object, noted, pads_rows } = self;
+        let mut cells: Vec<&str> = rows.cells(layout.trims).collect();
+        if cells.iter().all(|cell| cell.trim().is_empty()) {
+            return Ok(());
+        }
+        let line = rows.line;
+        let mut note = |kind, text: &str| {
+            if noted.insert(kind) {
+                sink.note(&format!("line {line} {text}"));
+            }
+        };
+        check(layout, &cells, line, *pads_rows)?;
+        cells.resize(labels.len(), "");
+        if cells.len() > 1 && cells.iter().map(|cell| cell.trim()).eq(&layout.names) {
+            note(Note::RepeatedHeader, "repeats the names of the columns; such rows are left out");
+            return Ok(());
+        }
+        if TOTALS.iter().any(|total| cells[0].eq_ignore_ascii_case(total)) {
+            note(Note::Total, "looks like a row of totals; it is a record like all others");
+        }
+        let key = layout.key_column.map(|column| cells[column]);
+        match key {
+            Some("") => note(Note::EmptyKey, "has an empty key cell; such records get no key"),
+            Some(key) if key.trim() != key => {
+                note(Note::SpacedKey, "has spaces around its key; they are part of the key");
+            }
+            _ => {}
+        }
+        object.clear();
+        for (label, cell) in labels.iter().zip(&cells).filter(|(label, _)| !label.is_empty()) {
+            object.push(if object.is_empty() { b'{' } else { b',' });
+            object.extend_from_slice(label);
+            push_string(object, cell);
+        }
+        object.push(b'}');
+        let key = key.filter(|key| !key.is_empty()).map(str::as_bytes);
+        let (last_line, value) = (rows.last_line, Some(object.as_slice()));
+        sink.record(Entry { line, last_line, key, value, ..Entry::default() })
+    }
+
+    pub fn finish(&self) -> Result<(), InputError> {
+        self.rows.finish()
+    }
+}
+
+/// Fails unless each cell has its column. A surplus cell is an error even if it is empty: an
+/// unquoted separator may have moved the others.
+fn check(layout: &Layout, cells: &[&str], line: u64, pads_rows: bool) -> Result<(), InputError> {
+    let (names, count) = (&layout.names, cells.len());
+    let wrong_length = |advice: &str| {
+        let problem = format!("has {count} {}", if count == 1 { "cell" } else { "cells" });
+        let (columns, separator) = (extent(names), flag_value(layout.separator));
+        let cause = format!("{columns} are expected, separated by {separator}: {}", listed(names));
+        Err(InputError::new(line, problem, cause, advice))
+    };
+    if count < extent(names) && !pads_rows {
+        return wrong_length(
+            "correct or remove that line; --pad-rows takes missing cells as empty",
+        );
+    }
+    let is_unnamed = |column: usize| names.get(column).is_none_or(String::is_empty);
+    let stray = (0..count).find(|column| is_unnamed(*column) && !cells[*column].trim().is_empty());
+    match stray {
+        Some(column) if column < names.len() => Err(InputError::new(
+            line,
+            format!("has a value in column {}, which has no name", column + 1),
+            format!("the value is {}", quoted(cells[column])),
+            "remove it, or name all columns: --columns a,b,…",
+        )),
+        _ if stray.is_some() || count > layout.width => wrong_length(
+            "quote each cell that contains the separator, or name all columns with --columns",
+        ),
+        _ => Ok(()),
+    }
+}
+
+fn push_string(json: &mut Vec<u8>, text: &str) {
+    serde_json::to_writer(json, text).expect("a vector accepts any JSON");
+}

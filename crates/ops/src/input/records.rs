@@ -1,0 +1,96 @@
+//! Reads what `duramen consume --format json` writes.
+
+use super::jsonl::{not_json, reason};
+use super::text::Line;
+use super::{Entry, InputError, Sink};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use duramen_model::{Header, Timestamp};
+use serde::{Deserialize, Deserializer};
+
+/// The outer `None`: the field is absent. The inner one: it is null.
+type Nullable = Option<Option<String>>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Exported {
+    partition: Option<u32>,
+    /// The log gives each record a new one.
+    #[serde(rename = "offset")]
+    _offset: Option<u64>,
+    timestamp: Option<i64>,
+    #[serde(default, deserialize_with = "present")]
+    key: Nullable,
+    key_base64: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    value: Nullable,
+    value_base64: Option<String>,
+    #[serde(default)]
+    headers: Vec<ExportedHeader>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ExportedHeader {
+    key: String,
+    #[serde(default, deserialize_with = "present")]
+    value: Nullable,
+    value_base64: Option<String>,
+}
+
+pub fn take<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+    let (text, line) = (line.unmarked().trim(), line.number);
+    if text.is_empty() {
+        return Ok(());
+    }
+    let wrong = |cause: String| {
+        let advice = "--input records reads what `duramen consume --format json` writes; \
+                      --input jsonl stores other JSON as it is";
+        InputError::new(line, "is not an exported record", cause, advice)
+    };
+    if !text.starts_with('{') {
+        return Err(wrong("it is not a JSON object".into()).into());
+    }
+    let record: Exported = serde_json::from_str(text).map_err(|error| match error.is_data() {
+        true => wrong(reason(&error).chars().take(CAUSE_CHARS_MAX).collect()),
+        false => not_json(line, text, &error),
+    })?;
+    // A null value deletes its key in a compacted topic, so it is never assumed.
+    if record.value.is_none() && record.value_base64.is_none() {
+        return Err(wrong("it has neither value nor value_base64".into()).into());
+    }
+    let key = bytes("key", record.key, record.key_base64).map_err(wrong)?;
+    let value = bytes("value", record.value, record.value_base64).map_err(wrong)?;
+    let mut headers = Vec::new();
+    for header in record.headers {
+        let value = bytes("a header's value", header.value, header.value_base64).map_err(wrong)?;
+        headers.push(Header { key: header.key, value: value.map(Into::into) });
+    }
+    sink.record(Entry {
+        line,
+        last_line: line,
+        key: key.as_deref(),
+        value: value.as_deref(),
+        headers: &headers,
+        timestamp: record.timestamp.map(Timestamp),
+        partition: record.partition,
+    })
+}
+
+/// The parser's messages quote the file without a limit.
+const CAUSE_CHARS_MAX: usize = 300;
+
+fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Nullable, D::Error> {
+    Option::deserialize(field).map(Some)
+}
+
+fn bytes(name: &str, text: Nullable, base64: Option<String>) -> Result<Option<Vec<u8>>, String> {
+    match (text, base64) {
+        (Some(_), Some(_)) => Err(format!("it has both {name} and {name}_base64")),
+        (text, None) => Ok(text.flatten().map(String::into_bytes)),
+        (None, Some(base64)) => match STANDARD.decode(base64) {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) => Err(format!("{name}_base64 is not base64: {error}")),
+        },
+    }
+}

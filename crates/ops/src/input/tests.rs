@@ -1,0 +1,207 @@
+//! Tests of the readers, on whole files.
+
+use super::*;
+use proptest::prelude::*;
+
+#[derive(Debug, Default, PartialEq)]
+struct Found {
+    /// Each as `KEY VALUE`, with `-` for null.
+    records: Vec<String>,
+    notes: String,
+    error: String,
+}
+
+impl Sink for Found {
+    type Error = InputError;
+
+    fn record(&mut self, entry: Entry<'_>) -> Result<(), InputError> {
+        let text =
+            |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or(b"-")).into_owned();
+        self.records.push(format!("{} {}", text(entry.key), text(entry.value)));
+        Ok(())
+    }
+
+    fn note(&mut self, text: &str) {
+        self.notes += text;
+    }
+}
+
+/// Reads a file whole and byte by byte, which must give the same.
+fn read(format: Format, options: &Options, file: impl AsRef<[u8]>) -> Found {
+    let [whole, cut] = [usize::MAX, 1].map(|piece_bytes| {
+        let (mut reader, mut found) = (Reader::new(format, options), Found::default());
+        let mut pieces = file.as_ref().chunks(piece_bytes);
+        let outcome = pieces.try_for_each(|piece| reader.take(piece, &mut found));
+        if let Err(error) = outcome.and_then(|()| reader.finish(&mut found)) {
+            found.error = format!("{error}; {}; {}", error.cause, error.advice);
+        }
+        found
+    });
+    assert_eq!(whole, cut);
+    whole
+}
+
+fn by(key: &str) -> Options {
+    Options { key_field: Some(key.into()), ..Options::default() }
+}
+
+fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(bytes).collect()
+}
+
+const CLEAN: &str = "id,name\n007,\"Doe, Zoë\"\n2,\"two\nlines\"\n";
+const RECORDS: [&str; 2] =
+    [r#"007 {"id":"007","name":"Doe, Zoë"}"#, r#"2 {"id":"2","name":"two\nlines"}"#];
+
+#[test]
+fn csv_as_people_save_it_gives_the_records_of_the_clean_file() {
+    let files: [(Vec<u8>, &str); 13] = [
+        (CLEAN.into(), ""),
+        (format!("\u{feff}{}", CLEAN.replace('\n', "\r\n")).into(), ""),
+        (CLEAN.trim_end().replace('\n', "\r").into(), ""),
+        (utf16(&format!("\u{feff}{CLEAN}"), u16::to_be_bytes), ""),
+        (utf16(CLEAN, u16::to_le_bytes), "UTF-16LE"),
+        ("id;name\n007;Doe, Zoë\n\n  \n2;\"two\nlines\"\n;\n".into(), ""),
+        ("id \tname\t\n007\tDoe, Zoë\t\n2\t\"two\nlines\"\t\n".into(), ""),
+        ("sep=:\nid:name\n007:Doe, Zoë\n2:\"two\nlines\"\n".into(), ""),
+        ("id, name\n007, \"Doe, Zoë\" \n2, \"two\nlines\"\n".into(), "space after each"),
+        ("id,name\n007,\"Doe, Zoë\",\n2,\"two\nlines\",\n".into(), "more separators"),
+        (format!("Report\n\n{CLEAN}").into(), "title above line 3"),
+        (format!("Report,\n,\n{CLEAN}").into(), "title above line 3"),
+        (format!("{CLEAN}\u{feff}id,name\n").into(), "line 5 repeats"),
+    ];
+    for (file, note) in files {
+        let found = read(Format::Csv, &by("id"), &file);
+        assert_eq!((found.records, &*found.error), (RECORDS.map(String::from).to_vec(), ""));
+        assert!(found.notes.contains(note) && found.notes.is_empty() == note.is_empty(), "{note}");
+    }
+}
+
+#[test]
+fn an_ambiguous_csv_file_is_an_error_that_names_line_and_remedy() {
+    let files: [(&[u8], usize, &str, &str); 14] = [
+        (b"a,b;c\nx,y;z\n", 0, "line 1 can be split", "--separator ';'"),
+        (b"Report\na,b\nx,y\n", 0, "line 2 has a value in column 2", "--header-line 2"),
+        (b"By,Ada\nOn,Monday\n\na,b,c\nx,y,z\n", 0, "line 4 has a value", "--header-line 4"),
+        (b"ada,1\nbob,2\n", 0, "line 1 cannot be the header", "--columns"),
+        (b"a,a\nx,y\n", 0, "line 1 cannot be the header", "two columns are called \"a\""),
+        (b"a,,c\nx,y,z\n", 0, "line 2 has a value in column 2", "--from-line 2"),
+        (b"a,b\nx,y\nz\n", 1, "line 3 has 1 cell", "--pad-rows"),
+        (b"a,b\nx,y\nDoe, Jane,\n", 1, "line 3 has 3 cells", "quote"),
+        (b"a,b\nx,y\nz,\"open\nv,w\n", 1, "line 3 has a quote that is not closed", "ends"),
+        (b"a,b\nz,\"open\nv,\"w\"\n", 0, "line 2 has a quote that is not closed", "line 3"),
+        (b"a,b\nx,K\xf6ln\n", 0, "line 2 is not UTF-8", "--encoding windows-1252"),
+        (b"\x1f\x8b\x08\0\0", 0, "line 1", "gzip -dc"),
+        (b"PK\x03\x04\x14", 0, "line 1", "spreadsheet"),
+        (b"{\"a\":1,\"b\":2}\n", 0, "line 1 is not CSV", "--input jsonl"),
+    ];
+    for (file, records, start, remedy) in files {
+        let found = read(Format::Csv, &Options::default(), file);
+        assert!(found.error.starts_with(start) && found.error.contains(remedy), "{found:?}");
+        assert_eq!(found.records.len(), records, "{found:?}");
+    }
+}
+
+#[test]
+fn flags_settle_what_a_csv_file_leaves_open() {
+    let plain = Options::default;
+    let columns = Some(vec!["a".into(), "b".into()]);
+    let cases: [(Options, &[u8]); 6] = [
+        (Options { separator: Some(b';'), ..plain() }, "a;b\nö;\n".as_bytes()),
+        (Options { header_line: Some(2), ..plain() }, "x,y\na,b\nö,\n".as_bytes()),
+        (Options { columns, from_line: 2, ..plain() }, "x,x\nö,\n".as_bytes()),
+        (Options { from_line: 3, ..plain() }, "a,b\n\"x,y,z\nö,\n".as_bytes()),
+        (Options { pads_rows: true, ..plain() }, "a,b\nö\n".as_bytes()),
+        (Options { encoding: Encoding::for_label(b"latin1"), ..plain() }, b"a,b\n\xf6,\n"),
+    ];
+    for (options, file) in cases {
+        let found = read(Format::Csv, &options, file);
+        assert_eq!(found.records, [r#"- {"a":"ö","b":""}"#], "{options:?} {found:?}");
+    }
+}
+
+#[test]
+fn a_continued_file_is_read_as_the_whole_one() {
+    let csv = format!(",ID\n{}", "0,x,\n".repeat(200));
+    let found = read(Format::Csv, &Options { from_line: 201, ..by("id") }, csv);
+    assert_eq!(found.records, [r#"x {"column1":"0","ID":"x"}"#], "{found:?}");
+    let found = read(Format::Jsonl, &Options { from_line: 2, ..by("k") }, "{\"k\":1}\n{}\n");
+    assert_eq!(found.records, ["- {}"], "{found:?}");
+}
+
+#[test]
+fn a_pause_releases_the_rows_that_were_held() {
+    let (mut reader, mut found) = (Reader::new(Format::Csv, &by("a")), Found::default());
+    for (piece, records) in [("a,b\n", 0), ("x,y\n", 1)] {
+        reader.take(piece.as_bytes(), &mut found).unwrap();
+        assert!(found.records.is_empty());
+        reader.pause(&mut found).unwrap();
+        assert_eq!(found.records.len(), records);
+    }
+}
+
+#[test]
+fn an_open_quote_is_not_read_beyond_the_limit_of_a_row() {
+    let (mut reader, mut found) = (Reader::new(Format::Csv, &by("a")), Found::default());
+    reader.take(b"a,b\nx,\"", &mut found).unwrap();
+    let line = "y".repeat(1 << 16) + "\n";
+    let error = (0..300).find_map(|_| reader.take(line.as_bytes(), &mut found).err());
+    assert_eq!(error.unwrap().to_string(), "line 2 has a quote that is not closed");
+}
+
+#[test]
+fn json_is_stored_as_written_and_its_key_is_found_by_a_path() {
+    let line = r#"{"n": 12345678901234567890123, "a.b": 1.50, "u": {"l": [0, {"s": "\u00e9"}]}}"#;
+    let keys =
+        [("n", "12345678901234567890123"), ("a.b", "1.50"), ("$.u.l[1].s", "é"), ("u.l.0", "0")];
+    for (path, key) in keys {
+        let found = read(Format::Jsonl, &by(path), format!("\u{feff}{line}\r\n \r\n"));
+        assert_eq!(found.records, [format!("{key} {line}")], "{found:?}");
+    }
+    let found = read(Format::Jsonl, &by("k"), "{\"k\":1}\n{}\n");
+    assert!(found.records[1] == "- {}" && found.notes.starts_with("line 2"), "{found:?}");
+    assert_eq!(read(Format::Jsonl, &by("0"), "[1]\n[2]\n").records, ["1 [1]", "2 [2]"]);
+}
+
+#[test]
+fn other_json_is_an_error_that_names_the_cause() {
+    let files = [
+        (Format::Jsonl, "[{\"k\":1},{\"k\":2}]\n", "jq -c '.[]'"),
+        (Format::Jsonl, "[\n{\"k\":1}\n]\n", "jq -c '.[]'"),
+        (Format::Jsonl, "{\n\"k\": 1\n}\n", "pretty-printed"),
+        (Format::Jsonl, "{\"k\":1},\n", "trailing characters"),
+        (Format::Jsonl, "{\"id\":1}\n", "its fields are \"id\""),
+        (Format::Jsonl, "{\"k\":[]}\n", "an object or an array"),
+        (Format::Records, "{\"id\":1}\n", "unknown field `id`"),
+        (Format::Records, "{\"key\":\"k\"}\n", "neither value nor"),
+        (Format::Records, "{\"value\":null,\"value_base64\":\"\"}\n", "both"),
+        (Format::Records, "{\"value_base64\":\"?\"}\n", "not base64"),
+    ];
+    for (format, file, cause) in files {
+        let found = read(format, &by("k"), file);
+        assert!(found.error.starts_with("line 1 ") && found.error.contains(cause), "{found:?}");
+        assert!(found.records.is_empty());
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_table_that_is_written_as_csv_is_read_back(
+        rows in proptest::collection::vec(["k[a-z\" ]{0,3}k", "[a-zé,;\t\" \n]{0,6}"], 1..8),
+        separator in proptest::sample::select(vec![",", ";", "\t"]),
+        end in proptest::sample::select(vec!["\n", "\r\n"]),
+    ) {
+        let cell = |text: &String| format!("\"{}\"", text.replace('"', "\"\""));
+        let mut file = format!("a{separator}b{end}");
+        let mut expected = Vec::new();
+        for [a, b] in &rows {
+            file += &format!("{}{separator}{}{end}", cell(a), cell(b));
+            expected.push(format!("{a} {}", serde_json::json!({"a": a, "b": b})));
+        }
+        let options = Options { separator: Some(separator.as_bytes()[0]), ..by("a") };
+        prop_assert_eq!(&read(Format::Csv, &options, &file).records, &expected);
+        // Without the flag: the same records, or none and an error.
+        let found = read(Format::Csv, &by("a"), &file);
+        prop_assert!(found.records == expected || (found.records.is_empty() && !found.error.is_empty()));
+    }
+}

@@ -1,0 +1,203 @@
+//! Decodes bytes, and splits the text into numbered lines. CRLF and CR become LF.
+
+use super::{InputError, Sink};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+
+/// How many bytes show the kind of a file.
+const SIGNATURE_BYTES: usize = 4;
+/// How much text is decoded at once (unit: bytes).
+const DECODED_BYTES: usize = 16 << 10;
+
+const SAVE_AS_CSV: &str = "save the sheet as \"CSV UTF-8\", or unpack the archive";
+const CONVERT: &str = "convert it: iconv -f UTF-32 -t UTF-8 FILE | duramen produce …";
+
+/// Files that cannot be read: their first bytes, what they are, and what to do.
+const UNREADABLE: [(&[u8], &str, &str); 7] = [
+    (b"\x1f\x8b", "compressed with gzip", "unpack it: gzip -dc FILE | duramen produce …"),
+    (b"\x28\xb5\x2f\xfd", "compressed with zstd", "unpack it: zstd -dc FILE | duramen produce …"),
+    (b"\xfd7zX", "compressed with xz", "unpack it: xz -dc FILE | duramen produce …"),
+    (b"PK\x03\x04", "a spreadsheet (.xlsx, .ods) or a zip archive", SAVE_AS_CSV),
+    (b"\xd0\xcf\x11\xe0", "a spreadsheet (.xls)", "save the sheet as \"CSV UTF-8\""),
+    (b"\xff\xfe\0\0", "UTF-32", CONVERT),
+    (b"\0\0\xfe\xff", "UTF-32", CONVERT),
+];
+
+/// The encoding that the first bytes of a text show, and the length of its byte-order mark.
+/// UTF-16 without a mark is recognised by the zero bytes of two ASCII characters.
+pub fn unicode_of(start: &[u8]) -> Option<(&'static Encoding, usize)> {
+    Encoding::for_bom(start).or(match start {
+        [1..=127, 0, 1..=127, 0, ..] => Some((UTF_16LE, 0)),
+        [0, 1..=127, 0, 1..=127, ..] => Some((UTF_16BE, 0)),
+        _ => None,
+    })
+}
+
+/// A line of the file.
+#[derive(Debug, Clone, Copy)]
+pub struct Line<'l> {
+    /// Counted from 1.
+    pub number: u64,
+    /// Always ends with its only newline.
+    pub text: &'l str,
+}
+
+impl<'l> Line<'l> {
+    /// Without the byte-order mark that a file leaves when it is appended to another one.
+    pub fn unmarked(self) -> &'l str {
+        self.text.trim_start_matches('\u{feff}')
+    }
+}
+
+pub struct Lines {
+    given: Option<&'static Encoding>,
+    /// The first bytes, until there is a decoder.
+    start: Vec<u8>,
+    decoder: Option<Decoder>,
+    /// The line that has not ended yet, and its number.
+    line: String,
+    number: u64,
+    line_bytes_max: usize,
+    is_after_cr: bool,
+}
+
+impl Lines {
+    pub fn new(given: Option<&'static Encoding>, line_bytes_max: usize) -> Self {
+        let (start, line) = (Vec::new(), String::new());
+        Self { given, start, decoder: None, line, number: 1, line_bytes_max, is_after_cr: false }
+    }
+
+    /// Calls `take` with every line that ends in this piece, or with the file.
+    pub fn take<S: Sink>(
+        &mut self,
+        mut piece: &[u8],
+        is_last: bool,
+        sink: &mut S,
+        mut take: impl FnMut(Line<'_>, &mut S) -> Result<(), S::Error>,
+    ) -> Result<(), S::Error> {
+        let mut decoder = match self.decoder.take() {
+            Some(decoder) => decoder,
+            None => {
+                // A short first line does not wait for the next one.
+                while self.start.len() < SIGNATURE_BYTES && !self.start.ends_with(b"\n") {
+                    match piece.split_off_first() {
+                        Some(byte) => self.start.push(*byte),
+                        None if is_last => break,
+                        None => return Ok(()),
+                    }
+                }
+                let (encoding, mark_bytes) = self.encoding(sink)?;
+                let mut decoder = encoding.new_decoder_without_bom_handling();
+                let start = self.start.split_off(mark_bytes);
+                self.decode(&mut decoder, &start, false, &mut |line| take(line, sink))?;
+                decoder
+            }
+        };
+        let mut take = |line: Line<'_>| take(line, sink);
+        self.decode(&mut decoder, piece, is_last, &mut take)?;
+        self.decoder = Some(decoder);
+        if is_last && !self.line.is_empty() { self.end_line(&mut take) } else { Ok(()) }
+    }
+
+    fn encoding(&self, sink: &mut impl Sink) -> Result<(&'static Encoding, usize), InputError> {
+        if let Some((_, kind, advice)) =
+            UNREADABLE.iter().find(|(signature, ..)| self.start.starts_with(signature))
+        {
+            return Err(InputError::new(
+                1,
+                "cannot be read",
+                format!("the file is {kind}"),
+                *advice,
+            ));
+        }
+        Ok(match (unicode_of(&self.start), self.given) {
+            (None, given) => (given.unwrap_or(UTF_8), 0),
+            (Some((_, 0)), Some(given)) => (given, 0),
+            (Some((found, 0)), None) => {
+                let name = found.name();
+                sink.note(&format!(
+                    "the file looks like {name}, and is read so; --encoding overrides that"
+                ));
+                (found, 0)
+            }
+            (Some((found, mark_bytes)), given) => {
+                if given.is_some_and(|given| given != found) {
+                    let name = found.name();
+                    sink.note(&format!(
+                        "the file's byte-order mark says {name}, which overrides --encoding"
+                    ));
+                }
+                (found, mark_bytes)
+            }
+        })
+    }
+
+    fn decode<E: From<InputError>>(
+        &mut self,
+        decoder: &mut Decoder,
+        mut bytes: &[u8],
+        is_last: bool,
+        take: &mut impl FnMut(Line<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut text = String::with_capacity(DECODED_BYTES);
+        loop {
+            text.clear();
+            let (result, read) =
+                decoder.decode_to_string_without_replacement(bytes, &mut text, is_last);
+            bytes = &bytes[read..];
+            self.split(&text, take)?;
+            match result {
+                DecoderResult::InputEmpty => return Ok(()),
+                DecoderResult::OutputFull => {}
+                DecoderResult::Malformed(..) => {
+                    return Err(InputError::new(
+                        self.number,
+                        format!("is not {} text", decoder.encoding().name()),
+                        "the file has another encoding, or is cut off or binary",
+                        "name the encoding, such as --encoding windows-1252 for Excel in Western \
+                         Europe and the Americas",
+                    )
+                    .into());
+                }
+            }
+        }
+    }
+
+    fn split<E: From<InputError>>(
+        &mut self,
+        mut text: &str,
+        take: &mut impl FnMut(Line<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        while !text.is_empty() {
+            if std::mem::take(&mut self.is_after_cr) {
+                text = text.strip_prefix('\n').unwrap_or(text);
+            }
+            let end = text.bytes().position(|byte| byte == b'\n' || byte == b'\r');
+            self.line.push_str(&text[..end.unwrap_or(text.len())]);
+            if self.line.len() > self.line_bytes_max {
+                return Err(self.too_long().into());
+            }
+            let Some(end) = end else { break };
+            self.is_after_cr = text.as_bytes()[end] == b'\r';
+            text = &text[end + 1..];
+            self.end_line(take)?;
+        }
+        Ok(())
+    }
+
+    fn end_line<E>(&mut self, take: &mut impl FnMut(Line<'_>) -> Result<(), E>) -> Result<(), E> {
+        self.line.push('\n');
+        take(Line { number: self.number, text: &self.line })?;
+        self.line.clear();
+        self.number += 1;
+        Ok(())
+    }
+
+    fn too_long(&self) -> InputError {
+        let advice = match self.line.starts_with('[') {
+            true => super::jsonl::SPLIT_THE_ARRAY,
+            false => "split or leave out that line",
+        };
+        let cause = format!("it has more than {} bytes", self.line_bytes_max);
+        InputError::new(self.number, "is too large for a record", cause, advice)
+    }
+}

@@ -1,0 +1,89 @@
+//! The files of `duramen produce --input`: CSV, JSON Lines and exported records.
+
+use crate::ops::input::{Entry, Format, InputError, Options, Reader, Sink};
+use serde::de::IgnoredAny;
+use std::collections::BTreeMap;
+
+const KINDS: u8 = 5;
+
+#[derive(Debug, Default, PartialEq)]
+struct Found {
+    entries: Vec<String>,
+    values: Vec<Vec<u8>>,
+    last_line: u64,
+    error: Option<InputError>,
+}
+
+impl Sink for Found {
+    type Error = InputError;
+
+    fn record(&mut self, entry: Entry<'_>) -> Result<(), InputError> {
+        assert!(self.last_line < entry.line && entry.line <= entry.last_line, "lines in order");
+        self.last_line = entry.last_line;
+        self.entries.push(format!("{:?}", Entry { value: None, ..entry }));
+        self.values.extend(entry.value.map(<[u8]>::to_vec));
+        Ok(())
+    }
+
+    fn note(&mut self, text: &str) {
+        self.entries.push(text.into());
+    }
+}
+
+pub(super) fn run(bytes: &[u8]) {
+    let Some((kind, bytes)) = super::choice(bytes, KINDS) else { return };
+    let plain = Options::default();
+    let (format, options) = match kind {
+        0 => (Format::Csv, plain),
+        1 => (Format::Csv, Options { key_field: Some("id".into()), pads_rows: true, ..plain }),
+        2 => (Format::Csv, Options { columns: Some(vec!["a".into(), "b".into()]), ..plain }),
+        3 => (Format::Jsonl, Options { key_field: Some("a.b[0]".into()), ..plain }),
+        _ => (Format::Records, plain),
+    };
+    let found = read(format, &options, bytes, usize::MAX);
+    assert_eq!(found, read(format, &options, bytes, 3), "however the file is cut");
+    for value in &found.values {
+        match format {
+            Format::Csv => written_and_read_again(value),
+            Format::Jsonl => drop(serde_json::from_slice::<IgnoredAny>(value).expect("JSON")),
+            Format::Records => {}
+        }
+    }
+}
+
+fn read(format: Format, options: &Options, bytes: &[u8], piece_bytes: usize) -> Found {
+    let (mut reader, mut found) = (Reader::new(format, options), Found::default());
+    let outcome = bytes.chunks(piece_bytes).try_for_each(|piece| reader.take(piece, &mut found));
+    found.error = outcome.and_then(|()| reader.finish(&mut found)).err();
+    found
+}
+
+/// A row is an object of texts, and the same texts come back from a file that quotes them.
+fn written_and_read_again(value: &[u8]) {
+    let object = |json: &[u8]| -> BTreeMap<String, String> {
+        serde_json::from_slice(json).expect("an object of texts")
+    };
+    let mut row = object(value);
+    // Keeps the row from being empty, a header or a `sep=` line.
+    row.insert(String::from("\rfirst"), "cell".into());
+    let cells: Vec<_> =
+        row.values().map(|cell| format!("\"{}\"", cell.replace('"', "\"\""))).collect();
+    let columns = Some(row.keys().cloned().collect());
+    let options = Options { columns, separator: Some(b','), ..Options::default() };
+    let again =
+        read(Format::Csv, &options, format!("\n{}", cells.join(",")).as_bytes(), usize::MAX);
+    assert_eq!(again.values.first().map(|json| object(json)), Some(row), "written and read again");
+}
+
+pub(super) fn seeds() -> Vec<Vec<u8>> {
+    let files: [(u8, &[u8]); 7] = [
+        (0, b"Report\n\nid,name\n1,\"Doe, \"\"J\"\"\"\n2,\"two\nlines\"\n"),
+        (0, b"\xff\xfea\0\t\0b\0\r\0\n\0x\0\t\0y\0"),
+        (1, b"\xef\xbb\xbfsep=;\r\n;id;n\r\n0;1;2,5\r\n1;2\r\n"),
+        (2, b"ada, \"1\" \nbob, 2\n"),
+        (3, b"{\"a\":{\"b\":[\"k\"]}}\n\n{\"a\":null}\n[1]\n"),
+        (4, b"{\"partition\":1,\"timestamp\":5,\"key_base64\":\"/w==\",\"value\":null}\n"),
+        (4, b"{\"value\":\"v\",\"headers\":[{\"key\":\"h\",\"value\":\"\"}]}\n"),
+    ];
+    files.map(|(kind, file)| super::of_kind(kind, file)).to_vec()
+}
