@@ -25,8 +25,8 @@ pub use admin::Admin;
 pub use bearer::Bearer;
 pub use cluster::{
     BreakerListener, ClusterChunks, ClusterClient, ClusterOptions, ClusterProducer, Delivered,
-    GroupEvent, GroupList, GroupMember, Job, JobResult, Partitioning, ProducerOptions, Receipt,
-    Worker, partition_of_key,
+    GroupEvent, GroupList, GroupMember, Job, JobResult, NotBegun, Partitioning, ProducerOptions,
+    Receipt, Worker, partition_of_key,
 };
 pub use duramen_guards as guards;
 pub use duramen_model::{self as model, batch};

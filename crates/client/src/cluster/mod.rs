@@ -23,7 +23,7 @@ pub use key::partition_of_key;
 pub use member::{GroupEvent, GroupMember};
 pub use options::{BreakerListener, ClusterOptions};
 pub use producer::{ClusterProducer, Delivered, Partitioning, ProducerOptions, Receipt};
-pub use worker::{Job, JobResult, Worker};
+pub use worker::{Job, JobResult, NotBegun, Worker};
 
 use super::{Admin, Client, ClientError, LeaderHint, Target, TlsRejection};
 use crate::wire::pb::duramen::v1::DescribeResponse;
