@@ -72,9 +72,7 @@ impl Backlogs {
                 ready_for.as_secs_f64(),
             );
         }
-        if !self.named.is_empty() {
-            snapshot.number(&of::QUEUE_BACKLOG_OMITTED, &[], self.omitted as f64);
-        }
+        snapshot.number(&of::QUEUE_BACKLOG_OMITTED, &[], self.omitted as f64);
     }
 }
 

@@ -238,6 +238,8 @@ async fn ask_cluster<T>(
         let is_unknown = cause.contains("no such namespace");
         if is_unknown {
             failure.advice("`duramen queue namespace list` shows all")
+        } else if cause.trim() == "(UNIMPLEMENTED)" {
+            failure.cause("it runs an earlier release that cannot do this; nothing was changed")
         } else {
             failure
         }
