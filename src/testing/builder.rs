@@ -1,9 +1,10 @@
 //! Configures a node under test, and keeps what survives its restarts.
 
+use super::address::free_port;
 use super::chance::seed;
 use super::control::ControlThread;
 use super::machine::Machine;
-use super::node::{Life, TestNode};
+use super::node::{Running, TestNode};
 use super::story::Story;
 use super::wait::{PATIENCE, until_or};
 use crate::api::partition::{PartitionApi, PartitionState};
@@ -11,6 +12,7 @@ use crate::log::disk::{Disk, RealDisk, SimDisk};
 use crate::node::{NodeError, Surroundings};
 use crate::ops::settings::{KafkaAddr, Settings};
 use slog::{Logger, o};
+use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,14 +104,23 @@ impl TestNodeBuilder {
         settings.data_dir = directory.path().join("data");
         let story = Story::begin(seed);
         let is_alone = !settings.gossip.joins();
-        Kept { _directory: directory, settings, sim_disk, logger, seed, patience, story, is_alone }
-            .start(settles)
+        Installation {
+            _directory: directory,
+            settings,
+            sim_disk,
+            logger,
+            seed,
+            patience,
+            story,
+            is_alone,
+        }
+        .start(settles)
     }
 }
 
 /// What survives the restarts of a node under test.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct Installation {
     pub(super) _directory: TempDir,
     pub(super) settings: Settings,
     pub(super) sim_disk: Option<SimDisk>,
@@ -121,21 +132,29 @@ pub(super) struct Kept {
     pub(super) is_alone: bool,
 }
 
-impl Kept {
+impl Installation {
     pub(super) fn start(self, settles: bool) -> Result<TestNode, NodeError> {
         let disk: Arc<dyn Disk> = match &self.sim_disk {
             Some(disk) => Arc::new(disk.clone()),
             None => Arc::new(RealDisk),
         };
         let machine = Machine::new(disk);
-        let surroundings = Surroundings {
+        let surroundings = || Surroundings {
             disk: Arc::new(machine.clone()),
             seed: Some(self.seed),
             ..Surroundings::of(self.logger.clone())
         };
-        let (thread, handles) = ControlThread::start(self.settings.clone(), surroundings)?;
+        let (thread, handles) = loop {
+            let (settings, ports) = with_free_ports(&self.settings);
+            match ControlThread::start(settings, surroundings()) {
+                // Another process has taken the port since it was found free.
+                Err(NodeError::Listen { addr, source, .. })
+                    if source.kind() == ErrorKind::AddrInUse && ports.contains(&addr.port()) => {}
+                started => break started?,
+            }
+        };
         self.story.lives(&handles.hub);
-        let node = TestNode { live: Some(Life { thread, handles, machine }), kept: Some(self) };
+        let node = TestNode { live: Some(Running { thread, handles, machine }), kept: Some(self) };
         // Full patience here: a shorter one is only for the test's own conditions.
         let is_over = || {
             let state = node.log_if_here().map(|log| log.describe().state);
@@ -149,4 +168,20 @@ impl Kept {
         }
         Ok(node)
     }
+}
+
+/// The settings with a port from [`free_port`] wherever clients would get port 0, and these ports.
+fn with_free_ports(settings: &Settings) -> (Settings, Vec<u16>) {
+    let (mut settings, mut ports) = (settings.clone(), Vec::new());
+    let kafka = match &mut settings.kafka.addr {
+        KafkaAddr::At(addr) => Some(addr),
+        KafkaAddr::Auto | KafkaAddr::Off => None,
+    };
+    for addr in [&mut settings.rpc.addr, &mut settings.http.addr].into_iter().chain(kafka) {
+        if addr.port() == 0 {
+            addr.set_port(free_port());
+            ports.push(addr.port());
+        }
+    }
+    (settings, ports)
 }

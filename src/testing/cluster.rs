@@ -1,6 +1,7 @@
 //! A cluster of nodes in the process of a test, over real sockets.
 //! Nodes can be cut off from each other, crashed and started again.
 
+use super::address::Subnet;
 use super::builder::TestNodeBuilder;
 use super::load::{Aim, Load, LoadPlan};
 use super::node::TestNode;
@@ -14,8 +15,7 @@ use crate::wire::pb::duramen::v1 as pb;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 
 /// The gossip port of every node. Each node has a loopback address of its own.
@@ -25,8 +25,7 @@ const GOSSIP_PORT: u16 = 8401;
 /// cluster. Stopped nodes can be started again, on other ports. Dropped, all end at once without further checks.
 pub struct Cluster {
     members: Vec<Member>,
-    /// The two bytes that the gossip addresses of this cluster share.
-    network: [u8; 2],
+    subnet: Subnet,
     aims: Arc<RwLock<Vec<String>>>,
     settings: Box<dyn Fn(&mut Settings)>,
     /// The pairs of nodes whose link is cut, the lower number first.
@@ -53,10 +52,9 @@ impl Cluster {
     /// # Panics
     /// As [`Cluster::start`].
     pub fn start_with(nodes: usize, settings: impl Fn(&mut Settings) + 'static) -> Self {
-        let chance = RandomState::new().hash_one(std::process::id()).to_le_bytes();
         let mut cluster = Self {
             members: Vec::new(),
-            network: [chance[0], chance[1]],
+            subnet: Subnet::allocate(),
             aims: Arc::default(),
             settings: Box::new(settings),
             cuts: RefCell::default(),
@@ -105,10 +103,7 @@ impl Cluster {
     }
 
     fn gossip_addr(&self, number: usize) -> SocketAddr {
-        let [a, b] = self.network;
-        // Not 127.0, which everybody else uses.
-        let last = u8::try_from(number).expect("a cluster in a test has few nodes");
-        (Ipv4Addr::new(127, a | 1, b, last), GOSSIP_PORT).into()
+        (self.subnet.host(number), GOSSIP_PORT).into()
     }
 
     /// The gossip address of a node, for others to join.

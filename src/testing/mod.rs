@@ -29,6 +29,7 @@
 //! If a test panics while one of its nodes is running, the seeds and the last
 //! messages of all its nodes are printed, in the order in which they were sent.
 
+mod address;
 mod builder;
 mod chance;
 mod cluster;
@@ -55,6 +56,7 @@ mod tests;
 struct Guide;
 
 pub use crate::model::Chance;
+pub use address::{Subnet, free_port};
 pub use builder::TestNodeBuilder;
 pub use chance::{SEED_VARIABLE, seed};
 pub use cluster::Cluster;

@@ -1,6 +1,6 @@
 //! A node under test: started, inspected, harmed, stopped, started again.
 
-use super::builder::{Kept, TestNodeBuilder};
+use super::builder::{Installation, TestNodeBuilder};
 use super::control::{ControlThread, Handles};
 use super::history::{Line, Mark, What};
 use super::leaks::Remains;
@@ -33,7 +33,7 @@ const EVENTS_SHOWN: usize = 40;
 
 /// A node from a start to its end.
 #[derive(Debug)]
-pub(super) struct Life {
+pub(super) struct Running {
     pub(super) thread: ControlThread,
     pub(super) handles: Handles,
     pub(super) machine: Machine,
@@ -42,8 +42,8 @@ pub(super) struct Life {
 /// A running node. Dropped, it is stopped without further checks. While the test panics, its messages are printed.
 pub struct TestNode {
     /// `None` only while it is being stopped.
-    pub(super) live: Option<Life>,
-    pub(super) kept: Option<Kept>,
+    pub(super) live: Option<Running>,
+    pub(super) kept: Option<Installation>,
 }
 
 impl TestNode {
@@ -484,7 +484,7 @@ impl TestNode {
 
     /// What to look for in the process after the node has stopped.
     pub(super) fn remains(&self) -> Remains {
-        let Kept { settings, sim_disk, .. } = self.kept();
+        let Installation { settings, sim_disk, .. } = self.kept();
         Remains::of(self.handles(), &settings.data_dir, sim_disk.clone())
     }
 
@@ -492,7 +492,7 @@ impl TestNode {
         let remains = self.remains();
         let life = self.live.take().expect("a node ends once");
         let mut kept = self.kept.take().expect("taken together");
-        let Life { thread, handles, machine: _ } = life;
+        let Running { thread, handles, machine: _ } = life;
         kept.is_alone &= handles.view.control.catalogue().nodes.len() <= 1;
         let patience = kept.patience + 2 * grace.unwrap_or_default();
         let is_over = thread.end(grace, patience);
@@ -507,7 +507,7 @@ impl TestNode {
         self.handles().log()
     }
 
-    fn life(&self) -> &Life {
+    fn life(&self) -> &Running {
         self.live.as_ref().expect("a node that is stopped is consumed")
     }
 
@@ -515,7 +515,7 @@ impl TestNode {
         &self.life().handles
     }
 
-    fn kept(&self) -> &Kept {
+    fn kept(&self) -> &Installation {
         self.kept.as_ref().expect("a node that is stopped is consumed")
     }
 }
@@ -523,7 +523,7 @@ impl TestNode {
 impl Drop for TestNode {
     fn drop(&mut self) {
         story::tell_if_panicking();
-        if let Some(Life { thread, .. }) = self.live.take() {
+        if let Some(Running { thread, .. }) = self.live.take() {
             // Only `stop`, `crash` and `power_cut` check that it ends.
             thread.end(Some(Duration::ZERO), Duration::from_secs(10));
         }

@@ -1,6 +1,6 @@
 //! A stopped node: checks for leaks, and the next start.
 
-use super::builder::Kept;
+use super::builder::Installation;
 use super::leaks::{Leak, Remains};
 use super::node::TestNode;
 use super::story;
@@ -12,7 +12,7 @@ use std::path::Path;
 /// A node that has ended. Its directory, or its disk, is still there.
 #[derive(Debug)]
 pub struct Stopped {
-    pub(super) kept: Option<Kept>,
+    pub(super) kept: Option<Installation>,
     pub(super) remains: Remains,
 }
 
@@ -83,7 +83,7 @@ impl Stopped {
         started.unwrap_or_else(|error| panic!("the node does not start: {error}"))
     }
 
-    fn kept(&self) -> &Kept {
+    fn kept(&self) -> &Installation {
         self.kept.as_ref().expect("a node that is started again is consumed")
     }
 }

@@ -1,7 +1,7 @@
 //! Real nodes in processes of their own: on loopback, or each in a network namespace of its own.
 
-use crate::port::free_port;
 use crate::process::{EXE, Process};
+use duramen::testing::free_port;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -18,8 +18,6 @@ mod clients;
 mod cluster;
 mod load;
 #[allow(dead_code, reason = "shared with other test programs")]
-#[path = "../harness/port.rs"]
-mod port;
 #[allow(dead_code, reason = "shared with other test programs")]
 #[path = "../harness/process.rs"]
 mod process;

@@ -26,8 +26,6 @@ mod mutate;
 mod node;
 mod peer;
 #[allow(dead_code, reason = "shared with other test programs")]
-#[path = "../harness/port.rs"]
-mod port;
 #[allow(dead_code, reason = "shared with other test programs")]
 #[path = "../harness/process.rs"]
 mod process;

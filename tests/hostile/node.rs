@@ -1,9 +1,9 @@
 //! The node under attack: the real program in its own process, and what can be observed of it.
 
-use crate::port::free_port;
 use crate::process::{EXE, Process};
 use duramen::guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles};
 use duramen::model::{Clock, SystemClock};
+use duramen::testing::free_port;
 use duramen::testing::{block_on, until_ok_async};
 use duramen::wire::client::{Client, ClientOptions};
 use rustls::crypto::ring;

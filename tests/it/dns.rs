@@ -3,8 +3,8 @@
 mod resolvers;
 
 use crate::harness::binary::{Binary, EXE, http, run, serve};
-use crate::harness::port::Subnet;
 use crate::harness::process::Process;
+use duramen::testing::Subnet;
 use duramen::testing::{PATIENCE, until};
 use hickory_proto::op::{Edns, Message, MessageType, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, SOA};
@@ -387,7 +387,7 @@ fn a_checked_service_is_found_while_it_accepts_connections() {
     let node = Binary::start_with(directory.path(), &["--dns-addr", "127.0.0.1:0"]);
     let client = Client::of(directory.path());
     // An address of its own, at which no other test takes the port while it is closed.
-    let host = Subnet::allocate().host(1);
+    let host = Subnet::allocate().host(1).to_string();
     let service = TcpListener::bind((&*host, 0)).unwrap();
     let address = service.local_addr().unwrap().to_string();
     let mut command = Command::new(EXE);

@@ -170,8 +170,9 @@ fn a_mirror_copies_all_partitions_serves_them_and_takes_nothing() {
 
 #[test]
 fn a_mirror_resumes_after_either_node_was_down() {
-    let source =
-        TestNode::builder().settings(|it| it.rpc.addr = "127.0.0.1:9801".parse().unwrap()).start();
+    let source = TestNode::builder()
+        .settings(|it| it.rpc.addr = crate::harness::free_addr().parse().unwrap())
+        .start();
     let from = source.rpc_addr().to_string();
     let directory = TempDir::new().unwrap();
     for number in 0..10 {

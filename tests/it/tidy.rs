@@ -8,9 +8,12 @@ use std::path::{Path, PathBuf};
 const BORDERS: [(&str, &[&str]); 12] = [
     ("src/log", &["raft", "actors", "node", "observe", "api", "wire", "actix", "tokio"]),
     ("src/raft", &["log", "actors", "node", "observe", "api", "wire", "actix", "tokio"]),
-    ("src/actors", &["node", "frontends", "services", "net", "ops", "access", "tonic", "memmap2"]),
+    (
+        "src/actors",
+        &["node", "frontends", "services", "net", "ops::settings", "access", "tonic", "memmap2"],
+    ),
     ("src/node", &["testing", "edge", "tonic"]),
-    ("src/cli", &["testing", "frontends", "services", "raft"]),
+    ("src/cli", &["testing", "frontends", "raft"]),
     ("crates/state/src/access", &["cluster", "api", "services"]),
     ("crates/state/src/cluster", &["api", "services"]),
     ("crates/state/src/api", &["services"]),

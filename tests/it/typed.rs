@@ -3,7 +3,7 @@
 
 use crate::harness::binary::{Binary, EXE, run, serve};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 fn with(line: &str, variables: &[(&str, &str)]) -> Output {
@@ -140,26 +140,28 @@ fn a_tilde_is_the_home_directory_in_flags_variables_and_files() {
     assert!(shown.contains("./~/by-flag"), "{shown}");
 }
 
-/// Every directory in which cargo looks for packages of a repository: neither hidden ones nor links.
-fn packages(below: &Path, found: &mut Vec<String>) {
+/// The packages with a binary that cargo finds in a repository. It searches neither hidden directories nor links.
+fn binaries(below: &Path, found: &mut Vec<PathBuf>) {
+    let has_binary =
+        |manifest: String| manifest.contains("[[bin]]") || below.join("src/main.rs").exists();
+    if fs::read_to_string(below.join("Cargo.toml")).is_ok_and(has_binary) {
+        found.push(below.to_owned());
+    }
     for entry in fs::read_dir(below).unwrap() {
         let entry = entry.unwrap();
         let name = entry.file_name().to_string_lossy().into_owned();
-        if name == "Cargo.toml" {
-            found.push(entry.path().display().to_string());
-        }
         if entry.file_type().unwrap().is_dir() && !name.starts_with('.') && name != "target" {
-            packages(&entry.path(), found);
+            binaries(&entry.path(), found);
         }
     }
 }
 
 #[test]
-fn cargo_install_finds_one_package_in_the_repository() {
+fn cargo_install_finds_one_package_with_a_binary() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = Vec::new();
-    packages(root, &mut found);
-    assert_eq!(found, [root.join("Cargo.toml").display().to_string()]);
+    binaries(root, &mut found);
+    assert_eq!(found, [root]);
     assert!(root.join("fuzz/Cargo.toml").exists(), "cargo fuzz looks there");
 }
 

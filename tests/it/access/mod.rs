@@ -107,7 +107,9 @@ pub fn change(admin: &mut Admin, change: Change) -> pb::AccessState {
     until("there is a cluster, and root may change its policy", || {
         let changed = block_on(admin.change_access(request.clone()));
         let is_early = matches!(code(&changed), Some(Code::FailedPrecondition | Code::Unavailable));
-        assert!(changed.is_ok() || is_early, "{changed:?}");
+        // The controller's leader has changed, and the change may be stored. It is the same if it is stored twice.
+        let is_unknown = code(&changed) == Some(Code::Unknown);
+        assert!(changed.is_ok() || is_early || is_unknown, "{changed:?}");
         state = changed.ok();
         state.is_some()
     });

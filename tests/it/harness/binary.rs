@@ -1,6 +1,7 @@
 //! A node of the real binary, and the commands and HTTP requests that tests send to it.
 
 use super::PATIENCE;
+use super::free_addr;
 use super::process::{Ports, Process, run_command};
 use super::settle::{settles_alone, until_settled};
 use std::io::Write;
@@ -119,8 +120,8 @@ pub fn serve(data_dir: &Path, flags: &[&str]) -> Command {
         .arg("serve")
         .arg("--data-dir")
         .arg(data_dir)
-        .args(["--rpc-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0"])
-        .args(["--gossip-addr", "127.0.0.1:0", "--kafka-addr", "127.0.0.1:0"])
+        .args(["--rpc-addr", &free_addr(), "--http-addr", &free_addr()])
+        .args(["--gossip-addr", "127.0.0.1:0", "--kafka-addr", &free_addr()])
         .args(flags)
         .stdin(Stdio::null());
     command

@@ -2,8 +2,8 @@
 
 use super::binary::{Binary, serve};
 use super::free_addr;
-use super::port::Subnet;
 use super::settle::until_settled;
+use duramen::testing::Subnet;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};

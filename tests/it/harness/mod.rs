@@ -5,8 +5,6 @@
 
 pub mod binary;
 pub mod cluster;
-#[path = "../../harness/port.rs"]
-pub mod port;
 #[path = "../../harness/process.rs"]
 pub mod process;
 pub mod settle;
@@ -26,7 +24,7 @@ use tonic::transport::Channel;
 
 /// An address that stays free while its node is down.
 pub fn free_addr() -> String {
-    format!("127.0.0.1:{}", port::free_port())
+    format!("127.0.0.1:{}", duramen::testing::free_port())
 }
 
 pub fn silent() -> Logger {

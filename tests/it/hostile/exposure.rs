@@ -1,8 +1,8 @@
 // Which ports a node opens, what they allow without authentication, and which files it opens.
 
 use crate::harness::binary::{Binary, EXE, run, serve};
-use crate::harness::port::free_port;
 use duramen::ops::settings::fields::FIELDS;
+use duramen::testing::free_port;
 use duramen::testing::until;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -7,11 +7,11 @@ mod paths;
 mod writer;
 
 use crate::harness::binary::{Binary, run};
-use crate::harness::port::Subnet;
 use crate::harness::settle::until_settled;
 use duramen::cluster::PROTOCOL;
 use duramen::guards::tls::{Tls, TlsFiles};
 use duramen::ops::data_dir::DataDir;
+use duramen::testing::Subnet;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -52,6 +52,8 @@ fn ask(node: &Binary, arguments: &[&str]) -> Vec<u8> {
 fn records(node: &Binary, topic: &str, partition: u32) -> Vec<Value> {
     let partition = partition.to_string();
     let asked = ["consume", topic, "--partition", &partition, "--format", "json"];
+    // A follower that has just started does not know yet how much is committed.
+    let asked = [&asked[..], &["--consistency", "linearizable"]].concat();
     let mut records = lines(&ask(node, &asked));
     for record in &mut records {
         record.as_object_mut().unwrap().retain(|key, _| {

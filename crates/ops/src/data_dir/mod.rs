@@ -63,7 +63,17 @@ pub struct DataDir {
     /// `VERSION` is known to be at least this. Held while that file is written.
     version: Mutex<u32>,
     /// Holds the lock. The system releases it however the process ends.
-    _lock: File,
+    _lock: Lock,
+}
+
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    /// Closing the file is not enough: a child that another thread is just starting has a copy of it for a moment.
+    fn drop(&mut self) {
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
 }
 
 // As released: a panic leaves its locks usable.
@@ -189,6 +199,7 @@ pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
         let lock = open_lock(&file).map_err(|source| DataDirError::at(file, source))?;
         if let Some(lock) = lock {
             try_lock(&lock, path)?;
+            drop(Lock(lock));
         }
         stored_node_id(path)?;
         known = cluster::stored(path)?;
@@ -281,7 +292,7 @@ fn create_with_parents(path: &Path, mode: u32) -> Result<(), DataDirError> {
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
-fn take_lock(path: &Path) -> Result<File, DataDirError> {
+fn take_lock(path: &Path) -> Result<Lock, DataDirError> {
     let file = path.join(LOCK);
     let failed = |source| DataDirError::at(file.clone(), source);
     let mut options = OpenOptions::new();
@@ -291,7 +302,7 @@ fn take_lock(path: &Path) -> Result<File, DataDirError> {
     let holder = format!("{} {}\n", std::process::id(), host());
     // The text is only for people, and a full disk may have no room for it. The lock itself is what counts.
     let _ = lock.set_len(0).and_then(|()| lock.write_all(holder.as_bytes()));
-    Ok(lock)
+    Ok(Lock(lock))
 }
 
 /// Locks the file, or reports which process holds the lock.

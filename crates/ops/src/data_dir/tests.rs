@@ -317,3 +317,13 @@ fn replicas_that_are_given_while_the_node_becomes_a_member_are_all_recorded() {
         assert_eq!(data_dir.replicas().unwrap(), given(10), "round {round}");
     }
 }
+
+#[test]
+fn a_copy_of_the_lock_file_in_a_starting_child_does_not_keep_the_directory_locked() {
+    let directory = tempfile::tempdir().unwrap();
+    let lock = take_lock(directory.path()).unwrap();
+    let _copy = lock.0.try_clone().unwrap();
+    assert!(take_lock(directory.path()).is_err());
+    drop(lock);
+    take_lock(directory.path()).unwrap();
+}
