@@ -79,13 +79,14 @@ fn csv_as_people_save_it_gives_the_records_of_the_clean_file() {
 
 #[test]
 fn an_ambiguous_csv_file_is_an_error_that_names_line_and_remedy() {
-    let files: [(&[u8], usize, &str, &str); 14] = [
+    let files: [(&[u8], usize, &str, &str); 15] = [
         (b"a,b;c\nx,y;z\n", 0, "line 1 can be split", "--separator ';'"),
         (b"Report\na,b\nx,y\n", 0, "line 2 has a value in column 2", "--header-line 2"),
         (b"By,Ada\nOn,Monday\n\na,b,c\nx,y,z\n", 0, "line 4 has a value", "--header-line 4"),
         (b"ada,1\nbob,2\n", 0, "line 1 cannot be the header", "--columns"),
         (b"a,a\nx,y\n", 0, "line 1 cannot be the header", "two columns are called \"a\""),
         (b"a,,c\nx,y,z\n", 0, "line 2 has a value in column 2", "--from-line 2"),
+        (b"a,b\nx,y\nb,a\nw,v\n", 1, "line 3 is a header with another", "--header-line 3"),
         (b"a,b\nx,y\nz\n", 1, "line 3 has 1 cell", "--pad-rows"),
         (b"a,b\nx,y\nDoe, Jane,\n", 1, "line 3 has 3 cells", "quote"),
         (b"a,b\nx,y\nz,\"open\nv,w\n", 1, "line 3 has a quote that is not closed", "ends"),
@@ -118,6 +119,12 @@ fn flags_settle_what_a_csv_file_leaves_open() {
         let found = read(Format::Csv, &options, file);
         assert_eq!(found.records, [r#"- {"a":"ö","b":""}"#], "{options:?} {found:?}");
     }
+}
+
+#[test]
+fn a_repeated_header_is_left_out_also_if_its_first_column_has_no_name() {
+    let found = read(Format::Csv, &by("id"), ",id\n0,x\n,id\n0,y\n");
+    assert!(found.records.len() == 2 && found.notes.contains("line 3 repeats"), "{found:?}");
 }
 
 #[test]

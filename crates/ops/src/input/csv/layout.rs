@@ -10,7 +10,7 @@ const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// The most rows of a title that is left out without a flag.
 const TITLE_ROWS_MAX: usize = 5;
 /// The name of a first column without one, as pandas and R write their index.
-const FIRST_NAME: &str = "column1";
+pub const FIRST_NAME: &str = "column1";
 
 /// The first lines of a file, with their numbers.
 pub type Head = [(u64, String)];

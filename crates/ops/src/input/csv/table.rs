@@ -1,6 +1,6 @@
 //! Turns the rows of a CSV file into JSON objects, once its layout is known.
 
-use super::layout::{Layout, extent, flag_value};
+use super::layout::{FIRST_NAME, Layout, extent, flag_value};
 use super::rows::Rows;
 use crate::input::text::Line;
 use crate::input::{Entry, InputError, Sink, listed, quoted};
@@ -60,7 +60,7 @@ impl Table {
         };
         check(layout, &cells, line, *pads_rows)?;
         cells.resize(labels.len(), "");
-        if cells.len() > 1 && cells.iter().map(|cell| cell.trim()).eq(&layout.names) {
+        if is_header_again(&layout.names, &cells, line)? {
             note(Note::RepeatedHeader, "repeats the names of the columns; such rows are left out");
             return Ok(());
         }
@@ -121,6 +121,30 @@ fn check(layout: &Layout, cells: &[&str], line: u64, pads_rows: bool) -> Result<
         ),
         _ => Ok(()),
     }
+}
+
+/// Whether a row repeats the header, as in files that were joined. It is an error if the names
+/// have another order there: the rows below would get the wrong ones.
+fn is_header_again(names: &[String], cells: &[&str], line: u64) -> Result<bool, InputError> {
+    let is_name = |name: &String, cell: &str| {
+        name == cell.trim() || (name == FIRST_NAME && cell.trim().is_empty())
+    };
+    if names.len() < 2 {
+        return Ok(false);
+    }
+    if names.iter().zip(cells).all(|(name, cell)| is_name(name, cell)) {
+        return Ok(true);
+    }
+    let mut named = names.iter().filter(|name| !name.is_empty());
+    if !named.all(|name| cells.iter().any(|cell| is_name(name, cell))) {
+        return Ok(false);
+    }
+    Err(InputError::new(
+        line,
+        "is a header with another order of the columns",
+        format!("they are read as {}", listed(names)),
+        format!("read the rest by this header: --header-line {line}, without --columns"),
+    ))
 }
 
 fn push_string(json: &mut Vec<u8>, text: &str) {
