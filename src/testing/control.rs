@@ -36,7 +36,7 @@ pub(super) struct Handles {
     pub(super) peers: Arc<Peers>,
 }
 
-/// See the module.
+/// Runs the actix system of one node.
 #[derive(Debug)]
 pub(super) struct ControlThread {
     /// Sends the grace time. If it is dropped instead, the node is dropped as it is.

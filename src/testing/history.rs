@@ -52,21 +52,21 @@ impl Mark {
     pub const START: Self = Self(0);
 }
 
-/// See the module.
+/// The events so far, up to `EVENTS_MAX`.
 #[derive(Debug)]
 pub(super) struct History {
-    kept: Mutex<Kept>,
+    recorded: Mutex<Recorded>,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct Recorded {
     /// Read at every access, which so sees all events emitted before.
     news: broadcast::Receiver<Event>,
     events: Vec<Event>,
     missed: u64,
 }
 
-impl Kept {
+impl Recorded {
     fn catch_up(&mut self) {
         loop {
             match self.news.try_recv() {
@@ -81,18 +81,18 @@ impl Kept {
 
 impl History {
     pub(super) fn of(news: broadcast::Receiver<Event>) -> Self {
-        Self { kept: Mutex::new(Kept { news, events: Vec::new(), missed: 0 }) }
+        Self { recorded: Mutex::new(Recorded { news, events: Vec::new(), missed: 0 }) }
     }
 
     /// Records events until the tree is gone. `bell` receives each event too.
     pub(super) async fn follow(&self, mut bell: broadcast::Receiver<Event>) {
         while !matches!(bell.recv().await, Err(broadcast::error::RecvError::Closed)) {
-            drop(self.kept());
+            drop(self.recorded());
         }
     }
 
     pub(super) fn mark(&self) -> Mark {
-        Mark(self.kept().events.len())
+        Mark(self.recorded().events.len())
     }
 
     /// All events after a mark.
@@ -100,35 +100,39 @@ impl History {
     /// # Panics
     /// When events were missed: what is not there may have happened.
     pub(super) fn since(&self, mark: Mark) -> Vec<Event> {
-        let kept = self.kept();
-        assert!(kept.missed == 0, "{} events were missed: nothing can be ruled out", kept.missed);
-        kept.events.get(mark.0..).unwrap_or_default().to_vec()
+        let recorded = self.recorded();
+        assert!(
+            recorded.missed == 0,
+            "{} events were missed: nothing can be ruled out",
+            recorded.missed
+        );
+        recorded.events.get(mark.0..).unwrap_or_default().to_vec()
     }
 
     /// The last events, and how many were missed.
     pub(super) fn lately(&self, events_max: usize) -> (Vec<Event>, u64) {
-        let kept = self.kept();
-        let from = kept.events.len().saturating_sub(events_max);
-        (kept.events[from..].to_vec(), kept.missed)
+        let recorded = self.recorded();
+        let from = recorded.events.len().saturating_sub(events_max);
+        (recorded.events[from..].to_vec(), recorded.missed)
     }
 
     pub(super) fn find(&self, mark: Mark, path: &ActorPath, what: What) -> Option<Event> {
-        let kept = self.kept();
-        let since = kept.events.get(mark.0..).unwrap_or_default();
+        let recorded = self.recorded();
+        let since = recorded.events.get(mark.0..).unwrap_or_default();
         since.iter().find(|event| event.path == *path && What::of(&event.kind) == what).cloned()
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.catch_up();
-        kept
+    fn recorded(&self) -> MutexGuard<'_, Recorded> {
+        let mut recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        recorded.catch_up();
+        recorded
     }
 }
 
 /// An event as a failing test prints it.
-pub(super) struct Line<'a>(pub(super) &'a Event);
+pub(super) struct EventLine<'a>(pub(super) &'a Event);
 
-impl fmt::Display for Line<'_> {
+impl fmt::Display for EventLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Event { path, generation, at, kind } = self.0;
         write!(f, "{:>10.3} ms  {path} (life {generation}) ", at.as_secs_f64() * 1e3)?;

@@ -2,7 +2,7 @@
 
 use super::builder::{Installation, TestNodeBuilder};
 use super::control::{ControlThread, Handles};
-use super::history::{Line, Mark, What};
+use super::history::{EventLine, Mark, What};
 use super::leaks::Remains;
 use super::load::{Aim, Load, LoadPlan};
 use super::machine::Machine;
@@ -547,5 +547,5 @@ pub(super) fn places(status: &TreeStatus) -> Vec<&TreeStatus> {
 }
 
 fn show(events: &[Event]) -> String {
-    events.iter().map(|event| format!("{}\n", Line(event))).collect()
+    events.iter().map(|event| format!("{}\n", EventLine(event))).collect()
 }

@@ -1,4 +1,4 @@
-//! `duramen actor`: acts on a part of a running node, and prints what happens next.
+//! `duramen actor`: acts on an actor of a running node, and prints what happens next.
 
 use super::{Common, Failure, asked, block_on, connect};
 use crate::cli::table::align;
@@ -15,17 +15,17 @@ pub struct ActorArgs {
 
 #[derive(Debug, Subcommand)]
 enum Act {
-    /// Restart a part, and the parts that depend on it.
+    /// Restart an actor, and the actors that depend on it.
     Restart(On),
-    /// Take a part and its fault domain out of service, until you release it.
+    /// Take an actor and its fault domain out of service, until you release it.
     Quarantine(On),
-    /// Bring a part and its fault domain back into service.
+    /// Bring an actor and its fault domain back into service.
     Release(On),
 }
 
 #[derive(Debug, Args)]
 struct On {
-    /// The part's path, or the end of it if that is unambiguous; `duramen ps` lists all paths.
+    /// The actor's path, or the end of it if that is unambiguous; `duramen ps` lists all paths.
     path: String,
     /// The reason, for the node's log and for `duramen explain`.
     #[arg(long, value_name = "TEXT", default_value = "an operator asked for it")]

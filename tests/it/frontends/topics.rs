@@ -9,13 +9,13 @@ use duramen::model::{NodeId, Term, TopicName};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-type Place = (String, u32);
+type PartitionKey = (String, u32);
 
 #[derive(Default)]
 struct State {
     /// All partitions; `None` for those without a replica on this node.
-    partitions: BTreeMap<Place, Option<MemoryPartition>>,
-    leaders: BTreeMap<Place, LeaderHint>,
+    partitions: BTreeMap<PartitionKey, Option<MemoryPartition>>,
+    leaders: BTreeMap<PartitionKey, LeaderHint>,
     nodes: Vec<NodeAt>,
 }
 

@@ -19,7 +19,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
 #[derive(Clone, Default)]
-struct Kept {
+struct Received {
     spans: Arc<Mutex<Vec<Span>>>,
     metrics: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -27,16 +27,16 @@ struct Kept {
 /// Runs on a thread of its own until the test ends.
 pub struct Collector {
     pub endpoint: String,
-    kept: Kept,
+    received: Received,
 }
 
 impl Collector {
     pub fn start() -> Self {
-        let kept = Kept::default();
+        let received = Received::default();
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         socket.set_nonblocking(true).unwrap();
         let endpoint = format!("http://{}", socket.local_addr().unwrap());
-        let serving = kept.clone();
+        let serving = received.clone();
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.unwrap().block_on(async move {
@@ -48,21 +48,21 @@ impl Collector {
                 served.await.unwrap();
             });
         });
-        Self { endpoint, kept }
+        Self { endpoint, received }
     }
 
     pub fn spans(&self) -> Vec<Span> {
-        self.kept.spans.lock().unwrap().clone()
+        self.received.spans.lock().unwrap().clone()
     }
 
     /// Names of the metrics that came.
     pub fn metrics(&self) -> BTreeSet<String> {
-        self.kept.metrics.lock().unwrap().clone()
+        self.received.metrics.lock().unwrap().clone()
     }
 }
 
 #[tonic::async_trait]
-impl TraceService for Kept {
+impl TraceService for Received {
     async fn export(
         &self,
         request: Request<ExportTraceServiceRequest>,
@@ -75,7 +75,7 @@ impl TraceService for Kept {
 }
 
 #[tonic::async_trait]
-impl MetricsService for Kept {
+impl MetricsService for Received {
     async fn export(
         &self,
         request: Request<ExportMetricsServiceRequest>,

@@ -9,7 +9,7 @@
 //! MIRROR         what a mirror copies, written once; a mirror has no CLUSTER
 //! replicas.json  the replicas assigned to the node, each written before its first data
 //! ports.json     where a running node listens; exists from readiness to the stop
-//! crash/         crash reports, limited in number and size (ops/crash.rs)
+//! crash/         crash reports, limited in number and size (ops/crash/)
 //! ```
 //!
 //! A rejected directory is not changed: everything is checked before anything
