@@ -18,7 +18,6 @@ mod clients;
 mod cluster;
 mod load;
 #[allow(dead_code, reason = "shared with other test programs")]
-#[allow(dead_code, reason = "shared with other test programs")]
 #[path = "../harness/process.rs"]
 mod process;
 #[allow(dead_code, reason = "what needs certificates is not called here")]

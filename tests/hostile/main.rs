@@ -26,7 +26,6 @@ mod mutate;
 mod node;
 mod peer;
 #[allow(dead_code, reason = "shared with other test programs")]
-#[allow(dead_code, reason = "shared with other test programs")]
 #[path = "../harness/process.rs"]
 mod process;
 mod tls;
