@@ -26,6 +26,7 @@ fn the_calls_of_foqs_work_from_an_empty_directory_and_after_a_crash() {
     let id = made["id"].as_u64().unwrap();
     assert_eq!((status, &made["name"]), (200, &json!("mail")));
     assert_eq!(post(&node, "/ns", &json!({"name": "mail"})).1["id"], id, "the same one again");
+    assert_eq!(post(&node, "/ns", &json!({"name": "log"})).0, 409, "a topic has this name");
     let (_, listed) = node.http("GET", "/ns", "");
     assert_eq!(listed, json!({"namespaces": [{"namespace": id, "name": "mail"}]}).to_string());
 

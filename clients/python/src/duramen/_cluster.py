@@ -66,8 +66,9 @@ def judge(response: Response, request: Request) -> Json | Failure:
         error = "the node is of version 0.2.0 or earlier, and takes no lists of messages: upgrade it"
     # A node answers 503 also when its leader changes while a message is being stored.
     unknown = status >= 500 and status not in NOT_NOW or status < 300
-    # The released status for a name that a topic has is 500.
-    final = not unknown and status not in NOT_NOW or (request.path, status) == ("/ns", 500)
+    # The status for a name that a topic has, 409 or in earlier releases 500, has other causes too.
+    is_name_taken = request.path == "/ns" and error.startswith("there is a topic of this name")
+    final = not unknown and status not in NOT_NOW or is_name_taken
     is_seconds = response.retry_after.isascii() and response.retry_after.isdigit()
     retry_after = float(response.retry_after) if is_seconds else 0
     return Failure(f"{status} {error}", unknown and not final, status, final, retry_after)

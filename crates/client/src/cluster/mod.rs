@@ -65,6 +65,8 @@ struct Node {
     client: Option<Client>,
     /// The permanent TLS failure in which the last contact with the node ended, if it did.
     turned_away: Option<TlsRejection>,
+    /// When a connection to the node was last given up.
+    lost_at: Option<Duration>,
 }
 
 /// A node to send appends to.
@@ -167,12 +169,14 @@ impl ClusterClient {
         {
             // Connected nodes come first, as they answer at once; a lost node may cost a timeout.
             // Nodes that reject this client come last: they accept connections, but do not answer.
+            // A node that hangs accepts connections too, so the one that was lost last comes after the others.
             let nodes = self.nodes();
             let is_connected =
                 |address: &String| nodes.get(address).is_some_and(|node| node.client.is_some());
             addresses.sort_by_key(|address| {
                 let turns_away = nodes.get(address).is_some_and(|node| node.turned_away.is_some());
-                (turns_away, !is_connected(address))
+                let lost = nodes.get(address).filter(|node| node.client.is_none());
+                (turns_away, !is_connected(address), lost.and_then(|node| node.lost_at))
             });
             let connected = addresses.iter().filter(|address| is_connected(address)).count();
             addresses[..connected].rotate_left(turn % connected.max(1));
@@ -374,6 +378,7 @@ impl ClusterClient {
                 breaker: self.breaker(address),
                 client: None,
                 turned_away: None,
+                lost_at: None,
             });
             (node.breaker.clone(), node.client.clone())
         };
@@ -417,6 +422,7 @@ impl ClusterClient {
     fn lost(&self, address: &str) {
         if let Some(node) = self.nodes().get_mut(address) {
             node.client = None;
+            node.lost_at = Some(self.now());
         }
     }
 

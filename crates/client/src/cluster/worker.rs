@@ -21,6 +21,8 @@ const WAIT: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How long a worker that stops waits for an answer that may be on its way, to release the messages in it.
 const LAST_ANSWER_MAX: Duration = Duration::from_millis(500);
+/// A node gets a quarter of the lease to answer a verdict, so that another can be asked in time, but not less than this.
+const SETTLE_WAIT_MIN: Duration = Duration::from_secs(2);
 /// A message that failed waits a second at first, then twice as long each time, up to this.
 const DELAY_MAX: Duration = Duration::from_secs(5 * 60);
 /// Characters of an error that are sent. The node keeps fewer, and a request must not fail for its size.
@@ -292,9 +294,14 @@ impl LeasedMessage {
         let request = pb::SettleRequest {
             messages: vec![pb::SettledMessage { id, attempt, verdict, produce, error }],
         };
+        let wait = (self.lease / 4).max(SETTLE_WAIT_MIN);
         let settle = |client: Client| {
-            let request = request.clone();
-            async move { client.traced(&self.trace).queue().settle(request).await }
+            let (request, address) = (request.clone(), client.address().to_owned());
+            let answer = async move { client.traced(&self.trace).queue().settle(request).await };
+            async move {
+                let late = |_| Err(ClientError::Lost { address, source: "no answer".into() });
+                tokio::time::timeout(wait, answer).await.unwrap_or_else(late)
+            }
         };
         NodeFinder::new(self.cluster.clone(), self.lease).ask(settle).await.map(drop)
     }

@@ -149,7 +149,7 @@ impl From<Refusal> for HttpError {
             (_, Code::InvalidArgument) => StatusCode::BAD_REQUEST,
             (_, Code::Unauthenticated) => StatusCode::UNAUTHORIZED,
             (_, Code::NotFound | Code::OutOfRange) => StatusCode::NOT_FOUND,
-            (_, Code::FailedPrecondition) => StatusCode::CONFLICT,
+            (_, Code::FailedPrecondition | Code::AlreadyExists) => StatusCode::CONFLICT,
             (_, Code::ResourceExhausted) => StatusCode::TOO_MANY_REQUESTS,
             (_, Code::Unavailable) => StatusCode::SERVICE_UNAVAILABLE,
             (_, Code::DeadlineExceeded) => StatusCode::GATEWAY_TIMEOUT,

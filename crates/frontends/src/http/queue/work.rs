@@ -143,7 +143,12 @@ async fn settle(
     drop(body);
     ignored.0.retain(|name| !delivery::FIELDS.contains(&name.as_str()));
     let ids: Vec<String> = messages.iter().map(|message| message.id.clone()).collect();
-    let settled = route.settle(pb::SettleRequest { messages }, &mut client).await?.settled;
+    let has_error = messages.iter().any(|message| !message.error.is_empty());
+    let pb::SettleResponse { settled, stores_errors } =
+        route.settle(pb::SettleRequest { messages }, &mut client).await?;
+    if has_error && !stores_errors {
+        ignored.0.insert("error".into());
+    }
     let without_effect = ids.into_iter().zip(settled).filter(|(_, settled)| !settled);
     let without_effect = without_effect.map(|(id, _)| id).collect();
     Ok(ignored.answer(StatusCode::OK, Settled { status: "ok", without_effect }))
