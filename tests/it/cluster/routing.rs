@@ -93,7 +93,8 @@ fn the_command_parts_lines_by_key_as_kafkas_clients_do_and_keeps_their_order() {
     let output = run(&[&arguments[..], &more[..]].concat(), lines.as_bytes());
     let told = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "{told}");
-    assert!(told.starts_with("acknowledged 2000 records"), "{told}");
+    assert!(told.starts_with("note: line 1 lacks the key separator"), "{told}");
+    assert!(told.contains("\nacknowledged 2000 records"), "{told}");
 
     let mut without_key = Vec::new();
     let mut numbers = Vec::new();
