@@ -38,8 +38,9 @@ def start_cluster(binary: str, stack: contextlib.ExitStack) -> list[Node]:
     def members() -> Any:
         return json.loads(output(binary, "node", "list", "--json", "--addr", nodes[0].ports["rpc"]))
 
+    # The first node is listed with port 0 until its gossip has a port.
+    until(lambda: any(not member["gossip_addr"].endswith(":0") for member in members()))
     for name in ("n2", "n3"):
-        until(members)
         flags = [f"--node-name={name}", f"--join={members()[0]['gossip_addr']}"]
         nodes.append(stack.enter_context(Node(name, binary=binary, flags=flags)))
         until(lambda: len(members()) == len(nodes))
