@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use duramen::log::batch::{BatchBuilder, Compression};
 use duramen::model::{Header, Payload, Record, Timestamp};
 use duramen::wire::client::{
-    Client, ClientOptions, ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target,
+    Client, ClientOptions, ClusterClient, ClusterOptions, Place, ProducerOptions, Target,
 };
 use std::error::Error;
 
@@ -88,7 +88,7 @@ pub async fn write(address: String) -> Result<(), Box<dyn Error>> {
     let mut producer = cluster.producer("orders", ProducerOptions::default());
     for first in [300, 310, 320] {
         let sent = batch(BatchBuilder::new(), first..first + 10)?;
-        producer.send(Partitioning::Key(b"one"), sent).await?.await?;
+        producer.send(Place::Key(b"one"), sent).await?.await?;
     }
     Ok(())
 }
