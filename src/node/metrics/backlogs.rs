@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// Queues that a node names in its metrics.
 const QUEUES_MAX: usize = 200;
-const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
+pub(super) const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
 
 /// The queues with the most dead letters, then those with the most messages.
 #[derive(Debug, Default)]

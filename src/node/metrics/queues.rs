@@ -1,7 +1,7 @@
 //! Metrics of the shards that this node leads, by namespace. They are gathered now and then, and metrics show the latest.
 
 use super::alerts::dead_letters::DeadLetters;
-use super::backlogs::Backlogs;
+use super::backlogs::{Backlogs, STATES};
 use crate::api::queue::{DEAD_SUFFIX, QueueApi, QueueStatus};
 use crate::model::TopicName;
 use crate::node::services::queue_failures::ResultFailures;
@@ -19,7 +19,6 @@ use tokio::time::Instant;
 const GATHER_INTERVAL: Duration = Duration::from_secs(5);
 /// Later namespaces have no metrics.
 const NAMESPACES_MAX: usize = 1_000;
-const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
 
 #[derive(Debug, Default)]
 pub(crate) struct QueueMetrics {
