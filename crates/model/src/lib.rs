@@ -38,13 +38,15 @@ pub use LogThrottle as Seldom;
 
 /// The newest protocol that this program speaks with other nodes. It covers
 /// the catalogue's records and the messages between replicas.
-pub const PROTOCOL: u32 = 10;
+pub const PROTOCOL: u32 = 11;
 /// The first protocol with cold files: compaction and fixed-length topics.
 pub const COLD_FILES_SINCE: u32 = 8;
 /// The first protocol with users, rules for groups and transactional ids, and Kafka's new group protocol.
 pub const USERS_SINCE: u32 = 9;
 /// The first protocol with transactions.
 pub const TRANSACTIONS_SINCE: u32 = 10;
+/// The first protocol with topics whose old records move to an object store.
+pub const TIERING_SINCE: u32 = 11;
 /// The oldest that it still speaks.
 pub const PROTOCOL_MIN: u32 = 1;
 

@@ -6,6 +6,7 @@
 //! a lock. [`super::compact`] writes the files, and [`Incoming`] copies those of another replica.
 
 mod copy;
+mod encoder;
 mod file;
 mod list;
 mod open_files;
@@ -17,6 +18,7 @@ mod view;
 mod writer;
 
 pub use copy::Incoming;
+pub use encoder::ColdEncoder;
 pub use file::ColdFile;
 pub use list::ColdList;
 pub use reader::ColdReader;

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(super) const TEMPORARY: &str = ".tmp";
 /// A block of batches is closed once it has this size.
-const BLOCK_BYTES: u64 = 64 << 10;
+pub(super) const BLOCK_BYTES: u64 = 64 << 10;
 /// The most bytes of rows in a block of several: the read of one row checks all of them.
 const ROW_BLOCK_BYTES: u64 = 4 << 10;
 /// How much is gathered for one write.

@@ -1,0 +1,104 @@
+//! Builds a cold file of batches in memory, for a place that is no disk of the node.
+
+use super::file::{ColdFile, HEADER_BYTES, Layout, NUMBER_MAX};
+use super::table::{self, Block};
+use super::writer::BLOCK_BYTES;
+use crate::log::LogError;
+use crate::log::batch::BatchHeader;
+use crate::model::{Offset, Timestamp};
+
+/// Takes stored batches in the order of their offsets. The header comes first in the file, and like the name it
+/// depends on all that follows. So the file is whole only at the end, and the caller bounds its size.
+#[derive(Debug)]
+pub struct ColdEncoder {
+    base: Offset,
+    /// The offset after the last batch.
+    next: Offset,
+    records: u64,
+    bytes: Vec<u8>,
+    blocks: Vec<Block>,
+    block_at: usize,
+    block_newest: Timestamp,
+}
+
+impl ColdEncoder {
+    /// Starts a file that covers the offsets from `base` on, with room for `capacity_bytes`.
+    pub fn new(base: Offset, capacity_bytes: usize) -> Self {
+        let mut bytes = Vec::with_capacity(capacity_bytes);
+        bytes.resize(HEADER_BYTES, 0);
+        let (blocks, block_at, block_newest) = (Vec::new(), HEADER_BYTES, Timestamp(i64::MIN));
+        Self { base, next: base, records: 0, bytes, blocks, block_at, block_newest }
+    }
+
+    /// The size so far.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
+    /// The offset after the last batch; the base while there is none.
+    pub fn next(&self) -> Offset {
+        self.next
+    }
+
+    /// Adds whole batches. Their own checksums are not compared.
+    ///
+    /// # Errors
+    /// [`LogError::Undecodable`]; [`LogError::Corrupt`]: a batch is cut off, or begins before [`ColdEncoder::next`].
+    pub fn push(&mut self, mut batches: &[u8]) -> Result<(), LogError> {
+        while !batches.is_empty() {
+            let header = BatchHeader::parse(batches)
+                .map_err(|source| LogError::Undecodable { offset: self.next, source })?;
+            let follows = header.base_offset >= self.next && header.next_offset().0 <= NUMBER_MAX;
+            let split = batches.split_at_checked(header.length_bytes).filter(|_| follows);
+            let Some((batch, rest)) = split else {
+                let file = format!("the cold file from offset {}", self.base);
+                let reason = format!("the batch after offset {} does not follow it", self.next);
+                return Err(LogError::Corrupt { file, position_bytes: self.bytes(), reason });
+            };
+            self.bytes.extend_from_slice(batch);
+            (self.next, batches) = (header.next_offset(), rest);
+            self.records += u64::from(header.record_count);
+            self.block_newest = self.block_newest.max(header.newest());
+            if (self.bytes.len() - self.block_at) as u64 >= BLOCK_BYTES {
+                self.close_block();
+            }
+        }
+        Ok(())
+    }
+
+    /// The file and all its bytes. It covers the offsets up to `end`, and at least those of its batches. `None` when
+    /// it holds no record.
+    pub fn finish(mut self, end: Offset, now: Timestamp) -> Option<(ColdFile, Vec<u8>)> {
+        self.close_block();
+        let newest = self.blocks.iter().map(|block| block.newest).max()?;
+        let table = table::encode(&self.blocks);
+        self.bytes.extend_from_slice(&table);
+        let file = ColdFile {
+            base: self.base,
+            end: end.max(self.next),
+            // Kafka's clients write -1 for "no timestamp". Retention then counts from now.
+            newest: if newest < Timestamp(0) { now } else { newest },
+            records: self.records,
+            bytes: self.bytes(),
+            layout: Layout::Batches { blocks: self.blocks.len() as u32 },
+            content_crc: crc32c::crc32c(&table),
+        };
+        self.bytes[..HEADER_BYTES].copy_from_slice(&file.encode());
+        Some((file, self.bytes))
+    }
+
+    fn close_block(&mut self) {
+        let block = &self.bytes[self.block_at..];
+        if block.is_empty() {
+            return;
+        }
+        self.blocks.push(Block {
+            next: self.next,
+            newest: self.block_newest,
+            position_bytes: self.block_at as u64,
+            bytes: u32::try_from(block.len()).expect("a batch is below 2 GiB"),
+            crc: crc32c::crc32c(block),
+        });
+        (self.block_at, self.block_newest) = (self.bytes.len(), Timestamp(i64::MIN));
+    }
+}
