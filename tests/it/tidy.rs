@@ -101,7 +101,7 @@ fn the_client_crate_needs_nothing_of_the_server() {
         next += 1;
     }
     assert!(needed.contains(&"hyper"), "{needed:?}");
-    for server in ["actix", "raft", "casbin", "memberlist"] {
+    for server in ["actix", "raft", "casbin", "memberlist", "object_store"] {
         assert!(!needed.contains(&server), "{server}");
     }
 }

@@ -76,7 +76,7 @@ fn duration(text: &str) {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let texts: [(u8, &str); 16] = [
+    let texts: [(u8, &str); 19] = [
         (0, "data_dir = \"/x\"\n[log]\nbatch_bytes_max = \"1MiB\"\nretention_age = \"7d\"\n"),
         (0, "[log]\nbatch_byte_max = 3\n[nothing]\nx = 1\n"),
         (0, "node.labels = [\"rack=a\", \"zone=b\"]\nrpc.addr = \"localhost:0\"\n"),
@@ -91,6 +91,9 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         (2, "node.labels=rack=a,zone=b"),
         (2, "gossip.key=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="),
         (2, "logger.level=info,*/Append:debug"),
+        (2, "store.url=s3://bucket/a/b/"),
+        (2, "store.url=file:///var/records"),
+        (2, "store.endpoint=https://[::1]:9000/s3"),
         (3, "1h30m"),
         (3, "1.5s"),
     ];

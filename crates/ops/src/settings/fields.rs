@@ -74,7 +74,16 @@ impl Field {
 }
 
 /// Endings of keys whose values are secret.
-const SECRET_ENDINGS: [&str; 6] = ["password", "secret", "token", "credentials", "headers", ".key"];
+const SECRET_ENDINGS: [&str; 8] = [
+    "password",
+    "secret",
+    "token",
+    "credentials",
+    "headers",
+    ".key",
+    "access_key",
+    "access_key_id",
+];
 
 /// A value as it may be shown to anyone. Addresses contain no passwords, as those that do are rejected.
 fn redacted(key: &str, value: String) -> String {

@@ -235,7 +235,8 @@ impl Layers {
         if (field.set)(&mut self.settings, &text) {
             self.origins.insert(field.key, origin);
         } else {
-            let found = match fields::is_secret(field.key) {
+            // A store's rejected URL may have a key anywhere in it.
+            let found = match fields::is_secret(field.key) || field.key.starts_with("store.") {
                 true => "not one".to_owned(),
                 false => format!("\"{}\"", without_user(&text)),
             };
@@ -304,7 +305,7 @@ impl Layers {
             {
                 self.take(field, if truth { "true" } else { "false" }, origin);
             }
-            (_, FileValue::Integer(number)) => {
+            (_, FileValue::Integer(number)) if !fields::is_secret(field.key) => {
                 self.wrong_kind(field, format!("the number {number}"), origin);
             }
             (_, other) => {

@@ -3,10 +3,11 @@
 
 use super::{
     ByteSize, ClientCertificates, CommandLine, GossipKey, HostPort, KafkaAddr, Labels, LogFormat,
-    Named, Url, Value, WhenUnavailable,
+    Named, StoreEndpoint, Url, Value, WhenUnavailable,
 };
 use crate::logger::LevelSpec;
 use duramen_model::Durability;
+use duramen_store::{Location, Secret};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,13 +21,16 @@ settings! {
         insecure_listen: bool = false;
     }
 
-    /// The node's name and labels.
+    /// The node's name, labels and threads.
     #[derive(Eq)]
     node: NodeSettings {
         /// The node's name in commands, logs and certificates; none: the host's name.
         name: Option<String> = None;
         /// Labels of the node, such as `rack=a`. Replicas of a partition are placed on different racks if possible.
         labels: Labels = Labels::default();
+        /// Threads that share the node's partitions and its gRPC and Kafka connections; none: half of the processors
+        /// that the process may use, from 1 to 8.
+        shards: Option<u32> = None, in 1..=64;
     }
 
     /// The gRPC front end.
@@ -194,6 +198,8 @@ settings! {
         retention_age: Option<Duration> = None, in secs(1)..=days(36_500);
         /// Writes are rejected while less disk space than this is free. Reads continue.
         reserve_free_bytes: ByteSize = mib(16), in ByteSize(0)..=gib(1 << 20);
+        /// The most disk space for the journal, in which one sync serves many partitions; 0: each syncs by itself.
+        journal_bytes: ByteSize = mib(256), in ByteSize(0)..=gib(8);
         /// Before a small flush the node waits for this share of the usual number of requests, so that one flush
         /// serves more of them; 0: it never waits.
         gather_fraction: f64 = 0.9, in 0.0..=1.0;
@@ -219,6 +225,17 @@ settings! {
         start_timeout: Duration = secs(10), in ms(100)..=hours(1);
         /// How often a program is restarted within supervision.window. If it ends once more, it is taken out of service.
         restarts_max: u32 = 10, in 0..=1000;
+    }
+
+    /// Checks of stored files for damage.
+    #[derive(Eq)]
+    check: CheckSettings {
+        /// How often the node begins to read all its files in the background; none: never.
+        interval: Option<Duration> = Some(days(7)), in secs(1)..=days(3650);
+        /// How fast the background check reads. The default reads 4.6TiB in a week.
+        bytes_per_second: ByteSize = mib(8), in kib(64)..=gib(16);
+        /// How fast `duramen partition check` reads, and the check of a file in which a reader has met an error.
+        urgent_bytes_per_second: ByteSize = mib(256), in kib(64)..=gib(16);
     }
 
     /// Alerts.
@@ -292,6 +309,34 @@ settings! {
         queue_bytes_max: ByteSize = mib(32), in mib(1)..=gib(1);
         /// Messages that may wait for one other node. Further ones are dropped and sent again later.
         queue_messages_max: u32 = 4096, in 16..=1_000_000;
+    }
+
+    /// The object store to which tiered topics move their old records.
+    #[derive(Eq)]
+    store: StoreSettings {
+        /// Where topics with local_retention keep their old records: `s3://BUCKET/PREFIX`, or an existing directory
+        /// that all nodes share. It must be the same on all nodes; none: no tiering. Backups do not use it.
+        url: Option<Location> = None;
+        /// The server of the bucket, such as `https://s3.example.com`. With `http://`, nothing is encrypted; none:
+        /// AWS_ENDPOINT_URL, or else Amazon's.
+        endpoint: Option<StoreEndpoint> = None;
+        /// The region of the bucket; none: AWS_REGION, or else us-east-1.
+        region: Option<String> = None;
+        /// Names the bucket in the host and not in the path, as some servers demand.
+        virtual_hosted: bool = false;
+        /// The CAs of the server's certificate, in PEM; none: AWS_CA_BUNDLE, or else those that this machine trusts.
+        ca_file: Option<PathBuf> = None;
+        /// The id of the key for the bucket; none: store.access_key_id_file, or else AWS_ACCESS_KEY_ID.
+        access_key_id: Option<Secret> = None;
+        /// A file with the id of the key.
+        access_key_id_file: Option<PathBuf> = None;
+        /// The secret key for the bucket; none: store.secret_access_key_file, or else AWS_SECRET_ACCESS_KEY.
+        secret_access_key: Option<Secret> = None;
+        /// A file with the secret key.
+        secret_access_key_file: Option<PathBuf> = None;
+        /// Without keys, gets those of the machine's or pod's role from STS, the container's credentials endpoint or
+        /// the cloud's metadata address. Otherwise the node never asks them.
+        cloud_role: bool = false;
     }
 
     /// Limits on waiting requests, checked before a request is queued.

@@ -19,6 +19,7 @@ mod plugins;
 mod proglog;
 mod rules;
 mod sample;
+mod store;
 mod tls;
 mod value;
 
@@ -32,6 +33,7 @@ pub use layers::{CLIENTS_VARIABLE, Flag, Loaded, Origin, SERVERS_VARIABLE, Sourc
 pub use list::*;
 pub use plugins::{CommandLine, Named, WhenUnavailable};
 pub use sample::sample_file;
+pub use store::StoreEndpoint;
 pub use tls::ClientCertificates;
 pub use value::{ByteSize, LogFormat, Url, Value, parse_duration, show_duration};
 
@@ -40,6 +42,14 @@ impl NodeSettings {
     pub fn shown_name(&self) -> String {
         let host = || Some(hostname::get().ok()?.to_string_lossy().into_owned());
         self.name.clone().or_else(host).unwrap_or_else(|| "unnamed".into())
+    }
+
+    /// How many shard threads the node has: `shards`, or half of the processors. A cgroup's limit counts.
+    pub fn shard_count(&self) -> usize {
+        const BY_DEFAULT_MAX: usize = 8;
+        let processors = || std::thread::available_parallelism().map_or(1, usize::from);
+        let by_default = || (processors() / 2).min(BY_DEFAULT_MAX);
+        self.shards.map_or_else(by_default, |shards| shards as usize).max(1)
     }
 }
 

@@ -1,0 +1,295 @@
+//! A store in a directory: one file for each object.
+//!
+//! An upload is a locked file in `.uploads`, which is flushed and then renamed. A killed process
+//! loses its locks, so the next upload or deletion recognises its files and removes them.
+//! `object_store`'s own directories would hide such files for ever.
+#![expect(clippy::disallowed_methods, reason = "these files are not part of a log")]
+
+use crate::backend::{Backend, Writer};
+use crate::error::{Cause, Kind};
+use crate::{LISTED_OBJECTS_MAX, Object, READ_BYTES_MAX};
+use async_trait::async_trait;
+use bytes::Bytes;
+use std::fs::{self, DirBuilder, File};
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) const UPLOADS: &str = ".uploads";
+const PART_BYTES: usize = 1 << 20;
+/// How long one step may take, as on a network file system whose server is gone.
+const STEP_MAX: Duration = Duration::from_secs(300);
+/// An upload that was not written to for this long is abandoned, whatever its lock says.
+const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// A deletion may remove an empty folder just when an upload is moved into it.
+const RENAME_TRIES_MAX: usize = 5;
+
+pub(crate) struct Directory {
+    root: Arc<Path>,
+}
+
+impl Directory {
+    pub fn new(root: &str) -> Self {
+        Self { root: Path::new(root).into() }
+    }
+
+    /// Runs `step` where it may block.
+    async fn run<T: Send + 'static>(
+        &self,
+        step: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Cause> {
+        let (root, (done, result)) = (Arc::clone(&self.root), tokio::sync::oneshot::channel());
+        let task = move || drop(done.send(step(&root).map_err(|error| cause(&root, &error))));
+        // Boxed, so that the binary has tokio's code for a task only once.
+        tokio::task::spawn_blocking(Box::new(task) as Box<dyn FnOnce() + Send>);
+        match tokio::time::timeout(STEP_MAX, result).await {
+            Ok(Ok(result)) => result,
+            _ => Err(Cause::new(Kind::Unavailable, "the file system does not answer")),
+        }
+    }
+}
+
+#[async_trait]
+impl Backend for Directory {
+    async fn create(&self) -> Result<(), Cause> {
+        self.run(|root| create_root(root).map_err(io::Error::other)).await
+    }
+
+    fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer> {
+        Box::new(FileWriter { directory: self, key, file: None })
+    }
+
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, Cause> {
+        let key = key.to_owned();
+        self.run(move |root| read(&root.join(key), range)).await?.ok_or_else(Cause::too_large)
+    }
+
+    async fn size(&self, key: &str) -> Result<u64, Cause> {
+        let key = key.to_owned();
+        self.run(move |root| file_size(&fs::metadata(root.join(key))?)).await
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<Object>, Cause> {
+        let mut folders = vec![prefix.to_owned()];
+        self.run(move |root| {
+            let mut objects = Vec::new();
+            while let Some(folder) = folders.pop() {
+                let below = read_folder(root, &folder, &mut objects)?;
+                folders.extend(below.into_iter().map(|folder| folder + "/"));
+            }
+            Ok(objects)
+        })
+        .await
+    }
+
+    async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, Cause> {
+        let prefix = prefix.to_owned();
+        self.run(move |root| read_folder(root, &prefix, &mut Vec::new())).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), Cause> {
+        let key = key.to_owned();
+        self.run(move |root| delete(root, &key)).await
+    }
+
+    async fn copy(&self, from: &str, to: &str) -> Result<(), Cause> {
+        let (from, to) = (from.to_owned(), to.to_owned());
+        self.run(move |root| {
+            let mut source = File::open(root.join(from))?;
+            let mut target = UploadFile::create(root)?;
+            io::copy(&mut source, &mut target.file)?;
+            target.publish(root, &to)
+        })
+        .await
+    }
+}
+
+struct FileWriter {
+    directory: Arc<Directory>,
+    key: String,
+    file: Option<UploadFile>,
+}
+
+#[async_trait]
+impl Writer for FileWriter {
+    fn part_bytes(&self) -> usize {
+        PART_BYTES
+    }
+
+    async fn write(&mut self, part: Vec<Bytes>) -> Result<(), Cause> {
+        let file = self.file.take();
+        self.file = Some(self.directory.run(move |root| append(root, file, &part)).await?);
+        Ok(())
+    }
+
+    async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), Cause> {
+        let (file, key) = (self.file.take(), self.key.clone());
+        self.directory.run(move |root| append(root, file, &part)?.publish(root, &key)).await
+    }
+}
+
+/// A locked file in `.uploads`. Dropping it removes it from there.
+struct UploadFile {
+    file: File,
+    path: PathBuf,
+}
+
+impl UploadFile {
+    fn create(root: &Path) -> io::Result<Self> {
+        create_folder(&root.join(UPLOADS))?;
+        remove_abandoned_uploads(root);
+        // Random, because processes of several machines may share the directory.
+        let path = root.join(format!("{UPLOADS}/{:016x}", RandomState::new().hash_one(0)));
+        let file = File::create_new(&path)?;
+        // On a file system without locks, `UPLOAD_IDLE_MAX` alone applies.
+        let _ = file.try_lock();
+        Ok(Self { file, path })
+    }
+
+    fn publish(self, root: &Path, key: &str) -> io::Result<()> {
+        self.file.sync_all()?;
+        let folders: Vec<_> = Path::new(key).ancestors().skip(1).map(|f| root.join(f)).collect();
+        let rename = || {
+            folders.iter().rev().skip(1).try_for_each(|folder| create_folder(folder))?;
+            fs::rename(&self.path, root.join(key))
+        };
+        let is_final = |result: &io::Result<()>| !result.as_ref().is_err_and(is_absent);
+        let renamed = (0..RENAME_TRIES_MAX).map(|_| rename()).find(is_final);
+        renamed.unwrap_or_else(|| Err(io::Error::other("the unfinished upload was removed")))?;
+        // All of them: another process may have made a folder and not flushed its parent yet.
+        folders.iter().try_for_each(|folder| File::open(folder)?.sync_all())
+    }
+}
+
+impl Drop for UploadFile {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+fn append(root: &Path, upload: Option<UploadFile>, part: &[Bytes]) -> io::Result<UploadFile> {
+    let upload = upload.map_or_else(|| UploadFile::create(root), Ok)?;
+    let mut writer = BufWriter::with_capacity(64 << 10, &upload.file);
+    part.iter().try_for_each(|bytes| writer.write_all(bytes))?;
+    writer.flush()?;
+    drop(writer);
+    Ok(upload)
+}
+
+/// A wrong guess costs no data: the upload whose file was removed fails.
+fn remove_abandoned_uploads(root: &Path) {
+    for entry in fs::read_dir(root.join(UPLOADS)).into_iter().flatten().flatten() {
+        let Ok(metadata) = entry.metadata() else { continue };
+        let idle = metadata.modified().ok().and_then(|time| time.elapsed().ok());
+        let open = || File::options().write(true).open(entry.path());
+        // An empty file may be about to be locked.
+        let is_unlocked = metadata.len() > 0 && open().is_ok_and(|file| file.try_lock().is_ok());
+        if is_unlocked || idle.is_some_and(|idle| idle > UPLOAD_IDLE_MAX) {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+}
+
+/// Only its owner may enter it, because a backup holds all records and the users.
+fn create_root(root: &Path) -> io::Result<()> {
+    let root = std::path::absolute(root)?;
+    let missing = root.ancestors().take_while(|folder| !folder.exists()).count();
+    DirBuilder::new().recursive(true).mode(0o700).create(&root)?;
+    root.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+fn create_folder(path: &Path) -> io::Result<()> {
+    match fs::create_dir(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        result => result,
+    }
+}
+
+/// None if it is too large.
+fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Option<Bytes>> {
+    let mut file = File::open(path)?;
+    let size = file_size(&file.metadata()?)?;
+    let range = range.unwrap_or(0..size);
+    let wanted = range.end.min(size).saturating_sub(range.start);
+    if wanted > READ_BYTES_MAX {
+        return Ok(None);
+    }
+    file.seek(SeekFrom::Start(range.start.min(size)))?;
+    let mut bytes = Vec::with_capacity(wanted as usize);
+    file.take(wanted).read_to_end(&mut bytes)?;
+    Ok(Some(bytes.into()))
+}
+
+fn file_size(metadata: &fs::Metadata) -> io::Result<u64> {
+    if metadata.is_file() { Ok(metadata.len()) } else { Err(ErrorKind::NotFound.into()) }
+}
+
+/// Adds the folder's files to `objects`, and returns its folders.
+fn read_folder(root: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Result<Vec<String>> {
+    let mut folders = Vec::new();
+    let entries = match fs::read_dir(root.join(prefix)) {
+        Err(error) if is_absent(&error) && root.is_dir() => return Ok(folders),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        let name = entry.file_name();
+        // Only root may read `lost+found`, which is at the top of most volumes.
+        let is_ours = |name: &&str| ![UPLOADS, "lost+found"].contains(name);
+        let Some(name) = name.to_str().filter(is_ours) else { continue };
+        // Follows links as reading does. The kernel's limit on links ends a cycle with an error.
+        let metadata = match fs::metadata(entry.path()) {
+            Err(error) if is_absent(&error) => continue,
+            metadata => metadata?,
+        };
+        let key = format!("{prefix}{name}");
+        if objects.len() + folders.len() >= LISTED_OBJECTS_MAX {
+            return Err(io::Error::other(format!("more than {LISTED_OBJECTS_MAX} files")));
+        } else if metadata.is_dir() {
+            folders.push(key);
+        } else if metadata.is_file() {
+            let fraction_ms = metadata.mtime_nsec() / 1_000_000;
+            let modified_ms = metadata.mtime().saturating_mul(1000).saturating_add(fraction_ms);
+            objects.push(Object { key, bytes: metadata.len(), modified_ms });
+        }
+    }
+    Ok(folders)
+}
+
+/// Durable, so that a manifest never returns after the files that it names were deleted.
+fn delete(root: &Path, key: &str) -> io::Result<()> {
+    remove_abandoned_uploads(root);
+    fs::remove_file(root.join(key))?;
+    for folder in Path::new(key).ancestors().skip(1) {
+        let path = root.join(folder);
+        if folder.as_os_str().is_empty() || fs::remove_dir(&path).is_err() {
+            match File::open(path) {
+                Err(error) if is_absent(&error) => {}
+                folder => return folder?.sync_all(),
+            }
+        }
+    }
+    Ok(())
+}
+
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+fn cause(root: &Path, error: &io::Error) -> Cause {
+    match error.kind() {
+        _ if is_absent(error) && root.is_dir() => Cause::not_found(),
+        _ if is_absent(error) => Cause::new(
+            Kind::MissingStore,
+            "the store's directory does not exist; check the path, and create or mount it",
+        ),
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
+            Cause::new(Kind::Denied, error.to_string())
+        }
+        _ => Cause::new(Kind::Unavailable, error.to_string()),
+    }
+}

@@ -1,0 +1,148 @@
+//! Where a store is, as users write it.
+
+use crate::{StoreError, directory, memory};
+use std::fmt;
+use std::str::FromStr;
+
+/// S3's limit, which directories keep too, so that a store can be copied from one to the other.
+const KEY_BYTES_MAX: usize = 1024;
+const BUCKET_BYTES_MAX: usize = 255;
+
+/// A directory or a prefix in a bucket. It cannot contain a password.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Location(pub(crate) Place);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Place {
+    Directory(String),
+    S3 { bucket: String, prefix: String },
+    Memory(String),
+}
+
+impl Location {
+    /// Reads a path, `file:///PATH` or `s3://BUCKET/PREFIX`. Percent signs are taken literally.
+    ///
+    /// # Errors
+    /// It is none of those. The error does not repeat the text, which may contain a password.
+    pub fn parse(text: &str) -> Result<Self, StoreError> {
+        place(text).map(Self).map_err(|reason| StoreError::invalid("the store's URL", reason))
+    }
+
+    /// Whether it is in this machine's file system.
+    pub fn is_directory(&self) -> bool {
+        matches!(self.0, Place::Directory(_))
+    }
+}
+
+impl FromStr for Location {
+    type Err = StoreError;
+
+    fn from_str(text: &str) -> Result<Self, StoreError> {
+        Self::parse(text)
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Place::Directory(path) => f.write_str(path),
+            Place::S3 { bucket, prefix } if prefix.is_empty() => write!(f, "s3://{bucket}"),
+            Place::S3 { bucket, prefix } => write!(f, "s3://{bucket}/{prefix}"),
+            Place::Memory(name) => write!(f, "memory://{name}"),
+        }
+    }
+}
+
+fn place(text: &str) -> Result<Place, &'static str> {
+    const FORMS: &str = "expected a directory or s3://BUCKET/PREFIX; \
+        the address of a server that speaks S3 is given as the endpoint";
+    if text.is_empty() || text.contains(char::is_control) {
+        return Err(FORMS);
+    }
+    match text.split_once("://") {
+        // A slash too few would put a backup into a local directory named `s3:`.
+        None if text.to_ascii_lowercase().starts_with("s3:") || text.starts_with("file:") => {
+            Err(FORMS)
+        }
+        None => Ok(Place::Directory(text.to_owned())),
+        Some(("file", path)) if path.starts_with('/') && !path.contains("://") => {
+            Ok(Place::Directory(path.to_owned()))
+        }
+        Some(("file", _)) => Err("file:// needs an absolute path, as in file:///var/backups"),
+        Some(("s3", rest)) => bucket(rest),
+        Some(("memory", name)) if memory::find(name).is_some() => Ok(Place::Memory(name.into())),
+        Some(_) => Err(FORMS),
+    }
+}
+
+fn bucket(text: &str) -> Result<Place, &'static str> {
+    // A secret key may contain slashes, so the whole text is searched.
+    if text.contains(['@', '?', '#']) {
+        return Err("it cannot contain keys or options (@, ? or #); \
+            set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
+    }
+    let (bucket, prefix) = text.split_once('/').unwrap_or((text, ""));
+    let is_name = bucket.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && bucket.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    if !is_name || bucket.len() > BUCKET_BYTES_MAX {
+        return Err("a bucket's name has letters, digits, dots and hyphens; \
+            a server's address is given as the endpoint");
+    }
+    let prefix = prefix.strip_suffix('/').unwrap_or(prefix);
+    if !prefix.is_empty() {
+        check_key(prefix)?;
+    }
+    Ok(Place::S3 { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
+}
+
+/// Keys also come from manifests, and must not lead out of a directory.
+pub(crate) fn check_key(key: &str) -> Result<(), &'static str> {
+    let is_reserved = |part| matches!(part, "" | "." | ".." | directory::UPLOADS);
+    if key.len() > KEY_BYTES_MAX {
+        Err("an object's name has at most 1024 bytes")
+    } else if key.contains(char::is_control) || key.split('/').any(is_reserved) {
+        Err("an object's name cannot have control characters, or a part that is empty, \
+            `.`, `..` or `.uploads`")
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn the_three_forms_are_read_and_near_misses_are_rejected() {
+        for (text, shown) in
+            [("backups", "backups"), ("file:///a/b", "/a/b"), ("s3://b/p/q/", "s3://b/p/q")]
+        {
+            assert_eq!(Location::parse(text).unwrap().to_string(), shown);
+        }
+        let wrong = ["", "s3:/b", "s3://", "s3://h:9000/b", "s3://b/../x", "gs://b", "file://a/b"];
+        for text in wrong.into_iter().chain(["memory://unknown", "https://host/b"]) {
+            assert!(Location::parse(text).is_err(), "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn an_accepted_location_reads_back_from_its_display(
+            text in "(s3://|file://|s3:|)([ab./:@?é\n]|://){0,10}"
+        ) {
+            if let Ok(location) = Location::parse(&text) {
+                prop_assert_eq!(Location::parse(&location.to_string()), Ok(location));
+            }
+        }
+
+        #[test]
+        fn a_password_is_rejected_and_not_repeated(
+            scheme in "s3|https|file", user in "[a-z]{0,4}", password in "Z9[A-Z/+]{8}"
+        ) {
+            let error = Location::parse(&format!("{scheme}://{user}:{password}@b/p")).unwrap_err();
+            let shown = format!("{error} {error:?}");
+            prop_assert!(!shown.contains(&password));
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! A store in memory for tests, with faults and counters.
+
+use crate::Object;
+use crate::backend::{Backend, Writer};
+use crate::error::{Cause, Kind};
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::UNIX_EPOCH;
+use std::{fmt, mem};
+use tokio::sync::watch;
+
+/// The stores of this process; the index is the name. Only tests add any.
+static STORES: Mutex<Vec<Weak<dyn Backend>>> = Mutex::new(Vec::new());
+
+pub(crate) fn find(name: &str) -> Option<Arc<dyn Backend>> {
+    STORES.lock().get(name.parse::<usize>().ok()?)?.upgrade()
+}
+
+/// Disturbs and watches a store of [`crate::Store::in_memory`].
+#[derive(Clone)]
+pub struct Faults {
+    memory: Arc<Memory>,
+    name: usize,
+}
+
+impl Faults {
+    pub(crate) fn new() -> Self {
+        let memory = Arc::new(Memory::default());
+        let weak: Weak<Memory> = Arc::downgrade(&memory);
+        let mut stores = STORES.lock();
+        stores.push(weak);
+        Self { memory, name: stores.len() - 1 }
+    }
+
+    pub(crate) fn backend(&self) -> Arc<dyn Backend> {
+        self.memory.clone()
+    }
+
+    /// A location by which nodes in this process reach the store.
+    pub fn url(&self) -> String {
+        format!("memory://{}", self.name)
+    }
+
+    /// While the store is away, every request fails as unavailable.
+    pub fn set_away(&self, is_away: bool) {
+        self.memory.state.lock().is_away = is_away;
+    }
+
+    /// While requests are held, they wait.
+    pub fn hold(&self, is_holding: bool) {
+        self.memory.is_holding.send_replace(is_holding);
+    }
+
+    /// The requests that are waiting now.
+    pub fn held(&self) -> u64 {
+        self.memory.is_holding.receiver_count() as u64
+    }
+
+    /// Fails the `n`-th write, copy or deletion of an object from now, counted from 1; 0 fails none.
+    pub fn fail_change(&self, n: u64) {
+        self.memory.state.lock().changes_to_failure = n;
+    }
+
+    /// All requests so far, including those that failed or wait.
+    pub fn requests(&self) -> u64 {
+        self.memory.state.lock().requests
+    }
+
+    /// The bytes of objects that were read.
+    pub fn bytes_read(&self) -> u64 {
+        self.memory.state.lock().bytes_read
+    }
+
+    /// The bytes of finished uploads.
+    pub fn bytes_written(&self) -> u64 {
+        self.memory.state.lock().bytes_written
+    }
+}
+
+impl fmt::Debug for Faults {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Faults({})", self.url())
+    }
+}
+
+#[derive(Default)]
+struct Memory {
+    state: Mutex<State>,
+    is_holding: watch::Sender<bool>,
+}
+
+#[derive(Default)]
+struct State {
+    /// With the time of writing.
+    objects: BTreeMap<String, (Bytes, i64)>,
+    is_away: bool,
+    changes_to_failure: u64,
+    requests: u64,
+    bytes_read: u64,
+    bytes_written: u64,
+}
+
+impl Memory {
+    async fn request(&self) -> Result<(), Cause> {
+        self.state.lock().requests += 1;
+        if *self.is_holding.borrow() {
+            let _ = self.is_holding.subscribe().wait_for(|is_holding| !is_holding).await;
+        }
+        if self.state.lock().is_away {
+            return Err(Cause::new(Kind::Unavailable, "the store is away"));
+        }
+        Ok(())
+    }
+
+    fn object(&self, key: &str) -> Result<Bytes, Cause> {
+        Ok(self.state.lock().objects.get(key).ok_or_else(Cause::not_found)?.0.clone())
+    }
+
+    fn change(&self, key: &str, content: Option<Bytes>) -> Result<(), Cause> {
+        let mut state = self.state.lock();
+        let left = state.changes_to_failure;
+        state.changes_to_failure = left.saturating_sub(1);
+        if left == 1 {
+            return Err(Cause::new(Kind::Unavailable, "an injected failure"));
+        }
+        let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+        match content {
+            Some(bytes) => state.objects.insert(key.to_owned(), (bytes, now_ms)),
+            None => state.objects.remove(key),
+        };
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Backend for Memory {
+    fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer> {
+        Box::new(MemoryWriter { memory: self, key, pieces: Vec::new() })
+    }
+
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, Cause> {
+        self.request().await?;
+        let object = self.object(key)?;
+        let range = range.unwrap_or(0..u64::MAX);
+        let within = |position: u64| position.min(object.len() as u64) as usize;
+        let bytes = object.slice(within(range.start)..within(range.end));
+        self.state.lock().bytes_read += bytes.len() as u64;
+        Ok(bytes)
+    }
+
+    async fn size(&self, key: &str) -> Result<u64, Cause> {
+        self.request().await?;
+        Ok(self.object(key)?.len() as u64)
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<Object>, Cause> {
+        self.request().await?;
+        let state = self.state.lock();
+        let below = state.objects.iter().filter(|(key, _)| key.starts_with(prefix));
+        let objects = below.map(|(key, (bytes, modified_ms))| Object {
+            key: key.clone(),
+            bytes: bytes.len() as u64,
+            modified_ms: *modified_ms,
+        });
+        Ok(objects.collect())
+    }
+
+    async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, Cause> {
+        let folder = |object: Object| {
+            let (name, _) = object.key[prefix.len()..].split_once('/')?;
+            Some(format!("{prefix}{name}"))
+        };
+        Ok(self.list(prefix).await?.into_iter().filter_map(folder).collect())
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), Cause> {
+        self.request().await?;
+        self.change(key, None)
+    }
+
+    async fn copy(&self, from: &str, to: &str) -> Result<(), Cause> {
+        self.request().await?;
+        self.change(to, Some(self.object(from)?))
+    }
+}
+
+struct MemoryWriter {
+    memory: Arc<Memory>,
+    key: String,
+    pieces: Vec<Bytes>,
+}
+
+#[async_trait]
+impl Writer for MemoryWriter {
+    fn part_bytes(&self) -> usize {
+        1 << 20
+    }
+
+    async fn write(&mut self, part: Vec<Bytes>) -> Result<(), Cause> {
+        self.memory.request().await?;
+        self.pieces.extend(part);
+        Ok(())
+    }
+
+    async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), Cause> {
+        self.write(part).await?;
+        let bytes = Bytes::from(mem::take(&mut self.pieces).concat());
+        self.memory.change(&self.key, Some(bytes.clone()))?;
+        self.memory.state.lock().bytes_written += bytes.len() as u64;
+        Ok(())
+    }
+}

@@ -1,0 +1,108 @@
+//! How a bucket is reached: its server, region and keys.
+
+use crate::StoreError;
+use std::fmt;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+const SECRET_BYTES_MAX: u64 = 16 << 10;
+
+/// Options for S3. A directory needs none of them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StoreOptions {
+    /// The server, such as `https://s3.example.com`; without it, Amazon's. Only an endpoint that
+    /// begins with `http://` is spoken to without TLS. It is not shown before it has been checked.
+    pub endpoint: Option<Secret>,
+    /// Without it, `us-east-1`.
+    pub region: Option<String>,
+    /// Names the bucket in the host and not in the path.
+    pub virtual_hosted: bool,
+    /// The CAs of the server's certificate, in PEM; without it, those that this machine trusts.
+    pub ca_file: Option<PathBuf>,
+    /// The name of the key.
+    pub access_key_id: Option<Secret>,
+    /// The key.
+    pub secret_access_key: Option<Secret>,
+    /// Belongs to temporary keys.
+    pub session_token: Option<Secret>,
+    /// Without keys, allows asking STS, the container's endpoint or the cloud's metadata address.
+    pub cloud_role: bool,
+}
+
+impl StoreOptions {
+    /// What the usual `AWS_*` variables say. None of them turns on `cloud_role`.
+    pub fn from_environment() -> Self {
+        let first = |names: &[&str]| names.iter().find_map(|name| variable(name));
+        Self {
+            endpoint: first(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]).map(Secret),
+            region: first(&["AWS_REGION", "AWS_DEFAULT_REGION"]),
+            ca_file: variable("AWS_CA_BUNDLE").map(PathBuf::from),
+            access_key_id: variable("AWS_ACCESS_KEY_ID").map(Secret),
+            secret_access_key: variable("AWS_SECRET_ACCESS_KEY").map(Secret),
+            session_token: variable("AWS_SESSION_TOKEN").map(Secret),
+            ..Self::default()
+        }
+    }
+
+    /// These options, with those of `fallback` where they say nothing. The keys and the session
+    /// token belong together, so a token is only taken with both keys.
+    #[must_use]
+    pub fn or(self, fallback: Self) -> Self {
+        let has_key = self.access_key_id.is_some() || self.secret_access_key.is_some();
+        Self {
+            endpoint: self.endpoint.or(fallback.endpoint),
+            region: self.region.or(fallback.region),
+            virtual_hosted: self.virtual_hosted || fallback.virtual_hosted,
+            ca_file: self.ca_file.or(fallback.ca_file),
+            access_key_id: self.access_key_id.or(fallback.access_key_id),
+            secret_access_key: self.secret_access_key.or(fallback.secret_access_key),
+            session_token: self.session_token.or(fallback.session_token.filter(|_| !has_key)),
+            cloud_role: self.cloud_role || fallback.cloud_role,
+        }
+    }
+}
+
+pub(crate) fn variable(name: &str) -> Option<String> {
+    let value = std::env::var(name).ok()?;
+    Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+/// Text that `Debug` does not show.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(pub(crate) String);
+
+impl Secret {
+    /// The text itself, which must not reach any output.
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+
+    /// The content of a file, without the white space around it.
+    ///
+    /// # Errors
+    /// The file cannot be read, is empty or is too large to be a key.
+    #[expect(clippy::disallowed_methods, reason = "a key's file is not part of a log")]
+    pub fn from_file(path: &Path) -> Result<Self, StoreError> {
+        let failed = |reason| StoreError::invalid(path.display().to_string(), reason);
+        let mut text = String::new();
+        std::fs::File::open(path)
+            .and_then(|file| file.take(SECRET_BYTES_MAX + 1).read_to_string(&mut text))
+            .map_err(|error| failed(format!("cannot read the store's key: {error}")))?;
+        if text.trim().is_empty() || text.len() as u64 > SECRET_BYTES_MAX {
+            return Err(failed("expected one key of the store in this file".to_owned()));
+        }
+        Ok(Self::from(text.trim()))
+    }
+}
+
+impl From<&str> for Secret {
+    fn from(text: &str) -> Self {
+        Self(text.to_owned())
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("<hidden>")
+    }
+}

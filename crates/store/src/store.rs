@@ -1,0 +1,195 @@
+//! The calls that all kinds of store share: they check keys, add the prefix and name objects in errors.
+
+use crate::backend::Backend;
+use crate::directory::Directory;
+use crate::error::{Cause, Kind};
+use crate::location::{Place, check_key};
+use crate::s3::Bucket;
+use crate::{Faults, Location, READ_BYTES_MAX, StoreError, StoreOptions, Upload, memory};
+use bytes::Bytes;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// An entry of a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Object {
+    /// Relative to the store that was listed.
+    pub key: String,
+    /// Its size.
+    pub bytes: u64,
+    /// When it was written, since 1970, by the store's clock.
+    pub modified_ms: i64,
+}
+
+/// Objects by key. Clones share connections. Calls need a tokio runtime.
+#[derive(Clone)]
+pub struct Store {
+    backend: Arc<dyn Backend>,
+    /// The URL of the backend, without a final slash.
+    root: Arc<str>,
+    /// Empty, or ends with a slash.
+    prefix: Arc<str>,
+}
+
+impl Store {
+    /// Makes no request.
+    ///
+    /// # Errors
+    /// An option is wrong, or a bucket has no keys.
+    pub fn open(location: &Location, options: &StoreOptions) -> Result<Self, StoreError> {
+        let failed = |cause: Cause| cause.about(location.to_string());
+        Ok(match &location.0 {
+            Place::Directory(path) => Self::new(Arc::new(Directory::new(path)), path),
+            Place::S3 { bucket, prefix } => {
+                let backend = Arc::new(Bucket::new(bucket, options).map_err(failed)?);
+                Self::new(backend, &format!("s3://{bucket}")).child(prefix)
+            }
+            Place::Memory(name) => {
+                let gone = || failed(Cause::new(Kind::MissingStore, "it was dropped"));
+                Self::new(memory::find(name).ok_or_else(gone)?, &location.to_string())
+            }
+        })
+    }
+
+    /// An empty store for tests, and the means to disturb it.
+    pub fn in_memory() -> (Self, Faults) {
+        let faults = Faults::new();
+        (Self::new(faults.backend(), &faults.url()), faults)
+    }
+
+    fn new(backend: Arc<dyn Backend>, root: &str) -> Self {
+        Self { backend, root: root.trim_end_matches('/').into(), prefix: "".into() }
+    }
+
+    /// The store of the objects below `prefix`.
+    #[must_use]
+    pub fn child(&self, prefix: &str) -> Self {
+        let prefix = prefix.trim_end_matches('/');
+        let slash = if prefix.is_empty() { "" } else { "/" };
+        Self { prefix: format!("{}{prefix}{slash}", self.prefix).into(), ..self.clone() }
+    }
+
+    /// The URL of an object, for messages.
+    pub fn name(&self, key: &str) -> String {
+        format!("{}/{}{key}", self.root, self.prefix)
+    }
+
+    /// Makes the directory of a store that is one. A bucket is made by its owner.
+    pub async fn create(&self) -> Result<(), StoreError> {
+        self.backend.create().await.map_err(|cause| self.failed("", cause))
+    }
+
+    /// Writes an object, in place of any other with this key.
+    pub async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
+        let mut upload = self.upload(key).await?;
+        upload.write(bytes).await?;
+        upload.finish().await
+    }
+
+    /// Starts an object that is written piece by piece.
+    pub async fn upload(&self, key: &str) -> Result<Upload, StoreError> {
+        Ok(Upload::new(Arc::clone(&self.backend).writer(self.full(key)?), self.name(key)))
+    }
+
+    /// A whole object of at most [`READ_BYTES_MAX`].
+    pub async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
+        self.backend.get(&self.full(key)?, None).await.map_err(|cause| self.failed(key, cause))
+    }
+
+    /// Exactly these bytes of an object, at most [`READ_BYTES_MAX`]. An empty range makes no request.
+    pub async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
+        let (full, wanted) = (self.full(key)?, range.end.saturating_sub(range.start));
+        let read = match wanted {
+            0 => Ok(Bytes::new()),
+            1..=READ_BYTES_MAX => self.backend.get(&full, Some(range)).await,
+            _ => Err(Cause::too_large()),
+        };
+        match read {
+            Ok(bytes) if bytes.len() as u64 == wanted => Ok(bytes),
+            Ok(_) => Err(self.failed(key, Cause::too_short())),
+            Err(cause) => Err(self.failed(key, cause)),
+        }
+    }
+
+    /// The size of an object.
+    pub async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        self.backend.size(&self.full(key)?).await.map_err(|cause| self.failed(key, cause))
+    }
+
+    /// All objects below `prefix`, sorted by key. `a/1` covers `a/1/x`, but not `a/10/x`.
+    pub async fn list(&self, prefix: &str) -> Result<Vec<Object>, StoreError> {
+        let listed = self.backend.list(&self.full_prefix(prefix)?).await;
+        let mut objects = listed.map_err(|cause| self.failed(prefix, cause))?;
+        objects.retain_mut(|object| self.make_relative(&mut object.key));
+        objects.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        Ok(objects)
+    }
+
+    /// The prefixes directly below `prefix`, sorted: `a/x` and `a/y` for `a`.
+    pub async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        let listed = self.backend.list_prefixes(&self.full_prefix(prefix)?).await;
+        let mut prefixes = listed.map_err(|cause| self.failed(prefix, cause))?;
+        prefixes.retain_mut(|prefix| self.make_relative(prefix));
+        prefixes.sort_unstable();
+        prefixes.dedup();
+        Ok(prefixes)
+    }
+
+    /// Removes an object, if it exists.
+    pub async fn delete(&self, key: &str) -> Result<(), StoreError> {
+        match self.backend.delete(&self.full(key)?).await {
+            Err(cause) if cause.kind != Kind::NotFound => Err(self.failed(key, cause)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Copies an object within the store. S3 copies at most 5 GB in this way.
+    pub async fn copy(&self, from: &str, to: &str) -> Result<(), StoreError> {
+        let copied = self.backend.copy(&self.full(from)?, &self.full(to)?).await;
+        copied.map_err(|cause| cause.about(format!("{} (copy to {to})", self.name(from))))
+    }
+
+    fn full(&self, key: &str) -> Result<String, StoreError> {
+        let full = format!("{}{key}", self.prefix);
+        check_key(&full).map_err(|reason| StoreError::invalid(self.name(key), reason))?;
+        Ok(full)
+    }
+
+    fn full_prefix(&self, prefix: &str) -> Result<String, StoreError> {
+        let full = self.child(prefix).prefix;
+        if let Some(key) = full.strip_suffix('/') {
+            check_key(key).map_err(|reason| StoreError::invalid(self.name(prefix), reason))?;
+        }
+        Ok(full.to_string())
+    }
+
+    /// False for what is not below the prefix, such as a console's marker for the folder itself.
+    fn make_relative(&self, key: &mut String) -> bool {
+        let is_below = key.starts_with(&*self.prefix);
+        if is_below {
+            key.drain(..self.prefix.len());
+        }
+        is_below
+    }
+
+    fn failed(&self, key: &str, cause: Cause) -> StoreError {
+        let is_of_store = key.is_empty() || cause.kind == Kind::MissingStore;
+        cause.about(if is_of_store { self.to_string() } else { self.name(key) })
+    }
+}
+
+impl fmt::Display for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.prefix.strip_suffix('/') {
+            None if !self.root.is_empty() => f.write_str(&self.root),
+            prefix => write!(f, "{}/{}", self.root, prefix.unwrap_or_default()),
+        }
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Store({self})")
+    }
+}

@@ -1,0 +1,67 @@
+//! An object that is written piece by piece, with one part of it in memory.
+
+use crate::StoreError;
+use crate::backend::Writer;
+use crate::error::{Cause, Kind};
+use bytes::Bytes;
+use std::{fmt, mem};
+
+/// Nothing is visible before [`Upload::finish`]. Dropping an upload aborts it.
+pub struct Upload {
+    writer: Box<dyn Writer>,
+    name: String,
+    part: Vec<Bytes>,
+    buffered_bytes: usize,
+    /// A write failed or was cancelled, so the object would lack a part.
+    is_broken: bool,
+}
+
+impl Upload {
+    pub(crate) fn new(writer: Box<dyn Writer>, name: String) -> Self {
+        Self { writer, name, part: Vec::new(), buffered_bytes: 0, is_broken: false }
+    }
+
+    /// Appends bytes. After a failure, the upload cannot be finished.
+    pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), StoreError> {
+        self.check()?;
+        // Some servers demand that all parts but the last have the same size.
+        let part_bytes = self.writer.part_bytes();
+        while !bytes.is_empty() {
+            if self.buffered_bytes == part_bytes {
+                self.is_broken = true;
+                let written = self.writer.write(mem::take(&mut self.part)).await;
+                written.map_err(|cause| cause.about(self.name.clone()))?;
+                (self.is_broken, self.buffered_bytes) = (false, 0);
+            }
+            let piece = bytes.split_to(bytes.len().min(part_bytes - self.buffered_bytes));
+            self.buffered_bytes += piece.len();
+            self.part.push(piece);
+        }
+        Ok(())
+    }
+
+    /// Makes the object visible and durable. After a failure it is whole or absent.
+    pub async fn finish(mut self) -> Result<(), StoreError> {
+        self.check()?;
+        self.writer.finish(self.part).await.map_err(|cause| cause.about(self.name))
+    }
+
+    /// Discards what was written, as far as the store can be reached.
+    pub async fn abort(mut self) {
+        self.writer.abort().await;
+    }
+
+    fn check(&self) -> Result<(), StoreError> {
+        if self.is_broken {
+            let cause = Cause::new(Kind::Unavailable, "an earlier write of this upload failed");
+            return Err(cause.about(self.name.clone()));
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Upload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Upload({})", self.name)
+    }
+}

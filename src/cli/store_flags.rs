@@ -1,0 +1,69 @@
+//! The flags with which `backup`, `restore` and `recover` reach a bucket.
+
+use super::exit::{Class, Failure};
+use super::path;
+use duramen_store::{Location, Secret, Store, StoreError, StoreOptions};
+use std::path::PathBuf;
+
+/// Keys are never flags, because other users of a machine can read a command line.
+#[derive(Debug, Default, clap::Args)]
+#[command(about = None, long_about = None)]
+pub struct StoreFlags {
+    /// The server of an s3:// URL; without it, AWS_ENDPOINT_URL or Amazon's.
+    #[arg(long, value_name = "URL", help_heading = HEADING)]
+    store_endpoint: Option<String>,
+    /// The bucket's region; without it, AWS_REGION or us-east-1.
+    #[arg(long, value_name = "REGION", help_heading = HEADING)]
+    store_region: Option<String>,
+    /// The CAs of the server's certificate; without it, AWS_CA_BUNDLE or this machine's.
+    #[arg(long, value_name = "FILE", value_parser = path::path(), help_heading = HEADING)]
+    store_ca_file: Option<PathBuf>,
+    /// Name the bucket in the host and not in the path.
+    #[arg(long, help_heading = HEADING)]
+    store_virtual_hosted: bool,
+    /// A file with the id of the key; without it, AWS_ACCESS_KEY_ID.
+    #[arg(long, value_name = "FILE", value_parser = path::path(), help_heading = HEADING)]
+    store_access_key_id_file: Option<PathBuf>,
+    /// A file with the secret key; without it, AWS_SECRET_ACCESS_KEY.
+    #[arg(long, value_name = "FILE", value_parser = path::path(), help_heading = HEADING)]
+    store_secret_access_key_file: Option<PathBuf>,
+    /// Without keys, ask the cloud for those of this machine's or pod's role.
+    #[arg(long, help_heading = HEADING)]
+    store_cloud_role: bool,
+}
+
+const HEADING: &str = "Object storage";
+
+impl StoreFlags {
+    /// The store at `url`, without a request. Take the URL from clap as a `String`: clap's errors
+    /// would repeat a password in it.
+    pub fn open(&self, url: &str) -> Result<Store, Failure> {
+        let url = path::of_home(url.as_ref()).map_err(|why| Failure::new(Class::BadInput, why))?;
+        let location = Location::parse(&url.to_string_lossy())
+            .map_err(|error| Failure::new(Class::BadInput, error.to_string()))?;
+        let given = self.given().map_err(misconfigured)?;
+        if location.is_directory() && given != StoreOptions::default() {
+            let error = format!("{location} is a directory, and the --store flags are for buckets");
+            return Err(Failure::new(Class::BadInput, error).advice("write s3://BUCKET/PREFIX"));
+        }
+        Store::open(&location, &given.or(StoreOptions::from_environment())).map_err(misconfigured)
+    }
+
+    fn given(&self) -> Result<StoreOptions, StoreError> {
+        let key = |file: &Option<PathBuf>| file.as_deref().map(Secret::from_file).transpose();
+        Ok(StoreOptions {
+            endpoint: self.store_endpoint.as_deref().map(Secret::from),
+            region: self.store_region.clone(),
+            virtual_hosted: self.store_virtual_hosted,
+            ca_file: self.store_ca_file.clone(),
+            access_key_id: key(&self.store_access_key_id_file)?,
+            secret_access_key: key(&self.store_secret_access_key_file)?,
+            session_token: None,
+            cloud_role: self.store_cloud_role,
+        })
+    }
+}
+
+fn misconfigured(error: StoreError) -> Failure {
+    Failure::new(Class::Config, error.to_string())
+}
