@@ -52,6 +52,39 @@ external:
   annotations: {}
   sourceRanges: []
 
+# The bucket to which tiered topics move their old records.
+store:
+  url: "" # s3://BUCKET/PREFIX; empty: no tiering
+  endpoint: "" # empty: Amazon's
+  region: ""
+  virtualHosted: false
+  # A secret with the entries AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  existingSecret: ""
+  # A config map whose entry `ca.crt` has the server's CAs. The image has none, so only http:// works without it.
+  caConfigMap: ""
+  # Instead of keys, uses the cloud's role of the service account or of the machine.
+  cloudRole: false
+  serviceAccountName: ""
+
+backup:
+  schedule: "" # in UTC, as in "17 2 * * *"; empty: no backups
+  # Either a bucket, as s3://BUCKET/PREFIX, or the name of a persistent volume claim.
+  url: ""
+  existingClaim: ""
+  keep: 7 # older backups are deleted after each successful run
+  deadlineHours: 12 # a longer run is ended
+  alertAfterHours: 26 # with a serviceMonitor: the age of the last backup that raises an alert
+  resources:
+    requests: {cpu: 250m, memory: 256Mi}
+  # As in `store`, and independent of it.
+  endpoint: ""
+  region: ""
+  virtualHosted: false
+  existingSecret: ""
+  caConfigMap: ""
+  cloudRole: false
+  serviceAccountName: ""
+
 serviceMonitor:
   enabled: false
   interval: 30s

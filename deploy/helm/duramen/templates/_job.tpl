@@ -45,16 +45,21 @@ spec:
       {{- end }}
       {{- if .root.Values.tls.enabled }}
       volumes:
-        - name: tls
-          secret:
-            secretName: {{ $name }}-admin-tls
-            defaultMode: 0440
-            items:
-              - {key: ca.crt, path: ca.pem}
-              - {key: tls.crt, path: client.pem}
-              - {key: tls.key, path: client-key.pem}
+        {{- include "duramen.adminVolume" .root | nindent 8 }}
         {{- if .config }}
         - {name: config, configMap: {name: {{ $name }}}}
         {{- end }}
       {{- end }}
+{{- end }}
+
+{{/* The certificate of the client `admin`. */}}
+{{- define "duramen.adminVolume" -}}
+- name: tls
+  secret:
+    secretName: {{ include "duramen.name" . }}-admin-tls
+    defaultMode: 0440
+    items:
+      - {key: ca.crt, path: ca.pem}
+      - {key: tls.crt, path: client.pem}
+      - {key: tls.key, path: client-key.pem}
 {{- end }}

@@ -1,5 +1,7 @@
 {{- $name := include "duramen.name" . }}
 {{- $domain := include "duramen.domain" . }}
+{{- $store := .Values.store | default dict }}
+{{- if not $store.url }}{{ include "duramen.noBucket" $store }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -19,6 +21,9 @@ spec:
       annotations: {{ merge $checksum .Values.podAnnotations | toJson }}
     spec:
       {{- include "duramen.pod" . | nindent 6 }}
+      {{- with $store.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       affinity: {{ toJson .Values.affinity }}
       topologySpreadConstraints:
@@ -70,6 +75,12 @@ spec:
             - {name: DURAMEN_ACCESS_ENABLED, value: "true"}
             - {name: DURAMEN_ACCESS_ADMINS, value: admin}
             {{- end }}
+            {{- if $store.url }}
+            - {name: DURAMEN_STORE_URL, value: {{ quote $store.url }}}
+            - {name: DURAMEN_STORE_VIRTUAL_HOSTED, value: {{ $store.virtualHosted | default false | quote }}}
+            - {name: DURAMEN_STORE_CLOUD_ROLE, value: {{ $store.cloudRole | default false | quote }}}
+            {{- include "duramen.bucketEnv" $store | trim | nindent 12 }}
+            {{- end }}
           ports:
             - {name: grpc, containerPort: 8400}
             - {name: http, containerPort: 8080}
@@ -95,11 +106,13 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /config, readOnly: true}
+            {{- with include "duramen.bucketMount" $store | trim }}{{ nindent 12 . }}{{ end }}
             {{- if .Values.tls.enabled }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}}}
+        {{- with include "duramen.bucketVolume" $store | trim }}{{ nindent 8 . }}{{ end }}
         {{- if .Values.tls.enabled }}
         # A subPath for each pod would miss renewed certificates. With spare entries, scaling restarts no pod.
         - name: tls
