@@ -3,16 +3,18 @@
 
 use super::log::ColdState;
 use super::settled::PublishedTransactions;
+use super::tier::Tier;
 use crate::api::partition::{ReplicaProgress, ReplicaRole};
 use crate::api::readers::{Gone, Readers};
 use crate::log::LogView;
+use crate::log::scrub::DamageSink;
 use crate::model::{Offset, ReplicaId, Term};
 use crate::observe::WaitCell;
 use crate::raft::Membership;
 use arc_swap::ArcSwapOption;
 use parking_lot::RwLock;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 /// What a partition is doing, as far as its own actors know.
@@ -66,6 +68,8 @@ pub struct Published {
     replica: RwLock<Arc<ReplicaView>>,
     is_quiet: AtomicBool,
     flushes: AtomicU64,
+    /// Whether the last append used the journal.
+    shares_syncs: AtomicBool,
     /// Records below this offset are no longer needed; 0 if that is not known.
     needed_from: AtomicU64,
     /// Records below this offset were deleted by a client.
@@ -76,6 +80,8 @@ pub struct Published {
     raft_wait: Arc<WaitCell>,
     readers: Arc<Readers>,
     cold: ColdState,
+    tier: OnceLock<Box<Tier>>,
+    damage: DamageSink,
     transactions: PublishedTransactions,
 }
 
@@ -90,6 +96,7 @@ impl Default for Published {
             replica: RwLock::default(),
             is_quiet: AtomicBool::new(false),
             flushes: AtomicU64::new(0),
+            shares_syncs: AtomicBool::new(false),
             needed_from: AtomicU64::new(0),
             deleted_before: AtomicU64::new(0),
             source_end: AtomicU64::new(0),
@@ -97,6 +104,8 @@ impl Default for Published {
             raft_wait: Arc::default(),
             readers: Arc::default(),
             cold: ColdState::default(),
+            tier: OnceLock::new(),
+            damage: DamageSink::default(),
             transactions: PublishedTransactions::default(),
         }
     }
@@ -149,8 +158,9 @@ impl Published {
 
     /// The term in which the replica leads; `None` while it does not.
     pub fn leads(&self) -> Option<Term> {
-        let term = self.term();
-        (self.replica().role == ReplicaRole::Leader).then_some(term)
+        // Under the lock: another thread may publish the next term and role meanwhile.
+        let replica = self.replica.read();
+        (replica.role == ReplicaRole::Leader).then(|| self.term())
     }
 
     /// Whether the replica leads a group that has no other member.
@@ -180,7 +190,16 @@ impl Published {
         Offset(self.needed_from.load(Ordering::Relaxed))
     }
 
-    /// What the flush thread waits for.
+    /// Whether the last append used the journal, so that its sync was shared with other partitions.
+    pub fn shares_syncs(&self) -> bool {
+        self.shares_syncs.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_shares_syncs(&self, does: bool) {
+        self.shares_syncs.store(does, Ordering::Relaxed);
+    }
+
+    /// What the work on the log's disk waits for.
     pub fn flush_wait(&self) -> &Arc<WaitCell> {
         &self.flush_wait
     }
@@ -203,6 +222,21 @@ impl Published {
         &self.cold
     }
 
+    /// Where readers of the replica's files report damage.
+    pub(crate) fn damage(&self) -> &DamageSink {
+        &self.damage
+    }
+
+    /// What the replica knows of the object store; `None` if its topic is not tiered.
+    pub(crate) fn tier(&self) -> Option<&Tier> {
+        self.tier.get().map(|tier| &**tier)
+    }
+
+    /// Called once, before the log is opened.
+    pub(crate) fn set_tier(&self, tier: Tier) {
+        self.tier.get_or_init(|| Box::new(tier));
+    }
+
     /// Ends all readers, also those that wait for the next record.
     pub fn end_readers(&self, gone: Gone) {
         self.readers.end(gone);
@@ -211,11 +245,14 @@ impl Published {
     }
 
     pub(super) fn recovered(&self, view: Arc<LogView>) {
+        self.damage.share(view.damage());
         self.view.store(Some(view));
+        self.readers.changed();
     }
 
     pub(super) fn enter(&self, phase: Phase) {
         *self.phase.write() = Arc::new(phase);
+        self.readers.changed();
     }
 
     pub(super) fn not_serving(&self, reason: &str) {
@@ -224,19 +261,29 @@ impl Published {
 
     /// Publishes the state of the replica, and its term.
     pub(super) fn replica_is(&self, term: Term, view: ReplicaView) {
-        self.term.store(term.0, Ordering::Relaxed);
-        *self.replica.write() = Arc::new(view);
+        let (role, view) = (view.role, Arc::new(view));
+        // Both under the lock: see `leads`.
+        let mut replica = self.replica.write();
+        let old_term = self.term.swap(term.0, Ordering::Relaxed);
+        let old = std::mem::replace(&mut *replica, view);
+        drop(replica);
+        if (old.role, old_term) != (role, term.0) {
+            self.readers.changed();
+        }
     }
 
     /// Moves the high watermark. It never goes back: what was committed stays committed, also
     /// across a restart of the partition.
     pub(super) fn commit(&self, upto: Offset) {
-        self.high_watermark.send_if_modified(|known| {
+        let has_moved = self.high_watermark.send_if_modified(|known| {
             let moved = upto > *known;
             *known = upto.max(*known);
             moved
         });
         self.is_bounded.store(true, Ordering::Release);
+        if has_moved {
+            self.readers.changed();
+        }
     }
 
     /// For a mirror: one past the newest record of its source, as last reported.
@@ -261,7 +308,9 @@ impl Published {
 
     /// Deletes the records below this offset; it never goes back.
     pub fn delete_before(&self, offset: Offset) {
-        self.deleted_before.fetch_max(offset.0, Ordering::Relaxed);
+        if self.deleted_before.fetch_max(offset.0, Ordering::Relaxed) < offset.0 {
+            self.readers.changed();
+        }
     }
 
     pub(super) fn flushed(&self) {
@@ -283,5 +332,31 @@ mod tests {
         published.commit(Offset(3));
         assert!(!watch.has_changed().expect("alive"));
         assert_eq!(published.high_watermark(), Offset(5));
+    }
+
+    #[test]
+    fn each_change_that_a_fetch_could_see_is_marked_and_no_other() {
+        use crate::api::changes::ChangeSet;
+        use crate::model::{Clock, ManualClock};
+        let (published, changes) = (Published::default(), Arc::<ChangeSet>::default());
+        let clock: Arc<dyn Clock> = Arc::<ManualClock>::default();
+        let reader = published.readers().open(None, Offset(0), &clock);
+        let marks = |change: &dyn Fn()| {
+            reader.mark_at_change(&changes, 7);
+            change();
+            let mut slots = Vec::new();
+            changes.take(&mut slots);
+            slots == [7]
+        };
+        let leader = || ReplicaView { role: ReplicaRole::Leader, ..ReplicaView::default() };
+        let only_once: [&dyn Fn(); 4] = [
+            &|| published.commit(Offset(5)),
+            &|| published.delete_before(Offset(2)),
+            &|| published.replica_is(Term(0), leader()),
+            &|| published.replica_is(Term(1), leader()),
+        ];
+        assert!(only_once.into_iter().all(|change| marks(change) && !marks(change)));
+        assert!(marks(&|| published.not_serving("restarts")));
+        assert!(marks(&|| published.end_readers(Gone::Replaced)));
     }
 }

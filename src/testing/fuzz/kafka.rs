@@ -66,7 +66,10 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let topic = [&one[..], &[0, 3], TOPIC.as_bytes(), &one].concat();
     let produce = [&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 9][..], &topic, &[0; 4], &[0, 0, 0, 2, 7, 7]];
     let fetch = [&[0xff; 4][..], &[0; 12], &[0], &topic, &[0; 16]].concat();
+    // Version 7: opens a session, and forgets no topic.
+    let session = [&[0xff; 4][..], &[0; 12], &[0], &[0; 8], &topic, &[0; 24], &[0; 4]].concat();
     let all = vec![
+        request(1, 7, &session),
         request(0, 3, &produce.concat()),
         request(1, 4, &fetch),
         request(2, 1, &[&[0xff; 4][..], &topic, &[0; 4], &[0xff; 8]].concat()),

@@ -3,6 +3,7 @@
 use super::kafka::signed_in;
 use super::{Issuer, code};
 use crate::frontends::kafka::{Client, range, versions};
+use crate::frontends::kafka_fetch::Consumer;
 use crate::frontends::kafka_groups::{self as kafka, topic};
 use duramen::testing::{TestNode, block_on, until};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -249,4 +250,24 @@ pub fn for_operators(client: &mut Client, key: ApiKey) -> Option<()> {
     })?;
     assert_eq!(code, Code::ClusterAuthorizationFailed.code(), "{key:?}");
     Some(())
+}
+
+#[test]
+fn a_waiting_fetch_session_loses_a_partition_with_its_permission_and_gets_it_back() {
+    let issuer = Issuer::new();
+    let node = TestNode::builder().settings(issuer.trusted()).start();
+    issuer.enforce(node.rpc_addr(), "p, bob, log, consume");
+    let [mut root, bob] = ["root", "bob"].map(|subject| signed_in(&issuer, &node, subject));
+    let mut bob = Consumer::new(bob, "log");
+    assert_eq!(bob.ask(&bob.request(&[(0, 0)])), [(0, 0, 0, false)]);
+    let deny = [allow("bob", READ, TOPIC, "log").with_permission_type(DENY)];
+    let denied = [(0, Code::TopicAuthorizationFailed.code(), -1, false)];
+    assert_eq!(
+        bob.ask_during(&node, "log", || assert_eq!(create(&mut root, 3, &deny), [0])),
+        denied
+    );
+    node.append("secret").unwrap();
+    assert_eq!(bob.ask(&bob.request(&[])), denied);
+    assert_eq!(destroy(&mut root, 3, &deny[0]), 1);
+    until("it may read again", || bob.ask(&bob.request(&[])) == [(0, 0, 1, true)]);
 }

@@ -5,8 +5,10 @@ use duramen::api::partition::{
     Ack, AckSender, Chunk, PartitionApi, PartitionState, PartitionStatus, PendingAck, ProduceError,
     ReadError, ReplicaRole,
 };
-use duramen::model::{Durability, Offset, Record, ReplicaId, Term, Timestamp};
+use duramen::api::readers::{Reader, Readers};
+use duramen::model::{Clock, Durability, ManualClock, Offset, Record, ReplicaId, Term, Timestamp};
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 
@@ -42,11 +44,16 @@ struct State {
 pub struct MemoryPartition {
     state: Arc<Mutex<State>>,
     end: Arc<watch::Sender<Offset>>,
+    readers: Arc<Readers>,
 }
 
 impl MemoryPartition {
     pub fn new() -> Self {
-        Self { state: Arc::default(), end: Arc::new(watch::Sender::new(Offset(0))) }
+        Self {
+            state: Arc::default(),
+            end: Arc::new(watch::Sender::new(Offset(0))),
+            readers: Arc::default(),
+        }
     }
 
     /// Refuses the next proposal with this error.
@@ -124,7 +131,7 @@ impl MemoryPartition {
 
     /// Whether a reader waits for more records.
     pub fn is_watched(&self) -> bool {
-        self.end.receiver_count() > 0
+        self.end.receiver_count() > 0 || self.readers.count() > 0
     }
 
     /// All values that it holds.
@@ -164,6 +171,7 @@ impl MemoryPartition {
             None => sender.send(Ok(ack)),
         }
         self.end.send_replace(base.plus(count.into()));
+        self.readers.changed();
         Ok(pending)
     }
 
@@ -222,6 +230,11 @@ impl PartitionApi for MemoryPartition {
 
     fn watch(&self) -> watch::Receiver<Offset> {
         self.end.subscribe()
+    }
+
+    fn reader(&self, peer: Option<SocketAddr>, next: Offset) -> Option<Reader> {
+        let clock: Arc<dyn Clock> = Arc::<ManualClock>::default();
+        Some(self.readers.open(peer, next, &clock))
     }
 
     async fn read_batches(&self, from: Offset, max_bytes: usize) -> Result<Chunk, ReadError> {

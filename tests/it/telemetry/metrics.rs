@@ -20,7 +20,7 @@ fn in_repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-fn scrape(addr: &str) -> (String, Scrape) {
+pub fn scrape(addr: &str) -> (String, Scrape) {
     let (status, text) = http(addr, "GET", "/metrics", "");
     assert_eq!(status, 200);
     let lines = text.lines().map(|line| Ok(line.to_owned()));
@@ -35,7 +35,7 @@ fn families(text: &str) -> BTreeSet<&str> {
 }
 
 /// The sum over all series of a metric with these labels.
-fn sum(scrape: &Scrape, name: &str, labels: &[(&str, &str)]) -> f64 {
+pub fn sum(scrape: &Scrape, name: &str, labels: &[(&str, &str)]) -> f64 {
     let samples = scrape.samples.iter().filter(|sample| {
         sample.metric == name
             && labels.iter().all(|(label, value)| sample.labels.get(label) == Some(value))
@@ -133,6 +133,7 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
             "directory",
             "housekeeping",
             "planter",
+            "check",
             "access",
             "alerts",
             "audit",

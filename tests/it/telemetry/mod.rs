@@ -2,5 +2,5 @@
 //! log and flush, and a node that works the same without a collector.
 
 pub mod collector;
-mod metrics;
+pub mod metrics;
 mod traces;

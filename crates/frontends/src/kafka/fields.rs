@@ -8,6 +8,8 @@ use kafka_protocol::protocol::StrBytes;
 
 /// Items in all lists of one request: more than a cluster has partitions.
 const ITEMS_MAX: usize = 32_768;
+/// A partition's records up to this size are copied into the answer: one system call writes only 64 parts.
+const COPIED_BYTES_MAX: usize = 2 << 10;
 
 /// Why a request gets no answer but the end of its connection: there is none that its client would understand.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -144,7 +146,7 @@ impl Reader {
     }
 }
 
-/// Writes fields. Records are kept as parts of their own.
+/// Writes fields. Records are kept as parts of their own, unless they are few.
 #[derive(Debug)]
 pub struct Writer {
     parts: Vec<Bytes>,
@@ -209,11 +211,14 @@ impl Writer {
     }
 
     /// Bytes that are in several pieces.
-    pub fn blob(&mut self, pieces: Vec<Bytes>) {
-        self.list(Some(pieces.iter().map(Bytes::len).sum()));
-        if !pieces.is_empty() {
+    pub fn blob(&mut self, pieces: &[Bytes]) {
+        let bytes = pieces.iter().map(Bytes::len).sum();
+        self.list(Some(bytes));
+        if bytes <= COPIED_BYTES_MAX {
+            pieces.iter().for_each(|piece| self.last.put_slice(piece));
+        } else {
             self.parts.push(self.last.split().freeze());
-            self.parts.extend(pieces);
+            self.parts.extend_from_slice(pieces);
         }
     }
 
@@ -244,18 +249,20 @@ mod tests {
             writer.list(Some(300));
             writer.text(Some("töpic"));
             writer.text(None);
-            writer.blob(vec![Bytes::from_static(b"one"), Bytes::from(vec![7; 200])]);
+            writer.blob(&[Bytes::from_static(b"one"), Bytes::from(vec![7; 3_000])]);
+            writer.blob(&[Bytes::from_static(b"a"), Bytes::from_static(b"few")]);
             writer.i64(-5);
             writer.end();
             let parts = writer.finish();
-            assert_eq!(parts.len(), 4, "the pieces stay as they are");
+            assert_eq!(parts.len(), 4, "only the large pieces stay as they are");
             let mut bytes = parts.concat();
             bytes.resize(bytes.len() + 300, 0);
             let mut reader = Reader::new(bytes.into(), is_flexible);
             assert_eq!(reader.list(), Ok(300));
             assert_eq!(reader.text().unwrap().as_deref(), Some("töpic"));
             assert_eq!(reader.text(), Ok(None));
-            assert_eq!(reader.blob().unwrap().unwrap().len(), 203);
+            assert_eq!(reader.blob().unwrap().unwrap().len(), 3_003);
+            assert_eq!(reader.blob().unwrap().unwrap(), "afew");
             assert_eq!(reader.i64(), Ok(-5));
             reader.end().unwrap();
             assert_eq!(reader.rest().len(), 300);

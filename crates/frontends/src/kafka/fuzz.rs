@@ -1,5 +1,6 @@
 //! A conversation as the fuzz target `kafka` has it: over any stream, without a listener.
 
+use super::fetch::FetchCache;
 use super::frame::{FrameError, Frames};
 use super::memory::RequestMemory;
 use super::serve::Conversation;
@@ -43,6 +44,7 @@ pub async fn converse<T: TopicsApi>(
         groups,
         transactions: None,
         ids,
+        fetches: FetchCache::new(Arc::default()),
         quotas,
         limits,
         calls,

@@ -22,22 +22,39 @@ impl<T: TopicsApi> Session<T> {
         partition: i32,
         known_epoch: i32,
     ) -> Result<T::Partition, Code> {
+        let here = self.replica_here(topic, partition)?;
+        check_leads(&here, known_epoch).map(|()| here)
+    }
+
+    /// This node's replica of a partition, for a client that may read it.
+    pub(super) fn replica_here(
+        &mut self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<T::Partition, Code> {
         self.pass.check(Action::Consume, topic).map_err(|denied| of_denied(&denied))?;
         let partition = u32::try_from(partition).map_err(|_| Code::UnknownTopicOrPartition)?;
-        let found =
-            self.app.topics.partition(topic, partition).map_err(|error| of_topic(&error))?;
-        let Found::Here(here) = found else { return Err(Code::NotLeaderOrFollower) };
-        if here.is_follower() {
-            return Err(Code::NotLeaderOrFollower);
+        match self.app.topics.partition(topic, partition).map_err(|error| of_topic(&error))? {
+            Found::Here(here) => Ok(here),
+            Found::Elsewhere(_) => Err(Code::NotLeaderOrFollower),
         }
-        here.readable().map_err(|error| of_read(&error))?;
-        // A replica whose actors are down has no term, but its committed records stay readable.
-        let Some(term) = here.leads().filter(|_| known_epoch > NO_EPOCH) else { return Ok(here) };
-        match known_epoch.cmp(&epoch(term)) {
-            Ordering::Less => Err(Code::FencedLeaderEpoch),
-            Ordering::Equal => Ok(here),
-            Ordering::Greater => Err(Code::UnknownLeaderEpoch),
-        }
+    }
+}
+
+/// Checks that a replica can be read, and leads in the epoch that the client knows.
+pub fn check_leads<P: PartitionApi>(here: &P, known_epoch: i32) -> Result<(), Code> {
+    if here.is_follower() {
+        return Err(Code::NotLeaderOrFollower);
+    }
+    here.readable().map_err(|error| of_read(&error))?;
+    // A replica whose actors are down has no term, but its committed records stay readable.
+    let Some(term) = (known_epoch > NO_EPOCH).then(|| here.leads()).flatten() else {
+        return Ok(());
+    };
+    match known_epoch.cmp(&epoch(term)) {
+        Ordering::Less => Err(Code::FencedLeaderEpoch),
+        Ordering::Equal => Ok(()),
+        Ordering::Greater => Err(Code::UnknownLeaderEpoch),
     }
 }
 

@@ -5,7 +5,7 @@
 //! ├─ frame.rs     length and header of requests and answers
 //! ├─ memory.rs    when a large request may be read
 //! ├─ table.rs     one row for each request that is answered
-//! └─ produce.rs, fetch.rs, metadata.rs, …   one file for each of them
+//! └─ produce.rs, fetch/, metadata.rs, …   one module for each of them
 //! ```
 //!
 //! Stored batches are Kafka's record batches: they pass in and out as they are.

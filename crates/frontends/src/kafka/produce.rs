@@ -23,8 +23,9 @@ use duramen_state::api::topics::{Found, TopicsApi};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
 use std::future::ready;
+use std::pin::{Pin, pin};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep_until};
 
 /// The oldest version with record batches of the only format that is stored.
 const VERSION_MIN: i16 = 3;
@@ -316,17 +317,18 @@ impl<T: TopicsApi> Session<T> {
     }
 }
 
-/// Waits for the outcome of the batches for one partition.
+/// Waits for the outcome of the batches for one partition. All partitions of a request share one timer.
 async fn stored(
     proposed: Result<PendingAck, Refusal>,
     numbered: Option<Unanswered>,
-    until: Instant,
+    deadline: Pin<&mut Sleep>,
 ) -> Result<Ack, Refusal> {
     let stored = match proposed {
-        Ok(pending) => tokio::time::timeout_at(until, pending)
-            .await
-            .unwrap_or(Err(ProduceError::Deadline))
-            .map_err(Refusal::from),
+        Ok(pending) => tokio::select! {
+            biased;
+            stored = pending => stored.map_err(Refusal::from),
+            () = deadline => Err(ProduceError::Deadline.into()),
+        },
         Err(refusal) => Err(refusal),
     };
     if let Some(batch) = numbered {
@@ -342,10 +344,11 @@ async fn no_answer(
     is_large: bool,
     until: Instant,
 ) -> Result<Option<Answer>, Unanswerable> {
+    let mut deadline = pin!(sleep_until(until));
     for (_, parts) in topics {
         for Part { proposed, numbered, .. } in parts {
             let refused = match is_large || numbered.is_some() {
-                true => stored(proposed, numbered, until).await.err(),
+                true => stored(proposed, numbered, deadline.as_mut()).await.err(),
                 false => proposed.err(),
             };
             if let Some(Refusal { message, .. }) = refused {
@@ -365,12 +368,13 @@ async fn answer(
     throttle_ms: i32,
 ) -> Result<Option<Answer>, Unanswerable> {
     let (mut answer, mut outcome) = (Writer::new(is_flexible), Outcome::Ok);
+    let mut deadline = pin!(sleep_until(until));
     answer.list(Some(topics.len()));
     for (topic, parts) in topics {
         topic.write(&mut answer);
         answer.list(Some(parts.len()));
         for Part { index, start, sets_timestamps, proposed, numbered, .. } in parts {
-            let stored = stored(proposed, numbered, until).await;
+            let stored = stored(proposed, numbered, deadline.as_mut()).await;
             let (code, message, offset) = match &stored {
                 Ok(ack) => (OK, None, ack.base_offset.0 as i64),
                 Err(refusal) => (refusal.code.code(), Some(&*refusal.message), -1),

@@ -2,21 +2,15 @@
 //! one serves its committed records, and sends the consumer back if it cannot confirm that it has all of them.
 
 use super::brokers::{RACK_LABEL, broker_id};
-use super::errors::{Code, of_denied, of_read};
-use super::fields::{Reader, Unanswerable};
+use super::errors::{Code, of_read};
 use super::session::Session;
 use duramen_model::USERS_SINCE;
-use duramen_state::access::Action;
 use duramen_state::api::partition::{PartitionApi, ReplicaProgress};
-use duramen_state::api::topics::{Found, TopicsApi};
-use kafka_protocol::protocol::StrBytes;
+use duramen_state::api::topics::TopicsApi;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// The first version of `Fetch` that has a rack, and the first that names topics by id.
-const RACK_SINCE: i16 = 11;
-const IDS_SINCE: i16 = 13;
 /// Entries that a replica may lack when consumers are sent to it: under load some are always on their way.
 const LAG_MAX: u64 = 32;
 /// How often a leader looks for a replica in the rack, and how often that replica confirms that it is not behind.
@@ -52,25 +46,6 @@ impl RackChecks {
     }
 }
 
-/// Reads the consumer's rack, which follows the topics of a `Fetch`.
-pub fn read_rack(message: &mut Reader, version: i16) -> Result<Option<StrBytes>, Unanswerable> {
-    if version < RACK_SINCE {
-        return Ok(None);
-    }
-    // The topics that a fetch session is to forget.
-    for _ in 0..message.list()? {
-        if version >= IDS_SINCE {
-            message.array::<16>()?;
-        } else {
-            message.text()?;
-        }
-        let partitions = message.list()?;
-        message.bytes(partitions * size_of::<i32>())?;
-        message.end()?;
-    }
-    Ok(message.text()?.filter(|rack| !rack.is_empty()))
-}
-
 fn keeps_up(progress: &ReplicaProgress) -> bool {
     progress.is_active && !progress.is_learner && progress.lag <= LAG_MAX
 }
@@ -82,19 +57,14 @@ impl<T: TopicsApi> Session<T> {
         control.catalogue().nodes.get(&control.node()?)?.labels.get(RACK_LABEL).cloned()
     }
 
-    /// The replica that serves a consumer in this node's rack: the leader, or a follower that is not behind.
-    pub(super) async fn replica_to_read(
+    /// Checks that a follower may serve a consumer in its rack: it is not behind.
+    pub(super) async fn check_follower(
         &mut self,
+        here: &T::Partition,
         topic: &str,
         partition: i32,
-        known_epoch: i32,
-    ) -> Result<T::Partition, Code> {
+    ) -> Result<(), Code> {
         let number = partition as u32;
-        let here = match self.app.topics.partition(topic, number) {
-            Ok(Found::Here(here)) if here.is_follower() => here,
-            _ => return self.leader_to_read(topic, partition, known_epoch),
-        };
-        self.pass.check(Action::Consume, topic).map_err(|denied| of_denied(&denied))?;
         here.readable().map_err(|error| of_read(&error))?;
         let key = (self.app.topics.topic_id(topic, number), number, true);
         if self.racks.is_due(key) {
@@ -107,7 +77,7 @@ impl<T: TopicsApi> Session<T> {
             }
             self.racks.postpone(key, CHECK_INTERVAL);
         }
-        Ok(here)
+        Ok(())
     }
 
     /// The node to which this leader sends a consumer in another rack, if there is one.

@@ -1,5 +1,6 @@
 //! Serves the Kafka port. The answers on a connection leave in the order of its requests.
 
+use super::fetch::FetchCache;
 use super::fields::Unanswerable;
 use super::frame::{Answer, Frame, FrameError, Frames, Request};
 use super::memory::{RequestMemory, Reservation};
@@ -69,6 +70,7 @@ impl<T: TopicsApi> KafkaFrontend<T> {
             topics, authenticator, invalid_requests, quotas, instruments, logger, ..
         } = backend;
         let metrics = instruments.metrics.protocol(&PROTOCOL);
+        let fetches = FetchCache::new(Arc::clone(&instruments.metrics));
         let calls = Arc::new(Calls::new(instruments, &PROTOCOL));
         let (ids, memory) = (TopicIds::default(), RequestMemory::new(limits.request_bytes_max));
         let app = Arc::new(App {
@@ -77,6 +79,7 @@ impl<T: TopicsApi> KafkaFrontend<T> {
             groups,
             transactions,
             ids,
+            fetches,
             quotas,
             limits,
             calls,

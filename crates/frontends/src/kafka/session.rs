@@ -3,6 +3,7 @@
 use super::brokers::broker_id;
 use super::configs::TopicDefaults;
 use super::errors::Code;
+use super::fetch::{FetchCache, KeptFetch};
 use super::fields::Unanswerable;
 use super::groups::Connection;
 use super::pipelines::Pipelines;
@@ -74,6 +75,8 @@ pub struct App<T> {
     pub groups: Arc<dyn GroupsApi>,
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     pub ids: TopicIds,
+    /// Bounds what connections keep between their fetches.
+    pub fetches: FetchCache,
     /// Limits what each client appends and reads.
     pub quotas: Quotas,
     pub limits: KafkaLimits,
@@ -111,6 +114,8 @@ pub struct Session<T> {
     pub producers: KnownProducers,
     /// For a consumer that names its rack.
     pub racks: RackChecks,
+    /// Its fetch session, or the partitions of its last fetch.
+    pub fetch: KeptFetch,
 }
 
 impl<T> Session<T> {
@@ -130,6 +135,7 @@ impl<T> Session<T> {
             pipelines: Pipelines::default(),
             producers: KnownProducers::default(),
             racks: RackChecks::default(),
+            fetch: KeptFetch::default(),
         }
     }
 

@@ -79,6 +79,11 @@ impl<T: TopicsApi> App<T> {
 
     /// The name of the topic with this id.
     pub fn name(&self, id: TopicUuid) -> Option<Arc<str>> {
+        self.named(id).map(|(name, _)| name)
+    }
+
+    /// The name and the number of the topic with this id.
+    pub fn named(&self, id: TopicUuid) -> Option<(Arc<str>, u32)> {
         // Another topic may have the name by now.
         let is_still = |(name, number): &(Arc<str>, u32)| {
             let catalogue = self.control.catalogue();
@@ -86,15 +91,15 @@ impl<T: TopicsApi> App<T> {
             listed.unwrap_or_else(|| self.topics.topic_id(name, 0)) == *number
         };
         let known = self.ids.load().get(&id).cloned();
-        if let Some((name, _)) = known.filter(is_still) {
-            return Some(name);
+        if let Some(known) = known.filter(is_still) {
+            return Some(known);
         }
         let topics = self.topics.cluster().topics.into_iter();
         let topics = topics.map(|topic| (self.id_of(topic.id), (topic.name.into(), topic.id)));
         let all: BTreeMap<_, (Arc<str>, u32)> = topics.collect();
-        let name = all.get(&id).map(|(name, _)| Arc::clone(name));
+        let found = all.get(&id).cloned();
         self.ids.store(Arc::new(all));
-        name
+        found
     }
 }
 

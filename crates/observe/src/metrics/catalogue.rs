@@ -74,6 +74,23 @@ catalogue! {
         "Limit of open files and sockets of the process (ulimit -n).";
     LOGS_SHORT = "duramen_logs_short_of_files" Gauge "{log}" []
         "Logs that wait to be opened because the process has too many open files.";
+    LOG_THREADS = "duramen_log_threads" Gauge "{thread}" []
+        "Threads that do the disk work of all logs.";
+
+    JOURNAL_SYNCS = "duramen_journal_syncs_total" Counter "{sync}" []
+        "Syncs of the journal.";
+    JOURNAL_APPENDS = "duramen_journal_appends_total" Counter "{append}" []
+        "Appends that these syncs made durable.";
+    JOURNAL_WRITTEN = "duramen_journal_written_bytes_total" Counter "By" []
+        "Bytes written to the journal.";
+    JOURNAL_REUSED = "duramen_journal_reused_files_total" Counter "{file}" []
+        "Times that a file of the journal was written again from its start.";
+    JOURNAL_REPLAYED = "duramen_journal_replayed_entries_total" Counter "{entry}" []
+        "Entries that logs lacked after a crash, and took from the journal.";
+    JOURNAL_LOGS = "duramen_journal_logs" Gauge "{log}" []
+        "Logs with entries that are durable only in the journal.";
+    JOURNAL_UNUSABLE = "duramen_journal_unusable" Gauge "1" []
+        "1 while logs sync by themselves because the journal has failed or has no room.";
 
     LOG_START_OFFSET = "duramen_log_start_offset" Gauge "{record}" ["topic", "partition"]
         "The oldest offset that can be read.";
@@ -128,6 +145,26 @@ catalogue! {
     COMPACTION_FAILING = "duramen_compaction_failing" Gauge "1"
         ["topic", "partition"]
         "1 while compaction is stopped by a full disk, a damaged file or another error.";
+    DAMAGED_FILES = "duramen_damaged_files" Gauge "{file}" []
+        "Files that are known to be damaged, up to 32 for each replica. A replica whose start \
+         failed counts as one.";
+    CHECKED_BYTES = "duramen_check_read_bytes_total" Counter "By" []
+        "Bytes that checks of files have read and found intact.";
+    CHECK_FINISHED = "duramen_check_finished_seconds" Gauge "s" []
+        "When the background check last finished reading all files, in seconds since 1970; 0 if \
+         it never has.";
+    TIERING_STORED_BYTES = "duramen_tiering_stored_bytes" Gauge "By" ["topic", "partition"]
+        "Size of the partition's objects in the store, as this replica last listed them.";
+    TIERING_PENDING_BYTES = "duramen_tiering_pending_bytes" Gauge "By" ["topic", "partition"]
+        "Local bytes that the store is not known to have, with those of the open segment.";
+    TIERING_UPLOADED_BYTES = "duramen_tiering_uploaded_bytes_total" Counter "By"
+        ["topic", "partition"]
+        "Bytes that this replica has sent to the store.";
+    TIERING_DOWNLOADED_BYTES = "duramen_tiering_downloaded_bytes_total" Counter "By"
+        ["topic", "partition"]
+        "Bytes that this replica has fetched from the store for readers.";
+    TIERING_FAILING = "duramen_tiering_failing" Gauge "1" ["topic", "partition"]
+        "1 while the store is not configured or fails, or an object is missing or damaged.";
     PRODUCER_DUPLICATES = "duramen_producer_duplicates_total" Counter "{batch}"
         ["topic", "partition"]
         "Batches that idempotent producers sent again although they were already stored.";
@@ -147,6 +184,12 @@ catalogue! {
     FLUSH_FAILURES = "duramen_flush_failures_total" Counter "{flush}" ["topic", "partition"]
         "Failed writes and syncs, including those on a full disk.";
 
+    SHARD_CPU = "duramen_shard_cpu_seconds_total" Counter "s" ["shard"]
+        "CPU time of a shard thread. It starts at 0 again when a hung thread is replaced.";
+    SHARD_CONNECTIONS = "duramen_shard_connections" Gauge "{connection}" ["shard"]
+        "gRPC and Kafka connections that a shard thread serves.";
+    SHARD_PARTITIONS = "duramen_shard_partitions" Gauge "{partition}" ["shard"]
+        "Replicas of partitions whose actors run on a shard thread.";
     MAILBOX = "duramen_mailbox_messages" Gauge "{message}" ["actor"]
         "Messages that wait in the mailboxes of actors of this kind.";
     MESSAGES = "duramen_actor_messages_total" Counter "{message}" ["actor", "message"]
@@ -260,6 +303,18 @@ catalogue! {
     MIRROR_SILENCE = "duramen_mirror_silence_seconds" Gauge "s" ["topic", "partition"]
         "Time since a mirror that lacks records last copied one; 0 if it lacks none.";
 
+    FETCH_SESSIONS = "duramen_kafka_fetch_sessions" Gauge "{session}" []
+        "Open fetch sessions of Kafka's clients.";
+    FETCH_SESSION_ERRORS = "duramen_kafka_fetch_session_errors_total" Counter "{request}" []
+        "Fetches that did not continue their session; the client then lists all its partitions again.";
+    FETCH_CACHED = "duramen_kafka_fetch_cached_partitions" Gauge "{partition}" []
+        "Partitions for which connections hold memory between their fetches, with or without a session. At most 250000.";
+    FETCH_EVICTIONS = "duramen_kafka_fetch_evictions_total" Counter "{eviction}" []
+        "Idle connections that lost their cached partitions to make room for others.";
+    FETCH_UNCACHED = "duramen_kafka_fetch_uncached_total" Counter "{request}" []
+        "Fetches that were answered without a session or caching because there was no room.";
+    FETCH_READS = "duramen_kafka_fetch_partition_reads_total" Counter "{read}" []
+        "Times that a fetch looked at a partition.";
     GROUPS = "duramen_groups" Gauge "{group}" ["state"]
         "Consumer groups that this node coordinates.";
     GROUP_MEMBERS = "duramen_group_members" Gauge "{member}" []
@@ -292,6 +347,11 @@ catalogue! {
         "How long the next message of one queue has been ready.";
     QUEUE_BACKLOG_OMITTED = "duramen_queue_backlog_omitted_queues" Gauge "{queue}" []
         "Queues with messages that this node does not name in its metrics.";
+
+    BACKUP_AGE = "duramen_backup_age_seconds" Gauge "s" []
+        "Time since the cut of the last complete backup that this node took part in; missing before the first.";
+    BACKUP_HOLDS = "duramen_backup_holds" Gauge "{backup}" []
+        "Running backups. While there is one, the node removes and compacts no records.";
 
     PLUGIN_REQUESTS = "duramen_plugin_requests_total" Counter "{request}" ["plugin", "outcome"]
         "Produce requests that a plugin accepted or rejected, or for which it was unavailable.";

@@ -2,10 +2,12 @@
 //! requested, from recorders, the supervisor tree and the published state of partitions.
 
 pub mod catalogue;
+mod fetches;
 mod primitives;
 mod protocol;
 mod snapshot;
 
+pub use fetches::FetchMetrics;
 pub use primitives::{Counter, Distribution, Histogram};
 pub use protocol::{Outcome, Protocol, ProtocolMetrics, Tally};
 pub use snapshot::{Sample, Snapshot, TEXT_CONTENT_TYPE, Value};
@@ -190,6 +192,7 @@ pub struct Metrics {
     protocols: Mutex<Vec<Arc<ProtocolMetrics>>>,
     refused: [Counter; RefusedFor::ALL.len()],
     gossip_refused: [Counter; GossipRefused::ALL.len()],
+    pub fetches: FetchMetrics,
     pub spans_exported: Counter,
     pub spans_dropped: Counter,
     pub export_failures: Counter,
@@ -253,6 +256,7 @@ impl Metrics {
         for reason in GossipRefused::ALL {
             snapshot.counter(&of::GOSSIP_REFUSED, &[reason.name()], self.gossip_refused(reason));
         }
+        self.fetches.read(snapshot);
         snapshot.counter(&of::SPANS_EXPORTED, &[], &self.spans_exported);
         snapshot.counter(&of::SPANS_DROPPED, &[], &self.spans_dropped);
         snapshot.counter(&of::EXPORT_FAILURES, &[], &self.export_failures);

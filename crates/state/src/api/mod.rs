@@ -3,6 +3,7 @@
 //! tables that these publish: which nodes there are, and which replicas lead.
 
 pub mod addresses;
+pub mod changes;
 pub mod compaction;
 pub mod confirm;
 pub mod control;
@@ -25,4 +26,5 @@ pub mod readiness;
 mod reads;
 mod reason;
 pub mod replicas;
+pub mod tiering;
 pub mod topics;

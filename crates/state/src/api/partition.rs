@@ -6,6 +6,7 @@ pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
 use super::producers::{Marker, OpenTransaction, ProducerState, unsupported};
 use super::readers::Reader;
 pub use super::reads::{Isolation, Page, until_stable};
+use super::tiering::TieringStatus;
 use bytes::Bytes;
 use duramen_model::{Durability, NodeId, Offset, RaftIndex, Record, ReplicaId, Term, Timestamp};
 use std::future::Future;
@@ -85,8 +86,21 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// [`ReadError::Unavailable`], with the reason and when to retry.
     fn readable(&self) -> Result<(), ReadError>;
 
-    /// The oldest offset that can be read.
+    /// The oldest offset that can be read; a lower one while [`PartitionApi::known_start`] fails.
     fn start_offset(&self) -> Offset;
+
+    /// The oldest offset that can be read, for a reader that wants to begin there.
+    ///
+    /// # Errors
+    /// [`ReadError::Unavailable`] while a tiered partition does not know what its object store has.
+    fn known_start(&self) -> Result<Offset, ReadError> {
+        Ok(self.start_offset())
+    }
+
+    /// The state of the replica's tiering; `None` if its topic is not tiered.
+    fn tiering(&self) -> Option<TieringStatus> {
+        None
+    }
 
     /// One past the newest committed record.
     fn high_watermark(&self) -> Offset;
@@ -124,6 +138,17 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         _isolation: Isolation,
     ) -> impl Future<Output = Result<Chunk, ReadError>> + Send {
         self.read_batches(from, max_bytes)
+    }
+
+    /// As [`PartitionApi::read_isolated`], but `None` while the records are loaded from an object store. The end of
+    /// the load is a change for [`Reader::mark_at_change`].
+    fn read_or_load(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        isolation: Isolation,
+    ) -> impl Future<Output = Result<Option<Chunk>, ReadError>> + Send {
+        async move { self.read_isolated(from, max_bytes, isolation).await.map(Some) }
     }
 
     /// Reads decoded, committed records at or after `from`: at most `max_records` and about `max_bytes`,
@@ -181,7 +206,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// Reports why the service on this partition could not read or store its state; `None`: it can again.
     fn service_failed(&self, _reason: Option<&str>) {}
 
-    /// Lists a reader of the partition for as long as the returned value lives. `None` if readers are not listed.
+    /// Lists a reader of the partition for as long as the returned value lives. `None` if readers are not listed:
+    /// no change then wakes a waiting fetch of Kafka's protocol.
     fn reader(&self, _peer: Option<SocketAddr>, _next: Offset) -> Option<Reader> {
         None
     }

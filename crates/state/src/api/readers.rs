@@ -1,6 +1,7 @@
 //! The current readers of a partition: the next offset of each, and
 //! what it waits for. The limit of open calls bounds their number.
 
+use super::changes::ChangeSet;
 use duramen_model::{Clock, Offset};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -50,6 +51,8 @@ pub struct ReaderStatus {
 pub struct Readers {
     numbers: AtomicU64,
     open: Mutex<BTreeMap<u64, ReaderStatus>>,
+    /// By the reader's number: where the next change is marked.
+    watching: Mutex<BTreeMap<u64, (Arc<ChangeSet>, u32)>>,
     gone: OnceLock<Gone>,
 }
 
@@ -57,6 +60,17 @@ impl Readers {
     /// Ends all readers, also those that come later. The first reason counts.
     pub fn end(&self, gone: Gone) {
         self.gone.get_or_init(|| gone);
+        self.changed();
+    }
+
+    /// Call this after a change that a reader could see: of the partition's offsets, role or state, or the end of a
+    /// load. Wakes those that asked for it with [`Reader::mark_at_change`].
+    pub fn changed(&self) {
+        let mut watching = self.watching.lock();
+        // Unlike `clear`, this keeps the map's memory.
+        while let Some((_, (changes, slot))) = watching.pop_first() {
+            changes.mark(slot);
+        }
     }
 
     /// Registers a reader.
@@ -103,6 +117,12 @@ impl Reader {
         self.readers.gone.get().copied()
     }
 
+    /// Marks `slot` at the partition's next change, once: a reader that does not come back costs appends nothing.
+    /// Call it before the partition's state is read.
+    pub fn mark_at_change(&self, changes: &Arc<ChangeSet>, slot: u32) {
+        self.readers.watching.lock().insert(self.number, (Arc::clone(changes), slot));
+    }
+
     /// Sets what the reader waits for from now on, and its next offset.
     pub fn waits(&self, wait: ReaderWait, next: Offset) {
         let now = self.clock.monotonic();
@@ -125,6 +145,7 @@ impl fmt::Debug for Reader {
 impl Drop for Reader {
     fn drop(&mut self) {
         self.readers.lock().remove(&self.number);
+        self.readers.watching.lock().remove(&self.number);
     }
 }
 

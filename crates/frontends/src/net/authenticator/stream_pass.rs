@@ -44,6 +44,11 @@ impl StreamPass {
         judged.map_err(|denied| auth.refused(denied, &format!("{action} {}", nameable(object))))
     }
 
+    /// Differs after each change of the policy.
+    pub fn generation(&self) -> u64 {
+        self.given.as_ref().map_or(0, |(pass, _)| pass.gate().generation())
+    }
+
     /// The context that the permissions are checked in.
     pub fn auth(&self) -> &AuthContext {
         &self.auth

@@ -1,0 +1,108 @@
+//! `Fetch`: stored batches as they are on disk, from any number of partitions.
+//!
+//! ```text
+//! request.rs    what a request asks for
+//! sessions.rs   what a connection keeps between its requests, and the limits for that
+//! listing.rs    the partitions of a fetch, and which of them must be read
+//! read.rs       reads those
+//! response.rs   the answer
+//! ```
+//!
+//! A partition is read when a request lists it anew, and from then on only when it has changed. If there is too little
+//! to send, the request waits for such a change. Each read goes on where the last one stopped.
+//!
+//! The node leaves aborted batches out for `read_committed`, so the list of aborted transactions is always empty.
+
+mod listing;
+mod read;
+mod request;
+mod response;
+mod sessions;
+#[cfg(test)]
+mod tests;
+
+pub use sessions::{FetchCache, KeptFetch};
+
+use super::fields::Unanswerable;
+use super::frame::{Answer, Request};
+use super::session::Session;
+use super::table::Api;
+use duramen_state::api::partition::Isolation;
+use duramen_state::api::topics::TopicsApi;
+use listing::{Listing, Terms};
+use read::Progress;
+use request::FetchRequest;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::Instant;
+
+const READ_COMMITTED: i8 = 1;
+
+/// What a client sees at one of Kafka's isolation levels.
+pub fn isolation_of(level: i8) -> Isolation {
+    if level == READ_COMMITTED { Isolation::CommittedWithMarkers } else { Isolation::Everything }
+}
+
+/// Answers once enough records are there, something is wrong, or the time that the client gave is over.
+pub async fn answer<T: TopicsApi>(
+    session: &mut Session<T>,
+    request: Request,
+    api: &'static Api<T>,
+) -> Result<Option<Answer>, Unanswerable> {
+    let is_flexible = api.is_flexible(request.version);
+    let asked = FetchRequest::read(request.message(is_flexible)?, request.version)?;
+    let (now, principal) = (Instant::now(), &session.auth.caller().subject);
+    let mut fetch = match session.fetch.begin(&session.app.fetches, &asked, principal, now) {
+        Ok(fetch) => fetch,
+        Err(code) => {
+            let throttle_ms = session.throttle(|| 0);
+            return Ok(Some(response::of_error(&request, is_flexible, code, throttle_ms)));
+        }
+    };
+    let is_near = asked.rack.is_some() && session.own_rack().as_deref() == asked.rack.as_deref();
+    let terms = Terms { isolation: asked.isolation, rack: asked.rack, is_near };
+    fetch.listing.begin(terms, now);
+    let mut progress = Progress::new(asked.bytes_min, asked.bytes_max);
+    let wait = asked.wait.min(session.app.limits.request_deadline);
+    session.collect(&mut fetch.listing, &mut progress, now, wait).await;
+    session.app.fetches.metrics().reads.add(progress.reads);
+    let throttle_ms = session.throttle(|| progress.bytes);
+    let answer = response::write(&request, is_flexible, &fetch, throttle_ms);
+    session.fetch.end(&session.app.fetches, fetch);
+    Ok(Some(answer))
+}
+
+impl<T: TopicsApi> Session<T> {
+    /// Reads and waits until the answer can be sent.
+    async fn collect(
+        &mut self,
+        listing: &mut Listing,
+        progress: &mut Progress,
+        begun: Instant,
+        wait: Duration,
+    ) {
+        let mut timeout = pin!(tokio::time::sleep_until(begun + wait));
+        let mut drained = pin!(self.app.drain.clone().begun());
+        let mut is_over = wait.is_zero() || listing.is_empty();
+        loop {
+            let policy = self.pass.generation();
+            listing.check_policy(policy);
+            self.read_due(listing, progress).await;
+            // Records that were read under an earlier policy are not sent before they are checked again.
+            if policy != self.pass.generation() {
+                continue;
+            }
+            if is_over || progress.is_enough() || Instant::now() >= begun + wait {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = poll_fn(|cx| listing.changes.poll_marked(cx)) => {}
+                () = self.pass.news() => listing.read_all(),
+                () = &mut timeout => is_over = true,
+                () = &mut drained => is_over = true,
+            }
+        }
+    }
+}

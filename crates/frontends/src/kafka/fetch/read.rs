@@ -1,0 +1,219 @@
+//! Reads the partitions of a fetch that are due.
+
+use super::listing::{Ends, Found, Listing, Part, Terms};
+use super::request::TopicKey;
+use crate::kafka::errors::{Code, OK, of_read};
+use crate::kafka::leader::{NO_EPOCH, check_leads, confirmed_end};
+use crate::kafka::session::Session;
+use crate::kafka::topics::TopicUuid;
+use duramen_model::{Offset, Timestamp};
+use duramen_state::api::changes::ChangeSet;
+use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
+use duramen_state::api::producers::Marker;
+use duramen_state::api::readers::{Gone, ReaderWait};
+use duramen_state::api::topics::TopicsApi;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How many reads of one partition may find only aborted batches before the answer is sent.
+const EMPTY_READS_MAX: u32 = 16;
+/// After so many batches that were read and did not fit into the answer, it counts as full.
+const MISFITS_MAX: u32 = 4;
+
+/// The names and numbers of the topics that were looked up by id.
+type Names = BTreeMap<TopicUuid, Option<(Arc<str>, u32)>>;
+
+/// How full the answer is.
+#[derive(Debug, Default)]
+pub struct Progress {
+    pub bytes: usize,
+    /// How often a partition was looked at.
+    pub reads: u64,
+    bytes_min: usize,
+    bytes_max: usize,
+    misfits: u32,
+    /// Waiting would only delay an error, or a partition's backlog.
+    is_urgent: bool,
+}
+
+impl Progress {
+    pub fn new(bytes_min: usize, bytes_max: usize) -> Self {
+        Self { bytes_min, bytes_max, ..Self::default() }
+    }
+
+    /// Whether the answer can be sent.
+    pub fn is_enough(&self) -> bool {
+        self.is_urgent || self.bytes >= self.bytes_min.min(self.bytes_max)
+    }
+
+    fn room(&self) -> usize {
+        if self.misfits < MISFITS_MAX { self.bytes_max.saturating_sub(self.bytes) } else { 0 }
+    }
+}
+
+impl<T: TopicsApi> Session<T> {
+    /// Reads on in the partitions that are due.
+    pub(super) async fn read_due(&mut self, listing: &mut Listing, progress: &mut Progress) {
+        let mut names = Names::new();
+        for slot in listing.take_due() {
+            let Some((part, terms, changes)) = listing.part(slot) else { continue };
+            progress.reads += 1;
+            let read = self.read_partition(part, (changes, slot), terms, &mut names, progress);
+            let Err(mut code) = read.await else { continue };
+            if let (Code::UnknownTopicOrPartition, TopicKey::Id(id)) = (code, &part.topic)
+                && self.name_of(*id, &mut names).is_err()
+            {
+                code = Code::UnknownTopicId;
+            }
+            if code != Code::OffsetOutOfRange {
+                part.ends = Ends::UNKNOWN;
+            }
+            // The client may have lost its permission for the records that were found before.
+            progress.bytes -= part.found.bytes;
+            part.found = Found { code: code.code(), ..Found::nothing(part.wanted.offset) };
+            (part.attached, progress.is_urgent) = (None, true);
+        }
+    }
+
+    fn name_of(&self, id: TopicUuid, names: &mut Names) -> Result<(Arc<str>, u32), Code> {
+        names.entry(id).or_insert_with(|| self.app.named(id)).clone().ok_or(Code::UnknownTopicId)
+    }
+
+    /// Reads one partition, and has its next change marked.
+    async fn read_partition(
+        &mut self,
+        part: &mut Part,
+        (changes, slot): (&Arc<ChangeSet>, u32),
+        terms: &Terms,
+        names: &mut Names,
+        progress: &mut Progress,
+    ) -> Result<(), Code> {
+        if part.found.code != OK || part.found.nearer.is_some() {
+            return Ok(());
+        }
+        let (index, epoch) = (part.wanted.index, part.wanted.epoch);
+        let (name, number) = match (&part.attached, &part.topic) {
+            (Some((name, _)), _) | (None, TopicKey::Name(name)) => (Arc::clone(name), None),
+            (None, TopicKey::Id(id)) => {
+                self.name_of(*id, names).map(|(name, n)| (name, Some(n)))?
+            }
+        };
+        if let (Some(rack), false, 0) = (&terms.rack, terms.is_near, part.found.bytes) {
+            part.found.nearer = self.nearer_replica(&name, (index, epoch), rack);
+            if part.found.nearer.is_some() {
+                (part.ends, part.attached, progress.is_urgent) = (Ends::UNKNOWN, None, true);
+                return Ok(());
+            }
+        }
+        let here = self.replica_here(&name, index)?;
+        // The replica may belong to an earlier or a later topic of this name. 0 is "not known".
+        let number_here = || self.app.topics.topic_id(&name, index.cast_unsigned());
+        if number.is_some_and(|number| ![0, number].contains(&number_here())) {
+            return Err(Code::NotLeaderOrFollower);
+        }
+        if part.attached.is_none() {
+            let reader = here.reader(Some(self.peer), part.found.next);
+            part.attached = reader.map(|reader| (Arc::clone(&name), reader));
+        }
+        if let Some((_, reader)) = &part.attached {
+            // Before the replica's state is read: a change after that must wake the request.
+            reader.mark_at_change(changes, slot);
+            reader.gone().map_or(Ok(()), |gone| Err(of_gone(gone, &part.topic)))?;
+        }
+        match terms.is_near && here.is_follower() {
+            true => self.check_follower(&here, &name, index).await?,
+            false => check_leads(&here, epoch)?,
+        }
+        let from = part.found.next;
+        if from > here.written_end() || from < here.start_offset() {
+            // "Out of range" makes consumers start over, and the offset may be valid at a newer leader.
+            let confirmed = confirmed_end(&here, self.app.limits.request_deadline).await;
+            confirmed.map_err(|_| Code::NotLeaderOrFollower)?;
+        }
+        read_on(&here, part, terms.isolation, progress).await?;
+        if part.found.batches.is_empty() && part.found.next > from {
+            progress.bytes += pass_hole(&mut part.found);
+        }
+        if let Some((_, reader)) = &part.attached {
+            let wait = if part.found.has_more { ReaderWait::Node } else { ReaderWait::Records };
+            reader.waits(wait, part.found.next);
+        }
+        Ok(())
+    }
+}
+
+fn of_gone(gone: Gone, topic: &TopicKey) -> Code {
+    match (gone, topic) {
+        (Gone::Deleted, TopicKey::Name(_)) => Code::UnknownTopicOrPartition,
+        (Gone::Deleted, TopicKey::Id(_)) => Code::UnknownTopicId,
+        (Gone::Replaced, _) => Code::NotLeaderOrFollower,
+    }
+}
+
+/// Reads a partition up to its limit, the room in the answer, or its end.
+async fn read_on<P: PartitionApi>(
+    here: &P,
+    Part { wanted, ends, found, .. }: &mut Part,
+    isolation: Isolation,
+    progress: &mut Progress,
+) -> Result<(), Code> {
+    let mut empty_reads = 0;
+    found.has_more = false;
+    loop {
+        // In this order: the stable offset is never reported above the high watermark.
+        let (stable, written) = (here.stable_offset(), here.high_watermark());
+        let start = here.start_offset().0 as i64;
+        *ends = Ends { high_watermark: written.0 as i64, stable: stable.0 as i64, start };
+        if found.next > here.written_end() {
+            return Err(Code::OffsetOutOfRange);
+        }
+        // Beyond the high watermark a new leader may still learn what was committed.
+        if found.next >= if isolation == Isolation::Everything { written } else { stable } {
+            return Ok(());
+        }
+        // An answer without records gets a batch of any size.
+        let is_first = progress.bytes == 0;
+        let room = progress.room().min(wanted.bytes_max.saturating_sub(found.bytes));
+        if room == 0 && !is_first || empty_reads == EMPTY_READS_MAX {
+            break;
+        }
+        let chunk = match here.read_or_load(found.next, room, isolation).await {
+            Err(ReadError::OutOfRange { .. }) if found.bytes > 0 => return Ok(()),
+            read => read.map_err(|error| of_read(&error))?,
+        };
+        let Some(chunk) = chunk else {
+            // The end of the load is a change of the partition.
+            found.has_more = true;
+            return Ok(());
+        };
+        if chunk.batches.is_empty() && chunk.next > found.next {
+            (found.next, empty_reads) = (chunk.next, empty_reads + 1);
+            continue;
+        }
+        if chunk.records == 0 {
+            return Ok(());
+        }
+        if chunk.batches.len() > room && !is_first {
+            progress.misfits += u32::from(chunk.batches.len() > progress.room());
+            break;
+        }
+        progress.bytes += chunk.batches.len();
+        found.bytes += chunk.batches.len();
+        found.next = chunk.next;
+        found.batches.push(chunk.batches);
+    }
+    (found.has_more, progress.is_urgent) = (true, true);
+    Ok(())
+}
+
+/// Makes the client go on at `next`, although no batch before it is sent. An answer without batches would leave
+/// its position where it is, and KafkaJS does not pass an empty batch. Every client passes a marker. Returns its bytes.
+fn pass_hole(found: &mut Found) -> usize {
+    let marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
+    let Some(batch) = marker.to_batch(Timestamp(0)) else { return 0 };
+    // No leader epoch: clients would take it for that of their position.
+    let batch = batch.stamped(Offset(found.next.0 - 1), NO_EPOCH.cast_unsigned()).into_bytes();
+    found.bytes = batch.len();
+    found.batches.push(batch);
+    found.bytes
+}

@@ -1,0 +1,146 @@
+//! The fields of a `Fetch` request.
+
+use super::isolation_of;
+use crate::kafka::fields::{Reader, Unanswerable};
+use crate::kafka::leader::NO_EPOCH;
+use crate::kafka::topics::TopicUuid;
+use duramen_model::Offset;
+use duramen_state::api::partition::Isolation;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Records in one answer (unit: bytes); a single larger batch is still sent.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// The first version that has sessions.
+pub const SESSIONS_SINCE: i16 = 7;
+/// The first version that has a rack.
+pub const RACK_SINCE: i16 = 11;
+/// The first version that names topics by id.
+const IDS_SINCE: i16 = 13;
+
+/// The id in requests and answers outside a session.
+pub const NO_SESSION: i32 = 0;
+/// The epoch of a request that lists all its partitions and asks for a session.
+pub const OPENING_EPOCH: i32 = 0;
+/// The epoch of a request that lists all its partitions and wants no session.
+pub const CLOSING_EPOCH: i32 = -1;
+
+#[derive(Debug)]
+pub struct FetchRequest {
+    pub wait: Duration,
+    pub bytes_min: usize,
+    pub bytes_max: usize,
+    pub isolation: Isolation,
+    pub session_id: i32,
+    pub session_epoch: i32,
+    pub has_ids: bool,
+    pub topics: Vec<(TopicKey, Vec<Wanted>)>,
+    /// The partitions that leave the session.
+    pub forgotten: Vec<(TopicKey, Vec<i32>)>,
+    pub rack: Option<Box<str>>,
+}
+
+/// A topic as the client names it. A copy: a session must not keep the request's buffer.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TopicKey {
+    Name(Arc<str>),
+    Id(TopicUuid),
+}
+
+/// What the client wants of one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Wanted {
+    pub index: i32,
+    /// The leader epoch that the client knows.
+    pub epoch: i32,
+    pub offset: Offset,
+    pub bytes_max: usize,
+}
+
+impl FetchRequest {
+    pub fn read(mut message: Reader, version: i16) -> Result<Self, Unanswerable> {
+        if version <= 14 {
+            // The id of a broker that follows; clients have none.
+            message.i32()?;
+        }
+        let (wait_ms, bytes_min, bytes_max) = (message.i32()?, message.i32()?, message.i32()?);
+        let isolation = isolation_of(message.i8()?);
+        let (has_sessions, has_ids) = (version >= SESSIONS_SINCE, version >= IDS_SINCE);
+        let (session_id, session_epoch) = match has_sessions {
+            true => (message.i32()?, message.i32()?),
+            false => (NO_SESSION, CLOSING_EPOCH),
+        };
+        let topics = read_topics(&mut message, has_ids, |message| Wanted::read(message, version))?;
+        let forgotten = match has_sessions {
+            true => read_topics(&mut message, has_ids, Reader::i32)?,
+            false => Vec::new(),
+        };
+        let rack = if version >= RACK_SINCE { message.text()? } else { None };
+        Ok(Self {
+            wait: Duration::from_millis(positive(wait_ms) as u64),
+            bytes_min: positive(bytes_min),
+            bytes_max: positive(bytes_max).min(ANSWER_BYTES_MAX),
+            isolation,
+            session_id,
+            session_epoch,
+            has_ids,
+            topics,
+            forgotten,
+            rack: rack.filter(|rack| !rack.is_empty()).map(|rack| rack.as_str().into()),
+        })
+    }
+
+    /// Whether it lists all its partitions.
+    pub fn is_full(&self) -> bool {
+        matches!(self.session_epoch, OPENING_EPOCH | CLOSING_EPOCH)
+    }
+
+    /// How many partitions it lists.
+    pub fn partitions(&self) -> usize {
+        self.topics.iter().map(|(_, partitions)| partitions.len()).sum()
+    }
+}
+
+impl Wanted {
+    fn read(message: &mut Reader, version: i16) -> Result<Self, Unanswerable> {
+        let index = message.i32()?;
+        let epoch = if version >= 9 { message.i32()? } else { NO_EPOCH };
+        // A negative offset is beyond every log, and so out of range.
+        let offset = Offset(message.i64()?.cast_unsigned());
+        if version >= 12 {
+            message.i32()?;
+        }
+        if version >= 5 {
+            message.i64()?;
+        }
+        let bytes_max = positive(message.i32()?);
+        message.end()?;
+        Ok(Self { index, epoch, offset, bytes_max })
+    }
+}
+
+fn read_topics<P>(
+    message: &mut Reader,
+    has_ids: bool,
+    read_partition: impl Fn(&mut Reader) -> Result<P, Unanswerable>,
+) -> Result<Vec<(TopicKey, Vec<P>)>, Unanswerable> {
+    let mut topics = Vec::new();
+    for _ in 0..message.list()? {
+        let topic = match has_ids {
+            true => TopicKey::Id(message.array()?),
+            false => TopicKey::Name(message.text()?.unwrap_or_default().as_str().into()),
+        };
+        let count = message.list()?;
+        let mut partitions = Vec::with_capacity(count);
+        for _ in 0..count {
+            partitions.push(read_partition(message)?);
+        }
+        message.end()?;
+        topics.push((topic, partitions));
+    }
+    Ok(topics)
+}
+
+fn positive(number: i32) -> usize {
+    usize::try_from(number).unwrap_or(0)
+}

@@ -1,0 +1,65 @@
+//! The answer to a `Fetch`.
+
+use super::listing::Part;
+use super::request::{NO_SESSION, RACK_SINCE, SESSIONS_SINCE, TopicKey};
+use super::sessions::Fetch;
+use crate::kafka::errors::{Code, OK, outcome_of};
+use crate::kafka::fields::Writer;
+use crate::kafka::frame::{Answer, Request};
+use duramen_observe::metrics::Outcome;
+use duramen_state::api::partition::Isolation;
+
+/// The answer with what was found.
+pub fn write(request: &Request, is_flexible: bool, fetch: &Fetch, throttle_ms: i32) -> Answer {
+    let mut answer = Writer::new(is_flexible);
+    answer.i32(throttle_ms);
+    if request.version >= SESSIONS_SINCE {
+        answer.i16(OK);
+        answer.i32(fetch.session_id());
+    }
+    let is_committed = fetch.listing.terms.isolation != Isolation::Everything;
+    let parts = fetch.listing.to_report(fetch.is_full);
+    let topics = || parts.chunk_by(|one, next| one.topic == next.topic);
+    answer.list(Some(topics().count()));
+    for parts in topics() {
+        match &parts[0].topic {
+            TopicKey::Name(name) => answer.text(Some(name)),
+            TopicKey::Id(id) => answer.bytes(id),
+        }
+        answer.list(Some(parts.len()));
+        for part in parts {
+            write_part(&mut answer, request.version, part, is_committed);
+        }
+        answer.end();
+    }
+    answer.end();
+    let failed = parts.iter().map(|part| part.found.code).rfind(|code| *code != OK);
+    Answer::new(request, is_flexible, answer.finish()).with(failed.map_or(Outcome::Ok, outcome_of))
+}
+
+/// The answer to a request that does not continue a session.
+pub fn of_error(request: &Request, is_flexible: bool, code: Code, throttle_ms: i32) -> Answer {
+    let mut answer = Writer::new(is_flexible);
+    answer.i32(throttle_ms);
+    answer.i16(code.code());
+    answer.i32(NO_SESSION);
+    answer.list(Some(0));
+    answer.end();
+    Answer::new(request, is_flexible, answer.finish()).with(Outcome::Refused)
+}
+
+fn write_part(answer: &mut Writer, version: i16, part: &Part, is_committed: bool) {
+    answer.i32(part.wanted.index);
+    answer.i16(part.found.code);
+    answer.i64(part.ends.high_watermark);
+    answer.i64(part.ends.stable);
+    if version >= 5 {
+        answer.i64(part.ends.start);
+    }
+    answer.list(is_committed.then_some(0));
+    if version >= RACK_SINCE {
+        answer.i32(part.found.nearer.unwrap_or(-1));
+    }
+    answer.blob(&part.found.batches);
+    answer.end();
+}

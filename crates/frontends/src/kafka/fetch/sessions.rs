@@ -1,0 +1,291 @@
+//! Fetch sessions (KIP-227), and the limits for what connections keep between their fetches.
+//!
+//! A session belongs to its connection, which has at most one. A client without a session that lists many partitions
+//! has its listing kept too, so that only what differs from its last request is read.
+
+use super::listing::Listing;
+use super::request::{FetchRequest, NO_SESSION, OPENING_EPOCH, TopicKey};
+use crate::kafka::errors::Code;
+use duramen_observe::metrics::{FetchMetrics, Metrics};
+use parking_lot::Mutex;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Partitions that all connections keep together. Each takes about 400 bytes.
+const KEPT_PARTITIONS_MAX: usize = 250_000;
+/// Partitions in one session: as many as a request can list.
+const SESSION_PARTITIONS_MAX: usize = 32_768;
+/// No topic has a longer name, and a request with one is not kept.
+const NAME_BYTES_MAX: usize = 255;
+/// Without a session, a request with fewer partitions is not kept: reading them all costs as little.
+const KEPT_PARTITIONS_MIN: usize = 16;
+/// What was not used for so long is evicted when another connection needs the room.
+pub const IDLE_MAX: Duration = Duration::from_secs(120);
+/// How often a full cache looks for something to evict.
+const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A connection's fetch between two requests, and when it was last used. Only eviction competes for the lock.
+type Idle = Mutex<Option<(Fetch, Instant)>>;
+
+/// Bounds what the connections of a node keep.
+#[derive(Debug)]
+pub struct FetchCache {
+    budget: Arc<Budget>,
+    connections: Mutex<Connections>,
+}
+
+#[derive(Debug)]
+struct Budget {
+    free: AtomicUsize,
+    metrics: Arc<Metrics>,
+}
+
+#[derive(Debug, Default)]
+struct Connections {
+    idle: Vec<Weak<Idle>>,
+    next_eviction: Option<Instant>,
+}
+
+/// Partitions that count against the budget until this is dropped.
+#[derive(Debug)]
+struct Charge {
+    budget: Arc<Budget>,
+    partitions: usize,
+}
+
+/// What one connection keeps.
+#[derive(Debug, Default)]
+pub struct KeptFetch(Option<Arc<Idle>>);
+
+/// The partitions that a request works on.
+#[derive(Debug)]
+pub struct Fetch {
+    pub listing: Listing,
+    /// Whether the answer has all partitions.
+    pub is_full: bool,
+    session: Option<FetchSession>,
+    /// `None`: nothing is kept after this request.
+    charge: Option<Charge>,
+}
+
+#[derive(Debug)]
+struct FetchSession {
+    id: i32,
+    /// That of the next request.
+    epoch: i32,
+    has_ids: bool,
+    principal: Option<Arc<str>>,
+    budget: Arc<Budget>,
+}
+
+impl FetchCache {
+    pub fn new(metrics: Arc<Metrics>) -> Self {
+        Self::with_room(KEPT_PARTITIONS_MAX, metrics)
+    }
+
+    pub(super) fn with_room(partitions: usize, metrics: Arc<Metrics>) -> Self {
+        let budget = Arc::new(Budget { free: AtomicUsize::new(partitions), metrics });
+        Self { budget, connections: Mutex::default() }
+    }
+
+    pub(super) fn metrics(&self) -> &FetchMetrics {
+        &self.budget.metrics.fetches
+    }
+
+    /// Raises a charge to so many partitions, if there is room or idle connections can make it.
+    fn raise(&self, charge: &mut Charge, partitions: usize, now: Instant) -> bool {
+        partitions <= SESSION_PARTITIONS_MAX
+            && (charge.raise(partitions) || self.evict(now) && charge.raise(partitions))
+    }
+
+    /// Drops all that is idle for too long. Returns whether there was any.
+    fn evict(&self, now: Instant) -> bool {
+        let idle: Vec<Arc<Idle>> = {
+            let mut connections = self.connections.lock();
+            if connections.next_eviction.is_some_and(|next| now < next) {
+                return false;
+            }
+            connections.next_eviction = Some(now + EVICTION_INTERVAL);
+            connections.idle.iter().filter_map(Weak::upgrade).collect()
+        };
+        let evict = |idle: &Arc<Idle>| idle.lock().take_if(|(_, used)| *used + IDLE_MAX <= now);
+        let evicted = idle.iter().filter_map(evict).count();
+        self.metrics().evictions.add(evicted as u64);
+        evicted > 0
+    }
+
+    fn register(&self) -> Arc<Idle> {
+        let (new, idle) = (Arc::default(), &mut self.connections.lock().idle);
+        if idle.len() == idle.capacity() {
+            idle.retain(|known| known.strong_count() > 0);
+            idle.reserve(idle.len());
+        }
+        idle.push(Arc::downgrade(&new));
+        new
+    }
+}
+
+impl Charge {
+    fn raise(&mut self, partitions: usize) -> bool {
+        let more = partitions.saturating_sub(self.partitions);
+        if more == 0 {
+            return true;
+        }
+        let take = |free: usize| free.checked_sub(more);
+        if self.budget.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
+            return false;
+        }
+        self.budget.metrics.fetches.partitions_kept.add(more as u64);
+        self.partitions = partitions;
+        true
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.budget.free.fetch_add(self.partitions, Ordering::Relaxed);
+        self.budget.metrics.fetches.partitions_released.add(self.partitions as u64);
+    }
+}
+
+impl FetchSession {
+    fn open(cache: &FetchCache, has_ids: bool, principal: Option<Arc<str>>) -> Self {
+        cache.metrics().sessions_opened.one();
+        // Random, so that the id of an earlier connection is not taken for this one.
+        let id = (RandomState::new().hash_one(0) % i32::MAX as u64) as i32 + 1;
+        Self { id, epoch: 1, has_ids, principal, budget: Arc::clone(&cache.budget) }
+    }
+}
+
+impl Drop for FetchSession {
+    fn drop(&mut self) {
+        self.budget.metrics.fetches.sessions_closed.one();
+    }
+}
+
+impl Fetch {
+    /// The id that the answer has.
+    pub fn session_id(&self) -> i32 {
+        self.session.as_ref().map_or(NO_SESSION, |session| session.id)
+    }
+
+    fn for_one_request(asked: &FetchRequest) -> Self {
+        let listing = Listing::for_one_request(&asked.topics);
+        Self { listing, is_full: true, session: None, charge: None }
+    }
+
+    /// Checks that an incremental request is the next one of this session.
+    fn check(&self, asked: &FetchRequest, principal: &Option<Arc<str>>) -> Result<(), Code> {
+        let is_meant = |it: &&FetchSession| it.id == asked.session_id && it.principal == *principal;
+        match self.session.as_ref().filter(is_meant) {
+            None => Err(Code::FetchSessionIdNotFound),
+            Some(it) if it.epoch != asked.session_epoch => Err(Code::InvalidFetchSessionEpoch),
+            Some(it) if it.has_ids != asked.has_ids => Err(Code::FetchSessionTopicIdError),
+            Some(_) => Ok(()),
+        }
+    }
+}
+
+impl KeptFetch {
+    /// The partitions for a request of this principal.
+    ///
+    /// # Errors
+    /// The request does not continue the connection's session. Its client then lists all partitions again.
+    pub(super) fn begin(
+        &self,
+        cache: &FetchCache,
+        asked: &FetchRequest,
+        principal: &Option<Arc<str>>,
+        now: Instant,
+    ) -> Result<Fetch, Code> {
+        if asked.is_full() {
+            return Ok(self.begin_full(cache, asked, principal, now));
+        }
+        let begun = self.begin_incremental(cache, asked, principal, now);
+        begun.inspect_err(|_| cache.metrics().session_errors.one())
+    }
+
+    fn begin_full(
+        &self,
+        cache: &FetchCache,
+        asked: &FetchRequest,
+        principal: &Option<Arc<str>>,
+        now: Instant,
+    ) -> Fetch {
+        let (opens, count) = (asked.session_epoch == OPENING_EPOCH, asked.partitions());
+        let old = match &self.0 {
+            None => None,
+            Some(idle) => {
+                let mut idle = idle.lock();
+                let id = idle.as_ref().map_or(NO_SESSION, |(old, _)| old.session_id());
+                if !opens && id != NO_SESSION && id != asked.session_id {
+                    // The request is outside the session, and leaves it as it is.
+                    return Fetch::for_one_request(asked);
+                }
+                idle.take()
+            }
+        };
+        if count < (if opens { 1 } else { KEPT_PARTITIONS_MIN }) || has_long_name(asked) {
+            return Fetch::for_one_request(asked);
+        }
+        // A listing that would be mostly empty gives its memory back.
+        let old = old.filter(|(old, _)| old.listing.capacity() <= 2 * count);
+        let (mut listing, charge) =
+            old.map(|(old, _)| (old.listing, old.charge)).unwrap_or_default();
+        let mut charge =
+            charge.unwrap_or_else(|| Charge { budget: Arc::clone(&cache.budget), partitions: 0 });
+        if cache.raise(&mut charge, count, now) {
+            listing.replace(&asked.topics);
+            if cache.raise(&mut charge, listing.capacity(), now) {
+                let session =
+                    opens.then(|| FetchSession::open(cache, asked.has_ids, principal.clone()));
+                return Fetch { listing, is_full: true, session, charge: Some(charge) };
+            }
+        }
+        cache.metrics().not_kept.one();
+        Fetch::for_one_request(asked)
+    }
+
+    fn begin_incremental(
+        &self,
+        cache: &FetchCache,
+        asked: &FetchRequest,
+        principal: &Option<Arc<str>>,
+        now: Instant,
+    ) -> Result<Fetch, Code> {
+        let unknown = Code::FetchSessionIdNotFound;
+        let (mut fetch, _) = {
+            let mut idle = self.0.as_ref().ok_or(unknown)?.lock();
+            idle.as_ref().ok_or(unknown)?.0.check(asked, principal)?;
+            idle.take().ok_or(unknown)?
+        };
+        fetch.listing.update(&asked.topics, &asked.forgotten);
+        if fetch.listing.is_empty() {
+            return Ok(Fetch { session: None, charge: None, ..fetch });
+        }
+        let (capacity, charge) = (fetch.listing.capacity(), fetch.charge.as_mut().ok_or(unknown)?);
+        if has_long_name(asked) || !cache.raise(charge, capacity, now) {
+            return Err(unknown);
+        }
+        if let Some(session) = &mut fetch.session {
+            session.epoch = session.epoch.checked_add(1).unwrap_or(1);
+        }
+        Ok(Fetch { is_full: false, ..fetch })
+    }
+
+    /// Keeps the partitions of an answered request for the next one, if there is room for them.
+    pub(super) fn end(&mut self, cache: &FetchCache, mut fetch: Fetch) {
+        if fetch.charge.is_some() {
+            fetch.listing.end();
+            *self.0.get_or_insert_with(|| cache.register()).lock() = Some((fetch, Instant::now()));
+        }
+    }
+}
+
+fn has_long_name(asked: &FetchRequest) -> bool {
+    let is_long = |topic: &_| matches!(topic, TopicKey::Name(name) if name.len() > NAME_BYTES_MAX);
+    asked.topics.iter().any(|(topic, _)| is_long(topic))
+}
