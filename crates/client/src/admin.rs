@@ -19,8 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// the client that it was made from. Any node accepts these calls.
 #[derive(Debug, Clone)]
 pub struct Admin {
-    client: Client,
-    grpc: AdminClient<AuthChannel>,
+    pub(crate) client: Client,
+    pub(crate) grpc: AdminClient<AuthChannel>,
 }
 
 impl Client {
@@ -78,6 +78,10 @@ calls! {
     remove_node(RemoveNodeRequest) -> NodeActionResponse;
     /// Transfers the leadership of a partition.
     transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;
+    /// The damage that is known in the files of replicas; can start a check, and does not wait for it.
+    check_replicas(CheckReplicasRequest) -> ReplicaChecks;
+    /// Starts to replace a replica by a copy of the others.
+    repair_replica(RepairReplicaRequest) -> RepairReplicaResponse;
     /// Raises the cluster's protocol to the newest that all its nodes speak.
     finish_upgrade(FinishUpgradeRequest) -> FinishUpgradeResponse;
     /// The state of access control.

@@ -211,6 +211,15 @@ fn rest_of(whole: Bytes, from: Offset) -> Result<Vec<u8>, BatchError> {
 }
 
 impl Chunks {
+    /// The chunks of a read that must begin at `from`.
+    pub(super) fn starting(
+        address: String,
+        responses: Streaming<pb::FetchResponse>,
+        from: Offset,
+    ) -> Self {
+        Self { address, responses, next: Some(from), topic_id: 0 }
+    }
+
     /// The number of the topic; 0 until a node has sent it.
     pub(super) fn topic_id(&self) -> u32 {
         self.topic_id

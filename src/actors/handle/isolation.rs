@@ -20,23 +20,27 @@ impl PartitionHandle {
             self.readable()?;
         }
         let settled = self.0.published.settled();
-        if !settled.has_transactions || isolation == Isolation::Everything {
+        // Objects may have markers of transactions that this replica has never seen.
+        let is_plain = !settled.has_transactions && self.0.published.tier().is_none();
+        if is_plain || isolation == Isolation::Everything {
             return self.read_stored(from, settled.high_watermark, max_bytes).await;
         }
         // The log is read by whole entries, and the stable offset may lie inside one.
         let is_held = (settled.stable..settled.high_watermark).contains(&from);
         let until = if is_held { from } else { settled.high_watermark };
         let chunk = self.read_stored(from, until, max_bytes).await?;
-        visible(chunk, from, &settled, isolation == Isolation::CommittedWithMarkers)
+        visible(chunk, from, &settled, isolation == Isolation::CommittedWithMarkers, &[])
     }
 }
 
 /// The committed batches of a chunk that was read at `from`. Copies only if a batch between two others is left out.
-fn visible(
+/// `open`: further transactions to leave out, by producer and first offset.
+pub(super) fn visible(
     chunk: Chunk,
     from: Offset,
     settled: &Settled,
     has_markers: bool,
+    open: &[(i64, Offset)],
 ) -> Result<Chunk, ReadError> {
     let next = chunk.next.min(settled.stable).max(from);
     let aborted = settled.aborted.within(chunk.base..next);
@@ -51,7 +55,15 @@ fn visible(
             break;
         }
         let end = (at + header.length_bytes).min(chunk.batches.len());
-        let is_seen = if header.is_control() { has_markers } else { !aborted.holds(&header) };
+        let is_in = |&(producer, first): &(i64, Offset)| {
+            header.is_transactional()
+                && header.producer_id == producer
+                && header.base_offset >= first
+        };
+        let is_seen = match header.is_control() {
+            true => has_markers,
+            false => !aborted.holds(&header) && !open.iter().any(is_in),
+        };
         if is_seen {
             base.get_or_insert(header.base_offset);
             records += u64::from(header.record_count);

@@ -2,7 +2,10 @@
 //! leads the partition coordinates it. The topic is created when a client first asks for a coordinator.
 
 mod markers;
+mod pause;
 mod watch;
+
+pub(crate) use pause::Pause;
 
 use super::hosts::{Hosts, LOOK_INTERVAL};
 use crate::api::coordinator::{
@@ -25,11 +28,11 @@ use slog::Logger;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Marks the internal topic.
-const SERVICE: &str = "transactions";
+pub(in crate::node) const SERVICE: &str = "transactions";
 /// Partitions of the internal topic. They decide which id belongs where, so their number never changes.
 const PARTITIONS: u32 = 8;
 /// How long a request waits for a coordinator that is being created or elected.
@@ -49,6 +52,8 @@ struct Inner {
     hosts: Arc<Hosts<Transactions>>,
     /// A client has asked for a coordinator, and there is no internal topic yet.
     wanted: Notify,
+    /// Shared while a commit is decided; exclusive during the cut of a backup.
+    commits: Arc<RwLock<()>>,
     metrics: Arc<TransactionMetrics>,
     clock: Arc<dyn Clock>,
     logger: Logger,
@@ -77,8 +82,8 @@ impl NodeTransactions {
         let outcomes = Arc::clone(&metrics.outcomes);
         let create = move |_, _| Transactions::new(seeds.lock().next_u64(), Arc::clone(&outcomes));
         let hosts = Hosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
-        let wanted = Notify::new();
-        Self(Arc::new(Inner { topics, groups, links, hosts, wanted, metrics, clock, logger }))
+        let (wanted, commits) = (Notify::new(), Arc::default());
+        Self(Arc::new(Inner { topics, groups, links, hosts, wanted, commits, metrics, clock, logger }))
     }
 
     /// The internal topic. If two nodes have each created one, the first counts.
@@ -158,7 +163,11 @@ impl NodeTransactions {
         // The first round may only finish the transaction before.
         for _ in 0..2 {
             let asked = Request::Id(id.clone(), request.clone(), by.clone());
-            let (host, granted, delivery) = match self.ask_host(shard, asked).await? {
+            let is_commit = matches!(request, TransactionRequest::End(end) if end.is_commit);
+            let deciding = if is_commit { Some(self.0.commits.read().await) } else { None };
+            let answer = self.ask_host(shard, asked).await?;
+            drop(deciding);
+            let (host, granted, delivery) = match answer {
                 (host, Answer::Granted(granted, delivery)) => (host, Some(granted), delivery),
                 (host, Answer::After(delivery)) => (host, None, Some(delivery)),
                 _ => break,

@@ -417,6 +417,23 @@ macro_rules! unscripted {
     ($($name:ident: $request:ident -> $response:ident;)*) => {
         #[tonic::async_trait]
         impl AdminService for Scripted {
+            type HoldStream = Answers<pb::HoldResponse>;
+            type ReadCutStream = Answers<pb::FetchResponse>;
+
+            async fn hold(
+                &self,
+                _: Request<tonic::Streaming<pb::HoldRequest>>,
+            ) -> Result<Response<Self::HoldStream>, Status> {
+                Err(Status::unimplemented("not part of the script"))
+            }
+
+            async fn read_cut(
+                &self,
+                _: Request<pb::ReadCutRequest>,
+            ) -> Result<Response<Self::ReadCutStream>, Status> {
+                Err(Status::unimplemented("not part of the script"))
+            }
+
             async fn create_topic(
                 &self,
                 request: Request<pb::CreateTopicRequest>,
@@ -462,6 +479,8 @@ unscripted! {
     replace_node: ReplaceNodeRequest -> NodeActionResponse;
     remove_node: RemoveNodeRequest -> NodeActionResponse;
     transfer_leader: TransferLeaderRequest -> TransferLeaderResponse;
+    check_replicas: CheckReplicasRequest -> ReplicaChecks;
+    repair_replica: RepairReplicaRequest -> RepairReplicaResponse;
     finish_upgrade: FinishUpgradeRequest -> FinishUpgradeResponse;
     get_access: GetAccessRequest -> AccessState;
     change_access: ChangeAccessRequest -> AccessState;

@@ -1,0 +1,64 @@
+//! The calls that `duramen backup create` makes to each node.
+
+use super::{Admin, Chunks, ClientError};
+use crate::wire::pb::duramen::v1 as pb;
+use duramen_model::Offset;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+
+/// A call of `Admin.Hold`. Dropping it ends the hold.
+#[derive(Debug)]
+pub struct Hold {
+    address: String,
+    steps: mpsc::Sender<pb::HoldRequest>,
+    answers: Streaming<pb::HoldResponse>,
+    /// Steps that were sent, and whose answer was not read.
+    unanswered: usize,
+}
+
+impl Admin {
+    /// Makes the node keep all its records, for as long as the call lasts.
+    ///
+    /// # Errors
+    /// The node refused the request, or cannot be reached.
+    #[doc(hidden)]
+    pub async fn hold(&mut self) -> Result<Hold, ClientError> {
+        let (steps, sent) = mpsc::channel(1);
+        let answered = self.grpc.hold(self.client.request(ReceiverStream::new(sent))).await;
+        let (answers, address) = (self.client.read(answered)?, self.address().to_owned());
+        Ok(Hold { address, steps, answers, unanswered: 0 })
+    }
+
+    /// Reads a partition as it was at a cut. The first batch has no record before the requested offset.
+    ///
+    /// # Errors
+    /// The node refused the request, or cannot be reached.
+    #[doc(hidden)]
+    pub async fn read_cut(&mut self, request: pb::ReadCutRequest) -> Result<Chunks, ClientError> {
+        let from = Offset(request.from);
+        let answered = self.grpc.read_cut(self.client.request(request)).await;
+        Ok(Chunks::starting(self.address().to_owned(), self.client.read(answered)?, from))
+    }
+}
+
+impl Hold {
+    /// Takes a step. The future may be dropped: the next step skips its answer.
+    ///
+    /// # Errors
+    /// The hold has ended.
+    pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, ClientError> {
+        // If the call has ended, its answers say why.
+        let _ = self.steps.send(step).await;
+        self.unanswered += 1;
+        loop {
+            let answer = self.answers.message().await;
+            let answer = answer.and_then(|it| it.ok_or(Status::unavailable("the hold has ended")));
+            let answer = answer.map_err(|status| ClientError::of(status, &self.address))?;
+            self.unanswered -= 1;
+            if self.unanswered == 0 {
+                return Ok(answer);
+            }
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! What the gRPC port asks of a node for backups.
+
+pub use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use futures_util::future::BoxFuture;
+use std::fmt;
+
+/// Callable from any thread. The port has checked the client's permissions.
+pub trait BackupApi: Send + Sync + fmt::Debug {
+    /// The node removes and compacts no records while the returned value lives.
+    fn hold(&self) -> Box<dyn HeldNode>;
+
+    /// The next batches of a partition as it was at its cut, from `request.from` on.
+    fn read<'a>(
+        &'a self,
+        request: &'a pb::ReadCutRequest,
+    ) -> BoxFuture<'a, Result<pb::FetchResponse, Refusal>>;
+}
+
+/// A node for the time of one backup.
+pub trait HeldNode: Send {
+    /// Takes a step. An error ends the hold.
+    fn step(&mut self, step: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>>;
+}

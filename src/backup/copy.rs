@@ -1,0 +1,203 @@
+//! Copies one partition up to its cut, from the replica that reported the cut. That one need not stay the leader.
+//! Batches pass through as they are.
+
+use super::cut::PartitionAt;
+use super::error::{failed, interrupted};
+use super::lease::now_ms;
+use super::nodes::judged;
+use super::reuse::{FILE_BYTES, reusable};
+use super::{BackupError, Meter, Partition, StoredFile};
+use crate::log::batch::{self, BatchLimits};
+use crate::log::cold::ColdEncoder;
+use crate::model::{Offset, Timestamp, TopicId};
+use crate::wire::client::{Admin, Chunks, ClientError};
+use crate::wire::pb::duramen::v1 as pb;
+use bytes::Bytes;
+use duramen_store::{Store, StoreError};
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+/// How often in a row a read is tried while its replica restarts or its objects cannot be reached, and the pause.
+const TRIES_MAX: u32 = 60;
+const PAUSE: Duration = Duration::from_millis(500);
+/// How long a node may take for the next batches.
+const READ_MAX: Duration = Duration::from_secs(120);
+/// Room for the batch that fills a file, and for its table.
+const SLACK_BYTES: u64 = 2 << 20;
+
+/// What all partitions of a backup share.
+#[derive(Clone, Copy)]
+pub(super) struct Destination<'a> {
+    pub store: &'a Store,
+    pub name: &'a str,
+    pub meter: &'a Meter,
+}
+
+pub(super) async fn copy(
+    to: Destination<'_>,
+    admin: Admin,
+    at: &PartitionAt,
+    earlier: Option<Partition>,
+) -> Result<Partition, BackupError> {
+    let cut = &at.cut;
+    let mut files = earlier.map_or_else(Vec::new, |it| reusable(&it, cut, at.is_compacted));
+    if let Some(last) = files.last()
+        && !has_same_history(admin.clone(), at, last).await?
+    {
+        files.clear();
+    }
+    let from = files.last().map_or(Offset(cut.start), |last| last.end);
+    let mut counted: u64 = files.iter().map(|file| file.bytes).sum::<u64>().min(cut.size_bytes);
+    to.meter.advance(counted);
+    let (topic, partition) = (TopicId(cut.topic_id), cut.partition);
+    let [start, end, stable] = [cut.start, cut.end, cut.stable].map(Offset);
+    let done = Partition { topic, partition, start, end, stable, files };
+    let mut writer = Writer { to, done, open: None, upload: JoinSet::new() };
+    let mut reader = Reader::new(admin, at, from, end);
+    while let Some(batches) = reader.next().await? {
+        let bytes = (batches.len() as u64).min(cut.size_bytes - counted);
+        for one in batch::batches(&batches) {
+            writer.push(one.map_err(failed)?.1).await?;
+        }
+        to.meter.advance(bytes);
+        counted += bytes;
+    }
+    writer.close().await?;
+    writer.until_uploaded().await?;
+    to.meter.advance(cut.size_bytes - counted);
+    Ok(writer.done)
+}
+
+/// Whether the partition still has the last record of a file. A cluster that was put back from copies of its disks has
+/// the same id, and other records at the same offsets.
+async fn has_same_history(
+    admin: Admin,
+    at: &PartitionAt,
+    file: &StoredFile,
+) -> Result<bool, BackupError> {
+    let batches = Reader::new(admin, at, Offset(file.end.0 - 1), file.end).next().await?;
+    Ok(batches.and_then(|batches| checksum_at(batches, file.end)) == Some(file.last_crc))
+}
+
+/// A checksum of the record before `end`, whichever way it is stored.
+fn checksum_at(batches: Bytes, end: Offset) -> Option<u32> {
+    // The node has checked the sizes by its own limits.
+    const BYTES_MAX: usize = 1 << 30;
+    let limits = BatchLimits {
+        batch_bytes_max: BYTES_MAX,
+        record_bytes_max: BYTES_MAX,
+        decompressed_bytes_max: BYTES_MAX,
+    };
+    let mut records = batch::records(batches, limits).map_while(Result::ok);
+    let (_, record) = records.find(|(offset, _)| offset.next() == end)?;
+    let time = record.timestamp.0.to_be_bytes();
+    let (key, value) = (record.key.unwrap_or_default().0, record.value.unwrap_or_default().0);
+    Some([&time[..], &key, &value].into_iter().fold(0, crc32c::crc32c_append))
+}
+
+struct Reader {
+    admin: Admin,
+    /// Its `from` follows the reads.
+    request: pb::ReadCutRequest,
+    end: Offset,
+    chunks: Option<Chunks>,
+}
+
+impl Reader {
+    fn new(admin: Admin, at: &PartitionAt, from: Offset, end: Offset) -> Self {
+        let cut = Some(pb::PartitionCut { end: end.0, ..at.cut.clone() });
+        let request = pb::ReadCutRequest { topic: at.topic.clone(), cut, from: from.0 };
+        Self { admin, request, end, chunks: None }
+    }
+
+    /// The next batches, which may be none at a hole; `None` at the end.
+    async fn next(&mut self) -> Result<Option<Bytes>, BackupError> {
+        let mut tries = 0;
+        while self.request.from < self.end.0 {
+            tries += 1;
+            let Ok(read) = timeout(READ_MAX, self.read()).await else {
+                return Err(interrupted(format!("no records of {} come", self.request.topic)));
+            };
+            match read {
+                Ok(batches) => return Ok(Some(batches)),
+                Err(error) if error.code() == Some(Code::Unavailable) && tries < TRIES_MAX => {
+                    self.chunks = None;
+                    sleep(PAUSE).await;
+                }
+                Err(error) => return Err(judged(self.admin.address(), error)),
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read(&mut self) -> Result<Bytes, ClientError> {
+        let chunks = match &mut self.chunks {
+            Some(chunks) => chunks,
+            none => none.insert(self.admin.read_cut(self.request.clone()).await?),
+        };
+        let early = || ClientError::Protocol { what: "a read ended before its cut".into() };
+        let chunk = chunks.next().await?.ok_or_else(early)?;
+        self.request.from = chunk.next.0;
+        Ok(chunk.batches)
+    }
+}
+
+/// Fills one file while the one before is uploaded.
+struct Writer<'a> {
+    to: Destination<'a>,
+    done: Partition,
+    /// With its first offset and its last batch.
+    open: Option<(ColdEncoder, Offset, Bytes)>,
+    upload: JoinSet<Result<(), StoreError>>,
+}
+
+impl Writer<'_> {
+    async fn push(&mut self, one: Bytes) -> Result<(), BackupError> {
+        let base = batch::verify_crc(&one).map_err(failed)?.base_offset;
+        let stable = self.done.stable;
+        // A file ends at the stable offset, so that the next backup can share it.
+        let is_due = |(file, first, _): &(ColdEncoder, Offset, Bytes)| {
+            file.bytes() >= FILE_BYTES || *first < stable && stable <= base
+        };
+        if self.open.as_ref().is_some_and(is_due) {
+            self.close().await?;
+        }
+        let capacity = (FILE_BYTES + SLACK_BYTES) as usize;
+        let new = || (ColdEncoder::new(base, capacity), base, Bytes::new());
+        let (file, _, last) = self.open.get_or_insert_with(new);
+        file.push(&one).map_err(failed)?;
+        *last = one;
+        Ok(())
+    }
+
+    async fn close(&mut self) -> Result<(), BackupError> {
+        let Some((file, _, last)) = self.open.take() else { return Ok(()) };
+        let Some((file, bytes)) = file.finish(Offset(0), Timestamp(now_ms())) else {
+            return Ok(());
+        };
+        let file = StoredFile {
+            backup: self.to.name.into(),
+            name: file.name(),
+            base: file.base,
+            end: file.end,
+            records: file.records,
+            bytes: file.bytes,
+            crc: crc32c::crc32c(&bytes),
+            last_crc: checksum_at(last, file.end).unwrap_or(0),
+        };
+        self.until_uploaded().await?;
+        let (store, key) = (self.to.store.clone(), self.done.key(&file));
+        self.upload.spawn(async move { store.put(&key, bytes.into()).await });
+        self.done.files.push(file);
+        Ok(())
+    }
+
+    async fn until_uploaded(&mut self) -> Result<(), BackupError> {
+        match self.upload.join_next().await {
+            Some(uploaded) => Ok(uploaded.map_err(failed)??),
+            None => Ok(()),
+        }
+    }
+}

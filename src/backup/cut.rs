@@ -1,0 +1,179 @@
+//! Takes the cut: an end for every partition, such that all ends together are a state that the cluster can go on from.
+//!
+//! Commits are paused meanwhile, so each transaction is wholly before the cut or wholly left out. Whatever records
+//! progress is cut before what the progress is about: groups, then queues, then topics. So no position is ahead of its
+//! records, and no finished job lacks its result.
+
+use super::BackupError;
+use super::error::{failed, interrupted};
+use super::lease::now_ms;
+use super::manifest::snapshot_in;
+use super::nodes::{HeldCluster, asking};
+use crate::cluster::{Catalogue, CatalogueRecord, Topic, Users};
+use crate::model::{Offset, TopicId};
+use crate::wire::pb::duramen::v1 as pb;
+use bytes::Bytes;
+use duramen_state::injected::{InjectedBug, is_injected};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How often a cut is tried while the same nodes are held, and the pause in which commits catch up.
+const TRIES_MAX: usize = 10;
+const PAUSE: Duration = Duration::from_millis(500);
+/// The services whose topics have a rule of their own.
+const GROUPS: &str = "groups";
+const TRANSACTIONS: &str = "transactions";
+
+/// A partition at the cut, and where to read it.
+pub(super) struct PartitionAt {
+    pub topic: String,
+    pub is_compacted: bool,
+    pub cut: pb::PartitionCut,
+    /// Its leader's place among the held nodes.
+    pub node: usize,
+}
+
+pub(super) struct Cut {
+    pub taken_ms: i64,
+    pub catalogue: Bytes,
+    pub partitions: Vec<PartitionAt>,
+}
+
+type Ends = BTreeMap<(u32, u32), (usize, pb::PartitionCut)>;
+
+enum Miss {
+    /// The same nodes can try again.
+    Again(String),
+    Ended(BackupError),
+}
+
+impl From<BackupError> for Miss {
+    fn from(error: BackupError) -> Self {
+        Self::Ended(error)
+    }
+}
+
+pub(super) async fn take(cluster: &mut HeldCluster) -> Result<Cut, BackupError> {
+    let mut why = String::new();
+    for _ in 0..TRIES_MAX {
+        match try_once(cluster).await {
+            Ok(cut) => return Ok(cut),
+            Err(Miss::Again(reason)) => why = reason,
+            Err(Miss::Ended(error)) => return Err(error),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    let reasons: Vec<_> = std::iter::once(why).chain(cluster.absent.iter().cloned()).collect();
+    Err(interrupted(format!("no consistent cut was possible: {}", reasons.join("; "))))
+}
+
+async fn try_once(cluster: &mut HeldCluster) -> Result<Cut, Miss> {
+    let (before, _) = catalogue(cluster).await?;
+    let transactions = before.topics.values().find(|it| it.internal() == Some(TRANSACTIONS));
+    let Some(transactions) = transactions.filter(|_| !is_injected(InjectedBug::CutWithoutPause))
+    else {
+        return while_paused(cluster, &before).await;
+    };
+    let cut = async {
+        let paused = agreed(cluster, &asking(pb::HoldStep::Pause)).await?;
+        let paused: BTreeSet<u32> = paused.into_iter().flat_map(|it| it.coordinators).collect();
+        if paused.len() < transactions.partitions.len() {
+            return Err(Miss::Again("a coordinator of transactions has no leader".into()));
+        }
+        while_paused(cluster, &before).await
+    };
+    let cut = match cut.await {
+        Err(Miss::Ended(error)) => return Err(error.into()),
+        cut => cut,
+    };
+    let resumed = agreed(cluster, &asking(pb::HoldStep::Resume)).await;
+    cut.and_then(|cut| resumed.map(|_| cut))
+}
+
+async fn while_paused(cluster: &mut HeldCluster, before: &Catalogue) -> Result<Cut, Miss> {
+    let (taken_ms, mut ends) = (now_ms(), Ends::new());
+    let of_users: fn(&Topic) -> bool = |topic| topic.internal().is_none();
+    if is_injected(InjectedBug::CutTopicsFirst) {
+        add_ends(cluster, before, of_users, &mut ends).await?;
+    }
+    add_ends(cluster, before, |topic| topic.internal() == Some(GROUPS), &mut ends).await?;
+    add_ends(cluster, before, |it| it.internal().is_some_and(|it| it != GROUPS), &mut ends).await?;
+    // Read again, so that it has every topic that positions and results name.
+    let (mut catalogue, users) = catalogue(cluster).await?;
+    if !services(before).eq(services(&catalogue)) {
+        return Err(Miss::Again("a namespace of the queue was created, resized or deleted".into()));
+    }
+    add_ends(cluster, &catalogue, of_users, &mut ends).await?;
+    keep_starts(before, &mut catalogue);
+    let mut partitions = Vec::new();
+    for (name, topic) in &catalogue.topics {
+        for (number, placement) in (0..).zip(&topic.partitions) {
+            let missing =
+                || Miss::Again(format!("no leader of {name}/{number} reports its offsets"));
+            let (node, mut cut) = ends.remove(&(topic.id.0, number)).ok_or_else(missing)?;
+            // Transactional ids are not restored.
+            let is_dropped = topic.internal() == Some(TRANSACTIONS);
+            cut.start = if is_dropped { cut.end } else { cut.start.max(placement.start.0) };
+            cut.start = cut.start.min(cut.end);
+            let is_compacted = topic.settings.compaction().is_some();
+            partitions.push(PartitionAt { topic: name.to_string(), is_compacted, cut, node });
+        }
+    }
+    let catalogue = CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode();
+    Ok(Cut { taken_ms, catalogue, partitions })
+}
+
+/// Undoes the deletions of records since `before`: they may go beyond the positions in the cut.
+fn keep_starts(before: &Catalogue, catalogue: &mut Catalogue) {
+    for (name, topic) in &mut catalogue.topics {
+        let Some(was) = before.topics.get(name).filter(|was| was.id == topic.id) else { continue };
+        for (placement, was) in topic.partitions.iter_mut().zip(&was.partitions) {
+            placement.start = was.start;
+        }
+    }
+}
+
+/// The topics of services, with their shards.
+fn services(catalogue: &Catalogue) -> impl Iterator<Item = (TopicId, usize, impl PartialEq)> {
+    let internal = catalogue.topics.values().filter(|topic| topic.internal().is_some());
+    internal.map(|topic| (topic.id, topic.partitions.len(), topic.resized))
+}
+
+/// Asks the leaders for the ends of some topics. The first report of a partition counts.
+async fn add_ends(
+    cluster: &mut HeldCluster,
+    catalogue: &Catalogue,
+    is_wanted: fn(&Topic) -> bool,
+    ends: &mut Ends,
+) -> Result<(), Miss> {
+    let topics = catalogue.topics.values().filter(|topic| is_wanted(topic));
+    let topics = topics.map(|topic| topic.id.0).collect();
+    let step = pb::HoldRequest { topics, ..asking(pb::HoldStep::Ends) };
+    for (node, answer) in agreed(cluster, &step).await?.into_iter().enumerate() {
+        for cut in answer.cuts {
+            ends.entry((cut.topic_id, cut.partition)).or_insert((node, cut));
+        }
+    }
+    Ok(())
+}
+
+/// A step that must succeed on all nodes.
+async fn agreed(
+    cluster: &mut HeldCluster,
+    step: &pb::HoldRequest,
+) -> Result<Vec<pb::HoldResponse>, Miss> {
+    let answers = cluster.step(step).await?;
+    match answers.iter().find(|answer| !answer.again.is_empty()) {
+        Some(answer) => Err(Miss::Again(answer.again.clone())),
+        None => Ok(answers),
+    }
+}
+
+async fn catalogue(cluster: &mut HeldCluster) -> Result<(Catalogue, Users), Miss> {
+    let answer = cluster.nodes[0].step(asking(pb::HoldStep::Catalogue)).await?;
+    if !answer.again.is_empty() {
+        // This node may be cut off. The next attempt begins at another.
+        return Err(interrupted(answer.again).into());
+    }
+    Ok(snapshot_in(&answer.catalogue).map_err(failed)?)
+}

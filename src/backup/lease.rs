@@ -1,0 +1,79 @@
+//! The lease of a running backup: an object that names the backups whose files it needs, itself among them. While it is
+//! fresh, no deletion removes those files. The store need not have locks or conditional writes.
+
+use super::BackupError;
+use super::error::failed;
+use super::layout::LEASES;
+use crate::model::{Clock, SystemClock};
+use bytes::Bytes;
+use duramen_store::Store;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A lease that was not written for so long is that of a killed run.
+pub const LEASE: Duration = Duration::from_secs(15 * 60);
+/// How often it is written.
+const RENEWAL: Duration = Duration::from_secs(60);
+/// A run that could not write it for so long gives up, well before others take it for killed.
+const GAP_MAX_MS: i64 = 10 * 60 * 1_000;
+
+pub(super) struct Lease<'s> {
+    store: &'s Store,
+    key: String,
+    content: Bytes,
+    /// By the wall clock, which also runs while the machine sleeps.
+    written_ms: Cell<i64>,
+}
+
+pub(super) fn now_ms() -> i64 {
+    SystemClock::new().wall().0
+}
+
+impl<'s> Lease<'s> {
+    pub async fn take(
+        store: &'s Store,
+        name: &str,
+        mut needed: BTreeSet<&str>,
+    ) -> Result<Self, BackupError> {
+        needed.retain(|other| *other != name);
+        let lines = std::iter::once(name).chain(needed).flat_map(|name| [name, "\n"]);
+        let (key, content) = (format!("{LEASES}/{name}"), lines.collect::<String>().into());
+        let lease = Self { store, key, content, written_ms: Cell::new(now_ms()) };
+        lease.renew().await?;
+        Ok(lease)
+    }
+
+    async fn renew(&self) -> Result<(), BackupError> {
+        let begun = now_ms();
+        self.store.put(&self.key, self.content.clone()).await?;
+        self.check()?;
+        self.written_ms.set(begun);
+        Ok(())
+    }
+
+    /// Fails if the lease may have run out at any time.
+    pub fn check(&self) -> Result<(), BackupError> {
+        if now_ms().saturating_sub(self.written_ms.get()) <= GAP_MAX_MS {
+            return Ok(());
+        }
+        Err(failed("the backup stood still for ten minutes, so its files may have been deleted"))
+    }
+
+    /// Renews the lease until it is lost.
+    pub async fn keep(&self) -> BackupError {
+        loop {
+            tokio::time::sleep(RENEWAL).await;
+            // A later attempt may still be in time.
+            let _ = self.renew().await;
+            if let Err(lost) = self.check() {
+                return lost;
+            }
+        }
+    }
+
+    pub async fn end(self) {
+        // Otherwise it runs out, and a deletion removes it.
+        let _ = self.store.delete(&self.key).await;
+    }
+}

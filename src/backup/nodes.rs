@@ -1,0 +1,162 @@
+//! Finds the nodes of a cluster, and holds all that can be reached.
+
+use super::BackupError;
+use super::error::{failed, interrupted};
+use super::manifest::snapshot_in;
+use crate::cluster::NodeState;
+use crate::model::with_causes;
+use crate::wire::client::{Admin, Client, ClientError, ClientOptions, Hold};
+use crate::wire::pb::duramen::v1 as pb;
+use futures_util::future::join_all;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+/// How long a node may take to begin its hold. Then the backup goes on without it.
+const BEGIN_MAX: Duration = Duration::from_secs(8);
+/// How long it may take for a step.
+const STEP_MAX: Duration = Duration::from_secs(15);
+/// Time between two checks of a hold. A node ends one after a minute without a step.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The cluster to back up.
+#[derive(Debug, Clone)]
+pub struct Source {
+    /// Some of its nodes. They name the others.
+    pub addresses: Vec<String>,
+    /// For all connections.
+    pub options: ClientOptions,
+}
+
+/// A node that keeps its records until this is dropped.
+pub(super) struct HeldNode {
+    pub admin: Admin,
+    hold: Hold,
+}
+
+/// The nodes that are held.
+pub(super) struct HeldCluster {
+    pub cluster_id: String,
+    pub nodes: Vec<HeldNode>,
+    /// Why others are not.
+    pub absent: Vec<String>,
+}
+
+pub(super) fn asking(step: pb::HoldStep) -> pb::HoldRequest {
+    pb::HoldRequest { step: step.into(), ..Default::default() }
+}
+
+/// Tells the errors that another attempt may avoid from those that need a person.
+pub(super) fn judged(address: &str, error: ClientError) -> BackupError {
+    match &error {
+        ClientError::Refused(refusal) => match refusal.code {
+            Code::Unimplemented => BackupError::OldNode { address: address.into() },
+            Code::Unavailable | Code::NotFound | Code::OutOfRange | Code::Cancelled => {
+                interrupted(format!("the node at {address} says: {}", refusal.message))
+            }
+            Code::FailedPrecondition => {
+                failed(format!("the node at {address} says: {}", refusal.message))
+            }
+            _ => error.into(),
+        },
+        ClientError::Unavailable { .. } | ClientError::Lost { .. }
+            if error.turned_away().is_none() =>
+        {
+            interrupted(with_causes(&error))
+        }
+        _ => error.into(),
+    }
+}
+
+fn silent(address: &str) -> BackupError {
+    interrupted(format!("the node at {address} does not answer"))
+}
+
+impl HeldNode {
+    /// Also returns the node's cluster.
+    async fn of(client: Client) -> Result<(Self, String), BackupError> {
+        let (mut admin, address) = (client.admin(), client.address());
+        let hold = timeout(BEGIN_MAX, admin.hold()).await.map_err(|_| silent(address))?;
+        let mut node = Self { admin, hold: hold.map_err(|error| judged(address, error))? };
+        let cluster_id = node.step(asking(pb::HoldStep::Check)).await?.cluster_id;
+        Ok((node, cluster_id))
+    }
+
+    /// An error means that the hold has ended.
+    pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, BackupError> {
+        let (answer, address) =
+            (timeout(STEP_MAX, self.hold.step(step)).await, self.admin.address());
+        answer.map_err(|_| silent(address))?.map_err(|error| judged(address, error))
+    }
+
+    /// Keeps the hold alive, and returns why it has ended.
+    pub async fn keep(&mut self) -> BackupError {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            if let Err(ended) = self.step(asking(pb::HoldStep::Check)).await {
+                return ended;
+            }
+        }
+    }
+}
+
+impl HeldCluster {
+    /// Holds the first of the given nodes that answers, and then all others that it names.
+    pub async fn hold(source: &Source) -> Result<Self, BackupError> {
+        let mut failure = failed("no address of a node is given");
+        for address in &source.addresses {
+            let held = match Client::connect(address, source.options.clone()).await {
+                Ok(client) => Self::beginning_at(client, source).await,
+                Err(error) => {
+                    failure = error.into();
+                    continue;
+                }
+            };
+            match held {
+                Err(error @ BackupError::Interrupted { .. }) => failure = error,
+                held => return held,
+            }
+        }
+        Err(failure)
+    }
+
+    async fn beginning_at(client: Client, source: &Source) -> Result<Self, BackupError> {
+        let (mut first, cluster_id) = HeldNode::of(client).await?;
+        let answer = first.step(asking(pb::HoldStep::Catalogue)).await?;
+        if !answer.again.is_empty() {
+            return Err(interrupted(answer.again));
+        }
+        let (catalogue, _) = snapshot_in(&answer.catalogue).map_err(failed)?;
+        let others = catalogue.nodes.iter();
+        let others =
+            others.filter(|(id, it)| id.0 != answer.node && it.state != NodeState::Removed);
+        let holding = others.map(|(_, node)| async {
+            let client = Client::connect(&node.rpc_addr, source.options.clone()).await;
+            HeldNode::of(client.map_err(|error| judged(&node.rpc_addr, error))?).await
+        });
+        let mut cluster = Self { cluster_id, nodes: vec![first], absent: Vec::new() };
+        for held in join_all(holding).await {
+            match held {
+                Ok((node, of)) if of == cluster.cluster_id => cluster.nodes.push(node),
+                Ok((node, _)) => {
+                    let address = node.admin.address();
+                    cluster.absent.push(format!("the node at {address} is of another cluster"));
+                }
+                Err(BackupError::Interrupted { reason }) => cluster.absent.push(reason),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(cluster)
+    }
+
+    /// Takes a step on all nodes at once, and returns their answers in the order of the nodes.
+    pub async fn step(
+        &mut self,
+        step: &pb::HoldRequest,
+    ) -> Result<Vec<pb::HoldResponse>, BackupError> {
+        join_all(self.nodes.iter_mut().map(|node| node.step(step.clone())))
+            .await
+            .into_iter()
+            .collect()
+    }
+}

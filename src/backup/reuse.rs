@@ -1,0 +1,46 @@
+//! Decides which files of an earlier backup a later one shares.
+
+use super::{Partition, StoredFile};
+use crate::wire::pb::duramen::v1 as pb;
+
+/// A file is closed once it has this size. It is built in memory, because its header depends on all its bytes.
+pub(super) const FILE_BYTES: u64 = 16 << 20;
+/// So many small files in a row are written again as one, if the first is not larger than the others together. Frequent
+/// backups then leave a few dozen small files at most, and write a record about ten times at most.
+const MERGED_MIN: usize = 4;
+
+/// The first files of the partition at `cut`. The records after them must be read.
+pub(super) fn reusable(
+    earlier: &Partition,
+    cut: &pb::PartitionCut,
+    is_compacted: bool,
+) -> Vec<StoredFile> {
+    if earlier.start.0 > cut.start || earlier.stable.0 > cut.stable {
+        return Vec::new();
+    }
+    // Above its stable offset the earlier backup lacks the transactions that were open.
+    let whole = earlier.files.iter().filter(|it| it.end.0 > cut.start && it.end <= earlier.stable);
+    let mut files: Vec<StoredFile> = whole.cloned().collect();
+    let mut known_until = earlier.stable;
+    if let Some(first) = first_to_merge(&files) {
+        known_until = files[first].base;
+        files.truncate(first);
+    }
+    // A pass may have removed a tombstone after them, whose key they still have.
+    if is_compacted && cut.compacted > known_until.0 {
+        files.clear();
+    }
+    files
+}
+
+fn first_to_merge(files: &[StoredFile]) -> Option<usize> {
+    let small = files.iter().enumerate().rev().take_while(|(_, file)| file.bytes < FILE_BYTES / 2);
+    let (mut first, mut later_bytes) = (None, 0);
+    for (at, file) in small {
+        if files.len() - at >= MERGED_MIN && file.bytes <= later_bytes {
+            first = Some(at);
+        }
+        later_bytes += file.bytes;
+    }
+    first
+}

@@ -1,0 +1,66 @@
+//! The exit codes and the advice for what can go wrong with backups.
+
+use super::report::Verdict;
+use crate::cli::{Class, Failure};
+use duramen::backup::BackupError;
+
+const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backups are whole; delete \
+                             the others by name, and then create a new one";
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Self {
+        let text = error.to_string();
+        let (class, advice) = match error {
+            BackupError::Node(error) => return error.into(),
+            BackupError::Store(error) if error.is_denied() => {
+                (Class::Permission, "check the keys, and what they permit in the store")
+            }
+            BackupError::Store(error) if error.is_missing_store() => (
+                Class::BadInput,
+                "check the URL, and that its bucket exists or its disk is mounted",
+            ),
+            BackupError::Store(error) if error.is_unavailable() => (
+                Class::Temporary,
+                "check that the store can be reached and has room, and try again",
+            ),
+            BackupError::Store(_) => (Class::Io, "check the store, and try again"),
+            BackupError::NoBackup { .. } | BackupError::Unknown { .. } => {
+                (Class::BadInput, "`duramen backup list URL` shows the complete backups")
+            }
+            BackupError::Missing { .. } | BackupError::Damaged { .. } => (Class::Io, DAMAGE_ADVICE),
+            BackupError::Newer { .. } => (Class::Config, "use the version that made the backup"),
+            BackupError::OldNode { .. } => (
+                Class::Unavailable,
+                "upgrade all nodes, then type `duramen cluster finish-upgrade`",
+            ),
+            BackupError::Interrupted { .. } => {
+                (Class::Temporary, "try again; `duramen cluster health` lists the problems")
+            }
+            BackupError::Failed { .. } => return Self::new(Class::Runtime, text),
+        };
+        Self::new(class, text).advice(advice)
+    }
+}
+
+fn because(what: String, error: BackupError) -> Failure {
+    let failure = Failure::from(error);
+    let cause = failure.cause.iter().fold(failure.error, |all, cause| format!("{all}: {cause}"));
+    Failure { class: failure.class, error: what, cause: Some(cause), advice: failure.advice }
+}
+
+pub(super) fn not_created(error: BackupError) -> Failure {
+    because("the backup was not finished; earlier ones are unchanged".into(), error)
+}
+
+pub(super) fn not_pruned(name: &str, error: BackupError) -> Failure {
+    because(format!("the backup {name} is stored, but older ones were not all deleted"), error)
+}
+
+/// Fails with the first fault, if there is any.
+pub(super) fn unless_whole(verdicts: &[Verdict]) -> Result<(), Failure> {
+    let first = verdicts.iter().find_map(|verdict| Some((&verdict.name, verdict.faults.first()?)));
+    first.map_or(Ok(()), |(name, fault)| {
+        let failure = Failure::new(Class::Io, format!("the backup {name} cannot be restored"));
+        Err(failure.cause(fault).advice(DAMAGE_ADVICE))
+    })
+}

@@ -1,0 +1,206 @@
+//! `duramen backup`: creates, lists, verifies and deletes the backups in a directory or a bucket.
+
+mod failure;
+mod report;
+
+use super::progress::Progress;
+use super::shape::Shape;
+use super::store_flags::StoreFlags;
+use super::{ClusterAddress, Failure, block_on};
+use clap::{ArgGroup, Args, Subcommand, value_parser};
+use duramen::backup::{self, BackupError, Depth, LEASE, Manifest, Meter, Source};
+use duramen_store::Store;
+use report::{Created, Deleted, Listed, Summary, Verdict, Verified};
+use std::io::IsTerminal;
+use std::time::Duration;
+
+/// How often the progress is shown on a terminal, and once in how many of these times elsewhere.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+const TICKS_PER_LINE: u64 = 150;
+
+/// Arguments of `duramen backup`.
+#[derive(Debug, Args)]
+pub struct BackupArgs {
+    #[command(subcommand)]
+    act: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// Back up a running node or cluster. Stores only what its last backup there lacks.
+    Create {
+        #[command(flatten)]
+        place: Place,
+        /// Afterwards delete all but the newest N backups of this cluster.
+        #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+        keep: Option<u32>,
+        #[command(flatten)]
+        cluster: Box<ClusterAddress>,
+    },
+    /// List the complete backups, oldest first.
+    List(Place),
+    /// Read a backup and compare all checksums: exit code 74 if anything is missing or damaged.
+    Verify {
+        #[command(flatten)]
+        place: Place,
+        /// The backup [default: the newest].
+        name: Option<String>,
+        /// Verify every backup.
+        #[arg(long, conflicts_with = "name")]
+        all: bool,
+        /// Only check that all files are there, with their sizes.
+        #[arg(long)]
+        quick: bool,
+    },
+    /// Delete backups, and the files that no other backup needs.
+    #[command(group(ArgGroup::new("which").required(true)))]
+    Delete {
+        #[command(flatten)]
+        place: Place,
+        /// The backups.
+        #[arg(group = "which")]
+        names: Vec<String>,
+        /// Delete all but the newest N backups of each cluster.
+        #[arg(long, group = "which", value_name = "N", value_parser = value_parser!(u32).range(1..))]
+        keep: Option<u32>,
+        /// Delete no backup, only what killed runs have left.
+        #[arg(long, group = "which")]
+        leftovers: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Place {
+    /// A directory, or s3://BUCKET/PREFIX.
+    url: String,
+    #[command(flatten)]
+    shape: Shape,
+    #[command(flatten)]
+    store: StoreFlags,
+}
+
+impl Place {
+    fn open(&self) -> Result<Store, Failure> {
+        self.store.open(&self.url)
+    }
+}
+
+/// Runs the subcommand.
+pub fn run(args: BackupArgs) -> Result<(), Failure> {
+    match args.act {
+        Act::Create { place, keep, cluster } => {
+            let (addresses, options) = cluster.nodes()?;
+            block_on(create(&place, Source { addresses, options }, keep))
+        }
+        Act::List(place) => block_on(list(&place)),
+        Act::Verify { place, name, all, quick } => {
+            block_on(verify(&place, name, all, if quick { Depth::Sizes } else { Depth::Contents }))
+        }
+        Act::Delete { place, names, keep, leftovers: _ } => block_on(async {
+            let store = place.open()?;
+            let names = match keep {
+                Some(keep) => backup::surplus(&store, keep, None).await?,
+                None => names,
+            };
+            place.shape.print(&delete(&store, names).await?, Deleted::text)
+        }),
+    }
+}
+
+async fn create(place: &Place, source: Source, keep: Option<u32>) -> Result<(), Failure> {
+    let (store, meter) = (place.open()?, Meter::default());
+    let progress = Progress::begin(Some(0));
+    let created = tokio::select! {
+        created = Box::pin(backup::create(&store, &source, &meter)) => Some(created),
+        () = show(&meter, &progress) => None,
+    };
+    meter.take_notes().iter().for_each(|note| progress.note(note));
+    progress.end();
+    let manifest = created.expect("the progress never ends").map_err(failure::not_created)?;
+    let pruned = match keep {
+        Some(keep) => Box::pin(prune(&store, &manifest, keep)).await.map(Some),
+        None => Ok(None),
+    };
+    let pruned_if_any = pruned.as_ref().ok().and_then(Option::as_ref);
+    let created = Created { backup: Summary::of(&manifest), pruned: pruned_if_any };
+    place.shape.print(&created, Created::text)?;
+    pruned.map(drop).map_err(|error| failure::not_pruned(&manifest.name, error))
+}
+
+/// Never returns.
+async fn show(meter: &Meter, progress: &Progress) {
+    for tick in 1u64.. {
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        meter.take_notes().iter().for_each(|note| progress.note(note));
+        let (done, total) = meter.bytes();
+        progress.show(done, total, if total == 0 { "taking the cut" } else { "copying" }.into());
+        if tick.is_multiple_of(TICKS_PER_LINE) && !std::io::stderr().is_terminal() {
+            progress.note(&format!("{} of {} done", report::size(done), report::size(total)));
+        }
+    }
+}
+
+/// Older backups go only if the new one is seen to have all its files.
+async fn prune(store: &Store, new: &Manifest, keep: u32) -> Result<Deleted, BackupError> {
+    if let Some(fault) = backup::check(store, new, Depth::Sizes, &mut |_| {}).await?.pop() {
+        return Err(fault);
+    }
+    delete(store, backup::surplus(store, keep, Some(&new.cluster_id)).await?).await
+}
+
+async fn delete(store: &Store, names: Vec<String>) -> Result<Deleted, BackupError> {
+    backup::delete(store, &names).await?;
+    let collected = Box::pin(backup::collect(store, LEASE)).await?;
+    let (removed_files, removed_bytes) = (collected.files, collected.bytes);
+    Ok(Deleted { deleted: names, removed_files, removed_bytes, running: collected.running })
+}
+
+async fn list(place: &Place) -> Result<(), Failure> {
+    let (store, mut listed) = (place.open()?, Listed::default());
+    for name in backup::names(&store).await? {
+        match backup::open(&store, Some(&name)).await {
+            Ok(manifest) => listed.backups.push(Summary::of(&manifest)),
+            // It was deleted since the listing.
+            Err(BackupError::Unknown { .. }) => {}
+            Err(error @ BackupError::Store(_)) => return Err(error.into()),
+            Err(error) => listed.unreadable.push(Verdict { name, faults: vec![error.to_string()] }),
+        }
+    }
+    place.shape.print(&listed, Listed::text)?;
+    failure::unless_whole(&listed.unreadable)
+}
+
+async fn verify(
+    place: &Place,
+    name: Option<String>,
+    all: bool,
+    depth: Depth,
+) -> Result<(), Failure> {
+    let store = place.open()?;
+    let mut names = match name {
+        Some(name) => vec![name],
+        None => backup::names(&store).await?,
+    };
+    if names.is_empty() {
+        return Err(BackupError::NoBackup { place: store.name("") }.into());
+    }
+    names.drain(..if all { 0 } else { names.len() - 1 });
+    let mut verified = Verified { backups: Vec::new() };
+    for name in names {
+        let faults = match backup::open(&store, Some(&name)).await {
+            Ok(manifest) => {
+                let (total, progress) = (manifest.bytes(), Progress::begin(Some(0)));
+                let mut show = |done| progress.show(done, total, name.clone());
+                let checked = backup::check(&store, &manifest, depth, &mut show).await;
+                progress.end();
+                checked?
+            }
+            Err(error @ BackupError::Damaged { .. }) => vec![error],
+            Err(error) => return Err(error.into()),
+        };
+        let faults = faults.iter().map(BackupError::to_string).collect();
+        verified.backups.push(Verdict { name, faults });
+    }
+    place.shape.print(&verified, Verified::text)?;
+    failure::unless_whole(&verified.backups)
+}

@@ -1,0 +1,124 @@
+//! What the commands for backups print, as JSON and for people.
+
+use crate::cli::table::align;
+use duramen::backup::Manifest;
+use duramen::model::escape::one_line;
+use serde::Serialize;
+
+#[derive(Serialize)]
+pub(super) struct Summary {
+    name: String,
+    cluster_id: String,
+    taken_ms: i64,
+    partitions: usize,
+    records: u64,
+    bytes: u64,
+    added_bytes: u64,
+}
+
+#[derive(Serialize)]
+pub(super) struct Created<'d> {
+    pub backup: Summary,
+    /// Null without `--keep`.
+    pub pruned: Option<&'d Deleted>,
+}
+
+#[derive(Serialize, Default)]
+pub(super) struct Listed {
+    pub backups: Vec<Summary>,
+    pub unreadable: Vec<Verdict>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Verified {
+    pub backups: Vec<Verdict>,
+}
+
+/// A backup, and what is wrong with its objects.
+#[derive(Serialize)]
+pub(super) struct Verdict {
+    pub name: String,
+    pub faults: Vec<String>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Deleted {
+    pub deleted: Vec<String>,
+    pub removed_files: u64,
+    pub removed_bytes: u64,
+    pub running: u64,
+}
+
+pub(super) fn size(bytes: u64) -> String {
+    indicatif::HumanBytes(bytes).to_string()
+}
+
+impl Summary {
+    pub fn of(manifest: &Manifest) -> Self {
+        Self {
+            name: manifest.name.clone(),
+            cluster_id: manifest.cluster_id.clone(),
+            taken_ms: manifest.taken_ms,
+            partitions: manifest.partitions.len(),
+            records: manifest.records(),
+            bytes: manifest.bytes(),
+            added_bytes: manifest.added_bytes,
+        }
+    }
+}
+
+impl Created<'_> {
+    pub fn text(&self) -> String {
+        let Summary { name, partitions, records, bytes, added_bytes, .. } = &self.backup;
+        format!(
+            "backup {name} is complete: {partitions} partitions, {records} records, {}, of which {} \
+             new\n{}",
+            size(*bytes),
+            size(*added_bytes),
+            self.pruned.map(Deleted::text).unwrap_or_default()
+        )
+    }
+}
+
+impl Listed {
+    pub fn text(&self) -> String {
+        if self.backups.is_empty() && self.unreadable.is_empty() {
+            return "no backups; `duramen backup create URL` makes one\n".into();
+        }
+        let head = ["NAME", "CLUSTER", "PARTITIONS", "RECORDS", "SIZE", "NEW"];
+        let mut rows = vec![head.map(str::to_owned).to_vec()];
+        rows.extend(self.backups.iter().map(|it| {
+            let (partitions, records) = (it.partitions.to_string(), it.records.to_string());
+            let (name, cluster) = (it.name.clone(), it.cluster_id.clone());
+            vec![name, cluster, partitions, records, size(it.bytes), size(it.added_bytes)]
+        }));
+        self.unreadable.iter().fold(align(&rows), |text, verdict| text + verdict.text().as_str())
+    }
+}
+
+impl Verified {
+    pub fn text(&self) -> String {
+        self.backups.iter().map(Verdict::text).collect()
+    }
+}
+
+impl Verdict {
+    fn text(&self) -> String {
+        let state = if self.faults.is_empty() { "whole" } else { "cannot be restored" };
+        let head = format!("{}: {state}\n", one_line(&self.name));
+        self.faults.iter().fold(head, |text, fault| format!("{text}  {}\n", one_line(fault)))
+    }
+}
+
+impl Deleted {
+    pub fn text(&self) -> String {
+        let mut text = String::new();
+        self.deleted.iter().for_each(|name| text += &format!("backup {name} is deleted\n"));
+        text +=
+            &format!("removed {} unused files, {}\n", self.removed_files, size(self.removed_bytes));
+        if self.running > 0 {
+            text += "a backup is running, or was killed in the last 15 minutes: its files stay\n";
+        }
+        text
+    }
+}

@@ -1,0 +1,54 @@
+//! When the last backup was made. The client tells every node, and each keeps the time in its data directory.
+
+use crate::actors::log::Compactor;
+use crate::log::disk::Disk;
+use crate::log::{LogError, stable};
+use crate::model::{Clock, Timestamp};
+use crate::node::partitions::partition::PartitionContext;
+use crate::observe::metrics::Snapshot;
+use crate::observe::metrics::catalogue as of;
+use parking_lot::Mutex;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+const NAME: &str = "last-backup";
+const MAGIC: [u8; 4] = *b"DBKP";
+const VERSION: u32 = 1;
+
+pub(crate) struct LastBackup {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    clock: Arc<dyn Clock>,
+    compactor: Arc<Compactor>,
+    at: Mutex<Option<Timestamp>>,
+    writing: Mutex<()>,
+}
+
+impl LastBackup {
+    /// Blocks. A file that cannot be read counts as no backup.
+    pub fn load(context: &PartitionContext, clock: &Arc<dyn Clock>) -> Arc<Self> {
+        let (disk, path) = (Arc::clone(&context.disk), context.settings.data_dir.join(NAME));
+        let read = stable::read(&*disk, &path, MAGIC, VERSION).ok();
+        let at = read.and_then(|(_, bytes)| Some(i64::from_be_bytes(bytes.try_into().ok()?)));
+        let (clock, compactor) = (Arc::clone(clock), Arc::clone(&context.compactor));
+        let (at, writing) = (Mutex::new(at.map(Timestamp)), Mutex::default());
+        Arc::new(Self { disk, path, clock, compactor, at, writing })
+    }
+
+    /// Notes a backup of the state at this time. Blocks.
+    pub(super) fn note(&self, taken: Timestamp) -> Result<(), LogError> {
+        let _writing = self.writing.lock();
+        // A client whose clock is ahead must not hide that later backups fail.
+        let taken = taken.min(self.clock.wall());
+        *self.at.lock() = Some(taken);
+        stable::write(&*self.disk, &self.path, MAGIC, VERSION, &taken.0.to_be_bytes())
+    }
+
+    pub fn read(&self, snapshot: &mut Snapshot) {
+        snapshot.number(&of::BACKUP_HOLDS, &[], self.compactor.holds() as f64);
+        if let Some(at) = *self.at.lock() {
+            let age_ms = self.clock.wall().0.saturating_sub(at.0).max(0);
+            snapshot.number(&of::BACKUP_AGE, &[], age_ms as f64 / 1000.0);
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! A node's part in a backup: it keeps its records, reports the ends of the partitions that it leads, and reads them
+//! up to there. The client, `crate::backup`, decides the order of the steps.
+
+mod last;
+
+pub(crate) use last::LastBackup;
+
+use super::partitions::partition::PartitionContext;
+use super::partitions::topics::NodeTopics;
+use super::services::transactions::{NodeTransactions, Pause};
+use super::task::blocking;
+use crate::actors::handle::PartitionHandle;
+use crate::actors::log::{Compactor, RecordsHold};
+use crate::api::confirm::confirm_leadership;
+use crate::api::partition::PartitionApi;
+use crate::cluster::{Catalogue, CatalogueRecord, Users};
+use crate::frontends::backup::{BackupApi, HeldNode, Refusal};
+use crate::log::disk::Disk;
+use crate::model::{GroupId, Offset, Timestamp, TopicId, with_causes};
+use crate::wire::pb::duramen::v1 as pb;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use slog::{Logger, warn};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// How long a step waits for majorities.
+const CONFIRM_MAX: Duration = Duration::from_secs(10);
+/// About how much one answer of a read holds.
+const READ_BYTES: usize = 1 << 20;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct NodeBackups(Arc<Inner>);
+
+struct Inner {
+    topics: NodeTopics,
+    transactions: NodeTransactions,
+    compactor: Arc<Compactor>,
+    last: Arc<LastBackup>,
+    disk: Arc<dyn Disk>,
+    directory: PathBuf,
+    /// With less free space a hold ends: twice the reserve at which appends are rejected.
+    free_bytes_min: u64,
+    logger: Logger,
+}
+
+impl fmt::Debug for NodeBackups {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("NodeBackups")
+    }
+}
+
+impl NodeBackups {
+    pub fn new(
+        PartitionContext { settings, disk, compactor, .. }: &PartitionContext,
+        topics: NodeTopics,
+        transactions: NodeTransactions,
+        last: Arc<LastBackup>,
+        logger: Logger,
+    ) -> Self {
+        Self(Arc::new(Inner {
+            topics,
+            transactions,
+            compactor: Arc::clone(compactor),
+            last,
+            disk: Arc::clone(disk),
+            directory: settings.data_dir.clone(),
+            free_bytes_min: settings.log.reserve_free_bytes.bytes().saturating_mul(2),
+            logger,
+        }))
+    }
+
+    async fn check_disk(&self) -> Result<(), Refusal> {
+        let node = Arc::clone(&self.0);
+        // If the file system does not answer, appends report why.
+        let free =
+            blocking(move || node.disk.free_bytes(&node.directory).unwrap_or(u64::MAX)).await;
+        if free >= self.0.free_bytes_min {
+            return Ok(());
+        }
+        Err(Refusal::not_now(format!(
+            "the node's disk has {free} bytes free, less than twice log.reserve_free_bytes, so \
+             retention cannot wait for a backup: make room on it"
+        )))
+    }
+
+    /// The catalogue and the users, with all changes that were acknowledged before.
+    async fn catalogue(&self) -> Result<Bytes, &'static str> {
+        let control = self.0.topics.control();
+        let confirmed = timeout(CONFIRM_MAX, control.confirm()).await;
+        confirmed
+            .ok()
+            .and_then(Result::ok)
+            .ok_or("the controller has no leader with a majority")?;
+        let catalogue = Catalogue::clone(&control.catalogue());
+        let users = Users::clone(&control.users());
+        Ok(CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode())
+    }
+
+    /// The cuts of those partitions of the topics that this node is confirmed to lead.
+    async fn cuts(&self, topics: &[u32]) -> Vec<pb::PartitionCut> {
+        let topics: BTreeSet<u32> = topics.iter().copied().collect();
+        let mut cutting = FuturesUnordered::new();
+        for (_, partition, local) in self.0.topics.partitions.all() {
+            if let Some((topic, _)) = local.plan.group.partition()
+                && let Some(replica) = local.started().filter(|_| topics.contains(&topic.0))
+            {
+                cutting.push(cut_of(topic, partition, replica.handle.with_deleted()));
+            }
+        }
+        let (mut cuts, until) = (Vec::new(), Instant::now() + CONFIRM_MAX);
+        while let Ok(Some(cut)) = timeout_at(until, cutting.next()).await {
+            cuts.extend(cut);
+        }
+        cuts
+    }
+
+    async fn finish(&self, taken: Timestamp) {
+        let last = Arc::clone(&self.0.last);
+        if let Err(error) = blocking(move || last.note(taken)).await {
+            warn!(self.0.logger, "the time of the last backup is lost at the next start";
+                "error" => with_causes(&error));
+        }
+    }
+
+    async fn read_cut(&self, request: &pb::ReadCutRequest) -> Result<pb::FetchResponse, Refusal> {
+        let cut = request.cut.as_ref().ok_or_else(|| Refusal::invalid("the cut is missing"))?;
+        let local = self.0.topics.partitions.local(&request.topic, cut.partition);
+        let is_same =
+            |group: GroupId| group.partition().is_some_and(|(id, _)| id.0 == cut.topic_id);
+        let local = local.filter(|local| is_same(local.plan.group));
+        let replica = local.and_then(|local| Some(local.started()?.handle.with_deleted()));
+        let replica = replica
+            .ok_or_else(|| Refusal::not_found("the topic was deleted, or its replica has moved"))?;
+        let (from, end) = (Offset(request.from), Offset(cut.end));
+        let behind = || Refusal::unavailable("the replica does not have all records of the cut");
+        if replica.high_watermark() < end {
+            return Err(behind());
+        }
+        let open = cut.open.iter().map(|open| (open.producer_id, Offset(open.first_offset)));
+        let open: Vec<_> = open.collect();
+        let max_bytes = if from.next() == end { 1 } else { READ_BYTES };
+        let chunk = replica.read_at_cut((from, end), &open, max_bytes).await?;
+        // Checked afterwards. A hold that has ended, or a snapshot of another replica, can lead to this.
+        if replica.compacted().0 > cut.compacted.max(cut.stable) {
+            return Err(Refusal::not_found("the partition was compacted beyond the cut"));
+        }
+        if chunk.next <= from {
+            return Err(behind());
+        }
+        Ok(pb::FetchResponse {
+            base_offset: chunk.base.min(from).0,
+            next_offset: chunk.next.0,
+            high_watermark: end.0,
+            batches: chunk.batches,
+            topic_id: cut.topic_id,
+            ..Default::default()
+        })
+    }
+}
+
+/// `None` unless the replica leads, and knows its start.
+async fn cut_of(
+    topic: TopicId,
+    partition: u32,
+    replica: PartitionHandle,
+) -> Option<pb::PartitionCut> {
+    let confirmed = confirm_leadership(&replica, replica.leads()?).await.ok()?;
+    // In this order. A transaction that ends between the two is aborted, because commits are paused.
+    let end = Some(replica.high_watermark()).filter(|end| *end >= confirmed)?;
+    let open = replica.open_transactions().into_iter().filter(|open| open.first_offset < end);
+    let open: Vec<_> = open
+        .map(|it| pb::OpenAtCut { producer_id: it.producer_id, first_offset: it.first_offset.0 })
+        .collect();
+    Some(pb::PartitionCut {
+        topic_id: topic.0,
+        partition,
+        start: replica.known_start().ok()?.min(end).0,
+        end: end.0,
+        stable: open.first().map_or(end.0, |first| first.first_offset),
+        compacted: replica.compacted().0,
+        size_bytes: replica.describe().size_bytes,
+        open,
+    })
+}
+
+impl BackupApi for NodeBackups {
+    fn hold(&self) -> Box<dyn HeldNode> {
+        Box::new(Held { node: self.clone(), _records: self.0.compactor.hold(), pause: None })
+    }
+
+    fn read<'a>(
+        &'a self,
+        request: &'a pb::ReadCutRequest,
+    ) -> BoxFuture<'a, Result<pb::FetchResponse, Refusal>> {
+        Box::pin(self.read_cut(request))
+    }
+}
+
+struct Held {
+    node: NodeBackups,
+    _records: RecordsHold,
+    pause: Option<Pause>,
+}
+
+impl Held {
+    /// The error says why the cut must be taken again.
+    async fn cut(
+        &mut self,
+        step: pb::HoldStep,
+        topics: &[u32],
+    ) -> Result<pb::HoldResponse, &'static str> {
+        let mut answer = pb::HoldResponse::default();
+        match step {
+            pb::HoldStep::Catalogue => answer.catalogue = self.node.catalogue().await?,
+            pb::HoldStep::Pause => {
+                self.pause = None;
+                let pause = self.pause.insert(self.node.0.transactions.pause().await?);
+                answer.coordinators = pause.coordinators.iter().map(|led| led.2).collect();
+            }
+            pb::HoldStep::Ends => answer.cuts = self.node.cuts(topics).await,
+            pb::HoldStep::Resume => {
+                self.pause.take().ok_or("commits were not paused")?.end().await?
+            }
+            pb::HoldStep::Check | pb::HoldStep::Finish => {}
+        }
+        Ok(answer)
+    }
+}
+
+impl HeldNode for Held {
+    fn step(&mut self, asked: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>> {
+        Box::pin(async move {
+            let step = pb::HoldStep::try_from(asked.step);
+            let step = step.map_err(|_| Refusal::invalid("this node does not know the step"))?;
+            match step {
+                pb::HoldStep::Check => self.node.check_disk().await?,
+                pb::HoldStep::Finish => self.node.finish(Timestamp(asked.taken_ms)).await,
+                _ => {}
+            }
+            let again = |why: &str| pb::HoldResponse { again: why.into(), ..Default::default() };
+            let mut answer = self.cut(step, &asked.topics).await.unwrap_or_else(again);
+            let control = self.node.0.topics.control();
+            answer.cluster_id.clone_from(&control.catalogue().cluster_id);
+            answer.node = control.node().map_or(0, |node| node.0);
+            Ok(answer)
+        })
+    }
+}

@@ -1,0 +1,95 @@
+//! Pauses commits for the cut of a backup. Meanwhile each committed transaction has its marker in all participants, and
+//! each other one has a commit marker in none.
+
+use super::{NodeTransactions, PARTITIONS};
+use crate::api::confirm::confirm_leadership;
+use crate::api::coordinator::{Filter, Phase};
+use crate::api::partition::PartitionApi;
+use crate::model::{Term, TopicId, TopicName};
+use crate::services::transactions::{Answer, Request};
+use futures_util::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// The longest that a commit waits for a backup.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Time between two looks at the commits under way.
+const LOOK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Commits go on when it is dropped, or after [`PAUSE_MAX`].
+pub(crate) struct Pause {
+    transactions: NodeTransactions,
+    /// Closed when the time has run out.
+    release: oneshot::Sender<()>,
+    /// The coordinators on this node, with their terms.
+    pub coordinators: Vec<(TopicName, TopicId, u32, Term)>,
+}
+
+impl NodeTransactions {
+    /// Lets the coordinators on this node decide no commit, and waits for the markers of those that are decided.
+    ///
+    /// # Errors
+    /// Why that was not possible in time.
+    pub async fn pause(&self) -> Result<Pause, &'static str> {
+        let until = Instant::now() + PAUSE_MAX;
+        let late = "commits of transactions did not finish within two seconds";
+        let closed = timeout_at(until, Arc::clone(&self.0.commits).write_owned()).await;
+        let closed = closed.map_err(|_| late)?;
+        let (release, mut released) = oneshot::channel();
+        tokio::spawn(async move {
+            let _ = timeout_at(until, &mut released).await;
+            // In this order: while the channel is open, no commit has been decided.
+            drop(released);
+            drop(closed);
+        });
+        let mut coordinators = Vec::new();
+        if let Some((name, topic)) = self.topic() {
+            for partition in 0..PARTITIONS {
+                let replica = self.0.topics.partitions.get(name.as_str(), partition);
+                let term = replica.and_then(|replica| replica.leads());
+                coordinators.extend(term.map(|term| (name.clone(), topic, partition, term)));
+            }
+        }
+        let finishing = coordinators.iter().map(|(_, topic, n, _)| self.until_marked(*topic, *n));
+        let finished = timeout_at(until, join_all(finishing)).await.map_err(|_| late)?;
+        if finished.contains(&false) {
+            return Err("a coordinator of transactions is changing");
+        }
+        Ok(Pause { transactions: self.clone(), release, coordinators })
+    }
+
+    /// Waits until the commits of a coordinator have all their markers. False if it does not answer.
+    async fn until_marked(&self, topic: TopicId, partition: u32) -> bool {
+        let filter =
+            Filter { phases: vec![Phase::Committing], limit: Some(1), ..Filter::default() };
+        loop {
+            match self.ask_host((topic, partition), Request::List(filter.clone())).await {
+                Ok((_, Answer::Listed(listed))) if listed.is_empty() => return true,
+                Ok(_) => sleep(LOOK_INTERVAL).await,
+                Err(_) => return false,
+            }
+        }
+    }
+}
+
+impl Pause {
+    /// Lets commits go on.
+    ///
+    /// # Errors
+    /// Why one may have been decided during the pause.
+    pub async fn end(self) -> Result<(), &'static str> {
+        let Self { transactions, release, coordinators } = self;
+        release.send(()).map_err(|()| "the cut took longer than commits wait: two seconds")?;
+        let partitions = &transactions.0.topics.partitions;
+        let confirming = coordinators.iter().map(|(name, _, partition, term)| async move {
+            let replica = partitions.get(name.as_str(), *partition)?;
+            confirm_leadership(&replica, *term).await.ok()
+        });
+        match timeout(PAUSE_MAX, join_all(confirming)).await {
+            Ok(ends) if !ends.contains(&None) => Ok(()),
+            _ => Err("a coordinator of transactions has changed"),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The manifest of a backup, which comes from a store that others can write to.
+
+use super::{choice, of_kind};
+use crate::backup::{Manifest, Partition, StoredFile};
+use crate::cluster::{Catalogue, CatalogueRecord, Command, NodeReport, PROTOCOL, PROTOCOL_MIN};
+use crate::model::{Offset, TopicId};
+use std::path::{Component, Path};
+
+/// Decodes the bytes as they are, or behind a first line that vouches for them.
+pub(super) fn run(bytes: &[u8]) {
+    let Some((kind, rest)) = choice(bytes, 2) else { return };
+    let sealed = if kind == 0 { rest.to_vec() } else { Manifest::sealed(rest) };
+    let Ok(manifest) = Manifest::decode(&sealed) else { return };
+    assert_eq!(Manifest::decode(&manifest.encode()).as_ref(), Ok(&manifest), "written and read");
+    for (of, file) in manifest.files() {
+        let key = of.key(file);
+        let is_plain = |part| matches!(part, Component::Normal(_));
+        assert_eq!(Path::new(&key).components().filter(|part| is_plain(*part)).count(), 3, "{key}");
+        assert_eq!(key.matches('/').count(), 2, "{key}");
+    }
+}
+
+pub(super) fn seeds() -> Vec<Vec<u8>> {
+    let whole = sample().encode();
+    let body = whole.splitn(2, |byte| *byte == b'\n').last().unwrap_or_default();
+    vec![of_kind(0, &whole), of_kind(1, body), of_kind(1, "{}\n{}")]
+}
+
+/// A backup of a new cluster, with one file.
+pub(crate) fn sample() -> Manifest {
+    let node = NodeReport {
+        uuid: "u".into(),
+        name: "n1".into(),
+        rpc_addr: "127.0.0.1:1".into(),
+        gossip_addr: "127.0.0.1:2".into(),
+        version: "1".into(),
+        protocol_min: PROTOCOL_MIN,
+        protocol_max: PROTOCOL,
+        labels: Default::default(),
+    };
+    let (mut catalogue, name) = (Catalogue::default(), "20260101T000000.000Z-0123abcd");
+    catalogue.apply(&Command::Found { cluster_id: "c".into(), node }).expect("it is the first");
+    let file = StoredFile {
+        backup: name.into(),
+        name: format!("{:020}-{:020}-7-0123abcd.cold", 2, 9),
+        base: Offset(2),
+        end: Offset(9),
+        records: 5,
+        bytes: 300,
+        crc: 1,
+        last_crc: 2,
+    };
+    let [start, end, stable] = [3, 12, 10].map(Offset);
+    let log = Partition { topic: TopicId(1), partition: 0, start, end, stable, files: vec![file] };
+    let snapshot =
+        CatalogueRecord::Snapshot { catalogue, users: Default::default(), at: Offset(0) };
+    Manifest {
+        name: name.into(),
+        cluster_id: "c".into(),
+        taken_ms: 7,
+        version: "1".into(),
+        added_bytes: 300,
+        partitions: vec![log],
+        catalogue: snapshot.encode(),
+    }
+}

@@ -1,0 +1,64 @@
+// `duramen backup` as scripts use it: permissions, the audit log, the metric, output and exit codes.
+
+use super::append;
+use crate::access::Issuer;
+use crate::harness::binary::{http_with, run};
+use duramen::testing::{Cluster, until};
+use serde_json::Value;
+use std::fs;
+
+fn backup(arguments: &[&str]) -> (Option<i32>, Value, String) {
+    let output = run(&[&["backup"], arguments].concat(), b"");
+    let json = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    (output.status.code(), json, String::from_utf8(output.stderr).unwrap())
+}
+
+#[test]
+fn the_commands_need_permission_leave_a_trace_and_name_what_is_damaged() {
+    let (issuer, directory) = (Issuer::new(), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::start_with(1, issuer.trusted());
+    append(&cluster, "log", &["a"]);
+    let policy = "p, keeper, *, admin\np, keeper, *, consume\np, keeper, *, observe\n\
+                  p, partial, *, admin\np, partial, other, consume\np, reader, *, consume";
+    issuer.enforce(cluster.node(1).rpc_addr(), policy);
+    let (url, address) =
+        (directory.path().to_str().unwrap(), cluster.node(1).rpc_addr().to_string());
+    let create = |who| {
+        backup(&["create", url, "--keep=1", "--addr", &address, "--token", &issuer.token(who)])
+    };
+    assert_eq!(["partial", "reader"].map(|who| create(who).0), [Some(77); 2]);
+    assert_eq!(backup(&["verify", url]).0, Some(64), "there is none");
+    let (first, (code, second, errors)) = (create("keeper").1, create("keeper"));
+    assert_eq!(
+        (code, &second["pruned"]["deleted"][0]),
+        (Some(0), &first["backup"]["name"]),
+        "{errors}"
+    );
+    assert_eq!(backup(&["list", url]).1["backups"], Value::from(vec![second["backup"].clone()]));
+    let name = second["backup"]["name"].as_str().unwrap();
+    let audit = cluster.node(1).data_dir().join("audit/current.jsonl");
+    until("it is audited", || fs::read_to_string(&audit).is_ok_and(|text| text.contains(name)));
+
+    cluster.stop_node(1);
+    assert_eq!(create("keeper").0, Some(69));
+    cluster.restart(1);
+    let (http, token) = (cluster.node(1).http_addr().to_string(), issuer.token("root"));
+    until("the age outlasts a restart", || {
+        let (_, text) =
+            http_with(&http, "GET", "/metrics", &format!("authorization: Bearer {token}\r\n"), "");
+        text.contains("\nduramen_backup_age_seconds ") && text.contains("\nduramen_backup_holds 0")
+    });
+
+    assert_eq!(backup(&["verify", url]).0, Some(0));
+    let shared = directory.path().join("data").join(first["backup"]["name"].as_str().unwrap());
+    let file = fs::read_dir(shared).unwrap().next().unwrap().unwrap();
+    let mut bytes = fs::read(file.path()).unwrap();
+    bytes[70] ^= 1;
+    fs::write(file.path(), bytes).unwrap();
+    let (code, _, errors) = backup(&["verify", url, name]);
+    assert!(code == Some(74) && errors.contains(file.file_name().to_str().unwrap()), "{errors}");
+    assert_eq!(backup(&["verify", url, "--quick"]).0, Some(0));
+    assert_eq!(backup(&["delete", url, "../data"]).0, Some(64));
+    assert_eq!(backup(&["delete", url, name]).0, Some(0));
+    assert!(!file.path().exists());
+}

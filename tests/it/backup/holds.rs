@@ -1,0 +1,102 @@
+// What happens in the cluster between the cut of a backup and its end.
+
+use super::{append, create, create_around, create_compacted, source, try_create, values};
+use crate::frontends::kafka::Client as Kafka;
+use crate::frontends::kafka_transactions::Producer;
+use duramen::api::partition::PartitionApi;
+use duramen::cluster::Command;
+use duramen::model::{Offset, TopicName};
+use duramen::ops::settings::Value;
+use duramen::testing::{Cluster, block_on, until, until_ok};
+use duramen::wire::pb::duramen::v1 as pb;
+use duramen_store::Store;
+
+fn step(step: pb::HoldStep) -> pb::HoldRequest {
+    pb::HoldRequest { step: step.into(), ..Default::default() }
+}
+
+#[test]
+fn records_that_are_replaced_or_deleted_after_the_cut_are_in_the_backup() {
+    let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    create_compacted(&cluster, "state");
+    append(&cluster, "state", &["old"]);
+    append(&cluster, "log", &["a", "b", "c"]);
+    let (state, log) = (cluster.node(1).partition("state", 0), cluster.node(1).partition("log", 0));
+    let (held, _) = create_around(&store, &source(&cluster), || {
+        append(&cluster, "state", &["new"]);
+        block_on(cluster.admin(1).compact_topic(pb::CompactTopicRequest { name: "state".into() }))
+            .unwrap();
+        until("the pass waits", || state.compaction().unwrap().reason.contains("a backup"));
+        let (name, before) = (TopicName::new("log").unwrap(), [(0, Offset(2))].into());
+        block_on(cluster.node(1).cluster().control.change(Command::DeleteRecords { name, before }))
+            .unwrap();
+        until("clients no longer see them", || log.start_offset() == Offset(2));
+    });
+    assert_eq!(values(&store, &held, "state"), ["old"]);
+    assert_eq!(values(&store, &held, "log"), ["a", "b", "c"]);
+    until("the pass runs after the hold", || state.compaction().unwrap().reclaimed_records == 1);
+    let later = create(&store, &cluster);
+    assert_eq!(values(&store, &later, "state"), ["new"]);
+    assert_eq!(values(&store, &later, "log"), ["c"]);
+}
+
+#[test]
+fn an_open_transaction_is_left_out_whenever_it_commits_and_a_pause_ends_by_itself() {
+    let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    let address = cluster.node(1).kafka_addr();
+    let (producer, kafka) =
+        (Producer::start(address, "a", 600_000), &mut block_on(Kafka::connect(address)));
+    append(&cluster, "log", &["before"]);
+    producer.send(kafka, "log", 0, "open").unwrap();
+    append(&cluster, "log", &["after"]);
+    assert_eq!(values(&store, &create(&store, &cluster), "log"), ["before", "after"]);
+    let mut next = producer;
+    let (cut, _) =
+        create_around(&store, &source(&cluster), || next = producer.end(kafka, true).unwrap());
+    assert_eq!(values(&store, &cut, "log"), ["before", "after"]);
+    assert_eq!(values(&store, &create(&store, &cluster), "log"), ["before", "open", "after"]);
+
+    next.send(kafka, "log", 0, "waits").unwrap();
+    let mut hold = block_on(cluster.admin(1).hold()).unwrap();
+    until("commits are paused", || {
+        block_on(hold.step(step(pb::HoldStep::Pause))).unwrap().again.is_empty()
+    });
+    until_ok("the commit succeeds", || next.end(kafka, true));
+    let resumed = block_on(hold.step(step(pb::HoldStep::Resume))).unwrap();
+    assert!(resumed.again.contains("two seconds"), "the commit has not waited: {resumed:?}");
+}
+
+#[test]
+fn a_backup_goes_on_through_a_change_of_leaders_and_starts_over_without_a_dead_node() {
+    let (mut cluster, (store, _)) = (Cluster::start(3), Store::in_memory());
+    cluster.create_topic("t", 1, 3);
+    append(&cluster, "t", &["a"]);
+    let first = cluster.leader_of("t", 0);
+    let (moved, notes) = create_around(&store, &source(&cluster), || {
+        let request = pb::TransferLeaderRequest { topic: "t".into(), ..Default::default() };
+        until_ok("it is asked for", || {
+            block_on(cluster.admin(first).transfer_leader(request.clone()))
+        });
+        cluster.until("another node leads", |cluster| cluster.leader_of("t", 0) != first);
+        append(&cluster, "t", &["b"]);
+    });
+    assert_eq!((values(&store, &moved, "t"), &*notes), (vec!["a".into()], ""));
+    cluster.until_healthy();
+    let (again, notes) = create_around(&store, &source(&cluster), || {
+        cluster.crash(cluster.leader_of("t", 0));
+        append(&cluster, "t", &["c"]);
+    });
+    assert!(notes.contains("starts over") && notes.contains("without a node"), "{notes}");
+    assert_eq!(values(&store, &again, "t"), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_node_whose_disk_is_short_is_not_held() {
+    let free = rustix::fs::statvfs(std::env::temp_dir()).unwrap();
+    let reserve = format!("{}KiB", free.f_bavail * free.f_frsize / 1024 / 4 * 3);
+    let cluster = Cluster::start_with(1, move |settings| {
+        settings.log.reserve_free_bytes = Value::read(&reserve).unwrap();
+    });
+    let error = try_create(&Store::in_memory().0, &cluster).unwrap_err().to_string();
+    assert!(error.contains("log.reserve_free_bytes"), "{error}");
+}
