@@ -3,6 +3,8 @@
 //! An upload is a locked file in `.uploads`, which is flushed and then renamed. A killed process
 //! loses its locks, so the next upload or deletion recognises its files and removes them.
 //! `object_store`'s own directories would hide such files for ever.
+//!
+//! Only the owner may read the files, because a backup holds all records and the users.
 #![expect(clippy::disallowed_methods, reason = "these files are not part of a log")]
 
 use crate::backend::{Backend, Writer};
@@ -14,7 +16,7 @@ use std::fs::{self, DirBuilder, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,7 +146,7 @@ impl UploadFile {
         remove_abandoned_uploads(root);
         // Random, because processes of several machines may share the directory.
         let path = root.join(format!("{UPLOADS}/{:016x}", RandomState::new().hash_one(0)));
-        let file = File::create_new(&path)?;
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
         // On a file system without locks, `UPLOAD_IDLE_MAX` alone applies.
         let _ = file.try_lock();
         Ok(Self { file, path })
@@ -194,7 +196,6 @@ fn remove_abandoned_uploads(root: &Path) {
     }
 }
 
-/// Only its owner may enter it, because a backup holds all records and the users.
 fn create_root(root: &Path) -> io::Result<()> {
     let root = std::path::absolute(root)?;
     let missing = root.ancestors().take_while(|folder| !folder.exists()).count();

@@ -22,4 +22,21 @@ spec:
         cert: {secret: {name: {{ $name }}-metrics-tls, key: tls.crt}}
         keySecret: {name: {{ $name }}-metrics-tls, key: tls.key}
       {{- end }}
+{{- if (.Values.store | default dict).url }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ $name }}-tiering
+  labels: {{ merge (include "duramen.labels" . | fromYaml) .Values.serviceMonitor.labels | toJson }}
+spec:
+  groups:
+    - name: duramen-tiering
+      rules:
+        - alert: DuramenTieringFailing
+          expr: max by (namespace, pod) (duramen_tiering_failing{namespace="{{ .Release.Namespace }}", service="{{ $name }}-nodes"}) > 0
+          for: 10m
+          labels: {severity: warning}
+          annotations: {summary: "A node of {{ $name }} cannot move records to its store, so its disk fills."}
+{{- end }}
 {{- end }}
