@@ -103,7 +103,8 @@ const EXAMPLES: &[(&str, &str)] = &[
         "topic create",
         "\
   duramen topic create orders --partitions 6
-  duramen topic create clicks --replication-factor 1 --set retention_age=7d",
+  duramen topic create clicks --replication-factor 1 --set retention_age=7d
+  duramen topic create events --set local_retention=1d    older records move to store.url",
     ),
     (
         "group",
@@ -158,6 +159,15 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen cluster finish-upgrade                        after the last node's upgrade",
     ),
     (
+        "partition",
+        "\
+  duramen partition check orders                        reads all replicas of a topic now
+  duramen partition check --known                       the damage that nodes have found so far
+  duramen partition repair orders/3                     replaces its damaged replicas
+  duramen partition repair orders/3 --node n2           replaces this replica in any case
+  duramen partition repair --all",
+    ),
+    (
         "node",
         "\
   duramen node list
@@ -180,6 +190,26 @@ const EXAMPLES: &[(&str, &str)] = &[
   cat alice.password | duramen user add alice
   duramen acl add alice 'orders-*' produce,consume
   duramen consume orders-eu --user alice --ca ca.pem",
+    ),
+    (
+        "restore",
+        "\
+  duramen restore /mnt/backups --data-dir new           then: duramen serve --data-dir new
+  duramen restore s3://bucket/duramen --data-dir new --topic orders",
+    ),
+    (
+        "recover",
+        "\
+  duramen recover old --data-dir new                    prints what may be missing, and asks
+  duramen recover old --data-dir new --store s3://bucket/tier --yes",
+    ),
+    (
+        "backup",
+        "\
+  duramen backup create /mnt/backups --keep 7           stores only what is new
+  duramen backup create s3://bucket/duramen             with keys in AWS_* variables
+  duramen backup list /mnt/backups
+  duramen backup verify /mnt/backups                    reads all of the newest",
     ),
     (
         "token",
@@ -279,6 +309,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "bench",
         "\
   duramen bench --baseline                              a new node, compared with the bare disk
+  duramen bench steady --partitions 12,100              delay to a consumer at 10,000 records/s
   duramen bench fixed --size 16                         fixed-length records beside ordinary ones
   duramen bench --rpc-addr 127.0.0.1:8400               a running node",
     ),

@@ -6,6 +6,7 @@
 mod address;
 mod allocator;
 mod audit;
+mod backup;
 mod bench;
 mod cluster;
 mod config;
@@ -27,11 +28,13 @@ mod path;
 mod produce;
 mod progress;
 mod resolver;
+mod restore;
 mod secure;
 mod segment;
 mod serve;
 mod shape;
 mod stdout;
+mod store_flags;
 mod table;
 mod tls;
 mod token;
@@ -53,6 +56,10 @@ use std::process::ExitCode;
 #[derive(Debug, Parser)]
 #[command(name = "duramen", version = duramen::ops::build_info::VERSION_AND_COMMIT)]
 #[command(args_conflicts_with_subcommands = true, args_override_self = true)]
+#[command(override_usage = "duramen [COMMAND] [--help] [--version]")]
+#[command(
+    help_template = "{about}\n\n{usage-heading} {usage}\n\nCommands:\n{subcommands}{after-help}"
+)]
 #[command(
     after_help = "Exit codes: 0 ok, 1 failed while running, 2 wrong usage, 64 bad input, 69 node \
                   unreachable, 73 data directory in use or cannot be created, 74 input or output \
@@ -115,6 +122,8 @@ enum Command {
     Describe(describe::DescribeArgs),
     /// Create, list, describe, alter and delete topics.
     Topic(cluster::topic::TopicArgs),
+    /// Check replicas for damaged files, and repair them.
+    Partition(cluster::partition::PartitionArgs),
     /// List, describe, reset and delete consumer groups.
     Group(cluster::group::GroupArgs),
     /// List, describe and abort transactions of Kafka's producers.
@@ -139,6 +148,12 @@ enum Command {
     Audit(audit::AuditArgs),
     /// List the nodes of a cluster, remove one, or replace a dead one.
     Node(cluster::node::NodeArgs),
+    /// Create, list, verify and delete backups.
+    Backup(Box<backup::BackupArgs>),
+    /// Build the first node of a new cluster from a backup.
+    Restore(Box<restore::RestoreArgs>),
+    /// Build a new cluster from a survivor of a lost majority.
+    Recover(Box<restore::RecoverArgs>),
     /// Check that a node is ready: exit code 0 if it is.
     Health(health::HealthArgs),
     /// Print the names and addresses of a cluster's nodes.
@@ -214,6 +229,7 @@ pub fn run() -> ExitCode {
         Some(Command::Consume(args)) => consume::run(args),
         Some(Command::Describe(args)) => describe::run(&args),
         Some(Command::Topic(args)) => cluster::topic::run(args),
+        Some(Command::Partition(args)) => cluster::partition::run(args),
         Some(Command::Group(args)) => cluster::group::run(args),
         Some(Command::Transaction(args)) => cluster::transaction::run(args),
         Some(Command::Queue(args)) => cluster::queue::run(args),
@@ -225,6 +241,9 @@ pub fn run() -> ExitCode {
         Some(Command::Token(args)) => token::run(args),
         Some(Command::Audit(args)) => audit::run(args),
         Some(Command::Node(args)) => cluster::node::run(args),
+        Some(Command::Backup(args)) => backup::run(*args),
+        Some(Command::Restore(args)) => restore::run_restore(*args),
+        Some(Command::Recover(args)) => restore::run_recover(*args),
         Some(Command::Health(args)) => health::run(&args),
         Some(Command::Getservers(args)) => cluster::getservers::run(&args),
         Some(Command::Ps(args)) => observe::ps::run(&args),

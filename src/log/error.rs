@@ -48,7 +48,7 @@ pub enum LogError {
     ReadFailed { file: String, position_bytes: u64, source: io::Error },
     /// Bytes that had been synced differ from what was written. Nothing on disk was changed.
     #[error(
-        "{file} is corrupt at byte {position_bytes}: {reason}; nothing was changed, `duramen segment verify` shows more"
+        "{file} is corrupt at byte {position_bytes}: {reason}; nothing was changed, `duramen partition repair` replaces a damaged replica, `duramen segment verify` shows more"
     )]
     Corrupt { file: String, position_bytes: u64, reason: String },
     /// The file was written by a version of the format that this program does not know.

@@ -41,8 +41,14 @@ pub mod compact;
 pub mod disk;
 pub mod frame;
 pub mod inspect;
+#[doc(hidden)]
+pub mod journal;
 pub mod producers;
+#[doc(hidden)]
+pub mod scrub;
 pub mod stable;
+#[doc(hidden)]
+pub mod tier;
 
 mod buffer;
 mod checkpoint;

@@ -9,6 +9,7 @@ use super::chunk::{Extracted, Wanted, extract_batches};
 use super::disk::Disk;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
+use super::scrub::DamageSink;
 use super::segment::Segment;
 use crate::model::{Offset, RaftIndex};
 use arc_swap::ArcSwap;
@@ -24,6 +25,7 @@ pub struct LogView {
     pub(super) directory: PathBuf,
     pub(super) limits: BatchLimits,
     start: AtomicU64,
+    damage: DamageSink,
 }
 
 /// The most that a non-blocking read allocates if only the index gives the size.
@@ -48,11 +50,17 @@ impl LogView {
         limits: BatchLimits,
     ) -> Self {
         let segments = ArcSwap::from_pointee(segments);
-        Self { segments, disk, directory, limits, start: AtomicU64::new(start.0) }
+        let (start, damage) = (AtomicU64::new(start.0), DamageSink::default());
+        Self { segments, disk, directory, limits, start, damage }
     }
 
     pub(super) fn set_start(&self, start: Offset) {
         self.start.store(start.0, Ordering::Release);
+    }
+
+    /// Where readers of this view report damage.
+    pub(crate) fn damage(&self) -> &DamageSink {
+        &self.damage
     }
 
     /// The first offset that may be read.

@@ -5,36 +5,44 @@
 //! |---|---|
 //! | `start/` | builds all parts from the settings, and what they share |
 //! | `partitions/` | the replicas on this node, which follow the catalogue |
+//! | `integrity/` | checks of their files for damage |
 //! | `cluster/` | the controller, the replicators and gossip |
 //! | `access/` | the access policy, the audit log and the certificates |
 //! | `services/` | consumer groups, the work queue and the directory |
 //! | `ports/` | the front ends |
 //! | `metrics/` | metrics, alerts and explanations |
 //! | `mirror/` | the mirror role |
+//! | `restore/` | offline: builds a data directory from a backup or a survivor |
 //!
 //! ```text
 //! node                         one-for-one; gives up → the process ends with its own exit code
+//! ├─ shards                    one-for-one, then quarantine: lend shards 1 and up to connections
 //! ├─ plugins                   one-for-one, then quarantine: a process each (control thread)
 //! ├─ partitions                one-for-one
-//! │  └─ log/0 …                one-for-all, then quarantine: log ─ raft      (shard thread)
+//! │  └─ log/0 …                one-for-all, then quarantine: log ─ raft      (any shard)
 //! ├─ controller, replicators, audit, alerts: see ARCHITECTURE.md
 //! ├─ access                    applies the catalogue's policy               (control thread)
-//! ├─ queues                    the work queue                               (shard thread)
+//! ├─ queues                    the work queue                               (shard 0)
 //! ├─ planter                   matches the partitions to the catalogue      (control thread)
 //! ├─ housekeeping              retention and checkpoints                    (control thread)
 //! ├─ membership                one-for-one: gossip                          (control thread)
-//! └─ frontends                 one-for-one: grpc, kafka, dns (shard thread), http (control thread)
+//! └─ frontends                 one-for-one: grpc, kafka, dns (accept on shard 0), http (control thread)
 //! ```
 
 mod access;
+mod backup;
 mod cluster;
+mod integrity;
 mod metrics;
 mod mirror;
 mod partitions;
 #[doc(hidden)] // internal: public only for the example in tests/
 pub mod ports;
+#[doc(hidden)] // internal: public for the binary
+pub mod restore;
 mod running;
 mod services;
+mod shards;
 mod start;
 mod task;
 
@@ -100,7 +108,7 @@ pub enum NodeError {
         /// The line, and what is wrong with it.
         cause: String,
     },
-    /// The log's settings contradict each other.
+    /// The log's settings contradict each other, or the journal cannot be read.
     #[error(transparent)]
     Options(#[from] crate::log::LogError),
     /// Certificates or keys cannot be used.

@@ -238,7 +238,7 @@ fn a_replica_whose_files_are_gone_is_not_started_and_stays_visible() {
     assert!(node.partitions().get("orders", 1).is_none());
     node.until("it is shown out of service", |node| {
         matches!(node.place("orders/1").state, State::Quarantined { ref reason, .. }
-            if reason.contains("must not vote") && reason.contains("duramen node replace 1"))
+            if reason.contains("must not vote") && reason.contains("duramen partition repair"))
     });
     assert!(!lost.exists(), "nothing was made anew");
     let body = node.until_some("it is ready, and not whole", |node| {

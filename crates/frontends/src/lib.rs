@@ -5,6 +5,7 @@
 //! [`duramen_state::api::topics::TopicsApi`] and [`duramen_state::api::partition::PartitionApi`], and translate the answers.
 
 pub mod backend;
+pub mod backup;
 mod cache;
 mod calls;
 pub mod cluster;
@@ -16,6 +17,7 @@ pub mod forward;
 mod groups;
 pub mod grpc;
 pub mod http;
+pub mod integrity;
 pub mod kafka;
 pub mod links;
 pub mod net;

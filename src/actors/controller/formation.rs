@@ -5,7 +5,7 @@ use super::change::Control;
 use crate::actors::handle::PartitionHandle;
 use crate::api::control::{Answered, ControlApi, ControlError, Joined, Joining, NodeJoinRequest};
 use crate::api::presence::Seen;
-use crate::cluster::{Catalogue, Command, NodeReport, NodeState, SLOW_DISK_LABEL};
+use crate::cluster::{Catalogue, Command, DAMAGED_LABEL, NodeReport, NodeState, SLOW_DISK_LABEL};
 use crate::model::{Clock, Disposition, LogThrottle, NodeId, ReplicaId};
 use slog::{Logger, info, warn};
 use std::fmt;
@@ -357,6 +357,10 @@ fn entry_is(catalogue: &Catalogue, me: &NodeReport) -> EntryState {
         && node.gossip_addr == me.gossip_addr
         && node.version == me.version
         && node.protocol_max == me.protocol_max
-        && node.labels.iter().filter(|(key, _)| *key != SLOW_DISK_LABEL).eq(&me.labels);
+        && node
+            .labels
+            .iter()
+            .filter(|(key, _)| ![SLOW_DISK_LABEL, DAMAGED_LABEL].contains(&key.as_str()))
+            .eq(&me.labels);
     if is_current { EntryState::Matches } else { EntryState::Differs }
 }

@@ -18,7 +18,7 @@ pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {
         State::Damaged => (
             Reason::ServiceFailing,
             "damaged records are not served",
-            "`duramen segment verify` on the data directory shows the damage".into(),
+            format!("`duramen partition check {}` shows which replica is damaged", known.name()),
         ),
         State::Failed => (Reason::ServiceFailing, "it is tried again", compact),
         State::OpenSegment | State::DirtyRatio => {

@@ -1,9 +1,11 @@
 //! The values that explanations are made from. They are gathered without asking an actor.
 
 use crate::api::control::Joining;
+use crate::api::observe::ShardsReport;
 use crate::api::partition::PartitionStatus;
 use crate::api::presence::Duplicate;
 use crate::api::readers::ReaderStatus;
+use crate::log::journal::JournalStatus;
 use crate::model::{NodeId, Offset, Timestamp};
 use crate::observe::{InvalidRequests, Reading, Wait};
 use crate::supervision::{Load, TreeStatus};
@@ -29,6 +31,8 @@ pub struct Facts {
     pub cluster: ClusterFacts,
     /// The ports, and how many connections each has.
     pub ports: Vec<PortFacts>,
+    pub shards: ShardsReport,
+    pub journal: JournalStatus,
     /// Clients that sent invalid requests.
     pub invalid_requests: Vec<InvalidRequests>,
     /// How long an actor may make no progress before it is replaced.
@@ -58,6 +62,8 @@ pub struct ClusterFacts {
     /// Transactions that this node coordinates, and whose markers keep failing.
     pub markers: Vec<MarkerFacts>,
     pub transactions: TransactionNames,
+    /// The replicas on this node that are damaged.
+    pub damage: Vec<DamageFacts>,
 }
 
 /// By producer id, the transactional id and the client of transactions that stay open in partitions here.
@@ -74,6 +80,19 @@ pub struct MarkerFacts {
     pub error: String,
     /// For how long that has been so.
     pub lasts: Duration,
+}
+
+/// A replica whose files are damaged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DamageFacts {
+    /// Its name, for example `orders/3`.
+    pub partition: String,
+    /// The files and offsets.
+    pub sentence: String,
+    /// What to type.
+    pub advice: String,
+    /// Whether its start has failed.
+    pub is_out_of_service: bool,
 }
 
 /// A partition to which results of the work queue cannot be appended.
@@ -153,6 +172,8 @@ pub struct PartitionFacts {
     pub compaction: Option<crate::api::compaction::CompactionStatus>,
     /// The offsets of a segment that cannot expire, and its timestamp in the future.
     pub future_timestamp: Option<(Range<Offset>, Timestamp)>,
+    /// Set if its topic is tiered.
+    pub tiering: Option<crate::api::tiering::TieringStatus>,
     /// The open transaction that holds readers back.
     pub oldest_transaction: Option<crate::api::producers::OpenTransaction>,
 }

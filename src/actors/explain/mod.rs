@@ -6,20 +6,24 @@
 mod actor;
 mod cluster;
 mod compaction;
+mod damage;
 mod facts;
 mod group;
+mod journal;
 mod partition;
 mod retention;
 mod rules;
+mod shards;
 #[cfg(test)]
 mod tests;
+mod tiering;
 mod transactions;
 mod wording;
 
 pub use crate::api::observe::{Explanation, Reason, Subject};
 pub use facts::{
-    ClusterFacts, ElsewhereFacts, Facts, GroupFacts, MarkerFacts, OverloadFacts, PartitionFacts,
-    PortFacts, ResultFacts, TransactionNames,
+    ClusterFacts, DamageFacts, ElsewhereFacts, Facts, GroupFacts, MarkerFacts, OverloadFacts,
+    PartitionFacts, PortFacts, ResultFacts, TransactionNames,
 };
 pub use group::{GroupTrouble, group_trouble};
 pub use partition::{CLIENT_STUCK, SLOW_FLUSH};

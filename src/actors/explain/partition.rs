@@ -41,8 +41,8 @@ pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
         service(known),
         overload(known, facts),
     ];
-    let mut found: Vec<Explanation> =
-        down.into_iter().chain(trouble.into_iter().flatten()).collect();
+    let mut found = super::damage::with_damage(down, super::damage::of(known.name(), facts), path);
+    found.extend(trouble.into_iter().flatten());
     if found.iter().all(|other| other.reason != Reason::SlowFlush) {
         found.extend(slow_lately(known, facts));
     }
@@ -53,6 +53,8 @@ pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
     let mut transaction = super::transactions::holds_back(known, facts);
     found.extend(transaction.take_if(|finding| !finding.reason.is_well()));
     found.extend(super::retention::held_back(known));
+    let mut tiering = super::tiering::tiering(known);
+    found.extend(tiering.take_if(|finding| !finding.reason.is_well()));
     let mut compaction = super::compaction::compaction(known);
     let has_trouble = !found.is_empty();
     found.extend(compaction.take_if(|one| has_trouble || !one.reason.is_well()));
@@ -66,7 +68,7 @@ pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
             let lacks = plural(lag as usize, "record");
             working.sentence += &format!("; it is a copy, and lacks {lacks} of its source");
         }
-        if let Some(Explanation { sentence, .. }) = transaction {
+        for Explanation { sentence, .. } in transaction.into_iter().chain(tiering) {
             working.sentence += &format!("; {sentence}");
         }
         return working;

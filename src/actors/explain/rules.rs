@@ -3,8 +3,9 @@
 use super::actor::{actor, of_state, visit_tree};
 use super::cluster::{elsewhere, of_cluster};
 use super::partition::{longest_job, partition};
+use super::shards::{silent_shards, with_shard};
 use super::wording::{blank, plural};
-use super::{Explanation, Facts, Reason, Subject};
+use super::{Explanation, Facts, Reason, Subject, damage, journal};
 use crate::observe::InvalidRequests;
 use std::time::Duration;
 
@@ -19,14 +20,19 @@ pub fn explain(subject: &Subject, facts: &Facts) -> Option<Explanation> {
         Subject::Node => Some(node(facts)),
         Subject::Partition(name) => {
             let here = facts.partitions.iter().find(|known| known.name() == name);
-            here.map(|known| partition(known, facts)).or_else(|| {
+            let unstarted = || {
+                let path = format!("{}/partitions/{name}", facts.tree.path);
+                Some(damage::explained(damage::of(name, facts)?, &path))
+            };
+            here.map(|known| partition(known, facts)).or_else(unstarted).or_else(|| {
                 let there = facts.cluster.elsewhere.iter().find(|known| known.name == *name)?;
                 Some(elsewhere(there, facts))
             })
         }
         Subject::Actor(path) => {
             let is_known = facts.tree.find(&path.as_str().into()).is_some();
-            (is_known || facts.reading(path).is_some()).then(|| actor(path, facts))
+            (is_known || facts.reading(path).is_some())
+                .then(|| with_shard(journal::with_journal(actor(path, facts), facts), facts))
         }
     }
 }
@@ -49,6 +55,8 @@ fn node(facts: &Facts) -> Explanation {
         }
     });
     found.extend(of_cluster(facts));
+    found.extend(journal::trouble(facts));
+    found.extend(silent_shards(facts));
     found.extend(
         facts.invalid_requests.iter().filter_map(|known| complaint(known, facts)).take(ALSO_MAX),
     );
@@ -73,8 +81,10 @@ fn node(facts: &Facts) -> Explanation {
 
 /// All partitions of a node share its disk: only the one that suffers most is listed.
 fn one_disk(found: &mut Vec<Explanation>, facts: &Facts) {
-    let Some(place) = found.iter().position(|one| one.reason == Reason::SlowFlush) else { return };
-    let slow: Vec<_> = found.extract_if(.., |one| one.reason == Reason::SlowFlush).collect();
+    let journal = journal::path(facts);
+    let is_slow = |one: &Explanation| one.reason == Reason::SlowFlush && one.subject != journal;
+    let Some(place) = found.iter().position(is_slow) else { return };
+    let slow: Vec<_> = found.extract_if(.., |one| is_slow(one)).collect();
     let count = slow.len();
     let worst = slow.into_iter().max_by_key(|one| {
         let known = facts.partitions.iter().find(|known| known.path() == one.subject);

@@ -3,12 +3,14 @@
 
 mod admission;
 mod check;
+mod cut;
 mod decode;
 mod hand_over;
 mod isolation;
 mod read;
 mod rules;
 mod stored;
+mod tiered;
 mod transactions;
 
 pub(super) use check::invalid;
@@ -24,6 +26,7 @@ use crate::api::partition::{
 };
 use crate::api::producers::{Marker, OpenTransaction, ProducerState};
 use crate::api::readers::Reader;
+use crate::api::tiering::TieringStatus;
 use crate::cluster::RecordRules;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
 use crate::model::{Clock, Durability, LogThrottle, Offset, Record, Term, Timestamp};
@@ -45,9 +48,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// How many cold reads of one partition may run at a time; further ones wait.
 const COLD_READS_MAX: usize = 4;
 
-/// Cheap to clone.
+/// Cheap to clone. The second field says why it only reads; the third, whether it reads deleted records.
 #[derive(Debug, Clone)]
-pub struct PartitionHandle(Arc<Inner>, Option<Arc<str>>);
+pub struct PartitionHandle(Arc<Inner>, Option<Arc<str>>, bool);
 
 #[derive(Debug)]
 struct Inner {
@@ -60,6 +63,8 @@ struct Inner {
     refused: AtomicU64,
     service_failures: ServiceFailures,
     overload: Mutex<Overload>,
+    /// When readers first and last met damage, in the latest series.
+    damage_met: Mutex<Option<(Duration, Duration)>>,
     logger: Logger,
     instruments: Instruments,
     plugins: OnceLock<Arc<PluginQueue>>,
@@ -101,6 +106,7 @@ impl PartitionHandle {
                 refused,
                 service_failures: ServiceFailures::default(),
                 overload,
+                damage_met: Mutex::default(),
                 logger,
                 instruments,
                 plugins: OnceLock::new(),
@@ -108,13 +114,14 @@ impl PartitionHandle {
                 expires_by_age: AtomicBool::new(false),
             }),
             None,
+            false,
         )
     }
 
     /// The same partition, for reading only. `reason` says where to append.
     #[must_use]
     pub fn read_only(self, reason: Arc<str>) -> Self {
-        Self(self.0, Some(reason))
+        Self(self.0, Some(reason), self.2)
     }
 
     /// As [`PartitionApi::propose_batches`], for batches that another cluster has
@@ -262,6 +269,7 @@ impl PartitionHandle {
             overload: overload.lock().streak,
             plugins: self.0.plugins.get().and_then(|plugins| plugins.chain.trouble()),
             compaction: self.compaction(),
+            tiering: self.tiering(),
             future_timestamp: self.future_timestamp(),
             oldest_transaction: self.list_open().first().copied(),
             in_flight_bytes: raft.in_flight_bytes(),
@@ -321,6 +329,14 @@ impl PartitionApi for PartitionHandle {
         self.0.published.view().map_or(Offset(0), |view| self.start_in(&view))
     }
 
+    fn known_start(&self) -> Result<Offset, ReadError> {
+        self.start_if_known()
+    }
+
+    fn tiering(&self) -> Option<TieringStatus> {
+        Some(self.0.published.tier()?.status(&self.0.published))
+    }
+
     fn high_watermark(&self) -> Offset {
         self.0.published.high_watermark()
     }
@@ -351,6 +367,18 @@ impl PartitionApi for PartitionHandle {
         isolation: Isolation,
     ) -> Result<Chunk, ReadError> {
         self.read_visible(from, max_bytes, isolation).await
+    }
+
+    async fn read_or_load(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        isolation: Isolation,
+    ) -> Result<Option<Chunk>, ReadError> {
+        if self.must_load(from)? {
+            return Ok(None);
+        }
+        self.read_visible(from, max_bytes, isolation).await.map(Some)
     }
 
     async fn read_records(

@@ -6,6 +6,12 @@ use crate::api::partition::{PartitionApi, ReadError};
 use crate::log::{LogError, LogView};
 use crate::model::{Offset, with_causes};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// For how long readers of a damaged leader are told to retry. Most clients end at the error for damage.
+const HAND_OVER_PATIENCE: Duration = Duration::from_secs(20);
+/// After this time without such a reader, the next one is told so again.
+const DAMAGE_SERIES_GAP: Duration = Duration::from_secs(3600);
 
 impl PartitionHandle {
     /// The log as readers see it. Fails until it is also known how much of it is committed.
@@ -26,9 +32,14 @@ impl PartitionHandle {
     /// The first offset that can be read.
     pub(super) fn start_in(&self, view: &LogView) -> Offset {
         let published = &self.0.published;
-        // In this order: the log is released only after the list of cold files was replaced.
-        let log_start = view.start();
-        let start = published.cold().start_with(log_start);
+        let start = match published.tier() {
+            // Too low until the objects are listed. Reads there fail, but not with "out of range".
+            Some(tier) => tier.start().unwrap_or_default().min(published.high_watermark()),
+            None => self.local_start(view),
+        };
+        if self.2 {
+            return start;
+        }
         // This replica may not have all records yet that were deleted.
         start.max(published.deleted_before().min(published.high_watermark()))
     }
@@ -62,12 +73,30 @@ impl PartitionHandle {
         }
     }
 
+    /// Whether a reader that has met damage should retry: this replica leads, and another may do so soon.
+    fn expects_hand_over(&self) -> bool {
+        let published = &self.0.published;
+        if published.leads().is_none() || published.leads_alone() {
+            return false;
+        }
+        let (now, mut met) = (self.0.clock.monotonic(), self.0.damage_met.lock());
+        let series = met.filter(|(_, last)| now.saturating_sub(*last) < DAMAGE_SERIES_GAP);
+        let first = series.map_or(now, |(first, _)| first);
+        *met = Some((first, now));
+        now.saturating_sub(first) < HAND_OVER_PATIENCE
+    }
+
     pub(super) fn explain(&self, error: LogError) -> ReadError {
+        self.0.published.damage().note(&error);
         let message = with_causes(&error);
         match error {
             LogError::OffsetOutOfRange { offset, start, .. } => {
                 ReadError::OutOfRange { offset, start, end: self.high_watermark() }
             }
+            LogError::Corrupt { .. } if self.expects_hand_over() => ReadError::Unavailable {
+                message: format!("{message}; an intact replica takes over, if there is one"),
+                retry_after: RETRY_AFTER,
+            },
             LogError::Corrupt { .. } | LogError::Undecodable { .. } => {
                 ReadError::Corrupt { message }
             }

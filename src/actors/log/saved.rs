@@ -40,6 +40,7 @@ pub(super) fn find_producers(
             }
             // Readers of this entry get the same error; what follows it is served all the same.
             Err(error @ LogError::Corrupt { .. }) => {
+                plan.published.damage().note(&error);
                 warn!(plan.logger, "the batches of idempotent producers in an entry are lost";
                     "index" => next.0, "error" => with_causes(&error));
                 next = next.next();

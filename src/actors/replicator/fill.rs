@@ -124,7 +124,8 @@ fn fill(mut held: Held) -> Result<Held, String> {
 
 /// Reads one entry and checks its term, because the log may have been truncated and written again since.
 fn read(log: &LogView, meant: &PeerEntry) -> Result<PeerPayload, String> {
-    let stored = log.entry(meant.index).map_err(|error| with_causes(&error))?;
+    let stored = log.entry(meant.index).inspect_err(|error| log.damage().note(error));
+    let stored = stored.map_err(|error| with_causes(&error))?;
     if stored.term != meant.term {
         let (index, found) = (meant.index, stored.term);
         return Err(format!("entry {index} is of term {found} now, not {}", meant.term));

@@ -5,10 +5,11 @@
 
 pub mod acl;
 mod compact;
-mod consent;
+pub mod consent;
 pub mod getservers;
 pub mod group;
 pub mod node;
+pub mod partition;
 pub mod queue;
 pub mod service;
 pub mod status;

@@ -164,10 +164,7 @@ fn limits() -> BatchLimits {
 fn damaged(offset: Offset, what: String) -> Failure {
     Failure::new(Class::Io, format!("the batch at offset {offset} arrived damaged"))
         .cause(what)
-        .advice(
-            "`duramen segment verify` on the node's data directory shows whether it is damaged on \
-             disk too",
-        )
+        .advice("`duramen partition check` shows whether it is damaged on disk too")
 }
 
 #[cfg(test)]

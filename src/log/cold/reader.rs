@@ -10,6 +10,7 @@ use crate::log::disk::{Disk, DiskFile};
 use crate::log::{Chunk, LogError, ReadMode, ReadOutcome};
 use crate::model::{Offset, Timestamp};
 use bytes::Bytes;
+use std::io::Read;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,20 +25,47 @@ const DAMAGED: &str = "the checksum of the block does not match";
 #[derive(Debug)]
 pub struct ColdReader {
     path: PathBuf,
-    handle: Arc<dyn DiskFile>,
+    source: Source,
     file: ColdFile,
     /// Empty for rows.
     blocks: Vec<Block>,
 }
 
+#[derive(Debug)]
+enum Source {
+    Disk(Arc<dyn DiskFile>),
+    /// The file's bytes from this position on.
+    Memory(u64, Bytes),
+}
+
 impl ColdReader {
+    /// A reader of `blocks`, whose bytes from `position_bytes` on are in memory.
+    pub(super) fn in_memory(
+        path: PathBuf,
+        file: ColdFile,
+        blocks: Vec<Block>,
+        position_bytes: u64,
+        bytes: Bytes,
+    ) -> Self {
+        Self { path, source: Source::Memory(position_bytes, bytes), file, blocks }
+    }
+
     /// Opens a file, and checks its header and table. With `listed`, it must be that file. Blocks.
     ///
     /// # Errors
     /// [`LogError::FileMissing`], [`LogError::Corrupt`], [`LogError::UnknownVersion`], [`LogError::ReadFailed`].
     pub fn open(disk: &dyn Disk, path: &Path, listed: Option<&ColdFile>) -> Result<Self, LogError> {
+        let handle = disk.open(path).map_err(|source| read_failed(path, 0, source))?;
+        Self::of_handle(handle, path, listed)
+    }
+
+    /// As [`ColdReader::open`], for a file that is open already.
+    pub(in crate::log) fn of_handle(
+        handle: Arc<dyn DiskFile>,
+        path: &Path,
+        listed: Option<&ColdFile>,
+    ) -> Result<Self, LogError> {
         let failed = |source| read_failed(path, 0, source);
-        let handle = disk.open(path).map_err(failed)?;
         let mut header = [0; HEADER_BYTES];
         handle.read_at(&mut header, 0).map_err(failed)?;
         if let Ok(found) = ColdFile::version(&header)
@@ -62,7 +90,7 @@ impl ColdReader {
             handle.read_at(&mut table, at).map_err(|source| read_failed(path, at, source))?;
             blocks = table::decode(&file, &table).map_err(|reason| corrupt(path, at, reason))?;
         }
-        Ok(Self { path: path.to_owned(), handle, file, blocks })
+        Ok(Self { path: path.to_owned(), source: Source::Disk(handle), file, blocks })
     }
 
     /// What the header says.
@@ -139,9 +167,13 @@ impl ColdReader {
         mode: ReadMode,
     ) -> Result<Option<Buffer>, LogError> {
         let mut bytes = Buffer::take((range.end - range.start) as usize);
-        let is_read = match mode {
-            ReadMode::Cached => self.handle.read_cached_at(&mut bytes, range.start),
-            ReadMode::Blocking => self.handle.read_at(&mut bytes, range.start).map(|()| true),
+        let is_read = match (&self.source, mode) {
+            (Source::Disk(file), ReadMode::Cached) => file.read_cached_at(&mut bytes, range.start),
+            (Source::Disk(file), _) => file.read_at(&mut bytes, range.start).map(|()| true),
+            (Source::Memory(at, held), _) => {
+                let mut rest = held.get((range.start - at) as usize..).unwrap_or_default();
+                rest.read_exact(&mut bytes).map(|()| true)
+            }
         };
         let is_read = is_read.map_err(|source| read_failed(&self.path, range.start, source))?;
         Ok(is_read.then_some(bytes))

@@ -9,6 +9,7 @@
 //!
 //! One conformance suite, in `tests`, checks both implementations.
 
+mod direct;
 mod patient;
 mod real;
 pub mod sim;
@@ -59,6 +60,11 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     /// As [`DiskFile::read_at`], but never waits for the device. `Ok(false)`: the read would have to wait,
     /// or it goes beyond the end of the file. Then call [`DiskFile::read_at`] on a thread that may block.
     fn read_cached_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<bool>;
+    /// As [`DiskFile::read_at`], but from the device, and without filling the page cache, where that is possible.
+    /// No other thread may use this handle meanwhile.
+    fn read_direct_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
+        self.read_at(buffer, position_bytes)
+    }
     /// Writes all parts, one after another, from `position_bytes`, growing the file as needed.
     /// Short writes and interruptions are handled inside.
     fn write_at(&self, parts: &[&[u8]], position_bytes: u64) -> io::Result<()>;

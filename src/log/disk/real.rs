@@ -126,6 +126,10 @@ impl DiskFile for RealFile {
         }
     }
 
+    fn read_direct_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
+        super::direct::read_at(&self.file, buffer, position_bytes)
+    }
+
     fn write_at(&self, parts: &[&[u8]], position_bytes: u64) -> io::Result<()> {
         write_all(parts, position_bytes, |parts, position| {
             Ok(rustix::io::pwritev(&self.file, parts, position)?)

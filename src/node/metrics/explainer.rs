@@ -6,16 +6,19 @@ use super::transactions::TransactionMetrics;
 use crate::actors::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, PartitionFacts, PortFacts, Subject, explain,
 };
-use crate::api::observe::{Explainer, LogLevelControl};
+use crate::api::observe::{Explainer, LogLevelControl, ShardsReport};
 use crate::cluster::{INTERNAL, NodeState};
 use crate::frontends::cluster::progress;
 use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL};
+use crate::log::journal::Journal;
 use crate::model::GroupId;
 use crate::node::cluster::advertise::is_loopback;
 use crate::node::cluster::group_health::{GroupHealth, name_of};
+use crate::node::integrity::Checker;
 use crate::node::partitions::Registry;
 use crate::node::ports::{PortState, Ports};
 use crate::node::services::queue_failures::ResultFailures;
+use crate::node::shards::ShardView;
 use crate::observe::{Hub, InvalidRequestLog};
 use crate::ops::logger::{LevelSpec, LogControl};
 use crate::ops::settings::Settings;
@@ -47,6 +50,7 @@ pub(crate) struct NodeExplainer {
     pub tree: TreeHandle,
     pub hub: Arc<Hub>,
     pub partitions: Registry,
+    pub checker: Arc<Checker>,
     pub groups: GroupHealth,
     pub consumer_groups: Arc<GroupMetrics>,
     pub results: Arc<ResultFailures>,
@@ -54,6 +58,8 @@ pub(crate) struct NodeExplainer {
     pub invalid_requests: Arc<InvalidRequestLog>,
     pub settings: Arc<Settings>,
     pub ports: Ports,
+    pub shards: ShardView,
+    pub journal: Option<Arc<Journal>>,
 }
 
 impl NodeExplainer {
@@ -105,6 +111,7 @@ impl NodeExplainer {
             duplicates: view.presence.duplicates(),
             elsewhere: elsewhere.collect(),
             results: self.results.list(),
+            damage: self.checker.facts(),
             markers: self.transactions.failures.lock().values().cloned().collect(),
             transactions: self.transactions.names.lock().clone(),
         }
@@ -131,10 +138,18 @@ impl Explainer for NodeExplainer {
             joining: self.groups.view.control.joining(),
             cluster: self.cluster(),
             ports: ports.collect(),
+            shards: self.shards(),
+            journal: self.journal.as_ref().map(|journal| journal.status()).unwrap_or_default(),
             invalid_requests: self.invalid_requests.list(),
             hang_after: self.settings.supervision.hang_after,
         };
         explain(subject, &facts)
+    }
+
+    fn shards(&self) -> ShardsReport {
+        let mut report = ShardsReport::default();
+        (report.each, report.actors) = (self.shards.report(&self.partitions), self.tree.shards());
+        report
     }
 
     fn content(&self, path: &str) -> Option<String> {

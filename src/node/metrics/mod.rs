@@ -7,9 +7,11 @@ mod compaction;
 pub(super) mod explainer;
 pub(super) mod groups;
 pub(super) mod instruments;
+mod journal;
 mod log_transactions;
 pub(super) mod open_files;
 pub(super) mod queues;
+mod tiering;
 pub(super) mod transactions;
 
 use super::access::certificates::Certificates;
@@ -18,6 +20,7 @@ use super::partitions::topics::status_of;
 use super::partitions::{LocalReplica, Registry};
 use super::ports::limits::SharedLimits;
 use super::ports::{PortState, Ports};
+use super::shards::ShardView;
 use crate::actors::log::IoPool;
 use crate::actors::plugins::Plugins;
 use crate::actors::replicator::Peers;
@@ -56,10 +59,12 @@ const WHOLE_MAX: usize = 20;
 
 pub(super) struct NodeMetrics {
     pub partitions: Registry,
+    pub checker: Arc<super::integrity::Checker>,
     pub instruments: Instruments,
     pub hub: Arc<Hub>,
     pub log_control: Option<LogControl>,
     pub ports: Ports,
+    pub shards: ShardView,
     pub limits: SharedLimits,
     pub started_at: Timestamp,
     pub io_pool: Arc<IoPool>,
@@ -78,6 +83,7 @@ pub(super) struct NodeMetrics {
     pub queue: Arc<QueueMetrics>,
     /// Transactions that this node coordinates.
     pub transactions: Arc<transactions::TransactionMetrics>,
+    pub backup: Arc<super::backup::LastBackup>,
     /// The alerts after the latest round.
     pub alerts: Arc<ArcSwap<Alerts>>,
     pub plugins: Arc<Plugins>,
@@ -88,6 +94,7 @@ impl NodeMetrics {
     fn read_partitions(&self, snapshot: &mut Snapshot) {
         read_all(snapshot, &self.partitions.all());
         snapshot.number(&of::LOGS_SHORT, &[], self.io_pool.short_of_files() as f64);
+        journal::read(snapshot, &self.io_pool);
         self.instruments.metrics.read(snapshot);
     }
 
@@ -106,6 +113,15 @@ impl NodeMetrics {
             if let Some(value) = value {
                 snapshot.number(family, &[], value);
             }
+        }
+    }
+
+    fn read_shards(&self, snapshot: &mut Snapshot) {
+        for (number, shard) in self.shards.report(&self.partitions).iter().enumerate() {
+            let (number, busy) = (number.to_string(), shard.busy.unwrap_or_default());
+            snapshot.number(&of::SHARD_CPU, &[&number], busy.as_secs_f64());
+            snapshot.number(&of::SHARD_CONNECTIONS, &[&number], shard.connections as f64);
+            snapshot.number(&of::SHARD_PARTITIONS, &[&number], shard.partitions as f64);
         }
     }
 
@@ -205,13 +221,16 @@ impl Measure for NodeMetrics {
     fn snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
         self.read_process(&mut snapshot);
+        self.read_shards(&mut snapshot);
         self.read_connections(&mut snapshot);
         let kinds = self.read_tree(&mut snapshot);
         self.read_partitions(&mut snapshot);
+        self.checker.measure(&mut snapshot);
         self.peers.read(&mut snapshot);
         self.groups.read(&mut snapshot);
         self.queue.read(&mut snapshot);
         self.transactions.read(&mut snapshot);
+        self.backup.read(&mut snapshot);
         self.plugins.read(&mut snapshot);
         self.alerts.load().read(&mut snapshot);
         if let Some(copies) = &self.copies {
@@ -269,6 +288,7 @@ fn read_group(
     compaction::read(snapshot, place, group);
     let started = group.iter().filter_map(|local| local.started());
     let handles: Vec<_> = started.clone().map(|started| &started.handle).collect();
+    tiering::read(snapshot, place, &handles);
     log_transactions::read(snapshot, place, &handles, whole);
     let logs: Vec<&LogMetrics> = started.map(|started| &*started.metrics).collect();
     LogMetrics::read(&logs, snapshot, place, whole);

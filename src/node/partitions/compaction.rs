@@ -2,7 +2,7 @@
 
 use super::topics::NodeTopics;
 use super::{LocalReplica, ReplicaSlot};
-use crate::actors::log::{ColdPeers, RunRetention};
+use crate::actors::log::{ColdPeers, ColdSource, RunRetention};
 use crate::api::partition::PartitionState;
 use crate::api::topics::TopicsApi;
 use crate::cluster::Topic;
@@ -164,10 +164,18 @@ impl CompactionApi for NodeCompaction {
     ) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
             let local = self.topics.partitions.of_group(group);
-            let store = local.and_then(|local| local.started()?.handle.published().cold().store());
-            let store = store.ok_or("it has no open replica of this partition")?;
+            let started = local.as_ref().and_then(|local| local.started());
+            let open = started.and_then(|it| Some((it, it.handle.published().cold().store()?)));
+            let (started, store) = open.ok_or("it has no open replica of this partition")?;
+            let (damage, path) =
+                (started.handle.published().damage(), started.plan.directory.join(&file));
             let _turn = self.reading.acquire().await;
             let part = blocking(move || store.read_raw(&file, position_bytes, PART_BYTES)).await;
+            match &part {
+                Ok(_) if position_bytes == ColdSource::ARRIVED_DAMAGED => damage.suspect(path),
+                Ok(_) => {}
+                Err(error) => damage.note(error),
+            }
             part.map_err(|error| with_causes(&error))
         })
     }

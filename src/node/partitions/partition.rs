@@ -18,8 +18,11 @@ use crate::cluster::{INTERNAL, TopicSettings};
 use crate::guards::tls::ClientTls;
 use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;
+use crate::log::journal::LogKey;
+use crate::log::scrub::Suspects;
 use crate::log::{LogOptions, frame};
 use crate::model::{Clock, Durability, GroupId, ReplicaId, TopicName};
+use crate::node::shards::Shards;
 use crate::node::supervisor;
 use crate::observe::Instruments;
 use crate::observe::metrics::LogMetrics;
@@ -52,9 +55,14 @@ pub(crate) struct PartitionContext {
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
     pub instruments: Instruments,
+    /// Shard 0, which runs what the node has only once.
     pub shard: ActorThread,
+    pub shards: Arc<Shards>,
     pub io_pool: Arc<IoPool>,
     pub compactor: Arc<Compactor>,
+    /// The cache of the store's objects; `None` on a node without a store.
+    pub objects: Option<Arc<crate::actors::tier::Cache>>,
+    pub suspects: Arc<Suspects>,
     pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
     pub post: Arc<dyn PeerPost>,
@@ -97,6 +105,11 @@ impl PartitionPlan {
         }
     }
 
+    /// The controller's log never uses the journal: the cluster must go on while that hangs.
+    fn journal_key(&self) -> Option<LogKey> {
+        self.place.as_ref().map(|_| LogKey::new(self.group, self.me))
+    }
+
     fn log_settings(&self, own: &Settings, logger: &Logger) -> LogSettings {
         let settings = overridden(own, &self.settings, logger);
         match self.place {
@@ -124,6 +137,8 @@ impl PartitionPlan {
         files::refuse_links(&context.settings.data_dir, &directory)?;
         files::wipe(&*context.disk, &directory)?;
         remove_empty(&directory);
+        let key = LogKey::new(self.group, self.me);
+        context.io_pool.journal().inspect(|journal| journal.release(key));
         Ok(())
     }
 }
@@ -139,14 +154,14 @@ pub(crate) struct Partition {
 }
 
 impl Partition {
-    /// Adds the replica's supervisor below `parent`, with its actors on the shard.
+    /// Adds the replica's supervisor below `parent`, with its actors on one shard.
     /// From then on it gets messages from peers.
     pub fn start(
         parent: &Supervisor,
         context: &PartitionContext,
         wanted: &PartitionPlan,
     ) -> Result<Self, TreeError> {
-        let PartitionContext { settings, disk, clock, logger, instruments, shard, .. } = context;
+        let PartitionContext { settings, disk, clock, logger, instruments, shards, .. } = context;
         // One-for-all: a Raft core must never restart on a log that was not recovered with it.
         let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, settings);
         let supervisor = parent.try_supervisor(spec.named(wanted.name()))?;
@@ -155,7 +170,9 @@ impl Partition {
         let log_settings = wanted.log_settings(settings, &partition_logger);
         let mut options = log_options(&log_settings);
         let (limits, published) = (options.batch, Arc::new(Published::default()));
+        super::tiering::prepare(wanted, &mut options, context, &published);
         let cold = cold_plan(&wanted.settings, &mut options, &context.compactor, &published);
+        published.damage().connect(&context.suspects);
         let metrics = Arc::new(LogMetrics::default());
         let plan = Arc::new(LogPlan {
             disk: Arc::clone(disk),
@@ -171,10 +188,10 @@ impl Partition {
             metrics: Arc::clone(&metrics),
             io_pool: Arc::clone(&context.io_pool),
             is_urgent: wanted.place.is_none(),
-            shared: SharedLogState::new(cold),
+            shared: SharedLogState::new(cold, wanted.journal_key()),
         });
-        let log = spawn_log(&supervisor, context, &plan)?;
-        let members = Wanted::default();
+        let log = spawn_log(&supervisor, context, &plan, shards.of_replica(wanted))?;
+        let (members, shard) = (Wanted::default(), shards.of_replica(wanted));
         let raft = {
             let log = log.clone();
             let plan = Arc::new(RaftPlan {
@@ -189,7 +206,7 @@ impl Partition {
                 instruments: instruments.clone(),
                 metrics: Arc::clone(&metrics),
             });
-            supervisor.try_child(raft_spec(settings), shard.clone(), move |_, env| {
+            supervisor.try_child(raft_spec(settings), shard, move |_, env| {
                 RaftActor::new(env, log.clone(), Arc::clone(&plan))
             })?
         };
@@ -214,12 +231,12 @@ fn spawn_log(
     supervisor: &Supervisor,
     context: &PartitionContext,
     plan: &Arc<LogPlan>,
+    shard: ActorThread,
 ) -> Result<ActorRef<LogActor>, TreeError> {
     let hang_after = context.settings.supervision.hang_after;
     let (spec, plan) = (ChildSpec { hang_after, ..log_actor::spec() }, Arc::clone(plan));
-    supervisor.try_child(spec, context.shard.clone(), move |context, env| {
-        LogActor::new(context, env, Arc::clone(&plan))
-    })
+    supervisor
+        .try_child(spec, shard, move |context, env| LogActor::new(context, env, Arc::clone(&plan)))
 }
 
 pub(crate) fn admission(settings: &Settings) -> Admission {

@@ -24,10 +24,10 @@ pub(super) fn recover(
         Ok(None) => format!("its files are gone ({})", directory.display()),
         Err(error) => format!("{} cannot be read: {error}", directory.display()),
     };
-    let node = plan.me.node();
+    let name = plan.name();
     let reason = format!(
         "{reason}: a replica without its vote must not vote; put the files back, or type \
-         `duramen node replace {node}` at another node"
+         `duramen partition repair {name}`"
     );
     warn!(context.logger, "a replica is not started"; "partition" => plan.name(), "reason" => &reason);
     let path = spawn_absent(parent, context, &plan, reason.clone());

@@ -1,22 +1,25 @@
 //! Builds the APIs that front ends call, and starts the front ends.
 
 use super::Base;
-use crate::api::coordinator::TransactionsApi;
 use crate::api::ends::EndsApi;
 use crate::api::readiness::NodeInfo;
 use crate::frontends::compaction::CompactionApi;
 use crate::frontends::forward::Forwarder;
 use crate::frontends::grpc::{AdminService, PeerParts, PeerService};
+use crate::frontends::integrity::IntegrityApi;
 use crate::frontends::route::Route;
 use crate::net::quota::Quotas;
 use crate::node::access::Access;
 use crate::node::cluster::Cluster;
 use crate::node::cluster::membership::advertised_rpc;
+use crate::node::integrity::NodeIntegrity;
+use crate::node::metrics::NodeMetrics;
 use crate::node::partitions::compaction::NodeCompaction;
 use crate::node::partitions::ends::NodeEnds;
 use crate::node::partitions::topic_settings;
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::ports::{FrontendContext, Sockets};
+use crate::node::services::transactions::NodeTransactions;
 use crate::node::{ClusterView, supervisor};
 use crate::supervision::{Exhausted, Order, Strategy, SupervisorSpec};
 use std::sync::Arc;
@@ -51,12 +54,25 @@ impl Base {
         compaction
     }
 
+    pub(super) fn integrity(
+        &self,
+        topics: &NodeTopics,
+        access: &Access,
+        metrics: &NodeMetrics,
+    ) -> Arc<dyn IntegrityApi> {
+        let (tls, proof) =
+            (self.partition_context.tls.clone(), access.authenticator.proof().clone());
+        let (checker, streams_max) = (Arc::clone(&metrics.checker), self.settings.rpc.streams_max);
+        Arc::new(NodeIntegrity::new(checker, topics.clone(), tls, proof, streams_max))
+    }
+
     pub(super) fn peer_service(
         &self,
         cluster: &Cluster,
         compaction: &Arc<dyn CompactionApi>,
         ends: &Arc<dyn EndsApi>,
-        transactions: &Arc<dyn TransactionsApi>,
+        transactions: &NodeTransactions,
+        integrity: &Arc<dyn IntegrityApi>,
     ) -> PeerService {
         PeerService::new(PeerParts {
             me: Arc::clone(&cluster.identity),
@@ -65,8 +81,9 @@ impl Base {
             addresses: Arc::clone(&cluster.addresses),
             control: Arc::clone(&cluster.control),
             ends: Arc::clone(ends),
-            transactions: Some(Arc::clone(transactions)),
+            transactions: Some(Arc::new(transactions.clone())),
             compaction: Some(Arc::clone(compaction)),
+            integrity: Some(Arc::clone(integrity)),
             clock: Arc::clone(&self.clock),
             logger: self.named("node/frontends/grpc"),
         })
@@ -75,10 +92,11 @@ impl Base {
     pub(super) fn admin_service(
         &self,
         cluster: &Cluster,
-        compaction: Arc<dyn CompactionApi>,
-        transactions: Arc<dyn TransactionsApi>,
+        (compaction, integrity): (Arc<dyn CompactionApi>, Arc<dyn IntegrityApi>),
+        transactions: NodeTransactions,
         view: &ClusterView,
         topics: &NodeTopics,
+        metrics: &NodeMetrics,
     ) -> AdminService {
         AdminService {
             view: view.clone(),
@@ -87,10 +105,15 @@ impl Base {
             anyone_may_act: self.settings.insecure_listen,
             wait_max: self.settings.rpc.request_deadline,
             replication_default: self.settings.cluster.replication_factor,
-            setting_to_store: topic_settings::to_store,
+            setting_to_store: match self.settings.store.url {
+                Some(_) => topic_settings::to_store,
+                None => topic_settings::without_store,
+            },
             directory: self.directory(topics),
-            transactions: Some(transactions),
+            backups: self.backups(topics, &transactions, metrics),
+            transactions: Some(Arc::new(transactions)),
             compaction: Some(compaction),
+            integrity: Some(integrity),
         }
     }
 
@@ -109,6 +132,6 @@ impl Base {
             order: Order::Together,
             ..supervisor("frontends", Strategy::OneForOne, Exhausted::Escalate, &self.settings)
         });
-        self.ports.serve(sockets, context, &frontends, &self.partition_context.shard);
+        self.ports.serve(sockets, context, &frontends, &self.partition_context.shards);
     }
 }

@@ -15,6 +15,7 @@ use super::cluster::group_health::GroupHealth;
 use super::cluster::handover::HandOver;
 use super::cluster::membership::advertised_rpc;
 use super::cluster::{Cluster, advertise};
+use super::integrity::Checker;
 use super::metrics::alerts::Alerter;
 use super::metrics::explainer::{NodeExplainer, OwnLogger};
 use super::metrics::groups::GroupMetrics;
@@ -22,9 +23,10 @@ use super::metrics::{NodeMetrics, instruments, open_files};
 use super::mirror::{Copies, Mirror, MirrorControl};
 use super::partitions::partition::{PartitionContext, log_options};
 use super::partitions::topics::NodeTopics;
-use super::partitions::{Partitions, Registry, housekeeping, plugins, reconcile};
+use super::partitions::{Partitions, Registry, housekeeping, journal, plugins, reconcile};
 use super::ports::limits::SharedLimits;
 use super::ports::{FrontendContext, Port, Ports, Sockets};
+use super::shards::Shards;
 use super::{ClusterView, MirrorPlan, Node, NodeError, Surroundings, mirror, supervisor};
 use crate::actors::groups::Groups;
 use crate::actors::log::IoPool;
@@ -47,9 +49,7 @@ use crate::ops::data_dir::{self, DataDir, DataDirError};
 use crate::ops::logger::LogControl;
 use crate::ops::settings::Settings;
 use crate::ops::telemetry::Telemetry;
-use crate::supervision::{
-    ActorThread, Environment, Exhausted, Shard, ShardThreads, Strategy, Supervisor, TreeHandle,
-};
+use crate::supervision::{Environment, Exhausted, Strategy, Supervisor, TreeHandle};
 use arc_swap::ArcSwapOption;
 use slog::{Logger, info, o};
 use std::net::SocketAddr;
@@ -69,7 +69,6 @@ struct Base {
     hub: Arc<Hub>,
     crashes: Arc<CrashStore>,
     root: Supervisor,
-    shard_threads: ShardThreads,
     peers: Arc<Peers>,
     partition_context: PartitionContext,
     ports: Ports,
@@ -96,16 +95,15 @@ impl Node {
         mut surroundings: Surroundings,
         more: &[&'static Port],
     ) -> Result<Self, NodeError> {
-        let mirrored = surroundings.mirror.take();
+        let (mirrored, store) = (surroundings.mirror.take(), services::open_store(settings)?);
         let (base, sockets) = Base::open(settings, surroundings, mirrored.as_ref(), more)?;
         let partitions = base.partitions(mirrored.is_some())?;
-        let (audit, access) = base.audit_and_access();
+        let (registry, (audit, access)) = (partitions.registry(), base.audit_and_access());
         let read_only = mirrored.as_ref().map(MirrorPlan::read_only);
-        let registry = partitions.registry();
         let (cluster, copies) = base.cluster(mirrored, registry);
         access.clone().spawn(&base.root, Arc::clone(&cluster.control));
-        let metrics = base.metrics(registry, copies, &access);
-        base.spawn_maintenance(&partitions, &cluster, &metrics);
+        let metrics = base.metrics(registry, copies, &access, &cluster);
+        base.spawn_maintenance(&partitions, &cluster, &metrics, store);
         let (view, invalid_requests) = (base.view(&cluster, &access), base.invalid_request_log());
         let groups = base.groups(&view, &cluster);
         let topics = NodeTopics { partitions: registry.clone(), groups: groups.clone(), read_only };
@@ -114,13 +112,14 @@ impl Node {
         let (ends, compaction) = (base.ends(&topics, &access), base.compaction(&topics, &access));
         let groups = base.consumer_groups(&topics, Arc::clone(&ends), &metrics);
         let transactions = base.transactions(&topics, &groups, &access, &metrics);
+        let files = (compaction, base.integrity(&topics, &access, &metrics));
         let context = FrontendContext {
             root: base.root.clone(),
             logger: base.logger.clone(),
-            peer: base.peer_service(&cluster, &compaction, &ends, &transactions),
+            peer: base.peer_service(&cluster, &files.0, &ends, &transactions, &files.1),
             groups,
             queue: base.queue(&topics, &access, &metrics),
-            admin: base.admin_service(&cluster, compaction, transactions, &view, &topics),
+            admin: base.admin_service(&cluster, files, transactions, &view, &topics, &metrics),
             topics,
             info: base.info(),
             clock: Arc::clone(&base.clock),
@@ -151,7 +150,7 @@ impl Node {
             kafka_advertised: base.kafka_advertised,
             loaded: context.loaded,
             audit,
-            shard_threads: base.shard_threads,
+            shard_threads: base.partition_context.shards.view.threads.clone(),
             hub: base.hub,
             crashes: base.crashes,
             data_dir: base.data_dir,
@@ -191,15 +190,15 @@ impl Base {
         files: Arc<OpenFiles>,
     ) -> Result<Self, NodeError> {
         let Surroundings { disk, clock, logger, log_control, seed, mirror: _ } = surroundings;
-        let actor_logger = logger.new(o!("actor" => "node"));
+        let own = logger.new(o!("actor" => "node"));
         let rpc_addr = ports.addr("rpc").unwrap_or(settings.rpc.addr);
-        let kafka_addr = ports.addr("kafka");
-        let settings = Arc::new(advertise::settled(settings, rpc_addr, kafka_addr, &actor_logger));
+        let settings = Arc::new(advertise::settled(settings, rpc_addr, ports.addr("kafka"), &own));
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
         let hub = new_hub(&settings, &logger, log_control.clone());
         let crashes = CrashStore::new(&settings, logger.clone());
         // Not the time itself: services combine the seed with the time, and the two would cancel out.
         let seed = seed.unwrap_or_else(|| chance_of_machine().next_u64());
+        let journal = journal::open(&settings, &disk, &data_dir, seed)?;
         let root = Supervisor::new(
             supervisor("node", Strategy::OneForOne, Exhausted::Escalate, &settings),
             Environment {
@@ -210,23 +209,24 @@ impl Base {
                 crashes: Some(Arc::clone(&crashes) as Arc<dyn CrashSink>),
             },
         );
-        let (shard, peers) = (Shard::new("duramen-shard-0"), Arc::<Peers>::default());
-        let shard_threads = shard.threads();
-        let tls = certificates.as_ref().map(|certificates| certificates.tls.client());
+        let (shards, peers) = (Shards::new(&root, &settings), Arc::<Peers>::default());
         let partition_context = PartitionContext {
             settings: Arc::clone(&settings),
             disk,
             clock: Arc::clone(&clock),
             logger: logger.clone(),
             instruments: instruments.clone(),
-            shard: ActorThread::Shard(shard),
-            io_pool: Arc::new(IoPool::new(files)),
+            shard: shards.thread(0),
+            shards,
+            io_pool: Arc::new(IoPool::new(files, journal)),
             compactor: Arc::default(),
+            objects: settings.store.url.as_ref().map(|_| Arc::default()),
+            suspects: Arc::default(),
             groups: Arc::<Groups>::default(),
             leadership: Arc::new(Leadership::new(Arc::clone(&clock))),
             post: Arc::clone(&peers) as Arc<dyn PeerPost>,
             plugins: plugins::spawn(&root, &settings, &logger),
-            tls: tls.map(|tls| tls.expecting(ExpectedServer::Node)),
+            tls: certificates.as_ref().map(|it| it.tls.client().expecting(ExpectedServer::Node)),
             seed,
         };
         let advertised = settings.kafka.advertised_addr.as_ref().map(ToString::to_string);
@@ -245,7 +245,6 @@ impl Base {
             hub,
             crashes,
             root,
-            shard_threads,
             peers,
             partition_context,
             ports,
@@ -264,6 +263,7 @@ impl Base {
     fn partitions(&self, is_mirror: bool) -> Result<Partitions, NodeError> {
         let (context, data_dir) = (self.partition_context.clone(), Arc::clone(&self.data_dir));
         let partitions = Partitions::start_recorded(&self.root, context, data_dir)?;
+        journal::spawn(&self.root, &partitions);
         if self.is_new && !is_mirror {
             partitions.found()?;
         }
@@ -282,7 +282,9 @@ impl Base {
         partitions: &Partitions,
         cluster: &Cluster,
         metrics: &Arc<NodeMetrics>,
+        store: Option<duramen_store::Store>,
     ) {
+        self.spawn_tiering(store, partitions.registry(), &cluster.control);
         housekeeping::spawn(&self.root, partitions.registry().clone(), cluster.home.clone());
         let (control, actor_logger) = (Arc::clone(&cluster.control), self.named("node/planter"));
         reconcile::spawn(&self.root, partitions.clone(), control, actor_logger);
@@ -384,7 +386,9 @@ impl Base {
         registry: &Registry,
         copies: Option<Arc<Copies>>,
         access: &Access,
+        cluster: &Cluster,
     ) -> Arc<NodeMetrics> {
+        let (context, controller) = (&self.partition_context, Arc::clone(&cluster.controller));
         // All series are there from the start, also before the front ends are.
         for state in &self.ports.0 {
             self.instruments.metrics.protocol(state.port.protocol);
@@ -392,9 +396,11 @@ impl Base {
         let metrics = Arc::new(NodeMetrics {
             partitions: registry.clone(),
             instruments: self.instruments.clone(),
+            checker: Checker::spawn(&self.root, context, registry.clone(), controller),
             hub: Arc::clone(&self.hub),
             log_control: self.log_control.clone(),
             ports: self.ports.clone(),
+            shards: self.partition_context.shards.view.clone(),
             limits: self.limits.clone(),
             started_at: self.clock.wall(),
             io_pool: Arc::clone(&self.partition_context.io_pool),
@@ -407,6 +413,7 @@ impl Base {
             groups: Arc::new(GroupMetrics::new(Arc::clone(&self.clock))),
             queue: Arc::default(),
             transactions: Arc::default(),
+            backup: super::backup::LastBackup::load(&self.partition_context, &self.clock),
             alerts: Arc::default(),
             plugins: Arc::clone(&self.partition_context.plugins),
         });
@@ -429,11 +436,14 @@ impl Base {
             partitions: registry.clone(),
             groups,
             consumer_groups: Arc::clone(&metrics.groups),
+            checker: Arc::clone(&metrics.checker),
             results: Arc::clone(&metrics.queue.failures),
             transactions: Arc::clone(&metrics.transactions),
             invalid_requests: Arc::clone(invalid_requests),
             settings: Arc::clone(&self.settings),
             ports: self.ports.clone(),
+            shards: metrics.shards.clone(),
+            journal: metrics.io_pool.journal().cloned(),
         };
         let own_logger = self.log_control.clone().map(OwnLogger);
         Arc::new(Observer {

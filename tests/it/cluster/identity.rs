@@ -42,7 +42,7 @@ fn a_replica_whose_files_are_gone_does_not_vote_again() {
     assert_eq!(told.state, "quarantined");
     let wanted = format!(
         "its files are gone ({}): a replica without its vote must not vote; put the files back, or \
-         type `duramen node replace 3` at another node",
+         type `duramen partition repair log/0`",
         files.display()
     );
     assert_eq!(told.reason, wanted);
@@ -165,7 +165,7 @@ fn a_node_does_not_start_with_the_files_of_anothers_replica() {
     let described = block_on(cluster.client(3).describe(FIRST_TOPIC)).unwrap();
     let wanted = format!(
         "{} holds the files of another replica: a replica without its vote must not vote; put the \
-         files back, or type `duramen node replace 3` at another node",
+         files back, or type `duramen partition repair log/0`",
         own.display()
     );
     assert_eq!(described.partitions[0].reason, wanted);

@@ -210,6 +210,7 @@ impl Receiver {
             ends: Arc::new(Nowhere),
             transactions: None,
             compaction: None,
+            integrity: None,
             clock: Arc::new(SystemClock::new()),
             logger: logger(),
         });

@@ -328,6 +328,13 @@ impl pb::peer_server::Peer for Listless {
         Err(tonic::Status::unimplemented("not part of the script"))
     }
 
+    async fn check(
+        &self,
+        _: tonic::Request<pb::CheckRequest>,
+    ) -> Result<tonic::Response<pb::CheckResponse>, tonic::Status> {
+        Err(tonic::Status::unimplemented("not part of the script"))
+    }
+
     async fn compact(
         &self,
         _: tonic::Request<pb::CompactRequest>,

@@ -68,6 +68,7 @@ fn the_metrics_of_a_live_node_match_the_catalogue_and_count_requests() {
             || family.labels.contains(&"plugin")
             || family.labels.contains(&"namespace")
             || family.name.starts_with("duramen_compaction_")
+            || family.name.starts_with("duramen_tiering_")
             || family.name.starts_with("duramen_mirror_")
             || family.name.starts_with("duramen_tls_certificate_")
     };
@@ -132,6 +133,7 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
             "queues",
             "directory",
             "housekeeping",
+            "journal",
             "planter",
             "check",
             "access",

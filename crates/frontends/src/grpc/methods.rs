@@ -30,6 +30,8 @@ pub static PROTOCOL: Protocol = Protocol {
         ("replace_node", "duramen.v1.Admin/ReplaceNode"),
         ("remove_node", "duramen.v1.Admin/RemoveNode"),
         ("transfer_leader", "duramen.v1.Admin/TransferLeader"),
+        ("check_replicas", "duramen.v1.Admin/CheckReplicas"),
+        ("repair_replica", "duramen.v1.Admin/RepairReplica"),
         ("finish_upgrade", "duramen.v1.Admin/FinishUpgrade"),
         ("get_access", "duramen.v1.Admin/GetAccess"),
         ("change_access", "duramen.v1.Admin/ChangeAccess"),
@@ -40,6 +42,8 @@ pub static PROTOCOL: Protocol = Protocol {
         ("register_service", "duramen.v1.Admin/RegisterService"),
         ("deregister_service", "duramen.v1.Admin/DeregisterService"),
         ("list_services", "duramen.v1.Admin/ListServices"),
+        ("hold", "duramen.v1.Admin/Hold"),
+        ("read_cut", "duramen.v1.Admin/ReadCut"),
         ("list_groups", "duramen.v1.Groups/ListGroups"),
         ("describe_group", "duramen.v1.Groups/DescribeGroup"),
         ("commit_positions", "duramen.v1.Groups/CommitPositions"),
@@ -101,6 +105,8 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Admin/ReplaceNode", Whole(Admin)),
     ("/duramen.v1.Admin/RemoveNode", Whole(Admin)),
     ("/duramen.v1.Admin/TransferLeader", Whole(Admin)),
+    ("/duramen.v1.Admin/CheckReplicas", Whole(Admin)),
+    ("/duramen.v1.Admin/RepairReplica", Whole(Admin)),
     ("/duramen.v1.Admin/FinishUpgrade", Whole(Admin)),
     ("/duramen.v1.Admin/GetAccess", Whole(Admin)),
     ("/duramen.v1.Admin/ChangeAccess", Whole(Admin)),
@@ -111,6 +117,9 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Admin/RegisterService", Topic(Produce)),
     ("/duramen.v1.Admin/DeregisterService", Topic(Produce)),
     ("/duramen.v1.Admin/ListServices", Topic(Describe)),
+    // Their handlers also check the right to consume: every topic, and the one that is read.
+    ("/duramen.v1.Admin/Hold", Whole(Admin)),
+    ("/duramen.v1.Admin/ReadCut", Whole(Admin)),
     // As on the Kafka port: positions of a topic need the right to consume it, which the handlers check.
     ("/duramen.v1.Groups/ListGroups", Known),
     ("/duramen.v1.Groups/DescribeGroup", Known),
@@ -159,6 +168,7 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Peer/Mark", Node),
     ("/duramen.v1.Peer/ReadCold", Node),
     ("/duramen.v1.Peer/Compact", Node),
+    ("/duramen.v1.Peer/Check", Node),
     ("/grpc.health.v1.Health/Check", Nothing),
     ("/grpc.health.v1.Health/Watch", Nothing),
     ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", Known),
@@ -166,7 +176,8 @@ const TABLE: &[(&str, Needed)] = &[
 ];
 
 /// Calls whose clients send any number of messages.
-const STREAMS: [&str; 7] = [
+const STREAMS: [&str; 8] = [
+    "/duramen.v1.Admin/Hold",
     "/log.v1.Log/ProduceStream",
     "/duramen.v1.Log/Produce",
     "/duramen.v1.Groups/Join",

@@ -6,6 +6,7 @@
 use super::dispatch::Client;
 use super::{Answer, Answers};
 use crate::compaction::CompactionApi;
+use crate::integrity::IntegrityApi;
 use crate::net::authenticator::{AuthContext, Needed, StreamPass};
 use crate::net::drain::Drain;
 use crate::refusal::Refusal;
@@ -77,6 +78,8 @@ pub struct PeerParts {
     pub ends: Arc<dyn EndsApi>,
     /// The cold files and the compaction of this node's replicas.
     pub compaction: Option<Arc<dyn CompactionApi>>,
+    /// The checks of their files.
+    pub integrity: Option<Arc<dyn IntegrityApi>>,
     /// The coordinators of transactions, and their participants.
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     /// Limits how often the log reports rejected nodes.
@@ -418,6 +421,10 @@ impl Peer for Serving {
 
     async fn compact(&self, request: Request<pb::CompactRequest>) -> Answer<pb::CompactResponse> {
         super::peer_cold::compact(&self.service.parts, &request.into_inner())
+    }
+
+    async fn check(&self, request: Request<pb::CheckRequest>) -> Answer<pb::CheckResponse> {
+        super::peer_cold::check(&self.service.parts, &request.into_inner())
     }
 
     async fn enlist(&self, request: Request<pb::EnlistRequest>) -> Answer<pb::EnlistResponse> {

@@ -1,7 +1,6 @@
-//! The calls of `duramen.v1.Peer` about cold files and compaction.
+//! The calls of `duramen.v1.Peer` about cold files, compaction and damage.
 
 use super::{Answer, PeerParts};
-use crate::compaction::CompactionApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, TopicId};
 use prost::Message;
@@ -11,7 +10,7 @@ pub(super) async fn read(
     parts: &PeerParts,
     asked: pb::ReadColdRequest,
 ) -> Answer<pb::ReadColdResponse> {
-    let compaction = for_member(parts, &asked.cluster_id)?;
+    let compaction = for_member(parts, &asked.cluster_id, parts.compaction.as_deref())?;
     let group = GroupId::from_raw(asked.group);
     let group = group.ok_or_else(|| Status::invalid_argument("that is no group's number"))?;
     let content = compaction.read_cold(group, asked.file, asked.position_bytes).await;
@@ -23,18 +22,25 @@ pub(super) fn compact(
     parts: &PeerParts,
     asked: &pb::CompactRequest,
 ) -> Answer<pb::CompactResponse> {
-    let compaction = for_member(parts, &asked.cluster_id)?;
+    let compaction = for_member(parts, &asked.cluster_id, parts.compaction.as_deref())?;
     let replicas = compaction.here(&asked.topic, TopicId(asked.topic_id), asked.start);
     let replicas = pb::TopicCompaction { replicas }.encode_to_vec().into();
     Ok(Response::new(pb::CompactResponse { replicas }))
 }
 
-fn for_member<'p>(parts: &'p PeerParts, cluster_id: &str) -> Result<&'p dyn CompactionApi, Status> {
-    match (parts.me.get(), &parts.compaction) {
+pub(super) fn check(parts: &PeerParts, asked: &pb::CheckRequest) -> Answer<pb::CheckResponse> {
+    let integrity = for_member(parts, &asked.cluster_id, parts.integrity.as_deref())?;
+    let replicas = integrity.here(asked.first_group..=asked.last_group, asked.start);
+    let replicas = pb::ReplicaChecks { replicas, node: 0 }.encode_to_vec().into();
+    Ok(Response::new(pb::CheckResponse { replicas }))
+}
+
+fn for_member<A>(parts: &PeerParts, cluster_id: &str, api: Option<A>) -> Result<A, Status> {
+    match (parts.me.get(), api) {
         (Some(me), _) if me.cluster_id != cluster_id => {
             Err(Status::permission_denied("this node belongs to another cluster"))
         }
-        (Some(_), Some(compaction)) => Ok(&**compaction),
+        (Some(_), Some(api)) => Ok(api),
         _ => Err(Status::unavailable("this node is no member of a cluster yet; try again later")),
     }
 }

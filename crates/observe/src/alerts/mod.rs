@@ -13,7 +13,7 @@ mod tests;
 mod wording;
 
 pub use partition::{PartitionWatch, Sample};
-pub use services::{Condition, DEAD_LETTERS, STUCK_GROUP, ServiceAlert, ServiceAlerts};
+pub use services::{Condition, DAMAGE, DEAD_LETTERS, STUCK_GROUP, ServiceAlert, ServiceAlerts};
 pub use signal::{Departure, Quantity};
 
 use super::metrics::{Snapshot, catalogue};
@@ -140,7 +140,7 @@ impl Alerts {
             let count = self.active.keys().filter(|cause| cause.kind() == kind).count();
             snapshot.number(&catalogue::ALERTS, &[kind], count as f64);
         }
-        for kind in [STUCK_GROUP, DEAD_LETTERS] {
+        for kind in [STUCK_GROUP, DAMAGE, DEAD_LETTERS] {
             snapshot.number(&catalogue::ALERTS, &[kind], self.services.count(kind) as f64);
         }
     }

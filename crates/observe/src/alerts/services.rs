@@ -1,4 +1,4 @@
-//! Alerts about consumer groups and queues. Nothing is learned for them: each lasts while its condition holds.
+//! Alerts about consumer groups, queues and damaged files. Nothing is learned for them: each lasts while its condition holds.
 
 use super::ENDED_MAX;
 use duramen_model::Timestamp;
@@ -8,13 +8,15 @@ use std::collections::{BTreeMap, VecDeque};
 pub const STUCK_GROUP: &str = "stuck_group";
 /// A queue has new dead letters.
 pub const DEAD_LETTERS: &str = "dead_letters";
+/// A replica on this node is damaged.
+pub const DAMAGE: &str = "damage";
 /// Active alerts of one kind.
 const ACTIVE_MAX: usize = 100;
 
 /// Something that is wrong now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
-    /// [`STUCK_GROUP`] or [`DEAD_LETTERS`].
+    /// [`STUCK_GROUP`], [`DEAD_LETTERS`] or [`DAMAGE`].
     pub kind: &'static str,
     /// What it is about. There is one alert for each kind and subject.
     pub subject: String,

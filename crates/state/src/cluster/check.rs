@@ -5,6 +5,7 @@ use super::catalogue::{INTERNAL, INTERNAL_SINCE, TopicSettings};
 use super::command::{NodeReport, Rejection, RejectionKind};
 use super::compaction::{OF_COMPACTION, RECORD_BYTES, RECORD_BYTES_MAX};
 use super::record::{PROTOCOL, PROTOCOL_MIN};
+use super::tiering::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES};
 use super::topic_settings::{CLEANUP, WITH_EFFECT, kind_of};
 use duramen_model::Durability;
 use std::time::Duration;
@@ -17,7 +18,8 @@ pub const REPLICATION_MAX: u32 = 7;
 pub const REPLICAS_MAX: usize = 16;
 /// Nodes that a cluster ever had, including removed ones.
 pub const NODES_MAX: usize = 10_000;
-const LABELS_MAX: usize = 16;
+/// Labels of one node.
+pub const LABELS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 255;
 const REPLICA_LIST_BYTES_MAX: usize = 4096;
 
@@ -201,7 +203,8 @@ pub fn settings(
         let of_log = SETTINGS.iter().find(|(known, ..)| known == key);
         let of_log = of_log.map(|(_, kind, since)| (*kind, *since));
         let Some((kind, since)) = of_log.or_else(|| kind_of(key, protocol)) else {
-            let own = [&[CLEANUP, RECORD_BYTES][..], &OF_COMPACTION, &WITH_EFFECT].concat();
+            let ours = [CLEANUP, RECORD_BYTES, LOCAL_RETENTION, LOCAL_RETENTION_BYTES];
+            let own = [&ours[..], &OF_COMPACTION, &WITH_EFFECT].concat();
             let known = [topic_setting_names(), own].concat().join(", ");
             let shown: String = key.chars().filter(|c| !c.is_control()).take(40).collect();
             return Err(Rejection::invalid(format!(

@@ -7,10 +7,12 @@ mod catalogue;
 mod check;
 mod command;
 mod compaction;
+mod damage;
 mod placement;
 mod record;
 mod replay;
 mod shards;
+mod tiering;
 mod topic_settings;
 mod users;
 
@@ -20,15 +22,17 @@ pub use catalogue::{
     ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,
 };
 pub use check::{
-    UNLIMITED, is_storable, replication as check_replication, settings as check_settings,
-    topic_setting_names,
+    LABELS_MAX, UNLIMITED, is_storable, replication as check_replication,
+    settings as check_settings, topic_setting_names,
 };
 pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
+pub use damage::{DAMAGED_LABEL, damaged_label};
 pub use placement::{Liveness, controller_group, lost_without, next_step, plan};
 pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
 pub use replay::{Folded, Replay, ReplayError};
 pub use shards::{SHARDS_SINCE, Shards};
+pub use tiering::{LOCAL_RENAMED, LOCAL_RETENTION, LOCAL_RETENTION_BYTES, NO_STORE, REMOTE_STORAGE};
 pub use topic_settings::{
     CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
     has_no_effect, is_topic_only, kafka_settings, renamed,

@@ -6,6 +6,7 @@ use super::catalogue::{
 };
 use super::command::Command;
 use duramen_model::{GroupId, NodeId, ReplicaId};
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -38,12 +39,12 @@ pub fn next_step(catalogue: &Catalogue, liveness: &Liveness) -> Option<Command> 
 
 /// The steps that can be taken now, one after the other, at most `steps_max`.
 pub fn plan(catalogue: &Catalogue, liveness: &Liveness, steps_max: usize) -> Vec<Command> {
-    let mut ahead = catalogue.clone();
+    let mut ahead = Cow::Borrowed(catalogue);
     let mut steps = Vec::new();
     while steps.len() < steps_max {
         let Some(step) = next_step(&ahead, liveness) else { break };
         // A step that the catalogue rejects is not proposed: it would be planned again for ever.
-        if ahead.apply(&step).is_err() {
+        if ahead.to_mut().apply(&step).is_err() {
             break;
         }
         steps.push(step);
@@ -51,13 +52,16 @@ pub fn plan(catalogue: &Catalogue, liveness: &Liveness, steps_max: usize) -> Vec
     steps
 }
 
-/// The members that the controller's own group is to have; nodes that stay come first.
+/// The members that the controller's own group is to have; intact ones on nodes that stay come first.
 pub fn controller_group(catalogue: &Catalogue) -> Vec<ReplicaId> {
     let holds = |id: NodeId| catalogue.hosted_by(id).next().is_some();
     let leaving =
         catalogue.nodes.iter().filter(|(id, node)| node.state == NodeState::Leaving && holds(**id));
     let nodes = catalogue.active_nodes().map(|(id, _)| id).chain(leaving.map(|(id, _)| *id));
-    nodes.take(CONTROLLER_VOTERS_MAX).map(|node| ReplicaId::new(node, 1)).collect()
+    let mut members: Vec<_> =
+        nodes.take(CONTROLLER_VOTERS_MAX).map(|node| ReplicaId::new(node, 1)).collect();
+    members.sort_by_key(|member| catalogue.is_damaged(GroupId::CONTROLLER, *member));
+    members
 }
 
 /// The groups that could not go on if a node were removed now,
@@ -237,14 +241,16 @@ impl Plan<'_> {
             self.may_lead(first) && self.liveness.doubtful.contains(&first.id.node());
         if !self.can_lead(first)
             && !is_silent_for_a_moment
-            && let Some(replica) = self.successor(placement, None)
+            && let Some(replica) = self.successor(group, placement, None)
         {
             return Some(Command::PreferLeader { group: raw, replica });
         }
         // A spare replica goes first: if it is the only fast one, it must hand over to a slow one.
-        if self.is_slow(first.id)
+        let handicap = self.handicap(group, first.id);
+        if handicap > 0
             && has <= factor
-            && let Some(replica) = self.successor(placement, None).filter(|id| !self.is_slow(*id))
+            && let Some(replica) = self.successor(group, placement, None)
+            && self.handicap(group, replica) < handicap
         {
             return Some(Command::PreferLeader { group: raw, replica });
         }
@@ -269,7 +275,7 @@ impl Plan<'_> {
             return None;
         }
         if goes.id == first.id {
-            let replica = self.successor(placement, Some(goes.id))?;
+            let replica = self.successor(group, placement, Some(goes.id))?;
             return Some(Command::PreferLeader { group: raw, replica });
         }
         Some(Command::DropReplica { group: raw, replica: goes.id })
@@ -283,16 +289,23 @@ impl Plan<'_> {
         self.may_lead(replica) && self.is_alive(replica.id.node())
     }
 
-    fn is_slow(&self, replica: ReplicaId) -> bool {
+    /// How badly a replica would lead; 0 if nothing is wrong with it. Damage is worse than a slow disk.
+    fn handicap(&self, group: GroupId, replica: ReplicaId) -> u8 {
         let node = self.catalogue.nodes.get(&replica.node());
-        node.is_some_and(|node| node.labels.contains_key(SLOW_DISK_LABEL))
+        let is_slow = node.is_some_and(|node| node.labels.contains_key(SLOW_DISK_LABEL));
+        2 * u8::from(self.catalogue.is_damaged(group, replica)) + u8::from(is_slow)
     }
 
-    /// The best next leader: the member whose node leads least, and whose disk is not slow.
-    fn successor(&self, placement: &Placement, besides: Option<ReplicaId>) -> Option<ReplicaId> {
+    /// The best next leader: of the members with the least handicap, the one whose node leads least.
+    fn successor(
+        &self,
+        group: GroupId,
+        placement: &Placement,
+        besides: Option<ReplicaId>,
+    ) -> Option<ReplicaId> {
         let able = placement.staying().filter(|r| self.can_lead(r) && Some(r.id) != besides);
         able.map(|replica| replica.id)
-            .min_by_key(|id| (self.is_slow(*id), self.loads.leaders(id.node()), *id))
+            .min_by_key(|id| (self.handicap(group, *id), self.loads.leaders(id.node()), *id))
     }
 
     /// A replica on a leaving node that is no longer needed there.
@@ -325,8 +338,10 @@ impl Plan<'_> {
             let Some(first) = placement.staying().next().filter(|r| self.can_lead(r)) else {
                 continue;
             };
-            for other in
-                placement.staying().skip(1).filter(|r| self.can_lead(r) && !self.is_slow(r.id))
+            for other in placement
+                .staying()
+                .skip(1)
+                .filter(|r| self.can_lead(r) && self.handicap(group, r.id) == 0)
             {
                 let step = Command::PreferLeader { group: group.raw(), replica: other.id };
                 ways.entry(first.id.node()).or_default().entry(other.id.node()).or_insert(step);

@@ -73,6 +73,11 @@ impl FlushThread {
     }
 }
 
+impl ColdSource {
+    /// In place of a position: asks the sender to check the file.
+    pub const ARRIVED_DAMAGED: u64 = u64::MAX;
+}
+
 async fn copy(session: Arc<Session>, peers: Arc<dyn ColdPeers>, source: Arc<ColdSource>) {
     let (node, state) = (source.node, session.state());
     let outcome = copy_missing(&session, &*peers, &source).await;
@@ -145,7 +150,13 @@ async fn copy_file(
         });
         incoming = written.await?;
     }
-    blocking(session, source, move |_| incoming.finish()).await
+    let finished = blocking(session, source, move |_| incoming.finish()).await;
+    if matches!(finished, Err(Interrupted::Failed(LogError::Corrupt { .. }))) {
+        // The sender does not check what it sends. If it misses this, the next attempt tells it again.
+        let _ =
+            peers.read(source.node, source.group, file.name(), ColdSource::ARRIVED_DAMAGED).await;
+    }
+    finished
 }
 
 /// Works on the replica's directory, inside the fence and off the runtime, if the files are still wanted.

@@ -7,7 +7,7 @@ use crate::actors::log::worker::Worker;
 use crate::api::compaction::CompactionState;
 use crate::log::LogError;
 use crate::log::cold::{Change, ColdStore};
-use crate::model::with_causes;
+use crate::model::{Offset, with_causes};
 use crate::supervision::{FenceGuard, FencePass};
 use parking_lot::Mutex;
 use slog::warn;
@@ -52,9 +52,14 @@ pub(super) enum Turn {
 
 impl Session {
     /// Opens the cold files and publishes them. Blocks; call it inside the fence, after the log is open.
-    pub fn open(worker: &Worker, pass: &FencePass) -> Result<Arc<Self>, LogError> {
+    pub fn open(
+        worker: &Worker,
+        pass: &FencePass,
+        log_start: Offset,
+    ) -> Result<Arc<Self>, LogError> {
         let plan = &worker.plan;
         let store = Arc::new(ColdStore::open(Arc::clone(&plan.disk), &plan.directory)?);
+        super::tier::load_floor(plan, store.view().start_with(log_start));
         plan.published.cold().opened(Arc::clone(&store));
         let (worker, pass) = (worker.clone(), pass.clone());
         Ok(Arc::new(Self { worker, pass, store, work: Mutex::default() }))
@@ -93,6 +98,7 @@ impl Session {
 
     /// Reports a failure of `what`, which has changed nothing, and puts off the next attempt.
     pub(super) fn failed(&self, what: &str, error: &LogError) {
+        self.worker.plan.published.damage().note(error);
         let cause = with_causes(error);
         warn!(self.worker.plan.logger, "{what} failed"; "error" => &cause);
         let (state, reason) = match error {

@@ -224,7 +224,7 @@ impl ColdState {
 /// The reason for a damaged file, with what to do about it.
 pub(super) fn with_repair(damage: &str) -> String {
     format!(
-        "{damage}; the damaged records are not served, and docs/operations.md (\"A cold file is \
-         damaged\") says what to do"
+        "{damage}; the damaged records are not served, and `duramen partition repair` replaces a \
+         damaged replica"
     )
 }

@@ -38,7 +38,11 @@ impl Alerter {
         let quotas = self.metrics.limits.quotas.clone();
         let AlertSettings { hand_over_leadership, throttle_floods, .. } = self.settings;
         vec![
-            Box::new(HandOverLeadership::new(hand_over_leadership, Arc::clone(&self.control))),
+            Box::new(HandOverLeadership::new(
+                hand_over_leadership,
+                Arc::clone(&self.control),
+                Arc::clone(&self.metrics.checker),
+            )),
             Box::new(ThrottleFloods {
                 is_on: throttle_floods,
                 quotas,
@@ -57,7 +61,11 @@ impl Alerter {
                 let (sentence, advice) = (alert.sentence(), alert.advice());
                 self.log(Condition { kind, subject, sentence, advice }, alert.ended.is_some());
             }
-            let conditions = [self.metrics.groups.conditions(), self.metrics.queue.conditions()];
+            let conditions = [
+                self.metrics.groups.conditions(),
+                self.metrics.queue.conditions(),
+                self.metrics.checker.conditions(),
+            ];
             let changed = alerts.services.update(conditions.concat(), self.clock.wall());
             for ServiceAlert { condition, ended, .. } in changed {
                 self.log(condition, ended.is_some());

@@ -1,9 +1,12 @@
 //! What a node does about its alerts.
 
 use crate::api::control::ControlApi;
-use crate::cluster::{Command, NodeReport, NodeState, PROTOCOL_MIN, SLOW_DISK_LABEL};
+use crate::cluster::{
+    Command, DAMAGED_LABEL, LABELS_MAX, NodeReport, NodeState, PROTOCOL_MIN, SLOW_DISK_LABEL,
+};
 use crate::model::Clock;
 use crate::net::quota::Quotas;
+use crate::node::integrity::Checker;
 use crate::observe::alerts::{Alert, Cause};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
@@ -17,17 +20,19 @@ pub(super) trait Reaction {
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>);
 }
 
-/// Labels the node in the catalogue while its disk is slow. The controller then prefers other leaders.
+/// Labels the node in the catalogue while its disk is slow, and with its damaged replicas. The controller then
+/// prefers other leaders.
 pub(super) struct HandOverLeadership {
-    /// If not, this only removes a label from before the node's start.
+    /// If not, a slow disk gets no label, and one from before the node's start is removed.
     is_on: bool,
     control: Arc<dyn ControlApi>,
+    checker: Arc<Checker>,
     changing: JoinSet<()>,
 }
 
 impl HandOverLeadership {
-    pub fn new(is_on: bool, control: Arc<dyn ControlApi>) -> Self {
-        Self { is_on, control, changing: JoinSet::new() }
+    pub fn new(is_on: bool, control: Arc<dyn ControlApi>, checker: Arc<Checker>) -> Self {
+        Self { is_on, control, checker, changing: JoinSet::new() }
     }
 }
 
@@ -43,6 +48,13 @@ impl Reaction for HandOverLeadership {
         if let Some(alert) = alert {
             alert.reaction = "this node hands the leadership of its partitions to others".into();
             labels.insert(SLOW_DISK_LABEL.into(), "true".into());
+        }
+        labels.remove(DAMAGED_LABEL);
+        if catalogue.nodes.len() > 1 && labels.len() < LABELS_MAX {
+            labels.extend(self.checker.label().map(|replicas| (DAMAGED_LABEL.into(), replicas)));
+        }
+        if labels.contains_key(DAMAGED_LABEL) {
+            self.checker.hand_over(&catalogue);
         }
         let _ = self.changing.try_join_next();
         if labels != me.labels && self.changing.is_empty() && self.control.is_current() {

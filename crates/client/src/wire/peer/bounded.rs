@@ -163,6 +163,12 @@ impl Bounded for pb::ReadColdRequest {
     }
 }
 
+impl Bounded for pb::CheckRequest {
+    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+        at_most(bytes, COLD_BYTES_MAX)
+    }
+}
+
 impl Bounded for pb::CompactRequest {
     fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
         at_most(bytes, COLD_BYTES_MAX)
@@ -210,7 +216,7 @@ macro_rules! answers {
 
 answers!(pb::JoinResponse, pb::ChangeResponse, pb::EndsResponse);
 answers!(pb::EnlistResponse, pb::MarkResponse);
-answers!(pb::ReadColdResponse, pb::CompactResponse);
+answers!(pb::ReadColdResponse, pb::CompactResponse, pb::CheckResponse);
 
 /// The codec of `duramen.v1.Peer`, which checks messages before it decodes them.
 #[derive(Debug)]

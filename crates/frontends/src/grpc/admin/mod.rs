@@ -1,15 +1,21 @@
 //! `duramen.v1.Admin`: administers a cluster. Any node accepts these calls; the controller's leader makes the changes.
 
 mod arguments;
+mod backup;
+mod check;
 mod compaction;
 mod nodes;
+mod repair;
 mod users;
 
+pub use backup::Backups;
+
 use super::observe::{checked, from_this_machine};
-use super::{Answer, deadline, directory};
+use super::{Answer, Answers, deadline, directory};
 use crate::cluster::{self, ClusterView, named};
 use crate::compaction::CompactionApi;
 use crate::directory as services;
+use crate::integrity::IntegrityApi;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use arguments::{
@@ -27,7 +33,7 @@ use duramen_state::api::topics::LocalReplicas;
 use duramen_state::cluster::{AccessChange, Command, Outcome, PROTOCOL, ReplicaState};
 use std::sync::Arc;
 use std::time::Duration;
-use tonic::{Request, Response};
+use tonic::{Request, Response, Streaming};
 
 /// How long an answer waits until a change of access control is in force on this node.
 const IN_FORCE_MAX: Duration = Duration::from_secs(2);
@@ -57,6 +63,10 @@ pub struct AdminService {
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     /// Starts passes and reports on them; `None`: the node does not.
     pub compaction: Option<Arc<dyn CompactionApi>>,
+    /// Checks files for damage; `None`: the node does not.
+    pub integrity: Option<Arc<dyn IntegrityApi>>,
+    /// `None`: the node is a mirror.
+    pub backups: Option<Backups>,
 }
 
 impl AdminService {
@@ -102,6 +112,17 @@ impl AdminService {
 
 #[tonic::async_trait]
 impl pb::admin_server::Admin for AdminService {
+    type HoldStream = Answers<pb::HoldResponse>;
+    type ReadCutStream = Answers<pb::FetchResponse>;
+
+    async fn hold(&self, request: Request<Streaming<pb::HoldRequest>>) -> Answer<Self::HoldStream> {
+        backup::hold(self, request).await
+    }
+
+    async fn read_cut(&self, request: Request<pb::ReadCutRequest>) -> Answer<Self::ReadCutStream> {
+        backup::read_cut(self, request)
+    }
+
     async fn create_topic(
         &self,
         request: Request<pb::CreateTopicRequest>,
@@ -342,6 +363,20 @@ impl pb::admin_server::Admin for AdminService {
             self.acts.transfer(group, Some(to)).map_err(Refusal::not_now)?;
         }
         Ok(Response::new(pb::TransferLeaderResponse { leader: to.node().0 }))
+    }
+
+    async fn check_replicas(
+        &self,
+        request: Request<pb::CheckReplicasRequest>,
+    ) -> Answer<pb::ReplicaChecks> {
+        Ok(Response::new(self.check(request).await?))
+    }
+
+    async fn repair_replica(
+        &self,
+        request: Request<pb::RepairReplicaRequest>,
+    ) -> Answer<pb::RepairReplicaResponse> {
+        Ok(Response::new(self.repair(request).await?))
     }
 
     async fn finish_upgrade(

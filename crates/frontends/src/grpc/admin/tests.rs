@@ -178,6 +178,8 @@ impl Cluster {
             setting_to_store: |_, value| Ok(value.into()),
             directory: None,
             compaction: None,
+            integrity: None,
+            backups: None,
         };
         Self { service, control, acts, missed }
     }

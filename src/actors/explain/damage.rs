@@ -1,0 +1,38 @@
+//! Explains a replica whose files are damaged.
+
+use super::wording::blank;
+use super::{DamageFacts, Explanation, Facts, Reason};
+
+/// The damage of the partition with this name, if any is known.
+pub(super) fn of<'f>(name: &str, facts: &'f Facts) -> Option<&'f DamageFacts> {
+    facts.cluster.damage.iter().find(|damage| damage.partition == name)
+}
+
+pub(super) fn explained(damage: &DamageFacts, path: &str) -> Explanation {
+    let (reason, next) = match damage.is_out_of_service {
+        true => {
+            (Reason::Quarantined, "nothing, until it is repaired; other replicas go on without it")
+        }
+        false => (
+            Reason::ServiceFailing,
+            "damaged records are not served; an intact replica leads, if there is one",
+        ),
+    };
+    let (sentence, advice) = (damage.sentence.clone(), damage.advice.clone());
+    Explanation { sentence, next: next.into(), advice, ..blank(path, reason) }
+}
+
+/// Adds the damage of a partition to the reason why it is down, if it is.
+pub(super) fn with_damage(
+    down: Option<Explanation>,
+    damage: Option<&DamageFacts>,
+    path: &str,
+) -> Vec<Explanation> {
+    match (down, damage) {
+        (Some(down), Some(damage)) if damage.is_out_of_service => {
+            let advice = format!("{}; or mend the files, then: {}", damage.advice, down.advice);
+            vec![Explanation { advice, ..down }]
+        }
+        (down, damage) => down.into_iter().chain(damage.map(|it| explained(it, path))).collect(),
+    }
+}

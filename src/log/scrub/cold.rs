@@ -1,0 +1,50 @@
+//! Checks a cold file by reading all its blocks as a reader does.
+
+use super::uncached::Uncached;
+use super::{STEP_BYTES, Step, Verdict};
+use crate::log::cold::{ColdFile, ColdReader, ColdStore};
+use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
+use crate::model::Offset;
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(super) struct ColdCheck {
+    log: Arc<LogView>,
+    store: Arc<ColdStore>,
+    file: ColdFile,
+    reader: Option<ColdReader>,
+    /// The records before this offset are intact.
+    pub next: Offset,
+}
+
+impl ColdCheck {
+    pub fn new(log: &Arc<LogView>, store: &Arc<ColdStore>, name: &str) -> Option<Self> {
+        let file = *store.view().list().files.iter().find(|file| file.name() == name)?;
+        let (log, store) = (Arc::clone(log), Arc::clone(store));
+        Some(Self { log, store, file, reader: None, next: file.base })
+    }
+
+    /// Whether the file is still listed. It is removed only after it has left the list.
+    pub fn is_current(&self) -> bool {
+        self.store.view().list().files.contains(&self.file)
+    }
+
+    /// Changes nothing if it fails.
+    pub fn step(&mut self) -> Result<Step, LogError> {
+        let reader = match &mut self.reader {
+            Some(reader) => reader,
+            none => {
+                let path = self.log.directory.join(self.file.name());
+                let handle = Arc::new(Uncached::open(&*self.log.disk, &path)?);
+                none.insert(ColdReader::of_handle(handle, &path, Some(&self.file))?)
+            }
+        };
+        match reader.read(self.next, self.file.end, STEP_BYTES, ReadMode::Blocking)? {
+            Some(ReadOutcome::Chunk(chunk)) if chunk.next > self.next => {
+                self.next = chunk.next;
+                Ok(Step::Read(chunk.batches.len() as u64))
+            }
+            _ => Ok(Step::Ended(Verdict::Intact)),
+        }
+    }
+}

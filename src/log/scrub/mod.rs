@@ -1,0 +1,179 @@
+//! Checks the files of a running log for damage, in steps, from the device and not from the page cache.
+//!
+//! [`Files`] lists what a replica holds, and opens a [`FileCheck`] for one file. The caller sets the pace. A file that
+//! the log has removed or cut meanwhile is never reported. Readers pass their errors to [`Suspects`], as hints.
+
+mod cold;
+mod segment;
+mod suspects;
+mod uncached;
+
+pub use suspects::{DamageSink, Suspects};
+
+use super::cold::ColdStore;
+use super::segment::Part;
+use super::{LogError, LogView};
+use crate::model::{Offset, with_causes};
+use cold::ColdCheck;
+use rustix::io::Errno;
+use segment::SegmentCheck;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+/// About how much one step reads.
+const STEP_BYTES: usize = 1 << 20;
+
+/// The files of one replica.
+#[derive(Debug, Clone)]
+pub struct Files {
+    /// Its segments.
+    pub log: Arc<LogView>,
+    /// Its cold files.
+    pub cold: Option<Arc<ColdStore>>,
+}
+
+/// A store or a cold file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    /// Its name in the replica's directory.
+    pub name: String,
+    /// The offsets that it covers.
+    pub offsets: Range<Offset>,
+    /// How much a check reads of it.
+    pub bytes: u64,
+}
+
+/// The check of one file.
+#[derive(Debug)]
+pub struct FileCheck(Kind);
+
+#[derive(Debug)]
+enum Kind {
+    Segment(SegmentCheck),
+    Cold(ColdCheck),
+}
+
+/// The result of one step.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// So many more bytes are intact.
+    Read(u64),
+    /// The check has ended.
+    Ended(Verdict),
+}
+
+/// What a check has found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// All records match their checksums.
+    Intact,
+    /// The same, but an index was wrong. The log's next checkpoint writes it again.
+    IndexDamaged,
+    /// The records before `offset` are intact, and the next one is not.
+    Damaged {
+        /// The first offset that cannot be read.
+        offset: Offset,
+        /// What is wrong there.
+        reason: String,
+    },
+    /// The log has removed or replaced the file meanwhile.
+    Replaced,
+    /// The file cannot be read now, for a reason that says nothing about its content.
+    Unknown(String),
+}
+
+impl Files {
+    /// The replica's directory.
+    pub fn directory(&self) -> &Path {
+        &self.log.directory
+    }
+
+    /// The cold files, then the stores that are not empty, each by offset. From memory.
+    pub fn list(&self) -> Vec<Listed> {
+        let mut all = Vec::new();
+        if let Some(view) = self.cold.as_ref().map(|store| store.view()) {
+            for file in &view.list().files {
+                all.push(Listed {
+                    name: file.name(),
+                    offsets: file.base..file.end,
+                    bytes: file.bytes,
+                });
+            }
+        }
+        for segment in self.log.segments.load().iter() {
+            let (name, extent) = (Part::Store.name(segment.base), segment.extent());
+            if extent.bytes > 0 {
+                all.push(Listed { name, offsets: segment.base..extent.next, bytes: extent.bytes });
+            }
+        }
+        all
+    }
+
+    /// Prepares the check of a file; `None` if the replica does not have it. From memory.
+    pub fn check(&self, name: &str) -> Option<FileCheck> {
+        let kind = match Part::parse(name) {
+            Some((_, base)) => Kind::Segment(SegmentCheck::new(&self.log, base)?),
+            None => Kind::Cold(ColdCheck::new(&self.log, self.cold.as_ref()?, name)?),
+        };
+        Some(FileCheck(kind))
+    }
+
+    /// Drops a file's pages from the page cache, where they may be wrong although the device is right. Blocks.
+    pub fn drop_cache(&self, name: &str) {
+        let _ = self.log.disk.open(&self.directory().join(name)).and_then(|file| file.drop_cache());
+    }
+}
+
+impl FileCheck {
+    /// Checks the next part of the file. Blocks.
+    pub fn step(&mut self) -> Step {
+        // A device may fail once, and then read the same sector.
+        let error = match self.read().or_else(|_| self.read()) {
+            Ok(step) => return step,
+            Err(error) => error,
+        };
+        let offset = match &self.0 {
+            Kind::Segment(check) => check.next,
+            Kind::Cold(check) => check.next,
+        };
+        Step::Ended(match damage_in(&error) {
+            _ if !self.is_current() => Verdict::Replaced,
+            Some((_, reason)) => Verdict::Damaged { offset, reason },
+            None => Verdict::Unknown(with_causes(&error)),
+        })
+    }
+
+    /// Whether the log still has the file. A reset removes files before this shows it: ask again after one.
+    pub fn is_current(&self) -> bool {
+        match &self.0 {
+            Kind::Segment(check) => check.is_current(),
+            Kind::Cold(check) => check.is_current(),
+        }
+    }
+
+    fn read(&mut self) -> Result<Step, LogError> {
+        match &mut self.0 {
+            Kind::Segment(check) => check.step(),
+            Kind::Cold(check) => check.step(),
+        }
+    }
+}
+
+/// The file and what is wrong with it, if the error shows damage.
+fn damage_in(error: &LogError) -> Option<(&str, String)> {
+    // File systems with checksums of their own report a mismatch by one of these.
+    const OF_MEDIUM: [Errno; 3] = [Errno::IO, Errno::BADMSG, Errno::UCLEAN];
+    match error {
+        LogError::Corrupt { file, position_bytes, reason } => {
+            Some((file, format!("{reason} at byte {position_bytes}")))
+        }
+        LogError::FileMissing { file } => Some((file, "the file does not exist".into())),
+        LogError::ReadFailed { file, position_bytes, source } => {
+            let is_damage = Errno::from_io_error(source).is_some_and(|it| OF_MEDIUM.contains(&it));
+            is_damage
+                .then(|| (&**file, format!("the read at byte {position_bytes} failed: {source}")))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,142 @@
+//! Checks the frames of a segment, and compares its indexes with them.
+
+use super::uncached::Uncached;
+use super::{STEP_BYTES, Step, Verdict, damage_in};
+use crate::log::buffer::Buffer;
+use crate::log::disk::DiskFile;
+use crate::log::frame::{self, FrameFault, FrameHeader};
+use crate::log::index::IndexEntry;
+use crate::log::options::INDEX_ENTRY_BYTES;
+use crate::log::segment::{Extent, Part, Segment, TIME_MAGIC, TIME_VERSION};
+use crate::log::{LogError, LogView, seek, stable};
+use crate::model::Offset;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// A time index is far smaller. One that is longer is damaged.
+const TIMES_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Debug)]
+pub(super) struct SegmentCheck {
+    log: Arc<LogView>,
+    segment: Arc<Segment>,
+    /// What was written when the check began.
+    extent: Extent,
+    store: Option<Uncached>,
+    /// The frames that are intact, where they end, and the offset after their records.
+    frames: u64,
+    position_bytes: u64,
+    pub next: Offset,
+    has_wrong_index: bool,
+}
+
+impl SegmentCheck {
+    pub fn new(log: &Arc<LogView>, base: Offset) -> Option<Self> {
+        let segment = log.segments.load().iter().find(|segment| segment.base == base)?.clone();
+        Some(Self {
+            log: Arc::clone(log),
+            extent: segment.extent(),
+            segment,
+            store: None,
+            frames: 0,
+            position_bytes: 0,
+            next: base,
+            has_wrong_index: false,
+        })
+    }
+
+    /// Whether the log still has this segment. The writer publishes a new list before it cuts or removes one.
+    pub fn is_current(&self) -> bool {
+        self.log.segments.load().iter().any(|listed| Arc::ptr_eq(listed, &self.segment))
+    }
+
+    /// Changes nothing if it fails.
+    pub fn step(&mut self) -> Result<Step, LogError> {
+        if self.position_bytes == self.extent.bytes {
+            return Ok(Step::Ended(self.finish()));
+        }
+        let (start, first) = (self.position_bytes, self.frames);
+        let bytes = self.read_frames()?;
+        let (mut at, mut index) = (0, Vec::new());
+        while at < bytes.len() {
+            let header = match frame::verify(&bytes[at..]).and_then(|header| self.follows(header)) {
+                Ok(header) => header,
+                Err(fault) if at == 0 => return Err(self.segment.corrupt(start, fault)),
+                // The next step begins with this frame.
+                Err(_) => break,
+            };
+            // A segment's records are counted by 32 bits: see `Log::append`.
+            let relative = (header.base.0 - self.segment.base.0) as u32;
+            index.extend(IndexEntry { relative, position_bytes: self.position_bytes }.encode());
+            at += header.frame_bytes as usize;
+            self.position_bytes += header.frame_bytes;
+            (self.frames, self.next) = (self.frames + 1, header.next_offset());
+        }
+        self.has_wrong_index = self.has_wrong_index || self.index_differs(first, &index);
+        Ok(Step::Read(at as u64))
+    }
+
+    fn follows(&self, header: FrameHeader) -> Result<FrameHeader, FrameFault> {
+        let is_next = header.index == self.segment.first_index.plus(self.frames)
+            && header.base == self.next
+            && self.frames < self.extent.entries;
+        if is_next { Ok(header) } else { Err(FrameFault::Sum) }
+    }
+
+    /// The bytes of one step, and at least those of the next frame.
+    fn read_frames(&mut self) -> Result<Buffer, LogError> {
+        let (segment, start) = (&self.segment, self.position_bytes);
+        let store = match &mut self.store {
+            Some(store) => store,
+            none => none.insert(Uncached::open(&*self.log.disk, &segment.path)?),
+        };
+        let read = |count: u64| {
+            let mut bytes = Buffer::take(count as usize);
+            let outcome = store.read_at(&mut bytes, start);
+            outcome.map(|()| bytes).map_err(|source| segment.read_failed(start, source))
+        };
+        let left = self.extent.bytes - start;
+        let bytes = read(left.min(STEP_BYTES as u64))?;
+        match FrameHeader::parse(&bytes) {
+            Ok(header) if (bytes.len() as u64 + 1..=left).contains(&header.frame_bytes) => {
+                read(header.frame_bytes)
+            }
+            _ => Ok(bytes),
+        }
+    }
+
+    /// Whether the index file does not hold `expected` from entry `first` on.
+    fn index_differs(&self, first: u64, expected: &[u8]) -> bool {
+        let mut found = vec![0; expected.len()];
+        let position_bytes = first * INDEX_ENTRY_BYTES as u64;
+        match Uncached::open(&*self.log.disk, &self.segment.index.path) {
+            Ok(file) => file.read_at(&mut found, position_bytes).is_err() || found != expected,
+            // The next start rebuilds a missing index; writing to the open handle would not bring it back.
+            Err(_) => false,
+        }
+    }
+
+    /// Whether the segment has a file of times that fails its checksum.
+    fn has_damaged_times(&self) -> bool {
+        let path = Part::Time.path(&self.log.directory, self.segment.base);
+        let Ok(file) = Uncached::open(&*self.log.disk, &path) else { return false };
+        let mut bytes = vec![0; file.len().unwrap_or(0).min(TIMES_BYTES_MAX) as usize];
+        match file.read_at(&mut bytes, 0) {
+            Ok(()) => stable::decode(TIME_MAGIC, TIME_VERSION, &bytes).is_err(),
+            Err(source) => damage_in(&self.segment.read_failed(0, source)).is_some(),
+        }
+    }
+
+    /// Has the log write the indexes again that were found wrong.
+    fn finish(&self) -> Verdict {
+        let LogView { disk, directory, .. } = &*self.log;
+        let has_new_times =
+            self.has_damaged_times() && seek::times_of(&**disk, &self.segment, directory).is_ok();
+        self.segment.has_new_times.fetch_or(has_new_times, Ordering::Relaxed);
+        self.segment.suspect.fetch_or(self.has_wrong_index, Ordering::Relaxed);
+        match has_new_times || self.has_wrong_index {
+            true if self.is_current() => Verdict::IndexDamaged,
+            _ => Verdict::Intact,
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Requests for checks, and their results, from clients and between nodes.
+
+use super::{Checker, Request, Target};
+use crate::api::partition::{PartitionApi, PartitionState};
+use crate::api::topics::TopicsApi;
+use crate::frontends::integrity::IntegrityApi;
+use crate::frontends::links::NodeLinks;
+use crate::guards::tls::ClientTls;
+use crate::model::NodeId;
+use crate::node::partitions::topics::NodeTopics;
+use crate::wire::pb::duramen::v1 as pb;
+use crate::wire::peer::PeerProof;
+use futures_util::future::BoxFuture;
+use pb::peer_client::PeerClient;
+use prost::Message;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long another node may take to report on its replicas.
+const REPORT_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+pub(crate) struct NodeIntegrity {
+    checker: Arc<Checker>,
+    topics: NodeTopics,
+    links: NodeLinks,
+}
+
+impl NodeIntegrity {
+    /// `streams_max`: the calls that a node serves on one connection.
+    pub fn new(
+        checker: Arc<Checker>,
+        topics: NodeTopics,
+        tls: Option<ClientTls>,
+        proof: PeerProof,
+        streams_max: u32,
+    ) -> Self {
+        Self { checker, topics, links: NodeLinks::new(tls, proof, REPORT_MAX, streams_max) }
+    }
+
+    fn report(&self, target: &Target) -> pb::ReplicaCheck {
+        let request = self.checker.requests.lock().get(&target.key).cloned();
+        let status = target.handle.as_ref().map(PartitionApi::describe);
+        let size_bytes = status.as_ref().map_or(0, |status| status.size_bytes);
+        let (check, checked_bytes, check_error) = match request {
+            None => ("", 0, String::new()),
+            Some(Request::Waiting) => ("running", 0, String::new()),
+            Some(Request::Running { done_bytes }) => ("running", done_bytes, String::new()),
+            Some(Request::Ended(Ok(()))) => ("done", size_bytes, String::new()),
+            Some(Request::Ended(Err(why))) => ("failed", 0, why),
+        };
+        let copying = target.handle.as_ref().and_then(|handle| handle.compaction());
+        pb::ReplicaCheck {
+            group: target.key.0,
+            node: self.topics.control().node().map_or(0, |node| node.0),
+            incarnation: target.key.1,
+            serving: target.state().0 == PartitionState::Serving,
+            high_watermark: status.map_or(0, |status| status.high_watermark.0),
+            size_bytes: size_bytes.max(copying.map_or(0, |it| it.done_bytes)),
+            check: check.into(),
+            checked_bytes: checked_bytes.min(size_bytes),
+            check_error,
+            damage: self.checker.damage_of(target),
+            ..Default::default()
+        }
+    }
+
+    async fn ask(
+        &self,
+        address: &str,
+        request: pb::CheckRequest,
+    ) -> Result<pb::ReplicaChecks, String> {
+        let prepared = self.links.prepare(address, "", request).await;
+        let (link, request) = prepared.map_err(|refusal| refusal.message().to_owned())?;
+        let mut client = PeerClient::new(link.channel()).max_decoding_message_size(usize::MAX);
+        let answer = client.check(request).await.map_err(|status| status.message().to_owned())?;
+        pb::ReplicaChecks::decode(answer.into_inner().replicas).map_err(|error| error.to_string())
+    }
+}
+
+impl IntegrityApi for NodeIntegrity {
+    fn here(&self, groups: RangeInclusive<u64>, start: bool) -> Vec<pb::ReplicaCheck> {
+        let mut targets = self.checker.targets();
+        let mut requests = self.checker.requests.lock();
+        requests.retain(|key, _| targets.binary_search_by_key(key, |target| target.key).is_ok());
+        targets.retain(|target| groups.contains(&target.key.0));
+        if start {
+            requests.extend(targets.iter().map(|target| (target.key, Request::Waiting)));
+            self.checker.requested.notify_one();
+        }
+        drop(requests);
+        targets.iter().map(|target| self.report(target)).collect()
+    }
+
+    fn at(
+        &self,
+        node: NodeId,
+        groups: RangeInclusive<u64>,
+        start: bool,
+    ) -> BoxFuture<'_, Result<Vec<pb::ReplicaCheck>, String>> {
+        Box::pin(async move {
+            if self.topics.control().node() == Some(node) {
+                return Ok(self.here(groups, start));
+            }
+            let cluster_id = self.topics.control().catalogue().cluster_id.clone();
+            let (first_group, last_group) = groups.into_inner();
+            let request = pb::CheckRequest { cluster_id, first_group, last_group, start };
+            let address = self.topics.address_of(node);
+            let why = match tokio::time::timeout(REPORT_MAX, self.ask(&address, request)).await {
+                Ok(Ok(answer)) => return Ok(answer.replicas),
+                Ok(Err(why)) => why,
+                Err(_) => "no answer in time".into(),
+            };
+            // The next call opens a new connection, because this one may be broken without a sign.
+            self.links.forget(&address);
+            Err(format!("node {node} at {address} cannot be asked: {why}"))
+        })
+    }
+}

@@ -1,0 +1,240 @@
+//! Finds damage in the files of this node's replicas, and keeps what was found until it is repaired.
+//!
+//! One task does three things side by side: the slow rounds over all files, the checks that clients request, and those
+//! of files in which a reader has met an error. It holds a thread only while it reads.
+
+mod api;
+mod reading;
+mod record;
+mod report;
+mod rounds;
+
+pub(super) use api::NodeIntegrity;
+
+use super::partitions::partition::PartitionContext;
+use super::partitions::{LocalReplica, Registry};
+use super::task;
+use crate::actors::handle::PartitionHandle;
+use crate::actors::log::RunRetention;
+use crate::api::partition::PartitionState;
+use crate::log::disk::Disk;
+use crate::log::scrub::{Files, Suspects};
+use crate::model::{Clock, GroupId};
+use crate::observe::metrics::Counter;
+use crate::ops::settings::CheckSettings;
+use crate::supervision::Supervisor;
+use parking_lot::Mutex;
+use record::Record;
+use slog::{Logger, o};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// The pause after suspected files were checked. Readers may repeat an error as fast as they like.
+const SUSPECTS_PAUSE: Duration = Duration::from_millis(500);
+
+/// The raw number of a group, and the incarnation of its replica on this node.
+type Key = (u64, u32);
+
+/// One for each node.
+#[derive(Debug)]
+pub(crate) struct Checker {
+    partitions: Registry,
+    controller: Arc<OnceLock<PartitionHandle>>,
+    suspects: Arc<Suspects>,
+    settings: CheckSettings,
+    disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
+    logger: Logger,
+    /// Where the record is kept.
+    path: PathBuf,
+    record: Mutex<Record>,
+    /// Held while the record is written.
+    saving: Arc<tokio::sync::Mutex<()>>,
+    /// At most one for each replica.
+    requests: Mutex<BTreeMap<Key, Request>>,
+    requested: Notify,
+    read_bytes: Counter,
+}
+
+/// A client's request for a check of one replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Request {
+    Waiting,
+    Running {
+        done_bytes: u64,
+    },
+    /// With the reason if some files could not be read.
+    Ended(Result<(), String>),
+}
+
+/// A replica on this node.
+#[derive(Debug, Clone)]
+struct Target {
+    key: Key,
+    handle: Option<PartitionHandle>,
+    /// `None` for the controller's.
+    local: Option<Arc<LocalReplica>>,
+}
+
+impl Target {
+    fn of(local: Arc<LocalReplica>) -> Self {
+        let key = (local.plan.group.raw(), local.plan.me.incarnation());
+        let handle = local.started().map(|started| started.handle.clone());
+        Self { key, handle, local: Some(local) }
+    }
+
+    /// As users name it.
+    fn name(&self) -> String {
+        self.local.as_ref().map_or_else(|| "controller".into(), |local| local.plan.name())
+    }
+
+    fn state(&self) -> (PartitionState, String) {
+        match (&self.local, &self.handle) {
+            (Some(local), _) => local.state(),
+            (None, Some(handle)) => handle.state(),
+            (None, None) => (PartitionState::Stopped, String::new()),
+        }
+    }
+
+    /// `None` until its log was opened.
+    fn files(&self) -> Option<Files> {
+        let published = self.handle.as_ref()?.published();
+        Some(Files { log: published.view()?, cold: published.cold().store() })
+    }
+
+    /// Asks for a checkpoint. If that is refused, the one after the next write does the same.
+    fn checkpoint(&self) {
+        if let Some(started) = self.local.as_ref().and_then(|local| local.started()) {
+            let _ = started.log.tell(RunRetention);
+        }
+    }
+}
+
+impl Checker {
+    /// Reads what earlier checks have found, and puts the task below `root`. Blocks.
+    pub fn spawn(
+        root: &Supervisor,
+        context: &PartitionContext,
+        partitions: Registry,
+        controller: Arc<OnceLock<PartitionHandle>>,
+    ) -> Arc<Self> {
+        let path = context.settings.data_dir.join(record::NAME);
+        let logger = context.logger.new(o!("actor" => "node/check"));
+        let checker = Arc::new(Self {
+            partitions,
+            controller,
+            suspects: Arc::clone(&context.suspects),
+            settings: context.settings.check.clone(),
+            disk: Arc::clone(&context.disk),
+            clock: Arc::clone(&context.clock),
+            record: Mutex::new(Record::load(&*context.disk, &path, &logger)),
+            logger,
+            path,
+            saving: Arc::default(),
+            requests: Mutex::default(),
+            requested: Notify::new(),
+            read_bytes: Counter::default(),
+        });
+        let own = Arc::clone(&checker);
+        task::spawn(root, "check", move || {
+            let checker = Arc::clone(&own);
+            async move {
+                tokio::join!(checker.run_rounds(), checker.run_requests(), checker.run_suspects());
+            }
+        });
+        checker
+    }
+
+    /// All replicas, by group.
+    fn targets(&self) -> Vec<Target> {
+        let partitions = self.partitions.all().into_iter().map(|(_, _, local)| Target::of(local));
+        let mut all: Vec<Target> = self.controller_target().into_iter().chain(partitions).collect();
+        all.sort_unstable_by_key(|target| target.key);
+        all
+    }
+
+    fn controller_target(&self) -> Option<Target> {
+        let handle = Some(self.controller.get()?.clone());
+        // The controller's replicas all have the first incarnation.
+        Some(Target { key: (GroupId::CONTROLLER.raw(), 1), handle, local: None })
+    }
+
+    /// The same replica as it runs now, which is another after a change of settings; `None` if it has left the node.
+    fn current(&self, target: &Target) -> Option<Target> {
+        let Some((topic, partition)) = target.local.as_ref().and_then(|it| it.plan.place.as_ref())
+        else {
+            return self.controller_target();
+        };
+        let now = Target::of(self.partitions.local(topic.as_str(), *partition)?);
+        (now.key == target.key).then_some(now)
+    }
+
+    async fn run_requests(&self) {
+        // After a restart of this task, the check that it was running begins again.
+        for request in self.requests.lock().values_mut() {
+            if matches!(request, Request::Running { .. }) {
+                *request = Request::Waiting;
+            }
+        }
+        loop {
+            if self.requests.lock().values().any(|request| *request == Request::Waiting) {
+                for target in self.targets() {
+                    self.serve_request(&target).await;
+                }
+            }
+            self.requested.notified().await;
+        }
+    }
+
+    async fn serve_request(&self, target: &Target) {
+        match self.requests.lock().get_mut(&target.key) {
+            Some(request @ Request::Waiting) => *request = Request::Running { done_bytes: 0 },
+            _ => return,
+        }
+        let count = |bytes| {
+            if let Some(Request::Running { done_bytes }) = self.requests.lock().get_mut(&target.key)
+            {
+                *done_bytes += bytes;
+            }
+        };
+        let outcome = self.check_replica(target, &count).await;
+        // A request that came meanwhile gets a check of its own.
+        if let Some(request @ Request::Running { .. }) = self.requests.lock().get_mut(&target.key) {
+            *request = Request::Ended(outcome);
+        }
+    }
+
+    /// Checks all files. Fails with the first that could not be read.
+    async fn check_replica(&self, target: &Target, count: &dyn Fn(u64)) -> Result<(), String> {
+        let (mut outcome, rate) = (Ok(()), self.settings.urgent_bytes_per_second);
+        for file in self.files_of(target).await?.map(|files| files.list()).unwrap_or_default() {
+            outcome = outcome.and(self.check_file(target, &file, rate, count).await);
+        }
+        outcome
+    }
+
+    async fn run_suspects(&self) {
+        loop {
+            let paths = self.suspects.take().await;
+            for target in self.targets() {
+                let Some(files) = target.files() else { continue };
+                for path in paths.iter().filter(|path| path.parent() == Some(files.directory())) {
+                    let listed = files.list().into_iter().find(|file| path.ends_with(&file.name));
+                    let is_new = |name: &str| !self.record.lock().has(target.key, name);
+                    let Some(file) = listed.filter(|file| is_new(&file.name)) else { continue };
+                    let rate = self.settings.urgent_bytes_per_second;
+                    if self.check_file(&target, &file, rate, &|_| {}).await.is_ok()
+                        && is_new(&file.name)
+                    {
+                        let files = files.clone();
+                        task::blocking(move || files.drop_cache(&file.name)).await;
+                    }
+                }
+            }
+            tokio::time::sleep(SUSPECTS_PAUSE).await;
+        }
+    }
+}

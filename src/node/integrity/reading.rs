@@ -1,0 +1,128 @@
+//! Reads one file at a given rate, and notes the verdict.
+
+use super::record::Finding;
+use super::{Checker, Target};
+use crate::api::partition::PartitionState;
+use crate::log::scrub::{FileCheck, Files, Listed, Step, Verdict};
+use crate::node::task::blocking;
+use crate::ops::settings::ByteSize;
+use futures_util::future::LocalBoxFuture;
+use slog::{error, info, warn};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Each step counts as at least this much, which bounds the reads a second where files are small.
+const STEP_BYTES_MIN: u64 = 32 << 10;
+/// How often a check begins again because the log has replaced the file.
+const ATTEMPTS_MAX: u32 = 3;
+/// How often, and how many times, to look whether a replica has finished its recovery.
+const RECOVERY_LOOKS: (Duration, u32) = (Duration::from_millis(200), 3000);
+
+impl Checker {
+    /// The files of a replica, once it is not being recovered. `None` if there is nothing to read: it has left the
+    /// node, or its start failed, which is reported as it is.
+    pub(super) async fn files_of(&self, target: &Target) -> Result<Option<Files>, String> {
+        let (pause, looks) = RECOVERY_LOOKS;
+        for _ in 0..looks {
+            let Some(target) = self.current(target) else { return Ok(None) };
+            if is_steady(&target) {
+                return Ok(target.files());
+            }
+            tokio::time::sleep(pause).await;
+        }
+        Err("its log is not open".into())
+    }
+
+    /// Checks a file, if the replica still has it. `count` gets the bytes of each step. Fails if it is not known
+    /// whether the file is intact.
+    pub(super) fn check_file<'a>(
+        &'a self,
+        target: &'a Target,
+        file: &'a Listed,
+        rate: ByteSize,
+        count: &'a dyn Fn(u64),
+    ) -> LocalBoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            for _ in 0..ATTEMPTS_MAX {
+                let Some(files) = self.files_of(target).await? else { return Ok(()) };
+                let Some(check) = files.check(&file.name) else { return Ok(()) };
+                let (verdict, check) = self.read(check, rate, count).await;
+                // A recovery may have changed the files without the view from before it knowing.
+                let now = self.current(target).filter(is_steady);
+                let is_same =
+                    |now: &Target| now.files().is_some_and(|it| Arc::ptr_eq(&it.log, &files.log));
+                let Some(now) = now.filter(is_same) else { continue };
+                let found = match verdict {
+                    Verdict::Replaced => continue,
+                    Verdict::Damaged { .. } if !check.is_current() => continue,
+                    Verdict::Unknown(why) => return Err(why),
+                    Verdict::Intact => None,
+                    Verdict::IndexDamaged => {
+                        warn!(self.logger, "an index was damaged, and is written again";
+                            "partition" => now.name(), "file" => &file.name);
+                        now.checkpoint();
+                        None
+                    }
+                    Verdict::Damaged { offset, reason } => {
+                        let (name, end) = (file.name.clone(), file.offsets.end.max(offset));
+                        Some(Finding { replica: now.key, name, offset, end, reason })
+                    }
+                };
+                self.note(&now, &file.name, found).await;
+                return Ok(());
+            }
+            Err(format!("{} kept changing while it was read", file.name))
+        })
+    }
+
+    async fn read(
+        &self,
+        mut check: FileCheck,
+        rate: ByteSize,
+        count: &dyn Fn(u64),
+    ) -> (Verdict, FileCheck) {
+        loop {
+            let began = self.clock.monotonic();
+            let step;
+            (step, check) = blocking(move || (check.step(), check)).await;
+            let bytes = match step {
+                Step::Read(bytes) => bytes,
+                Step::Ended(verdict) => return (verdict, check),
+            };
+            self.read_bytes.add(bytes);
+            count(bytes);
+            let due =
+                Duration::from_secs_f64(bytes.max(STEP_BYTES_MIN) as f64 / rate.bytes() as f64);
+            let took = self.clock.monotonic().saturating_sub(began);
+            tokio::time::sleep(due.saturating_sub(took)).await;
+        }
+    }
+
+    /// Replaces what was known of a file.
+    async fn note(&self, target: &Target, file: &str, found: Option<Finding>) {
+        if !self.record.lock().set(target.key, file, found.clone()) {
+            return;
+        }
+        match found {
+            Some(Finding { offset, reason, .. }) => {
+                error!(self.logger, "a file is damaged"; "partition" => target.name(), "file" => file,
+                    "offset" => offset.0, "reason" => reason);
+            }
+            None => {
+                info!(self.logger, "a damaged file is intact again"; "partition" => target.name(),
+                    "file" => file);
+            }
+        }
+        self.save().await;
+    }
+}
+
+/// Whether neither a recovery nor a reset changes the replica's files now.
+fn is_steady(target: &Target) -> bool {
+    match target.state().0 {
+        PartitionState::Serving => {
+            !target.handle.as_ref().is_some_and(|handle| handle.published().cold().is_installing())
+        }
+        state => state == PartitionState::Quarantined,
+    }
+}

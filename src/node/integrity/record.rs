@@ -1,0 +1,103 @@
+//! What a node remembers of its checks across restarts: how far the round is, and the damage that was found.
+
+use super::{Checker, Key};
+use crate::log::disk::Disk;
+use crate::log::{LogError, stable};
+use crate::model::{Offset, with_causes};
+use crate::node::task::blocking;
+use serde::{Deserialize, Serialize};
+use slog::{Logger, warn};
+use std::path::Path;
+use std::sync::Arc;
+
+/// The file in the data directory. It holds JSON, in the layout of [`stable`].
+pub(super) const NAME: &str = "checks";
+const MAGIC: [u8; 4] = *b"DRck";
+const VERSION: u32 = 1;
+/// Damaged files that are kept of one replica. Its repair replaces the others too.
+const FINDINGS_MAX: usize = 32;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    /// When the latest round began (unit: milliseconds of the wall clock); 0 if none has.
+    pub began_ms: i64,
+    /// When a round last ended that could read all files; 0 if none has.
+    pub finished_ms: i64,
+    /// Set while a round is under way.
+    pub cursor: Option<Cursor>,
+    pub findings: Vec<Finding>,
+}
+
+/// A round has checked the groups before `group`, and that group's files that end at or before `offset`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Cursor {
+    pub group: u64,
+    pub offset: Offset,
+    /// Whether some file could not be read.
+    pub has_skipped: bool,
+}
+
+/// The first damage in a file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Finding {
+    pub replica: Key,
+    /// The file's name in the replica's directory.
+    pub name: String,
+    /// The first offset that cannot be read.
+    pub offset: Offset,
+    /// Where the file ends.
+    pub end: Offset,
+    pub reason: String,
+}
+
+impl Record {
+    /// If the file cannot be read, the result is empty, so a round is due and finds the damage again. Blocks.
+    pub fn load(disk: &dyn Disk, path: &Path, logger: &Logger) -> Self {
+        let loaded = match stable::read(disk, path, MAGIC, VERSION) {
+            Ok((_, bytes)) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
+            Err(LogError::FileMissing { .. }) => Ok(Self::default()),
+            Err(error) => Err(with_causes(&error)),
+        };
+        loaded.unwrap_or_else(|error| {
+            warn!(logger, "the results of earlier checks are lost"; "error" => error);
+            Self::default()
+        })
+    }
+
+    pub fn has(&self, replica: Key, file: &str) -> bool {
+        self.findings.iter().any(|known| known.replica == replica && known.name == file)
+    }
+
+    /// Sets or clears the finding of a file. Returns whether that has changed anything.
+    pub fn set(&mut self, replica: Key, file: &str, found: Option<Finding>) -> bool {
+        if self.has(replica, file) == found.is_some() {
+            return false;
+        }
+        self.findings.retain(|known| known.replica != replica || known.name != file);
+        if self.findings.iter().filter(|known| known.replica == replica).count() == FINDINGS_MAX {
+            // The oldest goes, because its file may be gone.
+            let oldest = self.findings.iter().position(|known| known.replica == replica);
+            self.findings.remove(oldest.expect("they were counted"));
+        }
+        self.findings.extend(found);
+        true
+    }
+}
+
+impl Checker {
+    /// Writes the record. If that fails, it stays in memory, and the next write has it too.
+    pub(super) async fn save(&self) {
+        let (disk, path, saving) =
+            (Arc::clone(&self.disk), self.path.clone(), Arc::clone(&self.saving));
+        // Taken before the record is read, so that an older one never replaces a newer one.
+        let turn = saving.lock_owned().await;
+        let bytes = serde_json::to_vec(&*self.record.lock()).expect("plain values");
+        let written = blocking(move || {
+            let _turn = turn;
+            stable::write(&*disk, &path, MAGIC, VERSION, &bytes)
+        });
+        if let Err(error) = written.await {
+            warn!(self.logger, "the results of checks were not saved"; "error" => with_causes(&error));
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The damage that is known now, for `explain`, alerts, metrics and the choice of leaders. Reads no file.
+
+use super::{Checker, Target};
+use crate::actors::explain::DamageFacts;
+use crate::api::partition::PartitionState;
+use crate::cluster::{Catalogue, Placement, damaged_label};
+use crate::model::{GroupId, ReplicaId};
+use crate::observe::alerts::{Condition, DAMAGE};
+use crate::observe::metrics::Snapshot;
+use crate::observe::metrics::catalogue as of;
+use crate::wire::pb::duramen::v1 as pb;
+
+/// So many files are named in one sentence.
+const NAMED_MAX: usize = 3;
+
+impl Checker {
+    /// The damaged files that a replica still has. One entry without a file if its start has failed.
+    pub(super) fn damage_of(&self, target: &Target) -> Vec<pb::DamagedFile> {
+        let files = target.files();
+        if files.is_none()
+            && let (PartitionState::Quarantined, reason) = target.state()
+        {
+            return vec![pb::DamagedFile { reason, ..Default::default() }];
+        }
+        let record = self.record.lock();
+        let found = record.findings.iter().filter(|finding| finding.replica == target.key);
+        let found =
+            found.filter(|it| files.as_ref().is_none_or(|all| all.check(&it.name).is_some()));
+        let directory = files.as_ref().map_or("".as_ref(), |files| files.directory());
+        let found = found.map(|finding| pb::DamagedFile {
+            file: directory.join(&finding.name).display().to_string(),
+            offset: finding.offset.0,
+            end_offset: finding.end.0,
+            reason: finding.reason.clone(),
+        });
+        found.collect()
+    }
+
+    fn damaged(&self) -> Vec<(Target, Vec<pb::DamagedFile>)> {
+        let partitions = self.partitions.all().into_iter().map(|(_, _, local)| Target::of(local));
+        let all = self.controller_target().into_iter().chain(partitions);
+        let all = all.map(|target| (self.damage_of(&target), target));
+        all.filter(|(damage, _)| !damage.is_empty())
+            .map(|(damage, target)| (target, damage))
+            .collect()
+    }
+
+    /// One for each damaged replica.
+    pub fn facts(&self) -> Vec<DamageFacts> {
+        let facts = |(target, damage): (Target, Vec<pb::DamagedFile>)| {
+            let partition = target.name();
+            let advice = match target.local {
+                Some(_) => format!("duramen partition repair {partition}"),
+                None => {
+                    "replace this node: start a new one with --join, then `duramen node leave` \
+                         for this one; a single node needs a backup (`duramen restore`)"
+                        .into()
+                }
+            };
+            let is_out_of_service = damage[0].file.is_empty();
+            DamageFacts {
+                sentence: sentence(&partition, &damage),
+                partition,
+                advice,
+                is_out_of_service,
+            }
+        };
+        self.damaged().into_iter().map(facts).collect()
+    }
+
+    pub fn conditions(&self) -> Vec<Condition> {
+        let condition = |DamageFacts { partition, sentence, advice, .. }| Condition {
+            kind: DAMAGE,
+            subject: partition,
+            sentence,
+            advice,
+        };
+        self.facts().into_iter().map(condition).collect()
+    }
+
+    /// The value of the node's label that names its damaged replicas; `None` if there are none.
+    pub fn label(&self) -> Option<String> {
+        let damaged = self.damaged();
+        let replicas =
+            damaged.iter().filter_map(|(Target { key: (group, incarnation), .. }, _)| {
+                Some((GroupId::from_raw(*group)?, *incarnation))
+            });
+        damaged_label(&replicas.collect::<Vec<_>>())
+    }
+
+    /// Has damaged leaders hand over, once the controller prefers another replica. By themselves they would wait until
+    /// that one has caught up, which it cannot if it needs the damaged records.
+    pub fn hand_over(&self, catalogue: &Catalogue) {
+        for (Target { handle, local, .. }, _) in self.damaged() {
+            let (Some(handle), Some(local)) = (handle, local) else { continue };
+            let (group, me) = (local.plan.group, local.plan.me);
+            let wanted = catalogue.placement(group).map(Placement::wanted).unwrap_or_default();
+            let progress = &handle.published().replica().progress;
+            let may_lead = |other: &&ReplicaId| {
+                !catalogue.is_damaged(group, **other)
+                    && progress
+                        .iter()
+                        .any(|it| it.replica == **other && it.lag == 0 && !it.is_learner)
+            };
+            if wanted.first() != Some(&me)
+                && let Some(to) = wanted.iter().filter(|other| **other != me).find(may_lead)
+            {
+                handle.hand_over(*to);
+            }
+        }
+    }
+
+    pub fn measure(&self, snapshot: &mut Snapshot) {
+        let files: usize = self.damaged().iter().map(|(_, damage)| damage.len()).sum();
+        snapshot.number(&of::DAMAGED_FILES, &[], files as f64);
+        snapshot.counter(&of::CHECKED_BYTES, &[], &self.read_bytes);
+        snapshot.number(&of::CHECK_FINISHED, &[], self.record.lock().finished_ms as f64 / 1000.0);
+    }
+}
+
+fn sentence(partition: &str, damage: &[pb::DamagedFile]) -> String {
+    let named = damage.iter().take(NAMED_MAX).map(|one| match &*one.file {
+        "" => format!("it is out of service since the node's start: {}", one.reason),
+        file => format!(
+            "{file} cannot be read at offset {} (the file ends at {}): {}",
+            one.offset, one.end_offset, one.reason
+        ),
+    });
+    let mut named: Vec<String> = named.collect();
+    if damage.len() > NAMED_MAX {
+        named.push(format!("{} more files", damage.len() - NAMED_MAX));
+    }
+    format!("this node's replica of {partition} is damaged: {}", named.join("; "))
+}

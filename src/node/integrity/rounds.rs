@@ -1,0 +1,116 @@
+//! The background check: one round over all files in each `check.interval`, resumed after a restart.
+
+use super::record::{Cursor, Record};
+use super::{Checker, Target};
+use crate::log::scrub::Listed;
+use crate::model::{Offset, Timestamp};
+use slog::{info, warn};
+use std::time::Duration;
+
+/// A node that has just started leaves its disk to recovery and to catching up.
+const START_PAUSE: Duration = Duration::from_secs(60);
+/// The cursor is saved after a file, if the last time is longer ago than this.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+
+impl Checker {
+    pub(super) async fn run_rounds(&self) {
+        let Some(interval) = self.settings.interval else { return };
+        let mut least = START_PAUSE.min(interval);
+        loop {
+            let wait = until_due(&self.record.lock(), interval, self.clock.wall());
+            tokio::time::sleep(wait.max(std::mem::take(&mut least))).await;
+            self.round().await;
+        }
+    }
+
+    async fn round(&self) {
+        let mut cursor = {
+            let mut record = self.record.lock();
+            if record.cursor.is_none() {
+                record.began_ms = self.clock.wall().0;
+            }
+            *record.cursor.get_or_insert_default()
+        };
+        let (resumed, mut saved_at) = (cursor, self.clock.monotonic());
+        for target in self.targets().iter().filter(|target| target.key.0 >= resumed.group) {
+            let files = self.files_of(target).await.unwrap_or_else(|why| {
+                self.skip(target, &why, &mut cursor);
+                None
+            });
+            let mut files = files.map(|files| files.list()).unwrap_or_default();
+            files.retain(|file| is_ahead(resumed, target.key.0, file));
+            for file in files {
+                let rate = self.settings.bytes_per_second;
+                if let Err(why) = self.check_file(target, &file, rate, &|_| {}).await {
+                    self.skip(target, &why, &mut cursor);
+                }
+                (cursor.group, cursor.offset) = (target.key.0, file.offsets.end);
+                self.record.lock().cursor = Some(cursor);
+                if self.clock.monotonic().saturating_sub(saved_at) >= SAVE_INTERVAL {
+                    self.save().await;
+                    saved_at = self.clock.monotonic();
+                }
+            }
+        }
+        self.end_round(cursor.has_skipped);
+        self.save().await;
+    }
+
+    fn skip(&self, target: &Target, why: &str, cursor: &mut Cursor) {
+        warn!(self.logger, "files were not checked"; "partition" => target.name(), "reason" => why);
+        cursor.has_skipped = true;
+    }
+
+    fn end_round(&self, has_skipped: bool) {
+        let targets = self.targets();
+        let mut record = self.record.lock();
+        // Findings about replicas and files that are gone are no longer shown, and are forgotten here.
+        record.findings.retain(|finding| {
+            let at = targets.binary_search_by_key(&finding.replica, |target| target.key);
+            at.is_ok_and(|at| {
+                targets[at].files().is_none_or(|it| it.check(&finding.name).is_some())
+            })
+        });
+        record.cursor = None;
+        if !has_skipped {
+            record.finished_ms = self.clock.wall().0;
+        }
+        let damaged = record.findings.len();
+        drop(record);
+        info!(self.logger, "a round of checks has ended"; "damaged_files" => damaged);
+    }
+}
+
+/// The time until the next round. A wall clock that was set back makes it no longer than `interval`.
+fn until_due(record: &Record, interval: Duration, now: Timestamp) -> Duration {
+    if record.cursor.is_some() || record.began_ms == 0 {
+        return Duration::ZERO;
+    }
+    let since_ms = u64::try_from(now.0.saturating_sub(record.began_ms)).unwrap_or(0);
+    interval.saturating_sub(Duration::from_millis(since_ms))
+}
+
+/// Whether a round that was resumed at `cursor` has yet to check this file of `group`.
+fn is_ahead(cursor: Cursor, group: u64, file: &Listed) -> bool {
+    group > cursor.group || cursor.offset == Offset(0) || file.offsets.end > cursor.offset
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_neither_puts_off_a_round_nor_begins_it_again() {
+        let (second, now) = (Duration::from_secs(1), Timestamp(100_000));
+        let due = |began_ms, cursor| {
+            until_due(&Record { began_ms, cursor, ..Record::default() }, 10 * second, now).as_secs()
+        };
+        let cursor = Cursor { group: 7, offset: Offset(20), has_skipped: false };
+        assert_eq!([due(0, None), due(97_000, None), due(50_000, None)], [0, 7, 0]);
+        assert_eq!(due(900_000, None), 10, "the clock was set back");
+        assert_eq!(due(97_000, Some(cursor)), 0);
+        let file = |end| Listed { name: String::new(), offsets: Offset(0)..Offset(end), bytes: 1 };
+        assert!(!is_ahead(cursor, 7, &file(20)));
+        assert!(is_ahead(cursor, 7, &file(21)) && is_ahead(cursor, 8, &file(1)));
+    }
+}
