@@ -1,4 +1,4 @@
-//! The actor that hosts a front end: gRPC on the shard, HTTP on the control thread. It owns the
+//! The actor that hosts a front end: gRPC on shard 0, HTTP on the control thread. It owns the
 //! front end's lifetime, the protocol owns everything else.
 //!
 //! The listening socket outlives the actor, so a restart loses no client in its backlog. A panic in a connection

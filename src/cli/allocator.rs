@@ -13,6 +13,7 @@ mod here {
     const KEPT_BYTES_MAX: libc::c_int = 4 << 20;
     /// glibc creates up to eight heaps (arenas) for each processor, and threads cannot use free memory
     /// of another heap. One arena for this many processors is enough for what is allocated here.
+    /// That makes as many arenas as a node has shards by default.
     const PROCESSORS_PER_ARENA: usize = 2;
     /// The most arenas on any machine.
     const ARENAS_MAX: usize = 64;

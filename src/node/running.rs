@@ -1,7 +1,7 @@
 //! The API of a running node: its parts, its state, and its shutdown.
 
-use super::partitions::Partitions;
 use super::partitions::partition::Partition;
+use super::partitions::{Partitions, journal};
 use super::ports::readiness::CATALOGUE_PATIENCE;
 use super::{CLOSE_GRACE, ClusterView, Node};
 use crate::actors::handle::PartitionHandle;
@@ -122,7 +122,7 @@ impl Node {
         &self.crashes
     }
 
-    /// The threads of its shard, including abandoned ones.
+    /// The threads of its shards, including abandoned ones.
     pub fn shard_threads(&self) -> ShardThreads {
         self.shard_threads.clone()
     }
@@ -208,6 +208,10 @@ impl Node {
         };
         if !comes_true(grace, are_closed).await {
             warn!(self.logger, "a log was not closed in time; it will be recovered");
+        }
+        let closed = journal::close(&self.partitions, &self.logger);
+        if tokio::time::timeout(CLOSE_GRACE, closed).await.is_err() {
+            warn!(self.logger, "the journal was not closed in time; the next start reads it");
         }
         if !comes_true(CLOSE_GRACE, || self.crashes.is_idle()).await {
             warn!(self.logger, "the last crash report was not written in time");

@@ -36,6 +36,7 @@ impl TestNodeBuilder {
         settings.http.addr = (Ipv4Addr::LOCALHOST, 0).into();
         settings.gossip.addr = (Ipv4Addr::LOCALHOST, 0).into();
         settings.kafka.addr = KafkaAddr::At((Ipv4Addr::LOCALHOST, 0).into());
+        settings.node.shards = Some(shards());
         settings.shutdown.grace = Duration::from_secs(2);
         Self {
             settings,
@@ -184,4 +185,11 @@ fn with_free_ports(settings: &Settings) -> (Settings, Vec<u16>) {
         }
     }
     (settings, ports)
+}
+
+/// One shard, so that a test runs the same on every machine, unless `DURAMEN_NODE_SHARDS` says otherwise.
+fn shards() -> u32 {
+    let Ok(text) = std::env::var("DURAMEN_NODE_SHARDS") else { return 1 };
+    let count = text.trim().parse();
+    count.unwrap_or_else(|_| panic!("DURAMEN_NODE_SHARDS=\"{text}\" is no number; try 3"))
 }

@@ -29,7 +29,7 @@ pub enum Leak {
         /// Its name.
         name: &'static str,
     },
-    /// Threads of the shard are still running, with their tasks.
+    /// Threads of the shards are still running, with their tasks.
     Threads {
         /// How many.
         count: usize,
@@ -114,7 +114,7 @@ impl Remains {
         }
     }
 
-    /// The threads of the shard and of the log that are still running.
+    /// The threads of the shards and of the log that are still running.
     pub(super) fn threads(&self) -> Vec<Leak> {
         let mut leaks = Vec::new();
         match self.shard.alive() {

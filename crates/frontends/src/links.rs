@@ -3,6 +3,7 @@
 //! open calls need. Forwarded appends are dialled the same way, but stay outside the pool, so that their bulk does not
 //! delay small calls.
 
+use crate::net::per_shard::PerShard;
 use crate::refusal::Refusal;
 use duramen_client::wire::dial;
 use duramen_client::wire::peer::PeerProof;
@@ -50,7 +51,7 @@ pub struct NodeLinks(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    channels: Mutex<BTreeMap<String, Vec<Connection>>>,
+    channels: PerShard<Mutex<BTreeMap<String, Vec<Connection>>>>,
     dialer: Dialer,
     /// How long a node may take to answer.
     answer_max: Duration,
@@ -106,7 +107,7 @@ impl NodeLinks {
         // Half, because the other node counts a cancelled call a little longer.
         let calls_per_connection = (streams_max / 2).clamp(1, CALLS_PER_CONNECTION_MAX) as usize;
         Self(Arc::new(Inner {
-            channels: Mutex::default(),
+            channels: PerShard::default(),
             dialer: Dialer { tls, proof },
             answer_max,
             calls_per_connection,
@@ -129,7 +130,7 @@ impl NodeLinks {
 
     /// Closes the connections to a node once their calls are over; the next call opens another.
     pub fn forget(&self, address: &str) {
-        self.0.channels.lock().remove(address);
+        self.0.channels.get().lock().remove(address);
     }
 
     async fn call(&self, address: &str) -> Result<LinkCall, Refusal> {
@@ -142,7 +143,8 @@ impl NodeLinks {
     }
 
     fn connection_with_room(&self, address: &str) -> Connection {
-        let mut channels = self.0.channels.lock();
+        let channels = self.0.channels.get();
+        let mut channels = channels.lock();
         let has_room =
             |known: &&Connection| Arc::strong_count(known) <= self.0.calls_per_connection;
         if let Some(known) = channels.get(address).and_then(|all| all.iter().find(has_room)) {

@@ -6,7 +6,8 @@ use duramen_model::Clock;
 use duramen_observe::TappedMessage;
 use duramen_observe::alerts::{Alert, Condition, ServiceAlert};
 use duramen_state::api::observe::{
-    Acted, Explanation, LogLevels, ObserveApi, PartReport, Subject, TreeReport,
+    Acted, Explanation, LogLevels, ObserveApi, PartReport, ShardReport, ShardsReport, Subject,
+    TreeReport,
 };
 use duramen_state::api::plugins::PluginStatus;
 use duramen_state::api::readiness::NodeInfo;
@@ -47,7 +48,8 @@ pub fn plugin(status: PluginStatus) -> pb::PluginStatus {
 }
 
 /// The supervisor tree of a node.
-pub fn tree(report: TreeReport, node: &NodeInfo) -> pb::TreeResponse {
+pub fn tree(report: TreeReport, shards: &ShardsReport, node: &NodeInfo) -> pb::TreeResponse {
+    let place = |part: PartReport| place(shards.actors.get(&part.path).copied(), part);
     pb::TreeResponse {
         node_id: node.node_id.clone(),
         version: node.version.clone(),
@@ -56,10 +58,27 @@ pub fn tree(report: TreeReport, node: &NodeInfo) -> pb::TreeResponse {
         taps: u32::try_from(report.taps).unwrap_or(u32::MAX),
         tap_dropped: report.tap_dropped,
         log_dropped: report.log_dropped,
+        shards: (0..).zip(&shards.each).map(shard).collect(),
     }
 }
 
-fn place(place: PartReport) -> pb::Place {
+fn shard((shard, report): (u32, &ShardReport)) -> pb::ShardThread {
+    let is_used = report.busy.is_some() || report.connections + report.partitions > 0;
+    let state = match report.silent_for {
+        Some(_) => "silent",
+        None if is_used => "running",
+        None => "unused",
+    };
+    pb::ShardThread {
+        shard,
+        state: state.into(),
+        cpu_ms: report.busy.map(millis),
+        connections: report.connections as u64,
+        partitions: report.partitions as u64,
+    }
+}
+
+fn place(shard: Option<u32>, place: PartReport) -> pb::Place {
     let (reason, since_ms) = match place.quarantine {
         Some((reason, since)) => (reason, Some(since.0)),
         None => (String::new(), None),
@@ -90,6 +109,7 @@ fn place(place: PartReport) -> pb::Place {
         }),
         last_exit: place.last_exit,
         content: place.content,
+        shard,
     }
 }
 

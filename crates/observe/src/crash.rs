@@ -27,6 +27,11 @@ pub trait CrashSink: Send + Sync + fmt::Debug + 'static {
 
     /// Takes a report after [`CrashSink::admit`].
     fn take(&self, report: CrashReport);
+
+    /// As [`CrashSink::take`], with the number of the shard that the actor ran on, if any.
+    fn take_of_shard(&self, report: CrashReport, _shard: Option<u32>) {
+        self.take(report);
+    }
 }
 
 /// What happened.

@@ -4,7 +4,7 @@ use actix_rt::{Arbiter, ArbiterHandle};
 use parking_lot::Mutex;
 use std::cell::OnceCell;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 /// Where an actor runs.
@@ -31,9 +31,10 @@ pub(super) fn thread_is_abandoned() -> bool {
 /// References to its actors reject calls, and its writers are fenced off ([`super::Fence`]).
 pub struct Shard {
     name: String,
+    number: u32,
     current: Mutex<Current>,
     abandoned: AtomicU64,
-    threads: ShardThreads,
+    threads: Arc<Threads>,
 }
 
 struct Current {
@@ -52,17 +53,27 @@ impl Shard {
     /// A shard whose thread starts when it is first needed. The
     /// first 15 bytes of the name become the thread's name.
     pub fn new(name: impl Into<String>) -> Arc<Self> {
+        Self::numbered(name, 0)
+    }
+
+    /// As [`Shard::new`], for one of several. Reports name it by this number.
+    pub fn numbered(name: impl Into<String>, number: u32) -> Arc<Self> {
         Arc::new(Self {
             name: name.into(),
+            number,
             current: Mutex::new(Current { generation: 1, thread: None }),
             abandoned: AtomicU64::new(0),
-            threads: ShardThreads::default(),
+            threads: Arc::default(),
         })
     }
 
     /// The shard's name.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    pub(super) fn number(&self) -> u32 {
+        self.number
     }
 
     /// The present thread and its generation. Starts a thread if there is none, and blocks meanwhile.
@@ -77,7 +88,7 @@ impl Shard {
         }
         let generation = current.generation;
         let thread = current.thread.get_or_insert_with(|| {
-            let thread = start(&self.name);
+            let thread = start(&self.name, Arc::clone(&self.threads));
             self.threads.note(&thread.fence);
             thread
         });
@@ -109,7 +120,7 @@ impl Shard {
 
     /// Counts the threads that still run; outlives the shard.
     pub fn threads(&self) -> ShardThreads {
-        self.threads.clone()
+        ShardThreads(vec![Arc::clone(&self.threads)])
     }
 
     /// How many threads were abandoned so far.
@@ -127,20 +138,46 @@ impl Shard {
     }
 }
 
-/// Knows which of a shard's threads still run: the present one, and abandoned ones.
+/// Knows which threads of one or more shards still run: the present ones, and abandoned ones.
 #[derive(Clone, Debug, Default)]
-pub struct ShardThreads(Arc<Mutex<Vec<Weak<AtomicBool>>>>);
+pub struct ShardThreads(Vec<Arc<Threads>>);
 
-impl ShardThreads {
+/// The threads of one shard.
+#[derive(Debug, Default)]
+struct Threads {
+    fences: Mutex<Vec<Weak<AtomicBool>>>,
+    /// The system's id of the newest; 0 if it is not known.
+    newest: AtomicU32,
+}
+
+impl Threads {
     fn note(&self, fence: &Arc<AtomicBool>) {
-        let mut threads = self.0.lock();
-        threads.retain(|thread| thread.strong_count() > 0);
-        threads.push(Arc::downgrade(fence));
+        let mut fences = self.fences.lock();
+        fences.retain(|fence| fence.strong_count() > 0);
+        fences.push(Arc::downgrade(fence));
     }
 
+    fn alive(&self) -> usize {
+        self.fences.lock().iter().filter(|fence| fence.strong_count() > 0).count()
+    }
+}
+
+impl ShardThreads {
     /// How many still run. A thread holds its fence until its very end.
     pub fn alive(&self) -> usize {
-        self.0.lock().iter().filter(|thread| thread.strong_count() > 0).count()
+        self.0.iter().map(|threads| threads.alive()).sum()
+    }
+
+    /// The system's id of each shard's newest thread; `None` if it never had one, or without procfs.
+    pub fn system_ids(&self) -> Vec<Option<u32>> {
+        let ids = self.0.iter().map(|threads| threads.newest.load(Ordering::Relaxed));
+        ids.map(|id| (id != 0).then_some(id)).collect()
+    }
+}
+
+impl FromIterator<Self> for ShardThreads {
+    fn from_iter<I: IntoIterator<Item = Self>>(all: I) -> Self {
+        Self(all.into_iter().flat_map(|threads| threads.0).collect())
     }
 }
 
@@ -156,15 +193,21 @@ impl fmt::Debug for Shard {
     }
 }
 
-fn start(name: &str) -> Thread {
+fn start(name: &str, threads: Arc<Threads>) -> Thread {
     let arbiter = Arbiter::new();
     let fence = Arc::new(AtomicBool::new(false));
     let (mine, name) = (Arc::clone(&fence), name.to_owned());
     arbiter.spawn_fn(move || {
         name_thread(&name);
+        threads.newest.store(system_id().unwrap_or(0), Ordering::Relaxed);
         FENCE.with(|fence| fence.set(mine)).expect("a new thread has no fence yet");
     });
     Thread { arbiter, fence, polls: Arc::default() }
+}
+
+/// The system's id of the calling thread.
+fn system_id() -> Option<u32> {
+    std::fs::read_link("/proc/thread-self").ok()?.file_name()?.to_str()?.parse().ok()
 }
 
 /// Names the calling thread, as `top -H` shows it. actix chooses the names of its threads itself.

@@ -228,6 +228,8 @@ pub(super) struct Lifecycle {
 pub(super) struct SlotState {
     pub(super) path: ActorPath,
     pub(super) clock: Arc<dyn Clock>,
+    /// The number of its shard; unset for supervisors and on the control thread.
+    pub(super) shard: OnceLock<u32>,
     hub: Arc<Hub>,
     /// Created when something is recorded: supervisors receive no messages.
     recorder: OnceLock<Arc<Recorder>>,
@@ -249,6 +251,7 @@ impl SlotState {
         Arc::new(Self {
             path,
             clock,
+            shard: OnceLock::new(),
             hub,
             recorder: OnceLock::new(),
             lifecycle: Mutex::new(lifecycle),

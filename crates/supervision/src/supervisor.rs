@@ -115,6 +115,9 @@ impl Supervisor {
         let path = self.path.child(&spec.name);
         let parent = self.id;
         let (id, slot_state) = self.shared.register(&path, Some(parent), Kind::Actor, false)?;
+        if let ActorThread::Shard(shard) = &thread {
+            slot_state.shard.get_or_init(|| shard.number());
+        }
         let slot = Slot::<A>::new(Arc::clone(&slot_state), spec.admission);
         let actor = ActorRef::new(Arc::clone(&slot));
         let (mailbox_len_max, factory) = (spec.mailbox_len_max, Arc::new(factory));

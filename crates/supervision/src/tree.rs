@@ -169,6 +169,13 @@ impl TreeHandle {
         self.shared.status().expect("a tree has a root, and the root is never removed")
     }
 
+    /// The number of the shard that each actor runs on, by path; without those of the control thread.
+    pub fn shards(&self) -> HashMap<String, u32> {
+        let registry = self.shared.registry.lock();
+        let on_shard = |slot: &Arc<SlotState>| Some((*slot.shard.get()?, slot.path.clone()));
+        registry.all().filter_map(on_shard).map(|(shard, path)| (path.to_string(), shard)).collect()
+    }
+
     /// How often actors ended and were restarted so far. Works as `status` does.
     pub fn tally(&self) -> Tally {
         self.shared.tally.lock().clone()

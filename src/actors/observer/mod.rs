@@ -11,7 +11,7 @@ pub use crate::api::observe::{
 };
 
 use super::plugins::Plugins;
-use crate::api::observe::{Explanation, Subject};
+use crate::api::observe::{Explanation, ShardsReport, Subject};
 use crate::api::plugins::PluginsApi;
 use crate::model::Clock;
 use crate::observe::alerts::{Alert, Alerts, ServiceAlert};
@@ -127,6 +127,10 @@ impl ObserveApi for Observer {
             log_dropped: self.log_levels.as_ref().map_or(0, |control| control.dropped())
                 + self.hub.unlogged(),
         })
+    }
+
+    fn shards(&self) -> ShardsReport {
+        self.explainer.shards()
     }
 
     fn tap(&self, filter: TapFilter) -> Result<OpenTap, ObserveError> {

@@ -11,6 +11,7 @@ struct Report {
     path: String,
     event: String,
     generation: u64,
+    shard: Option<u32>,
     reason: Reason,
     suppressed: u64,
     restarts: u64,
@@ -133,6 +134,7 @@ fn head(report: &Report) -> String {
         vec!["when".into(), at.clone()],
         vec![event.clone(), format!("{}: {}", reason.kind, reason.text)],
     ];
+    rows.extend(report.shard.map(|shard| vec!["shard".into(), shard.to_string()]));
     if let Some(CurrentMessage { message, id }) = &report.in_hand {
         rows.push(vec!["message".into(), format!("{message}, id {id}")]);
     }

@@ -12,6 +12,7 @@ mod merge;
 pub mod plugin;
 pub mod ps;
 mod sequence;
+mod shards;
 pub mod tap;
 pub mod top;
 

@@ -1,6 +1,6 @@
 //! `duramen ps`: the parts of a node and their current state.
 
-use super::{Failure, NodeAddress, Shape, asked, block_on, connect};
+use super::{Failure, NodeAddress, Shape, asked, block_on, connect, shards};
 use crate::cli::table::{align, dash, time, time_ms};
 use clap::Args;
 use duramen::model::Timestamp;
@@ -59,6 +59,8 @@ fn as_table(tree: &TreeResponse) -> String {
         rows.push(row(place, format!("{:indent$}{name}", "", indent = 2 * above.len())));
         above.push(&place.path);
     }
+    shards::add_column(&mut rows, &tree.places.iter().collect::<Vec<_>>(), tree);
+    text.push_str(&shards::table(tree, None));
     text.push_str(&align(&rows));
     remarks(&mut text, &tree.places);
     text

@@ -1,7 +1,7 @@
 //! `duramen top`: lists a node's parts, the busiest first, again and again.
 
 use super::ps::{handling, headline, remarks, slowest};
-use super::{Failure, NodeAddress, Shape, asked, block_on, connect, json_line, stdout};
+use super::{Failure, NodeAddress, Shape, asked, block_on, connect, json_line, shards, stdout};
 use crate::cli::duration::duration;
 use crate::cli::table::align;
 use clap::Args;
@@ -107,6 +107,7 @@ fn as_table(tree: &TreeResponse, before: Option<&TreeResponse>) -> String {
     let heads =
         ["PLACE", "STATE", "MSG/S", "MAILBOX", "IN-FLIGHT", "REFUSED/S", "SLOWEST", "HANDLING"];
     let mut rows = vec![heads.map(String::from).to_vec()];
+    let places: Vec<&Place> = busy.iter().map(|(_, _, place)| *place).collect();
     for (handled, refused, place) in busy {
         rows.push(vec![
             place.path.clone(),
@@ -119,7 +120,9 @@ fn as_table(tree: &TreeResponse, before: Option<&TreeResponse>) -> String {
             handling(place),
         ]);
     }
+    shards::add_column(&mut rows, &places, tree);
     let mut text = headline(tree);
+    text.push_str(&shards::table(tree, before));
     text.push_str(&align(&rows));
     remarks(&mut text, &tree.places);
     text

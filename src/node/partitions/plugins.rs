@@ -78,7 +78,7 @@ pub(crate) fn guard(
     });
     let spec = frontend::spec("transform", CLOSE_GRACE);
     parent
-        .try_child(spec, context.shard.clone(), move |_, env| {
+        .try_child(spec, context.shards.of_replica(plan), move |_, env| {
             FrontendActor::new(env, serve.clone())
         })
         .map(drop)

@@ -15,6 +15,7 @@ mod reports;
 pub use context::FrontendContext;
 
 use super::partitions::topics::NodeTopics;
+use super::shards::Shards;
 use super::{CLOSE_GRACE, NodeError};
 use crate::actors::frontend::{self, FrontendActor, Serve};
 use crate::frontends::backend::Backend;
@@ -146,12 +147,15 @@ impl Ports {
         Sockets(sockets): Sockets,
         context: &FrontendContext,
         frontends: &Supervisor,
-        shard: &ActorThread,
+        shards: &Shards,
     ) {
         for (PortState { port, counters, .. }, socket) in self.0.iter().zip(sockets) {
             let Some(Socket { build, .. }) = socket else { continue };
             let serve = build(context, context.backend(port.protocol.name, counters));
-            let place = if port.serves_probes { ActorThread::Control } else { shard.clone() };
+            let place = if port.serves_probes { ActorThread::Control } else { shards.thread(0) };
+            if [grpc::PORT.section, kafka::PORT.section].contains(&port.section) {
+                counters.deal_to(&shards.view.pool);
+            }
             let spec =
                 frontend::spec(port.protocol.name, context.settings.shutdown.grace + CLOSE_GRACE);
             let _ =

@@ -123,6 +123,7 @@ pub fn serve(data_dir: &Path, flags: &[&str]) -> Command {
         .args(["--rpc-addr", &free_addr(), "--http-addr", &free_addr()])
         .args(["--gossip-addr", "127.0.0.1:0", "--kafka-addr", &free_addr()])
         .args(flags)
+        .env("DURAMEN_NODE_SHARDS", super::shards())
         .stdin(Stdio::null());
     command
 }

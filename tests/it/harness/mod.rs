@@ -37,8 +37,14 @@ pub fn settings(data_dir: &Path) -> Settings {
     settings.rpc.addr = "127.0.0.1:0".parse().unwrap();
     settings.http.addr = "127.0.0.1:0".parse().unwrap();
     settings.gossip.addr = "127.0.0.1:0".parse().unwrap();
+    settings.node.shards = Some(shards().parse().unwrap());
     settings.shutdown.grace = Duration::from_secs(2);
     settings
+}
+
+/// The shards of a test's nodes: one, whatever the machine has, unless the environment asks for more.
+pub fn shards() -> String {
+    std::env::var("DURAMEN_NODE_SHARDS").unwrap_or_else(|_| "1".into())
 }
 
 /// Runs a test on an actix system, where nodes live.

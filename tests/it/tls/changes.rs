@@ -23,7 +23,8 @@ fn a_revoked_client_is_disconnected_and_rejected_on_every_port() {
     let pki = Pki::new();
     let dir = pki.node("n1");
     let (ada, bob) = (pki.client("ada"), pki.client("bob"));
-    let told = LoggedNode::start(&dir, |_| {});
+    // Its connections are on several threads.
+    let told = LoggedNode::start(&dir, |settings| settings.node.shards = Some(3));
     let address = told.node.rpc_addr().to_string();
     block_on(async {
         let mut streams = Vec::new();

@@ -121,7 +121,7 @@ impl pb::observe_server::Observe for ObserveService {
         let wanted = request.into_inner().pattern;
         let pattern = if wanted.is_empty() { None } else { Some(pattern(wanted)?) };
         let report = self.observer.tree(pattern.as_ref()).map_err(Refusal::from)?;
-        Ok(Response::new(words::tree(report, &self.node)))
+        Ok(Response::new(words::tree(report, &self.observer.shards(), &self.node)))
     }
 
     type TapStream = Answers<pb::TapResponse>;

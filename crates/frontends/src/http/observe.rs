@@ -40,7 +40,7 @@ pub async fn tree<T: TopicsApi>(
         .map(|text| Pattern::new(&text).ok_or_else(|| HttpError::invalid("the pattern is empty")));
     let pattern = pattern.transpose()?;
     let report = observer(&app)?.tree(pattern.as_ref())?;
-    Ok(Json(words::tree(report, &app.backend.node)))
+    Ok(Json(words::tree(report, &observer(&app)?.shards(), &app.backend.node)))
 }
 
 /// Serves `/observe/explain[?partition=NAME|actor=PATH]`.

@@ -4,6 +4,7 @@
 //! then the one that has been idle for longest. If all are in use, the new one is refused.
 
 use super::listener::ConnectionCounters;
+use super::shards::Lease;
 use duramen_model::{Clock, SystemClock};
 use slog::{Logger, warn};
 use std::sync::Arc;
@@ -138,6 +139,8 @@ pub(super) struct ConnectionTable {
     limit: usize,
     reserved: usize,
     open: Vec<Entry>,
+    /// The connection that was last closed for a new one, if another thread has to release its socket.
+    evicted: Option<AbortHandle>,
     counters: Arc<ConnectionCounters>,
     clock: Arc<dyn Clock>,
     logger: Logger,
@@ -147,6 +150,8 @@ struct Entry {
     slot: ConnectionSlot,
     connection: AbortHandle,
     class: ConnectionClass,
+    /// Its shard, unless that is the acceptor's own.
+    lease: Option<Arc<Lease>>,
 }
 
 impl ConnectionTable {
@@ -157,7 +162,7 @@ impl ConnectionTable {
         clock: Arc<dyn Clock>,
         logger: Logger,
     ) -> Self {
-        Self { limit, reserved, open: Vec::new(), counters, clock, logger }
+        Self { limit, reserved, open: Vec::new(), evicted: None, counters, clock, logger }
     }
 
     /// Finds room for one more connection. `None`: the new connection is refused.
@@ -209,8 +214,9 @@ impl ConnectionTable {
             (entry.class == class && is_idle).then_some((used_ms, at))
         });
         let Some((_, at)) = candidates.min() else { return false };
-        let Entry { slot, connection, .. } = self.open.remove(at);
+        let Entry { slot, connection, lease, .. } = self.open.remove(at);
         connection.abort();
+        self.evicted = lease.filter(|lease| !lease.is_silent()).map(|_| connection);
         drop(OpenConnection { slot, counters: Arc::clone(&self.counters) });
         let crowded = &self.counters.crowded;
         crowded.one();
@@ -219,6 +225,20 @@ impl ConnectionTable {
                 "connections_max" => self.limit, "closed" => crowded.get());
         }
         true
+    }
+
+    /// The connection that was closed for the last new one, if it runs on another thread.
+    pub fn take_evicted(&mut self) -> Option<AbortHandle> {
+        self.evicted.take()
+    }
+
+    /// Closes the connections on shards whose lease has ended. Those on a thread that hangs no longer count.
+    pub fn close_stranded(&mut self) {
+        let is_stranded = |entry: &mut Entry| entry.lease.as_ref().is_some_and(|it| it.has_ended());
+        for Entry { slot, connection, .. } in self.open.extract_if(.., is_stranded) {
+            connection.abort();
+            drop(OpenConnection { slot, counters: Arc::clone(&self.counters) });
+        }
     }
 
     /// Counts a new connection as open until the returned value is dropped.
@@ -233,8 +253,13 @@ impl ConnectionTable {
         slot: ConnectionSlot,
         class: ConnectionClass,
         connection: AbortHandle,
+        lease: Option<Arc<Lease>>,
     ) {
-        self.open.push(Entry { slot, connection, class });
+        let has_ended = lease.as_ref().is_some_and(|lease| lease.has_ended());
+        self.open.push(Entry { slot, connection, class, lease });
+        if has_ended {
+            self.close_stranded();
+        }
     }
 }
 
@@ -269,7 +294,7 @@ mod tests {
                 let _open = open;
                 std::future::pending().await
             });
-            self.table.insert(slot.clone(), class, connection.abort_handle());
+            self.table.insert(slot.clone(), class, connection.abort_handle(), None);
             Some((class, slot, connection))
         }
 

@@ -87,10 +87,10 @@ pub(super) struct TlsClient {
 }
 
 /// The same, sent to the serving thread: the socket belongs to no runtime.
-struct DetachedClient {
+pub(super) struct DetachedClient {
     tcp: std::net::TcpStream,
     tls: ServerConnection,
-    peer: SocketAddr,
+    pub peer: SocketAddr,
     caller: Caller,
     shown: ClientChain,
 }
@@ -103,7 +103,7 @@ impl DetachedClient {
     }
 
     /// Moves the connection to the runtime of the caller.
-    fn arrive(self) -> io::Result<TlsClient> {
+    pub fn arrive(self) -> io::Result<TlsClient> {
         let Self { tcp, tls, peer, caller, shown } = self;
         let tcp = ReadAhead::new(TcpStream::from_std(tcp)?);
         // tokio-rustls has no other way to take a connection whose handshake is done.
@@ -127,7 +127,6 @@ pub(super) struct TlsListener {
     let_in: mpsc::Receiver<Box<DetachedClient>>,
     /// Resolves when the thread has closed its socket.
     gone: oneshot::Receiver<()>,
-    logger: Logger,
 }
 
 impl TlsListener {
@@ -144,13 +143,13 @@ impl TlsListener {
         let (sender, let_in) = mpsc::channel(PENDING_CLIENTS_MAX);
         let (held, gone) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let handshakes = Handshakes::new(secured, counters, logger.clone());
+        let handshakes = Handshakes::new(secured, counters, logger);
         let thread = std::thread::Builder::new().name("duramen-shake".into());
         thread.spawn(move || {
             runtime.block_on(handshakes.run(socket, sender));
             drop((runtime, held));
         })?;
-        Ok(Self { let_in, gone, logger })
+        Ok(Self { let_in, gone })
     }
 
     /// Stops accepting, and waits until the thread has closed its socket.
@@ -164,19 +163,9 @@ impl TlsListener {
     ///
     /// # Errors
     /// When the thread has ended.
-    pub async fn next(&mut self) -> io::Result<TlsClient> {
-        loop {
-            let Some(passed) = self.let_in.recv().await else {
-                return Err(io::Error::other("the thread of the handshakes has ended"));
-            };
-            let peer = passed.peer;
-            match passed.arrive() {
-                Ok(let_in) => return Ok(let_in),
-                Err(error) => {
-                    debug!(self.logger, "connection lost"; "peer" => %peer, "error" => %error);
-                }
-            }
-        }
+    pub async fn next(&mut self) -> io::Result<Box<DetachedClient>> {
+        let passed = self.let_in.recv().await;
+        passed.ok_or_else(|| io::Error::other("the thread of the handshakes has ended"))
     }
 }
 

@@ -3,19 +3,24 @@
 use super::certificate_watch::CertificateWatch;
 use super::connections::{ConnectionClass, ConnectionSlot, ConnectionTable};
 use super::drain::Drain;
-use super::handshake::{Secured, TlsClient, TlsListener};
+use super::handshake::{DetachedClient, Secured, TlsClient, TlsListener};
+use super::shards::{Placed, ShardPool};
 use super::stream::Stream;
 use duramen_guards::{FileClaim, OpenFiles};
 use duramen_model::{Caller, Clock};
 use duramen_observe::metrics::Counter;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use slog::{Logger, debug, info, warn};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -35,6 +40,10 @@ pub fn listen(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
 
 /// How long accepting pauses after an error such as "too many open files".
 const ACCEPT_ERROR_PAUSE: Duration = Duration::from_millis(100);
+/// Accepted connections that may wait for the answer of a shard. Further ones stay in the backlog.
+const PLACING_MAX: usize = 16;
+/// How long the acceptor waits for other shards to release connections that it has closed. They may hang.
+const RELEASE_MAX: Duration = Duration::from_millis(250);
 
 /// Counts the connections of a port. Shared with metrics and explanations.
 #[derive(Debug, Default)]
@@ -58,6 +67,7 @@ pub struct ConnectionCounters {
     files: Arc<OpenFiles>,
     is_for_probes: bool,
     extra: OnceLock<Extra>,
+    shards: OnceLock<Arc<ShardPool>>,
 }
 
 /// Says how many connections a port takes at present beyond its `connections_max`.
@@ -78,6 +88,11 @@ impl ConnectionCounters {
     /// Lets the port take as many further connections as `extra` says. It is asked only at the limit.
     pub fn allow_extra(&self, extra: impl Fn() -> usize + Send + Sync + 'static) {
         self.extra.get_or_init(|| Extra(Box::new(extra)));
+    }
+
+    /// Deals the port's connections to these shards. Otherwise they stay on the acceptor's runtime.
+    pub fn deal_to(&self, shards: &Arc<ShardPool>) {
+        self.shards.get_or_init(|| Arc::clone(shards));
     }
 
     /// How many connections the port takes at present beyond its `connections_max`.
@@ -177,7 +192,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Serves every connection with `serve` on the current runtime until the drain begins. Then connections have
+    /// Serves every connection with `serve`, on the runtime of its shard, until the drain begins. Then connections have
     /// the grace time to finish, and the rest are closed. Dropping the future closes all of them at once.
     ///
     /// # Errors
@@ -206,25 +221,34 @@ impl Listener {
             ),
             has_closed: false,
         };
+        let shards = self.counters.shards.get().cloned().unwrap_or_default();
+        let (mut placing, mut ended) = (FuturesUnordered::new(), shards.ended());
+        let serve = move |admitted| Box::pin(serve(admitted)) as Connection;
         let mut drained = std::pin::pin!(self.drain.clone().begun());
         loop {
             tokio::select! {
                 () = &mut drained => break,
                 Some(_) = open.connections.join_next() => {}
-                came = entry.next() => match came? {
-                    Arrival::Accepted(found) => {
-                        if let Some((stream, peer)) = accepted(found, &self.counters, &self.logger).await {
-                            self.admit(&mut open, &serve, stream, peer);
+                Ok(()) = ended.changed() => open.table.close_stranded(),
+                Some((client, placed)) = placing.next() => self.admit(&mut open, &serve, client, placed),
+                came = entry.next(), if placing.len() < PLACING_MAX => {
+                    let client = match came? {
+                        Arrival::Accepted(found) => {
+                            let found = accepted(found, &self.counters, &self.logger).await;
+                            let Some((stream, peer)) = found else { continue };
+                            Client::Plain(stream, peer)
                         }
+                        Arrival::TlsClient(client) => Client::Tls(client),
+                    };
+                    match shards.only_place() {
+                        Some(placed) => self.admit(&mut open, &serve, client, placed),
+                        None => placing.push(place(client, &shards)),
                     }
-                    Arrival::TlsClient(client) => self.admit_secured(&mut open, &serve, client),
-                },
+                }
             }
-            // A connection that was closed to make room releases its socket before the next one is accepted.
-            if std::mem::take(&mut open.has_closed) {
-                tokio::task::yield_now().await;
-            }
+            open.release_evicted().await;
         }
+        drop(placing);
         entry.close().await;
         self.farewell(open.connections).await;
         Ok(())
@@ -255,23 +279,47 @@ impl Listener {
         Some(class)
     }
 
-    fn admit<S, F>(&self, open: &mut Open, serve: &S, stream: TcpStream, peer: SocketAddr)
-    where
-        S: Fn(Admitted) -> F,
-        F: Future<Output = ()> + Send + 'static,
-    {
+    fn admit(&self, open: &mut Open, serve: Serve<'_>, client: Client, placed: Placed) {
+        // Sockets, timers and tasks belong to the runtime that is current when they are made.
+        let runtime = placed.runtime();
+        let _entered = runtime.as_ref().map(Handle::enter);
+        let (peer, admitted) = match client {
+            Client::Plain(stream, peer) => {
+                let stream = match runtime {
+                    Some(_) => stream.into_std().and_then(TcpStream::from_std),
+                    None => Ok(stream),
+                };
+                (peer, stream.map(|stream| self.admit_plain(open, serve, stream, peer, placed)))
+            }
+            Client::Tls(client) => {
+                let peer = client.peer;
+                (
+                    peer,
+                    client.arrive().map(|client| self.admit_secured(open, serve, client, placed)),
+                )
+            }
+        };
+        if let Err(error) = admitted {
+            debug!(self.logger, "connection lost"; "peer" => %peer, "error" => %error);
+        }
+    }
+
+    fn admit_plain(
+        &self,
+        open: &mut Open,
+        serve: Serve<'_>,
+        stream: TcpStream,
+        peer: SocketAddr,
+        placed: Placed,
+    ) {
         let Some(class) = self.make_room(open, &stream, peer) else { return };
         let (stream, drain, slot) = (Stream::Plain(stream), self.drain.clone(), self.slot());
         let (is_kept, caller) = (class == ConnectionClass::Reserved, Caller::nobody());
         let admitted = Admitted { stream, peer, caller, drain, slot: slot.clone(), is_kept };
-        open.begin(slot, class, serve(admitted));
+        open.begin(slot, class, placed, None, serve(admitted));
     }
 
-    fn admit_secured<S, F>(&self, open: &mut Open, serve: &S, client: TlsClient)
-    where
-        S: Fn(Admitted) -> F,
-        F: Future<Output = ()> + Send + 'static,
-    {
+    fn admit_secured(&self, open: &mut Open, serve: Serve<'_>, client: TlsClient, placed: Placed) {
         let TlsClient { stream, peer, caller, shown } = client;
         let Some(secured) = self.secured.clone() else { return };
         let Some(class) = self.make_room(open, stream.tcp(), peer) else { return };
@@ -282,13 +330,10 @@ impl Listener {
             let (caller, slot) = (caller.clone(), slot.clone());
             serve(Admitted { stream, peer, caller, drain, slot, is_kept })
         };
-        let handle = open.begin(slot, class, async move {
-            let _lives = lives;
-            connection.await;
-        });
+        let handle = open.begin(slot, class, placed, Some(lives), connection);
         let logger = self.logger.clone();
         let watch = CertificateWatch { secured, shown, peer, caller, farewell, logger };
-        // The watch ends with its connection.
+        // The watch runs on the thread of its connection, and ends with it.
         tokio::spawn(watch.run(handle, ended, self.drain.clone()));
     }
 
@@ -301,7 +346,7 @@ impl Listener {
         if tokio::time::timeout(self.grace, all_gone).await.is_err() {
             info!(self.logger, "connections closed at the end of the grace time";
                 "connections" => connections.len(), "grace" => ?self.grace);
-            connections.shutdown().await;
+            let _ = tokio::time::timeout(RELEASE_MAX, connections.shutdown()).await;
         }
     }
 }
@@ -314,27 +359,52 @@ struct Open {
     has_closed: bool,
 }
 
+/// Boxed: the table's abort handle would otherwise keep the memory of a closed connection.
+type Connection = Pin<Box<dyn Future<Output = ()> + Send>>;
+type Serve<'a> = &'a dyn Fn(Admitted) -> Connection;
+
 impl Open {
-    /// Starts to serve a connection.
-    fn begin<F>(
+    /// Starts to serve a connection on the current runtime. `lives` is dropped when it ends.
+    fn begin(
         &mut self,
         slot: ConnectionSlot,
         class: ConnectionClass,
-        connection: F,
-    ) -> AbortHandle
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let open = self.table.opened(&slot);
-        // Boxed: the table's abort handle would otherwise keep the memory of a closed connection.
-        let connection = Box::pin(connection);
+        placed: Placed,
+        lives: Option<oneshot::Sender<()>>,
+        connection: Connection,
+    ) -> AbortHandle {
+        let (open, lease) = (self.table.opened(&slot), placed.lease());
         let handle = self.connections.spawn(async move {
-            let _open = open;
+            let _held = (placed, open, lives);
             connection.await;
         });
-        self.table.insert(slot, class, handle.clone());
+        self.table.insert(slot, class, handle.clone(), lease);
         handle
     }
+
+    /// A connection that was closed to make room releases its socket before the next one is accepted.
+    async fn release_evicted(&mut self) {
+        if !std::mem::take(&mut self.has_closed) {
+            return;
+        }
+        let Some(evicted) = self.table.take_evicted() else {
+            return tokio::task::yield_now().await;
+        };
+        let released = async {
+            while !evicted.is_finished() && self.connections.join_next().await.is_some() {}
+        };
+        let _ = tokio::time::timeout(RELEASE_MAX, released).await;
+    }
+}
+
+/// A connection that has no shard yet.
+enum Client {
+    Plain(TcpStream, SocketAddr),
+    Tls(Box<DetachedClient>),
+}
+
+async fn place(client: Client, shards: &ShardPool) -> (Client, Placed) {
+    (client, shards.place().await)
 }
 
 /// Where connections come from: the socket itself, or the handshakes of a TLS port.
@@ -345,7 +415,7 @@ enum Entry {
 
 enum Arrival {
     Accepted(io::Result<(TcpStream, SocketAddr)>),
-    TlsClient(TlsClient),
+    TlsClient(Box<DetachedClient>),
 }
 
 impl Entry {

@@ -163,7 +163,7 @@ impl QueueRoute {
         let request =
             pb::GetOfferRequest { queue: queue.into(), limit: asked, ..Default::default() };
         let mut missing: Vec<u32> =
-            scope.shards().filter(|shard| !self.merging.is_late(scope, *shard)).collect();
+            scope.shards().filter(|shard| !self.merging.get().is_late(scope, *shard)).collect();
         let mut asking: FuturesUnordered<_> =
             missing.iter().map(|shard| self.offer_of(scope, *shard, request.clone())).collect();
         let mut offers = vec![pb::ShardOffer::default(); scope.shards().len()];
@@ -180,7 +180,7 @@ impl QueueRoute {
             }
         }
         if !missing.is_empty() {
-            let (merging, namespace) = (Arc::clone(&self.merging), scope.namespace.id);
+            let (merging, namespace) = (self.merging.get(), scope.namespace.id);
             locked(&merging.late).extend(missing.iter().map(|shard| (namespace, *shard)));
             tokio::spawn(async move {
                 while let Some((shard, _)) = asking.next().await {
@@ -193,7 +193,9 @@ impl QueueRoute {
                 "shard {shard} does not answer, and the others have no message ready: ask again in a moment"
             ))
         });
-        answered.map(|()| (Order::of(&offers, self.merging.draw(offers.len()), limit(asked)), away))
+        answered.map(|()| {
+            (Order::of(&offers, self.merging.get().draw(offers.len()), limit(asked)), away)
+        })
     }
 
     /// Waits until a shard offers something.
@@ -202,7 +204,7 @@ impl QueueRoute {
         scope: &mut Scope,
         request: &pb::DequeueRequest,
     ) -> Result<Order, Refusal> {
-        let wait_list = self.merging.wait_list(scope, &request.queue);
+        let wait_list = self.merging.get().wait_list(scope, &request.queue);
         let _first = wait_list.first.lock().await;
         loop {
             self.refresh(scope)?;

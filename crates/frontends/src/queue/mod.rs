@@ -17,6 +17,7 @@ use super::links::NodeLinks;
 use super::refusal::Refusal;
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
+use crate::net::per_shard::PerShard;
 use crate::net::quota::Quotas;
 use bytes::Bytes;
 use convert::{checked, shard_count, size, time, too_many, verdict, warnings, wire_namespace};
@@ -83,8 +84,8 @@ pub struct QueueRoute {
     pub tracer: Arc<Tracer>,
     /// The time of the messages.
     pub clock: Arc<dyn Clock>,
-    /// What the requests to namespaces with several shards share.
-    pub merging: Arc<Merging>,
+    /// What the requests to namespaces with several shards share, on each thread.
+    pub merging: Arc<PerShard<Merging>>,
 }
 
 impl QueueRoute {

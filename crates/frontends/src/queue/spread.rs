@@ -36,8 +36,8 @@ impl QueueRoute {
             keyed.push(stored?.into_iter());
         }
         let mut shards: Vec<u32> = (0..scope.namespace.shards.active).collect();
-        shards.rotate_left(self.merging.draw(scope.namespace.shards.active as usize));
-        shards.sort_by_cached_key(|shard| self.merging.is_late(scope, *shard));
+        shards.rotate_left(self.merging.get().draw(scope.namespace.shards.active as usize));
+        shards.sort_by_cached_key(|shard| self.merging.get().is_late(scope, *shard));
         let mut others = self.enqueue_at_first(scope, shards, others).await?.into_iter();
         let next = |shard: Option<u32>| {
             shard.map_or(&mut others, |shard| &mut keyed[shard as usize]).next()

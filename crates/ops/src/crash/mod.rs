@@ -64,7 +64,7 @@ impl std::panic::UnwindSafe for CrashStore {}
 
 #[derive(Debug, Default)]
 struct State {
-    queue: VecDeque<CrashReport>,
+    queue: VecDeque<(CrashReport, Option<u32>)>,
     is_writing: bool,
     throttles: HashMap<(Box<str>, CrashEvent), Throttle>,
     counts: CrashCounts,
@@ -91,6 +91,8 @@ struct Document<'a> {
     layout: u32,
     #[serde(flatten)]
     report: &'a CrashReport,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shard: Option<u32>,
     build: Build,
     config: &'a BTreeMap<&'static str, String>,
 }
@@ -152,10 +154,10 @@ impl CrashStore {
                 state.is_writing = next.is_some();
                 next
             };
-            let Some(report) = next else { return self.log_dropped() };
+            let Some((report, shard)) = next else { return self.log_dropped() };
             let path = report.path.clone();
             // If formatting a backtrace panics, the reports behind it must still be written.
-            let error = match catch_unwind(AssertUnwindSafe(|| self.write(report))) {
+            let error = match catch_unwind(AssertUnwindSafe(|| self.write(report, shard))) {
                 Ok(Ok(name)) => {
                     self.state().counts.written += 1;
                     info!(self.logger, "a crash report was written"; "actor" => path,
@@ -171,9 +173,9 @@ impl CrashStore {
         }
     }
 
-    fn write(&self, mut report: CrashReport) -> Result<String, CrashFileError> {
+    fn write(&self, mut report: CrashReport, shard: Option<u32>) -> Result<String, CrashFileError> {
         let bytes = loop {
-            let bytes = self.document(&report);
+            let bytes = self.document(&report, shard);
             if bytes.len() as u64 <= self.bytes_max || report.recorders.pop().is_none() {
                 break bytes;
             }
@@ -186,9 +188,9 @@ impl CrashStore {
         files::write(&self.directory, &report.at.rfc3339(), &report.path, &bytes)
     }
 
-    fn document(&self, report: &CrashReport) -> Vec<u8> {
+    fn document(&self, report: &CrashReport, shard: Option<u32>) -> Vec<u8> {
         let document =
-            Document { layout: LAYOUT_VERSION, report, build: BUILD, config: &self.config };
+            Document { layout: LAYOUT_VERSION, report, shard, build: BUILD, config: &self.config };
         let mut bytes = serde_json::to_vec(&document).expect("plain values with text keys");
         bytes.push(b'\n');
         bytes
@@ -231,9 +233,13 @@ impl CrashSink for CrashStore {
     }
 
     fn take(&self, report: CrashReport) {
+        self.take_of_shard(report, None);
+    }
+
+    fn take_of_shard(&self, report: CrashReport, shard: Option<u32>) {
         let is_writing = {
             let mut state = self.state();
-            state.queue.push_back(report);
+            state.queue.push_back((report, shard));
             std::mem::replace(&mut state.is_writing, true)
         };
         if is_writing {

@@ -33,6 +33,11 @@ pub fn resident_bytes() -> Option<u64> {
     Some(pages * rustix::param::page_size() as u64)
 }
 
+/// The CPU time of the thread with this id of the system; `None` if it has ended.
+pub fn thread_cpu_seconds(thread: u32) -> Option<f64> {
+    cpu_seconds(&read(&format!("task/{thread}/stat"))?)
+}
+
 /// Reads fields 14 and 15. Field 2, in parentheses, may contain anything.
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(')')?;

@@ -1,6 +1,8 @@
 //! The inside of a node for front ends: its supervision tree, taps, explanations, and what an operator may do.
 
-pub use super::parts::{CurrentMessage, PartKind, PartReport, TreeReport};
+pub use super::parts::{
+    CurrentMessage, PartKind, PartReport, ShardReport, ShardsReport, TreeReport,
+};
 pub use super::reason::Reason;
 
 use super::plugins::PluginsApi;
@@ -27,6 +29,11 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// When nothing matches the pattern.
     fn tree(&self, pattern: Option<&Pattern>) -> Result<TreeReport, ObserveError>;
+
+    /// The shard threads, and which actors run on them.
+    fn shards(&self) -> ShardsReport {
+        ShardsReport::default()
+    }
 
     /// Opens a tap.
     ///
@@ -141,6 +148,11 @@ pub trait LogLevelControl: Send + Sync + 'static {
 pub trait Explainer: Send + Sync + 'static {
     /// The explanation; `None` if the subject does not exist. An actor is given by its full path.
     fn explain(&self, subject: &Subject) -> Option<Explanation>;
+
+    /// The shard threads, and which actors run on them.
+    fn shards(&self) -> ShardsReport {
+        ShardsReport::default()
+    }
 
     /// What the part at this path looks after, for people, if that is worth knowing.
     fn content(&self, _path: &str) -> Option<String> {

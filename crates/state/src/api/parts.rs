@@ -3,6 +3,7 @@
 //! in the tree with the counters of its recorder. Workers have only a recorder.
 
 use duramen_model::Timestamp;
+use std::collections::HashMap;
 use std::time::Duration;
 
 /// The state of a whole node at one moment.
@@ -90,4 +91,28 @@ pub struct PartReport {
     pub last_exit: Option<String>,
     /// What it looks after, for people.
     pub content: Option<String>,
+}
+
+/// The shard threads of a node at one moment.
+#[derive(Debug, Clone, PartialEq, Default)]
+#[non_exhaustive]
+pub struct ShardsReport {
+    /// Each shard, by number.
+    pub each: Vec<ShardReport>,
+    /// The number of the shard that each actor runs on, by path.
+    pub actors: HashMap<String, u32>,
+}
+
+/// The load of one shard.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+#[non_exhaustive]
+pub struct ShardReport {
+    /// The CPU time of its present thread; `None` if it has none, or the system does not tell.
+    pub busy: Option<Duration>,
+    /// Its gRPC and Kafka connections.
+    pub connections: usize,
+    /// Its replicas of partitions.
+    pub partitions: usize,
+    /// How long it has not answered, if a new connection has found it so.
+    pub silent_for: Option<Duration>,
 }

@@ -75,7 +75,7 @@ impl Tree {
             in_flight: slot_state.in_flight(),
         });
         let (recorders, recorders_left_out) = self.recorders_around(id, at, at_ns);
-        sink.take(CrashReport {
+        let report = CrashReport {
             at,
             at_ns,
             path: slot_state.path.to_string(),
@@ -90,7 +90,8 @@ impl Tree {
             exits: self.exits_below(id),
             recorders,
             recorders_left_out,
-        });
+        };
+        sink.take_of_shard(report, slot_state.shard.get().copied());
     }
 
     fn moment(&self) -> (Timestamp, u64) {

@@ -45,8 +45,10 @@ fn calm() -> Facts {
     let front = place("node/frontends", Kind::Supervisor, front);
     let workers = ["node/partitions/log/0/log/flush", RAFT, "node/partitions/log/0/log"];
     Facts {
+        journal: Default::default(),
         now: NOW,
         wall: Timestamp(1_000_000),
+        shards: Default::default(),
         tree: place("node", Kind::Supervisor, vec![partitions, front]),
         readings: workers.map(|path| (path.to_owned(), Reading::default())).into(),
         partitions: vec![PartitionFacts {
@@ -82,6 +84,7 @@ fn calm() -> Facts {
             plugins: None,
             compaction: None,
             future_timestamp: None,
+            tiering: None,
             oldest_transaction: None,
         }],
         joining: None,

@@ -1,0 +1,242 @@
+//! Deals the connections of a node to its shard threads. The acceptors run on shard 0; each other shard lends its
+//! runtime for as long as its actor lives. A connection never moves.
+
+use duramen_model::Chance;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+/// How long a new connection waits for a shard to answer or to start, before it goes to another one.
+const ANSWER_MAX: Duration = Duration::from_millis(100);
+
+/// The shards of a node, as its ports share them.
+pub struct ShardPool {
+    home: Arc<Lease>,
+    /// Shards 1 and up.
+    others: Vec<Shard>,
+    start: Box<dyn Fn(usize) + Send + Sync>,
+    /// Changes when a lease ends.
+    ended: watch::Sender<()>,
+    draws: AtomicU64,
+}
+
+struct Shard {
+    lease: watch::Sender<Option<Arc<Lease>>>,
+    /// It has not run yet, and is worth waiting for.
+    is_unused: AtomicBool,
+}
+
+/// A shard's runtime, and the connections on it.
+#[derive(Debug, Default)]
+pub(super) struct Lease {
+    /// `None`: the acceptor's own.
+    runtime: Option<Handle>,
+    connections: AtomicUsize,
+    /// Since when it has not answered, if that is longer than [`ANSWER_MAX`].
+    silent_since: parking_lot::Mutex<Option<Instant>>,
+    has_ended: AtomicBool,
+}
+
+/// Lends a shard's runtime until it is dropped. Then the connections on it are closed.
+#[derive(Debug)]
+pub struct Lent {
+    pool: Arc<ShardPool>,
+    number: usize,
+    lease: Arc<Lease>,
+}
+
+/// Counts one connection on a shard until it is dropped.
+#[derive(Debug)]
+pub(super) struct Placed(Arc<Lease>);
+
+/// The connections of one shard at a moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ShardConnections {
+    /// How many are open.
+    pub open: usize,
+    /// How long a new connection has waited in vain for the shard; `None` if it answers.
+    pub silent_for: Option<Duration>,
+}
+
+impl ShardPool {
+    /// A pool of `count` shards. `start` is called with the number of one that is needed for the first time; that
+    /// shard then calls [`ShardPool::lend`].
+    pub fn new(count: usize, start: Box<dyn Fn(usize) + Send + Sync>) -> Self {
+        let shard = |_| Shard { lease: watch::Sender::new(None), is_unused: AtomicBool::new(true) };
+        let (others, ended) = ((1..count).map(shard).collect(), watch::Sender::new(()));
+        Self { home: Arc::default(), others, start, ended, draws: AtomicU64::new(0) }
+    }
+
+    /// Lends the current runtime as that of shard `number`, in place of an earlier one.
+    ///
+    /// # Panics
+    /// When the number is 0 or that of no shard.
+    pub fn lend(self: &Arc<Self>, number: usize) -> Lent {
+        super::per_shard::enter(number);
+        let lease = Arc::new(Lease { runtime: Some(Handle::current()), ..Lease::default() });
+        let shard = &self.others[number - 1];
+        // A thread that hangs cannot end its lease itself.
+        if let Some(earlier) = shard.lease.send_replace(Some(Arc::clone(&lease))) {
+            self.end(&earlier);
+        }
+        shard.is_unused.store(false, Ordering::Release);
+        Lent { pool: Arc::clone(self), number, lease }
+    }
+
+    /// The connections of each shard, by number.
+    pub fn connections(&self) -> Vec<ShardConnections> {
+        let read = |lease: Arc<Lease>| ShardConnections {
+            open: lease.open(),
+            silent_for: lease.silent_since.lock().map(|since| since.elapsed()),
+        };
+        let of = |number| self.lease(number).map(read).unwrap_or_default();
+        (0..=self.others.len()).map(of).collect()
+    }
+
+    /// The place of every connection, if there is only one shard.
+    pub(super) fn only_place(&self) -> Option<Placed> {
+        self.others.is_empty().then(|| Placed::on(Arc::clone(&self.home)))
+    }
+
+    /// Finds the shard with the fewest connections among those that answer.
+    pub(super) async fn place(&self) -> Placed {
+        let mut passed_over = Vec::new();
+        loop {
+            let number = self.emptiest(&passed_over);
+            let Some(lease) = self.lease(number) else {
+                // Other connections may come to it meanwhile, so choose again.
+                if !self.has_started(number).await {
+                    passed_over.push(number);
+                }
+                continue;
+            };
+            let placed = Placed::on(lease);
+            if placed.0.answers().await {
+                return placed;
+            }
+            passed_over.push(number);
+        }
+    }
+
+    /// Signals that a lease has ended.
+    pub(super) fn ended(&self) -> watch::Receiver<()> {
+        self.ended.subscribe()
+    }
+
+    fn lease(&self, number: usize) -> Option<Arc<Lease>> {
+        match number.checked_sub(1) {
+            None => Some(Arc::clone(&self.home)),
+            Some(at) => self.others[at].lease.borrow().clone(),
+        }
+    }
+
+    /// Among equals a shard that runs comes first, and then chance decides. In turn, clients that open an idle and a
+    /// busy connection each would put all the busy ones on the same shards.
+    fn emptiest(&self, passed_over: &[usize]) -> usize {
+        let mut chance = Chance::new(self.draws.fetch_add(1, Ordering::Relaxed));
+        let numbers = (0..=self.others.len()).filter(|number| !passed_over.contains(number));
+        let ranked = numbers.filter_map(|number| {
+            let rank = match self.lease(number) {
+                Some(lease) => (!lease.is_silent()).then(|| (lease.open(), false)),
+                None => {
+                    self.others[number - 1].is_unused.load(Ordering::Acquire).then_some((0, true))
+                }
+            };
+            // Unused shards start in order, so that connections that come together start no more than they need.
+            rank.map(|(open, is_new)| {
+                (open, is_new, if is_new { 0 } else { chance.next_u64() }, number)
+            })
+        });
+        ranked.min().map_or(0, |(.., number)| number)
+    }
+
+    async fn has_started(&self, number: usize) -> bool {
+        let shard = &self.others[number - 1];
+        (self.start)(number);
+        let mut lease = shard.lease.subscribe();
+        let has_started = timeout(ANSWER_MAX, lease.wait_for(Option::is_some)).await.is_ok();
+        shard.is_unused.store(false, Ordering::Release);
+        has_started
+    }
+
+    fn end(&self, lease: &Lease) {
+        lease.has_ended.store(true, Ordering::Release);
+        self.ended.send_replace(());
+    }
+}
+
+impl Default for ShardPool {
+    /// One shard: all connections stay on the acceptor's runtime.
+    fn default() -> Self {
+        Self::new(1, Box::new(|_| ()))
+    }
+}
+
+impl fmt::Debug for ShardPool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ShardPool({})", self.others.len() + 1)
+    }
+}
+
+impl Lease {
+    pub fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Acquire)
+    }
+
+    pub fn is_silent(&self) -> bool {
+        self.silent_since.lock().is_some()
+    }
+
+    fn open(&self) -> usize {
+        self.connections.load(Ordering::Relaxed)
+    }
+
+    /// Whether its thread runs a task in time. If not, it counts as silent until it does.
+    async fn answers(self: &Arc<Self>) -> bool {
+        let Some(runtime) = &self.runtime else { return true };
+        let asked = Instant::now();
+        if let Ok(ran) = timeout(ANSWER_MAX, runtime.spawn(async {})).await {
+            return ran.is_ok() && !self.has_ended();
+        }
+        self.silent_since.lock().get_or_insert(asked);
+        let lease = Arc::clone(self);
+        runtime.spawn(async move { *lease.silent_since.lock() = None });
+        false
+    }
+}
+
+impl Drop for Lent {
+    fn drop(&mut self) {
+        let is_this = |lease: &mut Arc<Lease>| Arc::ptr_eq(lease, &self.lease);
+        let current = &self.pool.others[self.number - 1].lease;
+        current.send_if_modified(|lease| lease.take_if(is_this).is_some());
+        self.pool.end(&self.lease);
+    }
+}
+
+impl Placed {
+    fn on(lease: Arc<Lease>) -> Self {
+        lease.connections.fetch_add(1, Ordering::Relaxed);
+        Self(lease)
+    }
+
+    /// The shard's runtime, unless it is the acceptor's own.
+    pub fn runtime(&self) -> Option<Handle> {
+        self.0.runtime.clone()
+    }
+
+    /// Its lease, unless the shard is the acceptor's own.
+    pub fn lease(&self) -> Option<Arc<Lease>> {
+        self.0.runtime.is_some().then(|| Arc::clone(&self.0))
+    }
+}
+
+impl Drop for Placed {
+    fn drop(&mut self) {
+        self.0.connections.fetch_sub(1, Ordering::Relaxed);
+    }
+}

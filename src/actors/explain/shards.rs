@@ -1,0 +1,43 @@
+//! The rules for shard threads.
+
+use super::wording::{blank, plural, time};
+use super::{Explanation, Facts, Reason};
+use std::time::Duration;
+
+/// A shard that is silent for less may only be busy.
+const LONG_SILENCE: Duration = Duration::from_secs(1);
+
+/// The shards that have not answered for long.
+pub(super) fn silent_shards(facts: &Facts) -> Vec<Explanation> {
+    let silent = facts.shards.each.iter().enumerate().filter_map(|(number, shard)| {
+        let since = shard.silent_for.filter(|since| *since >= LONG_SILENCE)?;
+        let path = format!("{}/shards/shard-{number}", facts.tree.path);
+        Some(Explanation {
+            sentence: format!(
+                "the thread of shard {number} does not answer, and holds up {} and {}; new \
+                 connections go to other shards",
+                plural(shard.partitions, "partition"),
+                plural(shard.connections, "connection")
+            ),
+            since: Some(since),
+            next: format!("it is replaced after {} without progress", time(facts.hang_after)),
+            advice: "duramen ps shows what runs on it, and which message is being handled".into(),
+            ..blank(&path, Reason::Hung)
+        })
+    });
+    silent.collect()
+}
+
+/// Adds to the explanation of an actor which shard it runs on, if there are several.
+pub(super) fn with_shard(mut found: Explanation, facts: &Facts) -> Explanation {
+    let Some(number) = facts.shards.actors.get(&found.subject) else { return found };
+    if facts.shards.each.len() > 1 {
+        found.sentence += &format!(" (on shard {number})");
+        let path = format!("/shard-{number}");
+        let is_its = |silent: &Explanation| silent.subject.ends_with(&path);
+        if let Some(silent) = silent_shards(facts).into_iter().find(is_its) {
+            return Explanation { also: vec![found], ..silent };
+        }
+    }
+    found
+}

@@ -1,0 +1,129 @@
+//! The shard threads of a node, and what runs on which. A shard starts when it gets its first partition or connection.
+
+use super::partitions::Registry;
+use super::partitions::partition::PartitionPlan;
+use super::task::until_stopped;
+use super::{CLOSE_GRACE, supervisor};
+use crate::access::AUDIT_TOPIC;
+use crate::actors::frontend::{self, FrontendActor, Serve};
+use crate::api::observe::ShardReport;
+use crate::cluster::INTERNAL;
+use crate::net::shards::{ShardConnections, ShardPool};
+use crate::ops::settings::Settings;
+use crate::ops::telemetry::process::thread_cpu_seconds;
+use crate::supervision::{
+    ActorThread, ChildSpec, Exhausted, Order, Shard, ShardThreads, Strategy, Supervisor,
+    SupervisorSpec,
+};
+use std::sync::{Arc, Once, Weak};
+use std::time::Duration;
+
+/// How often a shard's actor runs within `supervision.hang_after`. The watchdog seldom checks an actor that is idle,
+/// and this one may be the only actor on its thread.
+const RUNS_PER_HANG: u32 = 8;
+
+/// All shards. Code that runs on a shard must not hold this: a thread would keep itself alive.
+#[derive(Debug)]
+pub(crate) struct Shards {
+    /// Each with whether it has its actor.
+    all: Vec<(Arc<Shard>, Once)>,
+    /// Supervises the actors of shards 1 and up; `None` if there is only shard 0.
+    parent: Option<Supervisor>,
+    hang_after: Duration,
+    pub view: ShardView,
+}
+
+/// What can be seen of the shards. It keeps no thread alive.
+#[derive(Debug, Clone)]
+pub(crate) struct ShardView {
+    pub pool: Arc<ShardPool>,
+    pub threads: ShardThreads,
+}
+
+impl Shards {
+    /// Call it before `root` gets other children, so that the shards' actors stop last.
+    pub fn new(root: &Supervisor, settings: &Settings) -> Arc<Self> {
+        let count = settings.node.shard_count();
+        let shard = |number| (Shard::numbered(thread_name(number), number as u32), Once::new());
+        let all: Vec<_> = (0..count).map(shard).collect();
+        let threads = all.iter().map(|(shard, _)| shard.threads()).collect();
+        // A shard that hangs again and again gets no more connections, and the node goes on.
+        let spec = supervisor("shards", Strategy::OneForOne, Exhausted::Quarantine, settings);
+        let spec = SupervisorSpec { order: Order::Together, ..spec };
+        let parent = (count > 1).then(|| root.supervisor(spec));
+        Arc::new_cyclic(|this: &Weak<Self>| {
+            let this = this.clone();
+            let start = move |number| drop(this.upgrade().map(|shards| shards.thread(number)));
+            let view =
+                ShardView { pool: Arc::new(ShardPool::new(count, Box::new(start))), threads };
+            Self { all, parent, hang_after: settings.supervision.hang_after, view }
+        })
+    }
+
+    /// The shard of a replica's actors.
+    pub fn of_replica(&self, plan: &PartitionPlan) -> ActorThread {
+        self.thread(shard_of(plan, self.all.len()))
+    }
+
+    /// The shard with this number. From now on it takes connections too.
+    pub fn thread(&self, number: usize) -> ActorThread {
+        let (shard, has_actor) = &self.all[number];
+        let thread = ActorThread::Shard(Arc::clone(shard));
+        if let Some(parent) = self.parent.as_ref().filter(|_| number > 0) {
+            has_actor.call_once(|| self.add_actor(parent, number, thread.clone()));
+        }
+        thread
+    }
+
+    /// Adds the actor that lends the shard's runtime to connections. The watchdog sees only actors.
+    fn add_actor(&self, parent: &Supervisor, number: usize, thread: ActorThread) {
+        let (pool, hang_after) = (Arc::clone(&self.view.pool), self.hang_after);
+        let serve = Serve::new(move |draining| {
+            let lent = pool.lend(number);
+            until_stopped(draining, async move {
+                let _lent = lent;
+                loop {
+                    tokio::time::sleep(hang_after / RUNS_PER_HANG).await;
+                }
+            })
+        });
+        let spec = ChildSpec { hang_after, ..frontend::spec("", CLOSE_GRACE) };
+        let spec = spec.named(format!("shard-{number}"));
+        let _ = parent.child(spec, thread, move |_, env| FrontendActor::new(env, serve.clone()));
+    }
+}
+
+impl ShardView {
+    /// The load of each shard, by number. Asks no actor.
+    pub fn report(&self, partitions: &Registry) -> Vec<ShardReport> {
+        let threads = self.threads.system_ids().into_iter();
+        let report = |(thread, connections): (Option<u32>, ShardConnections)| {
+            let mut report = ShardReport::default();
+            report.busy = thread.and_then(thread_cpu_seconds).map(Duration::from_secs_f64);
+            (report.connections, report.silent_for) = (connections.open, connections.silent_for);
+            report
+        };
+        let mut reports: Vec<_> = threads.zip(self.pool.connections()).map(report).collect();
+        let count = reports.len();
+        for (_, _, local) in partitions.all() {
+            reports[shard_of(&local.plan, count)].partitions += 1;
+        }
+        reports
+    }
+}
+
+/// Linux keeps 15 bytes of a thread's name.
+fn thread_name(number: usize) -> String {
+    if number < 10 { format!("duramen-shard-{number}") } else { format!("duramen-shard{number}") }
+}
+
+/// A topic's partitions take the shards in turn, and each topic begins one shard later than the one before. The
+/// node's own groups stay on shard 0 with the services that use them, and so does `log/0`, which every node has.
+fn shard_of(plan: &PartitionPlan, count: usize) -> usize {
+    let is_audit = plan.place.as_ref().is_some_and(|(topic, _)| topic.as_str() == AUDIT_TOPIC);
+    let is_own = is_audit || plan.settings.0.contains_key(INTERNAL);
+    let place = plan.group.partition().filter(|_| !is_own);
+    place.map_or(0, |(topic, partition)| {
+        (topic.0.saturating_sub(1) as usize + partition as usize) % count
+    })
+}

@@ -1,0 +1,206 @@
+//! A node with several shard threads: it keeps order across them, and one that hangs stops no other.
+
+use crate::frontends::kafka::{Client as KafkaClient, versions};
+use crate::harness::binary::{http, run};
+use bytes::Bytes;
+use duramen::api::partition::PartitionApi;
+use duramen::log::batch::BatchBuilder;
+use duramen::model::{Record, Timestamp};
+use duramen::observe::{MessageFault, Outcome};
+use duramen::ops::settings::Settings;
+use duramen::supervision::Fault;
+use duramen::testing::{LoadPlan, PATIENCE, TestNode, What, block_on};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{ProduceRequest, TopicName};
+use serde_json::Value;
+use std::time::Duration;
+
+const VERSION: i16 = 9;
+/// The test's process ends before such a hang does.
+const FOR_EVER: Duration = Duration::from_secs(3600);
+
+fn start(change: impl FnOnce(&mut Settings)) -> TestNode {
+    let builder = TestNode::builder().settings(|settings| settings.node.shards = Some(3));
+    builder.settings(change).start()
+}
+
+fn command(node: &TestNode, arguments: &[&str]) -> String {
+    let output = run(&[arguments, &["--addr", &node.rpc_addr().to_string()]].concat(), b"");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Creates the second topic, so its partitions 0, 1 and 2 are on shards 1, 2 and 0.
+fn create_orders(node: &TestNode) {
+    command(node, &["topic", "create", "orders", "--partitions", "3"]);
+    node.until_settled();
+}
+
+fn get(node: &TestNode, target: &str) -> String {
+    http(&node.http_addr().to_string(), "GET", target, "").1
+}
+
+fn tree(node: &TestNode) -> Value {
+    serde_json::from_str(&get(node, "/observe/tree")).unwrap()
+}
+
+fn of_shards(node: &TestNode, field: &str) -> Value {
+    tree(node)["shards"].as_array().unwrap().iter().map(|shard| shard[field].clone()).collect()
+}
+
+fn shard_of(node: &TestNode, path: &str) -> usize {
+    let (tree, path) = (tree(node), node.path(path));
+    let mut places = tree["places"].as_array().unwrap().iter();
+    places.find(|place| place["path"] == path.as_str()).unwrap()["shard"].as_u64().unwrap() as usize
+}
+
+/// A connection that the node has answered.
+fn connect(node: &TestNode) -> KafkaClient {
+    let connecting = async {
+        let mut client = KafkaClient::connect(node.kafka_addr()).await;
+        versions(&mut client).await;
+        client
+    };
+    block_on(async { tokio::time::timeout(PATIENCE, connecting).await }).expect("an answer")
+}
+
+/// One connection on each shard. A busy machine can make a shard miss one; that one is closed again.
+fn connect_to_each(node: &TestNode) -> Vec<KafkaClient> {
+    node.until_some("each shard has one connection", |node| {
+        let clients: Vec<_> = (0..3).map(|_| connect(node)).collect();
+        (of_shards(node, "connections") == Value::from([1, 1, 1])).then_some(clients)
+    })
+}
+
+fn batch(producer: i64, sequence: i32) -> Bytes {
+    let mut builder = BatchBuilder::new().with_producer(producer, 0, sequence);
+    builder.push(&Record::of_value("an order", Timestamp(7))).unwrap();
+    builder.finish().unwrap().into_bytes()
+}
+
+fn produce(partitions: &[i32], batch: &Bytes) -> ProduceRequest {
+    let part = |index: &i32| {
+        PartitionProduceData::default().with_index(*index).with_records(Some(batch.clone()))
+    };
+    let topic = TopicProduceData::default().with_name(TopicName("orders".into()));
+    let topic = topic.with_partition_data(partitions.iter().map(part).collect());
+    ProduceRequest::default().with_acks(-1).with_timeout_ms(60_000).with_topic_data(vec![topic])
+}
+
+#[test]
+fn a_shard_starts_at_its_first_use_and_is_shown() {
+    let node = start(|_| ());
+    assert_eq!(of_shards(&node, "state"), Value::from(["running", "unused", "unused"]));
+    create_orders(&node);
+    let shards = [0, 1, 2].map(|partition| shard_of(&node, &format!("orders/{partition}/raft")));
+    assert_eq!(shards, [1, 2, 0]);
+    assert_eq!([shard_of(&node, "orders/1/log"), shard_of(&node, "group/raft")], [2, 0]);
+    assert!(get(&node, "/metrics").contains("duramen_shard_partitions{shard=\"2\"} 1\n"));
+    let ps = command(&node, &["ps", "--table"]);
+    assert!(ps.contains("CONNECTIONS") && ps.contains(" SHARD "), "{ps}");
+    let explained = command(&node, &["explain", "actor", "orders/1/raft"]);
+    assert!(explained.contains("(on shard 2)"), "{explained}");
+
+    node.inject("orders/1/raft", Fault::Panic("injected".into()));
+    let report = node.until_some("the crash is reported", |node| {
+        let mut files = std::fs::read_dir(node.data_dir().join("crash")).ok()?;
+        serde_json::from_slice::<Value>(&std::fs::read(files.next()?.ok()?.path()).ok()?).ok()
+    });
+    assert_eq!(report["shard"], 2);
+    node.stop().assert_nothing_left();
+}
+
+/// A partition refuses an idempotent batch that overtakes another, so no error means no change of order.
+#[test]
+fn pipelined_batches_from_every_shard_reach_every_shard_in_order() {
+    const BATCHES: i32 = 100;
+    let node = start(|_| ());
+    create_orders(&node);
+    let send = async |(producer, mut client): (i64, KafkaClient)| {
+        for sequence in 0..BATCHES {
+            client.send(VERSION, sequence, &produce(&[0, 1, 2], &batch(producer, sequence))).await;
+        }
+        let mut last = [-1; 3];
+        for sequence in 0..BATCHES {
+            let answer = client.answer::<ProduceRequest>(VERSION, sequence).await;
+            for part in &answer.responses[0].partition_responses {
+                let last = &mut last[part.index as usize];
+                assert!(part.error_code == 0 && part.base_offset > *last, "{part:?}");
+                *last = part.base_offset;
+            }
+        }
+    };
+    block_on(futures_util::future::join_all((1..).zip(connect_to_each(&node)).map(send)));
+    for partition in 0..3 {
+        assert_eq!(node.partition("orders", partition).high_watermark().0, 3 * BATCHES as u64);
+    }
+}
+
+#[test]
+fn restarts_of_actors_under_load_from_three_shards_lose_and_reorder_nothing() {
+    let node = start(|settings| settings.supervision.restarts_max = 100);
+    node.ready();
+    let load = node.load(LoadPlan { producers: 9, consumers: 3, ..LoadPlan::default() });
+    node.until("all shards run", |node| of_shards(node, "state") == Value::from(["running"; 3]));
+    for actor in ["log/0/raft", "shard-1", "log/0/log", "frontends/grpc", "shard-2"] {
+        load.await_acknowledged(50);
+        let generation = node.generation(actor);
+        node.inject(actor, Fault::Panic("injected".into()));
+        node.await_life_after(actor, generation);
+    }
+    load.await_acknowledged(50);
+    load.finish().assert_kept();
+    node.stop().assert_nothing_left();
+}
+
+#[test]
+fn a_hung_shard_stops_only_its_own_partitions_and_connections_until_it_is_replaced() {
+    let node = start(|settings| settings.supervision.hang_after = FOR_EVER);
+    create_orders(&node);
+    let (_before, others) = (connect_to_each(&node), ["orders/1/raft", "frontends/kafka"]);
+    let generations = others.map(|path| node.generation(path));
+    node.on_message("orders/0/raft", "Propose", 1, MessageFault::Delay(FOR_EVER));
+    let _held = node.partition("orders", 0).propose_batches(batch(1, 0)).unwrap();
+    node.await_message("orders/0/raft", "Propose", Outcome::Handling);
+
+    let append = |producer, partitions: &[i32]| {
+        let mut client = connect(&node);
+        let answer = block_on(client.ask(VERSION, &produce(partitions, &batch(producer, 0))));
+        let parts = &answer.responses[0].partition_responses;
+        assert!(parts.iter().all(|part| part.error_code == 0), "{parts:?}");
+        client
+    };
+    let _during: Vec<_> = (2..8).map(|producer| append(producer, &[1, 2])).collect();
+    assert_eq!(of_shards(&node, "connections")[1], 1, "no new one went to it");
+    node.until("explain names the shard", |node| {
+        get(node, "/observe/explain").contains("the thread of shard 1 does not answer")
+    });
+
+    // An actor that does not stop has its thread replaced.
+    let generation = node.generation("orders/0/raft");
+    block_on(node.tree().restart(&node.path("shard-1"))).unwrap();
+    node.await_life_after("orders/0/raft", generation);
+    node.until("the connection on the hung thread no longer counts", |node| {
+        get(node, "/metrics").contains("duramen_connections_open{protocol=\"kafka\"} 8\n")
+    });
+    node.until("its partition serves", |node| node.partition("orders", 0).leads().is_some());
+    append(8, &[0]);
+    node.until("it gets connections again", |node| {
+        let _open = connect(node);
+        of_shards(node, "connections")[1] != 0
+    });
+    assert_eq!(others.map(|path| node.generation(path)), generations);
+}
+
+#[test]
+fn the_watchdog_replaces_a_hung_shard_that_has_only_connections() {
+    let node = start(|settings| {
+        settings.supervision.hang_after = Duration::from_secs(1);
+        settings.supervision.restarts_max = 100;
+    });
+    let before = connect_to_each(&node);
+    let mark = node.inject("shard-2", Fault::Hang(FOR_EVER));
+    node.await_event_after(mark, "shard-2", What::Abandoned);
+    drop(before);
+    connect_to_each(&node);
+}
