@@ -4,7 +4,10 @@
 use super::change::Control;
 use crate::api::control::{ControlApi, ControlError};
 use crate::api::presence::Seen;
-use crate::cluster::{Catalogue, Command, GroupReport, Liveness, controller_group, plan};
+use crate::cluster::{
+    Catalogue, Command, GroupReport, Liveness, Placement, Replica, ReplicaState, controller_group,
+    plan,
+};
 use crate::model::{Clock, GroupId, NodeId, ReplicaId, Term};
 use crate::raft::Membership;
 use slog::{Logger, debug, info, warn};
@@ -199,9 +202,13 @@ impl Maintenance {
     /// Reports the groups that this node leads and whose members differ from the catalogue.
     async fn report(&self, catalogue: &Catalogue) {
         let led = self.control.parts().leadership.led_here();
-        let news = led
-            .into_iter()
-            .filter_map(|(group, known)| news_of(catalogue, group, known.term, &*known.led_here?));
+        // `led` is sorted by group. Looking each group up in the catalogue would take quadratic time.
+        let partitions = catalogue.partitions().map(|(group, .., known)| (group, Some(known)));
+        let all = std::iter::once((GroupId::CONTROLLER, None)).chain(partitions);
+        let news = all.filter_map(|(group, placement)| {
+            let (_, known) = &led[led.binary_search_by_key(&group, |(group, _)| *group).ok()?];
+            news_of(catalogue, (group, placement), known.term, known.led_here.as_deref()?)
+        });
         let groups: Vec<GroupReport> = news.take(REPORTS_MAX).collect();
         if groups.is_empty() {
             return;
@@ -229,21 +236,25 @@ impl UpgradeWait {
     }
 }
 
-/// The report about a group; `None` if it would not change the catalogue.
+/// The report about a group; `None` if it would not change the catalogue. The controller's has no placement.
 fn news_of(
     catalogue: &Catalogue,
-    group: GroupId,
+    (group, placement): (GroupId, Option<&Placement>),
     term: Term,
     members: &Membership,
 ) -> Option<GroupReport> {
+    // Reports only change replicas that join or leave.
+    let is_member = |replica: &Replica| replica.state == ReplicaState::Member;
+    if placement.is_some_and(|known| known.replicas.iter().all(is_member)) {
+        return None;
+    }
     let voters: Vec<_> = members.voters.union(&members.outgoing).copied().collect();
     let learners: Vec<_> = members.learners.union(&members.learners_next).copied().collect();
-    let differs = if group == GroupId::CONTROLLER {
+    let differs = if let Some(known) = placement {
+        term >= known.term && known.with_members(known.term, &voters, &learners) != *known
+    } else {
         let known = &catalogue.controller;
         term >= known.term && (known.voters != voters || known.learners != learners)
-    } else {
-        let known = catalogue.placement(group)?;
-        term >= known.term && known.with_members(known.term, &voters, &learners) != *known
     };
     differs.then(|| GroupReport { group: group.raw(), term, voters, learners })
 }

@@ -1,11 +1,13 @@
 //! The replicas of this node, and how they follow the catalogue. A replica is recorded before anything is
 //! written to its log. After a restart the recorded replicas start before the node has heard from others.
 
+mod changes;
 mod cold_plan;
 pub(super) mod compaction;
 pub(super) mod ends;
 pub(super) mod files;
 pub(super) mod housekeeping;
+pub(super) mod journal;
 pub(super) mod partition;
 mod plans;
 pub(super) mod plugins;
@@ -13,6 +15,7 @@ mod readers;
 pub(super) mod reconcile;
 mod registry;
 mod slots;
+pub(super) mod tiering;
 pub(super) mod topic_settings;
 pub(super) mod topics;
 
@@ -21,20 +24,20 @@ use super::task::blocking;
 use crate::actors::handle::PartitionHandle;
 use crate::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement, TopicSettings};
 use crate::model::{Disposition, FIRST_TOPIC, GroupId, NodeId, ReplicaId, TopicName};
-use crate::ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord, Replicas};
+use crate::ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord, ReplicasChange};
 use crate::supervision::{
     Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError, TreeHandle,
 };
+use changes::{Planned, changed_topics};
 use files::Mark;
 use futures_util::future::join_all;
 use partition::{PartitionContext, PartitionPlan};
 pub(super) use plans::plan_from;
 use plans::{plan_of, record_of};
-use registry::Table;
 pub(super) use registry::{LocalReplica, Registry, RegistryEntry, ReplicaSlot};
 use slog::{Logger, info, o, warn};
 use slots::{recover, start};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -90,8 +93,8 @@ struct Inner {
     data_dir: Arc<DataDir>,
     parent: Supervisor,
     registry: Registry,
-    /// The recorded replicas. Locked during a change, so that changes run one after another.
-    record: tokio::sync::Mutex<Replicas>,
+    /// As recorded with the replicas. Locked during a change, so that changes run one after another.
+    seen_incarnation: tokio::sync::Mutex<u32>,
     logger: Logger,
 }
 
@@ -111,15 +114,15 @@ impl Partitions {
         // Partitions do not depend on each other, and there may be thousands.
         let parent = root.supervisor(SupervisorSpec { order: Order::Together, ..spec });
         let logger = context.logger.new(o!("actor" => parent.path().to_string()));
-        let mut table = Table::new();
+        let mut recovered = Vec::new();
         for known in &record.replicas {
             let plan = plan_of(known);
             let local = recover(&parent, &context, plan);
-            table.entry(known.topic.clone()).or_default().insert(known.partition, local);
+            recovered.push((known.topic.clone(), known.partition, local));
         }
-        let registry = Registry::new(table);
-        let record = tokio::sync::Mutex::new(record);
-        Ok(Self(Arc::new(Inner { context, data_dir, parent, registry, record, logger })))
+        let registry = Registry::new(&recovered);
+        let seen_incarnation = tokio::sync::Mutex::new(record.seen_incarnation);
+        Ok(Self(Arc::new(Inner { context, data_dir, parent, registry, seen_incarnation, logger })))
     }
 
     /// Creates the first partition of a node that founds a cluster, or adopts the log of a node from before
@@ -128,8 +131,8 @@ impl Partitions {
     /// # Errors
     /// It cannot be recorded.
     pub(super) fn found(&self) -> Result<(), DataDirError> {
-        let mut record = self.0.record.try_lock().expect("nothing runs yet");
-        if record.seen_incarnation >= ReplicaId::FIRST.incarnation() {
+        let mut seen = self.0.seen_incarnation.try_lock().expect("nothing runs yet");
+        if *seen >= ReplicaId::FIRST.incarnation() {
             return Ok(());
         }
         let first = ReplicaRecord {
@@ -153,12 +156,11 @@ impl Partitions {
             self.0.registry.put(vec![(first.topic, 0, start(parent, context, plan))]);
             return Ok(());
         }
-        let next = Replicas {
-            seen_incarnation: first.replica.incarnation(),
-            replicas: vec![first.clone()],
-        };
-        self.0.data_dir.set_replicas(&next)?;
-        *record = next;
+        let seen_incarnation = first.replica.incarnation();
+        let change =
+            ReplicasChange { seen_incarnation, put: vec![first.clone()], removed: Vec::new() };
+        self.0.data_dir.change_replicas(change)?;
+        *seen = seen_incarnation;
         self.0.registry.put(vec![(first.topic, 0, start(parent, context, plan))]);
         Ok(())
     }
@@ -188,16 +190,27 @@ impl Partitions {
     /// # Errors
     /// The first change that failed. The others are made where possible, and another call does the rest.
     pub async fn follow(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {
+        self.follow_since(None, catalogue, me).await
+    }
+
+    /// As [`Partitions::follow`]. `before` is the catalogue of the last call, if that succeeded.
+    async fn follow_since(
+        &self,
+        before: Option<&Catalogue>,
+        catalogue: &Catalogue,
+        me: NodeId,
+    ) -> Result<(), ReconcileError> {
         if catalogue.cluster_id.is_empty() {
             return Ok(());
         }
-        let mut record = self.0.record.lock().await;
-        let wanted: BTreeMap<ReplicaId, Hosted<'_>> =
-            catalogue.hosted_by(me).map(|hosted| (hosted.replica.id, hosted)).collect();
-        let placements: BTreeMap<GroupId, &Placement> =
-            catalogue.partitions().map(|(group, _, _, placement)| (group, placement)).collect();
+        let mut seen = self.0.seen_incarnation.lock().await;
+        let names = before.and_then(|before| changed_topics(before, catalogue, *seen));
+        let names = names.unwrap_or_else(|| {
+            catalogue.topics.keys().cloned().chain(self.0.registry.topics()).collect()
+        });
+        let Planned { wanted, placements } = Planned::of(catalogue, &names, me);
         let (mut unlisted, mut changed) = (Vec::new(), Vec::new());
-        for here in self.0.registry.all() {
+        for here in self.0.registry.of_topics(&names) {
             let (_, _, local) = &here;
             match wanted.get(&local.plan.me) {
                 None if local.plan.me.incarnation() > catalogue.last_incarnation => {}
@@ -213,18 +226,18 @@ impl Partitions {
                 }
             }
         }
-        let dropped = self.drop_replicas(&mut record, unlisted, &placements).await;
+        let dropped = self.drop_replicas(unlisted, &placements).await;
         // After dropping, which makes room on a full disk, and before a setting is recorded that older programs ignore.
         if catalogue.protocol >= CLEANUP_SINCE {
             self.0.data_dir.raise_format(FORMAT_VERSION)?;
+            self.0.context.io_pool.journal().inspect(|journal| journal.allow());
         }
         if catalogue.protocol >= crate::model::COLD_FILES_SINCE {
             self.0.context.compactor.allow();
         }
-        let restarted = self.restart_changed(&mut record, changed).await;
+        let restarted = self.restart_changed(changed).await;
         let mut failed = dropped.and(restarted);
-        let is_new =
-            |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > record.seen_incarnation;
+        let is_new = |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > *seen;
         let new: Vec<PartitionPlan> =
             wanted.values().filter(is_new).map(|hosted| plan_from(hosted, catalogue)).collect();
         // A replica that was not closed keeps its files. While one blocks a new replica of
@@ -235,10 +248,10 @@ impl Partitions {
             place.is_some_and(|(topic, n)| self.0.registry.local(topic.as_str(), *n).is_some())
         };
         if !new.is_empty() && !new.iter().any(is_taken) {
-            failed = failed.and(self.add(&mut record, catalogue.last_incarnation, new).await);
+            failed = failed.and(self.add(&mut seen, catalogue.last_incarnation, new).await);
         }
-        drop(record);
-        for (_, _, local) in self.0.registry.all() {
+        drop(seen);
+        for (_, _, local) in self.0.registry.of_topics(&names) {
             if let (Some(started), Some(placement)) =
                 (local.started(), placements.get(&local.plan.group))
             {
@@ -259,14 +272,14 @@ impl Partitions {
     /// Marks the directories, records the replicas, then starts them.
     async fn add(
         &self,
-        record: &mut Replicas,
+        seen: &mut u32,
         seen_incarnation: u32,
         new: Vec<PartitionPlan>,
     ) -> Result<(), ReconcileError> {
-        let mut next = record.clone();
-        next.seen_incarnation = next.seen_incarnation.max(seen_incarnation);
-        next.replicas.extend(new.iter().filter_map(record_of));
-        self.write(record, next, new.clone(), PartitionPlan::prepare).await?;
+        let put = new.iter().filter_map(record_of).collect();
+        let change = ReplicasChange { seen_incarnation, put, removed: Vec::new() };
+        self.write(change, new.clone(), PartitionPlan::prepare).await?;
+        *seen = seen_incarnation.max(*seen);
         let started = new.into_iter().filter_map(|plan| {
             info!(self.0.logger, "a replica was given to this node"; "partition" => plan.name(),
                 "replica" => %plan.me);
@@ -281,7 +294,6 @@ impl Partitions {
     /// its log in time is left for the next attempt.
     async fn drop_replicas(
         &self,
-        record: &mut Replicas,
         unlisted: Vec<RegistryEntry>,
         placements: &BTreeMap<GroupId, &Placement>,
     ) -> Result<(), ReconcileError> {
@@ -293,11 +305,10 @@ impl Partitions {
         if closed.is_empty() {
             return removed;
         }
-        let gone: BTreeSet<ReplicaId> = closed.iter().map(|(_, _, local)| local.plan.me).collect();
-        let mut next = record.clone();
-        next.replicas.retain(|known| !gone.contains(&known.replica));
+        let gone = closed.iter().map(|(_, _, local)| local.plan.me).collect();
+        let change = ReplicasChange { removed: gone, ..ReplicasChange::default() };
         let plans = closed.iter().map(|(_, _, local)| local.plan.clone()).collect();
-        self.write(record, next, plans, PartitionPlan::remove).await?;
+        self.write(change, plans, PartitionPlan::remove).await?;
         for (_, _, local) in &closed {
             // If the group lives on elsewhere, keep its leader: other nodes report that only once.
             if !placements.contains_key(&local.plan.group) {
@@ -311,7 +322,6 @@ impl Partitions {
     /// Restarts replicas with new settings.
     async fn restart_changed(
         &self,
-        record: &mut Replicas,
         changed: Vec<(RegistryEntry, TopicSettings)>,
     ) -> Result<(), ReconcileError> {
         for ((_, _, local), _) in &changed {
@@ -322,40 +332,33 @@ impl Partitions {
         if closed.is_empty() {
             return removed;
         }
-        let settings: BTreeMap<ReplicaId, &TopicSettings> =
-            closed.iter().map(|((_, _, local), settings)| (local.plan.me, settings)).collect();
-        let mut next = record.clone();
-        for known in &mut next.replicas {
-            if let Some(settings) = settings.get(&known.replica) {
-                known.settings.clone_from(&settings.0);
-            }
-        }
-        self.write(record, next, Vec::new(), |_, _| Ok(())).await?;
-        let started = closed.into_iter().map(|((topic, partition, local), settings)| {
-            let plan = PartitionPlan { settings, ..local.plan.clone() };
+        let plans = closed.into_iter().map(|((topic, partition, local), settings)| {
+            (topic, partition, PartitionPlan { settings, ..local.plan.clone() })
+        });
+        let plans: Vec<_> = plans.collect();
+        let put = plans.iter().filter_map(|(_, _, plan)| record_of(plan)).collect();
+        let change = ReplicasChange { put, ..ReplicasChange::default() };
+        self.write(change, Vec::new(), |_, _| Ok(())).await?;
+        let started = plans.into_iter().map(|(topic, partition, plan)| {
             (topic, partition, start(&self.0.parent, &self.0.context, plan))
         });
         self.0.registry.put(started.collect());
         removed
     }
 
-    /// Changes the directories of some replicas, then records those that the node has from now on.
+    /// Changes the directories of some replicas, then records the change.
     async fn write(
         &self,
-        record: &mut Replicas,
-        next: Replicas,
+        recorded: ReplicasChange,
         plans: Vec<PartitionPlan>,
         change: fn(&PartitionPlan, &PartitionContext) -> io::Result<()>,
     ) -> Result<(), ReconcileError> {
         let (context, data_dir) = (self.0.context.clone(), Arc::clone(&self.0.data_dir));
-        let written = next.clone();
         blocking(move || {
             at_once(&plans, |plan| change(plan, &context))?;
-            data_dir.set_replicas(&written).map_err(ReconcileError::from)
+            data_dir.change_replicas(recorded).map_err(ReconcileError::from)
         })
-        .await?;
-        *record = next;
-        Ok(())
+        .await
     }
 
     /// Removes replicas from the tree and waits until they have closed their logs. Returns those

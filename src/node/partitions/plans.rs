@@ -29,7 +29,8 @@ pub(super) fn record_of(plan: &PartitionPlan) -> Option<ReplicaRecord> {
 
 pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> PartitionPlan {
     let id = hosted.replica.id;
-    let founders = match catalogue.placement(hosted.group) {
+    let topic = catalogue.topics.get(hosted.topic);
+    let founders = match topic.and_then(|topic| topic.partitions.get(hosted.partition as usize)) {
         Some(placement) if !placement.founders.is_empty() => placement.founders.clone(),
         // Without a list of founders (before protocol 2) the replica with the lowest incarnation
         // founds the group alone. The others join through it.

@@ -2,6 +2,7 @@
 
 use super::Partitions;
 use crate::api::control::ControlApi;
+use crate::cluster::Catalogue;
 use crate::model::with_causes;
 use crate::node::task;
 use crate::supervision::Supervisor;
@@ -26,12 +27,15 @@ pub(crate) fn spawn(
 
 async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Logger) {
     let mut catalogues = control.watch();
+    let mut before: Option<Arc<Catalogue>> = None;
     loop {
         let catalogue = catalogues.borrow_and_update().clone();
-        let followed = match control.node() {
-            Some(me) => partitions.follow(&catalogue, me).await,
+        let me = control.node();
+        let followed = match me {
+            Some(me) => partitions.follow_since(before.as_deref(), &catalogue, me).await,
             None => Ok(()),
         };
+        before = (me.is_some() && followed.is_ok()).then_some(catalogue);
         let again = async {
             match &followed {
                 Ok(()) => std::future::pending().await,

@@ -8,7 +8,8 @@ use crate::cluster::INTERNAL;
 use crate::model::{GroupId, TopicName};
 use crate::supervision::ActorPath;
 use arc_swap::ArcSwap;
-use std::collections::BTreeMap;
+use parking_lot::RwLock;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,11 +23,13 @@ pub(crate) struct Registry(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     table: ArcSwap<Table>,
+    by_group: RwLock<BTreeMap<GroupId, Arc<LocalReplica>>>,
     /// See [`Registry::has_recovered`].
     has_recovered: AtomicBool,
 }
 
-pub(crate) type Table = BTreeMap<TopicName, BTreeMap<u32, Arc<LocalReplica>>>;
+/// A copy shares the topics that do not change.
+type Table = BTreeMap<TopicName, Arc<BTreeMap<u32, Arc<LocalReplica>>>>;
 
 /// A replica and where it is: topic and partition.
 pub(crate) type RegistryEntry = (TopicName, u32, Arc<LocalReplica>);
@@ -78,8 +81,10 @@ impl LocalReplica {
 }
 
 impl Registry {
-    pub fn new(table: Table) -> Self {
-        Self(Arc::new(Shared { table: ArcSwap::from_pointee(table), ..Shared::default() }))
+    pub fn new(recovered: &[RegistryEntry]) -> Self {
+        let registry = Self::default();
+        registry.insert(recovered);
+        registry
     }
 
     /// The partition, if its replica on this node was started.
@@ -105,46 +110,59 @@ impl Registry {
     }
 
     pub fn all(&self) -> Vec<RegistryEntry> {
+        self.0.table.load().iter().flat_map(|(topic, here)| entries(topic, here)).collect()
+    }
+
+    /// The topics that have a replica here.
+    pub fn topics(&self) -> Vec<TopicName> {
+        self.0.table.load().keys().cloned().collect()
+    }
+
+    pub fn of_topics(&self, names: &BTreeSet<TopicName>) -> Vec<RegistryEntry> {
         let table = self.0.table.load();
-        let of = |(topic, partitions): (&TopicName, &BTreeMap<u32, Arc<LocalReplica>>)| {
-            let topic = topic.clone();
-            let each = partitions.iter();
-            each.map(move |(n, local)| (topic.clone(), *n, Arc::clone(local))).collect::<Vec<_>>()
-        };
-        table.iter().flat_map(of).collect()
+        let found = names.iter().filter_map(|name| table.get_key_value(name));
+        found.flat_map(|(topic, here)| entries(topic, here)).collect()
     }
 
     pub fn of_group(&self, group: GroupId) -> Option<Arc<LocalReplica>> {
-        let table = self.0.table.load();
-        let here = table.values().flat_map(BTreeMap::values);
-        here.into_iter().find(|local| local.plan.group == group).cloned()
+        self.0.by_group.read().get(&group).cloned()
     }
 
     pub fn of_topic(&self, topic: &str) -> Vec<(u32, Arc<LocalReplica>)> {
         let table = self.0.table.load();
-        let here = table.get(topic).into_iter().flatten();
+        let here = table.get(topic).into_iter().flat_map(|here| here.iter());
         here.map(|(n, local)| (*n, Arc::clone(local))).collect()
     }
 
-    /// Adds all at once, because each call copies the whole table.
+    /// Adds all at once, because each call copies the list of topics.
     pub fn put(&self, started: Vec<RegistryEntry>) {
         // Noted now: afterwards the new replicas would look like an unfinished start of the node.
         self.has_recovered();
+        self.insert(&started);
+    }
+
+    fn insert(&self, started: &[RegistryEntry]) {
+        let groups = started.iter().map(|(_, _, local)| (local.plan.group, Arc::clone(local)));
+        self.0.by_group.write().extend(groups);
         self.0.table.rcu(|table| {
             let mut table = Table::clone(table);
-            for (topic, partition, local) in &started {
-                table.entry(topic.clone()).or_default().insert(*partition, Arc::clone(local));
+            for (topic, partition, local) in started {
+                let here = Arc::make_mut(table.entry(topic.clone()).or_default());
+                here.insert(*partition, Arc::clone(local));
             }
             table
         });
     }
 
     pub fn take(&self, gone: &[RegistryEntry]) {
+        for (_, _, local) in gone {
+            self.0.by_group.write().remove(&local.plan.group);
+        }
         self.0.table.rcu(|table| {
             let mut table = Table::clone(table);
             for (topic, partition, _) in gone {
                 if let Some(partitions) = table.get_mut(topic) {
-                    partitions.remove(partition);
+                    Arc::make_mut(partitions).remove(partition);
                 }
             }
             table.retain(|_, partitions| !partitions.is_empty());
@@ -189,6 +207,13 @@ impl Registry {
         let all = self.all();
         all.iter().all(|(_, _, local)| local.started().is_none_or(|one| one.plan.is_closed()))
     }
+}
+
+fn entries(
+    topic: &TopicName,
+    here: &BTreeMap<u32, Arc<LocalReplica>>,
+) -> impl Iterator<Item = RegistryEntry> {
+    here.iter().map(move |(number, local)| (topic.clone(), *number, Arc::clone(local)))
 }
 
 impl LocalReplicas for Registry {

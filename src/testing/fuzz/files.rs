@@ -86,7 +86,7 @@ fn read_again<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(byt
 
 fn replicas(bytes: &[u8]) {
     read_again::<Replicas>(bytes);
-    let Ok(Replicas { replicas, .. }) = serde_json::from_slice(bytes) else { return };
+    let Some(Replicas { replicas, .. }) = Replicas::parse(bytes) else { return };
     for record in replicas {
         for id in record.founders.iter().chain([&record.replica]) {
             assert!(ReplicaId::from_raw(id.raw()).is_some(), "{id} is nobody");

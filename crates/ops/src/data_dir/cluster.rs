@@ -1,19 +1,13 @@
-//! The cluster that a data directory belongs to, and the replicas assigned to its node. A
-//! node needs them before it reaches any other node, and to notice that files were lost.
+//! The cluster that a data directory belongs to. A node needs it before it reaches any other node.
 
 use super::{DataDir, DataDirError, MEMBER_VERSION, read_small, sync_directory, write_whole};
-use duramen_model::{GroupId, NodeId, ReplicaId, TopicName};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::collections::BTreeMap;
+use duramen_model::{NodeId, TopicName};
+use serde::{Deserialize, Serialize};
 use std::fs;
-use std::io::Read;
 use std::path::Path;
 
 const CLUSTER: &str = "CLUSTER";
 const MIRROR: &str = "MIRROR";
-const REPLICAS: &str = "replicas.json";
-/// Most bytes read of the file. A node holds thousands of replicas, not millions.
-const REPLICAS_BYTES_MAX: u64 = 16 << 20;
 
 /// A cluster, and one of its nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,33 +18,6 @@ pub struct Cluster {
     pub node: NodeId,
 }
 
-/// A replica assigned to the node. It is recorded after its directory
-/// is marked as its own, and before anything else is written there.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicaRecord {
-    /// Its group.
-    #[serde(serialize_with = "group_to_number", deserialize_with = "group_from_number")]
-    pub group: GroupId,
-    pub topic: TopicName,
-    pub partition: u32,
-    /// The replica's id.
-    pub replica: ReplicaId,
-    /// The first voters of its group, for a replica that has not voted yet.
-    #[serde(default)]
-    pub founders: Vec<ReplicaId>,
-    /// The settings that differ from the node's own.
-    pub settings: BTreeMap<String, String>,
-}
-
-/// All replicas assigned to the node.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Replicas {
-    /// The newest incarnation that the cluster had assigned when this was written. A replica that is not
-    /// newer and not listed here was dropped: an old catalogue that still lists it must not create it again.
-    pub seen_incarnation: u32,
-    pub replicas: Vec<ReplicaRecord>,
-}
-
 /// The topic of another cluster that a mirror copies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorOf {
@@ -59,15 +26,6 @@ pub struct MirrorOf {
     pub topic: TopicName,
     /// The topic's number there. If the topic is created again, it has another one.
     pub topic_id: u32,
-}
-
-fn group_to_number<S: Serializer>(group: &GroupId, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_u64(group.raw())
-}
-
-fn group_from_number<'de, D: Deserializer<'de>>(from: D) -> Result<GroupId, D::Error> {
-    let group = GroupId::from_raw(u64::deserialize(from)?);
-    group.ok_or_else(|| serde::de::Error::custom("no group has this number"))
 }
 
 /// The cluster that a directory belongs to.
@@ -88,24 +46,6 @@ pub(super) fn mirrored(path: &Path) -> Result<Option<MirrorOf>, DataDirError> {
     let Some(text) = text else { return Ok(None) };
     let known = serde_json::from_str(&text);
     known.map(Some).map_err(|_| DataDirError::Damaged { file, holds: "what a mirror copies" })
-}
-
-/// The replicas assigned to the node of a directory.
-pub(super) fn given(path: &Path, cluster: Option<&Cluster>) -> Result<Replicas, DataDirError> {
-    let file = path.join(REPLICAS);
-    let opened = super::open_existing(&file);
-    let opened = opened.map_err(|source| DataDirError::at(file.clone(), source))?;
-    let Some(opened) = opened else {
-        return match cluster {
-            None => Ok(Replicas::default()),
-            Some(cluster) => Err(cluster.wiped(path, REPLICAS)),
-        };
-    };
-    let mut text = Vec::new();
-    let read = opened.take(REPLICAS_BYTES_MAX).read_to_end(&mut text);
-    read.map_err(|source| DataDirError::at(file.clone(), source))?;
-    serde_json::from_slice(&text)
-        .map_err(|_| DataDirError::Damaged { file, holds: "the list of the node's replicas" })
 }
 
 impl Cluster {
@@ -139,9 +79,7 @@ impl DataDir {
             });
         }
         // A member's other files are written before CLUSTER. If one is missing beside it, it was lost.
-        let recording = self.recording.lock();
-        self.write_replicas(&self.replicas()?)?;
-        drop(recording);
+        self.rewrite_replicas()?;
         self.raise_format(MEMBER_VERSION)?;
         let text = serde_json::to_vec(cluster).expect("names and numbers");
         write_whole(self.path(), CLUSTER, &text)
@@ -167,30 +105,6 @@ impl DataDir {
         let text = serde_json::to_vec(of).expect("names and numbers");
         write_whole(self.path(), MIRROR, &text)
             .map_err(|source| DataDirError::at(self.path().join(MIRROR), source))
-    }
-
-    /// The replicas assigned to the node. Blocks.
-    ///
-    /// # Errors
-    /// The file cannot be read or is damaged, or it is missing although the node belongs to a cluster.
-    pub fn replicas(&self) -> Result<Replicas, DataDirError> {
-        given(self.path(), self.cluster())
-    }
-
-    /// Records the replicas assigned to the node. The write is atomic, and durable when this returns. Blocks.
-    ///
-    /// # Errors
-    /// The file cannot be written.
-    pub fn set_replicas(&self, replicas: &Replicas) -> Result<(), DataDirError> {
-        let _recording = self.recording.lock();
-        self.write_replicas(replicas)
-    }
-
-    fn write_replicas(&self, replicas: &Replicas) -> Result<(), DataDirError> {
-        let mut text = serde_json::to_vec_pretty(replicas).expect("names and numbers");
-        text.push(b'\n');
-        write_whole(self.path(), REPLICAS, &text)
-            .map_err(|source| DataDirError::at(self.path().join(REPLICAS), source))
     }
 }
 

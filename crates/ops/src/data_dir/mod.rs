@@ -17,11 +17,13 @@
 
 mod cluster;
 mod error;
+mod replicas;
 #[cfg(test)]
 mod tests;
 
-pub use cluster::{Cluster, MirrorOf, ReplicaRecord, Replicas, remove_empty};
+pub use cluster::{Cluster, MirrorOf, remove_empty};
 pub use error::DataDirError;
+pub use replicas::{ReplicaRecord, Replicas, ReplicasChange};
 
 use duramen_model::offers_no_directory_sync;
 use parking_lot::Mutex;
@@ -42,6 +44,9 @@ pub const FORMAT_VERSION: u32 = 3;
 /// program that knows only version 1 would ignore the cluster and run alone.
 const MEMBER_VERSION: u32 = 2;
 
+/// The subdirectory in which `duramen restore` and `duramen recover` build a data directory.
+pub const UNFINISHED: &str = "UNFINISHED";
+
 const LOCK: &str = "LOCK";
 const VERSION: &str = "VERSION";
 const NODE: &str = "NODE";
@@ -57,9 +62,7 @@ pub struct DataDir {
     path: PathBuf,
     node_id: String,
     cluster: OnceLock<Cluster>,
-    /// Held while `replicas.json` is written. Joining a cluster
-    /// rewrites the file unchanged, while replicas may be added to it.
-    recording: Mutex<()>,
+    replica_file: replicas::ReplicaFile,
     /// `VERSION` is known to be at least this. Held while that file is written.
     version: Mutex<u32>,
     /// Holds the lock. The system releases it however the process ends.
@@ -107,8 +110,8 @@ impl DataDir {
         let data_dir = Self {
             path: path.to_owned(),
             node_id,
+            replica_file: replicas::ReplicaFile::open(path, cluster.get()),
             cluster,
-            recording: Mutex::default(),
             version: Mutex::default(),
             _lock: lock,
         };
@@ -207,7 +210,7 @@ pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
             let (path, topic) = (path.to_owned(), topic.to_string());
             return Err(DataDirError::OfAMirror { path, topic });
         }
-        cluster::given(path, known.as_ref())?;
+        replicas::given(path, known.as_ref())?;
     }
     Ok(known)
 }
@@ -215,7 +218,7 @@ pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
 /// The cluster and the replicas that a directory records, whether a node runs on it or not. Blocks.
 pub fn recorded(path: &Path) -> Result<(Option<Cluster>, Replicas), DataDirError> {
     let known = cluster::stored(path)?;
-    let replicas = cluster::given(path, known.as_ref())?;
+    let replicas = replicas::given(path, known.as_ref())?;
     Ok((known, replicas))
 }
 
@@ -254,6 +257,7 @@ fn check(path: &Path) -> Result<bool, DataDirError> {
             Ok(true)
         }
         None => {
+            entries.sort_by_key(|name| name != UNFINISHED);
             for name in entries {
                 if !HARMLESS.iter().any(|harmless| name == *harmless) {
                     return Err(DataDirError::Foreign {

@@ -145,7 +145,7 @@ impl Leadership {
         self.known().get(&group).cloned()
     }
 
-    /// All groups that replicas of this node lead.
+    /// All groups that replicas of this node lead, in ascending order.
     pub fn led_here(&self) -> Vec<(GroupId, KnownLeader)> {
         let known = self.known();
         let here = known.iter().filter(|(_, known)| known.led_here.is_some());

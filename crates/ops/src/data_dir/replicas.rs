@@ -1,0 +1,383 @@
+//! `replicas.json`: the replicas assigned to the node, by which a start notices that files were lost.
+//!
+//! The file begins with the whole list. From format 3 on, changes follow it, one JSON object on each line, so that
+//! a new replica costs the same however many there are. A line is synced before its line break is written. So a
+//! last line without one was never in force, and any other line that cannot be read is damage.
+
+use super::{Cluster, DataDir, DataDirError, open_existing, write_whole};
+use duramen_model::{GroupId, ReplicaId, TopicName};
+use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+const REPLICAS: &str = "replicas.json";
+/// Most bytes read of the file. A node holds thousands of replicas, not millions.
+const REPLICAS_BYTES_MAX: u64 = 16 << 20;
+/// The first format of a directory in which changes are appended.
+const APPENDED_SINCE: u32 = 3;
+/// The file is rewritten when its changes take more room than its list, and more than this.
+const CHANGES_BYTES_MIN: u64 = 64 << 10;
+
+/// A replica assigned to the node. It is recorded after its directory
+/// is marked as its own, and before anything else is written there.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaRecord {
+    /// Its group.
+    #[serde(serialize_with = "group_to_number", deserialize_with = "group_from_number")]
+    pub group: GroupId,
+    pub topic: TopicName,
+    pub partition: u32,
+    /// The replica's id.
+    pub replica: ReplicaId,
+    /// The first voters of its group, for a replica that has not voted yet.
+    #[serde(default)]
+    pub founders: Vec<ReplicaId>,
+    /// The settings that differ from the node's own.
+    pub settings: BTreeMap<String, String>,
+}
+
+/// All replicas assigned to the node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Replicas {
+    /// The newest incarnation that the cluster had assigned when this was written. A replica that is not
+    /// newer and not listed here was dropped: an old catalogue that still lists it must not create it again.
+    pub seen_incarnation: u32,
+    pub replicas: Vec<ReplicaRecord>,
+}
+
+/// One change of [`Replicas`]. Applying it twice does no harm.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReplicasChange {
+    /// Raises [`Replicas::seen_incarnation`].
+    pub seen_incarnation: u32,
+    /// New replicas, and those with new settings.
+    pub put: Vec<ReplicaRecord>,
+    pub removed: Vec<ReplicaId>,
+}
+
+/// What a [`DataDir`] knows of its file.
+#[derive(Debug)]
+pub(super) struct ReplicaFile {
+    /// Held while the file is written. `None`: the next change rewrites it, because its end is not known to be whole.
+    end: Mutex<Option<End>>,
+    /// What is durable; `None` if the file could not be read. Never locked while the disk is used.
+    known: RwLock<Option<Index>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct End {
+    bytes: u64,
+    /// The size beyond which the file is rewritten.
+    bytes_max: u64,
+}
+
+/// [`Replicas`] by id.
+#[derive(Debug, Clone)]
+struct Index {
+    seen_incarnation: u32,
+    replicas: BTreeMap<ReplicaId, ReplicaRecord>,
+}
+
+impl Index {
+    fn of(Replicas { seen_incarnation, replicas }: Replicas) -> Self {
+        let mut index = Self { seen_incarnation, replicas: BTreeMap::new() };
+        index.apply(ReplicasChange { put: replicas, ..ReplicasChange::default() });
+        index
+    }
+
+    fn apply(&mut self, change: ReplicasChange) {
+        self.seen_incarnation = self.seen_incarnation.max(change.seen_incarnation);
+        for replica in change.removed {
+            self.replicas.remove(&replica);
+        }
+        for record in change.put {
+            self.replicas.insert(record.replica, record);
+        }
+    }
+
+    fn into_list(self) -> Replicas {
+        let replicas = self.replicas.into_values().collect();
+        Replicas { seen_incarnation: self.seen_incarnation, replicas }
+    }
+}
+
+impl Replicas {
+    /// Reads the content of the file; `None` if it is damaged.
+    pub fn parse(text: &[u8]) -> Option<Self> {
+        let mut values = serde_json::Deserializer::from_slice(text).into_iter::<Self>();
+        let list = values.next()?.ok()?;
+        let rest = &text[values.byte_offset()..];
+        if rest.trim_ascii().is_empty() {
+            return Some(list);
+        }
+        let mut index = Index::of(list);
+        let lines = rest.strip_prefix(b"\n")?.split_inclusive(|byte| *byte == b'\n');
+        for line in lines.filter(|line| line.ends_with(b"\n")) {
+            index.apply(serde_json::from_slice(line).ok()?);
+        }
+        Some(index.into_list())
+    }
+}
+
+impl ReplicaFile {
+    /// Reads the file of a locked directory. [`DataDir::replicas`] reports why that fails.
+    pub(super) fn open(path: &Path, cluster: Option<&Cluster>) -> Self {
+        // A process may have been killed before it synced its last line break, and this one acts on that line.
+        if let Ok(Some(file)) = open_existing(&path.join(REPLICAS)) {
+            let _ = file.sync_data();
+        }
+        let known = given(path, cluster).ok().map(Index::of);
+        Self { end: Mutex::new(None), known: RwLock::new(known) }
+    }
+}
+
+fn group_to_number<S: Serializer>(group: &GroupId, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_u64(group.raw())
+}
+
+fn group_from_number<'de, D: Deserializer<'de>>(from: D) -> Result<GroupId, D::Error> {
+    let group = GroupId::from_raw(u64::deserialize(from)?);
+    group.ok_or_else(|| serde::de::Error::custom("no group has this number"))
+}
+
+/// The replicas assigned to the node of a directory.
+pub(super) fn given(path: &Path, cluster: Option<&Cluster>) -> Result<Replicas, DataDirError> {
+    let file = path.join(REPLICAS);
+    let opened = open_existing(&file).map_err(|source| DataDirError::at(file.clone(), source))?;
+    let Some(opened) = opened else {
+        return match cluster {
+            None => Ok(Replicas::default()),
+            Some(cluster) => Err(cluster.wiped(path, REPLICAS)),
+        };
+    };
+    let mut text = Vec::new();
+    let read = opened.take(REPLICAS_BYTES_MAX).read_to_end(&mut text);
+    read.map_err(|source| DataDirError::at(file.clone(), source))?;
+    Replicas::parse(&text)
+        .ok_or(DataDirError::Damaged { file, holds: "the list of the node's replicas" })
+}
+
+impl DataDir {
+    /// The replicas assigned to the node. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be read or is damaged, or it is missing although the node belongs to a cluster.
+    pub fn replicas(&self) -> Result<Replicas, DataDirError> {
+        given(self.path(), self.cluster())
+    }
+
+    /// False if the replica is durably not recorded, and true also if the file could not be read. Never blocks.
+    pub fn holds(&self, replica: ReplicaId) -> bool {
+        let known = self.replica_file.known.read();
+        known.as_ref().is_none_or(|known| known.replicas.contains_key(&replica))
+    }
+
+    /// Records the replicas assigned to the node. The write is atomic, and durable when this returns. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn set_replicas(&self, replicas: &Replicas) -> Result<(), DataDirError> {
+        self.write_replicas(&mut self.replica_file.end.lock(), replicas.clone())
+    }
+
+    /// Records a change. The write is atomic, and durable when this returns. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be written. A start may then find the change or not.
+    pub fn change_replicas(&self, change: ReplicasChange) -> Result<(), DataDirError> {
+        let ReplicaFile { end, known } = &self.replica_file;
+        let mut end = end.lock();
+        let line = serde_json::to_vec(&change).expect("names and numbers");
+        let may_append = *self.version.lock() >= APPENDED_SINCE;
+        // After a failed append the file is rewritten: a second sync of the same file would prove nothing.
+        if let Some(End { bytes, bytes_max }) = end.take()
+            && may_append
+            && let grown = bytes + line.len() as u64 + 1
+            && grown <= bytes_max
+            && append(&self.path().join(REPLICAS), bytes, &line).is_ok()
+            && let Some(known) = &mut *known.write()
+        {
+            known.apply(change);
+            *end = Some(End { bytes: grown, bytes_max });
+            return Ok(());
+        }
+        let before = known.read().clone();
+        let mut next = before.map_or_else(|| self.replicas().map(Index::of), Ok)?;
+        next.apply(change);
+        self.write_replicas(&mut end, next.into_list())
+    }
+
+    /// Writes the file unchanged, or an empty one if there is none.
+    pub(super) fn rewrite_replicas(&self) -> Result<(), DataDirError> {
+        let mut end = self.replica_file.end.lock();
+        self.write_replicas(&mut end, self.replicas()?)
+    }
+
+    fn write_replicas(&self, end: &mut Option<End>, list: Replicas) -> Result<(), DataDirError> {
+        let mut text = serde_json::to_vec_pretty(&list).expect("names and numbers");
+        text.push(b'\n');
+        *end = None;
+        write_whole(self.path(), REPLICAS, &text)
+            .map_err(|source| DataDirError::at(self.path().join(REPLICAS), source))?;
+        let bytes = text.len() as u64;
+        let bytes_max = (bytes + bytes.max(CHANGES_BYTES_MIN)).min(REPLICAS_BYTES_MAX);
+        *end = Some(End { bytes, bytes_max });
+        let index = Index::of(list);
+        *self.replica_file.known.write() = Some(index);
+        Ok(())
+    }
+}
+
+/// Appends a line to a file that must have this size.
+#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+fn append(path: &Path, bytes: u64, line: &[u8]) -> io::Result<()> {
+    let mut file = OpenOptions::new().append(true).open(path)?;
+    if file.metadata()?.len() != bytes {
+        return Err(io::Error::other("another program has changed the file"));
+    }
+    for part in [line, b"\n"] {
+        file.write_all(part)?;
+        file.sync_data()?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "looks at the real file")]
+mod tests {
+    use super::*;
+    use duramen_model::{NodeId, TopicId};
+    use proptest::prelude::*;
+    use std::fs;
+
+    fn id(number: u32) -> ReplicaId {
+        ReplicaId::new(NodeId(1), number)
+    }
+
+    fn record(number: u32) -> ReplicaRecord {
+        ReplicaRecord {
+            group: GroupId::partition_of(TopicId(number), 0),
+            topic: TopicName::new(&format!("topic-{number}")).unwrap(),
+            partition: 0,
+            replica: id(number),
+            founders: vec![id(number)],
+            settings: [("note".to_owned(), "two\nlines".to_owned())].into(),
+        }
+    }
+
+    fn list(count: u32) -> Replicas {
+        Replicas { seen_incarnation: count, replicas: (1..=count).map(record).collect() }
+    }
+
+    fn adding(number: u32) -> ReplicasChange {
+        ReplicasChange { seen_incarnation: number, put: vec![record(number)], removed: Vec::new() }
+    }
+
+    fn directory(format: u32, replicas: u32) -> (tempfile::TempDir, DataDir) {
+        let base = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::open(base.path()).unwrap();
+        data_dir.raise_format(format).unwrap();
+        data_dir.set_replicas(&list(replicas)).unwrap();
+        (base, data_dir)
+    }
+
+    fn content(data_dir: &DataDir) -> Vec<u8> {
+        fs::read(data_dir.path().join(REPLICAS)).unwrap()
+    }
+
+    #[test]
+    fn a_new_replica_takes_the_same_bytes_beside_2000_others_as_beside_20() {
+        let written = [20, 2000].map(|count| {
+            let (_base, data_dir) = directory(3, count);
+            let before = content(&data_dir);
+            data_dir.change_replicas(adding(5000)).unwrap();
+            assert!(data_dir.holds(id(5000)) && !data_dir.holds(id(5001)));
+            content(&data_dir).strip_prefix(&before[..]).expect("it is appended").len()
+        });
+        assert_eq!(written[0], written[1]);
+    }
+
+    #[test]
+    fn a_directory_of_format_2_keeps_one_json_value() {
+        let (_base, data_dir) = directory(2, 2);
+        data_dir.change_replicas(adding(3)).unwrap();
+        assert_eq!(serde_json::from_slice::<Replicas>(&content(&data_dir)).unwrap(), list(3));
+    }
+
+    #[test]
+    fn a_crash_at_any_byte_of_a_change_leaves_the_list_before_it() {
+        let (base, data_dir) = directory(3, 1);
+        data_dir.change_replicas(adding(2)).unwrap();
+        let before = content(&data_dir).len();
+        data_dir.change_replicas(adding(3)).unwrap();
+        let whole = content(&data_dir);
+        assert_eq!(Replicas::parse(&whole), Some(list(3)));
+        for end in before..whole.len() {
+            assert_eq!(Replicas::parse(&whole[..end]), Some(list(2)), "cut at {end}");
+            let mut zeroed = whole[..end].to_vec();
+            zeroed.resize(whole.len(), 0);
+            assert_eq!(Replicas::parse(&zeroed), Some(list(2)), "zeros from {end} on");
+        }
+        drop(data_dir);
+        fs::write(base.path().join(REPLICAS), &whole[..before + 9]).unwrap();
+        let data_dir = DataDir::open(base.path()).unwrap();
+        data_dir.raise_format(3).unwrap();
+        assert!(data_dir.holds(id(2)) && !data_dir.holds(id(3)));
+        data_dir.change_replicas(adding(3)).unwrap();
+        assert_eq!(data_dir.replicas().unwrap(), list(3), "the torn line is gone");
+    }
+
+    #[test]
+    fn damage_in_the_last_change_is_not_taken_for_a_crash() {
+        let (_base, data_dir) = directory(3, 1);
+        data_dir.change_replicas(adding(2)).unwrap();
+        let whole = content(&data_dir);
+        for at in 0..whole.len() - 1 {
+            let mut damaged = whole.clone();
+            damaged[at] = 0;
+            assert_eq!(Replicas::parse(&damaged), None, "byte {at}");
+        }
+    }
+
+    #[test]
+    fn changes_do_not_grow_the_file_for_ever_and_a_lost_file_is_written_again() {
+        let (base, data_dir) = directory(3, 200);
+        for _ in 0..10 {
+            let all = ReplicasChange { put: list(200).replicas, ..ReplicasChange::default() };
+            data_dir.change_replicas(all).unwrap();
+            assert!(content(&data_dir).len() as u64 <= 2 * CHANGES_BYTES_MIN);
+        }
+        fs::remove_file(base.path().join(REPLICAS)).unwrap();
+        let removal = ReplicasChange { removed: vec![id(200)], ..ReplicasChange::default() };
+        data_dir.change_replicas(removal).unwrap();
+        assert!(!data_dir.holds(id(200)));
+        assert_eq!(data_dir.replicas().unwrap(), Replicas { seen_incarnation: 200, ..list(199) });
+    }
+
+    proptest! {
+        #[test]
+        fn the_last_change_of_each_replica_counts(
+            steps in prop::collection::vec((1..8_u32, any::<bool>()), 0..20),
+        ) {
+            let mut text = serde_json::to_vec_pretty(&list(0)).unwrap();
+            text.push(b'\n');
+            for (number, is_put) in &steps {
+                let removal =
+                    ReplicasChange { put: Vec::new(), removed: vec![id(*number)], ..adding(*number) };
+                serde_json::to_writer(&mut text, &if *is_put { adding(*number) } else { removal })
+                    .unwrap();
+                text.push(b'\n');
+            }
+            let last: BTreeMap<u32, bool> = steps.into_iter().collect();
+            let expected = Replicas {
+                seen_incarnation: last.keys().copied().max().unwrap_or(0),
+                replicas: last.iter().filter(|(_, put)| **put).map(|(n, _)| record(*n)).collect(),
+            };
+            prop_assert_eq!(Replicas::parse(&text), Some(expected));
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Finds the topics whose replicas may have to change, so that a new topic costs no work on the others.
+
+use crate::cluster::{Catalogue, Hosted, Placement};
+use crate::model::{GroupId, NodeId, ReplicaId, TopicName};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a catalogue says of some topics.
+#[derive(Default)]
+pub(super) struct Planned<'c> {
+    /// The replicas of one node.
+    pub wanted: BTreeMap<ReplicaId, Hosted<'c>>,
+    pub placements: BTreeMap<GroupId, &'c Placement>,
+}
+
+impl<'c> Planned<'c> {
+    pub fn of(catalogue: &'c Catalogue, names: &BTreeSet<TopicName>, me: NodeId) -> Self {
+        let mut planned = Self::default();
+        for (name, topic) in names.iter().filter_map(|name| catalogue.topics.get_key_value(name)) {
+            for (partition, placement) in (0..).zip(&topic.partitions) {
+                let group = GroupId::partition_of(topic.id, partition);
+                planned.placements.insert(group, placement);
+                if let Some(&replica) = placement.on(me) {
+                    let settings = &topic.settings;
+                    let hosted = Hosted { topic: name, group, partition, replica, settings };
+                    planned.wanted.insert(replica.id, hosted);
+                }
+            }
+        }
+        planned
+    }
+}
+
+/// The topics that were created, changed or deleted since `before`, which the node's replicas match. `None`: any
+/// replica may be affected. `seen_incarnation` is that of the node's record.
+pub(super) fn changed_topics(
+    before: &Catalogue,
+    now: &Catalogue,
+    seen_incarnation: u32,
+) -> Option<BTreeSet<TopicName>> {
+    // Replicas that are newer than `before` were kept without being compared. The protocol decides about settings.
+    if !before.is_founded()
+        || before.last_incarnation < seen_incarnation
+        || before.protocol != now.protocol
+    {
+        return None;
+    }
+    let (mut changed, mut old) = (BTreeSet::new(), before.topics.iter().peekable());
+    for (name, topic) in &now.topics {
+        let mut was = old.next_if(|(known, _)| *known == name);
+        if was.is_none() {
+            while let Some((deleted, _)) = old.next_if(|(known, _)| *known < name) {
+                changed.insert(deleted.clone());
+            }
+            was = old.next_if(|(known, _)| *known == name);
+        }
+        if was.is_none_or(|(_, was)| was != topic) {
+            changed.insert(name.clone());
+        }
+    }
+    changed.extend(old.map(|(deleted, _)| deleted.clone()));
+    Some(changed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{Topic, TopicSettings};
+    use crate::model::TopicId;
+
+    fn catalogue(topics: impl IntoIterator<Item = (u32, u32)>) -> Catalogue {
+        let topics = topics.into_iter().map(|(name, id)| {
+            let topic = Topic {
+                id: TopicId(id),
+                replication_factor: 1,
+                settings: TopicSettings::default(),
+                partitions: vec![Placement::default()],
+                resized: None,
+            };
+            (TopicName::new(&format!("t{name}")).unwrap(), topic)
+        });
+        let topics = topics.collect();
+        Catalogue { cluster_id: "c".into(), last_incarnation: 9, topics, ..Catalogue::default() }
+    }
+
+    fn changed(before: &Catalogue, now: &Catalogue) -> Vec<String> {
+        changed_topics(before, now, 9).unwrap().iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn only_the_topics_that_differ_are_looked_at() {
+        let [before, now] = [2000, 2001].map(|count| catalogue((0..count).map(|n| (n, n + 1))));
+        assert_eq!(changed(&before, &now), ["t2000"]);
+        let before = catalogue([(1, 1), (2, 2), (3, 3), (5, 5), (6, 6), (7, 7)]);
+        let now = catalogue([(3, 3), (4, 8), (5, 9), (6, 6)]);
+        assert_eq!(changed(&before, &now), ["t1", "t2", "t4", "t5", "t7"]);
+    }
+
+    #[test]
+    fn all_are_looked_at_after_an_old_catalogue_and_with_a_new_protocol() {
+        let before = catalogue([(1, 1)]);
+        assert_eq!(changed_topics(&before, &before, 10), None);
+        assert_eq!(changed_topics(&Catalogue::default(), &before, 0), None);
+        assert_eq!(changed_topics(&before, &Catalogue { protocol: 7, ..before.clone() }, 9), None);
+    }
+}
