@@ -4,6 +4,7 @@ use super::bench::BenchError;
 use super::misdirected;
 use duramen::guards::tls::TlsError;
 use duramen::model::escape;
+use duramen::log::LogError;
 use duramen::node::NodeError;
 use duramen::ops::data_dir::DataDirError;
 use duramen::ops::settings::{Fault, SettingsError};
@@ -210,6 +211,15 @@ impl From<NodeError> for Failure {
                               \"db.example.net. 10.0.0.7\", or with a type and its value";
                 Self::new(Class::Config, error.to_string()).cause(cause.clone()).advice(advice)
             }
+            NodeError::Options(LogError::InvalidOption { field: "store.url", reason }) => {
+                Self::new(Class::Config, format!("the object store cannot be used: {reason}"))
+                    .advice("change the settings of section [store]")
+            }
+            NodeError::Options(error) if !matches!(error, LogError::InvalidOption { .. }) => Self {
+                cause: causes(&error),
+                ..Self::new(Class::Io, error.to_string())
+                    .advice("see \"A damaged journal\" in docs/operations.md")
+            },
             NodeError::Options(error) => Self {
                 cause: causes(&error),
                 ..Self::new(Class::Config, error.to_string())
@@ -332,6 +342,7 @@ impl From<BenchError> for Failure {
     fn from(error: BenchError) -> Self {
         let class = match &error {
             BenchError::Io { .. } => Class::Io,
+            BenchError::OnePartition => Class::BadInput,
             BenchError::NotReady { .. } | BenchError::Connect { .. } => Class::Unavailable,
             BenchError::Refused { .. } | BenchError::Broken { .. } => Class::Runtime,
         };

@@ -102,3 +102,17 @@ fn fixed_length_records_take_less_space_than_the_same_in_an_ordinary_topic() {
     let stored = |kind| figures["stored_bytes_per_record"][kind].as_f64().unwrap();
     assert!(stored("fixed") < stored("ordinary"), "{figures}");
 }
+
+#[test]
+fn rows_over_several_partitions_are_printed_with_the_threads_of_the_node() {
+    let rows = bench(&["steady", "p64-sync", "--partitions", "3", "--rate", "100"]);
+    let names: Vec<_> = rows.iter().map(|row| row["case"].as_str().unwrap()).collect();
+    assert_eq!(names, ["steady 100/s 100 B, 3 partitions", "p4-sync stream 100 B, 3 partitions"]);
+    for row in &rows {
+        for name in ["records_per_second", "p99_us", "records_per_flush", "threads"] {
+            assert!(median(row, name).is_some_and(|figure| figure > 0.0), "{name} in {row}");
+        }
+    }
+    let refused = run(&["bench", "tail", "--partitions", "3"], b"");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("without --partitions"));
+}

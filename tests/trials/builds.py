@@ -1,6 +1,7 @@
-"""`duramen bench` of two builds in turns: medians of the rate, and of the node's processor time for a record.
+"""`duramen bench` on two builds in turns: medians of each figure, and the ratio of the new one to the old one.
 
 usage: python3 tests/trials/builds.py OLD NEW ROUNDS [ARGUMENTS OF duramen bench]
+NEW makes the load for both, so OLD need not know the arguments.
 """
 
 import json
@@ -9,21 +10,32 @@ import subprocess
 import sys
 from collections import defaultdict
 
-FIGURES = ("records_per_second", "server_cpu_seconds_per_million")
+FIGURES = (
+    "records_per_second",
+    "server_cpu_seconds_per_million",
+    "p50_us",
+    "p99_us",
+    "disk_syncs_per_record",
+    "threads",
+    "cluster_records_per_second",
+    "cluster_p50_us",
+    "cluster_p99_us",
+)
 
 
 def main(old: str, new: str, rounds: str, *arguments: str) -> None:
     results: dict[str, dict[tuple[str, str], list[float]]] = defaultdict(lambda: defaultdict(list))
     for turn in range(int(rounds)):
         for build in (old, new) if turn % 2 else (new, old):
-            for row in json.loads(subprocess.check_output([build, "bench", "--json", *arguments])):
-                for figure in FIGURES:
+            for row in json.loads(subprocess.check_output([new, "bench", "--json", "--program", build, *arguments])):
+                for figure in row.keys() & FIGURES:
                     results[row["case"]][build, figure].append(row[figure]["median"])
-    print(f"{'':32}{'records/s: old, new, ratio':>36}{'us a record: old, new, ratio':>36}")
     for case, values in results.items():
-        if all(values[build, FIGURES[0]] for build in (old, new)):
-            pairs = [[statistics.median(values[build, figure]) for build in (old, new)] for figure in FIGURES]
-            print(f"{case:32}" + "".join(f"{then:15.3f}{now:15.3f}{now / then:6.2f}" for then, now in pairs))
+        print(f"{case:48}{'old':>15}{'new':>15}{'ratio':>7}")
+        for figure in FIGURES:
+            if values[old, figure] and values[new, figure]:
+                then, now = (statistics.median(values[build, figure]) for build in (old, new))
+                print(f"  {figure:46}{then:15.3f}{now:15.3f}" + (f"{now / then:7.2f}" if then else ""))
 
 
 if __name__ == "__main__":

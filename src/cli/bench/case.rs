@@ -1,6 +1,8 @@
 //! The rows of the benchmark: a kind of load and a record size each.
 
 use super::connects;
+use super::steady::{STAMP_BYTES, Steady};
+use duramen::model::FIRST_TOPIC;
 
 /// What a user may name on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -21,6 +23,16 @@ pub enum Mode {
     /// Clients that connect, send one request and disconnect, and how they slow down another
     /// client. Runs only if it is named
     Connect,
+    /// Records at a steady --rate, timed from when each was due until a consumer has it. Runs only
+    /// if it is named
+    Steady,
+}
+
+impl Mode {
+    /// Whether the load can go to several partitions.
+    pub fn spreads(self) -> bool {
+        !matches!(self, Self::CatchUp | Self::Tail | Self::Connect)
+    }
 }
 
 /// A kind of load.
@@ -38,6 +50,8 @@ pub enum Load {
     Visits { at_once: usize },
     /// One producer in lock step, while crowds of clients connect, start a handshake and disconnect.
     Beside,
+    /// Producers that keep a rate, and a consumer.
+    Steady(Steady),
 }
 
 /// One row.
@@ -46,9 +60,27 @@ pub struct Case {
     pub name: String,
     pub load: Load,
     pub record_bytes: usize,
+    pub partitions: u32,
 }
 
 impl Case {
+    /// The topic that the row loads.
+    pub fn topic(&self) -> String {
+        match self.partitions {
+            1 => FIRST_TOPIC.into(),
+            partitions => format!("bench-{partitions}"),
+        }
+    }
+
+    /// The row for this many partitions.
+    pub fn over(&self, partitions: u32) -> Self {
+        let name = match partitions {
+            1 => self.name.clone(),
+            _ => format!("{}, {partitions} partitions", self.name),
+        };
+        Self { name, partitions, ..*self }
+    }
+
     /// The share of the plain node's rate that a guarded node must reach.
     pub fn floor(&self) -> Option<f64> {
         match self.load {
@@ -59,7 +91,13 @@ impl Case {
     }
 
     /// The rows that the arguments ask for.
-    pub fn of(modes: &[Mode], size: Option<u32>, unary: bool, connections: u32) -> Vec<Self> {
+    pub fn of(
+        modes: &[Mode],
+        size: Option<u32>,
+        unary: bool,
+        connections: u32,
+        rate: u32,
+    ) -> Vec<Self> {
         let all = [Mode::P1Sync, Mode::P64Sync, Mode::P1Pipe, Mode::CatchUp, Mode::Tail];
         let modes = if modes.is_empty() { &all[..] } else { modes };
         let sizes = size.map_or_else(|| vec![100, 1024], |size| vec![size as usize]);
@@ -69,14 +107,20 @@ impl Case {
             let one_size = matches!(mode, Mode::LeaderCost | Mode::Connect);
             let sizes = if one_size { &[100][..] } else { &sizes };
             for bytes in sizes {
-                cases.extend(Self::of_mode(*mode, *bytes, unary, connections as usize));
+                cases.extend(Self::of_mode(*mode, *bytes, unary, connections as usize, rate));
             }
         }
         cases
     }
 
-    fn of_mode(mode: Mode, record_bytes: usize, unary: bool, connections: usize) -> Vec<Self> {
-        let case = |name: String, load| Self { name, load, record_bytes };
+    fn of_mode(
+        mode: Mode,
+        record_bytes: usize,
+        unary: bool,
+        connections: usize,
+        rate: u32,
+    ) -> Vec<Self> {
+        let case = |name: String, load| Self { name, load, record_bytes, partitions: 1 };
         let lock_step = |connections| {
             let forms = if unary { &[false, true][..] } else { &[false] };
             let forms = forms.iter().map(move |unary| {
@@ -119,6 +163,14 @@ impl Case {
                 vec![case("connect, 8 at a time".into(), visits), case(beside, Load::Beside)]
             }
             Mode::Tail => vec![case(format!("tail {record_bytes} B"), Load::Tail)],
+            Mode::Steady => {
+                let record_bytes = record_bytes.max(STAMP_BYTES);
+                let name = format!("steady {rate}/s {record_bytes} B");
+                vec![Self {
+                    record_bytes,
+                    ..case(name, Load::Steady(Steady { rate, connections }))
+                }]
+            }
         }
     }
 }
@@ -129,7 +181,7 @@ mod tests {
 
     #[test]
     fn naming_nothing_runs_every_mode_at_both_sizes() {
-        let cases = Case::of(&[], None, false, 64);
+        let cases = Case::of(&[], None, false, 64, 1);
         let names: Vec<_> = cases.iter().map(|case| case.name.as_str()).collect();
         assert_eq!(names.len(), 13);
         for name in
@@ -141,7 +193,7 @@ mod tests {
 
     #[test]
     fn the_cost_of_a_record_is_measured_once_for_each_size_of_batch() {
-        let cases = Case::of(&[Mode::LeaderCost], None, false, 64);
+        let cases = Case::of(&[Mode::LeaderCost], None, false, 64, 1);
         let names: Vec<_> = cases.iter().map(|case| case.name.as_str()).collect();
         let batches = [1, 10, 100, 1000].map(|records| format!("leader-cost {records} x 100 B"));
         assert_eq!(names, batches);
@@ -149,7 +201,7 @@ mod tests {
 
     #[test]
     fn unary_rows_come_beside_the_stream_rows() {
-        let cases = Case::of(&[Mode::P64Sync], Some(100), true, 8);
+        let cases = Case::of(&[Mode::P64Sync], Some(100), true, 8, 1);
         let names: Vec<_> = cases.iter().map(|case| case.name.as_str()).collect();
         assert_eq!(names, ["p8-sync stream 100 B", "p8-sync unary 100 B"]);
     }

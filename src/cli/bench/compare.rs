@@ -6,10 +6,17 @@ use super::connects;
 use super::disk_floor::{self, DiskFloor, FileState};
 use super::guarded::{Guard, Guarded};
 use super::load::{self, Sample, Until, Window};
-use super::process::{LogGrpc, ServerAccess, Target};
+use super::process::{LogGrpc, Target};
+use super::route::Route;
+use super::spread::{self, Requests};
+use super::steady;
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::fetch_request::Position;
 use std::path::PathBuf;
+use std::time::Duration;
+
+/// How often the threads of the nodes are counted during a load.
+const COUNT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The settings that all rows share.
 #[derive(Debug)]
@@ -29,6 +36,10 @@ pub struct Spent {
     pub bytes_per_record: Option<f64>,
     pub records_per_flush: Option<f64>,
     bytes_per_flush: Option<f64>,
+    /// Syncs of the whole disk, those of other nodes and programs included.
+    pub disk_syncs_per_record: Option<f64>,
+    /// The most that were seen.
+    pub threads: Option<u64>,
 }
 
 /// The result of a load, and what each node spent. The first node was the one under load.
@@ -99,29 +110,39 @@ pub async fn run_guarded(
     Ok(Run { guarded: behind, ..run })
 }
 
-/// Puts the load on the first node, and measures all of them.
+/// Puts the load on the first node, or on the leaders of several partitions, and measures all nodes.
 pub async fn measure(case: &Case, plan: &Plan, nodes: &[&Target]) -> Result<Measured, BenchError> {
     let loaded = nodes[0];
     let stored = match case.load {
         Load::CatchUp { .. } => Some(fill(case, plan, loaded).await?),
         _ => None,
     };
-    let producers = match case.load {
-        Load::LockStep { connections, .. } => load::connected(&loaded.reach, connections).await?,
-        _ => Vec::new(),
-    };
+    let route = Route::find(nodes, case).await?;
+    let producers = connected(case, &route).await?;
     let mut before = Vec::new();
     for node in nodes {
-        before.push((node.describe().await?, node.cpu_seconds()));
+        before.push(Counters::of(node, &route.topic).await?);
     }
-    let sample = match &stored {
-        Some(stored) => load::read(&loaded.reach, stored.request(case)).await?,
-        None => produce(case, plan, &loaded.reach, producers).await?,
+    let mut threads = vec![None; nodes.len()];
+    let mut loading = Box::pin(async {
+        match &stored {
+            Some(stored) => load::read(&loaded.reach, stored.request(case)).await,
+            None => produce(case, plan, &route, producers).await,
+        }
+    });
+    let sample = loop {
+        let ended = tokio::time::timeout(COUNT_INTERVAL, &mut loading).await;
+        for (most, node) in threads.iter_mut().zip(nodes) {
+            *most = node.threads().max(*most);
+        }
+        if let Ok(sample) = ended {
+            break sample?;
+        }
     };
     let mut spent = Vec::new();
-    for (node, (described, cpu)) in nodes.iter().zip(before) {
-        let cpu = node.cpu_seconds().zip(cpu).map(|(after, before)| after - before);
-        spent.push(Spent::between(&described, &node.describe().await?, cpu, &sample, node));
+    for ((node, before), threads) in nodes.iter().zip(before).zip(threads) {
+        let after = Counters::of(node, &route.topic).await?;
+        spent.push(Spent { threads, ..Spent::between(&before, &after, &sample, node) });
     }
     if let Some(stored) = &stored {
         stored.check(&sample)?;
@@ -129,17 +150,38 @@ pub async fn measure(case: &Case, plan: &Plan, nodes: &[&Target]) -> Result<Meas
     Ok(Measured { sample, spent })
 }
 
+/// What a node has done so far, for all partitions of a topic.
+struct Counters {
+    cpu_seconds: Option<f64>,
+    disk_syncs: Option<u64>,
+    records: u64,
+    flushes: u64,
+    bytes: u64,
+}
+
+impl Counters {
+    async fn of(node: &Target, topic: &str) -> Result<Self, BenchError> {
+        let (cpu_seconds, disk_syncs) = (node.cpu_seconds(), node.disk_syncs());
+        let partitions = node.partitions(topic).await?;
+        let sum = |of: fn(&pb::Partition) -> u64| partitions.iter().map(of).sum();
+        Ok(Self {
+            cpu_seconds,
+            disk_syncs,
+            records: sum(|one| one.high_watermark),
+            flushes: sum(|one| one.flushes),
+            bytes: sum(|one| one.size_bytes),
+        })
+    }
+}
+
 impl Spent {
-    fn between(
-        before: &pb::Partition,
-        after: &pb::Partition,
-        cpu: Option<f64>,
-        sample: &Sample,
-        node: &Target,
-    ) -> Self {
-        let written = after.high_watermark.saturating_sub(before.high_watermark);
+    fn between(before: &Counters, after: &Counters, sample: &Sample, node: &Target) -> Self {
+        let cpu = after.cpu_seconds.zip(before.cpu_seconds).map(|(after, before)| after - before);
+        let syncs = after.disk_syncs.zip(before.disk_syncs);
+        let syncs = syncs.map_or(0, |(after, before)| after.saturating_sub(before));
+        let written = after.records.saturating_sub(before.records);
         let flushes = after.flushes.saturating_sub(before.flushes);
-        let bytes = after.size_bytes.saturating_sub(before.size_bytes);
+        let bytes = after.bytes.saturating_sub(before.bytes);
         let ratio = |a: u64, b: u64| (a > 0 && b > 0).then(|| a as f64 / b as f64);
         Self {
             cpu_per_million: cpu.map(|cpu| cpu * 1e6 / sample.records_in_all.max(1) as f64),
@@ -147,7 +189,19 @@ impl Spent {
             bytes_per_record: ratio(bytes, written),
             records_per_flush: ratio(written, flushes),
             bytes_per_flush: ratio(bytes, flushes),
+            disk_syncs_per_record: ratio(syncs, written),
+            threads: None,
         }
+    }
+}
+
+/// The connections of producers in lock step on one partition.
+async fn connected(case: &Case, route: &Route) -> Result<Vec<LogGrpc>, BenchError> {
+    match case.load {
+        Load::LockStep { connections, .. } if case.partitions == 1 => {
+            load::connected(&route.nodes[0], connections).await
+        }
+        _ => Ok(Vec::new()),
     }
 }
 
@@ -155,11 +209,20 @@ impl Spent {
 async fn produce(
     case: &Case,
     plan: &Plan,
-    reach: &ServerAccess,
+    route: &Route,
     producers: Vec<LogGrpc>,
 ) -> Result<Sample, BenchError> {
-    let bytes = case.record_bytes;
+    let (bytes, reach) = (case.record_bytes, &route.nodes[0]);
     match case.load {
+        Load::Steady(load) => steady::run(route, load, bytes, plan.window).await,
+        Load::LockStep { connections, unary } if case.partitions > 1 => {
+            let requests = Requests::lock_step(bytes, unary);
+            spread::produce(route, connections, requests, plan.window).await
+        }
+        Load::Pipe { batch_records, outstanding } if case.partitions > 1 => {
+            let requests = Requests::pipe(batch_records, bytes, outstanding);
+            spread::produce(route, 1, requests, plan.window).await
+        }
         Load::LockStep { unary, .. } => load::lock_step(producers, unary, bytes, plan.window).await,
         Load::Pipe { batch_records, outstanding } => {
             let until = Until::Time(plan.window);
@@ -179,7 +242,7 @@ async fn echo_floor(
     node: &Sample,
 ) -> Result<Option<Sample>, BenchError> {
     match case.load {
-        Load::Tail => Ok(None),
+        Load::Tail | Load::Steady(_) => Ok(None),
         Load::CatchUp { .. } => {
             // Request as many messages as the node sent, of their average size.
             let message_bytes = node.received_bytes / node.messages.max(1);
@@ -193,11 +256,11 @@ async fn echo_floor(
             sample.records = node.records;
             Ok(Some(sample))
         }
-        Load::LockStep { connections, .. } => {
-            let producers = load::connected(&echo.reach, connections).await?;
-            Ok(Some(produce(case, plan, &echo.reach, producers).await?))
+        _ => {
+            let route = Route::to(&echo.reach, case);
+            let producers = connected(case, &route).await?;
+            Ok(Some(Box::pin(produce(case, plan, &route, producers)).await?))
         }
-        _ => Ok(Some(produce(case, plan, &echo.reach, Vec::new()).await?)),
     }
 }
 

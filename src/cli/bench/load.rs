@@ -79,7 +79,7 @@ impl Sample {
 }
 
 /// A value that neither compresses nor repeats.
-fn value(bytes: usize) -> Bytes {
+pub fn value(bytes: usize) -> Bytes {
     let mut state = 0x9E37_79B9_7F4A_7C15_u64;
     let next = || {
         state ^= state << 13;
@@ -90,7 +90,7 @@ fn value(bytes: usize) -> Bytes {
     std::iter::repeat_with(next).take(bytes).collect::<Vec<u8>>().into()
 }
 
-fn one_record(bytes: usize) -> pb::ProduceRequest {
+pub fn one_record(bytes: usize) -> pb::ProduceRequest {
     let record = pb::Record { value: Some(value(bytes)), ..Default::default() };
     pb::ProduceRequest { topic: "log".into(), records: vec![record], ..Default::default() }
 }
@@ -105,7 +105,9 @@ pub fn encoded_batch(records: usize, record_bytes: usize) -> Bytes {
     builder.finish().expect("a batch of the benchmark holds records").into_bytes()
 }
 
-fn acknowledged(response: Option<pb::ProduceResponse>) -> Result<pb::ProduceResponse, BenchError> {
+pub fn acknowledged(
+    response: Option<pb::ProduceResponse>,
+) -> Result<pb::ProduceResponse, BenchError> {
     let message = "the stream ended before the acknowledgement".to_owned();
     let response = response.ok_or(BenchError::Refused { message })?;
     match response.error {

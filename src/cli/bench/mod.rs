@@ -19,7 +19,10 @@ mod process;
 mod queue;
 mod recovery;
 mod report;
+mod route;
+mod spread;
 mod startup;
+mod steady;
 
 use super::Failure;
 use super::path::path;
@@ -86,9 +89,20 @@ struct Loads {
     /// Seconds to run each row before measuring
     #[arg(long, default_value_t = 0.5, value_parser = seconds)]
     warmup: f64,
-    /// Connections of the p64 rows
+    /// Connections of the p64 rows, and most of the steady rows
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=4096))]
     connections: u32,
+    /// Spread the records over this many partitions; each number gives its own rows. Not for
+    /// catch-up, tail and connect
+    #[arg(long, value_name = "COUNT,...", value_delimiter = ',', default_value = "1")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=5000), conflicts_with = "guarded")]
+    partitions: Vec<u32>,
+    /// Records a second of the steady rows
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    rate: u32,
+    /// Start the nodes from this program instead, to put the same load on another version
+    #[arg(long, value_name = "PATH", value_parser = path(), conflicts_with = "rpc_addr")]
+    program: Option<PathBuf>,
     /// Measure only this record size, in bytes [default: 100 and 1024]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     size: Option<u32>,
@@ -116,6 +130,19 @@ struct Loads {
     /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
+}
+
+impl Loads {
+    fn cases(&self) -> Result<Vec<Case>, BenchError> {
+        let is_spread = self.partitions != [1];
+        if is_spread && !self.modes.iter().all(|mode| mode.spreads()) {
+            return Err(BenchError::OnePartition);
+        }
+        let usual = [Mode::P1Sync, Mode::P64Sync, Mode::P1Pipe];
+        let modes = if is_spread && self.modes.is_empty() { &usual[..] } else { &self.modes };
+        let cases = Case::of(modes, self.size, self.unary, self.connections, self.rate);
+        Ok(cases.iter().flat_map(|case| self.partitions.iter().map(|n| case.over(*n))).collect())
+    }
 }
 
 fn seconds(text: &str) -> Result<f64, String> {
@@ -154,6 +181,9 @@ pub enum BenchError {
         /// What went wrong.
         source: Box<dyn Error + Send + Sync>,
     },
+    /// A load for one partition was named together with several.
+    #[error("catch-up, tail and connect use one partition: run them without --partitions")]
+    OnePartition,
     /// The node refused a call.
     #[error("the node refused: {message}")]
     Refused {
@@ -211,7 +241,10 @@ pub fn run(args: Args) -> Result<(), Failure> {
 }
 
 async fn run_loads(loads: Loads, reached: ClientOptions) -> Result<(), BenchError> {
-    let cases = Case::of(&loads.modes, loads.size, loads.unary, loads.connections);
+    let cases = loads.cases()?;
+    if let Some(program) = &loads.program {
+        process::NODE_PROGRAM.get_or_init(|| program.clone());
+    }
     let target = match &loads.rpc_addr {
         Some(addr) => {
             let ClientOptions { tls, token, .. } = reached;

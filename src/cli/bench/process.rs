@@ -11,6 +11,7 @@ use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 use tempfile::TempDir;
 use tonic::service::interceptor::InterceptedService;
@@ -22,6 +23,9 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub const READY_MAX: Duration = Duration::from_secs(120);
 /// `/proc` counts processor time in hundredths of a second on every Linux (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
+
+/// The program of the nodes, if it is not this one.
+pub static NODE_PROGRAM: OnceLock<PathBuf> = OnceLock::new();
 
 /// A node's name, its gossip address, and the address to join; `None`: it founds a cluster.
 #[derive(Debug)]
@@ -170,10 +174,26 @@ impl Target {
 
     /// The state of the partition.
     pub async fn describe(&self) -> Result<pb::Partition, BenchError> {
-        let request = pb::DescribeRequest { topic: "log".into() };
-        let described = self.connect().await?.describe(request).await?.into_inner();
         let message = "it describes no partition".to_owned();
-        described.partitions.into_iter().next().ok_or(BenchError::Refused { message })
+        self.partitions("log").await?.into_iter().next().ok_or(BenchError::Refused { message })
+    }
+
+    /// The state of the node's replicas of a topic.
+    pub async fn partitions(&self, topic: &str) -> Result<Vec<pb::Partition>, BenchError> {
+        let request = pb::DescribeRequest { topic: topic.into() };
+        Ok(self.connect().await?.describe(request).await?.into_inner().partitions)
+    }
+
+    /// Syncs that the disk under its data directory has carried out, for any program.
+    pub fn disk_syncs(&self) -> Option<u64> {
+        /// The place of "flush I/Os" in a block device's `stat`.
+        const FLUSHES: usize = 15;
+        let device = rustix::fs::stat(self.home.as_ref()?.path()).ok()?.st_dev;
+        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+        let device = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
+        // Only whole disks count them.
+        let stat = if device.join("partition").exists() { "../stat" } else { "stat" };
+        read_text(&device.join(stat))?.split_whitespace().nth(FLUSHES)?.parse().ok()
     }
 
     /// Processor seconds used so far, user and system.
@@ -187,9 +207,17 @@ impl Target {
 
     /// Resident memory in bytes.
     pub fn resident_bytes(&self) -> Option<u64> {
+        Some(self.status("VmRSS:")? << 10)
+    }
+
+    pub fn threads(&self) -> Option<u64> {
+        self.status("Threads:")
+    }
+
+    fn status(&self, field: &str) -> Option<u64> {
         let status = read_text(Path::new(&format!("/proc/{}/status", self.pid?)))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-        Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+        let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+        line.split_whitespace().next()?.parse().ok()
     }
 
     /// Bytes of disk blocks below the data directory.
@@ -270,7 +298,7 @@ fn serve(
 ) -> Result<Child, BenchError> {
     let diagnostics = std::fs::File::create(diagnostics)
         .map_err(BenchError::io(format!("cannot create {}", diagnostics.display())))?;
-    Command::new(own_program()?)
+    Command::new(NODE_PROGRAM.get().cloned().map_or_else(own_program, Ok)?)
         .arg("serve")
         .arg("--data-dir")
         .arg(data_dir)

@@ -80,6 +80,8 @@ impl Row {
                 "p50_ratio_to_single_node",
                 of(|run, c| Some(latency_us(&c.sample, 0.5)? / latency_us(&run.node, 0.5)?)),
             ),
+            ("cluster_disk_syncs_per_record", cost(|c| c.spent[0].disk_syncs_per_record)),
+            ("cluster_threads", cost(|c| Some(c.spent.iter().map(|s| s.threads).max()?? as f64))),
         ]
     }
 
@@ -173,6 +175,8 @@ impl Row {
             ("ratio_to_disk_zeroed", self.disk_ratio(FileState::Zeroed)),
             ("ratio_to_disk_written", self.disk_ratio(FileState::Written)),
             ("p50_over_echo_and_flush_us", self.over_floors_us()),
+            ("disk_syncs_per_record", self.figure(|run| run.spent.disk_syncs_per_record)),
+            ("threads", self.figure(|run| Some(run.spent.threads? as f64))),
         ]
     }
 
@@ -182,6 +186,7 @@ impl Row {
         let mut row: serde_json::Map<String, Value> = figures.collect();
         row.insert("case".into(), json!(self.case.name));
         row.insert("record_bytes".into(), json!(self.case.record_bytes));
+        row.insert("partitions".into(), json!(self.case.partitions));
         row.insert("runs".into(), json!(self.runs.len()));
         row.insert("echo_records_per_second".into(), json!(self.echo_rate().map(Spread::json)));
         row.insert("disk".into(), self.disk_json());
@@ -245,6 +250,8 @@ pub fn print_table(rows: &[Row]) {
         "/zeroed",
         "/written",
         "+floors us",
+        "syncs/rec",
+        "threads",
     ];
     print_columns(&headings, rows, Row::figures);
     if rows.iter().any(|row| row.runs.iter().any(|run| run.cluster.is_some())) {
@@ -259,6 +266,8 @@ pub fn print_table(rows: &[Row]) {
             "follow r/f",
             "rate/one",
             "p50/one",
+            "syncs/rec",
+            "threads",
         ];
         println!("\nthe cluster");
         print_columns(&headings, rows, Row::cluster_figures);

@@ -1,0 +1,80 @@
+//! The topic of a row, and the node that leads each of its partitions.
+
+use super::BenchError;
+use super::case::Case;
+use super::process::{READY_MAX, ServerAccess, Target};
+use duramen::model::{Clock, SystemClock};
+use duramen::wire::client::{Client, ClientError, ClientOptions};
+use duramen::wire::pb::duramen::v1 as pb;
+use std::time::Duration;
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Where a load sends its records.
+#[derive(Debug, Clone)]
+pub struct Route {
+    pub topic: String,
+    pub nodes: Vec<ServerAccess>,
+    /// For each partition, an index into `nodes`.
+    pub leaders: Vec<usize>,
+}
+
+impl Route {
+    /// All partitions at one server.
+    pub fn to(server: &ServerAccess, case: &Case) -> Self {
+        let leaders = vec![0; case.partitions as usize];
+        Self { topic: case.topic(), nodes: vec![server.clone()], leaders }
+    }
+
+    /// Creates the row's topic if it is missing, and waits until each partition has a leader.
+    pub async fn find(nodes: &[&Target], case: &Case) -> Result<Self, BenchError> {
+        let mut route = Self::to(&nodes[0].reach, case);
+        if case.partitions == 1 {
+            return Ok(route);
+        }
+        route.nodes = nodes.iter().map(|node| node.reach.clone()).collect();
+        if nodes[0].partitions(&route.topic).await.is_err() {
+            route.create().await.map_err(|error| BenchError::Refused {
+                message: format!("the topic {} cannot be created: {error}", route.topic),
+            })?;
+        }
+        let clock = SystemClock::new();
+        loop {
+            if let Some(leaders) = route.leaders_now(nodes).await {
+                return Ok(Self { leaders, ..route });
+            }
+            if clock.monotonic() > READY_MAX {
+                let why = format!("not all partitions of {} are served", route.topic);
+                return Err(BenchError::NotReady { what: "topic", why });
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    async fn create(&self) -> Result<(), ClientError> {
+        let ServerAccess { addr, tls, token } = self.nodes[0].clone();
+        let options = ClientOptions { tls, token, ..ClientOptions::default() };
+        let request = pb::CreateTopicRequest {
+            name: self.topic.clone(),
+            partitions: self.leaders.len() as u32,
+            // 0 is the node's default.
+            replication_factor: if self.nodes.len() > 1 { self.nodes.len() as u32 } else { 0 },
+            settings: None,
+        };
+        Client::connect(&addr, options).await?.admin().create_topic(request).await.map(drop)
+    }
+
+    async fn leaders_now(&self, nodes: &[&Target]) -> Option<Vec<usize>> {
+        let mut leaders = vec![None; self.leaders.len()];
+        for (index, node) in nodes.iter().enumerate() {
+            for partition in node.partitions(&self.topic).await.ok()? {
+                // The node of --rpc-addr may be one of a cluster, and then forwards.
+                let forwards = nodes.len() == 1 && partition.leader.is_some();
+                if partition.state == "serving" && (partition.role == "leader" || forwards) {
+                    *leaders.get_mut(partition.id as usize)? = Some(index);
+                }
+            }
+        }
+        leaders.into_iter().collect()
+    }
+}

@@ -1,0 +1,126 @@
+//! The producers of `load.rs` for a topic of several partitions: each request goes to another one, at its leader.
+
+use super::BenchError;
+use super::load::{self, Sample, Window, acknowledged};
+use super::process::{LogGrpc, connect};
+use super::route::Route;
+use duramen::model::{Clock, SystemClock};
+use duramen::wire::pb::duramen::v1 as pb;
+use std::collections::VecDeque;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+
+/// What each producer sends.
+#[derive(Debug, Clone)]
+pub struct Requests {
+    /// Its topic and partition are replaced.
+    pub request: pb::ProduceRequest,
+    /// The records in it.
+    pub records: u64,
+    pub outstanding: usize,
+    /// One call for each request, not a stream.
+    pub unary: bool,
+}
+
+/// A connection to one node, with a stream of appends on it.
+#[derive(Debug)]
+pub struct Stream {
+    client: LogGrpc,
+    pub requests: mpsc::Sender<pb::ProduceRequest>,
+    pub acks: Streaming<pb::ProduceResponse>,
+}
+
+impl Stream {
+    pub async fn open(route: &Route, node: usize, outstanding: usize) -> Result<Self, BenchError> {
+        let mut client = connect(&route.nodes[node]).await?;
+        let (requests, receiver) = mpsc::channel(outstanding);
+        let acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();
+        Ok(Self { client, requests, acks })
+    }
+}
+
+/// Runs `producers` producers. Together they take the partitions in turn.
+pub async fn produce(
+    route: &Route,
+    producers: usize,
+    mut requests: Requests,
+    window: Window,
+) -> Result<Sample, BenchError> {
+    requests.request.topic.clone_from(&route.topic);
+    let mut connected = Vec::new();
+    for _ in 0..producers {
+        let mut streams = Vec::new();
+        for node in 0..route.nodes.len() {
+            streams.push(Stream::open(route, node, requests.outstanding).await?);
+        }
+        connected.push(streams);
+    }
+    let (clock, mut running) = (SystemClock::new(), JoinSet::new());
+    for (first, streams) in connected.into_iter().enumerate() {
+        let leaders = route.leaders.clone();
+        let producer = Producer { streams, leaders, next: first, step: producers };
+        running.spawn(producer.run(requests.clone(), window, clock.clone()));
+    }
+    let mut sample = Sample::empty();
+    while let Some(ended) = running.join_next().await {
+        sample.merge(&ended.expect("a producer does not panic")?);
+    }
+    sample.seconds = window.measured.as_secs_f64();
+    Ok(sample)
+}
+
+impl Requests {
+    /// Single records, each after the acknowledgement of the one before.
+    pub fn lock_step(record_bytes: usize, unary: bool) -> Self {
+        Self { request: load::one_record(record_bytes), records: 1, outstanding: 1, unary }
+    }
+
+    /// Whole batches.
+    pub fn pipe(batch_records: usize, record_bytes: usize, outstanding: usize) -> Self {
+        let batch = load::encoded_batch(batch_records, record_bytes);
+        let request = pb::ProduceRequest { batch, ..Default::default() };
+        Self { request, records: batch_records as u64, outstanding, unary: false }
+    }
+}
+
+struct Producer {
+    /// One for each node.
+    streams: Vec<Stream>,
+    leaders: Vec<usize>,
+    next: usize,
+    step: usize,
+}
+
+impl Producer {
+    async fn run(
+        mut self,
+        Requests { request, records, outstanding, unary }: Requests,
+        window: Window,
+        clock: SystemClock,
+    ) -> Result<Sample, BenchError> {
+        let (mut sample, mut sent) = (Sample::empty(), VecDeque::new());
+        let stop = window.warmup + window.measured;
+        loop {
+            while sent.len() < outstanding && clock.monotonic() < stop {
+                let partition = self.next % self.leaders.len();
+                self.next = partition + self.step;
+                let node = self.leaders[partition];
+                let request = pb::ProduceRequest { partition: partition as u32, ..request.clone() };
+                sent.push_back((node, clock.monotonic()));
+                if unary {
+                    self.streams[node].client.produce_once(request).await?;
+                } else {
+                    // If the stream is closed, the missing acknowledgement shows it.
+                    let _ = self.streams[node].requests.send(request).await;
+                }
+            }
+            let Some((node, began)) = sent.pop_front() else { return Ok(sample) };
+            if !unary {
+                acknowledged(self.streams[node].acks.message().await?)?;
+            }
+            sample.count(records, began, clock.monotonic(), window.warmup);
+        }
+    }
+}

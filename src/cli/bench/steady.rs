@@ -1,0 +1,184 @@
+//! A steady rate of records over all partitions, and a consumer of them all. A record's time counts from when it was
+//! due, not from when it could be sent, so a node that holds up its producers does not hide the delay.
+
+use super::BenchError;
+use super::load::{self, Sample, Window, acknowledged};
+use super::process::connect;
+use super::route::Route;
+use super::spread::Stream;
+use duramen::model::{Clock, SystemClock};
+use duramen::wire::pb::duramen::v1 as pb;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tonic::Streaming;
+
+/// A value begins with the time at which its record was due, in nanoseconds.
+pub const STAMP_BYTES: usize = 8;
+/// Most bytes of values that a producer that is behind sends in one round.
+const ROUND_BYTES_MAX: usize = 4 << 20;
+/// How long the last record may take to arrive.
+const ARRIVAL_MAX: Duration = Duration::from_secs(60);
+const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+/// Calls that stay safely below the default of `rpc.calls_max`.
+const CALLS_MAX: usize = 900;
+/// Fetches on one connection: below the default of `rpc.streams_max`, and what a node allows beyond `rpc.calls_max`.
+const FETCHES_EACH: (usize, usize) = (100, 8);
+
+/// The load of a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Steady {
+    /// Records a second.
+    pub rate: u32,
+    /// Most connections of producers to one node. A partition has one.
+    pub connections: usize,
+}
+
+/// Tasks that end only if something has failed.
+type Readers = JoinSet<Result<(), BenchError>>;
+
+/// Runs the load. Records that are still unsent at the end of the window lower the rate.
+pub async fn run(
+    route: &Route,
+    steady: Steady,
+    record_bytes: usize,
+    window: Window,
+) -> Result<Sample, BenchError> {
+    let mut readers = Readers::new();
+    let senders = producers(route, steady.connections, &mut readers).await?;
+    let fetches = fetches(route, steady.connections).await?;
+    let (clock, sample) = (SystemClock::new(), Arc::new(Mutex::new(Sample::empty())));
+    for fetch in fetches {
+        readers.spawn(consume(fetch, Arc::clone(&sample), clock.clone(), window.warmup));
+    }
+    let loading = async {
+        let sent = send(route, &senders, (steady.rate, record_bytes), window, &clock).await;
+        let deadline = clock.monotonic() + ARRIVAL_MAX;
+        while sample.lock().records_in_all < sent && clock.monotonic() < deadline {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+        sent
+    };
+    let sent = tokio::select! {
+        sent = loading => sent,
+        Some(ended) = readers.join_next() => {
+            ended.expect("a reader does not panic")?;
+            return Err(BenchError::Refused { message: "a consumer's stream ended".into() });
+        }
+    };
+    let sample = Sample { seconds: window.measured.as_secs_f64(), ..sample.lock().clone() };
+    if sample.records_in_all != sent {
+        let what = format!("{sent} records sent, {} consumed", sample.records_in_all);
+        return Err(BenchError::Broken { what });
+    }
+    Ok(sample)
+}
+
+/// The stream of appends for each partition.
+async fn producers(
+    route: &Route,
+    connections: usize,
+    readers: &mut Readers,
+) -> Result<Vec<mpsc::Sender<pb::ProduceRequest>>, BenchError> {
+    let mut senders: Vec<mpsc::Sender<_>> = Vec::new();
+    let mut opened_for: BTreeMap<(usize, usize), usize> = BTreeMap::new();
+    for (partition, node) in route.leaders.iter().enumerate() {
+        let first = *opened_for.entry((*node, partition % connections)).or_insert(partition);
+        if first < partition {
+            senders.push(senders[first].clone());
+            continue;
+        }
+        let Stream { requests, mut acks, .. } = Stream::open(route, *node, 1).await?;
+        senders.push(requests);
+        readers.spawn(async move {
+            loop {
+                acknowledged(acks.message().await?)?;
+            }
+        });
+    }
+    Ok(senders)
+}
+
+/// Follows each partition from its end.
+async fn fetches(
+    route: &Route,
+    other_calls: usize,
+) -> Result<Vec<Streaming<pb::FetchResponse>>, BenchError> {
+    let are_few = route.leaders.len() + other_calls <= CALLS_MAX;
+    let each = if are_few { FETCHES_EACH.0 } else { FETCHES_EACH.1 };
+    let mut fetches = Vec::new();
+    for (node, reach) in route.nodes.iter().enumerate() {
+        let led = (0..).zip(&route.leaders).filter(|(_, leader)| **leader == node);
+        let led: Vec<u32> = led.map(|(partition, _)| partition).collect();
+        for partitions in led.chunks(each) {
+            let mut client = connect(reach).await?;
+            for partition in partitions {
+                let request = pb::FetchRequest {
+                    topic: route.topic.clone(),
+                    partition: *partition,
+                    position: Some(pb::fetch_request::Position::End(true)),
+                    follow: true,
+                    ..Default::default()
+                };
+                fetches.push(client.fetch(request).await?.into_inner());
+            }
+        }
+    }
+    Ok(fetches)
+}
+
+/// Sends each record when it is due, to the partitions in turn. Returns how many it sent.
+async fn send(
+    route: &Route,
+    senders: &[mpsc::Sender<pb::ProduceRequest>],
+    (rate, record_bytes): (u32, usize),
+    window: Window,
+    clock: &SystemClock,
+) -> u64 {
+    let due = |number: u64| Duration::from_secs(number) / rate;
+    let (stop, filling) = (window.warmup + window.measured, load::value(record_bytes));
+    let round_max = (ROUND_BYTES_MAX / record_bytes).max(1) as u64;
+    let mut next = 0;
+    while due(next) < stop && clock.monotonic() < stop {
+        tokio::time::sleep(due(next).saturating_sub(clock.monotonic())).await;
+        let (now, end) = (clock.monotonic().min(stop), next + round_max);
+        let mut round: BTreeMap<usize, Vec<pb::Record>> = BTreeMap::new();
+        while next < end && due(next) < now {
+            let mut value = filling.to_vec();
+            value[..STAMP_BYTES].copy_from_slice(&(due(next).as_nanos() as u64).to_le_bytes());
+            let record = pb::Record { value: Some(value.into()), ..Default::default() };
+            round.entry(next as usize % senders.len()).or_default().push(record);
+            next += 1;
+        }
+        for (index, records) in round {
+            let (topic, partition) = (route.topic.clone(), index as u32);
+            let request = pb::ProduceRequest { topic, partition, records, ..Default::default() };
+            // If the stream is closed, the missing acknowledgement shows it.
+            let _ = senders[index].send(request).await;
+        }
+    }
+    next
+}
+
+async fn consume(
+    mut fetch: Streaming<pb::FetchResponse>,
+    sample: Arc<Mutex<Sample>>,
+    clock: SystemClock,
+    warm: Duration,
+) -> Result<(), BenchError> {
+    while let Some(response) = fetch.message().await? {
+        let (now, mut sample) = (clock.monotonic(), sample.lock());
+        for record in response.records {
+            let stamp = record.value.and_then(|value| value.first_chunk::<STAMP_BYTES>().copied());
+            let due = stamp.map(|stamp| Duration::from_nanos(u64::from_le_bytes(stamp)));
+            let message = || "another client writes to the benchmark's topic".to_owned();
+            let due = due.filter(|due| *due <= now);
+            let due = due.ok_or_else(|| BenchError::Refused { message: message() })?;
+            sample.count(1, due, now, warm);
+        }
+    }
+    Ok(())
+}
