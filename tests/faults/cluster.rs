@@ -41,12 +41,14 @@ pub struct Cluster {
     pub serves_kafka: bool,
     /// The bug that nodes are started with.
     pub bug: Option<InjectedBug>,
+    /// The setting `node.shards`, if it is not the default.
+    pub shards: Option<u32>,
     flags: Vec<String>,
     /// The cluster exists: from now on every node with an empty directory joins it.
     is_founded: bool,
 }
 
-fn run(command: &str) -> bool {
+pub fn run(command: &str) -> bool {
     let status = Command::new("sh").args(["-c", command]).stderr(Stdio::null()).status();
     status.is_ok_and(|status| status.success())
 }
@@ -166,6 +168,7 @@ impl Cluster {
             exe,
             serves_kafka: false,
             bug: None,
+            shards: None,
             flags,
             is_founded: false,
         }
@@ -203,6 +206,7 @@ impl Cluster {
         }
         command.args(node.proxy.iter().flat_map(|proxy| ["--peer-addr", proxy]));
         command.envs(self.bug.map(|bug| (injected::VARIABLE, bug.name())));
+        command.envs(self.shards.map(|shards| ("DURAMEN_NODE_SHARDS", shards.to_string())));
         // A node that was a member finds the others by its data directory.
         if (number > 0 || self.is_founded) && !node.directory.join("CLUSTER").exists() {
             command.args(["--join", &seed]);
@@ -219,6 +223,10 @@ impl Cluster {
 
     pub fn is_up(&self, number: usize) -> bool {
         self.nodes[number].process.is_some() && !self.nodes[number].is_paused
+    }
+
+    pub fn pid(&self, number: usize) -> u32 {
+        self.nodes[number].process.as_ref().expect("the node runs").pid()
     }
 
     pub fn addresses(&self) -> Vec<String> {

@@ -20,6 +20,11 @@ const RECORDS: u64 = 5;
 const OUTSTANDING: usize = 4;
 /// The pause between two batches of a producer: the load is for concurrency, not for throughput.
 const PAUSE: Duration = Duration::from_millis(20);
+/// Producers beyond this many pause longer, and together send about as much as [`SLOW_LOAD`] of the first ones.
+const FAST_PRODUCERS: u32 = 8;
+const SLOW_LOAD: u32 = 20;
+/// Most partitions that are read during the load.
+const READERS_MAX: u32 = 8;
 /// A batch that is not stored by then has failed for good. No fault lasts that long.
 const DEADLINE: Duration = Duration::from_secs(120);
 /// The pause between two linearizable reads of a partition, and how long one may take.
@@ -57,7 +62,7 @@ pub struct Load {
 
 impl Load {
     /// Each producer sends to one partition, and the partitions share the producers evenly.
-    /// With `is_read`, each partition is also read, from one node after the other.
+    /// With `is_read`, the first partitions are also read, from one node after the other.
     pub fn start(
         addresses: &[String],
         topic: &str,
@@ -91,11 +96,13 @@ impl Load {
                     let (addresses, topic) = (addresses.clone(), topic.clone());
                     let shared = Arc::clone(&for_thread);
                     let partition = producer % partitions;
+                    let is_fast = producer < FAST_PRODUCERS;
+                    let pause = if is_fast { PAUSE } else { PAUSE * producers.div_ceil(SLOW_LOAD) };
                     all.push(tokio::spawn(async move {
-                        produce(&shared, &addresses, &topic, partition, producer).await;
+                        produce(&shared, &addresses, &topic, partition, producer, pause).await;
                     }));
                 }
-                for partition in 0..if is_read { partitions } else { 0 } {
+                for partition in 0..if is_read { partitions.min(READERS_MAX) } else { 0 } {
                     let (addresses, topic) = (addresses.clone(), topic.clone());
                     let shared = Arc::clone(&for_thread);
                     all.push(tokio::spawn(async move {
@@ -135,6 +142,11 @@ impl Load {
         progress.iter().map(|progress| progress.next_offset).collect()
     }
 
+    /// Stops sending, and waits for nothing.
+    pub fn abandon(self) {
+        self.shared.stop.store(true, Ordering::Release);
+    }
+
     /// Stops sending, and waits until each batch is acknowledged or has failed.
     pub fn finish(self) -> Ledger {
         self.shared.stop.store(true, Ordering::Release);
@@ -159,6 +171,7 @@ async fn produce(
     topic: &str,
     partition: u32,
     producer: u32,
+    pause: Duration,
 ) {
     let options = ClusterOptions { client: client_options(), ..ClusterOptions::default() };
     let cluster = loop {
@@ -174,7 +187,7 @@ async fn produce(
     let run = shared.ledger.lock().expect("nobody panics with it").run;
     let mut open = FuturesOrdered::new();
     let mut next = 0;
-    let mut pause = tokio::time::interval(PAUSE);
+    let mut pause = tokio::time::interval(pause);
     pause.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let is_over = shared.stop.load(Ordering::Acquire);

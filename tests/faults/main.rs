@@ -1,9 +1,10 @@
-//! Clusters of real processes under load and under faults: rungs C1 to C16 of the ladder, and K1 to K6.
+//! Clusters of real processes under load and under faults: rungs C1 to C16 of the ladder, K1 to K6, P1 and P2.
 //!
 //!     cargo test --test faults                       only the tests of the checkers
 //!     cargo test --test faults -- --gate             the subset that gates each change
 //!     cargo test --release --test faults -- --full   all rungs at their full counts
 //!     cargo test --test faults -- C4 --episodes 30 --seed 7
+//!     cargo test --test faults -- C6 --wide          with three shards and 50 busy partitions
 //!
 //! A failing run prints its seed and keeps the nodes' logs and directories.
 
@@ -17,6 +18,7 @@ mod checker;
 mod clients;
 mod cluster;
 mod load;
+mod power;
 #[allow(dead_code, reason = "shared with other test programs")]
 #[path = "../harness/process.rs"]
 mod process;
@@ -46,6 +48,9 @@ use std::time::{Duration, Instant};
 
 const PARTITIONS: u32 = 3;
 const PRODUCERS: u32 = 6;
+/// Shards of each node, and partitions with one producer each, in a wide run.
+const WIDE_SHARDS: u32 = 3;
+const WIDE_PARTITIONS: u32 = 50;
 const LOGS_ARE_WELL: &str = "lost 0, doubled 0, out of order 0, stale reads 0, replicas alike";
 const SHOW: &str = "S1";
 /// Kills of the show: two minutes in a full run, fewer in the subset that gates each change.
@@ -59,6 +64,7 @@ struct Wishes {
     seed: Option<u64>,
     gate: bool,
     full: bool,
+    wide: bool,
 }
 
 fn wishes() -> Result<Wishes, String> {
@@ -74,12 +80,19 @@ fn wishes() -> Result<Wishes, String> {
             "--seed" => wishes.seed = Some(number()?),
             "--gate" => wishes.gate = true,
             "--full" => wishes.full = true,
+            "--wide" => wishes.wide = true,
             name if known().contains(&name) => wishes.rungs.push(name.into()),
             other => {
                 let known = known();
                 return Err(format!("{other:?} is neither an option nor a rung; rungs: {known:?}"));
             }
         }
+    }
+    // A released version has no shards.
+    let can_be_wide =
+        |name: &String| RUNGS.iter().any(|rung| rung.name == name && rung.needs != Needs::Released);
+    if wishes.wide && (wishes.rungs.is_empty() || !wishes.rungs.iter().all(can_be_wide)) {
+        return Err("--wide needs the names of rungs from C1 to C15".into());
     }
     Ok(wishes)
 }
@@ -89,6 +102,7 @@ fn known() -> Vec<&'static str> {
     let rungs = RUNGS.iter().map(|rung| rung.name);
     let rungs = rungs.chain(clients::RUNGS.iter().map(|rung| rung.name));
     let rungs = rungs.chain(transactions::RUNGS.iter().map(|rung| rung.name));
+    let rungs = rungs.chain(power::RUNGS.iter().map(|rung| rung.name));
     std::iter::once(SHOW).chain(rungs).collect()
 }
 
@@ -134,13 +148,14 @@ fn main() -> ExitCode {
         let count = if wishes.full { rung.full } else { rung.gate };
         let count = wishes.episodes.unwrap_or(count);
         // On its own thread: a panic fails this rung only, and its nodes are killed.
-        let is_gate = !wishes.full;
-        let played = std::thread::spawn(move || play(rung, count, seed, is_gate)).join();
+        let (is_gate, is_wide) = (!wishes.full, wishes.wide || rung.is_wide);
+        let played = std::thread::spawn(move || play(rung, count, seed, is_gate, is_wide)).join();
         if !played.unwrap_or(false) {
             failed.push(rung.name);
         }
     }
     failed.extend(play_kafka(&wishes, seed));
+    failed.extend(play_power(&wishes, seed));
     println!("all of it in {:.0?}", begun.elapsed());
     if failed.is_empty() {
         return ExitCode::SUCCESS;
@@ -168,6 +183,33 @@ fn play_kafka(wishes: &Wishes, seed: u64) -> Vec<&'static str> {
         let play = move || play_transactions(rung, count, seed, is_gate);
         let is_wanted = is_named(rung.name) || wishes.rungs.is_empty() && count > 0;
         if is_wanted && !std::thread::spawn(play).join().unwrap_or(false) {
+            failed.push(rung.name);
+        }
+    }
+    failed
+}
+
+/// Runs the wanted rungs of power cuts; returns those that failed.
+fn play_power(wishes: &Wishes, seed: u64) -> Vec<&'static str> {
+    let mut failed = Vec::new();
+    for rung in &power::RUNGS {
+        let is_named = wishes.rungs.iter().any(|name| name == rung.name);
+        let is_full = wishes.full || rung.gate == 0 && is_named;
+        let count = wishes.episodes.unwrap_or(if is_full { rung.full } else { rung.gate });
+        if !(is_named || wishes.rungs.is_empty() && count > 0) {
+            continue;
+        }
+        let missing = rung.bug.and_then(|_| Needs::DebugBuild.missing()).or_else(power::missing);
+        if let Some(missing) = missing {
+            println!("{}: skipped: {missing}", rung.name);
+            continue;
+        }
+        println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);
+        let play = move || {
+            let Some((directory, _lock)) = directory_of(rung.name) else { return false };
+            verdict(&power::play(rung, &directory, count, seed), &directory, rung.all_well)
+        };
+        if !std::thread::spawn(play).join().unwrap_or(false) {
             failed.push(rung.name);
         }
     }
@@ -242,11 +284,8 @@ fn play_transactions(rung: &transactions::Rung, count: u32, seed: u64, is_gate: 
     verdict(&transactions::play(rung, &directory, count, seed, is_gate), &directory, rung.all_well)
 }
 
-/// Runs a rung's episodes; true if all checks pass.
-fn play(rung: &Rung, count: u32, seed: u64, is_gate: bool) -> bool {
-    println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);
-    let Some((directory, _lock)) = directory_of(rung.name) else { return false };
-    let _small_disks = (rung.needs == Needs::Mounts).then(|| SmallDisks::mount(&directory));
+/// Starts a rung's cluster and its load.
+fn under_load(rung: &Rung, directory: &Path, is_gate: bool, is_wide: bool) -> Stage {
     let retention = directory.join("retention.toml");
     let small = "[log]\nsegment_bytes_max = \"256KiB\"\nretention_bytes = \"1MiB\"\n\
         batch_bytes_max = \"128KiB\"\nrecord_bytes_max = \"64KiB\"\n";
@@ -262,31 +301,43 @@ fn play(rung: &Rung, count: u32, seed: u64, is_gate: bool) -> bool {
         Needs::Nothing | Needs::Mounts | Needs::Released | Needs::DebugBuild => Net::Loopback,
     };
     rights::without_rights();
-    let rights = rung.is_guarded.then(|| Rights::new(&directory));
+    let rights = rung.is_guarded.then(|| Rights::new(directory));
     let more = rights.as_ref().map_or_else(Vec::new, Rights::flags);
     let flags: Vec<&str> = flags.into_iter().chain(more.iter().map(String::as_str)).collect();
-    let mut cluster = Cluster::new(&directory, rung.nodes, net, &flags);
+    let mut cluster = Cluster::new(directory, rung.nodes, net, &flags);
     if rung.needs == Needs::Released {
         cluster.exe = cluster::released().expect("looked for already");
     }
+    cluster.shards = is_wide.then_some(WIDE_SHARDS);
+    let (partitions, producers) =
+        if is_wide { (WIDE_PARTITIONS, WIDE_PARTITIONS) } else { (PARTITIONS, PRODUCERS) };
     let begun = Instant::now();
     cluster.start();
-    let mut stage = Stage { cluster, load: None, canary: None, partitions: PARTITIONS, is_gate };
+    let mut stage = Stage { cluster, load: None, canary: None, partitions, is_gate };
     stage.until_whole();
     if let Some(rights) = &rights {
         rights.enforce(&mut stage);
     }
-    let (partitions, replicas) = (PARTITIONS.to_string(), rung.nodes.to_string());
-    let numbers = ["--partitions", &partitions, "--replication-factor", &replicas];
+    let (count, replicas) = (partitions.to_string(), rung.nodes.to_string());
+    let numbers = ["--partitions", &count, "--replication-factor", &replicas];
     stage.admin(&[&["topic", "create", TOPIC][..], &numbers].concat());
     stage.until_whole();
     println!(
         "  formed, with a topic of {partitions} x {replicas} replicas, in {:?}",
         begun.elapsed()
     );
-    stage.load = Some(Load::start(&stage.cluster.addresses(), TOPIC, PARTITIONS, PRODUCERS, true));
+    stage.load = Some(Load::start(&stage.cluster.addresses(), TOPIC, partitions, producers, true));
     stage.until_acknowledged("before the first fault");
     stage.canary = rights.map(|rights| Canary::start(rights, &stage.cluster));
+    stage
+}
+
+/// Runs a rung's episodes; true if all checks pass.
+fn play(rung: &Rung, count: u32, seed: u64, is_gate: bool, is_wide: bool) -> bool {
+    println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);
+    let Some((directory, _lock)) = directory_of(rung.name) else { return false };
+    let _small_disks = (rung.needs == Needs::Mounts).then(|| SmallDisks::mount(&directory));
+    let mut stage = under_load(rung, &directory, is_gate, is_wide);
     let mut chance = Chance::new(seed);
     let begun = Instant::now();
     let mut gaps: BTreeMap<&str, Vec<u64>> = BTreeMap::new();

@@ -47,23 +47,39 @@ pub struct Rung {
     pub needs: Needs,
     /// Whether access control is on, while clients without permission keep trying (canary.rs).
     pub is_guarded: bool,
+    /// Whether it always runs as with `--wide`.
+    pub is_wide: bool,
     /// Additional flags for all nodes.
     pub flags: &'static [&'static str],
     /// Returns the name of what it did, for the figures.
     pub episode: fn(&mut Stage, &mut Chance, u32) -> &'static str,
 }
 
-pub const RUNGS: [Rung; 10] = [
+pub const RUNGS: [Rung; 11] = [
     Rung {
         name: "C1",
         about: "kill -9 of the leader, a follower, a minority, the majority, all",
         full: 200,
-        gate: 10,
+        gate: 5,
         nodes: 3,
         needs: Needs::Nothing,
         is_guarded: false,
+        is_wide: false,
         flags: &[],
         episode: kill,
+    },
+    Rung {
+        name: "C1w",
+        about: "as C1, with three shards and 50 busy partitions",
+        full: 50,
+        gate: 1,
+        nodes: 3,
+        needs: Needs::Nothing,
+        is_guarded: false,
+        is_wide: true,
+        flags: &[],
+        // The first episode kills all nodes.
+        episode: |stage, chance, number| kill(stage, chance, number + 4),
     },
     Rung {
         name: "C1x5",
@@ -73,6 +89,7 @@ pub const RUNGS: [Rung; 10] = [
         nodes: 5,
         needs: Needs::Nothing,
         is_guarded: false,
+        is_wide: false,
         flags: &[],
         episode: kill,
     },
@@ -84,6 +101,7 @@ pub const RUNGS: [Rung; 10] = [
         nodes: 3,
         needs: Needs::Namespaces,
         is_guarded: false,
+        is_wide: false,
         flags: &[],
         episode: partition,
     },
@@ -95,6 +113,7 @@ pub const RUNGS: [Rung; 10] = [
         nodes: 3,
         needs: Needs::Nothing,
         is_guarded: false,
+        is_wide: false,
         flags: &[],
         episode: pause,
     },
@@ -106,6 +125,7 @@ pub const RUNGS: [Rung; 10] = [
         nodes: 3,
         needs: Needs::Nothing,
         is_guarded: false,
+        is_wide: false,
         flags: &[],
         episode: churn,
     },
@@ -117,6 +137,7 @@ pub const RUNGS: [Rung; 10] = [
         nodes: 3,
         needs: Needs::Mounts,
         is_guarded: false,
+        is_wide: false,
         flags: &[],
         episode: full_disk,
     },
@@ -128,6 +149,7 @@ pub const RUNGS: [Rung; 10] = [
         nodes: 3,
         needs: Needs::Nothing,
         is_guarded: false,
+        is_wide: false,
         flags: &["--config", "{retention}"],
         episode: catch_up,
     },
@@ -139,6 +161,7 @@ pub const RUNGS: [Rung; 10] = [
         nodes: 3,
         needs: Needs::Nothing,
         is_guarded: false,
+        is_wide: false,
         flags: &[],
         episode: rolling_restart,
     },
@@ -150,6 +173,7 @@ pub const RUNGS: [Rung; 10] = [
         nodes: 3,
         needs: Needs::Nothing,
         is_guarded: true,
+        is_wide: false,
         flags: &[],
         episode: canary::episode,
     },
@@ -161,6 +185,7 @@ pub const RUNGS: [Rung; 10] = [
         nodes: 3,
         needs: Needs::Released,
         is_guarded: false,
+        is_wide: false,
         flags: &[],
         episode: upgrade,
     },

@@ -1,0 +1,222 @@
+//! Power cuts of one node with many busy partitions, on a real file system. ext4 is shut down without writing anything
+//! more, and mounted again: what was not synced is gone.
+
+use crate::cluster::{Cluster, Net, mounts_missing, run};
+use crate::load::Load;
+use crate::read::linearizable_end;
+use crate::rights;
+use crate::stage::{Stage, TOPIC};
+use duramen::testing::{Chance, block_on, until};
+use duramen::wire::client::Client;
+use duramen_state::injected::InjectedBug;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+const PARTITIONS: u32 = 100;
+/// The smallest journal, so that its files are soon reused, and small segments, so that they roll.
+const SETTINGS: &str = "[log]\njournal_bytes = \"1MiB\"\nsegment_bytes_max = \"256KiB\"\n\
+    batch_bytes_max = \"128KiB\"\nrecord_bytes_max = \"64KiB\"\n";
+const REPLAYED: &str = "duramen_journal_replayed_entries_total";
+const REUSED: &str = "duramen_journal_reused_files_total";
+/// One of this many cuts waits until a file of the journal was reused.
+const REUSE_EVERY: u32 = 4;
+/// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`. On a plain directory it would hit the machine's own disk.
+const SHUT_DOWN: &str = "import fcntl, os, struct, sys
+if not os.path.ismount(sys.argv[1]): sys.exit('nothing is mounted there')
+fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
+
+/// One rung.
+pub struct Rung {
+    pub name: &'static str,
+    pub about: &'static str,
+    pub full: u32,
+    pub gate: u32,
+    /// With a bug the rung passes only if records are lost.
+    pub bug: Option<InjectedBug>,
+    pub all_well: &'static str,
+}
+
+pub const RUNGS: [Rung; 2] = [
+    Rung {
+        name: "P1",
+        about: "power cuts of a node with 100 busy partitions",
+        full: 100,
+        gate: 2,
+        bug: None,
+        all_well: "lost 0, doubled 0, out of order 0",
+    },
+    Rung {
+        name: "P2",
+        about: "as P1, with a journal that is never synced",
+        full: 10,
+        gate: 0,
+        bug: Some(InjectedBug::JournalNotSynced),
+        all_well: "the loss was found",
+    },
+];
+
+/// Why the power of a file system cannot be cut here; `None` where it can.
+pub fn missing() -> Option<String> {
+    mounts_missing().or_else(|| {
+        let works = run("{ command -v mkfs.ext4 && command -v python3 && losetup -f; } >/dev/null");
+        (!works).then(|| "it needs mkfs.ext4, python3 and a free loop device".into())
+    })
+}
+
+/// Returns what is wrong.
+pub fn play(rung: &Rung, directory: &Path, count: u32, seed: u64) -> Vec<String> {
+    let wrong = cut_repeatedly(rung.bug, directory, count, seed);
+    match (rung.bug, wrong.iter().find(|text| text.starts_with("lost"))) {
+        (None, _) => wrong,
+        (Some(_), None) => [vec!["the bug lost no record".into()], wrong].concat(),
+        (Some(_), Some(lost)) => {
+            println!("  {lost}");
+            Vec::new()
+        }
+    }
+}
+
+fn cut_repeatedly(
+    bug: Option<InjectedBug>,
+    directory: &Path,
+    count: u32,
+    seed: u64,
+) -> Vec<String> {
+    let disk = Disk::create(directory);
+    let settings = directory.join("settings.toml");
+    std::fs::write(&settings, SETTINGS).expect("a configuration file");
+    rights::without_rights();
+    let flags = ["--config", settings.to_str().expect("a path in UTF-8")];
+    let mut cluster = Cluster::new(directory, 1, Net::Loopback, &flags);
+    cluster.bug = bug;
+    cluster.start();
+    let mut stage =
+        Stage { cluster, load: None, canary: None, partitions: PARTITIONS, is_gate: false };
+    stage.until_whole();
+    stage.admin(&["topic", "create", TOPIC, "--partitions", &PARTITIONS.to_string()]);
+    stage.until_whole();
+    stage.load =
+        Some(Load::start(&stage.cluster.addresses(), TOPIC, PARTITIONS, PARTITIONS, false));
+    stage.until_acknowledged("before the first cut");
+    let (mut chance, begun) = (Chance::new(seed), Instant::now());
+    let (mut replayed, mut reused) = (0, 0);
+    for number in 0..count {
+        if number.is_multiple_of(REUSE_EVERY) {
+            stage.until("a file of the journal is reused", |stage| counter(stage, REUSED) > 0);
+        }
+        stage.wait(Duration::from_millis(chance.below(500)));
+        reused += counter(&stage, REUSED);
+        // The cut may come while the node records the new replica.
+        stage.admin(&["topic", "create", &format!("late-{number}")]);
+        disk.cut(&mut stage.cluster);
+        let acknowledged = stage.load.as_ref().expect("under load").offsets();
+        stage.cluster.start_node(0);
+        let lost = lost(&mut stage, &acknowledged);
+        if !lost.is_empty() {
+            stage.load.take().expect("under load").abandon();
+            return lost;
+        }
+        replayed += counter(&stage, REPLAYED);
+        stage.until_acknowledged("after the power came back");
+    }
+    let lasted = begun.elapsed();
+    stage.until_whole();
+    let (ledger, mut wrong) = stage.judge();
+    println!(
+        "  {count} cuts in {lasted:.1?}: {} records acknowledged, {replayed} entries replayed from \
+         the journal, {reused} of its files reused",
+        ledger.acked.len()
+    );
+    if replayed == 0 || reused == 0 {
+        wrong.push("no verdict: nothing was replayed from the journal, or no file reused".into());
+    }
+    wrong
+}
+
+/// The partitions that end before these offsets. Producers may never get on there, so this cannot wait for the end.
+fn lost(stage: &mut Stage, acknowledged: &[u64]) -> Vec<String> {
+    let (address, mut ends) = (stage.cluster.nodes[0].rpc.clone(), Vec::new());
+    stage.until("every partition can be read", |_| {
+        let read = block_on(async {
+            let mut client = Client::connect(&address, rights::client_options()).await.ok()?;
+            for partition in ends.len() as u32..PARTITIONS {
+                ends.push(linearizable_end(&mut client, TOPIC, partition).await?);
+            }
+            Some(())
+        });
+        read.is_some()
+    });
+    let short = ends.iter().zip(acknowledged).enumerate().filter(|(_, (end, due))| end < due);
+    let texts = short.map(|(partition, (end, due))| {
+        format!("lost: partition {partition} ends at {end}, and was acknowledged up to {due}")
+    });
+    texts.collect()
+}
+
+/// A counter of the running process; 0 while it is not listed.
+fn counter(stage: &Stage, name: &str) -> u64 {
+    let mut stream = TcpStream::connect(&stage.cluster.nodes[0].http).expect("the node runs");
+    stream.write_all(b"GET /metrics HTTP/1.0\r\nhost: localhost\r\n\r\n").expect("the node runs");
+    let mut text = String::new();
+    stream.read_to_string(&mut text).expect("metrics are text");
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.rsplit(' ').next());
+    value.map_or(0, |value| value.parse().expect("a whole number"))
+}
+
+/// An ext4 in a file, mounted as the directory of the first node.
+struct Disk {
+    image: PathBuf,
+    at: PathBuf,
+}
+
+impl Disk {
+    fn create(directory: &Path) -> Self {
+        let disk = Self { image: directory.join("n1.img"), at: directory.join("n1") };
+        std::fs::create_dir(&disk.at).expect("a directory to mount on");
+        let image = std::fs::File::create(&disk.image).expect("a file for the disk");
+        image.set_len(8 << 30).expect("a sparse file");
+        let flags = ["-q", "-F", "-m0", "-N", "50000", "-O", "has_journal"];
+        assert!(succeeds(Command::new("mkfs.ext4").args(flags).arg(&disk.image)), "no ext4");
+        disk.mount();
+        disk
+    }
+
+    fn mount(&self) {
+        // ext4's own commit every 5 s would hide a missing sync.
+        let options = ["-o", "loop,commit=300,noinit_itable"];
+        let mounted = succeeds(Command::new("mount").args(options).arg(&self.image).arg(&self.at));
+        assert!(mounted, "{} cannot be mounted", self.image.display());
+    }
+
+    fn cut(&self, cluster: &mut Cluster) {
+        // A sync that is in progress during the shutdown can report success, unlike in a real power cut.
+        cluster.pause(0);
+        until("all threads of the node have stopped", || is_stopped(cluster.pid(0)));
+        let is_cut = succeeds(Command::new("python3").args(["-c", SHUT_DOWN]).arg(&self.at));
+        assert!(is_cut, "the file system was not shut down");
+        cluster.kill(0);
+        until("the disk is unmounted", || succeeds(Command::new("umount").arg(&self.at)));
+        self.mount();
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        succeeds(Command::new("umount").arg("-l").arg(&self.at));
+    }
+}
+
+fn succeeds(command: &mut Command) -> bool {
+    command.status().is_ok_and(|status| status.success())
+}
+
+fn is_stopped(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the node runs");
+    threads.flatten().all(|thread| {
+        let status = std::fs::read_to_string(thread.path().join("status"));
+        status.is_ok_and(|status| status.contains("State:\tT"))
+    })
+}
