@@ -153,6 +153,9 @@ impl DataDirError {
                 "use a duramen that reads format version {version} (`duramen version` shows it), \
                  or choose another directory with --data-dir"
             ),
+            Self::Foreign { example, .. } if example == super::UNFINISHED => {
+                "`duramen restore` or `duramen recover` has not finished here: run it again".into()
+            }
             Self::Foreign { .. } => {
                 "choose an empty or a new directory with --data-dir; nothing was changed".into()
             }

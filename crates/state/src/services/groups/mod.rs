@@ -22,6 +22,7 @@ mod pending;
 mod permission;
 mod positions;
 mod rebalance;
+mod restored;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ mod topics;
 mod turn;
 
 pub use consumer::{ListedTopic, TopicList, reencode_member};
+pub use restored::{Correction, correction};
 pub use topics::{Topics, TopicsVersion};
 pub use turn::Options;
 

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The kind of these records' keys.
-const KIND: u8 = 3;
+pub(super) const KIND: u8 = 3;
 const VERSION: u8 = 1;
 /// Records that one partition of the internal topic holds. Beyond that, new producers' commits are rejected.
 const RECORDS_MAX: usize = 200_000;

@@ -1,0 +1,86 @@
+//! The catalogue of the new cluster. Pure.
+
+use super::RestoreError;
+use crate::cluster::{
+    Catalogue, Command, GroupMembers, Node, NodeState, PROTOCOL, Placement, Replica, ReplicaState,
+    Topic,
+};
+use crate::model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, Term, TopicName};
+use crate::node::services::{coordinator, transactions};
+use crate::ops::build_info;
+use std::collections::BTreeMap;
+
+/// The only node of the new cluster.
+pub(super) const NODE: NodeId = NodeId(1);
+/// Terms are Kafka's leader epochs, which stay in batches and committed positions. Clients ignore a leader whose epoch
+/// is below one that they have seen. So the new cluster begins at the next multiple of this.
+const TERM_STEP: u64 = 1_000_000;
+
+/// Whether a topic gets its records. No names choose all topics.
+pub(super) fn keeps_records(name: &TopicName, topic: &Topic, chosen: &[TopicName]) -> bool {
+    match topic.internal() {
+        Some(transactions::SERVICE) => false,
+        Some(coordinator::SERVICE) => true,
+        _ => chosen.is_empty() || chosen.contains(name),
+    }
+}
+
+/// The term at which all groups begin. `seen`: the highest one that the source knows besides the catalogue.
+pub(super) fn first_term(old: &Catalogue, seen: Term) -> Term {
+    let highest = old.partitions().map(|(.., placement)| placement.term).fold(seen, Term::max);
+    Term((highest.0 / TERM_STEP + 1).saturating_mul(TERM_STEP))
+}
+
+/// The old topics, with their numbers, settings and wanted replicas, and the old rules, on one new node.
+pub(super) fn renewed(
+    old: &Catalogue,
+    chosen: &[TopicName],
+    (cluster_id, node_uuid): (&str, &str),
+    term: Term,
+) -> Result<Catalogue, RestoreError> {
+    let mut new = old.clone();
+    new.cluster_id = cluster_id.to_owned();
+    new.nodes = BTreeMap::from([(NODE, unstarted_node(node_uuid))]);
+    let voters = vec![ReplicaId::new(NODE, 1)];
+    new.controller = GroupMembers { term, voters, learners: Vec::new() };
+    new.topics.retain(|name, topic| {
+        keeps_records(name, topic, chosen)
+            || name.as_str() == FIRST_TOPIC
+            || topic.internal() == Some(transactions::SERVICE)
+    });
+    new.last_incarnation = 0;
+    for (name, topic) in &mut new.topics {
+        let has_records = keeps_records(name, topic, chosen);
+        for placement in &mut topic.partitions {
+            new.last_incarnation += 1;
+            let id = ReplicaId::new(NODE, new.last_incarnation);
+            let replicas = vec![Replica { id, state: ReplicaState::Member }];
+            let start = if has_records { placement.start } else { Offset(0) };
+            *placement = Placement { replicas, founders: vec![id], term, start };
+        }
+    }
+    // Cold files need a recent protocol, and no older node has to understand this cluster.
+    let raised = new.apply(&Command::RaiseProtocol { protocol: PROTOCOL });
+    let fault = match raised {
+        _ if old.protocol > PROTOCOL => {
+            Some(format!("it has protocol {}: use that cluster's newer program", old.protocol))
+        }
+        Ok(_) => new.fault(),
+        Err(rejection) => Some(rejection.to_string()),
+    };
+    fault.map_or(Ok(new), |reason| Err(RestoreError::Catalogue { reason }))
+}
+
+/// The node reports its name and addresses when it starts.
+fn unstarted_node(uuid: &str) -> Node {
+    Node {
+        uuid: uuid.to_owned(),
+        name: "restored".into(),
+        rpc_addr: String::new(),
+        gossip_addr: String::new(),
+        version: build_info::VERSION.into(),
+        protocol_max: PROTOCOL,
+        labels: BTreeMap::new(),
+        state: NodeState::Active,
+    }
+}

@@ -1,0 +1,338 @@
+//! A stopped node of a cluster that has lost its majority as the source. Its files are only read.
+
+use super::catalogue::keeps_records;
+use super::node::{NewNode, Origin};
+use super::old_log::OldLog;
+use super::overlay::Overlay;
+use super::parallel::{WAITING_THREADS, in_parallel};
+use super::positions::{Corrections, Ends};
+use super::replica::NewReplica;
+use super::target::{LOCK, at};
+use super::{LoweredPosition, OnProgress, RestoreError, Restored};
+use crate::actors::tier;
+use crate::cluster::{Catalogue, Replay, ReplicaState, Topic, Users};
+use crate::log::LogError;
+use crate::log::batch::{self, BatchLimits};
+use crate::log::cold::ColdEncoder;
+use crate::log::journal::{JournalFiles, LogKey};
+use crate::model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
+use crate::node::offline::{CONTROLLER, PARTITIONS};
+use crate::node::partitions::files::Mark;
+use crate::node::services::coordinator;
+use crate::ops::data_dir;
+use duramen_store::Store;
+use parking_lot::Mutex;
+use rustix::fs::{FlockOperation, flock};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use tokio::runtime::Handle;
+
+/// A new cold file takes no further batch beyond this size. It is built in memory.
+const FILE_BYTES: u64 = 32 << 20;
+/// Partitions that are copied at a time.
+const COPIED_AT_ONCE: usize = 4;
+
+/// The old cluster's store for tiered topics, and a runtime that another thread drives.
+pub type Tier<'t> = Option<(&'t Store, &'t Handle)>;
+
+/// What a survivor has, and what may be missing.
+#[derive(Debug, Default, Serialize)]
+pub struct Findings {
+    /// The id of its cluster.
+    pub cluster_id: String,
+    /// Its name there.
+    pub node: String,
+    /// All partitions whose records would be kept.
+    pub partitions: Vec<FoundPartition>,
+    /// The positions that would be lowered.
+    pub lowered_positions: Vec<LoweredPosition>,
+}
+
+/// What a survivor has of a partition.
+#[derive(Debug, Serialize)]
+pub struct FoundPartition {
+    /// Its topic.
+    pub topic: TopicName,
+    /// Its number.
+    pub partition: u32,
+    /// The service that keeps its state in the topic, if any.
+    pub service: Option<String>,
+    /// Whether the survivor has a replica. If not, the partition begins empty, or after its tiered records.
+    pub is_here: bool,
+    /// Whether that replica was still catching up.
+    pub was_joining: bool,
+    /// The other nodes that had a replica.
+    pub other_nodes: Vec<String>,
+    /// The first offset on the survivor.
+    pub start: u64,
+    /// The offset after its last record, or after the last one in the store.
+    pub end: u64,
+    /// The end of its records in the store, if it is tiered and a store was given.
+    pub tiered_end: Option<u64>,
+    /// Transactions without a marker here. Their records are dropped.
+    pub open_transactions: usize,
+    /// The size of its files.
+    pub bytes: u64,
+    #[serde(skip)]
+    group: GroupId,
+}
+
+/// The directory of a stopped node. No node starts on it while this value lives.
+#[derive(Debug)]
+pub struct Survivor<'s> {
+    /// What it has.
+    pub findings: Findings,
+    path: PathBuf,
+    tier: Tier<'s>,
+    journal: JournalFiles,
+    /// The replicas whose files are there.
+    replicas: BTreeMap<GroupId, ReplicaId>,
+    catalogue: Catalogue,
+    users: Users,
+    highest_term: Mutex<Term>,
+    _lock: Option<File>,
+}
+
+impl<'s> Survivor<'s> {
+    /// Reads the directory. The partitions in `without`, as `orders/3`, count as not there.
+    ///
+    /// # Errors
+    /// [`RestoreError`]: a node runs on it, or it cannot be read.
+    pub fn open(path: &Path, without: &[String], tier: Tier<'s>) -> Result<Self, RestoreError> {
+        let cluster = data_dir::inspect(path)?;
+        let node = cluster.ok_or_else(|| RestoreError::NoMember { path: path.to_owned() })?.node;
+        let _lock = keep_stopped(path)?;
+        let journal = JournalFiles::read(&Overlay::default(), path);
+        let journal = journal.map_err(|source| unreadable("the journal", source))?;
+        let (catalogue, users, term) = read_catalogue(path, &journal, node)?;
+        let is_known = |name: &&String| {
+            let (topic, number) = name.rsplit_once('/').unwrap_or_default();
+            let mut topics = catalogue.topics.iter().filter(|(own, _)| own.as_str() == topic);
+            topics.any(|(_, topic)| (0..topic.partitions.len()).any(|n| n.to_string() == number))
+        };
+        if let Some(name) = without.iter().find(|name| !is_known(name)) {
+            return Err(RestoreError::Unknown { what: "partition", name: name.clone() });
+        }
+        let mut replicas = BTreeMap::new();
+        for known in data_dir::recorded(path)?.1.replicas {
+            let name = format!("{}/{}", known.topic, known.partition);
+            if without.contains(&name) {
+                continue;
+            }
+            let directory = path.join(PARTITIONS).join(name);
+            let mark = Mark::read(&Overlay::default(), &directory).map_err(at(&directory))?;
+            if mark == Some(Mark::new(known.group, known.replica)) {
+                replicas.insert(known.group, known.replica);
+            }
+        }
+        let (findings, path, highest_term) = (Findings::default(), path.to_owned(), term.into());
+        let mut survivor =
+            Self { findings, path, tier, journal, replicas, catalogue, users, highest_term, _lock };
+        survivor.findings = survivor.examine(node)?;
+        Ok(survivor)
+    }
+
+    /// Checks that the new directory is not part of this one.
+    ///
+    /// # Errors
+    /// [`RestoreError::InsideSurvivor`].
+    pub fn check_apart(old: &Path, new: &Path) -> Result<(), RestoreError> {
+        let absolute = std::path::absolute(new).map_err(at(new))?;
+        let existing = absolute.ancestors().find_map(|above| above.canonicalize().ok());
+        match (old.canonicalize(), existing) {
+            (Ok(old), Some(existing)) if existing.starts_with(&old) => {
+                Err(RestoreError::InsideSurvivor { path: new.to_owned() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Builds a node from all that was found.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub fn recover(&self, path: &Path, progress: OnProgress<'_>) -> Result<Restored, RestoreError> {
+        Self::check_apart(&self.path, path)?;
+        let (Self { catalogue, users, .. }, found) = (self, &self.findings.partitions);
+        let (term, bytes) = (*self.highest_term.lock(), found.iter().map(|it| it.bytes).sum());
+        let origin = Origin { catalogue, users, chosen: &[], term, bytes };
+        let node = NewNode::begin(path, origin, progress)?;
+        in_parallel(COPIED_AT_ONCE, found.len(), &|number| self.copy(&found[number], &node))?;
+        node.finish()
+    }
+
+    fn examine(&self, me: NodeId) -> Result<Findings, RestoreError> {
+        let kept = self.catalogue.partitions();
+        let kept: Vec<_> =
+            kept.filter(|(_, name, topic, _)| keeps_records(name, topic, &[])).collect();
+        let found = Mutex::new(BTreeMap::new());
+        in_parallel(WAITING_THREADS, kept.len(), &|number| {
+            let (group, name, topic, _) = kept[number];
+            let one = self.examine_one(me, group, name, topic)?;
+            found.lock().insert(number, one);
+            Ok(())
+        })?;
+        let partitions: Vec<_> = found.into_inner().into_values().collect();
+        let mut ends = Ends::new();
+        for (one, (_, name, topic, _)) in partitions.iter().zip(kept) {
+            ends.entry(name.clone()).or_insert((topic.id, Vec::new())).1.push(Offset(one.end));
+        }
+        let mut lowered_positions = Vec::new();
+        for one in
+            partitions.iter().filter(|it| it.service.as_deref() == Some(coordinator::SERVICE))
+        {
+            let Some(log) = self.log(one.group, &one.topic, one.partition)? else { continue };
+            let mut corrections = Corrections::default();
+            let read = log.read_all(&mut |batches| corrections.note(batches, &ends));
+            read.map_err(|source| unreadable(&self.catalogue.name_of(one.group), source))?;
+            lowered_positions.extend(corrections.finish().1);
+        }
+        let (cluster_id, node) = (self.catalogue.cluster_id.clone(), self.name_of(me));
+        Ok(Findings { cluster_id, node, partitions, lowered_positions })
+    }
+
+    fn examine_one(
+        &self,
+        me: NodeId,
+        group: GroupId,
+        name: &TopicName,
+        topic: &Topic,
+    ) -> Result<FoundPartition, RestoreError> {
+        let partition = group.partition().map_or(0, |(_, number)| number);
+        let (placement, log) =
+            (&topic.partitions[partition as usize], self.log(group, name, partition)?);
+        let offsets =
+            log.as_ref().map_or(placement.start..placement.start, |it| it.offsets.clone());
+        let tiered_end = match self.tier {
+            _ if !topic.settings.is_tiered() => None,
+            Some((store, runtime)) => {
+                let end = tier::stored_end(store, &self.catalogue.cluster_id, group);
+                Some(runtime.block_on(end)?.max(placement.start))
+            }
+            None if log.is_some() && offsets.start == placement.start => None,
+            None => return Err(RestoreError::NoStore { topic: name.to_string() }),
+        };
+        let others = placement.replicas.iter().map(|replica| replica.id.node());
+        Ok(FoundPartition {
+            topic: name.clone(),
+            partition,
+            service: topic.internal().map(str::to_owned),
+            is_here: log.is_some(),
+            was_joining: placement.on(me).is_some_and(|own| own.state == ReplicaState::Joining),
+            other_nodes: others.filter(|node| *node != me).map(|node| self.name_of(node)).collect(),
+            start: offsets.start.0,
+            end: offsets.end.max(tiered_end.unwrap_or_default()).0,
+            tiered_end: tiered_end.map(|end| end.0),
+            open_transactions: log.as_ref().map_or(0, OldLog::open_transactions),
+            bytes: log.as_ref().map_or(0, OldLog::size_bytes),
+            group,
+        })
+    }
+
+    fn name_of(&self, node: NodeId) -> String {
+        self.catalogue.nodes.get(&node).map_or_else(|| node.to_string(), |it| it.name.clone())
+    }
+
+    /// Opened for each use: thousands of logs at once would exceed the limit of open files.
+    fn log(
+        &self,
+        group: GroupId,
+        topic: &TopicName,
+        partition: u32,
+    ) -> Result<Option<OldLog>, RestoreError> {
+        let Some(replica) = self.replicas.get(&group) else { return Ok(None) };
+        let name = format!("{topic}/{partition}");
+        let deleted = self.catalogue.topics[topic].partitions[partition as usize].start;
+        let (directory, key) =
+            (self.path.join(PARTITIONS).join(&name), LogKey::new(group, *replica));
+        let log = OldLog::open(&directory, (&self.journal, key), deleted);
+        let log = log.map_err(|source| unreadable(&name, source))?;
+        let mut highest = self.highest_term.lock();
+        *highest = log.last_term.max(*highest);
+        Ok(Some(log))
+    }
+
+    fn copy(&self, found: &FoundPartition, node: &NewNode<'_>) -> Result<(), RestoreError> {
+        let (replica, mut tiered_end) = (node.replica(found.group), Offset(0));
+        if let Some((store, runtime)) = self.tier.filter(|_| found.tiered_end.is_some()) {
+            let (old, new) = (&self.catalogue.cluster_id, &node.catalogue.cluster_id);
+            tiered_end = runtime.block_on(tier::copy_partition(store, old, new, found.group))?;
+            replica.expect_tiered_records()?;
+        }
+        match self.log(found.group, &found.topic, found.partition)? {
+            Some(log) if log.offsets.end >= tiered_end => copy_records(&log, replica, node),
+            _ => {
+                replica.cover(tiered_end..tiered_end);
+                Ok(())
+            }
+        }
+    }
+}
+
+fn copy_records(
+    log: &OldLog,
+    replica: &NewReplica,
+    node: &NewNode<'_>,
+) -> Result<(), RestoreError> {
+    replica.cover(log.offsets.clone());
+    for file in log.cold_files() {
+        replica.copy(&log.cold, &file)?;
+        node.advance(file.bytes);
+    }
+    let (mut from, mut open) = (log.after_cold(), None::<ColdEncoder>);
+    while let Some(batches) = log.next_batches(&mut from).map_err(|it| replica.unreadable(it))? {
+        let mut bytes = 0;
+        for (header, batch) in batches {
+            let encoder = open.get_or_insert_with(|| ColdEncoder::new(header.base_offset, 0));
+            encoder.push(&batch).map_err(|source| replica.unreadable(source))?;
+            bytes += batch.len() as u64;
+        }
+        if let Some(full) = open.take_if(|encoder| encoder.bytes() >= FILE_BYTES) {
+            replica.add(full)?;
+        }
+        node.advance(bytes);
+    }
+    open.map_or(Ok(()), |encoder| replica.add(encoder))
+}
+
+/// The catalogue after all records of the controller's log, the users, and the log's last term.
+fn read_catalogue(
+    path: &Path,
+    journal: &JournalFiles,
+    node: NodeId,
+) -> Result<(Catalogue, Users, Term), RestoreError> {
+    let key = LogKey::new(GroupId::CONTROLLER, ReplicaId::new(node, 1));
+    let failed = |source| unreadable("the catalogue", source);
+    let invalid = |reason: &dyn ToString| RestoreError::Catalogue { reason: reason.to_string() };
+    let log = OldLog::open(&path.join(CONTROLLER), (journal, key), Offset(0)).map_err(failed)?;
+    let (mut from, mut replay) = (log.offsets.start, Replay::from(log.offsets.start));
+    let most = usize::MAX;
+    let limits =
+        BatchLimits { batch_bytes_max: most, record_bytes_max: most, ..BatchLimits::default() };
+    while let Some(batches) = log.next_batches(&mut from).map_err(failed)? {
+        for read in batches.into_iter().flat_map(|(_, batch)| batch::records(batch, limits)) {
+            let (offset, record) = read.map_err(|error| invalid(&error))?;
+            let folded = replay.fold(offset, &record.value.unwrap_or_default());
+            folded.map_err(|error| invalid(&error))?;
+        }
+    }
+    let catalogue = replay.catalogue().filter(|catalogue| catalogue.is_founded()).cloned();
+    let catalogue = catalogue.ok_or_else(|| invalid(&"this node has not received it yet"))?;
+    Ok((catalogue, replay.users().clone(), log.last_term))
+}
+
+/// Keeps nodes out by a shared lock, which needs no write. A copy of a directory may lack the file.
+#[allow(clippy::disallowed_methods, reason = "the lock of a data directory")]
+fn keep_stopped(path: &Path) -> Result<Option<File>, RestoreError> {
+    let Ok(lock) = File::open(path.join(LOCK)) else { return Ok(None) };
+    match flock(&lock, FlockOperation::NonBlockingLockShared) {
+        Ok(()) => Ok(Some(lock)),
+        Err(_) => Err(RestoreError::InUse { path: path.to_owned() }),
+    }
+}
+
+fn unreadable(partition: &str, source: LogError) -> RestoreError {
+    RestoreError::Unreadable { partition: partition.to_owned(), source }
+}

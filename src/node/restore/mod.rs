@@ -1,0 +1,72 @@
+//! Builds the data directory of the first node of a new cluster, offline: from a backup, or from a stopped survivor
+//! of a cluster that has lost its majority. Everything here blocks.
+//!
+//! A source gives the old catalogue, and cold files for each partition. `node.rs` does the rest.
+
+mod catalogue;
+mod error;
+mod from_backup;
+mod from_survivor;
+mod node;
+mod old_log;
+mod overlay;
+mod parallel;
+mod positions;
+mod replica;
+mod target;
+
+pub use error::RestoreError;
+pub use from_backup::restore;
+pub use from_survivor::{Findings, FoundPartition, Survivor, Tier};
+pub use target::check_target;
+
+use crate::model::TopicName;
+use serde::Serialize;
+
+/// Called after each step with the bytes done and all bytes, from any thread.
+pub type OnProgress<'p> = &'p (dyn Fn(u64, u64) + Sync);
+
+/// What the new directory holds.
+#[derive(Debug, Serialize)]
+pub struct Restored {
+    /// The id of the new cluster.
+    pub cluster_id: String,
+    /// The id of the cluster that the records came from.
+    pub old_cluster_id: String,
+    /// The size of all records.
+    pub bytes: u64,
+    /// All partitions, internal ones too.
+    pub partitions: Vec<RestoredPartition>,
+    /// The topics that were not chosen.
+    pub omitted_topics: Vec<TopicName>,
+    /// Positions of groups that lay beyond their partition's end.
+    pub lowered_positions: Vec<LoweredPosition>,
+}
+
+/// A partition of the new node.
+#[derive(Debug, Serialize)]
+pub struct RestoredPartition {
+    /// Its topic.
+    pub topic: TopicName,
+    /// Its number.
+    pub partition: u32,
+    /// Its first offset on the node.
+    pub start: u64,
+    /// The offset of its next record.
+    pub end: u64,
+}
+
+/// A group's position that is moved back to the end of its partition, so that the group skips no new record.
+#[derive(Debug, Serialize)]
+pub struct LoweredPosition {
+    /// The group.
+    pub group: String,
+    /// The topic.
+    pub topic: TopicName,
+    /// The partition.
+    pub partition: u32,
+    /// The committed offset.
+    pub from: i64,
+    /// The partition's end.
+    pub to: u64,
+}

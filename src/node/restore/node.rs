@@ -1,0 +1,153 @@
+//! What both sources share: the new node's catalogue, its replicas, and the order in which its directory is written.
+
+use super::catalogue::{NODE, first_term, renewed};
+use super::parallel::{WAITING_THREADS, in_parallel};
+use super::positions::{Corrections, Ends};
+use super::replica::{NewReplica, new_log, write_log};
+use super::target::Target;
+use super::{LoweredPosition, OnProgress, RestoreError, Restored, RestoredPartition};
+use crate::cluster::{Catalogue, CatalogueRecord, INTERNAL, Users};
+use crate::model::{Clock, GroupId, Offset, Record, ReplicaId, SystemClock, Term, TopicName};
+use crate::node::offline::{CONTROLLER, PARTITIONS};
+use crate::node::services::coordinator;
+use crate::ops::data_dir::{Cluster, DataDir, FORMAT_VERSION, ReplicaRecord, Replicas};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Where the controller's log begins. From offset 0, nodes would expect the commands that founded the cluster.
+const CATALOGUE_AT: Offset = Offset(1);
+
+/// What a source knows of the old cluster.
+pub(super) struct Origin<'o> {
+    pub catalogue: &'o Catalogue,
+    pub users: &'o Users,
+    /// The topics that are wanted; all if there is none.
+    pub chosen: &'o [TopicName],
+    /// The highest term that the catalogue may not know.
+    pub term: Term,
+    /// About the size of the records.
+    pub bytes: u64,
+}
+
+/// A data directory that is being built.
+pub(super) struct NewNode<'n> {
+    origin: Origin<'n>,
+    pub catalogue: Catalogue,
+    term: Term,
+    replicas: BTreeMap<GroupId, NewReplica>,
+    done_bytes: AtomicU64,
+    on_progress: OnProgress<'n>,
+    data_dir: DataDir,
+    target: Target,
+}
+
+impl<'n> NewNode<'n> {
+    /// Takes the directory, and creates an empty replica of each partition.
+    pub fn begin(
+        path: &Path,
+        origin: Origin<'n>,
+        on_progress: OnProgress<'n>,
+    ) -> Result<Self, RestoreError> {
+        let target = Target::begin(path, origin.bytes)?;
+        let data_dir = DataDir::open(&target.staging())?;
+        let (cluster_id, term) =
+            (uuid::Uuid::new_v4().to_string(), first_term(origin.catalogue, origin.term));
+        let ids = (&*cluster_id, data_dir.node_id());
+        let catalogue = renewed(origin.catalogue, origin.chosen, ids, term)?;
+        let all: Vec<_> = catalogue.hosted_by(NODE).zip(catalogue.partitions()).collect();
+        let replicas = Mutex::new(BTreeMap::new());
+        in_parallel(WAITING_THREADS, all.len(), &|number| {
+            let (hosted, (group, topic, _, placement)) = &all[number];
+            let record = ReplicaRecord {
+                group: *group,
+                topic: (*topic).clone(),
+                partition: hosted.partition,
+                replica: hosted.replica.id,
+                founders: placement.founders.clone(),
+                settings: hosted.settings.for_replica(catalogue.protocol).0,
+            };
+            let directory = data_dir.path().join(PARTITIONS).join(topic.as_str());
+            let directory = directory.join(hosted.partition.to_string());
+            let replica = NewReplica::create(directory, record, placement.start)?;
+            replicas.lock().insert(*group, replica);
+            Ok(())
+        })?;
+        let (replicas, done_bytes) = (replicas.into_inner(), AtomicU64::new(0));
+        on_progress(0, origin.bytes);
+        Ok(Self { origin, catalogue, term, replicas, done_bytes, on_progress, data_dir, target })
+    }
+
+    /// The replica of a partition that keeps its records.
+    pub fn replica(&self, group: GroupId) -> &NewReplica {
+        &self.replicas[&group]
+    }
+
+    /// Reports that so many more bytes were copied.
+    pub fn advance(&self, bytes: u64) {
+        let done_bytes = self.done_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        (self.on_progress)(done_bytes, self.origin.bytes.max(done_bytes));
+    }
+
+    /// Writes the logs and the node's own files, and lets nodes start on the directory.
+    pub fn finish(self) -> Result<Restored, RestoreError> {
+        let lowered_positions = self.finish_replicas()?;
+        self.write_controller()?;
+        let cluster_id = self.catalogue.cluster_id.clone();
+        let replicas = self.replicas.values().map(|replica| replica.record.clone()).collect();
+        let seen_incarnation = self.catalogue.last_incarnation;
+        self.data_dir.raise_format(FORMAT_VERSION)?;
+        self.data_dir.set_replicas(&Replicas { seen_incarnation, replicas })?;
+        self.data_dir.set_cluster(&Cluster { cluster_id: cluster_id.clone(), node: NODE })?;
+        let partitions = self.replicas.values().map(|replica| RestoredPartition {
+            topic: replica.record.topic.clone(),
+            partition: replica.record.partition,
+            start: replica.offsets().start.0,
+            end: replica.offsets().end.0,
+        });
+        let old_topics = self.origin.catalogue.topics.keys();
+        let omitted = old_topics.filter(|name| !self.catalogue.topics.contains_key(*name));
+        let restored = Restored {
+            cluster_id,
+            old_cluster_id: self.origin.catalogue.cluster_id.clone(),
+            bytes: self.replicas.values().map(NewReplica::size_bytes).sum(),
+            partitions: partitions.collect(),
+            omitted_topics: omitted.cloned().collect(),
+            lowered_positions,
+        };
+        drop(self.data_dir);
+        self.target.publish(&|| (self.on_progress)(restored.bytes, restored.bytes))?;
+        Ok(restored)
+    }
+
+    fn finish_replicas(&self) -> Result<Vec<LoweredPosition>, RestoreError> {
+        let mut ends = Ends::new();
+        for (group, name, topic, _) in self.catalogue.partitions() {
+            let known = ends.entry(name.clone()).or_insert((topic.id, Vec::new()));
+            known.1.push(self.replica(group).offsets().end);
+        }
+        let (all, lowered): (Vec<_>, _) =
+            (self.replicas.values().collect(), Mutex::new(Vec::new()));
+        in_parallel(WAITING_THREADS, all.len(), &|number| {
+            let (replica, mut corrections) = (all[number], Corrections::default());
+            let service = replica.record.settings.get(INTERNAL);
+            if service.is_some_and(|service| service == coordinator::SERVICE) {
+                replica.read(&mut |batches| corrections.note(batches, &ends))?;
+            }
+            let (records, positions) = corrections.finish();
+            lowered.lock().extend(positions);
+            replica.finish(self.term, &records)
+        })?;
+        self.advance(0);
+        Ok(lowered.into_inner())
+    }
+
+    fn write_controller(&self) -> Result<(), RestoreError> {
+        let (catalogue, users) = (self.catalogue.clone(), self.origin.users.clone());
+        let snapshot = CatalogueRecord::Snapshot { catalogue, users, at: CATALOGUE_AT };
+        let record = Record::of_value(snapshot.encode(), SystemClock::new().wall());
+        let (directory, me) = (self.data_dir.path().join(CONTROLLER), ReplicaId::new(NODE, 1));
+        Ok(write_log((new_log(&directory)?, &directory), me, self.term, CATALOGUE_AT, &[record])?)
+    }
+}

@@ -1,0 +1,136 @@
+//! One log of a survivor, as a start would find it, with all its entries taken as committed.
+
+use super::overlay::Overlay;
+use super::replica::{STEP_BYTES, TakeBatches};
+use crate::log::batch::{self, BatchHeader, producer_batches};
+use crate::log::cold::{ColdFile, ColdStore};
+use crate::log::journal::{JournalFiles, LogKey};
+use crate::log::producers::{self, TransactionView};
+use crate::log::{Log, LogError, LogOptions, LogView, ReadMode, ReadOutcome};
+use crate::model::{Offset, SystemClock, Term};
+use bytes::Bytes;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The largest frame that any settings allow.
+const FRAME_BYTES_MAX: u64 = 1 << 30;
+/// Entries that are read at a time.
+const ENTRIES_MAX: u64 = 4096;
+
+#[derive(Debug)]
+pub(super) struct OldLog {
+    pub cold: ColdStore,
+    /// The records that are not deleted.
+    pub offsets: Range<Offset>,
+    pub last_term: Term,
+    view: Arc<LogView>,
+    transactions: TransactionView,
+}
+
+impl OldLog {
+    /// Recovers the log in memory. The records before `deleted` do not count.
+    pub fn open(
+        directory: &Path,
+        (journal, key): (&JournalFiles, LogKey),
+        deleted: Offset,
+    ) -> Result<Self, LogError> {
+        let (disk, clock) = (Arc::new(Overlay::default()), Arc::new(SystemClock::new()));
+        let options = LogOptions {
+            segment_bytes_max: FRAME_BYTES_MAX,
+            frame_bytes_max: FRAME_BYTES_MAX,
+            zero_ahead_bytes: 0,
+            ..LogOptions::default()
+        };
+        let (mut log, _) = Log::open(disk.clone(), clock, directory, options, &mut |_, _| {})?;
+        journal.replay_into(&mut log, key)?;
+        let (view, last) = (log.view(), log.last_index());
+        let (mut upto, mut table) =
+            producers::load_matching(&*disk, directory, log.first_index(), last)?;
+        while upto < last {
+            for entry in view.entries(upto.next(), ENTRIES_MAX, STEP_BYTES as u64)? {
+                upto = entry.index;
+                if !entry.is_data {
+                    continue;
+                }
+                for batch in producer_batches(&entry.payload) {
+                    table.apply_batch(&batch, entry.base.plus(batch.facts.relative_offset));
+                }
+            }
+        }
+        let cold = ColdStore::open(disk, directory)?;
+        let start = cold.view().start_with(view.start()).max(deleted);
+        let offsets = start..view.next_offset().max(cold.view().end()).max(start);
+        let (last_term, transactions) = (log.last_term(), table.transaction_view());
+        Ok(Self { cold, offsets, last_term, view, transactions })
+    }
+
+    /// The transactions that have records here, but no marker.
+    pub fn open_transactions(&self) -> usize {
+        self.transactions.open.len()
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.cold.view().size_bytes() + self.view.size_bytes()
+    }
+
+    /// The cold files that hold any of [`OldLog::offsets`].
+    pub fn cold_files(&self) -> Vec<ColdFile> {
+        let mut files = self.cold.view().list().files.clone();
+        files.retain(|file| file.end > self.offsets.start);
+        files
+    }
+
+    /// Gives `take` all records, first those of the cold files.
+    pub fn read_all(&self, take: TakeBatches<'_>) -> Result<(), LogError> {
+        let (mut from, end) = (self.offsets.start, self.cold.view().end());
+        while from < end
+            && let ReadOutcome::Chunk(chunk) =
+                self.cold.read(from, end, STEP_BYTES, ReadMode::Blocking)?
+        {
+            take(&chunk.batches)?;
+            from = chunk.next;
+        }
+        let mut from = self.after_cold();
+        while let Some(batches) = self.next_batches(&mut from)? {
+            batches.iter().try_for_each(|(_, batch)| take(batch))?;
+        }
+        Ok(())
+    }
+
+    /// The first offset that is read from the segments.
+    pub fn after_cold(&self) -> Offset {
+        self.offsets.start.max(self.cold.view().end())
+    }
+
+    /// Reads on from `from`, and moves it. Leaves out markers, and the batches of aborted and open transactions.
+    /// `None` at the end.
+    pub fn next_batches(
+        &self,
+        from: &mut Offset,
+    ) -> Result<Option<Vec<(BatchHeader, Bytes)>>, LogError> {
+        let (offset, end) = (*from, self.view.next_offset());
+        if offset >= end {
+            return Ok(None);
+        }
+        let ReadOutcome::Chunk(chunk) =
+            self.view.read(offset, end, STEP_BYTES, ReadMode::Blocking)?
+        else {
+            return Ok(None);
+        };
+        let TransactionView { open, aborted, .. } = &self.transactions;
+        let (aborted, mut kept) = (aborted.within(chunk.base..chunk.next), Vec::new());
+        for read in batch::batches(&chunk.batches) {
+            let (header, batch) =
+                read.map_err(|source| LogError::Undecodable { offset, source })?;
+            let own = open.binary_search_by_key(&header.producer_id, |open| open.producer_id);
+            let is_open = header.is_transactional()
+                && own.is_ok_and(|own| open[own].first_offset <= header.base_offset);
+            if !is_open && !header.is_control() && !aborted.holds(&header) {
+                kept.push((header, batch));
+            }
+        }
+        *from = chunk.next;
+        Ok(Some(kept))
+    }
+}

@@ -1,0 +1,276 @@
+//! A disk that reads real files and keeps all changes in memory. On it, a survivor's log is recovered by the same code
+//! as at a start, and its files stay as they are. They may also lie on a read-only file system.
+
+use crate::log::disk::{Disk, DiskFile, Map, RealDisk};
+use parking_lot::Mutex;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+const PAGE_BYTES: u64 = 16 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Overlay {
+    names: Mutex<BTreeMap<PathBuf, Name>>,
+}
+
+#[derive(Debug)]
+enum Name {
+    Removed,
+    Present { changes: Arc<Mutex<Changes>>, real: Option<(PathBuf, Weak<File>)> },
+}
+
+/// How a file differs from the real one.
+#[derive(Debug, Default)]
+struct Changes {
+    len_bytes: u64,
+    /// So much of the real file is still part of it.
+    real_bytes: u64,
+    /// Whole pages, by number. They are zero beyond the file's end.
+    pages: BTreeMap<u64, Vec<u8>>,
+}
+
+/// An open file, or a mapping of it. Only these keep the real file open.
+#[derive(Debug, Clone)]
+struct OverlayFile {
+    real: Option<Arc<File>>,
+    changes: Arc<Mutex<Changes>>,
+    mapped_bytes: usize,
+}
+
+impl Overlay {
+    /// Enters a real file, if the name has not been used yet.
+    fn enter(names: &mut BTreeMap<PathBuf, Name>, path: &Path) -> io::Result<()> {
+        if let Entry::Vacant(vacant) = names.entry(path.to_owned()) {
+            let len_bytes = path.metadata()?.len();
+            let changes = Changes { len_bytes, real_bytes: len_bytes, pages: BTreeMap::new() };
+            let real = Some((path.to_owned(), Weak::new()));
+            vacant.insert(Name::Present { changes: Arc::new(Mutex::new(changes)), real });
+        }
+        Ok(())
+    }
+
+    fn take(&self, path: &Path) -> io::Result<Name> {
+        let mut names = self.names.lock();
+        Self::enter(&mut names, path)?;
+        let old = names.insert(path.to_owned(), Name::Removed);
+        old.filter(|old| !matches!(old, Name::Removed)).ok_or(io::ErrorKind::NotFound.into())
+    }
+}
+
+impl Disk for Overlay {
+    fn create_dir_all(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
+        let mut listed: BTreeSet<String> = RealDisk.list(directory)?.into_iter().collect();
+        for (path, name) in self.names.lock().iter() {
+            let Some(own) = path.file_name().filter(|_| path.parent() == Some(directory)) else {
+                continue;
+            };
+            match name {
+                Name::Removed => listed.remove(&*own.to_string_lossy()),
+                Name::Present { .. } => listed.insert(own.to_string_lossy().into_owned()),
+            };
+        }
+        Ok(listed.into_iter().collect())
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "a disk, which opens files for reading only")]
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let mut names = self.names.lock();
+        Self::enter(&mut names, path)?;
+        let Some(Name::Present { changes, real }) = names.get_mut(path) else {
+            return Err(io::ErrorKind::NotFound.into());
+        };
+        let mut opened = None;
+        if let Some((path, shared)) = real {
+            let file = shared.upgrade().map_or_else(|| File::open(path).map(Arc::new), Ok)?;
+            *shared = Arc::downgrade(&file);
+            opened = Some(file);
+        }
+        Ok(Arc::new(OverlayFile { real: opened, changes: Arc::clone(changes), mapped_bytes: 0 }))
+    }
+
+    fn create_new(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        if self.exists(path)? {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        let empty = Name::Present { changes: Arc::default(), real: None };
+        self.names.lock().insert(path.to_owned(), empty);
+        self.open(path)
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        let names = self.names.lock();
+        names.get(path).map_or_else(|| path.try_exists(), |it| Ok(!matches!(it, Name::Removed)))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let moved = self.take(from)?;
+        self.names.lock().insert(to.to_owned(), moved);
+        Ok(())
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.take(path).map(drop)
+    }
+
+    fn sync_dir(&self, _directory: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn free_bytes(&self, _path: &Path) -> io::Result<u64> {
+        Ok(u64::MAX)
+    }
+}
+
+impl OverlayFile {
+    /// Reads zeros beyond the end.
+    fn fill(&self, changes: &Changes, buffer: &mut [u8], position: u64) -> io::Result<()> {
+        let end = position + buffer.len() as u64;
+        let (real, rest) =
+            buffer.split_at_mut((changes.real_bytes.clamp(position, end) - position) as usize);
+        self.real.as_ref().map_or(Ok(()), |file| file.read_exact_at(real, position))?;
+        rest.fill(0);
+        for (number, page) in changes.pages.range(position / PAGE_BYTES..end.div_ceil(PAGE_BYTES)) {
+            let begin = number * PAGE_BYTES;
+            let (from, to) = (begin.max(position), (begin + PAGE_BYTES).min(end));
+            let part = &page[(from - begin) as usize..(to - begin) as usize];
+            buffer[(from - position) as usize..][..part.len()].copy_from_slice(part);
+        }
+        Ok(())
+    }
+}
+
+impl DiskFile for OverlayFile {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.changes.lock().len_bytes)
+    }
+
+    fn read_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
+        let changes = self.changes.lock();
+        if position_bytes.saturating_add(buffer.len() as u64) > changes.len_bytes {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        self.fill(&changes, buffer, position_bytes)
+    }
+
+    fn read_cached_at(&self, _buffer: &mut [u8], _position_bytes: u64) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    fn write_at(&self, parts: &[&[u8]], mut position_bytes: u64) -> io::Result<()> {
+        let mut changes = self.changes.lock();
+        for mut rest in parts.iter().copied() {
+            while !rest.is_empty() {
+                let (number, within) = (position_bytes / PAGE_BYTES, position_bytes % PAGE_BYTES);
+                let (part, after) = rest.split_at(rest.len().min((PAGE_BYTES - within) as usize));
+                let mut page = vec![0; PAGE_BYTES as usize];
+                self.fill(&changes, &mut page, number * PAGE_BYTES)?;
+                let target = &mut page[within as usize..][..part.len()];
+                // Recovery writes unsynced frames again as they are, which then takes no memory.
+                if target != part {
+                    target.copy_from_slice(part);
+                    changes.pages.insert(number, page);
+                }
+                (rest, position_bytes) = (after, position_bytes + part.len() as u64);
+                changes.len_bytes = changes.len_bytes.max(position_bytes);
+            }
+        }
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn drop_cache(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn set_len(&self, len_bytes: u64) -> io::Result<()> {
+        let mut changes = self.changes.lock();
+        (changes.len_bytes, changes.real_bytes) = (len_bytes, changes.real_bytes.min(len_bytes));
+        changes.pages.retain(|number, _| number * PAGE_BYTES < len_bytes);
+        if let Some(page) = changes.pages.get_mut(&(len_bytes / PAGE_BYTES)) {
+            page[(len_bytes % PAGE_BYTES) as usize..].fill(0);
+        }
+        Ok(())
+    }
+
+    fn allocate(&self, len_bytes: u64) -> io::Result<()> {
+        let mut changes = self.changes.lock();
+        changes.len_bytes = changes.len_bytes.max(len_bytes);
+        Ok(())
+    }
+
+    fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
+        Ok(Box::new(Self { mapped_bytes: len_bytes, ..self.clone() }))
+    }
+}
+
+/// Only indexes are mapped. They are hints: after a failed read or write here, the log walks its frames.
+impl Map for OverlayFile {
+    fn len(&self) -> usize {
+        self.mapped_bytes
+    }
+
+    fn load(&self, at: usize, target: &mut [u8]) {
+        if self.read_at(target, at as u64).is_err() {
+            target.fill(0);
+        }
+    }
+
+    fn store(&self, at: usize, source: &[u8]) {
+        let _ = self.write_at(&[source], at as u64);
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "the test compares with real files")]
+mod tests {
+    use super::*;
+    use crate::model::Chance;
+
+    #[test]
+    fn a_file_shows_its_changes_and_the_real_one_has_none() {
+        let directory = tempfile::tempdir().unwrap();
+        let (old, new) = (directory.path().join("old"), directory.path().join("new"));
+        let original: Vec<u8> = (0..40_000).map(|at| (at % 251) as u8).collect();
+        std::fs::write(&old, &original).unwrap();
+        for seed in 0..20 {
+            let (disk, mut chance, mut model) =
+                (Overlay::default(), Chance::new(seed), original.clone());
+            disk.rename(&old, &new).unwrap();
+            assert_eq!(disk.list(directory.path()).unwrap(), ["new"]);
+            for _ in 0..10 {
+                let (file, at) = (disk.open(&new).unwrap(), chance.below(50_000) as usize);
+                if chance.below(3) == 0 {
+                    file.set_len(at as u64).unwrap();
+                    model.resize(at, 0);
+                } else {
+                    let part = vec![chance.below(2) as u8; 1 + chance.below(20_000) as usize];
+                    file.write_at(&[&part], at as u64).unwrap();
+                    model.resize(model.len().max(at + part.len()), 0);
+                    model[at..][..part.len()].copy_from_slice(&part);
+                }
+                let from = chance.below(model.len() as u64 + 1) as usize;
+                let mut read = vec![9; file.len().unwrap() as usize - from];
+                file.read_at(&mut read, from as u64).unwrap();
+                assert!(read == model[from..], "seed {seed}");
+            }
+        }
+        assert_eq!(std::fs::read(&old).unwrap(), original);
+        assert!(!new.exists());
+    }
+}

@@ -1,0 +1,53 @@
+//! The records that a partition of the groups' topic needs at its end, to fit the other restored partitions.
+
+use super::LoweredPosition;
+use crate::log::LogError;
+use crate::log::batch::{self, BatchLimits};
+use crate::model::{Clock, Offset, Record, SystemClock, TopicId, TopicName};
+use crate::services::fold::Change;
+use crate::services::groups::{Correction, correction};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// The number of each topic, and the ends of its partitions.
+pub(super) type Ends = BTreeMap<TopicName, (TopicId, Vec<Offset>)>;
+
+/// Keeps only the keys whose newest record needs a correction.
+#[derive(Debug, Default)]
+pub(super) struct Corrections(BTreeMap<Bytes, Correction>);
+
+impl Corrections {
+    /// Takes the next batches of the partition.
+    pub fn note(&mut self, batches: &Bytes, ends: &Ends) -> Result<(), LogError> {
+        let end_of = |topic: &TopicName, partition: u32| {
+            let (id, ends) = ends.get(topic)?;
+            Some((*id, *ends.get(partition as usize)?))
+        };
+        let (mut offset, now) = (Offset(0), SystemClock::new().wall());
+        for read in batch::records(batches.clone(), BatchLimits::default()) {
+            let (at, record) = read.map_err(|source| LogError::Undecodable { offset, source })?;
+            offset = at.next();
+            let key = record.key.unwrap_or_default();
+            match record.value.and_then(|value| correction(&key, &value, &end_of, now)) {
+                // A copy, which does not keep the whole read in memory.
+                Some(needed) => self.0.insert(Bytes::copy_from_slice(&key), needed),
+                None => self.0.remove(&key.0),
+            };
+        }
+        Ok(())
+    }
+
+    /// The records to append, and the positions that they lower.
+    pub fn finish(self) -> (Vec<Record>, Vec<LoweredPosition>) {
+        let now = SystemClock::new().wall();
+        let (mut records, mut lowered) = (Vec::new(), Vec::new());
+        for (key, Correction { value, lowered: position }) in self.0 {
+            if let Some((group, at, from, Offset(to))) = position {
+                let (topic, partition) = (at.topic, at.partition);
+                lowered.push(LoweredPosition { group, topic, partition, from, to });
+            }
+            records.push(Change { key, value }.record(now));
+        }
+        (records, lowered)
+    }
+}

@@ -1,0 +1,204 @@
+//! One replica of the new node: cold files, and a log that begins behind them.
+
+use super::RestoreError;
+use super::target::at;
+use crate::log::batch::{BatchBuilder, Marker, ValidBatches};
+use crate::log::cold::{ColdEncoder, ColdFile, ColdList, ColdReader, ColdStore};
+use crate::log::disk::{Disk, RealDisk};
+use crate::log::{
+    Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome, ResetTo, stable,
+};
+use crate::model::{Clock, Offset, RaftIndex, Record, ReplicaId, SystemClock, Term};
+use crate::node::partitions::files::Mark;
+use crate::ops::data_dir::ReplicaRecord;
+use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, Membership};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// How much is read at a time.
+pub(super) const STEP_BYTES: usize = 1 << 20;
+/// An entry of the new log takes no further record beyond this size.
+const ENTRY_BYTES: usize = 256 << 10;
+/// The log begins after this entry. After entry 0, a leader would send joining replicas no snapshot.
+const SNAPSHOT_INDEX: RaftIndex = RaftIndex(1);
+
+/// Takes whole batches, in the order of their offsets.
+pub(super) type TakeBatches<'t> = &'t mut dyn FnMut(&Bytes) -> Result<(), LogError>;
+
+/// A replica that is being filled, by any number of threads.
+#[derive(Debug)]
+pub(super) struct NewReplica {
+    pub record: ReplicaRecord,
+    directory: PathBuf,
+    store: Arc<ColdStore>,
+    list: Mutex<ColdList>,
+}
+
+impl NewReplica {
+    /// Creates and marks the directory. `start`: the records before it were deleted.
+    pub fn create(
+        directory: PathBuf,
+        record: ReplicaRecord,
+        start: Offset,
+    ) -> Result<Self, RestoreError> {
+        let mark = Mark::new(record.group, record.replica);
+        mark.write(&RealDisk, &directory).map_err(at(&directory))?;
+        let store = Arc::new(ColdStore::open(Arc::new(RealDisk), &directory)?);
+        let replica = Self { record, directory, store, list: Mutex::default() };
+        replica.cover(start..start);
+        Ok(replica)
+    }
+
+    /// Raises the first offset and the end.
+    pub fn cover(&self, offsets: Range<Offset>) {
+        let mut list = self.list.lock();
+        list.start = list.start.max(offsets.start);
+        list.end = list.end.max(offsets.end).max(list.start);
+        list.compacted = list.start;
+    }
+
+    pub fn offsets(&self) -> Range<Offset> {
+        let list = self.list.lock();
+        list.start..list.end
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.list.lock().size_bytes()
+    }
+
+    /// Writes a file whose bytes were checked. No node sees the directory yet, so it needs no temporary name.
+    pub fn put(&self, file: &ColdFile, bytes: &[u8]) -> Result<(), RestoreError> {
+        let path = self.directory.join(file.name());
+        let handle = RealDisk.create_new(&path).map_err(at(&path))?;
+        handle.write_at(&[bytes], 0).and_then(|()| handle.sync_data()).map_err(at(&path))?;
+        let mut list = self.list.lock();
+        let place = list.files.partition_point(|other| other.base < file.base);
+        list.files.insert(place, *file);
+        Ok(())
+    }
+
+    /// Adds what the encoder holds, as a file that ends with its last batch.
+    pub fn add(&self, encoder: ColdEncoder) -> Result<(), RestoreError> {
+        let end = encoder.next();
+        let encoded = encoder.finish(end, SystemClock::new().wall());
+        encoded.map_or(Ok(()), |(file, bytes)| self.put(&file, &bytes))
+    }
+
+    /// Copies a file of another replica, and checks all of it.
+    pub fn copy(&self, from: &ColdStore, file: &ColdFile) -> Result<(), RestoreError> {
+        let mut incoming = self.store.receive(file)?;
+        while !incoming.is_complete() {
+            let read = from.read_raw(&file.name(), incoming.position_bytes(), STEP_BYTES);
+            incoming.write(&read.map_err(|source| self.unreadable(source))?, 0)?;
+        }
+        incoming.finish().map_err(|error| match error {
+            LogError::Corrupt { position_bytes, reason, .. } => {
+                self.unreadable(LogError::Corrupt { file: file.name(), position_bytes, reason })
+            }
+            other => other.into(),
+        })?;
+        self.list.lock().files.push(*file);
+        Ok(())
+    }
+
+    /// Notes that the records before its start are in the store, so that a missing object counts as damage.
+    pub fn expect_tiered_records(&self) -> Result<(), LogError> {
+        crate::log::tier::save_floor(&RealDisk, &self.directory, Offset(0))
+    }
+
+    /// The error for a failed read of the survivor's replica of this partition.
+    pub fn unreadable(&self, source: LogError) -> RestoreError {
+        let partition = format!("{}/{}", self.record.topic, self.record.partition);
+        RestoreError::Unreadable { partition, source }
+    }
+
+    /// Reads all files that were added.
+    pub fn read(&self, take: TakeBatches<'_>) -> Result<(), LogError> {
+        let list = self.list.lock().clone();
+        list.files.iter().try_for_each(|file| self.read_file(file, take))
+    }
+
+    /// Lists the files, which all end after the start, and writes the log with these records after them.
+    pub fn finish(&self, term: Term, records: &[Record]) -> Result<(), RestoreError> {
+        let Range { start, end } = self.offsets();
+        if start < end {
+            self.fill_last_offset(end)?;
+        }
+        let list = Some(self.list.lock().clone()).filter(|list| !list.is_empty());
+        // Opening a log removes a list that was saved ahead.
+        let log = new_log(&self.directory)?;
+        self.store.save_ahead(&list.unwrap_or_default())?;
+        write_log((log, &self.directory), self.record.replica, term, end, records)?;
+        // Removes a file that was written again with a marker.
+        Ok(self.store.reload()?)
+    }
+
+    /// Kafka's consumers move on only by batches: they would never reach the end behind a hole. A marker fills it.
+    fn fill_last_offset(&self, end: Offset) -> Result<(), RestoreError> {
+        let last_offset = Offset(end.0 - 1);
+        let last_file = self.list.lock().files.last().copied().filter(|file| file.end == end);
+        let mut encoder = ColdEncoder::new(last_file.map_or(last_offset, |file| file.base), 0);
+        if let Some(file) = last_file {
+            if self.open(&file)?.read(last_offset, end, 0, ReadMode::Blocking)?.is_some() {
+                return Ok(());
+            }
+            self.read_file(&file, &mut |batches| encoder.push(batches))?;
+            self.list.lock().files.pop();
+        }
+        // The time of the records before it, so that it neither holds back retention nor answers a search by time.
+        let before = last_file.or_else(|| self.list.lock().files.last().copied());
+        let time = before.map_or_else(|| SystemClock::new().wall(), |file| file.newest);
+        let marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
+        let marker = marker.to_batch(time).expect("its fields are in range");
+        encoder.push(marker.stamped(last_offset, 0).bytes())?;
+        self.add(encoder)
+    }
+
+    fn open(&self, file: &ColdFile) -> Result<ColdReader, LogError> {
+        ColdReader::open(&RealDisk, &self.directory.join(file.name()), Some(file))
+    }
+
+    fn read_file(&self, file: &ColdFile, take: TakeBatches<'_>) -> Result<(), LogError> {
+        let (reader, mut from) = (self.open(file)?, file.base);
+        while let Some(ReadOutcome::Chunk(chunk)) =
+            reader.read(from, file.end, STEP_BYTES, ReadMode::Blocking)?
+        {
+            take(&chunk.batches)?;
+            from = chunk.next;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn new_log(directory: &Path) -> Result<Log, LogError> {
+    let (disk, clock) = (Arc::new(RealDisk), Arc::new(SystemClock::new()));
+    Ok(Log::open(disk, clock, directory, LogOptions::default(), &mut |_, _| {})?.0)
+}
+
+/// Writes the log and the vote of a group's only voter. The log begins at `offset`, with these records.
+pub(super) fn write_log(
+    (mut log, directory): (Log, &Path),
+    me: ReplicaId,
+    term: Term,
+    offset: Offset,
+    records: &[Record],
+) -> Result<(), LogError> {
+    log.reset(ResetTo { index: SNAPSHOT_INDEX, term, offset })?;
+    let mut builder = BatchBuilder::new();
+    for (number, record) in (1..).zip(records) {
+        builder.push(record).map_err(|source| LogError::Undecodable { offset, source })?;
+        if builder.estimated_bytes() >= ENTRY_BYTES || number == records.len() {
+            let batches: Vec<ValidBatches> = builder.finish().into_iter().collect();
+            let index = log.last_index().next();
+            log.append(&[Entry { term, index, payload: EntryPayload::Data(batches) }])?;
+        }
+    }
+    let vote =
+        HardState { term, commit: log.last_index(), ..HardState::bootstrap(Membership::lone(me)) };
+    log.close()?;
+    let path = directory.join(HARD_STATE_FILE);
+    stable::write(&RealDisk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, &vote.encode())
+}

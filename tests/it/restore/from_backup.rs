@@ -1,0 +1,104 @@
+//! `duramen restore`.
+
+use super::*;
+use crate::frontends::kafka::{Client, fetch};
+use duramen::log::batch::batches;
+use duramen::node::restore::restore;
+use duramen::testing::runtime;
+use duramen_store::{Location, Store, StoreOptions};
+
+/// A backup in the first released format, by `tests/fixtures/make-backup`.
+const FIXTURE: &str = "backup-1.tar.gz";
+
+fn restored(backup: &Path, flags: &str) -> Cluster {
+    cluster_from(|new| {
+        let (code, text) =
+            typed(&format!("restore {} --data-dir {} {flags}", backup.display(), new.display()));
+        assert_eq!(code, 0, "{text}");
+    })
+}
+
+#[test]
+fn all_kinds_of_topic_are_restored_and_survive_the_first_node() {
+    let (old, backup) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    fill(&old);
+    let before = TOPICS.map(|topic| records(old.node(1), topic));
+    ask(old.node(1), &format!("backup create {}", backup.path().display()));
+    drop(old);
+    let new = restored(backup.path(), "");
+    // Kafka's consumers reach the end behind the dropped transactions, and accept the leader's epoch.
+    let (log, mut client) =
+        (new.node(1).log(), block_on(Client::connect(new.node(1).kafka_addr())));
+    let answer = block_on(client.ask(12, &fetch(1, 0)));
+    let fetched = answer.responses[0].partitions[0].records.clone().unwrap();
+    let (last, _) = batches(&fetched).last().unwrap().unwrap();
+    assert!(last.is_control() && last.next_offset() == log.high_watermark(), "{last:?}");
+    assert!(log.leads().unwrap().0 > 1_000_000);
+    grows_and_serves(new, &before);
+}
+
+#[test]
+fn a_released_backup_is_restored_whole_or_by_topic() {
+    let backup = unpacked(FIXTURE);
+    let whole = restored(backup.path(), "");
+    let node = whole.node(1);
+    assert_eq!(ask(node, "consume orders --format %o%v%n"), "0a\n1b\n2c\n");
+    assert_eq!(ask(node, "consume orders --group billing --format %v%n"), "c\n");
+    assert_eq!(ask(node, "consume log --format %v%n"), "hello\n");
+    assert!(ask(node, "queue dequeue mail/welcome --ack").contains("job"));
+    assert!(ask(node, "user list").contains("alice") && ask(node, "acl list").contains("alice"));
+    assert_eq!(ask(node, "consume users --format %o%k%v%n"), "0ada1\n1ada2\n");
+    ask(node, "topic compact users");
+    assert_eq!(ask(node, "consume users --format %o%k%v%n"), "1ada2\n");
+    // The queue needs none of its restored records any more.
+    node.until("the queue has released its cold file", |node| {
+        let mut names = node.partitions().list().into_iter().map(|(name, ..)| name);
+        let queue = names.find(|name| name.as_str().contains("mail")).unwrap();
+        node.partition(queue.as_str(), 0).start_offset().0 > 0
+    });
+
+    let part = restored(backup.path(), "--topic orders");
+    let node = part.node(1);
+    assert_eq!(ask(node, "consume orders --group billing --format %v%n"), "c\n");
+    assert_eq!(records(node, "log"), "");
+    let topics = [ask(node, "topic list"), ask(node, "queue namespace list")].concat();
+    assert!(!topics.contains("users") && !topics.contains("mail"), "{topics}");
+}
+
+#[test]
+fn a_damaged_or_missing_object_is_named_and_nothing_can_be_started() {
+    let (backup, root) = (unpacked(FIXTURE), tempfile::tempdir().unwrap());
+    let new = root.path().join("new");
+    let line = format!("restore {} --data-dir {}", backup.path().display(), new.display());
+    let is_cold = |(path, _): &(PathBuf, _)| path.extension().is_some_and(|it| it == "cold");
+    let (object, whole) = files(backup.path()).into_iter().find(is_cold).unwrap();
+    let name = object.file_name().unwrap().to_str().unwrap();
+    let assert_refused = || {
+        let (code, text) = typed(&line);
+        assert!(code == 74 && text.contains(name), "{code}: {text}");
+    };
+    std::fs::remove_file(&object).unwrap();
+    assert_refused();
+    assert_eq!(typed(&format!("{line} --topic nothing")).0, 64);
+    assert!(!new.exists());
+    let mut damaged = whole.clone();
+    damaged[100] ^= 1;
+    std::fs::write(&object, damaged).unwrap();
+    assert_refused();
+    assert!(DataDir::open(&new).unwrap_err().advice().contains("run it again"));
+    std::fs::write(&object, whole).unwrap();
+    assert_eq!(typed(&line).0, 0);
+    assert_eq!(typed(&line).0, 73, "it holds data now");
+}
+
+#[test]
+fn a_restore_can_be_killed_at_each_step() {
+    let backup = unpacked(FIXTURE);
+    let location = Location::parse(backup.path().to_str().unwrap()).unwrap();
+    let store = Store::open(&location, &StoreOptions::default()).unwrap();
+    is_safe_to_kill(&|path, on_progress| {
+        let manifest = block_on(duramen::backup::open(&store, None)).unwrap();
+        let chosen = [duramen::model::TopicName::new("orders").unwrap()];
+        restore((&store, &runtime()), manifest, &chosen, path, on_progress)
+    });
+}

@@ -1,0 +1,112 @@
+//! `duramen recover`.
+
+use super::*;
+use duramen::node::restore::Survivor;
+use duramen::ops::settings::Settings;
+
+fn recover(old: &Path, new: &Path, flags: &str) -> (i32, String) {
+    typed(&format!("recover {} --data-dir {} {flags}", old.display(), new.display()))
+}
+
+/// Waits until this node has all that the leaders have.
+fn until_caught_up(cluster: &Cluster, number: usize) {
+    cluster.until("the node has all records", |cluster| {
+        cluster.node(number).partitions().list().iter().all(|(topic, partition, _)| {
+            let end = |node: &TestNode| {
+                node.partitions().get(topic.as_str(), *partition).map(|it| it.high_watermark())
+            };
+            cluster.nodes().all(|(_, other)| end(other) <= end(cluster.node(number)))
+        })
+    });
+}
+
+#[test]
+fn one_survivor_of_three_founds_a_cluster_that_outlives_it() {
+    let (mut old, scratch) = (Cluster::start(3), tempfile::tempdir().unwrap());
+    fill(&old);
+    old.until_healthy();
+    let before = TOPICS.map(|topic| records(old.node(1), topic));
+    until_caught_up(&old, 3);
+    let (survivor, unused) = (old.node(3).data_dir().to_owned(), scratch.path().join("new"));
+    let (code, text) = recover(&survivor, &unused, "--yes");
+    assert!(code == 73 && text.contains("stop"), "a running node: {text}");
+    (1..=3).for_each(|number| old.crash(number));
+    drop([1, 2].map(|number| old.stopped(number)));
+    let untouched = files(&survivor);
+    assert_eq!(recover(&survivor, &survivor.join("new"), "--yes").0, 73);
+    let (code, text) = recover(&survivor, &unused, "");
+    assert!(code == 64 && text.contains("orders/1") && text.contains("dropped: 1"), "{text}");
+    assert!(!unused.exists());
+    let new = cluster_from(|new| {
+        let (code, text) = recover(&survivor, new, "--yes");
+        assert_eq!(code, 0, "{text}");
+    });
+    assert!(files(&survivor) == untouched);
+    grows_and_serves(new, &before);
+}
+
+#[test]
+fn a_damaged_partition_is_named_and_can_be_given_up() {
+    let node = TestNode::start();
+    ask(&node, "topic create orders");
+    ask(&node, "produce orders a b c");
+    ask(&node, "consume orders --group billing");
+    let stopped = node.stop();
+    let (old, scratch) = (stopped.data_dir(), tempfile::tempdir().unwrap());
+    std::fs::write(old.join("partitions/orders/0/checkpoint"), "damaged").unwrap();
+    let (code, text) = recover(old, scratch.path(), "--yes");
+    assert!(code == 74 && text.contains("--without orders/0"), "{text}");
+    let new = cluster_from(|new| {
+        let (code, text) = recover(old, new, "--yes --without orders/0");
+        assert!(
+            code == 0 && text.contains("ALL records") && text.contains("from 3 to 0"),
+            "{text}"
+        );
+    });
+    ask(new.node(1), "produce orders w x y z");
+    assert_eq!(ask(new.node(1), "consume orders --group billing --format %v"), "wxyz");
+}
+
+#[test]
+fn a_killed_node_of_the_first_release_is_recovered_and_the_command_can_be_killed_too() {
+    let fixture = unpacked("0.1.0/killed.tar.gz");
+    let is_version = |(path, _): &(PathBuf, _)| path.ends_with("VERSION");
+    let (version, _) = files(fixture.path()).into_iter().find(is_version).unwrap();
+    let old = version.parent().unwrap();
+    let survivor = Survivor::open(old, &[], None).unwrap();
+    assert!(DataDir::open(old).is_err(), "no node starts on it meanwhile");
+    is_safe_to_kill(&|path, on_progress| survivor.recover(path, on_progress));
+    let new = cluster_from(|new| drop(survivor.recover(new, &|_, _| {}).unwrap()));
+    drop(survivor);
+    let copied = cluster_from(|copy| std::fs::rename(old, copy).unwrap());
+    let expected = records(copied.node(1), "log");
+    assert!(!expected.is_empty() && records(new.node(1), "log") == expected);
+}
+
+#[test]
+fn a_tiered_topic_keeps_its_old_records_and_continues_after_the_newest_object() {
+    let store = tempfile::tempdir().unwrap();
+    let url = store.path().to_str().unwrap().to_owned();
+    let with_store = |url: String| {
+        move |settings: &mut Settings| settings.store.url = Some(url.parse().unwrap())
+    };
+    let node = TestNode::builder().settings(with_store(url.clone())).start();
+    let settings = "--set segment_bytes_max=64KiB --set local_retention_bytes=1KiB";
+    ask(&node, &format!("topic create old {settings}"));
+    (0..4).for_each(|_| drop(ask(&node, &format!("produce old {}", "x".repeat(40_000)))));
+    let (before, first) = (records(&node, "old"), "partitions/old/0/00000000000000000000.store");
+    node.until("old records are only in the store", |node| !node.data_dir().join(first).exists());
+    let (stopped, scratch) = (node.stop(), tempfile::tempdir().unwrap());
+    let (code, text) = recover(stopped.data_dir(), scratch.path(), "--yes");
+    assert!(code == 64 && text.contains("--store"), "{text}");
+    for (flags, kept) in [("", 4), ("--without old/0", 3)] {
+        let empty = TestNode::builder().settings(with_store(url.clone())).start().stop();
+        std::fs::remove_dir_all(empty.data_dir()).unwrap();
+        let flags = format!("--yes --store {url} {flags}");
+        let (code, text) = recover(stopped.data_dir(), empty.data_dir(), &flags);
+        assert_eq!(code, 0, "{text}");
+        let new = empty.start();
+        assert!(records(&new, "old").lines().eq(before.lines().take(kept)), "{flags}");
+        assert!(ask(&new, "produce old next").contains(&format!("{kept}..={kept}")));
+    }
+}
