@@ -81,6 +81,7 @@ fn as_json(described: &DescribeResponse) -> String {
             "source_end": partition.source_end,
             "lag": lag(partition),
             "compaction": partition.compaction,
+            "tiering": partition.tiering,
             "replicas": partition.replicas.iter().map(replica).collect::<Vec<_>>(),
         })
     };
@@ -164,6 +165,10 @@ fn remarks(described: &DescribeResponse) -> String {
                 "\npartition {}: readers stop at offset {}, where a transaction of producer {} is open\n",
                 partition.id, open.first_offset, open.producer_id
             );
+        }
+        if let Some(known) = &partition.tiering {
+            let (id, bytes) = (partition.id, ByteSize(known.stored_bytes).approximate());
+            text += &format!("\npartition {id}: {bytes} in the object store; {}\n", known.reason);
         }
         if let Some(known) = &partition.compaction {
             let (id, bytes) = (partition.id, ByteSize(known.reclaimed_bytes).approximate());

@@ -15,7 +15,7 @@ impl PartitionHandle {
     }
 
     /// The batches from the one that holds `from`, or from the next one after a hole. Empty only if there is none
-    /// before `until`, which must be committed.
+    /// before `until`, which must be committed, or at the end of an object in the store.
     pub(super) async fn read_stored(
         &self,
         from: Offset,
@@ -26,9 +26,20 @@ impl PartitionHandle {
         // Each round continues at a later offset, or follows a move of the log's start beyond `at`.
         loop {
             self.check_range(&view, at, until)?;
+            if let Some(tier) = self.tier_for(at).filter(|_| at < until) {
+                return Box::pin(self.read_tiered(tier, at, until, max_bytes)).await;
+            }
             let log_start = view.start();
             let outcome = match at < log_start {
-                true => self.read_cold(at, until.min(log_start), max_bytes).await,
+                true => match self.read_cold(at, until.min(log_start), max_bytes).await {
+                    Err(ReadError::OutOfRange { .. }) if self.0.published.tier().is_some() => {
+                        if at < until && self.tier_for(at).is_some() {
+                            continue;
+                        }
+                        Err(being_replaced())
+                    }
+                    outcome => outcome,
+                },
                 false => match self.read_log(&view, at, until, max_bytes).await {
                     Err(ReadError::OutOfRange { .. }) if at < view.start() => continue,
                     outcome => outcome,
@@ -50,6 +61,23 @@ impl PartitionHandle {
 
     /// The first committed offset whose record is at or after `at`; the high watermark if there is none.
     pub(super) async fn find_stored(&self, at: Timestamp) -> Result<Offset, ReadError> {
+        let Some(tier) = self.0.published.tier() else { return self.find_local(at).await };
+        let (view, mut from) = (self.view()?, self.start_if_known()?);
+        loop {
+            let local_start = self.local_start(&view);
+            if let Some(found) = Box::pin(self.find_tiered(tier, at, from, local_start)).await? {
+                return Ok(found);
+            }
+            let found = Box::pin(self.find_local(at)).await?;
+            // Else records have left the disk between the two searches.
+            if self.local_start(&view) == local_start {
+                return Ok(found);
+            }
+            from = from.max(local_start);
+        }
+    }
+
+    async fn find_local(&self, at: Timestamp) -> Result<Offset, ReadError> {
         let (view, store) = (self.view()?, self.0.published.cold().store());
         let (start, until) = (self.start_in(&view), self.high_watermark());
         let found = self.cold(move || {

@@ -7,6 +7,7 @@ use crate::log::batch::{self, Unpacked};
 use crate::log::disk::Disk;
 use crate::log::{LogError, ReadMode, ReadOutcome};
 use crate::model::{Offset, Timestamp};
+use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,22 +97,8 @@ impl ColdView {
                 && let Some(ReadOutcome::Chunk(chunk)) =
                     reader.read(from, until, STEP_BYTES, ReadMode::Blocking)?
             {
-                let undecodable = |source| LogError::Undecodable { offset: chunk.base, source };
-                for one in batch::batches(&chunk.batches) {
-                    let (header, bytes) = one.map_err(undecodable)?;
-                    if header.newest() < at {
-                        continue;
-                    }
-                    let mut found = None;
-                    let unpacked = Unpacked::new(&header, &bytes).map_err(undecodable)?;
-                    let walked = unpacked.each(&mut |record| {
-                        let is_match = record.timestamp >= at && record.offset >= from;
-                        found = found.or(is_match.then_some(record.offset));
-                    });
-                    walked.map_err(undecodable)?;
-                    if found.is_some() {
-                        return Ok(found);
-                    }
+                if let Some(found) = first_since(&chunk.batches, at, from)? {
+                    return Ok(Some(found));
                 }
                 from = reader.skip_older(at, chunk.next)?;
             }
@@ -156,4 +143,33 @@ impl ColdView {
         let first = self.files.partition_point(|listed| listed.file.end <= from);
         self.files[first..].iter().take_while(move |listed| from.max(listed.file.base) < until)
     }
+}
+
+/// The offset of the first record in `batches`, from `from` on, whose timestamp is `at` or later.
+///
+/// # Errors
+/// [`LogError::Undecodable`].
+pub fn first_since(
+    batches: &Bytes,
+    at: Timestamp,
+    from: Offset,
+) -> Result<Option<Offset>, LogError> {
+    let undecodable = |source| LogError::Undecodable { offset: from, source };
+    for one in batch::batches(batches) {
+        let (header, bytes) = one.map_err(undecodable)?;
+        if header.newest() < at {
+            continue;
+        }
+        let mut found = None;
+        let unpacked = Unpacked::new(&header, &bytes).map_err(undecodable)?;
+        let walked = unpacked.each(&mut |record| {
+            let is_match = record.timestamp >= at && record.offset >= from;
+            found = found.or(is_match.then_some(record.offset));
+        });
+        walked.map_err(undecodable)?;
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+    Ok(None)
 }

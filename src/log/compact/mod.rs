@@ -18,3 +18,4 @@ mod source;
 pub use backlog::{Backlog, Verdict, Wait};
 pub use pass::{Pass, Progress, Step};
 pub use rules::{Mode, Rules};
+pub(super) use source::bytes_from;

@@ -82,7 +82,7 @@ impl Source<'_> {
 }
 
 /// About how many of the `bytes` that hold `offsets` lie from `from` on; zero only if no offset does.
-pub(super) fn bytes_from(from: Offset, offsets: Range<Offset>, bytes: u64) -> u64 {
+pub(in crate::log) fn bytes_from(from: Offset, offsets: Range<Offset>, bytes: u64) -> u64 {
     let after = offsets.end.0.saturating_sub(from.max(offsets.start).0);
     let all = (offsets.end.0 - offsets.start.0).max(1);
     (u128::from(bytes) * u128::from(after)).div_ceil(u128::from(all)) as u64

@@ -379,6 +379,7 @@ impl Mirror {
             )));
         }
         let described = client.describe(topic.as_str()).await?;
+        starts_known(&described)?;
         let partitions = described
             .partitions
             .into_iter()
@@ -483,4 +484,14 @@ pub(super) fn check(data_dir: &DataDir, plan: Option<&MirrorPlan>) -> Result<(),
             if is_used { Err(DataDirError::OfANode { path }) } else { Ok(()) }
         }
     }
+}
+
+/// The start of a tiered partition is too low until its node has listed the objects.
+fn starts_known(
+    described: &crate::wire::pb::duramen::v1::DescribeResponse,
+) -> Result<(), MirrorError> {
+    let mut tiered = described.partitions.iter().filter_map(|one| one.tiering.as_ref());
+    tiered.find(|tiering| !tiering.start_known).map_or(Ok(()), |unknown| {
+        Err(MirrorError::Passing(format!("the source's start is not known: {}", unknown.reason)))
+    })
 }

@@ -49,7 +49,7 @@ impl NodeEnds {
             return None;
         };
         replica.readable().ok()?;
-        let (start, end) = (Some(replica.start_offset()), replica.stable_offset());
+        let (start, end) = (replica.known_start().ok(), replica.stable_offset());
         Some(Extent { start, end, time: None, is_led: replica.leads().is_some() })
     }
 

@@ -3,7 +3,8 @@
 
 use super::partition::log_options;
 use crate::cluster::{
-    INTERNAL, TopicSettings, UNLIMITED, is_storable, is_topic_only, renamed, topic_setting_names,
+    INTERNAL, LOCAL_RENAMED, LOCAL_RETENTION, LOCAL_RETENTION_BYTES, NO_STORE, REMOTE_STORAGE,
+    TopicSettings, UNLIMITED, is_storable, is_topic_only, renamed, topic_setting_names,
 };
 use crate::ops::settings::fields::{self, Field};
 use crate::ops::settings::{LogSettings, Settings};
@@ -23,8 +24,18 @@ fn declaration(name: &str) -> Option<&'static Field> {
 /// # Errors
 /// The value is not of the setting's type or not within its limits; the text says which values are.
 pub(crate) fn to_store(name: &str, value: &str) -> Result<String, String> {
-    if let Some(ours) = renamed(name) {
+    let local = LOCAL_RENAMED.iter().find(|(kafka, _)| *kafka == name).map(|(_, ours)| *ours);
+    let local = local.or((name == REMOTE_STORAGE).then_some(LOCAL_RETENTION));
+    if let Some(ours) = renamed(name).or(local.filter(|_| !value.is_empty())) {
         return Err(format!("{name} is Kafka's name: set {ours}, with a unit"));
+    }
+    // The local limits are written as the limits for all records are.
+    for (local, all) in
+        [(LOCAL_RETENTION, "retention_age"), (LOCAL_RETENTION_BYTES, "retention_bytes")]
+    {
+        if name == local {
+            return to_store(all, value).map_err(|why| why.replacen(all, local, 1));
+        }
     }
     let Some(field) = declaration(name).filter(|_| !value.is_empty()) else {
         return Ok(value.into());
@@ -43,6 +54,17 @@ pub(crate) fn to_store(name: &str, value: &str) -> Result<String, String> {
         _ if is_storable(name, value) => value.into(),
         _ => (field.show)(&settings),
     })
+}
+
+/// As [`to_store`], on a node without an object store.
+///
+/// # Errors
+/// As there, and for the settings of tiering.
+pub(crate) fn without_store(name: &str, value: &str) -> Result<String, String> {
+    if [LOCAL_RETENTION, LOCAL_RETENTION_BYTES].contains(&name) && !value.is_empty() {
+        return Err(format!("{name}: {NO_STORE}"));
+    }
+    to_store(name, value)
 }
 
 /// The node's settings of the log, overridden by those of the topic. A value that this node cannot read is logged and

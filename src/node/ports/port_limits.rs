@@ -71,6 +71,7 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
             segment_age: log.segment_age_max,
             batch_bytes_max: log.batch_bytes_max.bytes(),
             durability: log.durability.to_string(),
+            has_store: settings.store.url.is_some(),
         },
         data_dir: std::path::absolute(&settings.data_dir)
             .unwrap_or_else(|_| settings.data_dir.clone())

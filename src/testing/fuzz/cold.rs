@@ -1,8 +1,9 @@
 //! Cold files, of batches and of rows, and their list.
 
 use crate::log::batch::{self, BatchBuilder, Unpacked};
-use crate::log::cold::{ColdList, ColdReader};
+use crate::log::cold::{ColdIndex, ColdList, ColdReader};
 use crate::log::disk::{Disk, SimDisk};
+use crate::log::tier::Listing;
 use crate::log::{LogError, ReadMode, ReadOutcome};
 use crate::model::{Offset, Timestamp};
 use bytes::{BufMut, Bytes};
@@ -14,8 +15,8 @@ const ENTRY_BYTES: usize = 24;
 pub(super) fn run(bytes: &[u8]) {
     match super::choice(bytes, 4) {
         Some((0, bytes)) => list(bytes),
-        Some((1, bytes)) => file(bytes),
-        Some((2, bytes)) => file(&with_checksums(bytes.to_vec())),
+        Some((1, bytes)) => both(bytes),
+        Some((2, bytes)) => both(&with_checksums(bytes.to_vec())),
         Some((_, bytes)) => rebuild(Bytes::copy_from_slice(bytes)),
         None => {}
     }
@@ -25,6 +26,29 @@ fn list(bytes: &[u8]) {
     let Ok(list) = ColdList::decode(bytes) else { return };
     assert_eq!(list.encode(), bytes, "there is one way to write a list");
     assert!(list.records() <= list.end.0, "more records than offsets");
+}
+
+fn both(bytes: &[u8]) {
+    file(bytes);
+    object(bytes);
+}
+
+/// As the name of an object in the store, and as one that is read by ranges.
+fn object(bytes: &[u8]) {
+    if let Ok(name) = std::str::from_utf8(bytes) {
+        let listing = Listing::new(&mut name.lines().map(|name| (name, 1)));
+        assert!(listing.objects().iter().all(|it| listing.reach(it.base) >= it.end));
+    }
+    let Ok((file, table)) = ColdIndex::header("o", bytes, bytes.len() as u64) else { return };
+    let Ok(index) = ColdIndex::new("o", file, &bytes[table.start as usize..]) else { return };
+    for from in [file.base, Offset(file.end.0 - 1)] {
+        let part = index.part(from, 100);
+        assert!(part.offsets.contains(&from), "{part:?} for {from}");
+        let content = &bytes[part.bytes.start as usize..part.bytes.end as usize];
+        let reader = index.reader(&part, Bytes::copy_from_slice(content));
+        let read = reader.read(from, file.end, 100, ReadMode::Cached);
+        assert!(matches!(read, Ok(_) | Err(LogError::Corrupt { .. })), "{read:?}");
+    }
 }
 
 /// Reads advance or report damage, and a file that passes its check can be read to its end.
@@ -133,7 +157,9 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         list.put_u64(number);
     }
     list.extend_from_slice(&batches[..HEADER_BYTES]);
-    [(0, &list[..]), (1, &batches), (2, &batches), (2, &rows), (3, &batch)]
+    let names =
+        b"00000000000000000005-00000000000000000007-9-0000abcd.cold\nstart-00000000000000000006";
+    [(0, &list[..]), (1, names), (1, &batches), (2, &batches), (2, &rows), (3, &batch)]
         .map(|(kind, bytes)| super::of_kind(kind, bytes))
         .into()
 }

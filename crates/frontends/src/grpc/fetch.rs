@@ -86,7 +86,7 @@ impl<P: PartitionApi> Fetch<P> {
         }
         let (start, end) = (partition.start_offset(), end_for(&partition, isolation));
         let next = match request.position {
-            None | Some(Position::Start(_)) => start,
+            None | Some(Position::Start(_)) => partition.known_start()?,
             Some(Position::End(_)) => end.max(start),
             Some(Position::BeforeEnd(count)) => before_end(&partition, start..end, count).await,
             Some(Position::TimestampMs(at)) => partition.find_time(Timestamp(at)).await?,

@@ -20,6 +20,7 @@ use duramen_state::api::partition::{
     Ack, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReplicaProgress,
 };
 use duramen_state::api::readiness::NodeInfo;
+use duramen_state::api::tiering::TieringStatus;
 use duramen_state::api::topics::{ClusterView, TopicsApi};
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,7 +138,8 @@ impl<T: TopicsApi> pb::log_server::Log for DuramenLog<T> {
             let described = pb::Partition { compaction, ..partition(id, status, leader) };
             match topics.partition(&topic, id) {
                 Ok(duramen_state::api::topics::Found::Here(here)) => {
-                    with_transactions(described, &here)
+                    let tiering = here.tiering().map(tiering);
+                    pb::Partition { tiering, ..with_transactions(described, &here) }
                 }
                 _ => described,
             }
@@ -179,6 +181,7 @@ fn partition(id: u32, status: PartitionStatus, leader: Option<pb::Leader>) -> pb
         id,
         source_end: status.source_end.map(|end| end.0),
         compaction: None,
+        tiering: None,
         stable_offset: None,
         oldest_transaction: None,
         state: status.state.name().into(),
@@ -195,6 +198,18 @@ fn partition(id: u32, status: PartitionStatus, leader: Option<pb::Leader>) -> pb
         role: status.role.name().into(),
         leader,
         replicas: status.replicas.into_iter().map(progress).collect(),
+    }
+}
+
+fn tiering(status: TieringStatus) -> pb::Tiering {
+    pb::Tiering {
+        state: status.state.code().into(),
+        reason: status.reason,
+        start_known: status.is_start_known,
+        local_start: status.local_start.0,
+        stored_end: status.stored_end.0,
+        stored_bytes: status.stored_bytes,
+        pending_bytes: status.pending_bytes,
     }
 }
 

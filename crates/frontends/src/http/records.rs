@@ -203,7 +203,7 @@ pub async fn read<T: TopicsApi>(
         }
         (Some(offset), None) => Offset(offset),
         (None, Some(time)) => partition.find_time(Timestamp(time)).await?,
-        (None, None) => partition.start_offset(),
+        (None, None) => partition.known_start()?,
     };
     let records = query.max_records.unwrap_or(ANSWER_RECORDS_DEFAULT).clamp(1, ANSWER_RECORDS_MAX);
     let bytes = query.max_bytes.unwrap_or(ANSWER_BYTES_DEFAULT).clamp(1, ANSWER_BYTES_MAX);

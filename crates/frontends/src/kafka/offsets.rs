@@ -26,7 +26,7 @@ use kafka_protocol::messages::{
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const NEWEST_TIME: i64 = -3;
-/// Of what lies on the node itself: here that is everything.
+/// Of what lies on the node itself.
 const EARLIEST_LOCAL: i64 = -4;
 /// What is found where no record is that new.
 const NONE: (i64, i64) = (-1, -1);
@@ -149,7 +149,11 @@ impl<T: TopicsApi> Session<T> {
                 found => found.map_err(|error| of_read(&error)),
             };
             match at {
-                EARLIEST | EARLIEST_LOCAL => Ok((-1, here.start_offset().0 as i64)),
+                EARLIEST => Ok((-1, here.known_start().map_err(|no| of_read(&no))?.0 as i64)),
+                EARLIEST_LOCAL => {
+                    let local = here.tiering().map_or(Offset(0), |tiering| tiering.local_start);
+                    Ok((-1, here.start_offset().max(local).0 as i64))
+                }
                 LATEST => Ok((-1, end.0 as i64)),
                 NEWEST_TIME => seen(newest(&here).await),
                 time @ 0.. => seen(since(&here, Timestamp(time)).await),

@@ -5,6 +5,7 @@
 
 use super::catalogue::{INTERNAL, TopicSettings};
 use super::command::Rejection;
+use super::tiering::REMOTE_STORAGE;
 use super::topic_settings::{CLEANUP, CLEANUP_KEEP, has_no_effect};
 use duramen_model::COLD_FILES_SINCE;
 use std::time::Duration;
@@ -62,7 +63,10 @@ impl TopicSettings {
 
     /// Whether this is one of Kafka's settings that is only stored for this topic.
     pub fn is_without_effect(&self, name: &str) -> bool {
-        has_no_effect(name) && !(self.asks_compaction() && OF_COMPACTION.contains(&name))
+        let of_tiering = name == REMOTE_STORAGE || name.starts_with("local.retention.");
+        has_no_effect(name)
+            && !(self.asks_compaction() && OF_COMPACTION.contains(&name))
+            && !(self.is_tiered() && of_tiering)
     }
 
     /// The settings that a replica of the topic starts from, in a cluster that speaks `protocol`.
@@ -99,6 +103,7 @@ impl TopicSettings {
                 "{RECORD_BYTES} can only be set when a topic is created: create another topic"
             )));
         }
+        self.check_tiering(before)?;
         if protocol < COLD_FILES_SINCE || !self.asks_compaction() {
             return Ok(());
         }

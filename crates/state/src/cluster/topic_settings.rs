@@ -4,7 +4,8 @@
 use super::catalogue::TopicSettings;
 use super::check::{Kind, UNLIMITED};
 use super::compaction::{MAY_COMPACT, RECORD_BYTES};
-use duramen_model::COLD_FILES_SINCE;
+use super::tiering::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES};
+use duramen_model::{COLD_FILES_SINCE, TIERING_SINCE};
 
 /// The first protocol with these settings.
 pub const CLEANUP_SINCE: u32 = 7;
@@ -135,6 +136,8 @@ pub fn is_topic_only(name: &str) -> bool {
 pub(super) fn kind_of(name: &str, protocol: u32) -> Option<(Kind, u32)> {
     let kind = match name {
         RECORD_BYTES => return Some((Kind::Length, COLD_FILES_SINCE)),
+        LOCAL_RETENTION => return Some((Kind::Age, TIERING_SINCE)),
+        LOCAL_RETENTION_BYTES => return Some((Kind::Size, TIERING_SINCE)),
         CLEANUP if protocol < COLD_FILES_SINCE => Kind::OneOf(&CLEANUPS[..FIRST_CLEANUPS]),
         CLEANUP => Kind::OneOf(CLEANUPS),
         _ if renamed(name).is_some() => Kind::Integer,

@@ -4,6 +4,7 @@
 mod numbers;
 #[cfg(test)]
 mod tests;
+mod tiering;
 
 use super::admin::Refusal;
 use super::errors::Code;
@@ -37,6 +38,8 @@ pub struct TopicDefaults {
     pub batch_bytes_max: u64,
     /// How safe a record is when it is acknowledged.
     pub durability: String,
+    /// Whether this node has an object store.
+    pub has_store: bool,
 }
 
 /// One setting as clients see it.
@@ -137,6 +140,7 @@ impl TopicConfigs<'_> {
                 Some(cleanup.replace(CLEANUP_NONE, "").replace(CLEANUP_KEEP, COMPACT))
             }
             _ if renamed(name).is_some() => numbers::read(self.stored, name, self.defaults),
+            _ if tiering::is_setting(name) => tiering::read(self.stored, name, self.defaults),
             _ => self.stored.0.get(name).cloned(),
         };
         names().filter_map(|name| Some((name, value_of(name)?))).collect()
@@ -201,12 +205,13 @@ impl TopicConfigs<'_> {
                 after.0.insert(key_of(name).into(), value.into());
             }
         }
+        self.tier(wanted, &mut after)?;
         let policy = wanted.get(CLEANUP_POLICY);
         if policy.is_some() && !after.looks_compacted() {
             after.0.entry(CLEANUP.into()).or_insert_with(|| CLEANUP_KEEP.into());
         }
         let keeps_all = policy.is_some_and(|policy| !policy.contains(DELETE));
-        if self.protocol < CLEANUP_SINCE {
+        if self.protocol < CLEANUP_SINCE && !after.is_tiered() {
             self.for_old_nodes(&mut after, keeps_all)?;
         }
         if !keeps_all && after.looks_compacted() {
@@ -214,7 +219,8 @@ impl TopicConfigs<'_> {
         }
         let checked = check_settings(&after, false, self.protocol);
         checked.map_err(|no| (Code::PolicyViolation, no.message))?;
-        after.check_together(None, self.protocol).map_err(|no| invalid(no.message))?;
+        let before = Some(self.stored).filter(|stored| stored.is_tiered());
+        after.check_together(before, self.protocol).map_err(|no| invalid(no.message))?;
         Ok(after)
     }
 

@@ -45,7 +45,7 @@ pub fn inherited(name: &str, defaults: &TopicDefaults) -> String {
 }
 
 /// Our value for a client's number; `None`: the node's own applies.
-fn effect(name: &str, given: &str, defaults: &TopicDefaults) -> Option<String> {
+pub fn effect(name: &str, given: &str, defaults: &TopicDefaults) -> Option<String> {
     let number = given.parse::<u64>().ok();
     if let Some((unlimited, from)) = unlimited(name)
         && number.is_none_or(|number| number >= from)
@@ -63,7 +63,7 @@ fn effect(name: &str, given: &str, defaults: &TopicDefaults) -> Option<String> {
 }
 
 /// Kafka's number for one of our values.
-fn shown(name: &str, effect: &str) -> Option<String> {
+pub fn shown(name: &str, effect: &str) -> Option<String> {
     let number = number(effect)?;
     let is_unlimited = unlimited(name).is_some_and(|(_, from)| number >= from);
     Some(if is_unlimited { NO_LIMIT.into() } else { number.to_string() })

@@ -49,6 +49,7 @@ impl Subject {
             segment_bytes: 256 << 20,
             batch_bytes_max: 16 << 20,
             durability: "fsync".into(),
+            has_store: true,
             ..TopicDefaults::default()
         };
         let stored = &TopicSettings::default();
@@ -170,6 +171,41 @@ fn after_any_changes_clients_read_what_they_set_and_only_delete_expires() {
             assert_eq!(topic.expires(), deletes && has_limit, "seed {seed}");
         }
     }
+}
+
+#[test]
+fn only_remote_storage_enable_gives_the_local_limits_an_effect_and_it_stays_on() {
+    const ON: &str = "remote.storage.enable=true";
+    let protocol = duramen_model::TIERING_SINCE;
+    assert_eq!(Subject::create(protocol - 1, ON).err(), Some(Code::PolicyViolation));
+    let mut topic = Subject::create(protocol, "local.retention.ms=5000").unwrap();
+    assert!(!topic.stored().is_tiered());
+    topic.defaults.has_store = false;
+    assert_eq!(topic.alter(ON, false), Err(Code::InvalidConfig));
+    topic.defaults.has_store = true;
+    topic.alter(ON, false).unwrap();
+    assert_eq!(topic.stored().0["local_retention"], "5s");
+    for wrong in [
+        "remote.storage.enable=false",
+        "remote.storage.enable",
+        "remote.log.copy.disable=true",
+        "cleanup.policy=compact",
+        "local.retention.ms=60001",
+        "local.retention.ms=-1",
+        "local.retention.bytes=-3",
+        "retention.ms=4999",
+    ] {
+        assert_eq!(topic.alter(wrong, false), Err(Code::InvalidConfig), "{wrong}");
+    }
+    topic.alter("local.retention.ms=-2", false).unwrap();
+    assert_eq!(topic.own(), format!("local.retention.ms=-2 {ON}"));
+    assert_eq!(topic.stored().0["local_retention"], "36500d");
+    topic.set_natively(&[("local_retention", "2s"), ("local_retention_bytes", "1KiB")]);
+    topic.alter("flush.ms=1", false).unwrap();
+    assert_eq!(
+        topic.own(),
+        format!("flush.ms=1 local.retention.bytes=1024 local.retention.ms=2000 {ON}")
+    );
 }
 
 #[test]

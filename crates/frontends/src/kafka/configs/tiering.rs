@@ -1,0 +1,85 @@
+//! Kafka's three settings of tiered storage, and our two that have the effect.
+
+use super::numbers::{effect, shown};
+use super::{Refusal, TopicConfigs, TopicDefaults, Values, invalid};
+use duramen_state::cluster::{
+    LOCAL_RENAMED, LOCAL_RETENTION, NO_STORE, REMOTE_STORAGE, TopicSettings, UNLIMITED,
+};
+
+/// Kafka's number for "as long as the topic's retention".
+const AS_RETENTION: i64 = -2;
+
+/// Whether this is one of the three.
+pub fn is_setting(name: &str) -> bool {
+    name == REMOTE_STORAGE || LOCAL_RENAMED.iter().any(|(kafka, _)| *kafka == name)
+}
+
+/// The topic's own value. A client's number counts only until the effect is changed in another way.
+pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> Option<String> {
+    let given = settings.0.get(name);
+    let Some((_, ours)) = LOCAL_RENAMED.iter().find(|(kafka, _)| *kafka == name) else {
+        let is_tiered = settings.is_tiered();
+        return (is_tiered || given.is_some()).then(|| is_tiered.to_string());
+    };
+    if !settings.is_tiered() {
+        return given.cloned();
+    }
+    let limit = |effect: &String| shown(total_of(name), effect).filter(|number| number != "-1");
+    let now = settings.0.get(*ours).and_then(limit);
+    let given = given
+        .filter(|given| effect(total_of(name), given, defaults).as_ref().and_then(limit) == now);
+    given.cloned().or(now)
+}
+
+/// Kafka's name of the limit for local and stored records together.
+fn total_of(local: &str) -> &str {
+    local.trim_start_matches("local.")
+}
+
+impl TopicConfigs<'_> {
+    /// Gives `after` the effect of the three settings in `wanted`.
+    pub(super) fn tier(&self, wanted: &Values, after: &mut TopicSettings) -> Result<(), Refusal> {
+        if wanted.get(REMOTE_STORAGE).is_none_or(|enable| enable != "true") {
+            after.0.retain(|key, _| LOCAL_RENAMED.iter().all(|(_, ours)| ours != key));
+            return Ok(());
+        }
+        let (own, is_new) = (self.own(), !self.stored.is_tiered());
+        if is_new && !self.defaults.has_store {
+            return Err(invalid(format!("{REMOTE_STORAGE}: {NO_STORE}")));
+        }
+        for (name, ours) in LOCAL_RENAMED {
+            let is_changed = |name: &str| is_new || own.get(name) != wanted.get(name);
+            let (total, given) = (total_of(name), wanted.get(name));
+            if is_changed(name) || is_changed(total) {
+                let all = wanted.get(total).cloned().or_else(|| self.default_of(total));
+                check_within(name, given, all.as_ref())?;
+            }
+            if is_changed(name) {
+                after.0.remove(ours);
+                let limit = given.filter(|given| !given.starts_with('-'));
+                let limit = limit.and_then(|given| effect(total, given, self.defaults));
+                after.0.extend(limit.map(|limit| (ours.to_owned(), limit)));
+            }
+        }
+        if !after.is_tiered() {
+            after.0.insert(LOCAL_RETENTION.into(), UNLIMITED[0].1.into());
+        }
+        Ok(())
+    }
+}
+
+/// As in Kafka, the local limit may not be above that for all records.
+fn check_within(name: &str, local: Option<&String>, all: Option<&String>) -> Result<(), Refusal> {
+    let number = |value: Option<&String>| value?.parse::<i64>().ok();
+    let (local, all) = (number(local).unwrap_or(AS_RETENTION), number(all).unwrap_or(-1));
+    if local < AS_RETENTION {
+        return Err(invalid(format!("{name} is {local}: give {AS_RETENTION} or more")));
+    }
+    if all >= 0 && (local == -1 || local > all) {
+        let total = total_of(name);
+        return Err(invalid(format!(
+            "{name} is {local}, which is more than {total} ({all}): change one of them"
+        )));
+    }
+    Ok(())
+}

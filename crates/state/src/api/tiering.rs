@@ -1,0 +1,77 @@
+//! The state of a replica whose old records move to the object store.
+
+use duramen_model::Offset;
+
+/// What a replica knows of its partition's objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TieringState {
+    /// Nothing is wrong.
+    Working,
+    /// It has not listed the objects yet.
+    Listing,
+    /// This node has no `store.url`.
+    NoStore,
+    /// The last request to the store, or the read of local records for it, failed.
+    Failing,
+    /// An object is missing, or fails its checksum.
+    Damaged,
+}
+
+impl TieringState {
+    /// The name used in answers.
+    pub const fn code(self) -> &'static str {
+        match self {
+            Self::Working => "working",
+            Self::Listing => "listing",
+            Self::NoStore => "no_store",
+            Self::Failing => "failing",
+            Self::Damaged => "damaged",
+        }
+    }
+
+    /// Whether an operator must act.
+    pub const fn is_trouble(self) -> bool {
+        matches!(self, Self::NoStore | Self::Failing | Self::Damaged)
+    }
+}
+
+/// The tiering of one replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TieringStatus {
+    pub state: TieringState,
+    /// The same for people.
+    pub reason: String,
+    /// If not, the partition's start is given as a lower bound.
+    pub is_start_known: bool,
+    /// The first offset on this replica's disk.
+    pub local_start: Offset,
+    /// How far the objects reach from the start without a gap, by the last listing.
+    pub stored_end: Offset,
+    /// The size of the objects.
+    pub stored_bytes: u64,
+    /// Bytes that this replica has and the last listing lacks, those of the open segment included.
+    pub pending_bytes: u64,
+    /// Bytes that it has sent to the store since it started.
+    pub uploaded_bytes: u64,
+    /// Bytes that it has fetched from there.
+    pub downloaded_bytes: u64,
+}
+
+impl TieringStatus {
+    /// A status in which all numbers are zero.
+    pub const fn new(state: TieringState, reason: String) -> Self {
+        Self {
+            state,
+            reason,
+            is_start_known: false,
+            local_start: Offset(0),
+            stored_end: Offset(0),
+            stored_bytes: 0,
+            pending_bytes: 0,
+            uploaded_bytes: 0,
+            downloaded_bytes: 0,
+        }
+    }
+}

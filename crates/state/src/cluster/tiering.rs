@@ -1,0 +1,48 @@
+//! The settings that move a topic's old records to the object store.
+
+use super::catalogue::{INTERNAL, TopicSettings};
+use super::command::Rejection;
+
+/// For how long records stay on the nodes' disks.
+pub const LOCAL_RETENTION: &str = "local_retention";
+/// How many bytes of a partition stay there.
+pub const LOCAL_RETENTION_BYTES: &str = "local_retention_bytes";
+/// Kafka's setting that turns tiering on. Only the two above have an effect.
+pub const REMOTE_STORAGE: &str = "remote.storage.enable";
+/// Kafka's names for the two limits, and ours.
+pub const LOCAL_RENAMED: [(&str, &str); 2] =
+    [("local.retention.ms", LOCAL_RETENTION), ("local.retention.bytes", LOCAL_RETENTION_BYTES)];
+/// Why a node without a store rejects these settings.
+pub const NO_STORE: &str = "this node has no object store for old records: give every node the same \
+                            store.url, and start it again (docs/tiering.md)";
+const COPY_DISABLE: &str = "remote.log.copy.disable";
+
+impl TopicSettings {
+    /// Whether the topic's old records move to the store.
+    pub fn is_tiered(&self) -> bool {
+        self.0.contains_key(LOCAL_RETENTION) || self.0.contains_key(LOCAL_RETENTION_BYTES)
+    }
+
+    /// No topic is tiered before the protocol allows it, so this rejects no command that was accepted earlier.
+    pub(super) fn check_tiering(&self, before: Option<&Self>) -> Result<(), Rejection> {
+        let why = if !self.is_tiered() {
+            if !before.is_some_and(Self::is_tiered) {
+                return Ok(());
+            }
+            "tiering cannot be turned off, because old records may be in the store alone: to keep \
+             new records on the nodes too, set local_retention=none (local.retention.ms=-2)"
+        } else if self.0.contains_key(INTERNAL) {
+            "an internal topic cannot be tiered: leave out local_retention"
+        } else if self.asks_compaction() {
+            "a topic cannot be both compacted and tiered: leave out cleanup=compact or \
+             local_retention (remote.storage.enable)"
+        } else if self.record_bytes().is_some() {
+            "a topic with record_bytes cannot be tiered: leave out local_retention"
+        } else if self.0.get(COPY_DISABLE).is_some_and(|value| value == "true") {
+            "uploads of a tiered topic cannot be stopped: leave out remote.log.copy.disable"
+        } else {
+            return Ok(());
+        };
+        Err(Rejection::invalid(why))
+    }
+}

@@ -1,0 +1,26 @@
+//! Explains why the old records of a tiered partition cannot be read, or do not leave the disk.
+
+use super::wording::blank;
+use super::{Explanation, PartitionFacts, Reason};
+use crate::api::tiering::TieringState as State;
+
+const MEANWHILE: &str = "appends and reads of local records go on, and no local record is removed; \
+                         readers of older ones are told to try again";
+
+/// The reason is a good one unless an operator must act.
+pub(super) fn tiering(known: &PartitionFacts) -> Option<Explanation> {
+    let status = known.tiering.as_ref()?;
+    let (next, advice) = match status.state {
+        State::NoStore => (MEANWHILE, "give it the store.url of the others, and start it again"),
+        State::Failing => (MEANWHILE, "check the store, and this node's settings in section store"),
+        State::Damaged => (
+            "reads of these records fail; while an object is missing, no local record is removed",
+            "put the object back, or delete the records up to the end of the damage",
+        ),
+        _ => ("tiering continues by itself", ""),
+    };
+    let is_trouble = status.state.is_trouble();
+    let reason = if is_trouble { Reason::ServiceFailing } else { Reason::Housekeeping };
+    let (sentence, next) = (format!("tiering: {}", status.reason), next.into());
+    Some(Explanation { sentence, next, advice: advice.into(), ..blank(known.path(), reason) })
+}

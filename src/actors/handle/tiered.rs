@@ -1,0 +1,142 @@
+//! Reads the records of a tiered partition that lie before this replica's own.
+
+use super::PartitionHandle;
+use crate::actors::tier::{Cache, Load, Piece, Tier};
+use crate::api::partition::{Chunk, PartitionApi, ReadError};
+use crate::log::cold::first_since;
+use crate::log::tier::Object;
+use crate::log::{LogView, ReadMode, ReadOutcome};
+use crate::model::{Offset, Timestamp};
+use bytes::Bytes;
+use slog::error;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// How long a read waits for the store. The load goes on, so the client's next try may find it done.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// How much a search for a time reads at once.
+const STEP_BYTES: usize = 256 << 10;
+
+impl PartitionHandle {
+    /// The first offset on this replica's disk.
+    pub(super) fn local_start(&self, view: &LogView) -> Offset {
+        // In this order: the log is released only after the list of cold files was replaced.
+        let log_start = view.start();
+        self.0.published.cold().start_with(log_start)
+    }
+
+    /// The replica's tiering, if only the store can have this offset.
+    pub(super) fn tier_for(&self, offset: Offset) -> Option<&Tier> {
+        let tier = self.0.published.tier()?;
+        (offset < self.local_start(&*self.0.published.view()?)).then_some(tier)
+    }
+
+    pub(super) fn start_if_known(&self) -> Result<Offset, ReadError> {
+        let start = self.start_in(&*self.view()?);
+        match self.tier_for(start) {
+            Some(tier) if tier.start().is_none() => Err(tier.not_listed()),
+            // A listing may have ended meanwhile.
+            Some(_) => Ok(self.start_offset()),
+            None => Ok(start),
+        }
+    }
+
+    /// Whether a read at this offset would wait for the store. If so, the load has begun.
+    pub(super) fn must_load(&self, from: Offset) -> Result<bool, ReadError> {
+        match self.tier_for(from).filter(|_| from >= self.start_offset()) {
+            Some(tier) => {
+                let wanted = self.load(tier, tier.holding(from)?, from, None);
+                Ok(cache_of(tier)?.get(wanted)?.is_none())
+            }
+            None => Ok(false),
+        }
+    }
+
+    /// Reads from one part of one object. The chunk is empty at a hole.
+    pub(super) async fn read_tiered(
+        &self,
+        tier: &Tier,
+        from: Offset,
+        until: Offset,
+        max_bytes: usize,
+    ) -> Result<Chunk, ReadError> {
+        let object = tier.holding(from)?;
+        let (piece, _) = piece(tier, self.load(tier, object, from, None)).await?;
+        let end = piece.part.offsets.end;
+        let chunk = match piece.reader.read(from, until, max_bytes, ReadMode::Cached) {
+            Ok(Some(ReadOutcome::Chunk(crate::log::Chunk { batches, base, next, records }))) => {
+                Chunk { batches, base, next, records }
+            }
+            Ok(outcome) => {
+                let next = if outcome.is_none() { end.min(until).max(from) } else { from };
+                Chunk { batches: Bytes::new(), base: next, next, records: 0 }
+            }
+            Err(error) => {
+                let error = self.explain(error);
+                cache_of(tier)?.reject(tier.group, object, &error);
+                if tier.checked(from, Some(&error.to_string())) {
+                    error!(self.0.logger, "an object in the store is damaged"; "error" => %error);
+                }
+                return Err(error);
+            }
+        };
+        tier.checked(from, None);
+        if chunk.next >= end {
+            cache_of(tier)?.spent(&piece);
+        }
+        Ok(chunk)
+    }
+
+    /// The first record from `from` to `until` in the store whose timestamp is `at` or later.
+    pub(super) async fn find_tiered(
+        &self,
+        tier: &Tier,
+        at: Timestamp,
+        mut from: Offset,
+        until: Offset,
+    ) -> Result<Option<Offset>, ReadError> {
+        while from < until {
+            let object = tier.holding(from)?;
+            if object.newest < at {
+                from = object.end;
+                continue;
+            }
+            from = piece(tier, self.load(tier, object, from, Some(at))).await?.1;
+            if from >= object.end.min(until) {
+                continue;
+            }
+            let chunk = self.read_tiered(tier, from, Offset(u64::MAX), STEP_BYTES).await?;
+            let found = first_since(&chunk.batches, at, from).map_err(|no| self.explain(no))?;
+            if found.is_some() {
+                return Ok(found);
+            }
+            from = chunk.next;
+        }
+        Ok(None)
+    }
+
+    fn load(&self, tier: &Tier, object: Object, from: Offset, at: Option<Timestamp>) -> Load {
+        Load { group: tier.group, object, from, at, published: Arc::downgrade(&self.0.published) }
+    }
+}
+
+fn cache_of(tier: &Tier) -> Result<&Cache, ReadError> {
+    tier.cache.as_deref().ok_or_else(|| tier.not_listed())
+}
+
+/// Waits until the cache has a part.
+async fn piece(tier: &Tier, wanted: Load) -> Result<(Arc<Piece>, Offset), ReadError> {
+    let (cache, until) = (cache_of(tier)?, Instant::now() + WAIT_MAX);
+    loop {
+        let mut loaded = pin!(cache.loaded.notified());
+        loaded.as_mut().enable();
+        if let Some(found) = cache.get(wanted.clone())? {
+            return Ok(found);
+        }
+        if timeout_at(until, loaded).await.is_err() {
+            return Err(Tier::not_now("the store has not sent them yet"));
+        }
+    }
+}

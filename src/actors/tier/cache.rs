@@ -1,0 +1,197 @@
+//! The node's one cache of parts of objects, and the queue of those that readers wait for.
+
+use crate::actors::published::Published;
+use crate::api::partition::ReadError;
+use crate::log::cold::{ColdIndex, ColdPart, ColdReader};
+use crate::log::tier::Object;
+use crate::model::{GroupId, Offset, Timestamp};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// How much of an object is fetched at a time. The last block of a part may reach further.
+pub(crate) const PART_BYTES: u64 = 4 << 20;
+/// The size of all parts, with those that are being fetched.
+const CACHE_BYTES_MAX: u64 = 64 << 20;
+/// What a part counts at least, which bounds their number.
+const PART_BYTES_MIN: u64 = 256 << 10;
+/// Loads that wait for their turn. A reader beyond these asks again later.
+const WAITING_MAX: usize = 256;
+/// For how long a part that is not read to its end is safe from eviction. Else the loads of many readers would evict
+/// each other's parts before they are read.
+const GRACE: Duration = Duration::from_secs(1);
+/// For how long readers get the error of a load, before it is tried again.
+const FAILURE_KEPT: Duration = Duration::from_secs(1);
+/// An unused part is dropped after this time.
+const UNUSED_MAX: Duration = Duration::from_secs(60);
+
+/// A part of an object, in memory.
+#[derive(Debug)]
+pub(crate) struct Piece {
+    pub index: Arc<ColdIndex>,
+    pub part: ColdPart,
+    pub reader: ColdReader,
+}
+
+/// A part that a reader wants.
+#[derive(Debug, Clone)]
+pub(crate) struct Load {
+    pub group: GroupId,
+    pub object: Object,
+    pub from: Offset,
+    /// If set, blocks with only older records are skipped.
+    pub at: Option<Timestamp>,
+    /// The replica whose readers are woken.
+    pub published: Weak<Published>,
+}
+
+impl Load {
+    /// The offset at which the reader goes on.
+    pub fn offset(&self, index: &ColdIndex) -> Offset {
+        self.at.map_or(self.from, |at| index.skip_older(at, self.from))
+    }
+
+    fn key(&self) -> Key {
+        (self.group, self.object)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.object.bytes.clamp(PART_BYTES_MIN, PART_BYTES)
+    }
+}
+
+type Key = (GroupId, Object);
+
+#[derive(Debug)]
+struct Entry {
+    key: Key,
+    piece: Arc<Piece>,
+    used_at: Instant,
+    /// Its last reader has reached its end.
+    is_spent: bool,
+}
+
+impl Entry {
+    fn bytes(&self) -> u64 {
+        (self.piece.part.bytes.end - self.piece.part.bytes.start).max(PART_BYTES_MIN)
+    }
+}
+
+#[derive(Debug, Default)]
+struct Content {
+    entries: Vec<Entry>,
+    /// One load of an object at a time.
+    waiting: VecDeque<Load>,
+    running: Vec<Load>,
+    failures: VecDeque<(Key, Instant, ReadError)>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Cache {
+    content: Mutex<Content>,
+    /// Wakes the task that fetches.
+    pub asked: Notify,
+    /// Wakes all readers that wait, when a load has ended.
+    pub loaded: Notify,
+}
+
+impl Cache {
+    /// The part, and where to read in it. `None`: it is being fetched.
+    pub fn get(&self, wanted: Load) -> Result<Option<(Arc<Piece>, Offset)>, ReadError> {
+        let (mut content, key, now) = (self.content.lock(), wanted.key(), Instant::now());
+        for entry in content.entries.iter_mut().filter(|entry| entry.key == key) {
+            let (offset, held) = (wanted.offset(&entry.piece.index), &entry.piece.part.offsets);
+            if held.contains(&offset) || offset >= wanted.object.end {
+                (entry.used_at, entry.is_spent) = (now, false);
+                return Ok(Some((Arc::clone(&entry.piece), offset)));
+            }
+        }
+        content.failures.retain(|(_, at, _)| now - *at < FAILURE_KEPT);
+        if let Some((_, _, error)) = content.failures.iter().find(|(of, ..)| *of == key) {
+            return Err(error.clone());
+        }
+        let is_asked = content.waiting.iter().chain(&content.running).any(|it| it.key() == key);
+        if !is_asked && content.waiting.len() < WAITING_MAX {
+            content.waiting.push_back(wanted);
+            self.asked.notify_one();
+        }
+        Ok(None)
+    }
+
+    /// Notes that a reader has reached the end of a part.
+    pub fn spent(&self, piece: &Arc<Piece>) {
+        let mut content = self.content.lock();
+        let entry = content.entries.iter_mut().find(|entry| Arc::ptr_eq(&entry.piece, piece));
+        entry.into_iter().for_each(|entry| entry.is_spent = true);
+    }
+
+    /// Drops a damaged part, so that a repaired object is fetched again.
+    pub fn reject(&self, group: GroupId, object: Object, error: &ReadError) {
+        let mut content = self.content.lock();
+        content.entries.retain(|entry| entry.key != (group, object));
+        content.fail((group, object), error.clone());
+    }
+
+    /// The next load for which there is room, with the index of its object if that is known.
+    pub fn begin(&self) -> Option<(Load, Option<Arc<ColdIndex>>)> {
+        let (mut content, now) = (self.content.lock(), Instant::now());
+        content.entries.retain(|entry| now - entry.used_at < UNUSED_MAX);
+        let load = content.waiting.front()?.clone();
+        let same = content.entries.iter().find(|entry| entry.key == load.key());
+        let index = same.map(|entry| Arc::clone(&entry.piece.index));
+        let reserved = load.bytes() + content.running.iter().map(Load::bytes).sum::<u64>();
+        while reserved + content.entries.iter().map(Entry::bytes).sum::<u64>() > CACHE_BYTES_MAX {
+            let all = content.entries.iter().enumerate();
+            let free = all.filter(|(_, entry)| entry.is_spent || now - entry.used_at >= GRACE);
+            let (oldest, _) = free.min_by_key(|(_, entry)| entry.used_at)?;
+            content.entries.swap_remove(oldest);
+        }
+        content.waiting.pop_front();
+        content.running.push(load.clone());
+        Some((load, index))
+    }
+
+    /// Ends a load, and wakes its readers.
+    pub fn end(&self, load: &Load, outcome: Result<Piece, ReadError>) {
+        let (mut content, key) = (self.content.lock(), load.key());
+        content.running.retain(|running| running.key() != key);
+        match outcome.map(Arc::new) {
+            Ok(piece) => {
+                content.entries.push(Entry {
+                    key,
+                    piece,
+                    used_at: Instant::now(),
+                    is_spent: false,
+                });
+            }
+            Err(error) => content.fail(key, error),
+        }
+        drop(content);
+        self.loaded.notify_waiters();
+        if let Some(published) = load.published.upgrade() {
+            published.readers().changed();
+        }
+    }
+
+    /// Whether a load waits for its turn or for room.
+    pub fn has_waiting(&self) -> bool {
+        !self.content.lock().waiting.is_empty()
+    }
+
+    /// Forgets the loads of a task that has ended.
+    pub fn restart(&self) {
+        self.content.lock().running.clear();
+    }
+}
+
+impl Content {
+    fn fail(&mut self, key: Key, error: ReadError) {
+        if self.failures.len() >= WAITING_MAX {
+            self.failures.pop_front();
+        }
+        self.failures.push_back((key, Instant::now(), error));
+    }
+}

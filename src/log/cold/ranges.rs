@@ -1,0 +1,108 @@
+//! Reads a cold file of batches that is not on a disk: the caller fetches the ranges of bytes that this module names.
+
+use super::file::{ColdFile, HEADER_BYTES, Layout};
+use super::table::{self, Block, ENTRY_BYTES};
+use super::{ColdReader, corrupt};
+use crate::log::LogError;
+use crate::model::{Offset, Timestamp};
+use bytes::Bytes;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+/// The header and the table of a file.
+#[derive(Debug)]
+pub struct ColdIndex {
+    path: PathBuf,
+    file: ColdFile,
+    /// Never empty.
+    blocks: Vec<Block>,
+}
+
+/// Neighbouring blocks, which are fetched together.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ColdPart {
+    /// Where they are in the file.
+    pub bytes: Range<u64>,
+    /// The offsets that they cover.
+    pub offsets: Range<Offset>,
+    blocks: Range<usize>,
+}
+
+impl ColdIndex {
+    /// Where the header is.
+    pub const HEADER: Range<u64> = 0..HEADER_BYTES as u64;
+
+    /// Reads the header of a file of `bytes`, which errors call `name`. Returns where its table is.
+    ///
+    /// # Errors
+    /// [`LogError::Corrupt`].
+    pub fn header(
+        name: &str,
+        header: &[u8],
+        bytes: u64,
+    ) -> Result<(ColdFile, Range<u64>), LogError> {
+        let damaged = |reason| corrupt(Path::new(name), 0, reason);
+        let header = header.first_chunk().ok_or_else(|| damaged("the file ends early"))?;
+        let file = ColdFile::decode(header).map_err(damaged)?;
+        match file.layout {
+            _ if file.bytes != bytes => Err(damaged("its length is not that in its header")),
+            Layout::Batches { blocks } => {
+                Ok((file, bytes - u64::from(blocks) * ENTRY_BYTES as u64..bytes))
+            }
+            Layout::Rows(_) => Err(damaged("it holds rows, not batches")),
+        }
+    }
+
+    /// Reads the table.
+    ///
+    /// # Errors
+    /// [`LogError::Corrupt`].
+    pub fn new(name: &str, file: ColdFile, table: &[u8]) -> Result<Self, LogError> {
+        let (path, at) = (PathBuf::from(name), file.bytes.saturating_sub(table.len() as u64));
+        let blocks = table::decode(&file, table).map_err(|reason| corrupt(&path, at, reason))?;
+        if blocks.is_empty() {
+            return Err(corrupt(&path, at, "the table is empty"));
+        }
+        Ok(Self { path, file, blocks })
+    }
+
+    /// An offset, `from` or later, before which no record from `from` on has the timestamp `at` or a later one.
+    pub fn skip_older(&self, at: Timestamp, from: Offset) -> Offset {
+        let first = self.blocks.partition_point(|block| block.next <= from);
+        let older = self.blocks[first..].iter().take_while(|block| block.newest < at);
+        older.last().map_or(from, |block| block.next)
+    }
+
+    /// The part to read for `offset`. A part has the blocks that begin in the same `part_bytes` of the file.
+    pub fn part(&self, offset: Offset, part_bytes: u64) -> ColdPart {
+        let all = &self.blocks;
+        let holding = all.partition_point(|block| block.next <= offset).min(all.len() - 1);
+        let number = |block: &Block| block.position_bytes / part_bytes;
+        let wanted = number(&all[holding]);
+        let first = all.partition_point(|block| number(block) < wanted);
+        let end = all.partition_point(|block| number(block) <= wanted);
+        let from = first.checked_sub(1).map_or(self.file.base, |before| all[before].next);
+        let until = if end == all.len() { self.file.end } else { all[end - 1].next };
+        let bytes = all[first].position_bytes..all[end - 1].end_bytes();
+        ColdPart { bytes, offsets: from..until, blocks: first..end }
+    }
+
+    /// A reader of one of its parts. It compares the checksums as that of a file does.
+    pub fn reader(&self, part: &ColdPart, bytes: Bytes) -> ColdReader {
+        let blocks = self.blocks[part.blocks.clone()].to_vec();
+        ColdReader::in_memory(self.path.clone(), self.file, blocks, part.bytes.start, bytes)
+    }
+}
+
+impl ColdReader {
+    /// Opens a whole file of batches in memory, and checks its header and table.
+    ///
+    /// # Errors
+    /// [`LogError::Corrupt`], with `name` as the file.
+    pub fn of_bytes(name: &str, bytes: Bytes) -> Result<Self, LogError> {
+        let (file, table) = ColdIndex::header(name, &bytes, bytes.len() as u64)?;
+        let ColdIndex { path, blocks, .. } =
+            ColdIndex::new(name, file, &bytes[table.start as usize..])?;
+        Ok(Self::in_memory(path, file, blocks, 0, bytes))
+    }
+}

@@ -1,0 +1,138 @@
+//! What the store has of a partition. There is no manifest: the names of the objects say everything.
+
+use super::object::{Object, parse_start, start_name};
+use crate::log::cold::is_older;
+use crate::model::{Offset, Timestamp};
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::time::Duration;
+
+/// How much of a partition is kept, in the store and locally together.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Retention {
+    /// For how long after its timestamp a record stays.
+    pub age_max: Option<Duration>,
+    /// How many bytes stay.
+    pub bytes_max: Option<u64>,
+}
+
+/// The objects of a partition. They may overlap, because two leaders may have uploaded the same records.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Listing {
+    all: Vec<Object>,
+    /// Ascending. The last one counts.
+    starts: Vec<Offset>,
+    /// Those that end after the start and lie within no other. Bases and ends ascend.
+    needed: Vec<Object>,
+    /// The offsets that these cover. Between two ranges is a gap.
+    covered: Vec<Range<Offset>>,
+    bytes: u64,
+}
+
+impl Listing {
+    /// From the names and lengths of the objects. Other names are ignored.
+    pub fn new(entries: &mut dyn Iterator<Item = (&str, u64)>) -> Self {
+        let (mut all, mut starts) = (Vec::new(), Vec::new());
+        for (name, bytes) in entries {
+            all.extend(Object::parse(name, bytes));
+            starts.extend(parse_start(name));
+        }
+        Self::of(all, starts)
+    }
+
+    fn of(mut all: Vec<Object>, mut starts: Vec<Offset>) -> Self {
+        all.sort_unstable_by_key(|object| (object.base, Reverse(object.end)));
+        starts.sort_unstable();
+        let mut listing = Self { starts, ..Self::default() };
+        let mut reached = listing.start();
+        for object in &all {
+            if object.end <= reached {
+                continue;
+            }
+            match listing.covered.last_mut().filter(|run| object.base <= run.end) {
+                Some(run) => run.end = object.end,
+                None => listing.covered.push(object.base..object.end),
+            }
+            reached = object.end;
+            listing.bytes = listing.bytes.saturating_add(object.bytes);
+            listing.needed.push(*object);
+        }
+        Self { all, ..listing }
+    }
+
+    /// The same after an upload.
+    #[must_use]
+    pub fn with(&self, object: Object) -> Self {
+        Self::of([&self.all[..], &[object]].concat(), self.starts.clone())
+    }
+
+    /// The same after a higher start was stored.
+    #[must_use]
+    pub fn starting_at(&self, start: Offset) -> Self {
+        Self::of(self.all.clone(), [&self.starts[..], &[start]].concat())
+    }
+
+    /// The same after objects were deleted.
+    #[must_use]
+    pub fn without(&self, names: &[String]) -> Self {
+        let (mut all, mut starts) = (self.all.clone(), self.starts.clone());
+        all.retain(|object| object.end > self.start() || !names.contains(&object.name()));
+        starts.retain(|start| !names.contains(&start_name(*start)));
+        Self::of(all, starts)
+    }
+
+    /// The records before this offset were removed on purpose.
+    pub fn start(&self) -> Offset {
+        self.starts.last().copied().unwrap_or_default()
+    }
+
+    /// The objects that readers need, in the order of their offsets.
+    pub fn objects(&self) -> &[Object] {
+        &self.needed
+    }
+
+    /// The size of these.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The object that covers an offset.
+    pub fn holding(&self, offset: Offset) -> Option<Object> {
+        let at = self.needed.partition_point(|object| object.end <= offset);
+        self.needed.get(at).copied().filter(|object| object.base <= offset)
+    }
+
+    /// How far the objects reach from an offset without a gap; that offset, if none covers it.
+    pub fn reach(&self, from: Offset) -> Offset {
+        let at = self.covered.partition_point(|run| run.end <= from);
+        self.covered.get(at).filter(|run| run.start <= from).map_or(from, |run| run.end)
+    }
+
+    /// The first of these offsets that no object covers, up to the next object.
+    pub fn gap(&self, offsets: Range<Offset>) -> Option<Range<Offset>> {
+        let from = self.reach(offsets.start);
+        let next = self.covered.iter().map(|run| run.start).find(|start| *start > from);
+        (from < offsets.end).then(|| from..next.unwrap_or(offsets.end).min(offsets.end))
+    }
+
+    /// The start that retention asks for. `local_bytes` are not in the store yet.
+    pub fn retained(&self, limits: Retention, local_bytes: u64, now: Timestamp) -> Offset {
+        let (mut size, mut start) = (self.bytes.saturating_add(local_bytes), self.start());
+        for object in &self.needed {
+            let is_too_old = limits.age_max.is_some_and(|age| is_older(object.newest, age, now));
+            if !is_too_old && limits.bytes_max.is_none_or(|max| size <= max) {
+                break;
+            }
+            (size, start) = (size.saturating_sub(object.bytes), object.end);
+        }
+        start
+    }
+
+    /// The names of up to `count` objects that the start has made needless.
+    pub fn needless(&self, count: usize) -> Vec<String> {
+        let below = self.all.iter().take_while(|object| object.base < self.start());
+        let objects = below.filter(|object| object.end <= self.start()).map(Object::name);
+        let starts = self.starts.iter().filter(|start| **start < self.start());
+        objects.chain(starts.copied().map(start_name)).take(count).collect()
+    }
+}

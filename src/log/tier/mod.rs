@@ -1,0 +1,14 @@
+//! Tiering without the store itself: what a listing of a partition's objects means, and how the next object is made
+//! from local records. `docs/formats/tiered.md` has the layout.
+
+mod floor;
+mod listing;
+mod object;
+mod source;
+#[cfg(test)]
+mod tests;
+
+pub use floor::{floor, save_floor};
+pub use listing::{Listing, Retention};
+pub use object::{Object, partition_prefix, start_name};
+pub use source::Local;

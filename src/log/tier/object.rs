@@ -1,0 +1,61 @@
+//! The names of a partition's objects.
+
+use crate::log::cold::ColdFile;
+use crate::model::{GroupId, Offset, Timestamp};
+
+const START: &str = "start-";
+
+/// A cold file in the store, as far as a listing tells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Object {
+    /// The first offset that it covers; it need not hold a record there.
+    pub base: Offset,
+    /// The offset after the last that it covers.
+    pub end: Offset,
+    /// Its newest timestamp.
+    pub newest: Timestamp,
+    /// Its length.
+    pub bytes: u64,
+    crc: u32,
+}
+
+impl Object {
+    /// The object of this name; `None` if no cold file is called so.
+    pub fn parse(name: &str, bytes: u64) -> Option<Self> {
+        let mut parts = name.strip_suffix(".cold")?.split('-');
+        let (base, end) = (offset(parts.next()?)?, offset(parts.next()?)?);
+        let newest = Timestamp(parts.next()?.parse().ok()?);
+        let crc = u32::from_str_radix(parts.next()?, 16).ok()?;
+        Some(Self { base, end, newest, bytes, crc }).filter(|it| base < end && it.name() == name)
+    }
+
+    /// The object that holds this file; `None` if its newest timestamp is negative, which no writer leaves so.
+    pub fn of(file: &ColdFile) -> Option<Self> {
+        Self::parse(&file.name(), file.bytes)
+    }
+
+    /// Its name below the partition's prefix.
+    pub fn name(&self) -> String {
+        format!("{:020}-{:020}-{}-{:08x}.cold", self.base.0, self.end.0, self.newest.0, self.crc)
+    }
+}
+
+/// Where the objects of a partition are, without a slash at the end.
+pub fn partition_prefix(cluster_id: &str, group: GroupId) -> String {
+    let (topic, partition) = group.partition().map_or((0, 0), |(topic, number)| (topic.0, number));
+    format!("{cluster_id}/{topic}/{partition}")
+}
+
+/// The name of the empty object which says that the records before `start` were removed on purpose.
+pub fn start_name(start: Offset) -> String {
+    format!("{START}{:020}", start.0)
+}
+
+pub(super) fn parse_start(name: &str) -> Option<Offset> {
+    offset(name.strip_prefix(START)?).filter(|start| start_name(*start) == name)
+}
+
+/// Offsets fit Kafka's signed numbers.
+fn offset(digits: &str) -> Option<Offset> {
+    u64::try_from(digits.parse::<i64>().ok()?).ok().map(Offset)
+}

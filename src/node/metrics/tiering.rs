@@ -1,0 +1,23 @@
+//! The metrics of tiering. Partitions without it have no such series.
+
+use crate::actors::handle::PartitionHandle;
+use crate::api::partition::PartitionApi;
+use crate::api::tiering::TieringStatus;
+use crate::observe::metrics::Snapshot;
+use crate::observe::metrics::catalogue as of;
+
+/// Adds the sums over these replicas.
+pub(super) fn read(snapshot: &mut Snapshot, place: [&str; 2], handles: &[&PartitionHandle]) {
+    let all: Vec<_> = handles.iter().filter_map(|handle| handle.tiering()).collect();
+    if all.is_empty() {
+        return;
+    }
+    let mut add = |family, of: fn(&TieringStatus) -> u64| {
+        snapshot.number(family, &place, all.iter().map(of).sum::<u64>() as f64);
+    };
+    add(&of::TIERING_STORED_BYTES, |one| one.stored_bytes);
+    add(&of::TIERING_PENDING_BYTES, |one| one.pending_bytes);
+    add(&of::TIERING_UPLOADED_BYTES, |one| one.uploaded_bytes);
+    add(&of::TIERING_DOWNLOADED_BYTES, |one| one.downloaded_bytes);
+    add(&of::TIERING_FAILING, |one| one.state.is_trouble().into());
+}

@@ -1,0 +1,181 @@
+//! One node and its store.
+
+use super::*;
+use crate::harness::binary::{http, run};
+use crate::telemetry::metrics::{scrape, sum};
+use duramen::api::producers::Marker;
+use duramen::log::batch::BatchBuilder;
+use duramen::log::cold::ColdEncoder;
+
+/// `NOT_LEADER_OR_FOLLOWER`.
+const RETRY: i16 = 6;
+
+/// A node with the records 0 to 29, of which at most the last six are local.
+fn tiered() -> (TestNode, Store, Faults) {
+    let (store, faults) = Store::in_memory();
+    let node = TestNode::builder().settings(with_store(&faults)).start();
+    set(&node, TIERED).unwrap();
+    append(&node, 0..30);
+    until_local_from(&node, 24);
+    (node, store, faults)
+}
+
+fn command(node: &TestNode, words: &[&str]) -> String {
+    let address = node.rpc_addr().to_string();
+    String::from_utf8(run(&[words, &["--addr", &address]].concat(), b"").stdout).unwrap()
+}
+
+/// The replica starts again, and so knows nothing of the store.
+fn restart_replica(node: &TestNode, change: &str) {
+    let before = replica(node);
+    set(node, change).unwrap();
+    node.until("the replica has started again", |node| {
+        let now = replica(node);
+        !std::sync::Arc::ptr_eq(now.published(), before.published()) && now.leads().is_some()
+    });
+}
+
+#[test]
+fn while_the_store_is_away_nothing_local_goes_and_old_reads_are_retried() {
+    let (node, _store, faults) = tiered();
+    faults.set_away(true);
+    restart_replica(&node, "durability=os");
+    append(&node, 30..45);
+    node.until("the failure is known", |node| status(node).state == TieringState::Failing);
+    assert_eq!([kafka_fetch(&node, 0), kafka_fetch(&node, 24)], [(RETRY, false), (0, true)]);
+    assert_eq!([EARLIEST, 1005, -1].map(|at| kafka_offset(&node, at).0), [RETRY, RETRY, 0]);
+    let web = node.http_addr().to_string();
+    let get = || http(&web, "GET", "/v1/topics/t/records?max_records=1", "");
+    assert_eq!(get().0, 503);
+    assert!(command(&node, &["explain", "partition", "t/0"]).contains("tiering: a request"));
+    assert!(command(&node, &["describe", TOPIC]).contains("to the store failed"));
+    assert_eq!(sum(&scrape(&web).1, "duramen_tiering_failing", &[]), 1.0);
+    let segments = replica(&node).published().view().unwrap().segments();
+    assert_eq!(
+        (status(&node).local_start.0, replica(&node).start_offset().0, segments),
+        (24, 0, 7)
+    );
+
+    faults.fail_change(2);
+    faults.set_away(false);
+    until_local_from(&node, 39);
+    assert_eq!([EARLIEST, 1005, 1043].map(|at| kafka_offset(&node, at).1), [0, 5, 43]);
+    assert_eq!(get().0, 200);
+    assert_eq!(command(&node, &["consume", TOPIC, "--format", "json"]).lines().count(), 45);
+    assert_eq!(numbers(&node), Vec::from_iter(0..45));
+    node.until("all is well", |node| status(node).state == TieringState::Working);
+}
+
+#[test]
+fn a_slow_object_holds_back_no_other_partition_and_wakes_its_fetch() {
+    let (node, _store, faults) = tiered();
+    node.append("recent").unwrap();
+    faults.hold(true);
+    let (mut client, mut request) = (kafka(&node), fetch(0, 600_000));
+    request.topics.insert(0, request.topics[0].clone().with_topic(topic(TOPIC)));
+    let answer = block_on(client.ask(12, &request));
+    assert_eq!(fetched(&answer), (0, 30, 0));
+    assert!(!answer.responses[1].partitions[0].records.as_ref().unwrap().is_empty());
+    request.topics.truncate(1);
+    block_on(client.send(12, 7, &request));
+    node.until("the fetch waits", |node| replica(node).published().readers().count() == 1);
+    faults.hold(false);
+    let answer = block_on(client.answer::<kafka_protocol::messages::FetchRequest>(12, 7));
+    assert!(fetched(&answer).2 > 0);
+}
+
+#[test]
+fn objects_may_overlap_but_one_that_is_missing_or_changed_is_damage() {
+    let (node, store, _faults) = tiered();
+    let all = objects(&store);
+    // As from another leader, whose segments ended elsewhere. It takes the place of the records 3 to 5.
+    let (mut encoder, mut from) = (ColdEncoder::new(Offset(2), 0), Offset(2));
+    while from < Offset(7) {
+        let chunk = block_on(replica(&node).read_batches(from, 1)).unwrap();
+        encoder.push(&chunk.batches).unwrap();
+        from = chunk.next;
+    }
+    let (file, bytes) = encoder.finish(from, Timestamp(0)).unwrap();
+    let prefix = all[0].0.rsplit_once('/').unwrap().0;
+    block_on(store.put(&format!("{prefix}/{}", file.name()), bytes.into())).unwrap();
+    block_on(store.delete(&all[1].0)).unwrap();
+    let saved = [0, 4, 6].map(|at| (&all[at].0, block_on(store.get(&all[at].0)).unwrap()));
+    let mut flipped = saved[2].1.to_vec();
+    flipped[500] ^= 1;
+    block_on(store.put(saved[2].0, flipped.into())).unwrap();
+    saved[..2].iter().for_each(|(key, _)| block_on(store.delete(key)).unwrap());
+    restart_replica(&node, "durability=os");
+    node.until("the gap is known", |node| status(node).reason.contains("lacks the records 0 to 1"));
+    assert_eq!(kafka_offset(&node, EARLIEST), (0, 0), "a lost first object is no retention");
+    let corrupt = (Code::CorruptMessage.code(), false);
+    assert_eq!([0, 4, 18].map(|at| kafka_fetch(&node, at)), [corrupt, (0, true), corrupt]);
+    assert_eq!(kafka_fetch(&node, 13), corrupt);
+
+    saved.into_iter().for_each(|(key, bytes)| block_on(store.put(key, bytes)).unwrap());
+    node.until("all is read again", |node| [0, 13, 18].iter().all(|at| kafka_fetch(node, *at).1));
+    assert_eq!(numbers(&node), Vec::from_iter(0..30));
+    node.until("all is well", |node| status(node).state == TieringState::Working);
+}
+
+#[test]
+fn retention_moves_the_start_in_the_store_and_what_it_removed_before_is_no_gap() {
+    let (store, faults) = Store::in_memory();
+    let node = TestNode::builder().settings(with_store(&faults)).start();
+    set(&node, "segment_bytes_max=64KiB retention_bytes=400kB").unwrap();
+    append(&node, 0..30);
+    node.until("retention has run", |node| replica(node).start_offset().0 == 12);
+    restart_replica(&node, "local_retention_bytes=128KiB");
+    until_local_from(&node, 24);
+    assert_eq!((numbers(&node), status(&node).state), ((12..30).collect(), TieringState::Working));
+    append(&node, 30..36);
+    node.until("old objects are deleted", |_| objects(&store)[0].1.base.0 == 18);
+    assert_eq!(kafka_offset(&node, EARLIEST), (0, 18));
+    assert_eq!(kafka_fetch(&node, 17).0, Code::OffsetOutOfRange.code());
+    assert_eq!(numbers(&node), Vec::from_iter(18..36));
+}
+
+#[test]
+fn the_store_gets_no_open_or_aborted_transaction() {
+    let (store, faults) = Store::in_memory();
+    let node = TestNode::builder().settings(with_store(&faults)).start();
+    set(&node, TIERED).unwrap();
+    append(&node, 0..3);
+    let here = replica(&node);
+    for (producer, number) in [(1, 100), (2, 200)] {
+        let mut builder = BatchBuilder::new().with_producer(producer, 0, 0).transactional();
+        builder.push(&record(number)).unwrap();
+        let batch = builder.finish().unwrap().into_bytes();
+        block_on(here.propose_transactional(batch, Some(1), false).unwrap()).unwrap();
+    }
+    append(&node, 3..15);
+    until_local_from(&node, 3);
+    assert_eq!(objects(&store).last().unwrap().1.end.0, 3);
+    for (producer_id, is_commit) in [(1, false), (2, true)] {
+        let marker = Marker { producer_id, epoch: 0, number: 1, is_commit };
+        block_on(here.propose_marker(marker).unwrap()).unwrap();
+    }
+    append(&node, 15..30);
+    until_local_from(&node, 20);
+    restart_replica(&node, "durability=os");
+    assert_eq!(numbers(&node), Vec::from_iter((0..3).chain([200]).chain(3..30)));
+}
+
+#[test]
+fn tiering_needs_a_store_and_an_ordinary_topic_and_stays_on() {
+    let rejected = set(&TestNode::start(), TIERED).unwrap_err();
+    assert!(rejected.contains("store.url"), "{rejected}");
+    let (_store, faults) = Store::in_memory();
+    let node = TestNode::builder().settings(with_store(&faults)).start();
+    assert!(set(&node, "local_retention=1h record_bytes=8").unwrap_err().contains("cannot be"));
+    set(&node, "local_retention=1h").unwrap();
+    for (change, advice) in [
+        ("local_retention=", "local_retention=none"),
+        ("cleanup=compact", "both compacted and tiered"),
+        ("local_retention=soon", "local_retention is"),
+        ("local.retention.ms=5", "set local_retention"),
+    ] {
+        let rejected = set(&node, change).unwrap_err();
+        assert!(rejected.contains(advice), "{rejected}");
+    }
+    set(&node, "local_retention= local_retention_bytes=none").unwrap();
+}
