@@ -13,7 +13,7 @@ from typing import IO, Any
 
 from nodes import Cluster, Node, wait
 
-from commands import ask, run
+from commands import ask, command, run
 
 TOPIC = "events"
 LINE_BYTES = 1000
@@ -25,8 +25,8 @@ def line(number: int) -> bytes:
 
 
 def produce(cluster: Cluster, numbers: range) -> None:
-    command = ["kcat", "-P", "-b", cluster.addresses("kafka"), "-t", TOPIC, "-Xenable.idempotence=true"]
-    with subprocess.Popen([*command, "-Xbatch.size=100000"], stdin=subprocess.PIPE) as kcat:
+    words = ["kcat", "-P", "-b", cluster.addresses("kafka"), "-t", TOPIC, "-Xenable.idempotence=true"]
+    with subprocess.Popen([*words, "-Xbatch.size=100000"], stdin=subprocess.PIPE) as kcat:
         assert kcat.stdin
         kcat.stdin.writelines(map(line, numbers))
     assert kcat.returncode == 0
@@ -52,7 +52,7 @@ class Readers:
         kcat = ["kcat", "-C", "-b", cluster.addresses("kafka"), "-t", TOPIC, "-p0", "-obeginning", "-q", "-E"]
         kcat += [f"-c{records}", "-Xauto.offset.reset=error", "-Xqueued.max.messages.kbytes=1024"]
         own = [cluster.duramen, "consume", TOPIC, f"--addr={cluster.addresses('rpc')}", "--follow", f"-n{records}"]
-        self.processes = [subprocess.Popen(command, stdout=subprocess.PIPE) for command in (kcat, own)]
+        self.processes = [subprocess.Popen(words, stdout=subprocess.PIPE) for words in (kcat, own)]
         self.outputs: list[IO[bytes]] = [process.stdout for process in self.processes if process.stdout]
         self.next = 0
 
@@ -90,7 +90,8 @@ def replace(cluster: Cluster, directory: Path, lost: Node, local_bytes: int) -> 
     others, cluster.nodes = cluster.nodes, [*cluster.nodes, new]
     end = replica(others[0])["high_watermark"]
     wait("the new node", 60, lambda: any(one["name"] == new.name for one in cluster.status().get("nodes", [])))
-    run(others[0], "node", "remove", lost.name, "--yes")
+    remove = command(others[0], "node", "remove", lost.name, "--yes")
+    wait("the removal", 30, lambda: subprocess.run(remove, capture_output=True, check=False).returncode == 0)
     wait("the new replica", 300, lambda: (replica(new) or {}).get("high_watermark") == end)
     number = next(one["id"] for one in cluster.status()["nodes"] if one["name"] == new.name)
     sent = sum(metric(node, "duramen_peer_sent_bytes_total", f'node="n{number}"') for node in others)
