@@ -51,7 +51,12 @@ pub(super) fn judged(address: &str, error: ClientError) -> BackupError {
     match &error {
         ClientError::Refused(refusal) => match refusal.code {
             Code::Unimplemented => BackupError::OldNode { address: address.into() },
-            Code::Unavailable | Code::NotFound | Code::OutOfRange | Code::Cancelled => {
+            // A node whose disk fails will hand its partitions over, or stop.
+            Code::Unavailable
+            | Code::NotFound
+            | Code::OutOfRange
+            | Code::Cancelled
+            | Code::Internal => {
                 interrupted(format!("the node at {address} says: {}", refusal.message))
             }
             Code::FailedPrecondition => {

@@ -20,8 +20,10 @@ impl PartitionHandle {
             self.readable()?;
         }
         let settled = self.0.published.settled();
-        // Objects may have markers of transactions that this replica has never seen.
-        let is_plain = !settled.has_transactions && self.0.published.tier().is_none();
+        // Objects and restored cold files may have markers of transactions that this replica has never seen.
+        let is_plain = !settled.has_transactions
+            && self.0.published.tier().is_none()
+            && self.0.published.cold().view().is_none();
         if is_plain || isolation == Isolation::Everything {
             return self.read_stored(from, settled.high_watermark, max_bytes).await;
         }

@@ -54,6 +54,9 @@ enum Act {
     },
     /// Delete backups, and the files that no other backup needs.
     #[command(group(ArgGroup::new("which").required(true)))]
+    #[command(
+        override_usage = "duramen backup delete [OPTIONS] <URL> <NAMES...|--keep <N>|--leftovers>"
+    )]
     Delete {
         #[command(flatten)]
         place: Place,

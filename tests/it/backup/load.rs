@@ -1,4 +1,4 @@
-// Three nodes under load. With DURAMEN_INJECTED_BUG=cut-without-pause or cut-topics-first this test fails.
+// Backups of three nodes under load, and the restore of the last one.
 
 use super::{append, create, partitions, records, values};
 use crate::frontends::kafka::Client as Kafka;
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
-const BACKUPS: usize = 12;
+const BACKUPS: usize = 4;
 /// Transfers set the position of the group `billing` in `log`, which has so many records.
 const TRANSFERS_MAX: usize = 5_000;
 const KEYS: usize = 20;
@@ -129,7 +129,7 @@ fn work_off(cluster: &ClusterClient) -> Result<(), ClientError> {
 }
 
 /// The position of a group that has one, from its records as docs/formats/groups.md describes them.
-fn position(store: &Store, manifest: &Manifest, group: &str) -> u64 {
+pub fn position(store: &Store, manifest: &Manifest, group: &str) -> u64 {
     let prefix = [&[2, group.len() as u8], group.as_bytes()].concat();
     let all = records(store, manifest, "__consumer_offsets");
     let newest = all

@@ -1,6 +1,7 @@
 // Backups of running nodes: consistent under load, incremental, and whole whatever stops a command.
 
 mod command;
+mod cut;
 mod holds;
 mod load;
 mod store;

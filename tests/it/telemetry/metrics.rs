@@ -61,7 +61,7 @@ fn the_metrics_of_a_live_node_match_the_catalogue_and_count_requests() {
     assert_eq!(status, 400);
 
     let (text, after) = scrape(&node.http);
-    // This node has no peers, groups, queues, plugins or certificate, and is no mirror.
+    // This node has no peers, groups, queues, plugins, backup or certificate, and is no mirror.
     let of_peers = |family: &Family| {
         family.labels.contains(&"node")
             || family.labels.contains(&"group")
@@ -69,6 +69,7 @@ fn the_metrics_of_a_live_node_match_the_catalogue_and_count_requests() {
             || family.labels.contains(&"namespace")
             || family.name.starts_with("duramen_compaction_")
             || family.name.starts_with("duramen_tiering_")
+            || family.name == "duramen_backup_age_seconds"
             || family.name.starts_with("duramen_mirror_")
             || family.name.starts_with("duramen_tls_certificate_")
     };
