@@ -139,7 +139,8 @@ fn cut_repeatedly(
 /// The partitions that end before these offsets. Producers may never get on there, so this cannot wait for the end.
 fn lost(stage: &mut Stage, acknowledged: &[u64]) -> Vec<String> {
     let (address, mut ends) = (stage.cluster.nodes[0].rpc.clone(), Vec::new());
-    stage.until("every partition can be read", |_| {
+    let is_refused = |stage: &Stage| stage.cluster.last_lines(0, 5).contains(".journal is damaged");
+    stage.until("every partition can be read", |stage| {
         let read = block_on(async {
             let mut client = Client::connect(&address, rights::client_options()).await.ok()?;
             for partition in ends.len() as u32..PARTITIONS {
@@ -147,8 +148,11 @@ fn lost(stage: &mut Stage, acknowledged: &[u64]) -> Vec<String> {
             }
             Some(())
         });
-        read.is_some()
+        read.is_some() || is_refused(stage)
     });
+    if is_refused(stage) {
+        return vec!["lost: the node does not start, because its journal lacks records".into()];
+    }
     let short = ends.iter().zip(acknowledged).enumerate().filter(|(_, (end, due))| end < due);
     let texts = short.map(|(partition, (end, due))| {
         format!("lost: partition {partition} ends at {end}, and was acknowledged up to {due}")
