@@ -79,8 +79,10 @@ fn a_killed_node_of_the_first_release_is_recovered_and_the_command_can_be_killed
     let new = cluster_from(|new| drop(survivor.recover(new, &|_, _| {}).unwrap()));
     drop(survivor);
     let copied = cluster_from(|copy| std::fs::rename(old, copy).unwrap());
-    let expected = records(copied.node(1), "log");
-    assert!(!expected.is_empty() && records(new.node(1), "log") == expected);
+    for topic in ["orders", "many"] {
+        let expected = records(copied.node(1), topic);
+        assert!(!expected.is_empty() && records(new.node(1), topic) == expected, "{topic}");
+    }
 }
 
 #[test]
@@ -107,6 +109,7 @@ fn a_tiered_topic_keeps_its_old_records_and_continues_after_the_newest_object() 
         assert_eq!(code, 0, "{text}");
         let new = empty.start();
         assert!(records(&new, "old").lines().eq(before.lines().take(kept)), "{flags}");
-        assert!(ask(&new, "produce old next").contains(&format!("{kept}..={kept}")));
+        ask(&new, "produce old next");
+        assert_eq!(ask(&new, "consume old -o -1 --format %o%v"), format!("{kept}next"));
     }
 }

@@ -49,7 +49,7 @@ fn fill(cluster: &Cluster) {
         "produce ticks t1 t2",
         "topic compact users",
         "topic compact ticks",
-        "produce users --key-separator = bob=2",
+        "produce users --key-separator = eve=1",
         "produce ticks t3",
         "consume orders --group billing",
         "produce orders e",
