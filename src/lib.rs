@@ -33,6 +33,8 @@ pub mod wire {
 #[doc(hidden)]
 pub mod actors;
 #[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
 pub mod raft;
 #[doc(hidden)]
 pub use duramen_frontends::{self as frontends, edge, net};

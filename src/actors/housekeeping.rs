@@ -1,5 +1,8 @@
-//! The housekeeping actor. At an interval it reminds each log to apply retention and write a checkpoint, and logs
-//! consumers that hold a stream and do not read. (Zeroing ahead needs no reminder: an idle flush thread does it.)
+//! The housekeeping actor. At an interval it reminds logs to apply retention and write a checkpoint, and logs
+//! consumers that hold a stream and do not read.
+//!
+//! A checkpoint costs several syncs. So logs that have grown only a little take turns: the syncs follow the bytes that
+//! are written, not the number of partitions.
 
 use super::explain::CLIENT_STUCK;
 use super::handle::PartitionHandle;
@@ -35,16 +38,29 @@ pub type ListPartitions = Arc<dyn Fn() -> Vec<WatchedPartition> + Send + Sync>;
 
 /// A partition without new writes is reminded once in this many rounds, if its records
 /// expire by age. The partitions take turns, so that not all are reminded in the same round.
-const AGE_ROUNDS: u32 = 12;
+const AGE_ROUNDS: u64 = 12;
+/// A log that has grown by this much is reminded in the next round. This bounds what a start after a crash reads.
+const GROWN_BYTES: u64 = 2 << 20;
+/// How many of the other changed logs are reminded in one round.
+const TURNS_MAX: usize = 16;
+
+/// A partition at its last reminder.
+#[derive(Debug, Clone, Copy, Default)]
+struct Reminded {
+    round: u64,
+    flushes: Option<(u64, Term)>,
+    bytes: u64,
+    /// Its closed segments.
+    closed: usize,
+}
 
 pub struct HousekeepingActor {
     env: ActorEnv<Self>,
     partitions: ListPartitions,
     every: Duration,
-    round: u32,
-    /// The flushes and term of each partition at its last reminder. A partition where
-    /// both are the same has nothing to do, so a thousand idle partitions cost nothing.
-    flushed: BTreeMap<ActorPath, (u64, Term)>,
+    round: u64,
+    /// A partition with the same flushes and term has nothing to do, so a thousand idle partitions cost nothing.
+    reminded: BTreeMap<ActorPath, Reminded>,
     /// Readers that were logged as stuck, by partition and number.
     reported: BTreeSet<(ActorPath, u64)>,
 }
@@ -57,35 +73,55 @@ impl fmt::Debug for HousekeepingActor {
 
 impl HousekeepingActor {
     pub fn new(env: ActorEnv<Self>, partitions: ListPartitions, every: Duration) -> Self {
-        let (flushed, reported) = (BTreeMap::new(), BTreeSet::new());
-        Self { env, partitions, every, round: 0, flushed, reported }
+        let (reminded, reported) = (BTreeMap::new(), BTreeSet::new());
+        Self { env, partitions, every, round: 0, reminded, reported }
     }
 
     fn remind(&mut self, partitions: &[WatchedPartition]) {
-        self.round = (self.round + 1) % AGE_ROUNDS;
-        let mut flushed = BTreeMap::new();
+        self.round += 1;
+        let known = std::mem::take(&mut self.reminded);
+        let mut changed = Vec::new();
         for (round, partition) in (self.round..).zip(partitions) {
             let WatchedPartition { log, handle, has_age_limit } = partition;
-            let now = (handle.published().flushes(), handle.published().term());
-            let cold = handle.published().cold();
-            let has_records = || {
-                handle.published().view().is_some_and(|view| !view.is_empty())
-                    || cold.view().is_some()
+            let published = handle.published();
+            let (view, cold) = (published.view(), published.cold());
+            let now = Reminded {
+                round: self.round,
+                flushes: Some((published.flushes(), published.term())),
+                bytes: view.as_ref().map_or(0, |view| view.size_bytes()),
+                closed: view.as_ref().map_or(0, |view| view.segments().saturating_sub(1)),
             };
+            let before = known.get(log.path()).copied().unwrap_or_default();
+            self.reminded.insert(log.path().clone(), before);
+            let has_records =
+                view.as_ref().is_some_and(|it| !it.is_empty()) || cold.view().is_some();
             let is_turn = *has_age_limit && round.is_multiple_of(AGE_ROUNDS);
-            let is_due = (is_turn || cold.wants_reminder()) && has_records();
-            let before = self.flushed.get(log.path());
-            let is_new =
-                before != Some(&now) || handle.published().transactions().needs_housekeeping();
-            if (is_new || is_due)
-                && let Err(refused) = log.tell(RunRetention)
-            {
-                debug!(self.env.logger(), "housekeeping skipped a log"; "refused" => %refused);
-                continue;
+            let is_due = (is_turn || cold.wants_reminder()) && has_records
+                || published.transactions().needs_housekeeping();
+            let is_changed = before.flushes != now.flushes;
+            let unneeded = published.needed_from().max(published.deleted_before());
+            let has_work = now.closed != before.closed
+                || now.bytes >= before.bytes + GROWN_BYTES
+                || view.is_some_and(|view| unneeded > view.start());
+            if is_due || is_changed && has_work {
+                self.tell(log, now);
+            } else if is_changed {
+                changed.push((before.round, log, now));
             }
-            flushed.insert(log.path().clone(), now);
         }
-        self.flushed = flushed;
+        changed.sort_by_key(|(last_round, ..)| *last_round);
+        for (_, log, now) in changed.into_iter().take(TURNS_MAX) {
+            self.tell(log, now);
+        }
+    }
+
+    fn tell(&mut self, log: &ActorRef<LogActor>, now: Reminded) {
+        match log.tell(RunRetention) {
+            Ok(()) => _ = self.reminded.insert(log.path().clone(), now),
+            Err(refused) => {
+                debug!(self.env.logger(), "housekeeping skipped a log"; "refused" => %refused);
+            }
+        }
     }
 
     fn watch_readers(&mut self, partitions: &[WatchedPartition]) {

@@ -1,5 +1,5 @@
 //! The actors: one file or folder each, with its messages, handlers and restart policy. They are thin
-//! on purpose: pure cores such as `raft` make the decisions, and flush threads do the work that blocks.
+//! on purpose: pure cores such as `raft` make the decisions, and a pool of threads does the work that blocks.
 //!
 //! A partition has a `log` actor and a [`raft`] actor, and the state that both publish
 //! ([`published`]). Front ends use it by its handle ([`handle`]), through the traits of [`crate::api`].
@@ -28,6 +28,7 @@ pub mod gather;
 pub mod groups;
 pub mod handle;
 pub(crate) mod housekeeping;
+pub(crate) mod journal;
 pub mod log;
 pub(crate) mod membership;
 pub mod observer;
@@ -38,6 +39,8 @@ pub mod raft;
 pub mod replicator;
 pub mod service_failures;
 pub mod settled;
+#[doc(hidden)]
+pub mod tier;
 
 // Programs written for 0.1.0 use these paths.
 pub use crate::api::{

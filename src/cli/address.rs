@@ -196,6 +196,11 @@ impl ClusterAddress {
         Ok(cluster)
     }
 
+    /// The given addresses, and how to connect to any node.
+    pub fn nodes(&self) -> Result<(Vec<String>, duramen::wire::client::ClientOptions), Failure> {
+        Ok((addresses(&self.addr), self.secure.options()?))
+    }
+
     /// Connects to one node of the cluster, with the same credentials.
     pub async fn connect_to(&self, address: &str) -> Result<Client, Failure> {
         Ok(Client::connect(address, self.secure.options()?).await?)

@@ -11,6 +11,7 @@ use super::entry::{Appended, Entry, EntryPayload, Placed, Recovered, Synced, Wri
 use super::error::{LogError, is_full};
 use super::frame::{self, Encoder};
 use super::index::IndexEntry;
+use super::journal::Member;
 use super::options::LogOptions;
 use super::recovery;
 use super::segment::{Extent, Segment};
@@ -68,6 +69,8 @@ pub struct Log {
     pub(super) space: Space,
     pub(super) spare: Option<Spare>,
     pub(super) encoder: Encoder,
+    /// Set if it has joined a journal.
+    pub(super) member: Option<Member>,
     poison: Option<String>,
 }
 
@@ -124,6 +127,7 @@ impl Log {
             space: Space::default(),
             spare: None,
             encoder: Encoder::new(ready.identity),
+            member: None,
             poison: None,
         };
         Ok((log, recovered))
@@ -204,7 +208,7 @@ impl Log {
         }
     }
 
-    /// Makes durable what was written: one `fdatasync`. Blocks. The only way to a [`Synced`].
+    /// Makes durable what was written: one `fdatasync`. Blocks. Without a journal the only way to a [`Synced`].
     ///
     /// # Errors
     /// [`LogError::SyncFailed`]: the log is poisoned; the sync is not tried again.
@@ -213,6 +217,7 @@ impl Log {
         if self.durable != self.active.mark() {
             self.sync_active().map_err(|error| self.poison(error))?;
         }
+        self.member.iter_mut().for_each(Member::segment_synced);
         Ok(Synced::new(self.durable.index, self.durable.next))
     }
 
@@ -424,7 +429,8 @@ impl Log {
     /// How many zeros to write after a write that ends at `end`.
     fn zeros_for(&self, end: u64, bytes: u64) -> u64 {
         let small = bytes < self.options.zero_ahead_below_bytes;
-        if !small || end <= self.active.zeroed_bytes {
+        // Zeros make a sync of the segment quick. A log that uses the journal seldom syncs.
+        if !small || self.needs_journal() || end <= self.active.zeroed_bytes {
             return 0;
         }
         let step = self.active.zero_step_bytes.min(self.options.zero_ahead_bytes);
@@ -439,6 +445,7 @@ impl Log {
         let segment = &self.active.segment;
         segment.store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
         self.durable = mark;
+        self.member.iter_mut().for_each(Member::segment_synced);
         Ok(())
     }
 

@@ -20,6 +20,14 @@ pub(crate) enum InjectedBug {
     DropBeforeCheckpoint,
     /// A write that fails on a full disk leaves its partial data in the file.
     LeaveHalfAWrite,
+    /// A round of the journal is written, but not synced.
+    JournalNotSynced,
+    /// A log uses the journal although earlier entries are neither synced nor in it.
+    JournalAfterGap,
+    /// The journal reuses files whose logs have not synced.
+    ReuseNeededFiles,
+    /// A truncation or reset leaves the log's copies in the journal valid.
+    CutsNotCounted,
 }
 
 #[cfg(test)]

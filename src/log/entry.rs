@@ -73,9 +73,8 @@ pub struct Appended {
     pub bytes: u64,
 }
 
-/// Proof that everything up to an index is on stable storage. Only a successful
-/// [`super::Log::sync`] makes one, and it cannot be copied: the only way to an `fsync`
-/// acknowledgement.
+/// Proof that everything up to an index is on stable storage. Only a successful [`super::Log::sync`] makes one, or
+/// in a node a synced round of its journal. It cannot be copied: the only way to an `fsync` acknowledgement.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a sync that is not reported acknowledges nothing"]
 pub struct Synced {

@@ -26,6 +26,7 @@ impl Log {
     /// - [`LogError::DiskFull`]: nothing was dropped. Other errors poison the log.
     pub fn reset(&mut self, start: ResetTo) -> Result<(), LogError> {
         self.check_alive()?;
+        self.count_cut()?;
         let ResetTo { index, term, offset } = start;
         let since = self.clock.wall();
         let checkpoint = Checkpoint {

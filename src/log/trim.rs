@@ -36,6 +36,7 @@ impl Log {
         if index.next() < first {
             return Err(LogError::IndexOutOfRange { index, first, last });
         }
+        self.count_cut()?;
         let outcome = self.cut_after(index);
         self.poison_unless_full(outcome)?;
         self.last_term = match index.next() == first {
@@ -81,6 +82,11 @@ impl Log {
         let outcome = self.drop_front(count);
         let removed = self.poison_unless_full(outcome)?;
         Ok(Removed { unjudged, ..removed })
+    }
+
+    /// Where the log would start after [`Log::retain`]. Blocks.
+    pub(crate) fn expired_end(&self, committed: Offset) -> Offset {
+        self.view.segments.load()[self.count_to_drop(committed).0].base
     }
 
     /// Removes whole segments whose records all lie below `offset`: nobody needs these. If the

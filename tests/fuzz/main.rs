@@ -141,7 +141,7 @@ macro_rules! replays {
 }
 
 replays!(batch frame index recovery store cold catalogue placement peer files input http kafka settings policy
-    model records token scram transactions certificate forwarded);
+    model records token journal scram transactions certificate forwarded);
 
 #[test]
 fn a_target_that_panics_or_takes_too_much_is_found_and_named() {

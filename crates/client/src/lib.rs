@@ -7,6 +7,7 @@
 #![warn(missing_docs)]
 
 mod admin;
+mod backup;
 mod bearer;
 mod calls;
 mod cluster;
@@ -23,6 +24,8 @@ pub mod wire;
 mod tests;
 
 pub use admin::Admin;
+#[doc(hidden)]
+pub use backup::Hold;
 pub use bearer::Bearer;
 pub use cluster::{
     BreakerListener, ClusterChunks, ClusterClient, ClusterOptions, ClusterProducer, Delivered,

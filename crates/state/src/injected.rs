@@ -1,4 +1,4 @@
-//! Negative controls: rules of transactions that the fault tests switch off in a node, to see that their checks notice.
+//! Negative controls: rules that the fault tests switch off in a node, to see that their checks notice.
 //! Only a debug build reads [`VARIABLE`]. In a release build the compiler removes the queries.
 
 use std::sync::LazyLock;
@@ -19,6 +19,12 @@ pub enum InjectedBug {
     IgnoreEpochs,
     /// `OffsetFetch` ignores `require_stable`.
     IgnoreRequireStable,
+    /// The journal writes its rounds, but does not sync them.
+    JournalNotSynced,
+    /// A backup takes its cut while commits go on.
+    CutWithoutPause,
+    /// A backup cuts topics before groups and queues.
+    CutTopicsFirst,
 }
 
 impl InjectedBug {
@@ -30,6 +36,9 @@ impl InjectedBug {
             Self::AcceptLateEnds => "accept-late-ends",
             Self::IgnoreEpochs => "ignore-epochs",
             Self::IgnoreRequireStable => "ignore-require-stable",
+            Self::JournalNotSynced => "journal-not-synced",
+            Self::CutWithoutPause => "cut-without-pause",
+            Self::CutTopicsFirst => "cut-topics-first",
         }
     }
 }

@@ -148,7 +148,7 @@ pub struct PartitionFacts {
     /// As front ends see it.
     pub status: PartitionStatus,
     pub is_full: bool,
-    /// What its flush thread waits for, and since when.
+    /// What the work on its log waits for, and since when.
     pub flush: (Wait, Duration),
     /// What its next entry waits for, and since when.
     pub entry: (Wait, Duration),

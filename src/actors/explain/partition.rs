@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// A flush that takes longer is a slow one.
 pub const SLOW_FLUSH: Duration = Duration::from_millis(100);
-/// The jobs of a flush thread that take as long as the disk needs, and what users call them.
+/// The jobs of a log that take as long as the disk needs, and what users call them.
 const DISK_JOBS: [(&str, &str); 3] =
     [("Write", "a write"), ("Sync", "a flush"), ("Tend", "housekeeping (retention, a checkpoint)")];
 /// A client that accepts nothing for longer is reported.

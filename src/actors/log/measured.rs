@@ -7,28 +7,28 @@ use crate::model::with_causes;
 use crate::observe::TraceContext;
 use std::time::Duration;
 
-pub(super) struct Measured<'a> {
-    plan: &'a LogPlan,
-    since: Duration,
+pub(super) struct Measured {
+    pub since: Duration,
+    records: u64,
+    bytes: u64,
+    traces: Vec<TraceContext>,
 }
 
-impl<'a> Measured<'a> {
-    pub fn begin(plan: &'a LogPlan) -> Self {
-        Self { plan, since: plan.clock.monotonic() }
+impl Measured {
+    pub fn begin(plan: &LogPlan, entries: &[Entry], traces: Vec<TraceContext>) -> Self {
+        let records = entries.iter().map(|entry| entry.payload.records()).sum();
+        Self { since: plan.clock.monotonic(), records, bytes: super::bytes_of(entries), traces }
+    }
+
+    pub fn has_records(&self) -> bool {
+        self.records > 0
     }
 
     /// Ends the measurement after the write and its sync, if there is one. Writes
     /// without records (a vote, the first entry of a term) do not count as flushes.
-    pub fn end(
-        self,
-        entries: &[Entry],
-        traces: &[TraceContext],
-        outcome: &Result<AppendResult, LogError>,
-    ) {
-        let (plan, since, now) = (self.plan, self.since, self.plan.clock.monotonic());
-        let metrics = &plan.metrics;
-        let records = entries.iter().map(|entry| entry.payload.records()).sum();
-        let bytes = super::bytes_of(entries);
+    pub fn end(self, plan: &LogPlan, outcome: &Result<AppendResult, LogError>) {
+        let Self { since, records, bytes, traces } = self;
+        let (metrics, now) = (&plan.metrics, plan.clock.monotonic());
         match outcome {
             Ok(_) if records == 0 => {}
             Ok(_) => {
@@ -47,7 +47,7 @@ impl<'a> Measured<'a> {
             ];
             let error = outcome.as_ref().err().map(|error| with_causes(error).into());
             let tracer = &plan.instruments.tracer;
-            let place = tracer.below(*append);
+            let place = tracer.below(append);
             tracer.internal("flush", place, append.span_id, (since, now), attributes, error);
         }
     }

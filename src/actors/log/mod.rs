@@ -1,23 +1,29 @@
-//! The log actor. All changes of a partition's log go through it. It hands each message to
-//! its flush thread, which owns the log, does everything that blocks, and reports to the
-//! raft actor what it has written. The actor itself decides only who must act on an error.
+//! The log actor. All changes of a partition's log go through it. It queues each message as a job for the node's
+//! pool of threads, which does everything that blocks, and reports to the raft actor what is written. The actor
+//! itself decides only who must act on an error.
 
+mod append;
 mod cold;
-mod flush;
+mod idle;
 mod jobs;
 mod measured;
+mod open_log;
 mod opening;
 mod plan;
 mod pool;
+mod queue;
 mod retention;
+mod rounds;
 mod saved;
+mod timers;
 mod transactions;
 mod worker;
 
-pub(crate) use cold::{ColdPeers, ColdPlan, ColdSource, ColdState, Compactor};
+pub(crate) use cold::{ColdPeers, ColdPlan, ColdSource, ColdState, Compactor, RecordsHold};
 pub use jobs::{Report, RetentionDone};
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
+pub(crate) use rounds::JournalHost;
 
 // `node::controller` was released with these names.
 #[doc(hidden)]
@@ -33,7 +39,8 @@ use crate::raft::HardState;
 use crate::supervision::{ActorEnv, Backoff, ChildSpec, InstanceAddr, Restart, mail, receives};
 use actix::prelude::*;
 use arc_swap::ArcSwapOption;
-use jobs::{Job, Jobs};
+use jobs::Job;
+use queue::Jobs;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,7 +73,7 @@ pub struct Attach {
     pub to: InstanceAddr<RaftActor>,
 }
 
-/// The attached raft actor. The flush thread reports to it directly.
+/// The attached raft actor. The open log reports to it directly.
 pub(super) type ToRaft = Arc<ArcSwapOption<InstanceAddr<RaftActor>>>;
 
 /// Makes a hard state and entries durable, in this order. Answered by [`super::raft::Persisted`].
@@ -101,8 +108,7 @@ pub struct Install {
 #[rtype(result = "()")]
 pub(crate) struct CopyCold(pub Arc<ColdSource>);
 
-/// Asks for [`super::raft::WaitOver`] after a short time. An idle flush thread
-/// serves as the timer, because no other timer here is finer than a millisecond.
+/// Asks for [`super::raft::WaitOver`] after a short time. The runtime has no timer finer than a millisecond.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct WaitAwhile {
@@ -116,6 +122,11 @@ pub struct AwaitSpace {
     /// The bytes that the refused append needed.
     pub needed_bytes: u64,
 }
+
+/// From the journal actor: sync the segment, so that the journal can reuse a file.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct SyncSegment;
 
 /// Housekeeping: apply retention, write a checkpoint.
 #[derive(Message)]
@@ -194,7 +205,7 @@ impl LogActor {
     }
 
     fn send(&self, job: Job) {
-        // There is no flush thread only after a failure, and then this actor is about to end.
+        // There is no queue only after a failure, and then this actor is about to end.
         if let Some(jobs) = &self.jobs {
             jobs.send(job);
         }
@@ -221,8 +232,8 @@ impl Actor for LogActor {
     type Context = Context<Self>;
 }
 
-receives!(LogActor: Attach, Append, WaitAwhile, AwaitSpace, RunRetention, SaveAndRetain, CopyCold, Report);
-mail!(Attach, WaitAwhile, AwaitSpace);
+receives!(LogActor: SyncSegment, Attach, Append, WaitAwhile, AwaitSpace, RunRetention, SaveAndRetain, CopyCold, Report);
+mail!(SyncSegment, Attach, WaitAwhile, AwaitSpace);
 mail_named!("CopyCold", CopyCold);
 mail_named!("Tend", RunRetention);
 mail_named!("TendWith", SaveAndRetain { producers });
@@ -285,6 +296,16 @@ impl Handler<AwaitSpace> for LogActor {
 
     fn handle(&mut self, message: AwaitSpace, _: &mut Self::Context) {
         self.send(Job::AwaitSpace { needed_bytes: message.needed_bytes });
+    }
+}
+
+impl Handler<SyncSegment> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, _: SyncSegment, _: &mut Self::Context) {
+        if let Some(jobs) = &self.jobs {
+            jobs.send_once(Job::Sync);
+        }
     }
 }
 

@@ -1,10 +1,10 @@
 //! Opens a log for one generation of its actor, as soon as the process may open the files.
 
 use super::LogActor;
-use super::flush::FlushThread;
-use super::jobs::{self, Jobs, Queue};
+use super::open_log::OpenLog;
 use super::plan::{Counted, LogPlan};
-use super::pool::IoTask;
+use super::pool::{IoTask, Turn};
+use super::queue::{self, Jobs, Queue};
 use super::worker::{Reports, Worker};
 use crate::actors::published::Phase;
 use crate::guards::OpenFiles;
@@ -22,7 +22,7 @@ pub(super) fn start(plan: Arc<LogPlan>, env: &ActorEnv<LogActor>, reports: Repor
     let waits = plan.published.flush_wait();
     recorder.waits_by(waits);
     waits.set(Wait::Recovery, &*plan.clock);
-    let (sender, jobs) = jobs::channel(&recorder, &plan);
+    let (sender, jobs) = queue::channel(&recorder, &plan);
     let (io_pool, at_work) = (Arc::clone(&plan.io_pool), plan.thread());
     let worker = Worker { plan, env: env.clone(), reports, recorder };
     let opening = Opening { at_work, worker, jobs, pass: None };
@@ -48,9 +48,9 @@ impl Opening {
         self.worker.plan.is_urgent
     }
 
-    /// Opens the log, does its brief jobs and parks it. Returns `self`
+    /// Opens the log, does its jobs and parks it. Returns `self`
     /// for another attempt if the process has too many files open.
-    pub fn run(self, files: &OpenFiles) -> Option<Self> {
+    pub fn run(self, files: &OpenFiles, turn: &mut Turn<'_>) -> Option<Self> {
         let Self { at_work, worker, jobs, mut pass } = self;
         if jobs.is_over() {
             return None;
@@ -58,10 +58,10 @@ impl Opening {
         let admitted = files.admit_log(worker.plan.clock.monotonic());
         let mut is_short = admitted.is_none();
         if !is_short {
-            worker.run(|| match FlushThread::begin(worker.clone(), &mut pass) {
+            worker.run(|| match OpenLog::begin(worker.clone(), &mut pass) {
                 Ok(log) => {
                     drop(admitted);
-                    Box::new(log).run_brief(Arc::clone(&jobs))
+                    Box::new(log).run(&jobs, turn)
                 }
                 Err(stop) if stop.is_out_of_files => {
                     is_short = true;

@@ -5,6 +5,7 @@ use super::pool::IoPool;
 use crate::actors::published::Published;
 use crate::log::LogOptions;
 use crate::log::disk::Disk;
+use crate::log::journal::LogKey;
 use crate::model::{Clock, Durability, ReplicaId};
 use crate::observe::metrics::LogMetrics;
 use crate::observe::{Instruments, Recorder};
@@ -36,7 +37,7 @@ pub struct LogPlan {
     /// Metrics and traces of the node.
     pub instruments: Instruments,
     pub metrics: Arc<LogMetrics>,
-    /// The shared threads, which open the log and do its brief jobs.
+    /// The threads that open the log and do its jobs.
     pub io_pool: Arc<IoPool>,
     /// Whether it is opened before other logs that wait.
     pub is_urgent: bool,
@@ -49,26 +50,29 @@ pub struct LogPlan {
 pub struct SharedLogState {
     /// Keeps threads of earlier generations from writing.
     pub(super) fence: Arc<Fence>,
-    /// Records the jobs of the flush thread.
+    /// Records its jobs.
     recorder: OnceLock<Arc<Recorder>>,
     threads: Arc<AtomicUsize>,
     open: Arc<AtomicUsize>,
+    in_use: Arc<AtomicUsize>,
+    /// Its name in the journal; `None` if it never uses that.
+    pub(super) journal_key: Option<LogKey>,
     /// How it makes cold files.
     pub(super) cold: ColdPlan,
 }
 
 impl SharedLogState {
-    pub(crate) fn new(cold: ColdPlan) -> Self {
-        Self { cold, ..Self::default() }
+    pub(crate) fn new(cold: ColdPlan, journal_key: Option<LogKey>) -> Self {
+        Self { cold, journal_key, ..Self::default() }
     }
 }
 
-/// Counts an open log, or a running thread, until it is dropped.
+/// Counts something, such as an open log, until it is dropped.
 #[derive(Debug)]
 pub(super) struct Counted(Arc<AtomicUsize>);
 
 impl Counted {
-    fn among(count: &Arc<AtomicUsize>) -> Self {
+    pub fn among(count: &Arc<AtomicUsize>) -> Self {
         count.fetch_add(1, Ordering::AcqRel);
         Self(Arc::clone(count))
     }
@@ -81,13 +85,12 @@ impl Drop for Counted {
 }
 
 impl LogPlan {
-    /// The recorder of the flush thread's jobs, which lies below that of the actor.
+    /// The recorder of the log's jobs, which lies below that of the actor.
     pub(super) fn flush_recorder(&self, above: &Recorder) -> Arc<Recorder> {
         Arc::clone(self.shared.recorder.get_or_init(|| above.below("flush")))
     }
 
-    /// Counts a flush thread as running until the returned value is dropped, which must be the last thing that
-    /// the thread does. No join handle is kept, because a thread that ended and is not joined keeps its stack.
+    /// Counts a thread as working on the log until the returned value is dropped, after all else of the log.
     pub(super) fn thread(&self) -> Counted {
         Counted::among(&self.shared.threads)
     }
@@ -97,16 +100,23 @@ impl LogPlan {
         Counted::among(&self.shared.open)
     }
 
-    /// True when the log is open and no thread works on it.
+    /// Counts the log as recently written until the returned value is dropped.
+    pub(super) fn in_use(&self) -> Counted {
+        Counted::among(&self.shared.in_use)
+    }
+
+    /// True when the log is open, and has nothing to do until its next job.
     pub fn is_at_rest(&self) -> bool {
-        self.has_no_thread() && self.shared.open.load(Ordering::Acquire) > 0
+        let SharedLogState { open, in_use, .. } = &self.shared;
+        let is_idle = in_use.load(Ordering::Acquire) == 0;
+        is_idle && self.has_no_thread() && open.load(Ordering::Acquire) > 0
     }
 
     fn has_no_thread(&self) -> bool {
         self.shared.threads.load(Ordering::Acquire) == 0
     }
 
-    /// True when no flush thread runs and the log is closed.
+    /// True when no thread works on the log and it is closed.
     pub fn is_closed(&self) -> bool {
         // In this order, because a thread that ends may leave the log open.
         self.has_no_thread() && self.shared.open.load(Ordering::Acquire) == 0

@@ -1,7 +1,7 @@
-//! The flush thread's housekeeping: saves the table of producers, removes old records, writes a checkpoint.
+//! An open log's housekeeping: saves the table of producers, removes old records, writes a checkpoint.
 
-use super::flush::FlushThread;
 use super::jobs::{Report, RetentionDone};
+use super::open_log::OpenLog;
 use super::worker::Stop;
 use crate::log::LogError;
 use crate::log::producers::ProducerTable;
@@ -13,7 +13,7 @@ use slog::{info, warn};
 /// open segment would be read again at each start.
 const UNNEEDED_RECORDS_MIN: u64 = 1_000;
 
-impl FlushThread {
+impl OpenLog {
     pub fn run_retention(
         &mut self,
         producers: Option<(RaftIndex, ProducerTable)>,
@@ -26,11 +26,32 @@ impl FlushThread {
             let saved = self.save_producers(upto, &table);
             self.unless_fatal(saved, "the table of producers was not saved")?;
         }
+        let is_held = self.cold.is_held();
+        if is_held {
+            self.cold.wait_for_backup();
+        } else {
+            self.remove_old()?;
+        }
+        if self.log.needs_journal() {
+            // A checkpoint covers only what is synced in the segment.
+            self.log.release_copies()?;
+        }
+        let written = self.log.checkpoint();
+        self.unless_fatal(written, "no checkpoint written")?;
+        if !is_held {
+            self.schedule_pass()?;
+        }
+        let first_index = self.log.first_index();
+        self.worker.reports.log.complete(Report::RetentionDone(RetentionDone { first_index }));
+        Ok(())
+    }
+
+    fn remove_old(&mut self) -> Result<(), LogError> {
         let published = &self.plan.published;
         let committed = published.removable();
         let (needed_from, deleted) = (published.needed_from(), published.deleted_before());
         self.forget_stale_copies()?;
-        self.trim_cold(deleted.min(committed))?;
+        self.trim_cold(deleted.max(needed_from).min(committed))?;
         if deleted > self.log.view().start() {
             let released = self.log.release(deleted.min(committed));
             self.unless_fatal(released, "deleted records stay on disk")?;
@@ -42,10 +63,12 @@ impl FlushThread {
         }
         let retained = match needed_from.min(committed) {
             _ if !self.cold.allows_retention() => self.release_to_cold(committed),
-            Offset(0) => self.log.retain(committed),
+            Offset(0) => self.retain_segments(committed),
             needed_from => self.log.release(needed_from),
         };
         let removed = self.unless_fatal(retained, "retention removed nothing")?;
+        // The log may start later now.
+        self.plan.published.readers().changed();
         // Segments that cold files cover are not lost to readers.
         let removed = removed.filter(|_| self.cold.store.view().is_empty());
         if let Some(unjudged) = removed.map(|removed| removed.unjudged).filter(|count| *count > 0) {
@@ -58,11 +81,6 @@ impl FlushThread {
             info!(self.plan.logger, "retention removed segments"; "segments" => removed.segments,
                 "bytes" => removed.bytes, "log_start" => self.log.view().start().0);
         }
-        let written = self.log.checkpoint();
-        self.unless_fatal(written, "no checkpoint written")?;
-        self.schedule_pass()?;
-        let first_index = self.log.first_index();
-        self.worker.reports.log.complete(Report::RetentionDone(RetentionDone { first_index }));
         Ok(())
     }
 

@@ -1,12 +1,12 @@
-//! What the flush thread does differently for a partition with transactions.
+//! What an open log does differently for a partition with transactions.
 
-use super::flush::FlushThread;
+use super::open_log::OpenLog;
 use crate::actors::published::Phase;
 use crate::log::producers::{self, ProducerTable};
 use crate::log::{Appended, Entry, EntryPayload, LogError};
 use crate::model::{Durability, Offset, RaftIndex};
 
-impl FlushThread {
+impl OpenLog {
     /// Appends entries. On a full disk, markers go into the reserve: an open transaction holds retention back.
     pub fn append_entries(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
         let appended = self.log.append(entries);

@@ -210,7 +210,8 @@ impl RaftActor {
         if self.proposals.begins_numbered() && !self.sequences.is_complete() {
             return Ok(()); // until an entry of its own term is committed
         }
-        match self.proposals.decide(self.waited) {
+        // Waiting saves no sync where the journal serves many partitions with one.
+        match self.proposals.decide(self.waited || self.plan.published.shares_syncs()) {
             Verdict::Wait => {
                 if !self.wait_asked {
                     self.wait_asked = true;
@@ -218,7 +219,7 @@ impl RaftActor {
                 }
                 return Ok(());
             }
-            // The flush thread forgets a wait that an append overtakes.
+            // The log forgets a wait that an append overtakes.
             Verdict::Go => (self.wait_asked, self.waited) = (false, false),
         }
         self.wake();

@@ -20,6 +20,7 @@ static PAGES: &[(&str, &str)] = pages![
     "agents-and-models",
     "alerts",
     "aws",
+    "backup",
     "clients",
     "command-line",
     "compaction",
@@ -47,6 +48,7 @@ static PAGES: &[(&str, &str)] = pages![
     "security",
     "settings",
     "testing",
+    "tiering",
     "transactions",
 ];
 

@@ -1,6 +1,7 @@
 //! `duramen segment`: prints and checks the files of a log, without a node. Read-only.
 
 mod cold;
+mod journal;
 mod verify;
 
 use super::consume::format::Format;
@@ -45,7 +46,7 @@ enum SegmentCommand {
         #[arg(long)]
         records: bool,
     },
-    /// Check all checksums of a log, or of all logs of a data directory, and that their files match.
+    /// Check all checksums of a log, or of all logs and the journal of a data directory, and that their files match.
     /// While a node writes to a log, its end can look incomplete.
     Verify {
         /// A store file, a cold file, the directory of a log, or a data directory.

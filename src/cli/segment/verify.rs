@@ -24,7 +24,7 @@ pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
     // Like a node, this has all segments of a log open at once.
     raise_open_files(&slog::Logger::root(slog::Discard, slog::o!()));
     if OF_DATA_DIR.iter().any(|name| path.join(name).exists()) {
-        return all_logs(path, as_json);
+        return all_logs(path, as_json).and(super::journal::verify(path, as_json));
     }
     let reports = match cold::is_file(path) {
         true => cold::files(path).map(|_| Vec::new()),

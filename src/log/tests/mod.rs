@@ -13,6 +13,7 @@ mod damage;
 mod faults;
 mod format;
 mod harness;
+mod journal;
 mod model;
 mod reset;
 mod short_writes;

@@ -416,7 +416,7 @@ impl Partitions {
             vec![("the registry of partitions", Arc::downgrade(&self.0) as _)];
         for (_, _, local) in self.0.registry.all() {
             let Some(started) = local.started() else { continue };
-            // Held by the flush threads as well.
+            // Held by a thread that works on the log as well.
             let plan = Arc::downgrade(&started.plan);
             traces.push(("the log's plan, or a flush thread", plan as _));
             let published = Arc::downgrade(started.handle.published());

@@ -202,7 +202,7 @@ impl Registry {
         self.all().iter().map(|(_, _, local)| local.state().0).collect()
     }
 
-    /// True when all logs are closed and no flush thread is left.
+    /// True when all logs are closed and no thread works on one.
     pub fn are_closed(&self) -> bool {
         let all = self.all();
         all.iter().all(|(_, _, local)| local.started().is_none_or(|one| one.plan.is_closed()))

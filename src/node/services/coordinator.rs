@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// Names for the internal topic. Users may own the first one, which Kafka's tools know.
 const NAMES: [&str; 2] = ["__consumer_offsets", "__duramen_groups"];
 /// Marks the internal topic as the one of consumer groups.
-const SERVICE: &str = "groups";
+pub(in crate::node) const SERVICE: &str = "groups";
 /// Partitions of the internal topic. They decide which group belongs where, so their number never changes.
 const PARTITIONS: u32 = 8;
 /// Replicas of each, as far as there are nodes.

@@ -21,6 +21,7 @@ impl Node {
     /// Those of [`Node::start`].
     pub fn rehearse(settings: &Settings, logger: &Logger) -> Result<Vec<String>, NodeError> {
         log_options(&settings.log).validate()?;
+        super::services::open_store(settings)?;
         let cluster = inspect(&settings.data_dir)?;
         if settings.dns.addr.is_some() {
             dns::records(&settings.dns)?;

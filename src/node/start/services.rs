@@ -1,26 +1,61 @@
 //! Starts the replicated services. A new service is a function here.
 
 use super::Base;
-use crate::api::coordinator::TransactionsApi;
+use crate::api::control::ControlApi;
 use crate::api::directory::DirectoryApi;
 use crate::api::ends::EndsApi;
 use crate::api::queue::QueueApi;
-use crate::frontends::grpc::GroupParts;
+use crate::frontends::grpc::{Backups, GroupParts};
 use crate::frontends::links::NodeLinks;
 use crate::frontends::transaction_calls::CALL_MAX;
+use crate::log::LogError;
+use crate::model::with_causes;
 use crate::node::access::Access;
+use crate::node::backup::NodeBackups;
 use crate::node::metrics::NodeMetrics;
+use crate::node::partitions::Registry;
 use crate::node::partitions::partition::PartitionContext;
+use crate::node::partitions::tiering::Tiering;
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::services::coordinator::NodeGroups;
 use crate::node::services::directory::NodeDirectory;
 use crate::node::services::headroom::Headroom;
 use crate::node::services::queues::NodeQueues;
 use crate::node::services::transactions::NodeTransactions;
+use crate::ops::settings::Settings;
 use crate::services::groups::Options;
+use duramen_store::Store;
 use std::sync::Arc;
 
+/// The store of `store.url`. Makes no request.
+pub(super) fn open_store(settings: &Settings) -> Result<Option<Store>, LogError> {
+    let invalid =
+        |error| LogError::InvalidOption { field: "store.url", reason: with_causes(&error) };
+    settings.store().map_err(invalid)
+}
+
 impl Base {
+    /// Starts the task that moves old records to the store, if there is one.
+    pub(super) fn spawn_tiering(
+        &self,
+        store: Option<Store>,
+        partitions: &Registry,
+        control: &Arc<dyn ControlApi>,
+    ) {
+        let PartitionContext { objects, compactor, .. } = &self.partition_context;
+        let Some((store, cache)) = store.zip(objects.clone()) else { return };
+        let tiering = Tiering {
+            store,
+            cache,
+            partitions: partitions.clone(),
+            control: Arc::clone(control),
+            compactor: Arc::clone(compactor),
+            clock: Arc::clone(&self.clock),
+            logger: self.named("node/tiering"),
+        };
+        tiering.spawn(&self.root);
+    }
+
     /// The work queue; a mirror has none.
     pub(super) fn queue(
         &self,
@@ -72,7 +107,7 @@ impl Base {
         groups: &GroupParts,
         access: &Access,
         metrics: &NodeMetrics,
-    ) -> Arc<dyn TransactionsApi> {
+    ) -> NodeTransactions {
         let PartitionContext { tls, shard, .. } = &self.partition_context;
         let proof = access.authenticator.proof().clone();
         let transactions = NodeTransactions::new(
@@ -86,7 +121,20 @@ impl Base {
         if topics.read_only.is_none() {
             transactions.spawn(&self.root, shard.clone());
         }
-        Arc::new(transactions)
+        transactions
+    }
+
+    /// The node's part in backups; a mirror has none.
+    pub(super) fn backups(
+        &self,
+        topics: &NodeTopics,
+        transactions: &NodeTransactions,
+        metrics: &NodeMetrics,
+    ) -> Option<Backups> {
+        let (context, last) = (&self.partition_context, Arc::clone(&metrics.backup));
+        let logger = self.named("node/backups");
+        let node = NodeBackups::new(context, topics.clone(), transactions.clone(), last, logger);
+        topics.read_only.is_none().then(|| Backups { api: Arc::new(node), drain: None })
     }
 
     /// The services of users; a mirror has none.

@@ -6,6 +6,7 @@
 //! is written and read again, the same bytes must always give the same result, and memory
 //! must stay within the target's limit. A target panics if one of these does not hold.
 
+pub(crate) mod backup;
 mod batch;
 mod catalogue;
 mod certificate;
@@ -16,6 +17,7 @@ mod forwarded;
 mod frame;
 mod http;
 mod input;
+mod journal;
 mod kafka;
 mod log;
 mod peer;
@@ -111,6 +113,13 @@ pub const TARGETS: &[Target] = &[
         memory_per_byte: 512,
     },
     Target {
+        name: "backup",
+        run: backup::run,
+        seeds: backup::seeds,
+        memory_bytes: 64 * KIB,
+        memory_per_byte: 512,
+    },
+    Target {
         name: "placement",
         run: catalogue::placement,
         seeds: catalogue::placement_seeds,
@@ -183,6 +192,13 @@ pub const TARGETS: &[Target] = &[
         seeds: records::seeds,
         memory_bytes: MIB,
         memory_per_byte: 4 * KIB,
+    },
+    Target {
+        name: "journal",
+        run: journal::run,
+        seeds: journal::seeds,
+        memory_bytes: 4 * MIB,
+        memory_per_byte: 64,
     },
     Target {
         name: "token",

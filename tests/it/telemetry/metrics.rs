@@ -135,6 +135,7 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
             "directory",
             "housekeeping",
             "journal",
+            "rounds",
             "planter",
             "check",
             "access",

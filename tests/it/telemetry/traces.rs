@@ -147,6 +147,7 @@ fn the_caller_decides_whether_a_call_is_traced() {
             && !family.labels.contains(&"plugin")
             && !family.labels.contains(&"namespace")
             && !family.name.starts_with("duramen_compaction_")
+            && !family.name.starts_with("duramen_tiering_")
             && !family.name.starts_with("duramen_mirror_")
             && !family.name.starts_with("duramen_tls_certificate_")
     });

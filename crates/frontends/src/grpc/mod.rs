@@ -31,7 +31,7 @@ use std::pin::Pin;
 use tokio_stream::Stream;
 use tonic::{Response, Status};
 
-pub use admin::AdminService;
+pub use admin::{AdminService, Backups};
 pub(super) use dispatch::Client;
 pub use groups::GroupParts;
 pub use methods::PROTOCOL;

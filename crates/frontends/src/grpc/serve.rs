@@ -281,7 +281,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
                 .max_decoding_message_size(limits.message_bytes_max)
         });
         Dispatch::new(log_v1, duramen, calls, authenticator, limits.port_limits())
-            .with(self.admin.clone().map(AdminServer::new))
+            .with(self.admin.clone().map(|admin| AdminServer::new(admin.draining(drain))))
             .with(groups.map(GroupsServer::new))
             .with(queue)
             .with(observe.map(ObserveServer::new))

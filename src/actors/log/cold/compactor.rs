@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::{fmt, io};
 
@@ -36,6 +36,8 @@ pub(crate) struct Compactor {
     /// Weak, because the cluster's parts hold the replicas, which hold this.
     peers: OnceLock<Weak<dyn ColdPeers>>,
     is_allowed: AtomicBool,
+    /// How many backups hold the records of the node.
+    pub(super) holds: AtomicUsize,
 }
 
 #[derive(Default)]

@@ -3,7 +3,7 @@
 
 use super::ColdPeers;
 use super::session::{Session, Turn};
-use crate::actors::log::flush::FlushThread;
+use crate::actors::log::open_log::OpenLog;
 use crate::api::compaction::CompactionState;
 use crate::log::LogError;
 use crate::log::cold::{ColdFile, ColdList};
@@ -34,7 +34,7 @@ enum Interrupted {
     Failed(LogError),
 }
 
-impl FlushThread {
+impl OpenLog {
     /// Starts to copy these files on `runtime`, unless that is under way or must wait.
     pub(in crate::actors::log) fn copy_cold(&self, source: Arc<ColdSource>, runtime: &Handle) {
         let session = &self.cold;

@@ -1,8 +1,8 @@
-//! The changes of a replica's list of cold files. All are made by the flush thread, inside the fence.
+//! The changes of a replica's list of cold files. All are made by jobs of the log, inside the fence.
 
 use super::SwitchAnswer;
 use super::session::Turn;
-use crate::actors::log::flush::FlushThread;
+use crate::actors::log::open_log::OpenLog;
 use crate::actors::log::worker::Stop;
 use crate::api::compaction::CompactionState;
 use crate::log::cold::{Change, ColdList};
@@ -11,13 +11,13 @@ use crate::model::{Disposition, Offset};
 use crate::observe::Wait;
 use slog::info;
 
-impl FlushThread {
+impl OpenLog {
     /// Lists the file that a pass has written, unless the pass is no longer wanted.
     pub(in crate::actors::log) fn switch_cold(&self, answer: &SwitchAnswer) -> Result<(), Stop> {
         let _fenced = self.pass.enter()?;
         self.waits(Wait::Tend);
         let mut work = self.cold.work.lock();
-        let is_wanted = !work.is_pass_stale && work.source.is_none();
+        let is_wanted = !work.is_pass_stale && work.source.is_none() && !self.cold.is_held();
         let change = work.change.take_if(|_| is_wanted);
         drop(work);
         let start = self.log.view().start();
@@ -47,7 +47,10 @@ impl FlushThread {
         let (options, log_bytes) = (&self.plan.options, self.log.view().size_bytes());
         let (age_max, bytes_max) = (options.retention_age_max, options.retention_bytes_max);
         let now = self.plan.clock.wall();
-        self.remove_cold(self.cold.store.view().retain(age_max, bytes_max, log_bytes, now))
+        let view = self.cold.store.view();
+        self.remove_cold(
+            self.bound_by_store(&view, view.retain(age_max, bytes_max, log_bytes, now)),
+        )
     }
 
     fn remove_cold(&self, change: Option<Change>) -> Result<(), LogError> {

@@ -1,18 +1,21 @@
 //! Cold files in a running node: when a pass runs, who changes the list, and how a follower gets its leader's files.
 //!
-//! The flush thread decides at each housekeeping whether a pass is due ([`schedule`]). The node's [`Compactor`] runs
+//! The open log decides at each housekeeping whether a pass is due ([`schedule`]). The node's [`Compactor`] runs
 //! it ([`pass`]). Passes and copies ([`copy`]) only write files that are not listed. The list changes on the flush
 //! thread alone ([`list`]), so in one order with the log's own changes.
 
 mod compactor;
 mod copy;
+mod hold;
 mod list;
 mod pass;
 mod schedule;
 mod session;
 mod state;
+mod tier;
 
 pub(crate) use compactor::{ColdPeers, Compactor};
+pub(crate) use hold::RecordsHold;
 pub(crate) use copy::ColdSource;
 pub(super) use pass::SwitchAnswer;
 pub(super) use session::Session;

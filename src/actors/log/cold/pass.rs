@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
-/// How often a pass that waits for the flush thread checks whether the log has ended.
+/// How often a pass that waits for its job checks whether the log has ended.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// The pause after a pass that changed nothing.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -81,7 +81,8 @@ impl PassTask {
 
     fn is_wanted(&self) -> bool {
         let work = self.session.work.lock();
-        !self.session.is_over() && !work.is_pass_stale && work.source.is_none()
+        let is_ended = self.session.is_over() || self.session.is_held();
+        !is_ended && !work.is_pass_stale && work.source.is_none()
     }
 
     /// Returns whether the pass has reached its end.
@@ -109,7 +110,7 @@ impl PassTask {
         }
     }
 
-    /// Has the flush thread list a change. Returns whether it did.
+    /// Has the open log list a change. Returns whether it did.
     fn switch(&self, change: Change) -> Result<bool, LogError> {
         let session = &*self.session;
         session.work.lock().change = Some(Box::new(change));

@@ -3,7 +3,7 @@
 use super::pass::PassTask;
 use super::session::Turn;
 use super::state::Request;
-use crate::actors::log::flush::FlushThread;
+use crate::actors::log::open_log::OpenLog;
 use crate::api::compaction::CompactionState as State;
 use crate::log::LogError;
 use crate::log::compact::{Backlog, Verdict, Wait};
@@ -21,7 +21,7 @@ enum Decision {
     Wait(State, String),
 }
 
-impl FlushThread {
+impl OpenLog {
     /// Queues a pass if one is due.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! What the flush thread of one generation of a log shares with the pass or the copy that it has started.
+//! What one generation of an open log shares with the pass or the copy that it has started.
 
 use super::state::{ColdState, with_repair};
 use super::{ColdPlan, ColdSource};
@@ -31,7 +31,7 @@ pub(super) struct Work {
     pub pass: Turn,
     /// The log was reset since the pass was queued.
     pub is_pass_stale: bool,
-    /// What the pass wants the flush thread to list.
+    /// What the pass wants the open log to list.
     pub change: Option<Box<Change>>,
     /// The leader's files that are wanted here. Meanwhile the own list stays as it is: it may name some of them.
     pub source: Option<Arc<ColdSource>>,

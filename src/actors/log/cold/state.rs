@@ -25,7 +25,7 @@ pub(crate) struct ColdState {
     notes: Mutex<Notes>,
 }
 
-/// What the flush thread, passes, copies and the raft actor note for each other, and for the status.
+/// What the open log, passes, copies and the raft actor note for each other, and for the status.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     /// Without what the list says.

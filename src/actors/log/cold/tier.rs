@@ -1,6 +1,6 @@
 //! Local retention of a tiered replica: it removes only what the store is known to have.
 
-use crate::actors::log::flush::FlushThread;
+use crate::actors::log::open_log::OpenLog;
 use crate::actors::log::plan::LogPlan;
 use crate::log::cold::{Change, ColdView};
 use crate::log::tier::{floor, save_floor};
@@ -8,7 +8,7 @@ use crate::log::{LogError, Removed};
 use crate::model::{Offset, with_causes};
 use slog::warn;
 
-impl FlushThread {
+impl OpenLog {
     /// As `Log::retain`.
     pub(in crate::actors::log) fn retain_segments(
         &mut self,

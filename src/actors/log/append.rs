@@ -1,0 +1,195 @@
+//! An append: the vote, the reset and the entries are written in this order, made durable, and reported.
+
+use super::measured::Measured;
+use super::open_log::OpenLog;
+use super::plan::Counted;
+use super::pool::Turn;
+use super::rounds::JOURNAL_BYTES_MAX;
+use super::worker::Stop;
+use super::{Append, Install, bytes_of};
+use crate::actors::explain::SLOW_FLUSH;
+use crate::actors::raft::{AppendResult, Flushed, Persisted, Refusal};
+use crate::log::{Appended, Entry, LogError, Synced, Written, producers, stable};
+use crate::model::{Disposition, Durability, RaftIndex, with_causes};
+use crate::observe::Wait;
+use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use slog::warn;
+use std::time::Duration;
+
+/// How often slow flushes are logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An append that is not reported yet.
+pub(super) struct Unreported {
+    number: u64,
+    measured: Measured,
+    /// Counts it among the appends that could use the journal.
+    counted: Option<Counted>,
+}
+
+/// An append whose entries are written, and wait for a round of the journal.
+pub(super) struct Staged(Unreported, Appended);
+
+impl OpenLog {
+    /// Reports the append, unless it ends in `self.staged`. With `counted` it may use the journal.
+    pub fn append(
+        &mut self,
+        job: Append,
+        counted: Option<Counted>,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Stop> {
+        let Append { number, hard_state, install, entries, traces } = job;
+        let durability = self.durability_of(&entries);
+        let is_small = hard_state.is_none() && install.is_none();
+        let is_small = is_small && bytes_of(&entries) < JOURNAL_BYTES_MAX;
+        let wants_journal =
+            is_small && counted.is_some() && self.plan.io_pool.rounds.is_worthwhile();
+        if !is_small || durability == Durability::Fsync && !wants_journal {
+            turn.may_block();
+        }
+        let pass = self.pass.clone();
+        let _fenced = pass.enter()?;
+        let measured = Measured::begin(&self.plan, &entries, traces);
+        let append = Unreported { number, measured, counted };
+        let appended = match self.write(hard_state.as_ref(), install, &entries) {
+            Ok(Some(appended)) => appended,
+            Ok(None) => {
+                let nothing =
+                    AppendResult { durability: self.plan.durability, entries: Vec::new() };
+                return self.report(append, Ok(nothing));
+            }
+            Err(error) => return self.report(append, Err(error)),
+        };
+        let is_staged = wants_journal && self.log.stage(&entries);
+        self.plan.published.set_shares_syncs(is_staged);
+        if append.measured.has_records() {
+            self.used();
+        }
+        if durability < Durability::Fsync {
+            let receipt = Receipt::weaker(self.log.written(), durability);
+            return self.finish(append, appended, Ok(receipt));
+        }
+        self.waits(Wait::Sync);
+        if is_staged {
+            self.staged = Some(Staged(append, appended));
+            return Ok(());
+        }
+        turn.may_block();
+        let receipt = self.log.sync().map(Receipt::from);
+        self.finish(append, appended, receipt)
+    }
+
+    /// Reports the append that has waited for a round. Blocks only if that round has failed.
+    pub fn finish_staged(&mut self) -> Result<(), Stop> {
+        let Some(Staged(append, appended)) = self.staged.take() else { return Ok(()) };
+        let pass = self.pass.clone();
+        let _fenced = pass.enter()?;
+        let receipt = self.log.sync_staged().map(Receipt::from);
+        self.finish(append, appended, receipt)
+    }
+
+    pub fn staged_bytes(&self) -> u64 {
+        self.staged.as_ref().map_or(0, |Staged(_, appended)| appended.bytes)
+    }
+
+    /// `None` if there are no entries.
+    fn write(
+        &mut self,
+        hard_state: Option<&HardState>,
+        install: Option<Box<Install>>,
+        entries: &[Entry],
+    ) -> Result<Option<Appended>, LogError> {
+        self.waits(Wait::Write);
+        if let Some(state) = hard_state {
+            let path = self.plan.directory.join(HARD_STATE_FILE);
+            let disk = self.plan.disk.as_ref();
+            stable::write(disk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, &state.encode())?;
+        }
+        if let Some(Install { start, producers, cold }) = install.map(|install| *install) {
+            let disk = self.plan.disk.as_ref();
+            producers::save_ahead(disk, &self.plan.directory, start.index, &producers)?;
+            self.reset_with_cold(start, &cold)?;
+            self.publish_installed(&producers, start.offset);
+            self.plan.published.commit(start.offset);
+        }
+        let Some(first) = entries.first() else { return Ok(None) };
+        if first.index <= self.log.last_index() {
+            self.log.truncate_after(RaftIndex(first.index.0 - 1))?;
+        }
+        let appended = self.append_entries(entries)?;
+        self.plan.metrics.appended_bytes.add(appended.bytes);
+        Ok(Some(appended))
+    }
+
+    fn finish(
+        &mut self,
+        append: Unreported,
+        appended: Appended,
+        receipt: Result<Receipt, LogError>,
+    ) -> Result<(), Stop> {
+        let outcome = receipt.map(|Receipt { durability }| {
+            if durability == Durability::Interval {
+                self.dirty_since.get_or_insert_with(|| self.plan.clock.monotonic());
+            }
+            self.plan.published.flushed();
+            self.log_if_slow(append.measured.since, appended.bytes);
+            AppendResult { durability, entries: appended.placed }
+        });
+        self.report(append, outcome)
+    }
+
+    /// Call it inside the fence.
+    fn report(
+        &self,
+        Unreported { number, measured, counted }: Unreported,
+        outcome: Result<AppendResult, LogError>,
+    ) -> Result<(), Stop> {
+        // Before the report, or the log's next append would be taken for that of another log.
+        drop(counted);
+        measured.end(&self.plan, &outcome);
+        let outcome = match outcome {
+            Ok(kept) => Ok(kept),
+            // None of the entries was kept. The raft actor decides how its clients are answered.
+            Err(error) if error.disposition() == Disposition::TellCaller => Err(refusal(&error)),
+            Err(error) => return Err(error.into()),
+        };
+        self.worker.reports.to_raft(Persisted(Flushed { number, outcome }));
+        Ok(())
+    }
+
+    /// Logs a slow flush, once a second at most.
+    pub fn log_if_slow(&mut self, begun: Duration, bytes: u64) {
+        let now = self.plan.clock.monotonic();
+        let took = now.saturating_sub(begun);
+        if took >= SLOW_FLUSH && self.last_slow_logged.take(now, LOG_INTERVAL) {
+            warn!(self.plan.logger, "slow flush"; "elapsed_us" => took.as_micros() as u64,
+                "bytes" => bytes);
+        }
+    }
+}
+
+fn refusal(error: &LogError) -> Refusal {
+    let needed_bytes = match error {
+        LogError::DiskFull { needed_bytes, .. } => Some(*needed_bytes),
+        _ => None,
+    };
+    Refusal { reason: with_causes(error), needed_bytes }
+}
+
+/// The durability that the log has confirmed. An [`AppendResult`] with entries can be made only from this.
+struct Receipt {
+    durability: Durability,
+}
+
+impl From<Synced> for Receipt {
+    fn from(_: Synced) -> Self {
+        Self { durability: Durability::Fsync }
+    }
+}
+
+impl Receipt {
+    fn weaker(_: Written, durability: Durability) -> Self {
+        assert!(durability < Durability::Fsync, "only a synced log can say so");
+        Self { durability }
+    }
+}

@@ -1,0 +1,128 @@
+//! What a log does without a job: late syncs, watching a full disk, preparing blocks, and freeing memory.
+
+use super::jobs;
+use super::open_log::OpenLog;
+use super::worker::Stop;
+use crate::actors::raft::SpaceReturned;
+use crate::model::Disposition;
+use crate::observe::Wait;
+use slog::warn;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a log is idle before it prepares blocks for later appends.
+const PREPARE_AFTER: Duration = Duration::from_millis(200);
+/// How long it stays idle after that before it frees its buffers.
+const REST_AFTER: Duration = Duration::from_secs(2);
+/// How often a full disk is checked for room.
+const SPACE_POLL: Duration = Duration::from_millis(250);
+/// How often a write is tried if the file system does not report its free space.
+const SPACE_TRY: Duration = Duration::from_secs(5);
+/// No blocks are prepared for a smaller log.
+const PREPARE_FROM_BYTES: u64 = 64 << 10;
+/// The most that one step of this preparation writes.
+const PREPARE_BYTES: u64 = 1 << 20;
+
+/// What a log does next if no records come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum IdleStep {
+    Prepare,
+    Rest,
+}
+
+impl OpenLog {
+    /// How long the log may stay parked without a job; `None`: for ever.
+    pub fn idle_for(&self) -> Option<Duration> {
+        let sync_in = self.sync_due_in();
+        match (self.awaiting_space, &self.in_use) {
+            (Some(_), _) => Some(sync_in.unwrap_or(SPACE_POLL).min(SPACE_POLL)),
+            _ if sync_in.is_some() => sync_in,
+            (None, Some((IdleStep::Prepare, _))) => Some(PREPARE_AFTER),
+            (None, Some((IdleStep::Rest, _))) => Some(REST_AFTER),
+            (None, None) => None,
+        }
+    }
+
+    /// Does what is due after [`OpenLog::idle_for`]. Blocks.
+    pub fn idle(&mut self) -> Result<(), Stop> {
+        if let Some((enough, _)) = self.awaiting_space {
+            self.look_for_space(enough);
+        } else if self.dirty_since.is_none() {
+            self.in_use = match self.in_use.take() {
+                Some((IdleStep::Prepare, counted)) => {
+                    let has_more = self.prepare()?;
+                    Some((if has_more { IdleStep::Prepare } else { IdleStep::Rest }, counted))
+                }
+                Some((IdleStep::Rest, _)) | None => None,
+            };
+        }
+        Ok(())
+    }
+
+    /// Notes an append of records.
+    pub fn used(&mut self) {
+        // Prepared blocks make a sync of the segment quick. A log that uses the journal seldom syncs.
+        let step = if self.log.needs_journal() { IdleStep::Rest } else { IdleStep::Prepare };
+        let counted = self.in_use.take().map_or_else(|| self.plan.in_use(), |(_, counted)| counted);
+        self.in_use = Some((step, counted));
+    }
+
+    /// How long until written data must be synced, if the durability is `interval`.
+    pub fn sync_due_in(&self) -> Option<Duration> {
+        let since = self.dirty_since?;
+        Some((since + self.plan.sync_interval).saturating_sub(self.plan.clock.monotonic()))
+    }
+
+    /// Prepares blocks for later appends. True if there is more to prepare.
+    fn prepare(&mut self) -> Result<bool, Stop> {
+        if self.log.view().size_bytes() < PREPARE_FROM_BYTES {
+            return Ok(false); // a node that is hardly used takes hardly any room
+        }
+        let pass = self.pass.clone();
+        let _fenced = pass.enter()?;
+        self.waits(Wait::Prepare);
+        match self.log.zero_ahead(PREPARE_BYTES) {
+            Ok(more) => Ok(more),
+            // The preparation is optional: if the disk has no room for it, it is skipped.
+            Err(error) if error.disposition() == Disposition::TellCaller => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The sync of the durability `interval`.
+    pub fn sync_late(&mut self) -> Result<(), Stop> {
+        let recorder = Arc::clone(&self.worker.recorder);
+        let _handled = jobs::begin_own("Sync", &recorder);
+        let begun = self.plan.clock.monotonic();
+        self.sync_segment()?;
+        let took = self.plan.clock.monotonic().saturating_sub(begun);
+        self.plan.metrics.flushes().duration.observe_for(took);
+        Ok(())
+    }
+
+    /// Syncs entries whose producers were answered long ago: with a weaker durability, or after a round.
+    pub fn sync_segment(&mut self) -> Result<(), Stop> {
+        self.dirty_since = None;
+        let pass = self.pass.clone();
+        let _fenced = pass.enter()?;
+        let begun = self.plan.clock.monotonic();
+        self.waits(Wait::Sync);
+        self.log.release_copies().inspect_err(|_| self.plan.metrics.flush_failures.one())?;
+        self.log_if_slow(begun, 0);
+        Ok(())
+    }
+
+    fn look_for_space(&mut self, enough: u64) {
+        let waited = self.awaiting_space.map(|(_, since)| self.plan.clock.monotonic() - since);
+        match self.plan.disk.free_bytes(&self.plan.directory) {
+            // The file system does not report its free space: only another write can show it.
+            Ok(u64::MAX) if waited.is_some_and(|waited| waited < SPACE_TRY) => {}
+            Ok(free) if free >= enough => {
+                self.awaiting_space = None;
+                self.worker.reports.to_raft(SpaceReturned);
+            }
+            Ok(_) => {}
+            Err(error) => warn!(self.plan.logger, "cannot read the free space"; "error" => %error),
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! An open log, and all that blocks on its disk. Jobs in, reports out.
+//!
+//! One thread of the pool ([`super::IoPool`]) at a time has the log, and does its jobs in order. In between the log is
+//! parked in its queue, or waits for a round of the journal.
+//!
+//! Every change of the disk is made inside the fence, so that a hung thread that was replaced can no longer write.
+
+use super::append::Staged;
+use super::cold::Session;
+use super::idle::IdleStep;
+use super::jobs::{Job, QueuedJob, Report};
+use super::plan::{Counted, LogPlan};
+use super::pool::Turn;
+use super::queue::{Next, Queue};
+use super::rounds::InRound;
+use super::saved::{find_producers, read_hard_state};
+use super::worker::{Stop, Worker};
+use crate::actors::published::Phase;
+use crate::actors::raft::{LogReady, WaitOver};
+use crate::log::{Log, Recovered};
+use crate::model::LogThrottle;
+use crate::observe::Wait;
+use crate::raft::TermRuns;
+use crate::supervision::FencePass;
+use slog::{info, warn};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a new generation waits for the writes of the one before it.
+const FENCE_WAIT: Duration = Duration::from_secs(5);
+/// The least free space beyond the reserve at which appends resume.
+const SPACE_SPARE_BYTES: u64 = 4 << 20;
+
+/// An open log and its state.
+pub(super) struct OpenLog {
+    pub worker: Worker,
+    pub plan: Arc<LogPlan>,
+    pub pass: FencePass,
+    pub log: Log,
+    pub cold: Arc<Session>,
+    /// The append that waits for a round of the journal. No other job begins before it is reported.
+    pub staged: Option<Staged>,
+    /// Since when written data is not synced, if the durability is `interval`.
+    pub dirty_since: Option<Duration>,
+    /// Set while the disk is full: the free bytes that appends need, and since when they are waited for.
+    pub awaiting_space: Option<(u64, Duration)>,
+    /// Set from an append of records until the log has been idle for a while.
+    pub in_use: Option<(IdleStep, Counted)>,
+    /// When a slow flush was last logged.
+    pub last_slow_logged: LogThrottle,
+    _open: Counted,
+}
+
+impl OpenLog {
+    /// Works on a log that was parked. `is_idle`: it was called by its alarm.
+    pub fn resume(mut self: Box<Self>, queue: &Arc<Queue>, is_idle: bool, turn: &mut Turn<'_>) {
+        let _at_work = self.plan.thread(); // dropped after all that the thread has in hand
+        self.worker.clone().run(move || {
+            if self.staged.is_some() {
+                turn.may_block();
+                self.finish_staged()?;
+            } else if is_idle {
+                turn.may_block();
+                self.idle()?;
+            }
+            self.run(queue, turn)
+        });
+    }
+
+    /// Does the queued jobs, until none is left or an append waits for a round.
+    pub fn run(mut self: Box<Self>, queue: &Arc<Queue>, turn: &mut Turn<'_>) -> Result<(), Stop> {
+        while self.staged.is_none() {
+            if self.sync_due_in().is_some_and(|wait| wait.is_zero()) {
+                turn.may_block();
+                self.sync_late()?;
+            }
+            match queue.next() {
+                Next::Job(queued, is_overtaken) => self.take(queued, is_overtaken, turn)?,
+                Next::Nothing => {
+                    self.park(queue);
+                    return Ok(());
+                }
+                Next::Close => {
+                    turn.may_block();
+                    self.close();
+                    return Ok(());
+                }
+            }
+        }
+        let (pool, at_work) = (Arc::clone(&self.plan.io_pool), self.plan.thread());
+        pool.join_round(InRound { log: self, queue: Arc::clone(queue), at_work });
+        Ok(())
+    }
+
+    pub fn park(mut self: Box<Self>, queue: &Arc<Queue>) {
+        if self.staged.is_some() {
+            return queue.park(self, Some(Duration::ZERO));
+        }
+        match self.awaiting_space {
+            // The wait keeps its beginning, even after other work in between.
+            Some((free_bytes, since)) => {
+                self.plan.published.flush_wait().resume(Wait::Space { free_bytes }, since);
+            }
+            None => self.waits(Wait::Work),
+        }
+        let idle = self.idle_for();
+        if idle.is_none() {
+            self.log.rest();
+        }
+        queue.park(self, idle);
+    }
+
+    pub fn begin(worker: Worker, pass: &mut Option<FencePass>) -> Result<Self, Stop> {
+        let plan = Arc::clone(&worker.plan);
+        let waits = plan.published.flush_wait();
+        let pass = match pass {
+            Some(pass) => pass,
+            none => {
+                waits.set(Wait::Fence, &*plan.clock);
+                none.insert(plan.shared.fence.advance(worker.env.generation(), FENCE_WAIT)?)
+            }
+        };
+        waits.set(Wait::Recovery, &*plan.clock);
+        Self::recover(worker, pass.clone())
+    }
+
+    /// Closes a log whose actor is gone. If that fails, the next start recovers it.
+    fn close(self: Box<Self>) {
+        let Self { pass, log, plan, _open, .. } = *self;
+        let close = || -> Result<(), Stop> {
+            let _fenced = pass.enter()?;
+            Ok(log.close()?)
+        };
+        if let Err(Stop { reason, .. }) = close() {
+            warn!(plan.logger, "a log was not closed; it will be recovered"; "reason" => reason);
+        }
+    }
+
+    fn recover(worker: Worker, pass: FencePass) -> Result<Self, Stop> {
+        let plan = Arc::clone(&worker.plan);
+        let open = plan.opened();
+        let fenced = pass.enter()?;
+        plan.published.enter(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
+        let mut progress = |done_bytes, total_bytes| {
+            plan.published.enter(Phase::Recovering { done_bytes, total_bytes });
+        };
+        let (mut log, mut recovered) = Log::open(
+            Arc::clone(&plan.disk),
+            Arc::clone(&plan.clock),
+            &plan.directory,
+            plan.options.clone(),
+            &mut progress,
+        )?;
+        let replayed = match plan.io_pool.journal().zip(plan.shared.journal_key) {
+            Some((journal, key)) => log.join(journal, key, &mut recovered)?,
+            None => 0,
+        };
+        let cold = Session::open(&worker, &pass, log.view().start())?;
+        let hard_state = read_hard_state(&plan)?;
+        let producers = find_producers(&plan, &log.view(), &recovered)?;
+        drop(fenced);
+        info!(plan.logger, "log recovered"; "clean" => recovered.clean,
+            "records" => recovered.next_offset.0, "cut_bytes" => recovered.cut_bytes,
+            "scanned_bytes" => recovered.scanned_bytes, "replayed_entries" => replayed);
+        // Readers see nothing of it until the raft actor has published how much is committed.
+        plan.published.recovered(log.view());
+        let Recovered { terms, last_index, previous_term, next_offset, .. } = recovered;
+        worker.reports.log.complete(Report::Recovered(Box::new(LogReady {
+            hard_state,
+            terms: TermRuns::recovered(terms, last_index).after(previous_term),
+            next_offset,
+            producers,
+            view: log.view(),
+        })));
+        Ok(Self {
+            worker,
+            plan,
+            pass,
+            log,
+            cold,
+            staged: None,
+            dirty_since: None,
+            in_use: None,
+            awaiting_space: None,
+            last_slow_logged: LogThrottle::default(),
+            _open: open,
+        })
+    }
+
+    pub fn waits(&self, wait: Wait) {
+        self.plan.published.flush_wait().set(wait, &*self.plan.clock);
+    }
+
+    /// Does a job. `is_overtaken`: the next one is an append, which makes the answer to a wait superfluous.
+    fn take(
+        &mut self,
+        mut queued: QueuedJob,
+        is_overtaken: bool,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Stop> {
+        if queued.always_blocks() {
+            turn.may_block();
+        }
+        let (recorder, counted) = (Arc::clone(&self.worker.recorder), queued.counted.take());
+        let (job, _handled) = queued.begin(&recorder);
+        match job {
+            Job::Append(append) => self.append(append, counted, turn)?,
+            Job::Wait(_) if is_overtaken => {}
+            Job::Wait(_) => self.worker.reports.to_raft(WaitOver),
+            Job::Sync => self.sync_segment()?,
+            Job::AwaitSpace { needed_bytes } => {
+                // Wait for more room than was refused, or the next append would find the disk full again.
+                let spare = needed_bytes.max(SPACE_SPARE_BYTES);
+                let free_bytes = self.plan.options.reserve_free_bytes + spare;
+                self.awaiting_space = Some((free_bytes, self.plan.clock.monotonic()));
+            }
+            Job::RunRetention(producers) => self.run_retention(producers)?,
+            Job::SwitchCold(answer) => self.switch_cold(&answer)?,
+            Job::CopyCold(source, runtime) => self.copy_cold(source, &runtime),
+        }
+        Ok(())
+    }
+}

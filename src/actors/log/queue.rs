@@ -1,0 +1,199 @@
+//! The queue between a log actor and the pool. It also holds the open log while no thread works on it.
+
+use super::cold::ColdSource;
+use super::jobs::{Job, QueuedJob};
+use super::open_log::OpenLog;
+use super::plan::LogPlan;
+use super::pool::{IoPool, IoTask, Turn};
+use super::timers::{self, Alarm};
+use crate::model::Durability;
+use crate::observe::{Mailbox, Recorder};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+
+/// The sending end of the queue. Bounded by construction: one job of each kind is in progress at a time.
+#[derive(Debug)]
+pub(in crate::actors::log) struct Jobs {
+    queue: Arc<Queue>,
+    mailbox: Arc<Mailbox>,
+    /// Whether the log's appends could use the journal.
+    may_share_syncs: bool,
+}
+
+pub(super) struct Queue {
+    state: Mutex<State>,
+    io_pool: Arc<IoPool>,
+    /// Whether the pool does its jobs before those of other logs.
+    pub is_urgent: bool,
+}
+
+#[derive(Default)]
+struct State {
+    jobs: VecDeque<QueuedJob>,
+    /// The actor is gone.
+    is_over: bool,
+    /// The log, while it is neither with a thread nor in a round of the journal.
+    parked: Option<Box<OpenLog>>,
+    /// The pool has a task for the parked log.
+    is_called: bool,
+    /// When the parked log wants a thread without a job.
+    idle_until: Option<Instant>,
+    /// The earliest alarm that is set. It is not withdrawn: when it rings too early, the next one is set.
+    alarm_at: Option<Instant>,
+}
+
+/// What a log does next.
+#[allow(
+    clippy::large_enum_variant,
+    reason = "it is never stored, and a box would cost each append an allocation"
+)]
+pub(super) enum Next {
+    /// With a wait: whether an append has made its answer superfluous.
+    Job(QueuedJob, bool),
+    Nothing,
+    /// The actor is gone, and all its jobs are done.
+    Close,
+}
+
+impl fmt::Debug for Queue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = self.state.lock();
+        write!(f, "Queue({} jobs, idle: {})", state.jobs.len(), state.parked.is_some())
+    }
+}
+
+/// The two ends of a new queue, for a log with this recorder.
+pub(super) fn channel(recorder: &Arc<Recorder>, plan: &LogPlan) -> (Jobs, Arc<Queue>) {
+    let (io_pool, is_urgent) = (Arc::clone(&plan.io_pool), plan.is_urgent);
+    let queue = Arc::new(Queue { state: Mutex::default(), io_pool, is_urgent });
+    let mailbox = Mailbox::of_new_life(recorder);
+    let may_share_syncs = plan.shared.journal_key.is_some() && plan.durability == Durability::Fsync;
+    (Jobs { queue: Arc::clone(&queue), mailbox, may_share_syncs }, queue)
+}
+
+impl State {
+    /// The end of a wait that no other job has overtaken.
+    fn waits_until(&self) -> Option<Instant> {
+        let only = self.jobs.front().filter(|_| self.jobs.len() == 1 && !self.is_over)?;
+        only.not_before.filter(|until| *until > timers::now())
+    }
+
+    fn has_job(&self) -> bool {
+        !self.jobs.is_empty() && self.waits_until().is_none()
+    }
+}
+
+impl Queue {
+    pub fn next(&self) -> Next {
+        let mut state = self.state.lock();
+        let job = if state.has_job() { state.jobs.pop_front() } else { None };
+        match job {
+            Some(job) => Next::Job(job, state.jobs.front().is_some_and(QueuedJob::is_append)),
+            None if state.is_over => Next::Close,
+            None => Next::Nothing,
+        }
+    }
+
+    /// True when the actor is gone.
+    pub fn is_over(&self) -> bool {
+        self.state.lock().is_over
+    }
+
+    /// Works on the parked log.
+    pub fn run(self: Arc<Self>, turn: &mut Turn<'_>) {
+        let mut state = self.state.lock();
+        state.is_called = false;
+        let is_idle = state.jobs.is_empty() && !state.is_over;
+        let parked = state.parked.take();
+        drop(state);
+        if let Some(parked) = parked {
+            parked.resume(&self, is_idle, turn);
+        }
+    }
+
+    /// Parks the log until its next job, or for `idle` at most.
+    pub fn park(self: &Arc<Self>, log: Box<OpenLog>, idle: Option<Duration>) {
+        let mut state = self.state.lock();
+        if idle.is_none() && state.jobs.is_empty() {
+            state.jobs = VecDeque::new();
+        }
+        state.parked = Some(log);
+        state.idle_until = idle.map(|idle| timers::now() + idle);
+        // The pool has a thread, which is this one.
+        let _ = self.schedule(state, false);
+    }
+
+    /// The alarm for `at` has rung.
+    pub fn alarm(self: &Arc<Self>, at: Instant) {
+        let mut state = self.state.lock();
+        state.alarm_at.take_if(|earliest| *earliest == at);
+        let is_due = state.jobs.is_empty() && state.idle_until.is_some_and(|until| until <= at);
+        // The pool tries again by itself.
+        let _ = self.schedule(state, is_due);
+    }
+
+    /// Gives the pool a task for the parked log if it has work, or else sets an alarm.
+    fn schedule(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, State>,
+        is_due: bool,
+    ) -> std::io::Result<()> {
+        if state.parked.is_none() || state.is_called {
+            return Ok(());
+        }
+        let waits_until = state.waits_until();
+        if is_due || state.is_over || !state.jobs.is_empty() && waits_until.is_none() {
+            state.is_called = true;
+            let is_closing = state.is_over;
+            drop(state);
+            return self.io_pool.submit(IoTask::Run { queue: Arc::clone(self), is_closing });
+        }
+        let until = waits_until.or(state.idle_until);
+        if let Some(until) = until.filter(|until| state.alarm_at.is_none_or(|at| *until < at)) {
+            state.alarm_at = Some(until);
+            drop(state);
+            self.io_pool.timers.set(until, Alarm::Log(Arc::downgrade(self)));
+        }
+        Ok(())
+    }
+}
+
+impl Jobs {
+    /// Queues a copy, unless one is queued: snapshots keep coming while the disk hangs.
+    pub fn send_copy(&self, source: Arc<ColdSource>) {
+        self.send_once(Job::CopyCold(source, Handle::current()));
+    }
+
+    /// Queues a job, unless one of its kind is queued.
+    pub fn send_once(&self, job: Job) {
+        if !self.queue.state.lock().jobs.iter().any(|queued| queued.is_like(&job)) {
+            self.send(job);
+        }
+    }
+
+    pub fn send(&self, job: Job) {
+        let is_counted = self.may_share_syncs && job.has_records();
+        let counted = is_counted.then(|| self.queue.io_pool.rounds.count_append());
+        let queued = QueuedJob::new(job, &self.mailbox, counted);
+        let mut state = self.queue.state.lock();
+        // If the log has failed, the job is lost; but then its report ends this actor.
+        state.jobs.push_back(queued);
+        if let Err(error) = self.queue.schedule(state, false) {
+            // A handler that panics counts as a crash, with backoff: threads may be available later.
+            panic!("cannot start a thread for the log: {error}");
+        }
+    }
+}
+
+impl Drop for Jobs {
+    fn drop(&mut self) {
+        let mut state = self.queue.state.lock();
+        state.is_over = true;
+        // If no thread can be started, the log stays unclosed, and the next start recovers it.
+        let _ = self.queue.schedule(state, false);
+    }
+}

@@ -1,0 +1,96 @@
+//! The pool's side of the journal: which appends use it, and the logs that wait for its next round.
+
+use super::open_log::OpenLog;
+use super::plan::Counted;
+use super::queue::Queue;
+use crate::actors::journal::{JournalActor, SyncsDue};
+use crate::log::journal::Journal;
+use crate::observe::{MailLoad, Recorder, Stamp};
+use crate::supervision::InstanceAddr;
+use arc_swap::ArcSwapOption;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+
+/// A larger append syncs its segment: writing it twice would cost more than the sync.
+pub(super) const JOURNAL_BYTES_MAX: u64 = 256 << 10;
+/// After two logs have had appends at the same time, this many more use the journal, even alone. A segment's first
+/// sync after a time in the journal is a slow one.
+const STAY_APPENDS: u32 = 32;
+
+/// Where rounds are recorded, and who tells logs to sync their segments.
+#[derive(Debug)]
+pub(crate) struct JournalHost {
+    pub actor: InstanceAddr<JournalActor>,
+    pub recorder: Arc<Recorder>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Rounds {
+    pub journal: Option<Arc<Journal>>,
+    pub host: ArcSwapOption<JournalHost>,
+    /// The appends of all logs that are queued or under way, and could use the journal.
+    appends: Arc<AtomicUsize>,
+    stay: AtomicU32,
+}
+
+impl Rounds {
+    pub fn of(journal: Arc<Journal>) -> Self {
+        Self { journal: Some(journal), ..Self::default() }
+    }
+
+    /// Counts an append that could use the journal, until the result is dropped.
+    pub fn count_append(&self) -> Counted {
+        Counted::among(&self.appends)
+    }
+
+    /// Whether a counted append should use the journal. One busy partition never does.
+    pub fn is_worthwhile(&self) -> bool {
+        if self.appends.load(Ordering::Relaxed) > 1 {
+            self.stay.store(STAY_APPENDS, Ordering::Relaxed);
+            return true;
+        }
+        let less = |stay: u32| stay.checked_sub(1);
+        self.stay.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
+    }
+
+    /// Writes and syncs the round that these logs wait for. Blocks.
+    pub fn sync(&self, logs: &[InRound]) {
+        let (Some(journal), host) = (&self.journal, self.host.load_full()) else { return };
+        let bytes = logs.iter().map(|waiting| waiting.log.staged_bytes()).sum();
+        let load = MailLoad { items: logs.len() as u32, bytes };
+        let _handled = host.as_ref().map(|host| {
+            let recorder = &host.recorder;
+            let show = || format!("Sync({} logs, {bytes}B)", logs.len());
+            recorder.begin(&Stamp::now(&**recorder.clock()), "Sync", load, show)
+        });
+        // After a panic no log is covered, so each syncs its own segment.
+        let due = crate::supervision::contain(|| journal.sync()).unwrap_or_default();
+        let is_lost = logs.iter().any(|waiting| !waiting.log.log.is_covered());
+        if let Some(host) = host.as_ref().filter(|_| is_lost || !due.is_empty()) {
+            host.actor.complete(SyncsDue { logs: due });
+        }
+    }
+}
+
+/// A log whose append waits for a round.
+pub(super) struct InRound {
+    pub log: Box<OpenLog>,
+    pub queue: Arc<Queue>,
+    /// Dropped after the log.
+    pub at_work: Counted,
+}
+
+impl InRound {
+    /// Reports the append if the round has made it durable. Otherwise the log gets a thread to sync its segment.
+    pub fn finish(self) {
+        let Self { mut log, queue, at_work } = self;
+        log.worker.clone().run(move || {
+            if log.log.is_covered() {
+                log.finish_staged()?;
+            }
+            log.park(&queue);
+            Ok(())
+        });
+        drop(at_work);
+    }
+}

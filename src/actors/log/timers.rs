@@ -1,0 +1,96 @@
+//! One thread that serves as the timer of all logs. The runtime's timers are no finer than a millisecond, and a
+//! wait for more proposals lasts a millisecond at most.
+
+use super::pool::IoPool;
+use super::queue::Queue;
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+/// How long the thread stays without an alarm.
+const LINGER: Duration = Duration::from_millis(250);
+
+/// Real time: these waits decide nothing, and must end also where a test holds the node's clock.
+#[allow(clippy::disallowed_methods, reason = "threads wait in real time")]
+pub(super) fn now() -> Instant {
+    Instant::now()
+}
+
+/// Who is told that a time has come.
+pub(super) enum Alarm {
+    Log(Weak<Queue>),
+    Pool(Weak<IoPool>),
+}
+
+/// Has a thread only while alarms are set.
+#[derive(Default)]
+pub(super) struct Timers {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// A log sets an alarm only if it has no earlier one, which bounds this.
+    alarms: BTreeMap<(Instant, u64), Alarm>,
+    count: u64,
+    has_thread: bool,
+    /// When the thread wakes by itself.
+    wakes_at: Option<Instant>,
+    is_over: bool,
+}
+
+impl Timers {
+    /// Sets an alarm. If no thread can be started, the next call tries again.
+    pub fn set(self: &Arc<Self>, at: Instant, alarm: Alarm) {
+        let mut state = self.state.lock();
+        state.count += 1;
+        let key = (at, state.count);
+        state.alarms.insert(key, alarm);
+        if !state.has_thread {
+            let timers = Arc::clone(self);
+            let thread = std::thread::Builder::new().name("duramen-timer".into());
+            state.has_thread = thread.spawn(move || timers.run()).is_ok();
+        } else if state.wakes_at.take_if(|wakes_at| at < *wakes_at).is_some() {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Ends the thread.
+    pub fn end(&self) {
+        self.state.lock().is_over = true;
+        self.changed.notify_one();
+    }
+
+    fn run(&self) {
+        let mut state = self.state.lock();
+        let mut has_lingered = false;
+        while !(state.is_over || has_lingered && state.alarms.is_empty()) {
+            let (now, next) = (now(), state.alarms.keys().next().map(|(at, _)| *at));
+            has_lingered = next.is_none();
+            match next {
+                Some(at) if at <= now => {
+                    let alarm = state.alarms.pop_first().map(|(_, alarm)| alarm);
+                    MutexGuard::unlocked(&mut state, || alarm.iter().for_each(|it| it.ring(at)));
+                }
+                _ => {
+                    let until = next.unwrap_or(now + LINGER);
+                    state.wakes_at = Some(until);
+                    self.changed.wait_until(&mut state, until);
+                    state.wakes_at = None;
+                }
+            }
+        }
+        state.has_thread = false;
+    }
+}
+
+impl Alarm {
+    fn ring(&self, at: Instant) {
+        match self {
+            Self::Log(queue) => queue.upgrade().into_iter().for_each(|queue| queue.alarm(at)),
+            Self::Pool(pool) => pool.upgrade().into_iter().for_each(|pool| pool.watch()),
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The part of `duramen segment verify` that checks the journal of a data directory.
+
+use crate::cli::{Class, Failure, stdout};
+use duramen::log::disk::RealDisk;
+use duramen::log::journal::JournalFiles;
+use duramen::model::with_causes;
+use serde_json::json;
+use std::path::Path;
+
+/// A running node writes rounds and reuses files while they are read, so a finding must repeat this often.
+const READS: usize = 3;
+
+/// Prints one line if the journal holds entries or is damaged. Blocks.
+pub fn verify(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
+    let read = || JournalFiles::read(&RealDisk, data_dir);
+    let found = (1..READS).fold(read(), |found, _| found.or_else(|_| read()));
+    let file = data_dir.join("journal").display().to_string();
+    match found {
+        Ok(files) => {
+            let (logs, entries) = files.logs().fold((0, 0), |sum, (_, n)| (sum.0 + 1, sum.1 + n));
+            // Each line of the JSON output is about a file of a log, unless it reports damage.
+            if entries == 0 || as_json {
+                return Ok(());
+            }
+            stdout::write_text(&format!(
+                "journal ok: copies of {entries} entries of {logs} logs; a start appends those that the logs lack\n"
+            ))
+        }
+        Err(error) => {
+            let reason = with_causes(&error);
+            stdout::write_text(&match as_json {
+                true => {
+                    format!("{}\n", json!({"file": file, "verdict": "corrupt", "reason": reason}))
+                }
+                false => format!("journal corrupt: {reason}\n"),
+            })?;
+            Err(Failure::new(
+                Class::Io,
+                format!("the journal in {} is damaged", data_dir.display()),
+            )
+            .cause(reason)
+            .advice("see \"A damaged journal\" in docs/operations.md"))
+        }
+    }
+}

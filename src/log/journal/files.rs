@@ -1,0 +1,174 @@
+//! Reads the journal's files, and changes nothing: finds the copies of each log, and tells damage from a torn round.
+//!
+//! A round is written only after the one before it was synced. So a bad round with a round after it is damage.
+
+use super::list::{List, Listed};
+use super::round::{self, ALIGN_BYTES, EntryCopy, HEADER_BYTES, Header};
+use super::{FILES_MAX, LogKey, file_path};
+use crate::log::disk::{Disk, DiskFile};
+use crate::log::{Entry, LogError};
+use crate::model::RaftIndex;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// How much is read at a time.
+const READ_BYTES: u64 = 1 << 20;
+
+/// Where the copy of an entry lies.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Place {
+    pub slot: u8,
+    position_bytes: u32,
+    len_bytes: u32,
+    pub cuts: u64,
+    pub index: RaftIndex,
+}
+
+/// A listed file.
+#[derive(Debug, Clone)]
+pub(super) struct OpenFile {
+    pub listed: Listed,
+    pub path: PathBuf,
+    pub file: Arc<dyn DiskFile>,
+}
+
+/// What a journal holds.
+#[derive(Debug, Default)]
+pub struct JournalFiles {
+    /// Oldest first.
+    pub(super) files: Vec<OpenFile>,
+    /// For each log in the order of its appends.
+    pub(super) places: HashMap<LogKey, Vec<Place>>,
+    /// `None` if there never was a journal.
+    pub(super) salt: Option<u64>,
+}
+
+impl JournalFiles {
+    /// Reads and checks the journal of a data directory. Empty if there is none. Blocks.
+    ///
+    /// # Errors
+    /// [`LogError::FileDamaged`] if a part is missing or damaged, [`LogError::ReadFailed`].
+    pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Self, LogError> {
+        let Some(list) = List::read(disk, data_dir)? else {
+            let mut paths = (0..FILES_MAX).map(|slot| file_path(data_dir, slot));
+            return match paths.find(|path| disk.exists(path).unwrap_or(false)) {
+                Some(_) => Err(damaged(&List::path(data_dir), "it is missing")),
+                None => Ok(Self::default()),
+            };
+        };
+        let mut files = Vec::new();
+        for listed in list.files {
+            let path = file_path(data_dir, listed.slot);
+            if !disk.exists(&path).map_err(|source| read_failed(&path, 0, source))? {
+                return Err(damaged(&path, "it is missing"));
+            }
+            let file = disk.open(&path).map_err(|source| read_failed(&path, 0, source))?;
+            files.push(OpenFile { listed, path, file });
+        }
+        Ok(Self { salt: Some(list.salt), ..Self::scan(files, None)? })
+    }
+
+    /// Finds the copies of all logs, or of `only` one.
+    pub(super) fn scan(files: Vec<OpenFile>, only: Option<LogKey>) -> Result<Self, LogError> {
+        let mut places = HashMap::<LogKey, Vec<Place>>::new();
+        for file in &files {
+            let mut found = |position_bytes: u64, copy: EntryCopy<'_>| {
+                if only.is_none_or(|key| key == copy.key) {
+                    places.entry(copy.key).or_default().push(Place {
+                        slot: file.listed.slot as u8,
+                        position_bytes: position_bytes as u32,
+                        len_bytes: copy.len_bytes() as u32,
+                        cuts: copy.cuts,
+                        index: copy.index,
+                    });
+                }
+            };
+            Reader::new(file)?.scan(&mut found)?;
+        }
+        Ok(Self { files, places, salt: None })
+    }
+
+    /// The logs that have copies here, each with their number.
+    pub fn logs(&self) -> impl Iterator<Item = (LogKey, usize)> {
+        self.places.iter().map(|(key, places)| (*key, places.len()))
+    }
+
+    /// Reads one copy again.
+    pub(super) fn entry(&self, place: &Place) -> Result<Entry, LogError> {
+        let file = self.files.iter().find(|file| file.listed.slot == usize::from(place.slot));
+        let OpenFile { path, file, .. } = file.expect("places lie in listed files");
+        let (mut bytes, at) = (vec![0; place.len_bytes as usize], u64::from(place.position_bytes));
+        file.read_at(&mut bytes, at).map_err(|source| read_failed(path, at, source))?;
+        let entry = EntryCopy::parse(&bytes).and_then(|copy| copy.entry());
+        let entry = entry.filter(|entry| entry.index == place.index);
+        entry.ok_or_else(|| damaged(path, &format!("the entry at byte {at} is not readable")))
+    }
+}
+
+/// Reads one file from its start, in large pieces.
+struct Reader<'a> {
+    open: &'a OpenFile,
+    len_bytes: u64,
+    piece: Vec<u8>,
+    piece_at: u64,
+}
+
+impl<'a> Reader<'a> {
+    fn new(open: &'a OpenFile) -> Result<Self, LogError> {
+        let len_bytes = open.file.len().map_err(|source| read_failed(&open.path, 0, source))?;
+        let len_bytes = len_bytes.min(open.listed.end_bytes.unwrap_or(u64::from(u32::MAX)));
+        Ok(Self { open, len_bytes, piece: Vec::new(), piece_at: 0 })
+    }
+
+    /// Fewer bytes at the end of the file.
+    fn bytes(&mut self, at: u64, count: usize) -> Result<&[u8], LogError> {
+        let (at, end) = (at.min(self.len_bytes), (at + count as u64).min(self.len_bytes));
+        if at < self.piece_at || end > self.piece_at + self.piece.len() as u64 {
+            self.piece.resize(((at + READ_BYTES).clamp(end, self.len_bytes) - at) as usize, 0);
+            self.piece_at = at;
+            let read = self.open.file.read_at(&mut self.piece, at);
+            read.map_err(|source| read_failed(&self.open.path, at, source))?;
+        }
+        Ok(&self.piece[(at - self.piece_at) as usize..(end - self.piece_at) as usize])
+    }
+
+    fn header(&mut self, at: u64) -> Result<Option<Header>, LogError> {
+        let salt = self.open.listed.salt;
+        Ok(Header::parse(self.bytes(at, HEADER_BYTES)?, salt, at))
+    }
+
+    fn scan(mut self, found: &mut dyn FnMut(u64, EntryCopy<'_>)) -> Result<(), LogError> {
+        let (open, mut at) = (self.open, 0);
+        let bad_round = |at: u64| damaged(&open.path, &format!("the round at byte {at} is bad"));
+        while let Some(header) = self.header(at)? {
+            let body_at = at + HEADER_BYTES as u64;
+            let body = self.bytes(body_at, header.body_bytes)?;
+            if !header.holds(body) {
+                break;
+            }
+            if !round::each_copy(body, |within, copy| found(body_at + within as u64, copy)) {
+                return Err(bad_round(at));
+            }
+            at += round::round_bytes(header.body_bytes);
+        }
+        if let Some(end_bytes) = open.listed.end_bytes {
+            return if at == end_bytes { Ok(()) } else { Err(bad_round(at)) };
+        }
+        for later in (at + ALIGN_BYTES..self.len_bytes).step_by(ALIGN_BYTES as usize) {
+            if self.header(later)?.is_some() {
+                return Err(bad_round(at));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn read_failed(path: &Path, position_bytes: u64, source: std::io::Error) -> LogError {
+    LogError::ReadFailed { file: path.display().to_string(), position_bytes, source }
+}
+
+fn damaged(path: &Path, what: &str) -> LogError {
+    let reason = format!("{what}, and the journal may hold the only copy of acknowledged records");
+    LogError::FileDamaged { file: path.display().to_string(), reason }
+}

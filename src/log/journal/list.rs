@@ -1,0 +1,80 @@
+//! The file `JOURNAL`: which of the journal's files count, oldest first. It lies outside their folder, so that the
+//! loss of either is noticed.
+
+use super::FILES_MAX;
+use crate::log::disk::Disk;
+use crate::log::{LogError, stable};
+use bytes::{Buf, BufMut};
+use std::path::{Path, PathBuf};
+
+const MAGIC: [u8; 4] = *b"DRjl";
+const VERSION: u32 = 1;
+/// In place of the length of a file that was still being written.
+const OPEN: u64 = u64::MAX;
+
+/// One use of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Listed {
+    /// The number in the file's name.
+    pub slot: usize,
+    /// Tells the rounds of this use from those of earlier ones.
+    pub salt: u64,
+    /// Where its synced rounds end; `None` if the last round may be torn.
+    pub end_bytes: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct List {
+    /// The salt that was given out last.
+    pub salt: u64,
+    pub files: Vec<Listed>,
+}
+
+impl List {
+    pub fn path(data_dir: &Path) -> PathBuf {
+        data_dir.join("JOURNAL")
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        bytes.put_u64(self.salt);
+        for file in &self.files {
+            bytes.put_u64(file.slot as u64);
+            bytes.put_u64(file.salt);
+            bytes.put_u64(file.end_bytes.unwrap_or(OPEN));
+        }
+        bytes
+    }
+
+    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let mut list = Self { salt: bytes.try_get_u64().ok()?, files: Vec::new() };
+        while !bytes.is_empty() {
+            let slot = usize::try_from(bytes.try_get_u64().ok()?).ok()?;
+            if slot >= FILES_MAX || list.files.iter().any(|file| file.slot == slot) {
+                return None;
+            }
+            let (salt, end) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
+            list.files.push(Listed { slot, salt, end_bytes: (end != OPEN).then_some(end) });
+        }
+        Some(list)
+    }
+
+    /// Replaces the file. Blocks; durable when it returns.
+    pub fn write(&self, disk: &dyn Disk, data_dir: &Path) -> Result<(), LogError> {
+        stable::write(disk, &Self::path(data_dir), MAGIC, VERSION, &self.encode())
+    }
+
+    /// `None` if there is no such file.
+    pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Self>, LogError> {
+        let path = Self::path(data_dir);
+        let content = match stable::read(disk, &path, MAGIC, VERSION) {
+            Ok((_, content)) => content,
+            Err(LogError::FileMissing { .. }) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        Self::decode(&content).map(Some).ok_or_else(|| LogError::FileDamaged {
+            file: path.display().to_string(),
+            reason: "its fields do not fit together".into(),
+        })
+    }
+}

@@ -1,0 +1,216 @@
+//! A log's side of the journal: staging its appends, replaying them, and the count of its cuts.
+//!
+//! Copies stay in the journal's files after a truncation or reset has removed their entries. So each copy has the
+//! number of cuts before it, and only those with the log's current number are replayed.
+
+use super::writer::Ticket;
+use super::{Journal, JournalFiles, LogKey};
+use crate::log::control::{InjectedBug, is_injected};
+use crate::log::{Entry, Log, LogError, Recovered, Synced, stable};
+use crate::model::{RaftIndex, Term};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+const CUTS_NAME: &str = "cuts";
+const CUTS_MAGIC: [u8; 4] = *b"DRct";
+const CUTS_VERSION: u32 = 1;
+/// How many entries are replayed with one write.
+const REPLAYED_AT_ONCE: usize = 64;
+
+/// What a log keeps of the journal that it has joined.
+#[derive(Debug)]
+pub(in crate::log) struct Member {
+    journal: Arc<Journal>,
+    key: LogKey,
+    cuts: u64,
+    /// The last staged entry and its round, until the segment is synced.
+    staged: Option<(RaftIndex, Ticket)>,
+}
+
+impl Member {
+    /// Call it when the segment holds all entries durably.
+    pub fn segment_synced(&mut self) {
+        if self.staged.take().is_some() {
+            self.journal.release(self.key);
+        }
+    }
+
+    /// The last entry that is durable in the journal.
+    fn covered(&self) -> Option<RaftIndex> {
+        let (index, ticket) = self.staged.as_ref()?;
+        ticket.load(Ordering::Acquire).then_some(*index)
+    }
+}
+
+impl Log {
+    /// Appends and syncs what the journal has beyond the log's end, adds that to `recovered`, and lets the log use
+    /// the journal. Call it right after [`Log::open`]. Returns the number of these entries. Blocks.
+    ///
+    /// # Errors
+    /// As [`JournalFiles::replay_into`]. The journal then keeps the log's copies.
+    #[doc(hidden)]
+    pub fn join(
+        &mut self,
+        journal: &Arc<Journal>,
+        key: LogKey,
+        recovered: &mut Recovered,
+    ) -> Result<u64, LogError> {
+        let (mut cuts, before) = (self.read_cuts()?, self.last_index());
+        if let Some((copies, has_staged)) = journal.copies_after(key, before)? {
+            self.replay(&copies, key, cuts, &mut recovered.terms)?;
+            // A round of the log's previous writer may still be under way, with entries that the log has lost.
+            if has_staged {
+                cuts += 1;
+                self.write_cuts(cuts)?;
+            }
+        }
+        // Recovery has synced all that it found.
+        journal.release(key);
+        self.member = Some(Member { journal: Arc::clone(journal), key, cuts, staged: None });
+        let replayed = self.last_index().0 - before.0;
+        (recovered.last_index, recovered.next_offset) = (self.last_index(), self.next_offset());
+        recovered.clean &= replayed == 0;
+        journal.count_replayed(replayed);
+        Ok(replayed)
+    }
+
+    /// Copies the entries that were just appended into the journal's next round, if that can make the whole log
+    /// durable. Returns whether it did: then call [`Journal::sync`], and then [`Log::sync_staged`].
+    #[doc(hidden)]
+    pub fn stage(&mut self, entries: &[Entry]) -> bool {
+        let (last, durable) = (self.last_index(), self.durable_index());
+        let (Some(member), Some(first)) = (&mut self.member, entries.first()) else { return false };
+        // At a weaker durability, earlier entries are neither synced nor in the journal.
+        let is_rest_durable = durable.max(member.covered().unwrap_or_default()).next()
+            >= first.index
+            || is_injected(InjectedBug::JournalAfterGap);
+        if !is_rest_durable || entries.last().is_some_and(|entry| entry.index != last) {
+            return false;
+        }
+        let Some(ticket) = member.journal.stage(member.key, member.cuts, entries) else {
+            return false;
+        };
+        member.staged = Some((last, ticket));
+        true
+    }
+
+    /// Whether the journal has synced all entries that the segment has not.
+    #[doc(hidden)]
+    pub fn is_covered(&self) -> bool {
+        self.member.as_ref().and_then(Member::covered) == Some(self.last_index())
+    }
+
+    /// Whether the log has staged entries since it last synced its segment.
+    #[doc(hidden)]
+    pub fn needs_journal(&self) -> bool {
+        self.member.as_ref().is_some_and(|member| member.staged.is_some())
+    }
+
+    /// As [`Log::sync`], but without a disk call if the log [is covered](Log::is_covered).
+    ///
+    /// # Errors
+    /// As [`Log::sync`].
+    #[doc(hidden)]
+    pub fn sync_staged(&mut self) -> Result<Synced, LogError> {
+        self.check_alive()?;
+        match self.is_covered() {
+            true => Ok(Synced::new(self.last_index(), self.next_offset())),
+            false => self.sync(),
+        }
+    }
+
+    /// Syncs the segment, so that the journal can reuse the files with this log's copies. Blocks.
+    ///
+    /// # Errors
+    /// As [`Log::sync`].
+    #[doc(hidden)]
+    pub fn release_copies(&mut self) -> Result<(), LogError> {
+        let _synced = self.sync()?;
+        // Also those of a round of the log's previous writer.
+        self.member.iter().for_each(|member| member.journal.release(member.key));
+        Ok(())
+    }
+
+    /// Makes all copies of the log void. Call it before entries are removed from its end.
+    pub(in crate::log) fn count_cut(&mut self) -> Result<(), LogError> {
+        let member = self.member.as_ref().filter(|member| member.journal.may_hold_copies());
+        let Some(cuts) = member.map(|member| member.cuts + 1) else { return Ok(()) };
+        let _synced = self.sync()?;
+        if is_injected(InjectedBug::CutsNotCounted) {
+            return Ok(());
+        }
+        let written = self.write_cuts(cuts);
+        self.poison_unless_full(written)?;
+        if let Some(member) = &mut self.member {
+            member.cuts = cuts;
+        }
+        Ok(())
+    }
+
+    fn read_cuts(&self) -> Result<u64, LogError> {
+        let path = self.directory.join(CUTS_NAME);
+        match stable::read(self.disk.as_ref(), &path, CUTS_MAGIC, CUTS_VERSION) {
+            Err(LogError::FileMissing { .. }) => Ok(0),
+            Err(error) => Err(error),
+            Ok((_, content)) => content.try_into().map(u64::from_be_bytes).map_err(|_| {
+                let (file, reason) = (path.display().to_string(), "it holds no number".into());
+                LogError::FileDamaged { file, reason }
+            }),
+        }
+    }
+
+    fn write_cuts(&self, cuts: u64) -> Result<(), LogError> {
+        let path = self.directory.join(CUTS_NAME);
+        stable::write(self.disk.as_ref(), &path, CUTS_MAGIC, CUTS_VERSION, &cuts.to_be_bytes())
+    }
+
+    fn replay(
+        &mut self,
+        copies: &JournalFiles,
+        key: LogKey,
+        cuts: u64,
+        terms: &mut Vec<(RaftIndex, Term)>,
+    ) -> Result<(), LogError> {
+        let (places, last) = (copies.places.get(&key).into_iter().flatten(), self.last_index());
+        let missing: Vec<_> = places.filter(|at| at.cuts >= cuts && at.index > last).collect();
+        for some in missing.chunks(REPLAYED_AT_ONCE) {
+            let entries = some.iter().map(|at| copies.entry(at)).collect::<Result<Vec<_>, _>>()?;
+            // The entries were acknowledged: neither the reserve nor a limit that was lowered since keeps them out.
+            let frame_bytes_max = std::mem::replace(&mut self.options.frame_bytes_max, u64::MAX);
+            let appended = self.append_into_reserve(&entries);
+            self.options.frame_bytes_max = frame_bytes_max;
+            appended.map_err(|error| self.lost_before_replay(error))?;
+            for entry in &entries {
+                if terms.last().is_none_or(|(_, term)| *term != entry.term) {
+                    terms.push((entry.index, entry.term));
+                }
+            }
+        }
+        self.sync().map(drop)
+    }
+
+    /// Copies that do not continue the log show that it has lost synced entries.
+    fn lost_before_replay(&self, error: LogError) -> LogError {
+        if !matches!(error, LogError::NotContiguous { .. } | LogError::TermWentBack { .. }) {
+            return error;
+        }
+        LogError::Corrupt {
+            file: self.active.segment.path.display().to_string(),
+            position_bytes: self.active.segment.extent().bytes,
+            reason: format!("the journal does not continue it: {error}"),
+        }
+    }
+}
+
+impl JournalFiles {
+    /// Appends to a log that was just opened the copies that follow its last entry, and syncs it. Returns their
+    /// number. Blocks.
+    ///
+    /// # Errors
+    /// [`LogError::Corrupt`] if they do not continue the log, and as [`Log::append`].
+    pub fn replay_into(&self, log: &mut Log, key: LogKey) -> Result<u64, LogError> {
+        let before = log.last_index();
+        log.replay(self, key, log.read_cuts()?, &mut Vec::new())?;
+        Ok(log.last_index().0 - before.0)
+    }
+}

@@ -1,0 +1,62 @@
+//! The node's journal: one sync makes the small appends of many logs durable. `docs/formats/journal.md` draws
+//! the bytes.
+//!
+//! A log writes its entries to its segment as always, and copies them into the next *round* of the journal
+//! ([`super::Log::stage`]). [`Journal::sync`] writes the round and syncs it. The copy stays until the log has synced
+//! its segment. After a crash the log appends the copies that follow its last entry ([`super::Log::join`]).
+
+mod files;
+mod list;
+mod member;
+mod pins;
+mod round;
+mod writer;
+
+pub use files::JournalFiles;
+pub(super) use member::Member;
+pub use writer::{Journal, JournalStatus, JournalTrouble};
+
+use crate::model::{GroupId, ReplicaId};
+use std::path::{Path, PathBuf};
+
+/// The files that the journal has at most.
+const FILES_MAX: usize = 4;
+/// The folder of these files in the data directory.
+const FOLDER: &str = "journal";
+
+/// Names a log in the journal. A log's own identity would not do: an empty log draws it anew after a power cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LogKey {
+    /// By [`GroupId::raw`].
+    pub group: u64,
+    /// By [`ReplicaId::raw`].
+    pub replica: u64,
+}
+
+impl LogKey {
+    /// The key of a replica's log.
+    pub fn new(group: GroupId, replica: ReplicaId) -> Self {
+        Self { group: group.raw(), replica: replica.raw() }
+    }
+}
+
+/// How large the journal may become.
+#[derive(Debug, Clone, Copy)]
+pub struct JournalOptions {
+    /// All its files together. With 0 it takes nothing new; what it holds is still replayed.
+    pub bytes_max: u64,
+    /// No file is added unless this much stays free beyond twice the journal's size.
+    pub reserve_free_bytes: u64,
+    /// A random number, which keeps users' records from looking like rounds.
+    pub seed: u64,
+}
+
+impl JournalOptions {
+    fn file_bytes(&self) -> u64 {
+        self.bytes_max / FILES_MAX as u64
+    }
+}
+
+fn file_path(data_dir: &Path, slot: usize) -> PathBuf {
+    data_dir.join(FOLDER).join(format!("{slot}.journal"))
+}

@@ -1,0 +1,85 @@
+//! Which logs need which of the journal's files, and when each should sync its segment. Pure.
+
+use super::LogKey;
+use crate::model::RaftIndex;
+use std::collections::{BTreeSet, HashMap};
+
+/// A log is due when the journal has taken between these shares of its size since the log's first copy, in percent.
+/// Its oldest file is needed again at 75 % at the earliest. The range spreads the syncs of logs that began together.
+const DUE_FROM_PERCENT: u64 = 35;
+const DUE_UPTO_PERCENT: u64 = 65;
+/// Logs become due in this many steps for each pass through the journal, so that they are told in groups.
+const STEPS: u64 = 256;
+
+#[derive(Debug, Clone, Copy)]
+struct Pin {
+    /// A bit for each file with copies that the log's segment may lack.
+    slots: u8,
+    due_at_bytes: u64,
+    /// The highest entry that has a copy.
+    last: RaftIndex,
+}
+
+/// The logs that have not synced their segments since their last copy.
+#[derive(Debug, Default)]
+pub(super) struct Pins {
+    by_log: HashMap<LogKey, Pin>,
+    /// Those that were not told yet.
+    by_due: BTreeSet<(u64, LogKey)>,
+    /// All that the journal has taken since the start.
+    written_bytes: u64,
+}
+
+impl Pins {
+    /// Notes that a log has copies up to `last` in the files `slots`; with 0, in a round that is not written yet.
+    pub fn add(&mut self, key: LogKey, last: RaftIndex, slots: u8, journal_bytes: u64) {
+        let pin = self.by_log.entry(key).or_insert_with(|| {
+            let spread = (key.group ^ self.written_bytes).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+            let steps = STEPS * DUE_FROM_PERCENT / 100
+                + spread % (STEPS * (DUE_UPTO_PERCENT - DUE_FROM_PERCENT) / 100);
+            let step_bytes = (journal_bytes / STEPS).max(1);
+            let due_at_bytes = (self.written_bytes / step_bytes + steps) * step_bytes;
+            self.by_due.insert((due_at_bytes, key));
+            Pin { slots: 0, due_at_bytes, last }
+        });
+        (pin.slots, pin.last) = (pin.slots | slots, pin.last.max(last));
+    }
+
+    pub fn remove(&mut self, key: LogKey) {
+        if let Some(pin) = self.by_log.remove(&key) {
+            self.by_due.remove(&(pin.due_at_bytes, key));
+        }
+    }
+
+    /// The files that a log needs if it ends at `last`; `None` if it has no copy after that.
+    pub fn slots_after(&self, key: LogKey, last: RaftIndex) -> Option<u8> {
+        self.by_log.get(&key).filter(|pin| pin.last > last).map(|pin| pin.slots)
+    }
+
+    /// The files that any log needs.
+    pub fn slots(&self) -> u8 {
+        self.by_log.values().fold(0, |slots, pin| slots | pin.slots)
+    }
+
+    /// The logs that need any of these files.
+    pub fn holding(&self, slots: u8) -> impl Iterator<Item = LogKey> {
+        self.by_log.iter().filter(move |(_, pin)| pin.slots & slots != 0).map(|(key, _)| *key)
+    }
+
+    pub fn len(&self) -> usize {
+        self.by_log.len()
+    }
+
+    pub fn wrote(&mut self, bytes: u64) {
+        self.written_bytes += bytes;
+    }
+
+    /// The logs that should sync now. Each is named once.
+    pub fn take_due(&mut self) -> Vec<LogKey> {
+        let mut due = Vec::new();
+        while self.by_due.first().is_some_and(|(at, _)| *at <= self.written_bytes) {
+            due.extend(self.by_due.pop_first().map(|(_, key)| key));
+        }
+        due
+    }
+}

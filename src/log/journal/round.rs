@@ -1,0 +1,134 @@
+//! The bytes of a round: a header, and copies of entries. Pure: no file, no clock.
+
+use super::LogKey;
+use crate::log::batch::{self, BatchLimits};
+use crate::log::{Entry, EntryPayload};
+use crate::model::{RaftIndex, Term};
+use bytes::{Buf, BufMut, Bytes};
+use crc32c::crc32c;
+
+/// A round begins at a multiple of this, so that writing it touches no sector of the round before.
+pub(super) const ALIGN_BYTES: u64 = 512;
+pub(super) const HEADER_BYTES: usize = 28;
+/// The bytes of a copy before its payload.
+pub(super) const COPY_HEADER_BYTES: usize = 45;
+
+const DATA: u8 = 1;
+const INTERNAL: u8 = 2;
+
+/// A round's header whose checksum, salt and position are right.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Header {
+    pub body_bytes: usize,
+    body_crc: u32,
+}
+
+impl Header {
+    pub fn encode(salt: u64, position_bytes: u64, body: &[u8]) -> [u8; HEADER_BYTES] {
+        let mut bytes = [0; HEADER_BYTES];
+        let mut rest = &mut bytes[..];
+        rest.put_u64(salt);
+        rest.put_u64(position_bytes);
+        rest.put_u32(body.len() as u32);
+        rest.put_u32(crc32c(body));
+        let crc = crc32c(&bytes[..HEADER_BYTES - 4]);
+        bytes[HEADER_BYTES - 4..].copy_from_slice(&crc.to_be_bytes());
+        bytes
+    }
+
+    /// Reads the header at the start of `bytes`, if this use of the file wrote it at this position.
+    pub fn parse(bytes: &[u8], salt: u64, position_bytes: u64) -> Option<Self> {
+        let mut rest = bytes.get(..HEADER_BYTES)?;
+        if (rest.get_u64(), rest.get_u64()) != (salt, position_bytes) {
+            return None;
+        }
+        let header = Self { body_bytes: rest.get_u32() as usize, body_crc: rest.get_u32() };
+        (rest.get_u32() == crc32c(&bytes[..HEADER_BYTES - 4])).then_some(header)
+    }
+
+    pub fn holds(&self, body: &[u8]) -> bool {
+        body.len() == self.body_bytes && crc32c(body) == self.body_crc
+    }
+}
+
+/// The bytes that a round with this body takes in a file.
+pub(super) fn round_bytes(body_bytes: usize) -> u64 {
+    ((HEADER_BYTES + body_bytes) as u64).next_multiple_of(ALIGN_BYTES)
+}
+
+/// Adds a copy of `entry` to the body of a round. Its batches get their offsets again when they are replayed.
+pub(super) fn push_copy(body: &mut Vec<u8>, key: LogKey, cuts: u64, entry: &Entry) {
+    for field in [key.group, key.replica, cuts, entry.term.0, entry.index.0] {
+        body.put_u64(field);
+    }
+    body.put_u32(entry.payload.len_bytes() as u32);
+    match &entry.payload {
+        EntryPayload::Data(groups) => {
+            body.put_u8(DATA);
+            groups.iter().for_each(|group| body.put_slice(group.bytes()));
+        }
+        EntryPayload::Internal(bytes) => {
+            body.put_u8(INTERNAL);
+            body.put_slice(bytes);
+        }
+    }
+}
+
+/// The copy of one entry.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct EntryCopy<'a> {
+    pub key: LogKey,
+    /// How often its log had been cut when the entry was appended.
+    pub cuts: u64,
+    pub index: RaftIndex,
+    term: Term,
+    is_data: bool,
+    payload: &'a [u8],
+}
+
+impl<'a> EntryCopy<'a> {
+    /// Reads the copy at the start of `bytes`.
+    pub fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let (mut header, rest) = bytes.split_at_checked(COPY_HEADER_BYTES)?;
+        let key = LogKey { group: header.get_u64(), replica: header.get_u64() };
+        let (cuts, term, index) = (header.get_u64(), header.get_u64(), header.get_u64());
+        let payload = rest.get(..header.get_u32() as usize)?;
+        let kind = header.get_u8();
+        // Frames take no larger numbers.
+        (term.max(index) <= i64::MAX as u64).then_some(())?;
+        let (term, index, is_data) = (Term(term), RaftIndex(index), kind == DATA);
+        (is_data || kind == INTERNAL).then_some(Self { key, cuts, index, term, is_data, payload })
+    }
+
+    pub fn len_bytes(&self) -> usize {
+        COPY_HEADER_BYTES + self.payload.len()
+    }
+
+    /// `None` if the payload is not whole batches.
+    pub fn entry(&self) -> Option<Entry> {
+        // The entry was acknowledged, so limits that were lowered since do not apply to it.
+        let most = i32::MAX as usize;
+        let unlimited = BatchLimits {
+            batch_bytes_max: most,
+            record_bytes_max: most,
+            decompressed_bytes_max: most,
+        };
+        let bytes = Bytes::copy_from_slice(self.payload);
+        let payload = match self.is_data {
+            true => EntryPayload::Data(vec![batch::receive(bytes, &unlimited).ok()?]),
+            false => EntryPayload::Internal(bytes),
+        };
+        Some(Entry { term: self.term, index: self.index, payload })
+    }
+}
+
+/// Calls `visit` with each copy in the body of a round, and its position there. False if the body is not whole copies.
+pub(super) fn each_copy(body: &[u8], mut visit: impl FnMut(usize, EntryCopy<'_>)) -> bool {
+    let mut at = 0;
+    while at < body.len() {
+        let Some(copy) = EntryCopy::parse(&body[at..]) else { return false };
+        visit(at, copy);
+        at += copy.len_bytes();
+    }
+    true
+}

@@ -1,0 +1,386 @@
+//! The journal, open for writing. Any thread stages copies; one at a time writes and syncs them as a round.
+
+use super::files::{JournalFiles, OpenFile};
+use super::list::{List, Listed};
+use super::pins::Pins;
+use super::round::{self, COPY_HEADER_BYTES, HEADER_BYTES, Header};
+use super::{FILES_MAX, FOLDER, JournalOptions, LogKey, file_path};
+use crate::log::commit_log::{sync_failed, write_failed};
+use crate::log::control::{InjectedBug, is_injected};
+use crate::log::disk::Disk;
+use crate::log::error::is_full;
+use crate::log::{Entry, LogError, zeros};
+use crate::model::{RaftIndex, with_causes};
+use parking_lot::Mutex;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// A round has at most this many bytes, and at most half of a file.
+const ROUND_BYTES_MAX: u64 = 4 << 20;
+/// A new file grows by this many zeros at a time, so that most syncs change no metadata.
+const ZERO_STEP_BYTES: u64 = 1 << 20;
+/// Without room, this many appends sync their own segments before the journal tries again.
+const PAUSE_APPENDS: u32 = 256;
+
+/// Why logs sync their own segments.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum JournalTrouble {
+    /// A write or sync has failed. The journal takes nothing until the next start.
+    Failed(String),
+    /// The disk has too little free space.
+    NoRoom,
+    /// All files hold copies that logs still need; these logs need the oldest one.
+    AllNeeded(Vec<LogKey>),
+}
+
+impl std::fmt::Display for JournalTrouble {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Failed(error) => write!(f, "the journal has failed: {error}"),
+            Self::NoRoom => f.write_str("the disk has too little free space for the journal"),
+            Self::AllNeeded(_) => f.write_str("all files of the journal are still needed"),
+        }
+    }
+}
+
+/// What the journal has done since the start, and how it is.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct JournalStatus {
+    pub syncs: u64,
+    /// The appends that these syncs covered.
+    pub appends: u64,
+    pub written_bytes: u64,
+    pub reused_files: u64,
+    pub replayed_entries: u64,
+    /// The files that a start would read.
+    pub files: usize,
+    /// The logs with entries that are durable only in the journal.
+    pub logs: usize,
+    pub trouble: Option<JournalTrouble>,
+}
+
+/// Becomes true when the round with a log's copies is synced.
+pub(super) type Ticket = Arc<AtomicBool>;
+
+/// Copies that wait for their round.
+#[derive(Debug, Default)]
+struct Staged {
+    body: Vec<u8>,
+    logs: Vec<LogKey>,
+    ticket: Ticket,
+}
+
+/// What is never locked during a disk call.
+#[derive(Debug, Default)]
+struct State {
+    staged: Staged,
+    pins: Pins,
+    /// The listed files, the current one up to its last synced round; and the places of logs that are not open yet.
+    held: JournalFiles,
+    /// Appends that are still refused.
+    paused_for: u32,
+    status: JournalStatus,
+}
+
+/// The file that takes the next round. It is the last listed one.
+#[derive(Debug)]
+struct Current {
+    open: OpenFile,
+    end_bytes: u64,
+    len_bytes: u64,
+}
+
+/// What only the thread of a round uses.
+#[derive(Debug, Default)]
+struct Writing {
+    current: Option<Current>,
+    /// The buffer of the round before.
+    spare: Vec<u8>,
+}
+
+/// A node's journal.
+#[derive(Debug)]
+pub struct Journal {
+    disk: Arc<dyn Disk>,
+    data_dir: PathBuf,
+    options: JournalOptions,
+    is_allowed: AtomicBool,
+    /// Taken before `state`.
+    writing: Mutex<Writing>,
+    state: Mutex<State>,
+}
+
+impl Journal {
+    /// Reads the journal of a data directory, if it has one, and changes nothing. Only copies of logs for which
+    /// `exists` is true are kept. Blocks.
+    ///
+    /// # Errors
+    /// As [`JournalFiles::read`].
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        data_dir: &Path,
+        options: JournalOptions,
+        exists: impl Fn(LogKey) -> bool,
+    ) -> Result<Self, LogError> {
+        let mut state = State { held: JournalFiles::read(&*disk, data_dir)?, ..State::default() };
+        state.held.places.retain(|key, _| exists(*key));
+        for (key, places) in &state.held.places {
+            let slots = places.iter().fold(0, |slots, place| slots | 1 << place.slot);
+            let last = places.iter().map(|place| place.index).max().unwrap_or_default();
+            state.pins.add(*key, last, slots, options.bytes_max);
+        }
+        Ok(Self {
+            disk,
+            data_dir: data_dir.to_owned(),
+            options,
+            is_allowed: AtomicBool::new(false),
+            writing: Mutex::default(),
+            state: Mutex::new(state),
+        })
+    }
+
+    /// Lets it take copies. Call it once the data directory has a format that programs without a journal reject.
+    pub fn allow(&self) {
+        self.is_allowed.store(self.options.bytes_max > 0, Ordering::SeqCst);
+    }
+
+    /// Whether it may hold copies, now or after a round that is under way.
+    pub(super) fn may_hold_copies(&self) -> bool {
+        self.is_allowed.load(Ordering::SeqCst) || self.state.lock().held.salt.is_some()
+    }
+
+    pub fn status(&self) -> JournalStatus {
+        let state = self.state.lock();
+        let (files, logs) = (state.held.files.len(), state.pins.len());
+        let mut status = JournalStatus { files, logs, ..state.status.clone() };
+        let has_free_file = (state.pins.slots().count_ones() as usize) < FILES_MAX;
+        status.trouble.take_if(|it| has_free_file && matches!(it, JournalTrouble::AllNeeded(_)));
+        status
+    }
+
+    /// Copies entries into the next round; `None` if the log must sync its segment instead.
+    pub(super) fn stage(&self, key: LogKey, cuts: u64, entries: &[Entry]) -> Option<Ticket> {
+        if !self.is_allowed.load(Ordering::SeqCst) {
+            return None;
+        }
+        let copy_bytes = |entry: &Entry| COPY_HEADER_BYTES as u64 + entry.payload.len_bytes();
+        let bytes: u64 = entries.iter().map(copy_bytes).sum();
+        let mut state = self.state.lock();
+        if state.paused_for > 0 {
+            state.paused_for -= 1;
+            return None;
+        }
+        let bytes_max = ROUND_BYTES_MAX.min(self.options.file_bytes() / 2);
+        if state.has_failed() || state.staged.body.len() as u64 + bytes > bytes_max {
+            return None;
+        }
+        entries.iter().for_each(|entry| round::push_copy(&mut state.staged.body, key, cuts, entry));
+        state.staged.logs.push(key);
+        state.pins.add(key, entries.last()?.index, 0, self.options.bytes_max);
+        Some(Arc::clone(&state.staged.ticket))
+    }
+
+    /// Writes and syncs all that was staged, as one round. Blocks. If that fails, [`Journal::status`] says why, and
+    /// the logs of the round sync their own segments. Returns the logs that should sync theirs soon, to free a file.
+    pub fn sync(&self) -> Vec<LogKey> {
+        let mut writing = self.writing.lock();
+        let next = Staged { body: std::mem::take(&mut writing.spare), ..Staged::default() };
+        let (staged, has_failed) = {
+            let mut state = self.state.lock();
+            (std::mem::replace(&mut state.staged, next), state.has_failed())
+        };
+        let Staged { mut body, logs, ticket } = staged;
+        let mut due = Vec::new();
+        if !logs.is_empty() && !has_failed {
+            let outcome = self.write_round(&mut writing, &body, &logs);
+            ticket.store(outcome.is_ok(), Ordering::Release);
+            let mut state = self.state.lock();
+            due = state.pins.take_due();
+            if let Err(trouble) = &outcome {
+                writing.current = None;
+                state.paused_for = PAUSE_APPENDS;
+                if let JournalTrouble::AllNeeded(holders) = trouble {
+                    due.extend(holders);
+                }
+            }
+            state.status.trouble = outcome.err();
+        }
+        body.clear();
+        body.shrink_to(ZERO_STEP_BYTES as usize);
+        writing.spare = body;
+        due
+    }
+
+    fn write_round(
+        &self,
+        writing: &mut Writing,
+        body: &[u8],
+        logs: &[LogKey],
+    ) -> Result<(), JournalTrouble> {
+        let (bytes, file_bytes) = (round::round_bytes(body.len()), self.options.file_bytes());
+        let current = match writing.current.take() {
+            Some(current) if current.end_bytes + bytes <= file_bytes => current,
+            _ => self.next_file()?,
+        };
+        let Current { open, end_bytes, len_bytes } = writing.current.insert(current);
+        let OpenFile { listed, path, file } = open;
+        let end = *end_bytes + bytes;
+        let grown = end.next_multiple_of(ZERO_STEP_BYTES).min(file_bytes).max(end);
+        let upto = if end > *len_bytes { grown } else { end };
+        let zeros = upto - *end_bytes - (HEADER_BYTES + body.len()) as u64;
+        let header = Header::encode(listed.salt, *end_bytes, body);
+        zeros::write_after(&**file, &[&header, body], zeros, *end_bytes)
+            .map_err(|source| trouble_of(write_failed("write", path, source)))?;
+        if !skips_sync() {
+            file.sync_data().map_err(|source| trouble_of(sync_failed(path, source)))?;
+        }
+        (*end_bytes, *len_bytes) = (end, upto.max(*len_bytes));
+        let mut state = self.state.lock();
+        for key in logs {
+            state.pins.add(*key, RaftIndex(0), 1 << listed.slot, self.options.bytes_max);
+        }
+        state.pins.wrote(bytes);
+        if let Some(last) = state.held.files.last_mut() {
+            last.listed.end_bytes = Some(end);
+        }
+        state.status.syncs += 1;
+        state.status.appends += logs.len() as u64;
+        state.status.written_bytes += bytes;
+        Ok(())
+    }
+
+    /// Lists the files that logs still need, and one more for the next rounds.
+    fn next_file(&self) -> Result<Current, JournalTrouble> {
+        let (mut files, last_salt) = self.needed();
+        let is_free = |slot: &usize| files.iter().all(|file| file.listed.slot != *slot);
+        let Some(slot) = (0..FILES_MAX).find(is_free) else {
+            let oldest = 1 << files[0].listed.slot;
+            return Err(JournalTrouble::AllNeeded(
+                self.state.lock().pins.holding(oldest).collect(),
+            ));
+        };
+        let (disk, path) = (&*self.disk, file_path(&self.data_dir, slot));
+        let failed = |source| trouble_of(write_failed("creation", &path, source));
+        let is_reused = disk.exists(&path).map_err(failed)?;
+        let wanted_bytes = self.options.reserve_free_bytes + 2 * self.options.bytes_max;
+        if !is_reused && disk.free_bytes(&self.data_dir).map_err(failed)? < wanted_bytes {
+            return Err(JournalTrouble::NoRoom);
+        }
+        if last_salt.is_none() {
+            // Files without a list would be taken for the loss of the list.
+            List::default().write(disk, &self.data_dir).map_err(trouble_of)?;
+        }
+        let folder = self.data_dir.join(FOLDER);
+        disk.create_dir_all(&folder).map_err(failed)?;
+        let file = if is_reused { disk.open(&path) } else { disk.create_new(&path) };
+        let file = file.map_err(failed)?;
+        // Also for a file that is there: a process may have ended before its name was durable.
+        disk.sync_dir(&folder).map_err(|source| trouble_of(sync_failed(&folder, source)))?;
+        let len_bytes = file.len().map_err(failed)?;
+        let salt = next_salt(last_salt.unwrap_or(0), self.options.seed);
+        let open = OpenFile { listed: Listed { slot, salt, end_bytes: None }, path, file };
+        files.push(open.clone());
+        self.write_list(&files, salt).map_err(trouble_of)?;
+        if let Some(last) = files.last_mut() {
+            last.listed.end_bytes = Some(0);
+        }
+        let mut state = self.state.lock();
+        (state.held.files, state.held.salt) = (files, Some(salt));
+        state.status.reused_files += u64::from(is_reused);
+        Ok(Current { open, end_bytes: 0, len_bytes })
+    }
+
+    /// The files that logs need, and the last salt.
+    fn needed(&self) -> (Vec<OpenFile>, Option<u64>) {
+        let state = self.state.lock();
+        let slots = match is_injected(InjectedBug::ReuseNeededFiles) {
+            true => 0,
+            false => state.pins.slots(),
+        };
+        let files = state.held.files.iter().filter(|file| slots & 1 << file.listed.slot != 0);
+        (files.cloned().collect(), state.held.salt)
+    }
+
+    fn write_list(&self, files: &[OpenFile], salt: u64) -> Result<(), LogError> {
+        let files = files.iter().map(|file| file.listed).collect();
+        List { salt, files }.write(&*self.disk, &self.data_dir)
+    }
+
+    /// Notes that a log needs none of its copies: it has synced its segment, or it was deleted.
+    pub fn release(&self, key: LogKey) {
+        let mut state = self.state.lock();
+        state.pins.remove(key);
+        state.held.places.remove(&key);
+    }
+
+    /// The copies of a log that is being opened, unless none lies after `last`; and whether it has staged any since
+    /// the node's start. Blocks.
+    pub(super) fn copies_after(
+        &self,
+        key: LogKey,
+        last: RaftIndex,
+    ) -> Result<Option<(JournalFiles, bool)>, LogError> {
+        let state = self.state.lock();
+        let Some(slots) = state.pins.slots_after(key, last) else { return Ok(None) };
+        let files = state.held.files.iter().filter(|file| slots & 1 << file.listed.slot != 0);
+        let (files, places) = (files.cloned().collect(), state.held.places.get(&key).cloned());
+        drop(state);
+        Ok(Some(match places {
+            Some(places) => {
+                (JournalFiles { files, places: [(key, places)].into(), salt: None }, false)
+            }
+            None => (JournalFiles::scan(files, Some(key))?, true),
+        }))
+    }
+
+    pub(super) fn count_replayed(&self, entries: u64) {
+        self.state.lock().status.replayed_entries += entries;
+    }
+
+    /// Takes the files that no log needs off the list, so that the next start does not read them, and closes all.
+    /// Call it after the logs were closed. Blocks.
+    ///
+    /// # Errors
+    /// The list cannot be written; then the old one counts.
+    pub fn close(&self) -> Result<(), LogError> {
+        self.is_allowed.store(false, Ordering::SeqCst);
+        let mut writing = self.writing.lock();
+        *writing = Writing::default();
+        let (files, salt) = self.needed();
+        let state = self.state.lock();
+        let is_shorter = files.len() < state.held.files.len() && !state.has_failed();
+        drop(state);
+        if let (true, Some(salt)) = (is_shorter, salt) {
+            self.write_list(&files, salt)?;
+            self.state.lock().held.files = files;
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    fn has_failed(&self) -> bool {
+        matches!(self.status.trouble, Some(JournalTrouble::Failed(_)))
+    }
+}
+
+fn trouble_of(error: LogError) -> JournalTrouble {
+    match &error {
+        LogError::DiskFull { .. } => JournalTrouble::NoRoom,
+        LogError::WriteFailed { source, .. } if is_full(source) => JournalTrouble::NoRoom,
+        _ => JournalTrouble::Failed(with_causes(&error)),
+    }
+}
+
+/// A salt that differs from the earlier ones also if each start has the same seed.
+fn next_salt(last: u64, seed: u64) -> u64 {
+    (last ^ seed).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29).wrapping_add(1)
+}
+
+/// The negative control of the tests with power cuts.
+fn skips_sync() -> bool {
+    use duramen_state::injected;
+    is_injected(InjectedBug::JournalNotSynced)
+        || injected::is_injected(injected::InjectedBug::JournalNotSynced)
+}

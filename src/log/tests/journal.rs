@@ -1,0 +1,375 @@
+//! Several logs and their journal on one simulated disk: a power cut at every write, failing calls, and damage.
+
+use super::harness::{clock, data, small, value};
+use crate::log::control::{InjectedBug, with_injected};
+use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault};
+use crate::log::disk::{Disk, SimDisk};
+use crate::log::journal::{Journal, JournalFiles, JournalOptions, JournalTrouble, LogKey};
+use crate::log::{Entry, EntryPayload, Log, LogError, ResetTo, batch};
+use crate::model::{Offset, RaftIndex, Term};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+const DATA_DIR: &str = "/data";
+/// Files of 2 KiB: a few rounds each.
+const OPTIONS: JournalOptions = JournalOptions { bytes_max: 8192, reserve_free_bytes: 0, seed: 7 };
+
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    /// These logs append and share a round. Logs that the journal names then sync.
+    Round(&'static [u64]),
+    /// An append that syncs its own segment.
+    Alone(u64),
+    /// An append at a weaker durability.
+    Weak(u64),
+    /// Removes the last two entries.
+    Truncate(u64),
+    Reset(u64),
+    Checkpoint(u64),
+    Delete(u64),
+    /// The log is dropped without being closed, and opened again.
+    Restart(u64),
+}
+
+/// Log 3 is new in the middle, log 2 is deleted, and log 1 is never told to sync before its truncation.
+fn script() -> Vec<Step> {
+    use Step::*;
+    let all = Round(&[0, 1, 2]);
+    let mut steps = vec![all, all, Round(&[0]), Truncate(1), Round(&[0, 2]), Weak(0), all];
+    steps.extend([Alone(2), all, Checkpoint(0), Round(&[0, 3]), Reset(2), Round(&[2, 3]), all]);
+    steps.extend([Restart(0), all, Truncate(0), Alone(0), Delete(2)]);
+    steps.extend([Round(&[0, 1, 3]); 7]);
+    steps.extend([Round(&[0]); 12]);
+    steps
+}
+
+/// The term and the value of each entry, by index.
+type Entries = BTreeMap<u64, (u64, Vec<u8>)>;
+
+/// What one log must and may hold after a crash.
+#[derive(Debug, Clone, Default)]
+struct Expected {
+    entries: Entries,
+    /// The last entry that must be there.
+    acknowledged: u64,
+    term: u64,
+    /// While a truncation or reset is under way: the entries before it, which may still be found.
+    before: Option<Entries>,
+}
+
+struct Machine {
+    disk: SimDisk,
+    journal: Arc<Journal>,
+    logs: BTreeMap<u64, Log>,
+    expected: BTreeMap<u64, Expected>,
+    values: u64,
+}
+
+fn key(number: u64) -> LogKey {
+    LogKey { group: number + 1, replica: 1 }
+}
+
+fn directory(number: u64) -> PathBuf {
+    Path::new(DATA_DIR).join(format!("log-{number}"))
+}
+
+impl Machine {
+    fn start(disk: &SimDisk, expected: BTreeMap<u64, Expected>) -> Result<Self, LogError> {
+        let exists = |found| expected.keys().any(|number| key(*number) == found);
+        let journal = Journal::open(Arc::new(disk.clone()), Path::new(DATA_DIR), OPTIONS, exists)?;
+        journal.allow();
+        let (disk, journal) = (disk.clone(), Arc::new(journal));
+        Ok(Self { disk, journal, logs: BTreeMap::new(), expected, values: 0 })
+    }
+
+    fn log(&mut self, number: u64) -> Result<&mut Log, LogError> {
+        if !self.logs.contains_key(&number) {
+            let (disk, path) = (Arc::new(self.disk.clone()), directory(number));
+            let (mut log, mut found) = Log::open(disk, clock(), &path, small(), &mut |_, _| {})?;
+            log.join(&self.journal, key(number), &mut found)?;
+            assert_eq!(
+                (found.last_index, found.next_offset),
+                (log.last_index(), log.next_offset())
+            );
+            assert!(found.terms.last().is_none_or(|(_, term)| *term == log.last_term()));
+            self.logs.insert(number, log);
+        }
+        Ok(self.logs.get_mut(&number).unwrap())
+    }
+
+    fn append(&mut self, number: u64) -> Result<Entry, LogError> {
+        let index = self.log(number)?.last_index().0 + 1;
+        self.values += 1;
+        let expected = self.expected.entry(number).or_default();
+        let (term, value) = (expected.term + 1, value(self.values, 180));
+        expected.entries.insert(index, (term, value.clone()));
+        let entry = data(index, term, &[value]);
+        self.log(number)?.append(std::slice::from_ref(&entry))?;
+        Ok(entry)
+    }
+
+    fn acknowledge(&mut self, number: u64) -> Result<(), LogError> {
+        let synced = self.log(number)?.sync_staged()?;
+        self.expected.get_mut(&number).unwrap().acknowledged = synced.upto().0;
+        Ok(())
+    }
+
+    fn round(&mut self, numbers: &[u64]) -> Result<(), LogError> {
+        for number in numbers {
+            let entry = self.append(*number)?;
+            self.log(*number)?.stage(&[entry]);
+        }
+        let due = self.journal.sync();
+        numbers.iter().try_for_each(|number| self.acknowledge(*number))?;
+        let mut told = self.logs.iter_mut().filter(|(number, _)| due.contains(&key(**number)));
+        told.try_for_each(|(_, log)| log.release_copies())
+    }
+
+    /// Removes the entries after `kept`, or with a reset all of them.
+    fn cut(&mut self, number: u64, kept: u64, is_reset: bool) -> Result<(), LogError> {
+        let expected = self.expected.get_mut(&number).unwrap();
+        expected.before = Some(expected.entries.clone());
+        expected.entries.retain(|index, _| *index <= kept && !is_reset);
+        expected.acknowledged = expected.acknowledged.min(kept);
+        expected.term += 1;
+        let (index, term) = (RaftIndex(kept), Term(expected.term));
+        match is_reset {
+            true => self.log(number)?.reset(ResetTo { index, term, offset: Offset(1000) })?,
+            false => self.log(number)?.truncate_after(index)?,
+        }
+        self.expected.get_mut(&number).unwrap().before = None;
+        Ok(())
+    }
+
+    fn take(&mut self, step: Step) -> Result<(), LogError> {
+        match step {
+            Step::Round(numbers) => self.round(numbers)?,
+            Step::Alone(number) => self.append(number).and_then(|_| self.acknowledge(number))?,
+            Step::Weak(number) => drop(self.append(number)?),
+            Step::Truncate(number) | Step::Reset(number) => {
+                let kept = self.log(number)?.last_index().0 - 2;
+                self.cut(number, kept, matches!(step, Step::Reset(_)))?;
+            }
+            Step::Checkpoint(number) => self.log(number)?.checkpoint()?,
+            Step::Delete(number) => {
+                self.logs.remove(&number);
+                self.expected.remove(&number);
+                self.journal.release(key(number));
+            }
+            Step::Restart(number) => drop(self.logs.remove(&number)),
+        }
+        Ok(())
+    }
+
+    /// Opens all logs, compares them with what is expected, and from then on expects what was found.
+    fn check(&mut self) -> Result<(), String> {
+        for (number, expected) in self.expected.clone() {
+            let log = self.log(number).map_err(|error| format!("log {number}: {error}"))?;
+            let (found, last) = (entries_of(log), log.last_index().0);
+            let is_start_of = |all: &Entries| found.iter().eq(all.range(..=last));
+            let is_right =
+                is_start_of(&expected.entries) || expected.before.iter().any(is_start_of);
+            if last < expected.acknowledged || !is_right {
+                let (found, acknowledged) = (found.keys(), expected.acknowledged);
+                return Err(format!("log {number} has {found:?}; {acknowledged} was acknowledged"));
+            }
+            let (entries, term) = (found, expected.term + 1);
+            self.expected
+                .insert(number, Expected { entries, acknowledged: last, term, before: None });
+        }
+        Ok(())
+    }
+
+    /// The machine after a power cut, checked.
+    fn after_crash(&self, seed: u64, mode: CrashMode) -> Result<Self, String> {
+        let disk = self.disk.after_crash(seed, mode);
+        let mut next = Self::start(&disk, self.expected.clone()).map_err(|it| it.to_string())?;
+        next.values = self.values;
+        next.check().map(|()| next)
+    }
+}
+
+fn entries_of(log: &Log) -> Entries {
+    let read = |index| {
+        let entry = log.view().entry(RaftIndex(index)).unwrap();
+        let (_, record) =
+            batch::records(entry.payload, Default::default()).next().unwrap().unwrap();
+        (index, (entry.term.0, record.value.unwrap().to_vec()))
+    };
+    (log.first_index().0..=log.last_index().0).map(read).collect()
+}
+
+fn new_machine() -> Machine {
+    let disk = SimDisk::new();
+    disk.create_dir_all(Path::new(DATA_DIR)).unwrap();
+    Machine::start(&disk, BTreeMap::new()).unwrap()
+}
+
+/// Cuts the power at every `stride`-th change of the disk. Returns the entries that were replayed, or the first loss.
+fn cut_everywhere(stride: usize) -> Result<u64, String> {
+    let mut whole = new_machine();
+    script().into_iter().try_for_each(|step| whole.take(step)).map_err(|it| it.to_string())?;
+    let mut replayed = 0;
+    for point in (1..=whole.disk.mutations()).step_by(stride) {
+        let mut machine = new_machine();
+        machine.disk.stop_after(point);
+        let _stopped = script().into_iter().try_for_each(|step| machine.take(step));
+        for mode in CrashMode::ALL {
+            let at = |error| format!("{mode:?} after change {point}: {error}");
+            let mut next = machine.after_crash(point, mode).map_err(at)?;
+            replayed += next.journal.status().replayed_entries;
+            if mode == CrashMode::ALL[point as usize % 3] {
+                next.round(&[0, 1]).map_err(|error| at(error.to_string()))?;
+                next.after_crash(point, CrashMode::Lost).map_err(at)?;
+            }
+        }
+    }
+    Ok(replayed)
+}
+
+#[test]
+fn a_power_cut_at_any_write_loses_no_acknowledged_entry_and_brings_back_no_removed_one() {
+    let mut machine = new_machine();
+    script().into_iter().for_each(|step| machine.take(step).unwrap());
+    let status = machine.journal.status();
+    assert!(status.reused_files >= 4 && status.appends > status.syncs, "{status:?}");
+    assert!(machine.logs[&0].view().segments() > 1, "a log rolls");
+    assert!(cut_everywhere(1).unwrap() > 100, "entries come from the journal");
+}
+
+#[test]
+fn control_each_rule_of_the_journal_is_needed() {
+    use InjectedBug::*;
+    for bug in [JournalNotSynced, JournalAfterGap, ReuseNeededFiles, CutsNotCounted] {
+        let outcome = with_injected(bug, || match bug {
+            ReuseNeededFiles => quiet_log_among_busy_ones().map(|_| 0),
+            _ => cut_everywhere(3),
+        });
+        assert!(outcome.is_err(), "{bug:?} goes unnoticed");
+    }
+}
+
+/// Log 1 has an entry in the first file, and is not open when it should sync.
+fn quiet_log_among_busy_ones() -> Result<Machine, String> {
+    let mut machine = new_machine();
+    machine.round(&[0, 1]).unwrap();
+    machine.logs.remove(&1);
+    (0..40).for_each(|_| machine.round(&[0, 2]).unwrap());
+    machine.after_crash(0, CrashMode::Lost)
+}
+
+#[test]
+fn a_log_that_is_not_open_keeps_its_copies_and_the_other_files_are_reused() {
+    let machine = quiet_log_among_busy_ones().unwrap();
+    assert_eq!(machine.logs[&1].last_index(), RaftIndex(1));
+}
+
+#[test]
+fn after_any_failed_sync_nothing_acknowledged_is_lost() {
+    let files = ["0.journal", "1.journal", "JOURNAL", "JOURNAL.tmp", "journal", "cuts.tmp"];
+    let store = "log-0/00000000000000000000.store";
+    let mut failures = 0;
+    for (file, nth) in files.into_iter().chain([store]).flat_map(|file| [(file, 1), (file, 2)]) {
+        for call in [DiskCall::Sync, DiskCall::SyncDir, DiskCall::Write] {
+            let mut machine = new_machine();
+            machine.disk.fail(Fault::nth(call, nth).on(file));
+            let outcome = script().into_iter().try_for_each(|step| machine.take(step));
+            let trouble = machine.journal.status().trouble;
+            if file.to_lowercase().contains("journal") {
+                assert!(outcome.is_ok(), "logs go on without the journal: {file}, {outcome:?}");
+            }
+            failures += u32::from(matches!(trouble, Some(JournalTrouble::Failed(_))));
+            for mode in CrashMode::ALL {
+                let after = machine.after_crash(nth, mode).map(drop);
+                assert_eq!(after, Ok(()), "{call:?} {nth} on {file}, {mode:?}");
+            }
+        }
+    }
+    assert!(failures >= 12, "{failures}");
+}
+
+#[test]
+fn a_log_whose_sync_lost_entries_takes_them_from_the_journal_while_the_node_runs() {
+    let mut machine = new_machine();
+    (0..2).for_each(|_| machine.round(&[0, 1]).unwrap());
+    let stale = machine.append(0).unwrap();
+    assert!(machine.log(0).unwrap().stage(&[stale]));
+    machine.disk.fail(Fault::nth(DiskCall::Sync, 1));
+    machine.log(0).unwrap().sync().unwrap_err();
+    machine.logs.remove(&0);
+    let store = directory(0).join("00000000000000000000.store");
+    machine.disk.open(&store).unwrap().drop_cache().unwrap();
+    machine.check().unwrap();
+    assert_eq!(machine.journal.status().replayed_entries, 2);
+    // The round of the previous writer is written now, with another entry 3.
+    machine.round(&[0]).unwrap();
+    machine.after_crash(0, CrashMode::Lost).unwrap();
+}
+
+#[test]
+fn without_room_logs_sync_by_themselves_and_the_journal_is_used_again_later() {
+    let mut machine = new_machine();
+    machine.round(&[0, 1]).unwrap();
+    machine.disk.fail(Fault::nth(DiskCall::Write, 1).on("0.journal").with(Errno::NoSpace));
+    machine.round(&[0, 1]).unwrap();
+    assert_eq!(machine.journal.status().trouble, Some(JournalTrouble::NoRoom));
+    machine.after_crash(0, CrashMode::Torn).unwrap();
+    (0..130).for_each(|_| machine.round(&[0, 1]).unwrap());
+    assert_eq!(machine.journal.status().trouble, None);
+    machine.after_crash(0, CrashMode::Lost).unwrap();
+}
+
+#[test]
+fn an_orderly_stop_leaves_nothing_to_read() {
+    let mut machine = new_machine();
+    (0..5).for_each(|_| machine.round(&[0, 1]).unwrap());
+    std::mem::take(&mut machine.logs).into_values().for_each(|log| log.close().unwrap());
+    machine.journal.close().unwrap();
+    let next = machine.after_crash(0, CrashMode::Lost).unwrap();
+    assert_eq!(next.journal.status().files, 0);
+}
+
+#[test]
+fn damage_before_the_last_round_and_a_missing_part_refuse_the_start() {
+    let mut machine = new_machine();
+    (0..6).for_each(|_| machine.round(&[0]).unwrap());
+    let read = |change: &dyn Fn(&SimDisk)| {
+        let disk = machine.disk.after_crash(0, CrashMode::Lost);
+        change(&disk);
+        let copies = |files: JournalFiles| files.logs().map(|(_, copies)| copies).sum::<usize>();
+        JournalFiles::read(&disk, Path::new(DATA_DIR)).map(copies).map_err(|it| it.to_string())
+    };
+    assert_eq!(read(&|_| ()), Ok(6));
+    // Four rounds of 512 bytes fill the first file.
+    for (file, byte) in [(0, 3), (0, 200), (0, 1600), (1, 20), (1, 100)] {
+        let path = format!("/data/journal/{file}.journal");
+        let error = read(&|disk| disk.flip_bit(&path, byte, 0)).unwrap_err();
+        assert!(error.contains(&path), "{error}");
+    }
+    assert_eq!(read(&|disk| disk.flip_bit("/data/journal/1.journal", 600, 0)), Ok(5), "torn");
+    for path in ["/data/JOURNAL", "/data/journal/0.journal"] {
+        let error = read(&|disk| disk.remove(Path::new(path)).unwrap()).unwrap_err();
+        assert!(error.contains(path) && error.contains("missing"), "{error}");
+    }
+}
+
+#[test]
+fn replay_ignores_the_reserve_and_lowered_limits_and_keeps_raft_s_own_entries() {
+    let mut machine = new_machine();
+    machine.round(&[0]).unwrap();
+    let payload = EntryPayload::Internal("members".into());
+    let own = [Entry { term: Term(4), index: RaftIndex(2), payload }];
+    machine.log(0).unwrap().append(&own).unwrap();
+    assert!(machine.log(0).unwrap().stage(&own));
+    machine.journal.sync();
+    let disk = machine.disk.after_crash(0, CrashMode::Lost);
+    disk.set_capacity(1 << 20);
+    let mut options = small();
+    (options.frame_bytes_max, options.reserve_free_bytes) = (100, 1 << 30);
+    let opened = Log::open(Arc::new(disk.clone()), clock(), &directory(0), options, &mut |_, _| {});
+    let (mut log, _) = opened.unwrap();
+    let files = JournalFiles::read(&disk, Path::new(DATA_DIR)).unwrap();
+    assert_eq!(files.replay_into(&mut log, key(0)).unwrap(), 2);
+    assert_eq!(&log.view().entry(RaftIndex(2)).unwrap().payload[..], b"members");
+}

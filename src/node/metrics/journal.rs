@@ -1,0 +1,21 @@
+//! The metrics of the journal, and of the threads that write it.
+
+use crate::actors::log::IoPool;
+use crate::observe::metrics::Snapshot;
+use crate::observe::metrics::catalogue as of;
+
+pub(super) fn read(snapshot: &mut Snapshot, io_pool: &IoPool) {
+    let status = io_pool.journal().map(|journal| journal.status()).unwrap_or_default();
+    for (family, value) in [
+        (&of::LOG_THREADS, io_pool.threads() as u64),
+        (&of::JOURNAL_SYNCS, status.syncs),
+        (&of::JOURNAL_APPENDS, status.appends),
+        (&of::JOURNAL_WRITTEN, status.written_bytes),
+        (&of::JOURNAL_REUSED, status.reused_files),
+        (&of::JOURNAL_REPLAYED, status.replayed_entries),
+        (&of::JOURNAL_LOGS, status.logs as u64),
+        (&of::JOURNAL_UNUSABLE, status.trouble.is_some().into()),
+    ] {
+        snapshot.number(family, &[], value as f64);
+    }
+}

@@ -1,0 +1,65 @@
+//! The journal in a node: opening it before the logs, its actor, and closing it after them.
+
+use super::Partitions;
+use crate::actors::journal::{self, FindLogs, JournalActor};
+use crate::log::disk::Disk;
+use crate::log::journal::{Journal, JournalOptions, LogKey};
+use crate::model::with_causes;
+use crate::node::NodeError;
+use crate::node::task::blocking;
+use crate::ops::data_dir::DataDir;
+use crate::ops::settings::Settings;
+use crate::supervision::{ActorThread, Supervisor};
+use slog::{Logger, warn};
+use std::cell::LazyCell;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// Reads what the journal holds for the recorded replicas. Blocks.
+pub(crate) fn open(
+    settings: &Settings,
+    disk: &Arc<dyn Disk>,
+    data_dir: &DataDir,
+    seed: u64,
+) -> Result<Arc<Journal>, NodeError> {
+    let options = JournalOptions {
+        bytes_max: settings.log.journal_bytes.bytes(),
+        reserve_free_bytes: settings.log.reserve_free_bytes.bytes(),
+        seed,
+    };
+    // If the record cannot be read, the start ends a moment later.
+    let recorded = LazyCell::new(|| {
+        let known = data_dir.replicas().ok()?.replicas;
+        Some(known.iter().map(|it| LogKey::new(it.group, it.replica)).collect::<HashSet<_>>())
+    });
+    let exists = |key| recorded.as_ref().is_none_or(|recorded| recorded.contains(&key));
+    Ok(Arc::new(Journal::open(Arc::clone(disk), &settings.data_dir, options, exists)?))
+}
+
+/// Puts the journal's actor below `root`.
+pub(crate) fn spawn(root: &Supervisor, partitions: &Partitions) {
+    let (io_pool, partitions) =
+        (Arc::clone(&partitions.0.context.io_pool), partitions.registry().clone());
+    let find: FindLogs = Arc::new(move |sorted| {
+        let all = partitions.all();
+        let named = all.iter().filter(|(_, _, local)| {
+            sorted.binary_search(&LogKey::new(local.plan.group, local.plan.me)).is_ok()
+        });
+        named.filter_map(|(_, _, local)| Some(local.started()?.log.clone())).collect()
+    });
+    let _ = root.child(journal::spec(), ActorThread::Control, move |context, env| {
+        JournalActor::new(context, env, Arc::clone(&io_pool), Arc::clone(&find))
+    });
+}
+
+/// Spares the next start the files that no log needs.
+pub(crate) async fn close(partitions: &Partitions, logger: &Logger) {
+    let io_pool = &partitions.0.context.io_pool;
+    let Some(journal) = io_pool.journal().filter(|it| it.status().files > 0).cloned() else {
+        return;
+    };
+    if let Err(error) = blocking(move || journal.close()).await {
+        warn!(logger, "the journal was not closed; the next start reads it";
+            "error" => with_causes(&error));
+    }
+}

@@ -1,0 +1,155 @@
+//! The journal and the pool of threads in a node: shared syncs, power cuts, failures, and a log that hangs.
+
+use crate::harness::binary::http;
+use duramen::api::partition::{PartitionApi, PartitionState};
+use duramen::log::disk::SimDisk;
+use duramen::log::disk::sim::{CrashMode, DiskCall, Fault};
+use duramen::model::{Offset, Record, Timestamp};
+use duramen::ops::settings::ByteSize;
+use duramen::testing::{TestNode, block_on};
+use duramen::wire::pb::duramen::v1 as pb;
+use futures_util::future::join_all;
+use std::sync::Arc;
+use std::sync::mpsc::channel;
+
+const PARTITIONS: u32 = 12;
+
+fn node_with_topic(disk: &SimDisk) -> TestNode {
+    let builder = TestNode::builder().sim_disk(disk);
+    let node = builder.settings(|it| it.log.journal_bytes = ByteSize(1 << 20)).start();
+    let (name, partitions) = ("busy".into(), PARTITIONS);
+    let asked = pb::CreateTopicRequest { name, partitions, replication_factor: 1, settings: None };
+    let url = format!("http://{}", node.rpc_addr());
+    block_on(async {
+        pb::admin_client::AdminClient::connect(url).await.unwrap().create_topic(asked).await
+    })
+    .unwrap();
+    all_serve(&node);
+    node
+}
+
+fn all_serve(node: &TestNode) {
+    node.until("all partitions serve", |node| {
+        (0..PARTITIONS).all(|n| {
+            node.partitions().get("busy", n).is_some_and(|handle| {
+                let is_readable = block_on(handle.read_records(Offset(0), 1, 1)).is_ok();
+                handle.describe().state == PartitionState::Serving && is_readable
+            })
+        })
+    });
+}
+
+fn record(round: u64) -> Vec<Record> {
+    vec![Record::of_value(format!("{round:4000}").into_bytes(), Timestamp(1))]
+}
+
+/// One record for each partition, all at once.
+fn append_to_all(node: &TestNode, round: u64) {
+    let propose = |n| node.partition("busy", n).propose_records(record(round)).unwrap();
+    for ack in block_on(join_all((0..PARTITIONS).map(propose))) {
+        assert_eq!(ack.unwrap().base_offset, Offset(round));
+    }
+}
+
+fn assert_all_have(node: &TestNode, rounds: u64) {
+    all_serve(node);
+    for n in 0..PARTITIONS {
+        assert_eq!(node.partition("busy", n).high_watermark(), Offset(rounds), "partition {n}");
+        let last = block_on(node.partition("busy", n).read_records(Offset(rounds - 1), 1, 1 << 20));
+        assert_eq!(last.unwrap()[0].1.value, record(rounds - 1)[0].value);
+    }
+}
+
+fn metric(node: &TestNode, name: &str) -> u64 {
+    let (_, text) = http(&node.http_addr().to_string(), "GET", "/metrics", "");
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.unwrap().parse().unwrap()
+}
+
+/// Appends until `holds`, and returns the number of rounds.
+fn append_until(node: &TestNode, mut rounds: u64, what: &str, holds: impl Fn() -> bool) -> u64 {
+    node.until(what, |node| {
+        append_to_all(node, rounds);
+        rounds += 1;
+        holds()
+    });
+    rounds
+}
+
+#[test]
+fn busy_partitions_share_syncs_and_lose_nothing_in_a_power_cut() {
+    let mut node = node_with_topic(&SimDisk::new());
+    let is_reused = || metric(&node, "duramen_journal_reused_files_total") >= 2;
+    let mut rounds = append_until(&node, 0, "files are reused", is_reused);
+    let syncs = metric(&node, "duramen_journal_syncs_total");
+    assert!(metric(&node, "duramen_journal_appends_total") > syncs);
+    assert!(node.recorder("journal/rounds").reading().handled > 0);
+    // Housekeeping can sync all segments just before a cut.
+    for cut in 0.. {
+        assert!(cut < 10, "no entry came from the journal");
+        let is_needed = || metric(&node, "duramen_journal_logs") > 6;
+        rounds = append_until(&node, rounds, "logs need the journal", is_needed);
+        node = node.power_cut(CrashMode::Lost).start();
+        assert_all_have(&node, rounds);
+        if metric(&node, "duramen_journal_replayed_entries_total") > 0 {
+            break;
+        }
+    }
+
+    append_to_all(&node, rounds);
+    let stopped = node.stop();
+    stopped.assert_nothing_left();
+    let node = stopped.start();
+    assert_all_have(&node, rounds + 1);
+    assert_eq!(metric(&node, "duramen_journal_replayed_entries_total"), 0);
+}
+
+#[test]
+fn one_busy_partition_never_meets_the_journal() {
+    let node = TestNode::builder().sim_disk(&SimDisk::new()).start();
+    for round in 0..20 {
+        let propose = |_| node.log().propose_records(record(round)).unwrap();
+        assert!(block_on(join_all((0..8).map(propose))).iter().all(Result::is_ok));
+    }
+    assert_eq!(node.sim_disk().calls_on(DiskCall::Create, "0.journal"), 0);
+}
+
+#[test]
+fn after_a_failed_sync_of_the_journal_partitions_go_on_and_explain_says_so() {
+    let disk = SimDisk::new();
+    let node = node_with_topic(&disk);
+    disk.fail(Fault::nth(DiskCall::Sync, 2).on("0.journal"));
+    let has_failed = || metric(&node, "duramen_journal_unusable") == 1;
+    let rounds = append_until(&node, 0, "the journal fails", has_failed);
+    append_to_all(&node, rounds);
+    assert_eq!(disk.calls_on(DiskCall::Sync, "0.journal"), 2, "a failed sync is never repeated");
+    let explain = ["explain", "node", "--addr", &node.rpc_addr().to_string()];
+    let explained = String::from_utf8(crate::harness::binary::run(&explain, b"").stdout).unwrap();
+    assert!(explained.contains("the journal has failed"), "{explained}");
+    assert_all_have(&node.power_cut(CrashMode::Torn).start(), rounds + 1);
+}
+
+#[test]
+fn a_log_that_hangs_holds_up_only_itself() {
+    let disk = SimDisk::new();
+    let node = node_with_topic(&disk);
+    let ((entered, has_entered), (release, released)) = (channel(), channel::<()>());
+    let released = parking_lot::Mutex::new(released);
+    disk.set_sync_hook(Some(Arc::new(move |path| {
+        if path.parent().is_some_and(|directory| directory.ends_with("log/0")) {
+            let _ = (entered.send(()), released.lock().recv());
+        }
+    })));
+    let held = node.log().propose_records(record(0)).unwrap();
+    has_entered.recv().unwrap();
+    // This one sleeps without having said that it may block.
+    let delay = duramen::observe::MessageFault::Delay(std::time::Duration::from_secs(3));
+    node.on_message("busy/0/log/flush", "Write", 1, delay);
+    let late = node.partition("busy", 0).propose_records(record(0)).unwrap();
+    node.await_message("busy/0/log/flush", "Write", duramen::observe::Outcome::Handling);
+    let propose = |n| node.partition("busy", n).propose_records(record(0)).unwrap();
+    assert!(block_on(join_all((1..PARTITIONS).map(propose))).iter().all(Result::is_ok));
+    assert_eq!(node.partition("busy", 0).high_watermark(), Offset(0), "the others were first");
+    drop(release);
+    block_on(held).and(block_on(late)).unwrap();
+}
