@@ -1,134 +1,112 @@
-"""duramen beside Apache Kafka, which syncs each append here too: Kafka's own tools with their defaults, in turns.
+"""duramen beside Apache Kafka: the same client and loads (go/load) on each broker in turn, each alone on the machine.
 
-On two processors, Java's compiler takes one of them for the first ten seconds of a tool. So the producer also has a
-long run, of which only the last third counts.
+usage: compare.py DURAMEN LOAD JARS [ROUNDS [WORD…]]    WORDs choose loads and brokers by a part of their names.
 """
 
+import json
 import os
-import re
+import socket
 import statistics
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import NamedTuple
 
-from nodes import free_port, wait
+from nodes import Cluster, free_port, wait
 
-PATIENCE_S = 300
+STEADY = "-shape steady -size 1024 -producers 4"
+LOADS = {
+    "1 producer that waits, 1 partition": "",
+    "64 producers that wait, 1 partition": "-producers 64",
+    "64 producers that wait, 64 partitions": "-producers 64 -partitions 64",
+    "bulk of 100 B, 12 partitions": "-shape bulk -partitions 12",
+    "bulk of 1 KiB, 1 partition": "-shape bulk -size 1024",
+    "bulk of 1 KiB, 12 partitions": "-shape bulk -size 1024 -partitions 12",
+    "bulk of 1 KiB, 200 partitions": "-shape bulk -size 1024 -partitions 200",
+    "steady, 1 partition": STEADY,
+    "steady, 12 partitions": f"{STEADY} -partitions 12",
+    "steady, 100 partitions": f"{STEADY} -partitions 100",
+    "steady, 1,000 partitions": f"{STEADY} -partitions 1000",
+}
+# For Java's compiler.
+WARM_UP = ("-producers 16 -partitions 4", "-shape steady -producers 4 -partitions 12", "-shape bulk -partitions 4")
+BROKERS = ("duramen", "kafka-default", "kafka-synced", "three-nodes")
 SETTINGS = """
 process.roles=broker,controller
 node.id=1
-controller.quorum.voters=1@{controller}
-listeners=PLAINTEXT://{address},CONTROLLER://{controller}
-advertised.listeners=PLAINTEXT://{address}
+controller.quorum.voters=1@127.0.0.1:{controller}
+listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}
+advertised.listeners=PLAINTEXT://127.0.0.1:{port}
 controller.listener.names=CONTROLLER
 log.dirs={directory}/logs
-offsets.topic.replication.factor=1
-offsets.topic.num.partitions=1
-transaction.state.log.replication.factor=1
-transaction.state.log.min.isr=1
-group.initial.rebalance.delay.ms=0
-log.flush.interval.messages=1
 """
 
 
-class Load(NamedTuple):
-    """A tool's arguments, the value that counts in its output, and how many records it moves."""
-
-    name: str
-    arguments: str
-    value: str
-    records: int
-
-
-def loads(turn: int) -> Iterator[Load]:
-    for size, count in ((100, 1_000_000), (1024, 100_000)):
-        topic = f"--topic of-{size}-{turn} --num-records {count}"
-        produce = f"ProducerPerformance {topic} --record-size {size} --throughput -1 --warmup-records 0"
-        yield Load(f"produce {size} B, records/s", produce, r"sent, ([\d.]+) records/sec", count)
-        read = f"ConsumerPerformance {topic} --group of-{size}-{turn}"
-        # Start, end, MB, MB/s, records, records/s.
-        yield Load(f"read {size} B, records/s", read, r"(?m)^\d{4}-(?:[^,]*, ){5}([\d.]+)", count)
-    for size, count in ((100, 6_000_000), (1024, 900_000)):
-        produce = f"ProducerPerformance --topic warm-{size}-{turn} --num-records {count} --record-size {size}"
-        produce += f" --throughput -1 --warmup-records {count * 2 // 3}"
-        yield Load(f"produce {size} B, warmed up", produce, r"steady state records sent, ([\d.]+) records/sec", count)
-    latency = f"EndToEndLatency --topic latency-{turn} --num-records 2000 --producer-acks all --record-size 100"
-    yield Load("end to end, p50 in ms", latency, r"50th = ([\d.]+)", 2_000)
-
-
-class Broker:
-    def __init__(self, name: str, address: str, command: list[str], directory: Path) -> None:
-        self.name, self.address = name, address
-        with (directory / f"{name}.log").open("w") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
-
-    def answers(self) -> bool:
-        return subprocess.run(["kcat", "-b", self.address, "-L"], capture_output=True).returncode == 0
-
-    def processor_s(self) -> float:
-        """Processor time since the start."""
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def java(jars: str, memory: str) -> list[str]:
-    quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"
-    return ["java", f"-Xms{memory}", f"-Xmx{memory}", quiet, "-cp", f"{jars}/*"]
+@contextmanager
+def nodes(duramen: str, directory: Path, count: int) -> Iterator[str]:
+    """Gives the load's flags for the nodes."""
+    with Cluster(duramen, directory, count) as cluster:
+        pids = ",".join(str(node.process.pid) for node in cluster.nodes)
+        yield f"-brokers {cluster.addresses('kafka')} -pids {pids}"
 
 
 @contextmanager
-def brokers(duramen: str, jars: str) -> Iterator[list[Broker]]:
-    with tempfile.TemporaryDirectory(dir=".") as name:
-        directory = Path(name).resolve()
-        addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
-        settings = directory / "server.properties"
-        names = {"address": addresses[0], "controller": addresses[1], "directory": directory}
-        settings.write_text(SETTINGS.format_map(names))
-        storage = [*java(jars, "256m"), "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg"]
-        subprocess.run([*storage, "-c", str(settings)], check=True, capture_output=True)
-        kafka = [*java(jars, "1g"), "kafka.Kafka", str(settings)]
-        free = [f"--{port}-addr=127.0.0.1:0" for port in ("rpc", "http", "gossip")]
-        node = [duramen, "serve", f"--data-dir={directory}/data", f"--kafka-addr={addresses[2]}", *free]
-        both = [Broker("duramen", addresses[2], node, directory), Broker("Kafka", addresses[0], kafka, directory)]
-        try:
-            for broker in both:
-                wait(broker.name, 60, broker.answers)
-            yield both
-        finally:
-            for broker in both:
-                broker.process.kill()
-                broker.process.wait()
+def kafka(jars: str, directory: Path, syncs: bool) -> Iterator[str]:
+    port, settings = free_port(), directory / "server.properties"
+    text = SETTINGS.format(port=port, controller=free_port(), directory=directory)
+    settings.write_text(text + ("log.flush.interval.messages=1\n" if syncs else ""))
+    java = ["java", "-Xmx1g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{jars}/*"]
+    storage = ["kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", str(settings)]
+    subprocess.run([*java, *storage], check=True, capture_output=True)
+
+    def listens() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    with (directory / "kafka.log").open("w") as log:
+        process = subprocess.Popen([*java, "kafka.Kafka", str(settings)], stdout=log, stderr=log)
+    try:
+        wait("Kafka", 60, listens)
+        yield f"-brokers 127.0.0.1:{port} -pids {process.pid}"
+    finally:
+        process.kill()
+        process.wait()
 
 
-def measure(broker: Broker, load: Load, jars: str) -> tuple[float, float]:
-    """The value, and the broker's processor time in microseconds for each record."""
-    before = broker.processor_s()
-    tool = [*java(jars, "512m"), *f"org.apache.kafka.tools.{load.arguments}".split()]
-    tool += ["--bootstrap-server", broker.address]
-    done = subprocess.run(tool, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
-    found = re.findall(load.value, done.stdout)
-    assert done.returncode == 0 and found, f"{load.arguments}: {done.stdout}{done.stderr}"
-    return float(found[-1]), (broker.processor_s() - before) / load.records * 1e6
+def start(broker: str, duramen: str, jars: str, directory: Path) -> AbstractContextManager[str]:
+    if broker.startswith("kafka"):
+        return kafka(jars, directory, broker == "kafka-synced")
+    return nodes(duramen, directory, 1 if broker == "duramen" else 3)
 
 
-def main(duramen: str, jars: str, rounds: int = 3) -> None:
-    results: dict[str, dict[str, list[tuple[float, float]]]] = {}
-    with brokers(duramen, jars) as both:
-        for turn in range(rounds):
-            for load in loads(turn):
-                for broker in both:
-                    of_load = results.setdefault(load.name, {}).setdefault(broker.name, [])
-                    of_load.append(measure(broker, load, jars))
-    print(f"{'':26}{'duramen':>12}{'Kafka':>12}{'ratio':>8}   processor time, us a record")
+def measure(load: str, flags: str) -> dict[str, float]:
+    os.sync()  # or this load would pay for what the one before has left in the page cache
+    figures: dict[str, float] = json.loads(subprocess.check_output([load, *flags.split()]))
+    return figures
+
+
+def main(duramen: str, load: str, jars: str, rounds: str = "3", *words: str) -> None:
+    def chosen(names: Iterable[str]) -> list[str]:
+        return [name for name in names if any(word in name for word in words)] or list(names)
+
+    results: dict[str, dict[str, list[dict[str, float]]]] = defaultdict(lambda: defaultdict(list))
+    for broker in chosen(BROKERS) * int(rounds):
+        with (
+            tempfile.TemporaryDirectory(dir=".") as directory,
+            start(broker, duramen, jars, Path(directory).resolve()) as where,
+        ):
+            for flags in WARM_UP if broker.startswith("kafka") else ():
+                measure(load, f"{where} {flags}")
+            for name in chosen(LOADS):
+                results[name][broker].append(measure(load, f"{where} {LOADS[name]}"))
     for name, by_broker in results.items():
-        ours, theirs = ([statistics.median(x) for x in zip(*by_broker[b], strict=True)] for b in ("duramen", "Kafka"))
-        times = f"{ours[1]:.2f} and {theirs[1]:.2f}"
-        print(f"{name:26}{ours[0]:12,.1f}{theirs[0]:12,.1f}{ours[0] / theirs[0]:8.2f}   {times}")
+        for broker, runs in by_broker.items():
+            medians = (f"{figure} {statistics.median(run[figure] for run in runs):,.2f}" for figure in runs[0])
+            print(f"{name:40}{broker:15}", "  ".join(medians))
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], sys.argv[2], *map(int, sys.argv[3:]))
+    main(*sys.argv[1:])
