@@ -76,7 +76,11 @@ class Load:
 def timed(words: list[str], source: Path | None = None) -> tuple[float, int, bytes]:
     """The seconds, the peak of memory and the output of a command that must succeed."""
     began = time.monotonic()
-    with open(source or os.devnull, "rb") as lines, subprocess.Popen(words, stdin=lines, stdout=subprocess.PIPE) as it:
+    notes = subprocess.DEVNULL if source else None
+    with (
+        open(source or os.devnull, "rb") as lines,
+        subprocess.Popen(words, stdin=lines, stdout=subprocess.PIPE, stderr=notes) as it,
+    ):
         assert it.stdout
         output, (_, status, usage) = it.stdout.read(), os.wait4(it.pid, 0)
         it.returncode = status
