@@ -18,6 +18,8 @@ const DIRECTORY: &str = "node/directory";
 const TRANSACTIONS: &str = "node/transactions";
 const QUEUES: &str = "node/queues";
 const HOUSEKEEPING: &str = "node/housekeeping";
+const CHECK: &str = "node/check";
+const JOURNAL: &str = "node/journal";
 const PLANTER: &str = "node/planter";
 const ACCESS: &str = "node/access";
 const ALERTS: &str = "node/alerts";
@@ -27,7 +29,7 @@ const GROUP_RAFT: &str = "node/controller/group/raft";
 const CATALOGUE: &str = "node/controller/catalogue";
 const FORMATION: &str = "node/controller/formation";
 const GOSSIP: &str = "node/membership/gossip";
-const ACTORS: [&str; 19] = [
+const ACTORS: [&str; 21] = [
     LOG,
     RAFT,
     GRPC,
@@ -38,6 +40,8 @@ const ACTORS: [&str; 19] = [
     TRANSACTIONS,
     QUEUES,
     HOUSEKEEPING,
+    CHECK,
+    JOURNAL,
     PLANTER,
     ACCESS,
     ALERTS,

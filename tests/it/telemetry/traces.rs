@@ -148,6 +148,7 @@ fn the_caller_decides_whether_a_call_is_traced() {
             && !family.labels.contains(&"namespace")
             && !family.name.starts_with("duramen_compaction_")
             && !family.name.starts_with("duramen_tiering_")
+            && family.name != "duramen_backup_age_seconds"
             && !family.name.starts_with("duramen_mirror_")
             && !family.name.starts_with("duramen_tls_certificate_")
     });
