@@ -33,7 +33,7 @@ const SPACE_SPARE_BYTES: u64 = 4 << 20;
 
 /// An open log and its state.
 pub(super) struct OpenLog {
-    pub worker: Worker,
+    pub worker: Arc<Worker>,
     pub plan: Arc<LogPlan>,
     pub pass: FencePass,
     pub log: Log,
@@ -55,7 +55,7 @@ impl OpenLog {
     /// Works on a log that was parked. `is_idle`: it was called by its alarm.
     pub fn resume(mut self: Box<Self>, queue: &Arc<Queue>, is_idle: bool, turn: &mut Turn<'_>) {
         let _at_work = self.plan.thread(); // dropped after all that the thread has in hand
-        self.worker.clone().run(move || {
+        Arc::clone(&self.worker).run(move || {
             if self.staged.is_some() {
                 turn.may_block();
                 self.finish_staged()?;
@@ -173,7 +173,7 @@ impl OpenLog {
             view: log.view(),
         })));
         Ok(Self {
-            worker,
+            worker: Arc::new(worker),
             plan,
             pass,
             log,

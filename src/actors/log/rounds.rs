@@ -84,7 +84,7 @@ impl InRound {
     /// Reports the append if the round has made it durable. Otherwise the log gets a thread to sync its segment.
     pub fn finish(self) {
         let Self { mut log, queue, at_work } = self;
-        log.worker.clone().run(move || {
+        Arc::clone(&log.worker).run(move || {
             if log.log.is_covered() {
                 log.finish_staged()?;
             }

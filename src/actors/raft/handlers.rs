@@ -43,7 +43,11 @@ impl actix::Handler<Propose> for RaftActor {
                 self.proposals.refuse_pending(&ProduceError::Restarting { message, retry_after });
             return self.record_answers(answers);
         }
-        self.queue_pump(context);
+        // Collecting the rest of the mailbox saves no sync where the journal serves many partitions with one.
+        match self.plan.published.shares_syncs() && !self.pump_queued {
+            true => self.pump_now(context),
+            false => self.queue_pump(context),
+        }
     }
 }
 
@@ -52,6 +56,12 @@ impl actix::Handler<Pump> for RaftActor {
 
     fn handle(&mut self, _: Pump, context: &mut Self::Context) {
         self.pump_queued = false;
+        self.pump_now(context);
+    }
+}
+
+impl RaftActor {
+    fn pump_now(&mut self, context: &mut actix::Context<Self>) {
         let result = self.pump();
         self.reject_out_of_sequence(context);
         self.plan.published.raft_wait().set(self.waits(), &**self.env.clock());

@@ -45,7 +45,7 @@ fn plugins_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
 fn sizes_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     let Settings { log, rpc, http, admission, .. } = settings;
     if (1..1 << 20).contains(&log.journal_bytes.0) {
-        broken.push(("log.journal_bytes", "must be 0, or at least 1MiB".into()));
+        broken.push(("log.journal_bytes", "must be 0B, or at least 1MiB".into()));
     }
     let mut must_hold = |key, size: ByteSize, what: &str, held: ByteSize, overhead: ByteSize| {
         let needed = ByteSize(held.0.saturating_add(overhead.0));
