@@ -36,11 +36,19 @@ pub(super) struct Active {
     pub zero_step_bytes: u64,
     /// When it was begun.
     pub since: Timestamp,
+    /// The file may have been shortened without a sync, so that a power cut would bring removed frames back.
+    pub may_have_remains: bool,
 }
 
 impl Active {
     pub fn new(segment: Arc<Segment>, zeroed_bytes: u64, since: Timestamp) -> Self {
-        Self { segment, zeroed_bytes, zero_step_bytes: ZERO_STEP_BYTES, since }
+        Self {
+            segment,
+            zeroed_bytes,
+            zero_step_bytes: ZERO_STEP_BYTES,
+            since,
+            may_have_remains: false,
+        }
     }
 
     /// The position after its last frame.
@@ -414,7 +422,7 @@ impl Log {
                     .store
                     .set_len(position)
                     .map_err(|source| write_failed("cut", &segment.path, source))?;
-                self.active.zeroed_bytes = position;
+                (self.active.zeroed_bytes, self.active.may_have_remains) = (position, true);
             }
             return Err(self.failed("write", &segment.path, source));
         }
@@ -444,7 +452,7 @@ impl Log {
         let mark = self.active.mark();
         let segment = &self.active.segment;
         segment.store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
-        self.durable = mark;
+        (self.durable, self.active.may_have_remains) = (mark, false);
         self.member.iter_mut().for_each(Member::segment_synced);
         Ok(())
     }

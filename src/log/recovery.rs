@@ -136,7 +136,8 @@ impl Recovery<'_> {
         let known = survey.checkpoint.as_ref().filter(|known| known.mark.base == active_base);
         let since = known.map_or_else(|| clock.wall(), |known| known.segment_since);
         let segment = segments.last().expect("at least the active one").clone();
-        let active = Active::new(segment, zeroed_bytes, since);
+        // The previous writer may have ended in the middle of a truncation.
+        let active = Active { may_have_remains: true, ..Active::new(segment, zeroed_bytes, since) };
         let persisted = survey.checkpoint.unwrap_or_else(|| Checkpoint {
             log_start: recovered.log_start,
             ..Checkpoint::default()

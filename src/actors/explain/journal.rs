@@ -23,6 +23,11 @@ pub(super) fn trouble(facts: &Facts) -> Option<Explanation> {
             "it is tried again with later appends",
             "free some space, or lower log.journal_bytes",
         ),
+        JournalTrouble::ShortOfFiles => (
+            Reason::Serving,
+            "it is tried again with later appends",
+            "raise the limit of open files (ulimit -n, LimitNOFILE=)",
+        ),
         JournalTrouble::AllNeeded(_) => (
             Reason::Serving,
             "it is used again when the logs of its oldest file have synced",

@@ -84,7 +84,11 @@ impl Log {
         let is_rest_durable = durable.max(member.covered().unwrap_or_default()).next()
             >= first.index
             || is_injected(InjectedBug::JournalAfterGap);
-        if !is_rest_durable || entries.last().is_some_and(|entry| entry.index != last) {
+        // Remains in the segment would be found in place of the copies.
+        if !is_rest_durable
+            || self.active.may_have_remains
+            || entries.last().is_some_and(|entry| entry.index != last)
+        {
             return false;
         }
         let Some(ticket) = member.journal.stage(member.key, member.cuts, entries) else {

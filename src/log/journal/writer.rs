@@ -30,6 +30,8 @@ pub enum JournalTrouble {
     Failed(String),
     /// The disk has too little free space.
     NoRoom,
+    /// The process has too many files open to begin the next file.
+    ShortOfFiles,
     /// All files hold copies that logs still need; these logs need the oldest one.
     AllNeeded(Vec<LogKey>),
 }
@@ -39,6 +41,7 @@ impl std::fmt::Display for JournalTrouble {
         match self {
             Self::Failed(error) => write!(f, "the journal has failed: {error}"),
             Self::NoRoom => f.write_str("the disk has too little free space for the journal"),
+            Self::ShortOfFiles => f.write_str("the process may open no file for the journal"),
             Self::AllNeeded(_) => f.write_str("all files of the journal are still needed"),
         }
     }
@@ -288,7 +291,14 @@ impl Journal {
         let mut state = self.state.lock();
         (state.held.files, state.held.salt) = (files, Some(salt));
         state.status.reused_files += u64::from(is_reused);
-        Ok(Current { open, end_bytes: 0, len_bytes })
+        drop(state);
+        // The size may have been lowered. Until now the list named the file with its old length.
+        let file_bytes = self.options.file_bytes();
+        if len_bytes > file_bytes {
+            let cut = open.file.set_len(file_bytes);
+            cut.map_err(|source| trouble_of(write_failed("trim", &open.path, source)))?;
+        }
+        Ok(Current { open, end_bytes: 0, len_bytes: len_bytes.min(file_bytes) })
     }
 
     /// The files that logs need, and the last salt.
@@ -369,6 +379,7 @@ fn trouble_of(error: LogError) -> JournalTrouble {
     match &error {
         LogError::DiskFull { .. } => JournalTrouble::NoRoom,
         LogError::WriteFailed { source, .. } if is_full(source) => JournalTrouble::NoRoom,
+        _ if error.is_out_of_files() => JournalTrouble::ShortOfFiles,
         _ => JournalTrouble::Failed(with_causes(&error)),
     }
 }

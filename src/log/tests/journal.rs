@@ -220,7 +220,8 @@ fn cut_everywhere(stride: usize) -> Result<u64, String> {
             let mut next = machine.after_crash(point, mode).map_err(at)?;
             replayed += next.journal.status().replayed_entries;
             if mode == CrashMode::ALL[point as usize % 3] {
-                next.round(&[0, 1]).map_err(|error| at(error.to_string()))?;
+                // The first append of a log that was opened may sync its segment.
+                (0..2).try_for_each(|_| next.round(&[0, 1])).map_err(|it| at(it.to_string()))?;
                 next.after_crash(point, CrashMode::Lost).map_err(at)?;
             }
         }
@@ -304,6 +305,38 @@ fn a_log_whose_sync_lost_entries_takes_them_from_the_journal_while_the_node_runs
     assert_eq!(machine.journal.status().replayed_entries, 2);
     // The round of the previous writer is written now, with another entry 3.
     machine.round(&[0]).unwrap();
+    machine.after_crash(0, CrashMode::Lost).unwrap();
+}
+
+#[test]
+fn a_truncation_that_a_kill_left_unsynced_is_not_undone_by_a_later_power_cut() {
+    let mut machine = new_machine();
+    machine.take(Step::Alone(0)).unwrap();
+    machine.take(Step::Checkpoint(0)).unwrap();
+    let kept_bytes = machine.log(0).unwrap().view().size_bytes();
+    machine.take(Step::Alone(0)).unwrap();
+    // All steps of a truncation but the last sync.
+    machine.logs.remove(&0).unwrap().count_cut().unwrap();
+    let store = directory(0).join("00000000000000000000.store");
+    machine.disk.open(&store).unwrap().set_len(kept_bytes).unwrap();
+    machine.expected.get_mut(&0).unwrap().term += 1;
+    machine.round(&[0, 1]).unwrap();
+    assert_eq!(machine.expected[&0].acknowledged, 2);
+    machine.after_crash(0, CrashMode::Lost).unwrap();
+}
+
+#[test]
+fn files_shrink_at_their_next_use_after_the_size_was_lowered() {
+    let mut machine = new_machine();
+    let (disk, larger) = (machine.disk.clone(), JournalOptions { bytes_max: 1 << 16, ..OPTIONS });
+    let journal = Journal::open(Arc::new(disk), Path::new(DATA_DIR), larger, |_| true).unwrap();
+    journal.allow();
+    machine.journal = Arc::new(journal);
+    (0..8).for_each(|_| machine.round(&[0, 1]).unwrap());
+    let mut machine = machine.after_crash(0, CrashMode::Lost).unwrap();
+    (0..2).for_each(|_| machine.round(&[0, 1]).unwrap());
+    let file = machine.disk.open(Path::new("/data/journal/0.journal")).unwrap();
+    assert_eq!(file.len().unwrap(), OPTIONS.bytes_max / 4);
     machine.after_crash(0, CrashMode::Lost).unwrap();
 }
 
