@@ -100,7 +100,13 @@ impl HousekeepingActor {
                 || published.transactions().needs_housekeeping();
             let is_changed = before.flushes != now.flushes;
             let unneeded = published.needed_from().max(published.deleted_before());
+            // A partition starts again when its retention is changed.
+            let may_be_new = before
+                .flushes
+                .zip(now.flushes)
+                .is_none_or(|(before, now)| now.0 < before.0 || now.1 != before.1);
             let has_work = now.closed != before.closed
+                || may_be_new && (now.closed > 0 || cold.view().is_some())
                 || now.bytes >= before.bytes + GROWN_BYTES
                 || view.is_some_and(|view| unneeded > view.start());
             if is_due || is_changed && has_work {

@@ -43,6 +43,8 @@ struct PoolState {
     tasks: Ranked<(Instant, IoTask)>,
     /// Logs that are not open because the process has too many files open.
     short: Vec<IoTask>,
+    /// When they are tried again.
+    retry_at: Option<Instant>,
     /// Logs that wait for the journal's next round, and since when the first one does.
     round: Vec<InRound>,
     round_since: Option<Instant>,
@@ -155,6 +157,11 @@ impl PoolState {
     }
 
     fn take(&mut self) -> Option<Work> {
+        if let Some(due) = self.retry_at.take_if(|at| *at <= timers::now()) {
+            for task in std::mem::take(&mut self.short) {
+                self.tasks.push(task.rank(), (due, task));
+            }
+        }
         let is_late = || self.round_since.is_some_and(|since| timers::now() > since + WAIT_MAX);
         if !self.is_round_running
             && !self.round.is_empty()
@@ -284,7 +291,9 @@ impl IoPool {
                 Work::Task(IoTask::Open(opening)) => {
                     turn.may_block();
                     if let Some(short) = opening.run(&self.files, &mut turn) {
-                        self.state.lock().short.push(IoTask::Open(Box::new(short)));
+                        let mut state = self.state.lock();
+                        state.short.push(IoTask::Open(Box::new(short)));
+                        state.retry_at.get_or_insert(timers::now() + LINGER);
                     }
                 }
                 Work::Task(IoTask::Run { queue, .. }) => queue.run(&mut turn),
@@ -314,11 +323,7 @@ impl IoPool {
             if Self::sleep(&mut state) {
                 // The thread that woke it has counted it.
                 turn.counted_in = (state.running > 0).then_some(state.epoch);
-            } else if !state.short.is_empty() {
-                for task in std::mem::take(&mut state.short) {
-                    state.tasks.push(task.rank(), (timers::now(), task));
-                }
-            } else if state.waiting_since().is_none() {
+            } else if state.short.is_empty() && state.waiting_since().is_none() {
                 state.threads -= 1;
                 return None;
             }
