@@ -62,7 +62,7 @@ pub struct DataDir {
     path: PathBuf,
     node_id: String,
     cluster: OnceLock<Cluster>,
-    replica_file: replicas::ReplicaFile,
+    replica_file: Mutex<replicas::ReplicaFile>,
     /// `VERSION` is known to be at least this. Held while that file is written.
     version: Mutex<u32>,
     /// Holds the lock. The system releases it however the process ends.
@@ -110,7 +110,7 @@ impl DataDir {
         let data_dir = Self {
             path: path.to_owned(),
             node_id,
-            replica_file: replicas::ReplicaFile::open(path, cluster.get()),
+            replica_file: Mutex::new(replicas::ReplicaFile::open(path, cluster.get())),
             cluster,
             version: Mutex::default(),
             _lock: lock,

@@ -6,7 +6,6 @@
 
 use super::{Cluster, DataDir, DataDirError, open_existing, write_whole};
 use duramen_model::{GroupId, ReplicaId, TopicName};
-use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -62,10 +61,10 @@ pub struct ReplicasChange {
 /// What a [`DataDir`] knows of its file.
 #[derive(Debug)]
 pub(super) struct ReplicaFile {
-    /// Held while the file is written. `None`: the next change rewrites it, because its end is not known to be whole.
-    end: Mutex<Option<End>>,
-    /// What is durable; `None` if the file could not be read. Never locked while the disk is used.
-    known: RwLock<Option<Index>>,
+    /// `None`: the next change rewrites the file, because its end is not known to be whole.
+    end: Option<End>,
+    /// What is durable; `None` if the file could not be read.
+    known: Option<Index>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -130,8 +129,7 @@ impl ReplicaFile {
         if let Ok(Some(file)) = open_existing(&path.join(REPLICAS)) {
             let _ = file.sync_data();
         }
-        let known = given(path, cluster).ok().map(Index::of);
-        Self { end: Mutex::new(None), known: RwLock::new(known) }
+        Self { end: None, known: given(path, cluster).ok().map(Index::of) }
     }
 }
 
@@ -170,18 +168,12 @@ impl DataDir {
         given(self.path(), self.cluster())
     }
 
-    /// False if the replica is durably not recorded, and true also if the file could not be read. Never blocks.
-    pub fn holds(&self, replica: ReplicaId) -> bool {
-        let known = self.replica_file.known.read();
-        known.as_ref().is_none_or(|known| known.replicas.contains_key(&replica))
-    }
-
     /// Records the replicas assigned to the node. The write is atomic, and durable when this returns. Blocks.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn set_replicas(&self, replicas: &Replicas) -> Result<(), DataDirError> {
-        self.write_replicas(&mut self.replica_file.end.lock(), replicas.clone())
+        self.write_replicas(&mut self.replica_file.lock(), replicas.clone())
     }
 
     /// Records a change. The write is atomic, and durable when this returns. Blocks.
@@ -189,45 +181,42 @@ impl DataDir {
     /// # Errors
     /// The file cannot be written. A start may then find the change or not.
     pub fn change_replicas(&self, change: ReplicasChange) -> Result<(), DataDirError> {
-        let ReplicaFile { end, known } = &self.replica_file;
-        let mut end = end.lock();
+        let mut file = self.replica_file.lock();
         let line = serde_json::to_vec(&change).expect("names and numbers");
         let may_append = *self.version.lock() >= APPENDED_SINCE;
         // After a failed append the file is rewritten: a second sync of the same file would prove nothing.
-        if let Some(End { bytes, bytes_max }) = end.take()
+        if let Some(End { bytes, bytes_max }) = file.end.take()
             && may_append
             && let grown = bytes + line.len() as u64 + 1
             && grown <= bytes_max
             && append(&self.path().join(REPLICAS), bytes, &line).is_ok()
-            && let Some(known) = &mut *known.write()
+            && let Some(known) = &mut file.known
         {
             known.apply(change);
-            *end = Some(End { bytes: grown, bytes_max });
+            file.end = Some(End { bytes: grown, bytes_max });
             return Ok(());
         }
-        let before = known.read().clone();
+        let before = file.known.clone();
         let mut next = before.map_or_else(|| self.replicas().map(Index::of), Ok)?;
         next.apply(change);
-        self.write_replicas(&mut end, next.into_list())
+        self.write_replicas(&mut file, next.into_list())
     }
 
     /// Writes the file unchanged, or an empty one if there is none.
     pub(super) fn rewrite_replicas(&self) -> Result<(), DataDirError> {
-        let mut end = self.replica_file.end.lock();
-        self.write_replicas(&mut end, self.replicas()?)
+        let mut file = self.replica_file.lock();
+        self.write_replicas(&mut file, self.replicas()?)
     }
 
-    fn write_replicas(&self, end: &mut Option<End>, list: Replicas) -> Result<(), DataDirError> {
+    fn write_replicas(&self, file: &mut ReplicaFile, list: Replicas) -> Result<(), DataDirError> {
         let mut text = serde_json::to_vec_pretty(&list).expect("names and numbers");
         text.push(b'\n');
-        *end = None;
+        file.end = None;
         write_whole(self.path(), REPLICAS, &text)
             .map_err(|source| DataDirError::at(self.path().join(REPLICAS), source))?;
         let bytes = text.len() as u64;
         let bytes_max = (bytes + bytes.max(CHANGES_BYTES_MIN)).min(REPLICAS_BYTES_MAX);
-        *end = Some(End { bytes, bytes_max });
-        let index = Index::of(list);
-        *self.replica_file.known.write() = Some(index);
+        *file = ReplicaFile { end: Some(End { bytes, bytes_max }), known: Some(Index::of(list)) };
         Ok(())
     }
 }
@@ -295,7 +284,6 @@ mod tests {
             let (_base, data_dir) = directory(3, count);
             let before = content(&data_dir);
             data_dir.change_replicas(adding(5000)).unwrap();
-            assert!(data_dir.holds(id(5000)) && !data_dir.holds(id(5001)));
             content(&data_dir).strip_prefix(&before[..]).expect("it is appended").len()
         });
         assert_eq!(written[0], written[1]);
@@ -326,7 +314,7 @@ mod tests {
         fs::write(base.path().join(REPLICAS), &whole[..before + 9]).unwrap();
         let data_dir = DataDir::open(base.path()).unwrap();
         data_dir.raise_format(3).unwrap();
-        assert!(data_dir.holds(id(2)) && !data_dir.holds(id(3)));
+        assert_eq!(data_dir.replicas().unwrap(), list(2));
         data_dir.change_replicas(adding(3)).unwrap();
         assert_eq!(data_dir.replicas().unwrap(), list(3), "the torn line is gone");
     }
@@ -354,7 +342,6 @@ mod tests {
         fs::remove_file(base.path().join(REPLICAS)).unwrap();
         let removal = ReplicasChange { removed: vec![id(200)], ..ReplicasChange::default() };
         data_dir.change_replicas(removal).unwrap();
-        assert!(!data_dir.holds(id(200)));
         assert_eq!(data_dir.replicas().unwrap(), Replicas { seen_incarnation: 200, ..list(199) });
     }
 
