@@ -20,9 +20,9 @@ const RECORDS: u64 = 5;
 const OUTSTANDING: usize = 4;
 /// The pause between two batches of a producer: the load is for concurrency, not for throughput.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Producers beyond this many pause longer, and together send about as much as [`SLOW_LOAD`] of the first ones.
-const FAST_PRODUCERS: u32 = 8;
-const SLOW_LOAD: u32 = 20;
+/// With more producers, all but the first pause longer, and together send about as much as this many. More would keep
+/// the processors of a small machine so busy that recovery takes many seconds.
+const FAST_PRODUCERS_MAX: u32 = if cfg!(debug_assertions) { 8 } else { 25 };
 /// Most partitions that are read during the load.
 const READERS_MAX: u32 = 8;
 /// A batch that is not stored by then has failed for good. No fault lasts that long.
@@ -96,8 +96,8 @@ impl Load {
                     let (addresses, topic) = (addresses.clone(), topic.clone());
                     let shared = Arc::clone(&for_thread);
                     let partition = producer % partitions;
-                    let is_fast = producer < FAST_PRODUCERS;
-                    let pause = if is_fast { PAUSE } else { PAUSE * producers.div_ceil(SLOW_LOAD) };
+                    let slower = producers.div_ceil(FAST_PRODUCERS_MAX);
+                    let pause = if producer == 0 { PAUSE } else { PAUSE * slower };
                     all.push(tokio::spawn(async move {
                         produce(&shared, &addresses, &topic, partition, producer, pause).await;
                     }));

@@ -9,6 +9,7 @@ use crate::stage::{Stage, TOPIC};
 use duramen::testing::{Chance, block_on, until};
 use duramen::wire::client::Client;
 use duramen_state::injected::InjectedBug;
+use futures_util::future::join_all;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,8 @@ const REPLAYED: &str = "duramen_journal_replayed_entries_total";
 const REUSED: &str = "duramen_journal_reused_files_total";
 /// One of this many cuts waits until a file of the journal was reused.
 const REUSE_EVERY: u32 = 4;
+/// So many more cuts are made while none has needed the journal. On a busy machine all logs may have just synced.
+const EXTRA_CUTS_MAX: u32 = 20;
 /// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`. On a plain directory it would hit the machine's own disk.
 const SHUT_DOWN: &str = "import fcntl, os, struct, sys
 if not os.path.ismount(sys.argv[1]): sys.exit('nothing is mounted there')
@@ -102,31 +105,38 @@ fn cut_repeatedly(
         Some(Load::start(&stage.cluster.addresses(), TOPIC, PARTITIONS, PARTITIONS, false));
     stage.until_acknowledged("before the first cut");
     let (mut chance, begun) = (Chance::new(seed), Instant::now());
-    let (mut replayed, mut reused) = (0, 0);
-    for number in 0..count {
+    let (mut replayed, mut reused, mut number) = (0, 0, 0);
+    while number < count || replayed == 0 && number < count + EXTRA_CUTS_MAX {
         if number.is_multiple_of(REUSE_EVERY) {
             stage.until("a file of the journal is reused", |stage| counter(stage, REUSED) > 0);
         }
         stage.wait(Duration::from_millis(chance.below(500)));
         reused += counter(&stage, REUSED);
-        // The cut may come while the node records the new replica.
-        stage.admin(&["topic", "create", &format!("late-{number}")]);
+        // The cut may come while the node records the new replica. A busy node may not answer in time.
+        let _created = stage.ask(&["topic", "create", &format!("late-{number}")]);
         disk.cut(&mut stage.cluster);
         let acknowledged = stage.load.as_ref().expect("under load").offsets();
         stage.cluster.start_node(0);
+        let started = Instant::now();
         let lost = lost(&mut stage, &acknowledged);
         if !lost.is_empty() {
             stage.load.take().expect("under load").abandon();
             return lost;
         }
         replayed += counter(&stage, REPLAYED);
+        let readable = started.elapsed();
         stage.until_acknowledged("after the power came back");
+        if crate::is_verbose() {
+            let (all, written) = (begun.elapsed(), started.elapsed());
+            println!("  {all:.2?}: read after {readable:.2?}, written after {written:.2?}");
+        }
+        number += 1;
     }
     let lasted = begun.elapsed();
     stage.until_whole();
     let (ledger, mut wrong) = stage.judge();
     println!(
-        "  {count} cuts in {lasted:.1?}: {} records acknowledged, {replayed} entries replayed from \
+        "  {number} cuts in {lasted:.1?}: {} records acknowledged, {replayed} entries replayed from \
          the journal, {reused} of its files reused",
         ledger.acked.len()
     );
@@ -138,22 +148,29 @@ fn cut_repeatedly(
 
 /// The partitions that end before these offsets. Producers may never get on there, so this cannot wait for the end.
 fn lost(stage: &mut Stage, acknowledged: &[u64]) -> Vec<String> {
-    let (address, mut ends) = (stage.cluster.nodes[0].rpc.clone(), Vec::new());
+    let (address, mut ends) =
+        (stage.cluster.nodes[0].rpc.clone(), vec![None::<u64>; acknowledged.len()]);
     let is_refused = |stage: &Stage| stage.cluster.last_lines(0, 5).contains(".journal is damaged");
     stage.until("every partition can be read", |stage| {
-        let read = block_on(async {
-            let mut client = Client::connect(&address, rights::client_options()).await.ok()?;
-            for partition in ends.len() as u32..PARTITIONS {
-                ends.push(linearizable_end(&mut client, TOPIC, partition).await?);
-            }
-            Some(())
+        block_on(async {
+            let Ok(client) = Client::connect(&address, rights::client_options()).await else {
+                return;
+            };
+            // All at once: each read waits behind the load.
+            let unread = (0..PARTITIONS).zip(&mut ends).filter(|(_, end)| end.is_none());
+            let reads = unread.map(|(partition, end)| {
+                let mut client = client.clone();
+                async move { *end = linearizable_end(&mut client, TOPIC, partition).await }
+            });
+            join_all(reads).await;
         });
-        read.is_some() || is_refused(stage)
+        ends.iter().all(Option::is_some) || is_refused(stage)
     });
     if is_refused(stage) {
         return vec!["lost: the node does not start, because its journal lacks records".into()];
     }
-    let short = ends.iter().zip(acknowledged).enumerate().filter(|(_, (end, due))| end < due);
+    let short =
+        ends.iter().flatten().zip(acknowledged).enumerate().filter(|(_, (end, due))| end < due);
     let texts = short.map(|(partition, (end, due))| {
         format!("lost: partition {partition} ends at {end}, and was acknowledged up to {due}")
     });
@@ -203,6 +220,11 @@ impl Disk {
         assert!(is_cut, "the file system was not shut down");
         cluster.kill(0);
         until("the disk is unmounted", || succeeds(Command::new("umount").arg(&self.at)));
+        // A mount namespace that was made meanwhile keeps it, and a new mount would get it as it is: shut down.
+        until("no other mount namespace (unshare -m, ip netns exec) holds the disk", || {
+            let loops = Command::new("losetup").arg("-j").arg(&self.image).output();
+            loops.is_ok_and(|loops| loops.stdout.is_empty())
+        });
         self.mount();
     }
 }

@@ -4,6 +4,7 @@ use crate::checker::Copy;
 use crate::rights::client_options;
 use duramen::log::batch::{self, BatchLimits};
 use duramen::wire::client::{Client, Consistency, FetchOptions, Position, Target};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Reads all that a node has committed of a partition; `None` where it cannot be read now.
@@ -45,14 +46,14 @@ async fn read(address: &str, topic: &str, partition: u32) -> Option<Copy> {
     Some(copy)
 }
 
-/// The offsets that a node has committed of a partition: the first, and the one behind the last.
-pub fn span_of(address: &str, topic: &str, partition: u32) -> Option<(u64, u64)> {
+/// The offsets that a node has committed of each partition: the first, and the one behind the last.
+pub fn spans_of(address: &str, topic: &str) -> Option<BTreeMap<u32, (u64, u64)>> {
     duramen::testing::block_on(async {
         let asking = async {
             let mut client = Client::connect(address, client_options()).await.ok()?;
             let described = client.describe(topic).await.ok()?;
-            let found = described.partitions.iter().find(|found| found.id == partition)?;
-            Some((found.start_offset, found.high_watermark))
+            let all = described.partitions.iter();
+            Some(all.map(|it| (it.id, (it.start_offset, it.high_watermark))).collect())
         };
         tokio::time::timeout(Duration::from_secs(5), asking).await.ok().flatten()
     })

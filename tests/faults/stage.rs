@@ -4,7 +4,7 @@ use crate::canary::Canary;
 use crate::checker::{self, Copy, Ledger};
 use crate::cluster::{Cluster, Node, exe};
 use crate::load::Load;
-use crate::read::{replica_of, span_of};
+use crate::read::{replica_of, spans_of};
 use crate::rights;
 use duramen::testing::eventually;
 use serde_json::Value;
@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// How long a condition may take to come true.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// About 6 MiB, where retention keeps 1 MiB.
+const LEFT_BEHIND_RECORDS_MAX: u64 = 20_000;
 pub const TOPIC: &str = "storm";
 
 pub struct Stage {
@@ -178,11 +180,19 @@ impl Stage {
     pub fn until_left_behind(&mut self) {
         // The follower is down: it has at most what was acknowledged so far.
         let end = self.load.as_ref().expect("under load").offsets()[0];
-        self.until("retention leaves the follower behind", |stage| {
-            let leader = stage.leader();
-            let span = span_of(&stage.cluster.nodes[leader].rpc, TOPIC, 0);
-            span.is_some_and(|(start, _)| start > end)
-        });
+        let mut now = end;
+        // The limit is in records, because a busy machine may need minutes for them.
+        while now < end + LEFT_BEHIND_RECORDS_MAX {
+            self.wait(Duration::from_millis(200));
+            self.until_acknowledged("while a follower is down");
+            let leader = self.leader();
+            let spans = spans_of(&self.cluster.nodes[leader].rpc, TOPIC).unwrap_or_default();
+            if spans.get(&0).is_some_and(|(start, _)| *start > end) {
+                return;
+            }
+            now = self.load.as_ref().expect("under load").offsets()[0];
+        }
+        panic!("retention keeps offset {end} of partition 0, which ends at {now}");
     }
 
     /// Fills a node's disk.
@@ -202,10 +212,10 @@ impl Stage {
     pub fn end(&mut self) -> (Ledger, BTreeMap<u32, Vec<Copy>>) {
         let ledger = self.load.take().expect("under load").finish();
         self.until("all replicas end alike", |stage| {
-            let nodes = &stage.cluster.nodes;
+            let spans = |node: &Node| spans_of(&node.rpc, TOPIC).unwrap_or_default();
+            let spans: Vec<_> = stage.cluster.nodes.iter().map(spans).collect();
             (0..stage.partitions).all(|partition| {
-                let span = |node: &Node| span_of(&node.rpc, TOPIC, partition);
-                let ends = nodes.iter().map(|node| span(node).map(|(_, end)| end));
+                let ends = spans.iter().map(|spans| spans.get(&partition).map(|(_, end)| *end));
                 let ends: Vec<_> = ends.collect();
                 ends[0].is_some() && ends.iter().all(|end| *end == ends[0])
             })
