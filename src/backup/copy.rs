@@ -42,7 +42,7 @@ pub(super) async fn copy(
     earlier: Option<Partition>,
 ) -> Result<Partition, BackupError> {
     let cut = &at.cut;
-    let mut files = earlier.map_or_else(Vec::new, |it| reusable(&it, cut, at.is_compacted));
+    let mut files = earlier.map_or_else(Vec::new, |it| reusable(&it, cut));
     if let Some(last) = files.last()
         && !has_same_history(admin.clone(), at, last).await?
     {
@@ -54,7 +54,7 @@ pub(super) async fn copy(
     let (topic, partition) = (TopicId(cut.topic_id), cut.partition);
     let [start, end, stable] = [cut.start, cut.end, cut.stable].map(Offset);
     let done = Partition { topic, partition, start, end, stable, files };
-    let mut writer = Writer { to, done, open: None, upload: JoinSet::new() };
+    let mut writer = Writer { to, done, open: None, upload: JoinSet::new(), spare: None };
     let mut reader = Reader::new(admin, at, from, end);
     while let Some(batches) = reader.next().await? {
         let bytes = (batches.len() as u64).min(cut.size_bytes - counted);
@@ -150,7 +150,9 @@ struct Writer<'a> {
     done: Partition,
     /// With its first offset and its last batch.
     open: Option<(ColdEncoder, Offset, Bytes)>,
-    upload: JoinSet<Result<(), StoreError>>,
+    upload: JoinSet<Result<Bytes, StoreError>>,
+    /// The memory of a file that is uploaded.
+    spare: Option<Vec<u8>>,
 }
 
 impl Writer<'_> {
@@ -165,8 +167,10 @@ impl Writer<'_> {
             self.close().await?;
         }
         let capacity = (FILE_BYTES + SLACK_BYTES) as usize;
-        let new = || (ColdEncoder::new(base, capacity), base, Bytes::new());
-        let (file, _, last) = self.open.get_or_insert_with(new);
+        let (file, _, last) = self.open.get_or_insert_with(|| {
+            let buffer = self.spare.take().unwrap_or_else(|| Vec::with_capacity(capacity));
+            (ColdEncoder::in_buffer(base, buffer), base, Bytes::new())
+        });
         file.push(&one).map_err(failed)?;
         *last = one;
         Ok(())
@@ -189,15 +193,17 @@ impl Writer<'_> {
         };
         self.until_uploaded().await?;
         let (store, key) = (self.to.store.clone(), self.done.key(&file));
-        self.upload.spawn(async move { store.put(&key, bytes.into()).await });
+        let bytes = Bytes::from(bytes);
+        self.upload.spawn(async move { store.put(&key, bytes.clone()).await.map(|()| bytes) });
         self.done.files.push(file);
         Ok(())
     }
 
     async fn until_uploaded(&mut self) -> Result<(), BackupError> {
-        match self.upload.join_next().await {
-            Some(uploaded) => Ok(uploaded.map_err(failed)??),
-            None => Ok(()),
+        if let Some(uploaded) = self.upload.join_next().await {
+            let bytes = uploaded.map_err(failed)??;
+            self.spare = bytes.try_into_mut().ok().map(Vec::from);
         }
+        Ok(())
     }
 }

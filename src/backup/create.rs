@@ -14,7 +14,7 @@ use duramen_store::{READ_BYTES_MAX, Store};
 use futures_util::future::{join_all, select_all};
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -70,7 +70,10 @@ pub async fn create(
     let cluster = attempts.hold().await?;
     store.create().await?;
     let name = new_name(now_ms(), names(store).await?.last().map(String::as_str));
-    let (lease, stored) = begin(store, &name, &cluster.cluster_id, meter).await?;
+    let (lease, stored) = match source.is_full {
+        true => (Lease::take(store, &name, BTreeSet::new()).await?, Stored::new()),
+        false => begin(store, &name, &cluster.cluster_id, meter).await?,
+    };
     let to = Destination { store, name: &name, meter };
     let copied = tokio::select! {
         copied = Box::pin(attempts.copy_all(to, cluster, stored)) => copied,

@@ -27,7 +27,6 @@ const TRANSACTIONS: &str = "transactions";
 /// A partition at the cut, and where to read it.
 pub(super) struct PartitionAt {
     pub topic: String,
-    pub is_compacted: bool,
     pub cut: pb::PartitionCut,
     /// Its leader's place among the held nodes.
     pub node: usize,
@@ -115,8 +114,7 @@ async fn while_paused(cluster: &mut HeldCluster, before: &Catalogue) -> Result<C
             let is_dropped = topic.internal() == Some(TRANSACTIONS);
             cut.start = if is_dropped { cut.end } else { cut.start.max(placement.start.0) };
             cut.start = cut.start.min(cut.end);
-            let is_compacted = topic.settings.compaction().is_some();
-            partitions.push(PartitionAt { topic: name.to_string(), is_compacted, cut, node });
+            partitions.push(PartitionAt { topic: name.to_string(), cut, node });
         }
     }
     let catalogue = CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode();

@@ -26,6 +26,8 @@ pub struct Source {
     pub addresses: Vec<String>,
     /// For all connections.
     pub options: ClientOptions,
+    /// Whether all records are read, so that no file is shared with an earlier backup.
+    pub is_full: bool,
 }
 
 /// A node that keeps its records until this is dropped.

@@ -10,11 +10,7 @@ pub(super) const FILE_BYTES: u64 = 16 << 20;
 const MERGED_MIN: usize = 4;
 
 /// The first files of the partition at `cut`. The records after them must be read.
-pub(super) fn reusable(
-    earlier: &Partition,
-    cut: &pb::PartitionCut,
-    is_compacted: bool,
-) -> Vec<StoredFile> {
+pub(super) fn reusable(earlier: &Partition, cut: &pb::PartitionCut) -> Vec<StoredFile> {
     if earlier.start.0 > cut.start || earlier.stable.0 > cut.stable {
         return Vec::new();
     }
@@ -26,8 +22,9 @@ pub(super) fn reusable(
         known_until = files[first].base;
         files.truncate(first);
     }
-    // A pass may have removed a tombstone after them, whose key they still have.
-    if is_compacted && cut.compacted > known_until.0 {
+    // A pass may have removed a tombstone after them, whose key they still have. The topic's present settings do not
+    // say whether one has run.
+    if cut.compacted > known_until.0 {
         files.clear();
     }
     files

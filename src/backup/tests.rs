@@ -72,15 +72,15 @@ fn a_new_name_is_the_last_also_if_the_clock_has_gone_back() {
 #[test]
 fn files_are_shared_only_while_they_are_what_the_partition_has() {
     let earlier = partition(vec![file(0, 10, 900), file(10, 18, 90), file(25, 30, 9)], 20);
-    let ends = |start, stable, compacted, is_compacted| {
+    let ends = |start, stable, compacted| {
         let cut = pb::PartitionCut { start, stable, compacted, end: 99, ..Default::default() };
-        reusable(&earlier, &cut, is_compacted).iter().map(|it| it.end.0).collect::<Vec<_>>()
+        reusable(&earlier, &cut).iter().map(|it| it.end.0).collect::<Vec<_>>()
     };
-    assert_eq!(ends(0, 99, 0, false), [10, 18], "not beyond a transaction that was open");
-    assert_eq!(ends(10, 99, 50, false), [18], "retention has moved the start");
-    assert_eq!(ends(0, 99, 20, true), [10, 18], "no pass has reached a newer record");
-    assert!(ends(0, 99, 21, true).is_empty(), "a newer tombstone may be gone");
-    assert!(ends(0, 19, 0, false).is_empty(), "the partition has gone back");
+    assert_eq!(ends(0, 99, 0), [10, 18], "not beyond a transaction that was open");
+    assert_eq!(ends(10, 99, 10), [18], "retention has moved the start");
+    assert_eq!(ends(0, 99, 20), [10, 18], "no pass has reached a newer record");
+    assert!(ends(0, 99, 21).is_empty(), "a newer tombstone may be gone");
+    assert!(ends(0, 19, 0).is_empty(), "the partition has gone back");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_year_of_hourly_backups_leaves_few_small_files_and_writes_each_record_a_few_
     let (like, mut stored, mut written) = (file(0, 1, 0), partition(Vec::new(), 0), 0);
     for end in (1..=24 * 365).map(|hour| hour * HOURLY) {
         let cut = pb::PartitionCut { stable: end, end, ..Default::default() };
-        stored.files = reusable(&stored, &cut, false);
+        stored.files = reusable(&stored, &cut);
         let mut next = stored.files.last().map_or(0, |file| file.end.0);
         written += end - next;
         while next < end {

@@ -7,7 +7,7 @@ use super::{Class, Failure, block_on, path, stdout, table};
 use duramen::model::{Timestamp, TopicName, with_causes};
 use duramen::node::restore::{
     Findings, FoundPartition, LoweredPosition, RestoreError, Restored, Survivor, check_target,
-    restore,
+    end_retention, restore,
 };
 use serde_json::json;
 use std::io::IsTerminal;
@@ -29,6 +29,10 @@ pub struct RestoreArgs {
     /// A namespace of the work queue is restored only if its topic is named.
     #[arg(long, value_name = "TOPIC", value_parser = TopicName::new)]
     topic: Vec<TopicName>,
+    /// Take `delete` out of each topic's setting `cleanup`. Otherwise the node removes the records that are older than
+    /// their retention within seconds of its start.
+    #[arg(long)]
+    no_retention: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -66,7 +70,11 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
     check_target(&args.data_dir)?;
     let store = args.flags.open(&args.url)?;
     beside_runtime(Box::new(move |runtime| {
-        let manifest = runtime.block_on(duramen::backup::open(&store, args.backup.as_deref()))?;
+        let mut manifest =
+            runtime.block_on(duramen::backup::open(&store, args.backup.as_deref()))?;
+        if args.no_retention {
+            end_retention(&mut manifest)?;
+        }
         let (name, taken) = (manifest.name.clone(), Timestamp(manifest.taken_ms).rfc3339());
         let progress = Progress::begin(Some(manifest.bytes()));
         let show = |done, total| progress.show(done, total, "restoring".into());

@@ -4,8 +4,9 @@ use super::report::Verdict;
 use crate::cli::{Class, Failure};
 use duramen::backup::BackupError;
 
-const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backups are whole; delete \
-                             the others by name, and then create a new one";
+const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backups are whole; make a \
+                             new one with `duramen backup create URL --full`, and then delete the \
+                             damaged ones by name";
 
 impl From<BackupError> for Failure {
     fn from(error: BackupError) -> Self {

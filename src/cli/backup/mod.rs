@@ -34,6 +34,9 @@ enum Act {
         /// Afterwards delete all but the newest N backups of this cluster.
         #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
         keep: Option<u32>,
+        /// Store all records anew, and share no file with earlier backups.
+        #[arg(long)]
+        full: bool,
         #[command(flatten)]
         cluster: Box<ClusterAddress>,
     },
@@ -91,9 +94,9 @@ impl Place {
 /// Runs the subcommand.
 pub fn run(args: BackupArgs) -> Result<(), Failure> {
     match args.act {
-        Act::Create { place, keep, cluster } => {
+        Act::Create { place, keep, full, cluster } => {
             let (addresses, options) = cluster.nodes()?;
-            block_on(create(&place, Source { addresses, options }, keep))
+            block_on(create(&place, Source { addresses, options, is_full: full }, keep))
         }
         Act::List(place) => block_on(list(&place)),
         Act::Verify { place, name, all, quick } => {

@@ -24,7 +24,12 @@ pub struct ColdEncoder {
 impl ColdEncoder {
     /// Starts a file that covers the offsets from `base` on, with room for `capacity_bytes`.
     pub fn new(base: Offset, capacity_bytes: usize) -> Self {
-        let mut bytes = Vec::with_capacity(capacity_bytes);
+        Self::in_buffer(base, Vec::with_capacity(capacity_bytes))
+    }
+
+    /// As [`ColdEncoder::new`], in the memory of an earlier file: new pages cost more than filling them.
+    pub fn in_buffer(base: Offset, mut bytes: Vec<u8>) -> Self {
+        bytes.clear();
         bytes.resize(HEADER_BYTES, 0);
         let (blocks, block_at, block_newest) = (Vec::new(), HEADER_BYTES, Timestamp(i64::MIN));
         Self { base, next: base, records: 0, bytes, blocks, block_at, block_newest }

@@ -5,8 +5,9 @@ use super::node::{NewNode, Origin};
 use super::parallel::in_parallel;
 use super::{OnProgress, RestoreError, Restored, check_target};
 use crate::backup::{self, BackupError, Depth, Manifest};
+use crate::cluster::{Catalogue, CatalogueRecord};
 use crate::log::cold::ColdReader;
-use crate::model::{GroupId, Term, TopicName, with_causes};
+use crate::model::{GroupId, Offset, Term, TopicName, with_causes};
 use duramen_store::Store;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,6 +15,19 @@ use tokio::runtime::Handle;
 
 /// Files in memory at a time, of about 16 MiB each.
 const FILES_AT_ONCE: usize = 6;
+
+/// Turns retention off in the users' topics of a backup that is about to be restored.
+///
+/// # Errors
+/// [`RestoreError::Catalogue`].
+pub fn end_retention(manifest: &mut Manifest) -> Result<(), RestoreError> {
+    let (mut catalogue, users) =
+        manifest.snapshot().map_err(|reason| RestoreError::Catalogue { reason })?;
+    let of_users = catalogue.topics.values_mut().filter(|topic| topic.internal().is_none());
+    of_users.for_each(|topic| topic.settings.end_retention());
+    manifest.catalogue = CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode();
+    Ok(())
+}
 
 /// Builds a node from a backup: from all of it, or from the `chosen` topics. Another thread must drive `runtime`.
 ///
@@ -27,7 +41,7 @@ pub fn restore(
     on_progress: OnProgress<'_>,
 ) -> Result<Restored, RestoreError> {
     check_target(path)?;
-    let (catalogue, users) =
+    let (mut catalogue, users) =
         manifest.snapshot().map_err(|reason| RestoreError::Catalogue { reason })?;
     if let Some(name) = chosen.iter().find(|name| !catalogue.topics.contains_key(*name)) {
         return Err(RestoreError::Unknown { what: "topic", name: name.to_string() });
@@ -39,6 +53,7 @@ pub fn restore(
     if let Some(fault) = faults.into_iter().next() {
         return Err(fault.into());
     }
+    fix_tiered_starts(&mut catalogue, &manifest);
     let bytes = manifest.bytes();
     let origin = Origin { catalogue: &catalogue, users: &users, chosen, term: Term(0), bytes };
     let node = NewNode::begin(path, origin, on_progress)?;
@@ -69,4 +84,15 @@ pub fn restore(
         Ok(())
     })?;
     node.finish()
+}
+
+/// Without this, a node that has no store would take the offsets before the first record for those of objects.
+fn fix_tiered_starts(catalogue: &mut Catalogue, manifest: &Manifest) {
+    for topic in catalogue.topics.values_mut().filter(|topic| topic.settings.is_tiered()) {
+        for stored in manifest.partitions.iter().filter(|stored| stored.topic == topic.id) {
+            if let Some(placement) = topic.partitions.get_mut(stored.partition as usize) {
+                placement.start = placement.start.max(stored.start);
+            }
+        }
+    }
 }

@@ -16,7 +16,7 @@ mod replica;
 mod target;
 
 pub use error::RestoreError;
-pub use from_backup::restore;
+pub use from_backup::{end_retention, restore};
 pub use from_survivor::{Findings, FoundPartition, Survivor, Tier};
 pub use target::check_target;
 

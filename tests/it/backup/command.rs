@@ -58,6 +58,10 @@ fn the_commands_need_permission_leave_a_trace_and_name_what_is_damaged() {
     let (code, _, errors) = backup(&["verify", url, name]);
     assert!(code == Some(74) && errors.contains(file.file_name().to_str().unwrap()), "{errors}");
     assert_eq!(backup(&["verify", url, "--quick"]).0, Some(0));
+    let (address, token) = (cluster.node(1).rpc_addr().to_string(), issuer.token("keeper"));
+    let (code, _, errors) =
+        backup(&["create", url, "--full", "--addr", &address, "--token", &token]);
+    assert_eq!((code, backup(&["verify", url]).0), (Some(0), Some(0)), "{errors}");
     assert_eq!(backup(&["delete", url, "../data"]).0, Some(64));
     assert_eq!(backup(&["delete", url, name]).0, Some(0));
     assert!(!file.path().exists());

@@ -5,7 +5,7 @@ use crate::frontends::kafka::Client as Kafka;
 use crate::frontends::kafka_transactions::Producer;
 use duramen::api::partition::PartitionApi;
 use duramen::cluster::Command;
-use duramen::model::{Offset, TopicName};
+use duramen::model::{Offset, Record, Timestamp, TopicName};
 use duramen::ops::settings::Value;
 use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -38,6 +38,28 @@ fn records_that_are_replaced_or_deleted_after_the_cut_are_in_the_backup() {
     let later = create(&store, &cluster);
     assert_eq!(values(&store, &later, "state"), ["new"]);
     assert_eq!(values(&store, &later, "log"), ["c"]);
+}
+
+#[test]
+fn a_key_whose_tombstone_has_expired_since_the_last_backup_is_not_in_the_next() {
+    let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    create_compacted(&cluster, "state");
+    append(&cluster, "state", &["deleted", "kept"]);
+    create(&store, &cluster);
+    let state = cluster.node(1).partition("state", 0);
+    let record = |key: &'static str, value: Option<&'static str>| Record {
+        key: Some(key.as_bytes().to_vec().into()),
+        value: value.map(|value| value.as_bytes().to_vec().into()),
+        ..Record::of_value(Vec::new(), Timestamp(0))
+    };
+    let records = vec![record("0", None), record("2", Some("last"))];
+    state.propose_records(records).and_then(block_on).unwrap();
+    until("the value and its tombstone are gone", || {
+        let request = pb::CompactTopicRequest { name: "state".into() };
+        block_on(cluster.admin(1).compact_topic(request)).unwrap();
+        state.compaction().unwrap().reclaimed_records == 2
+    });
+    assert_eq!(values(&store, &create(&store, &cluster), "state"), ["kept", "last"]);
 }
 
 #[test]

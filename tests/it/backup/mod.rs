@@ -21,7 +21,7 @@ use std::task::Poll;
 
 fn source(cluster: &Cluster) -> Source {
     let addresses = cluster.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
-    Source { addresses, options: ClientOptions::default() }
+    Source { addresses, options: ClientOptions::default(), is_full: false }
 }
 
 fn try_create(store: &Store, cluster: &Cluster) -> Result<Manifest, BackupError> {
@@ -97,8 +97,9 @@ fn append(cluster: &Cluster, topic: &str, values: &[&str]) -> u64 {
 }
 
 fn create_compacted(cluster: &Cluster, name: &str) {
-    let settings =
-        Some(pb::TopicSettings { values: [("cleanup".into(), "compact".into())].into() });
+    let values = [("cleanup", "compact"), ("delete.retention.ms", "0")];
+    let values = values.map(|(key, value)| (key.into(), value.into())).into();
+    let settings = Some(pb::TopicSettings { values });
     let request = pb::CreateTopicRequest { name: name.into(), settings, ..Default::default() };
     block_on(cluster.admin(1).create_led_topic(request, PATIENCE)).unwrap();
 }

@@ -57,8 +57,9 @@ fn a_released_backup_is_restored_whole_or_by_topic() {
         node.partition(queue.as_str(), 0).start_offset().0 > 0
     });
 
-    let part = restored(backup.path(), "--topic orders");
+    let part = restored(backup.path(), "--topic orders --no-retention");
     let node = part.node(1);
+    assert!(ask(node, "topic describe orders --json").contains(r#""cleanup":"none""#));
     assert_eq!(ask(node, "consume orders --group billing --format %v%n"), "c\n");
     assert_eq!(records(node, "log"), "");
     let topics = [ask(node, "topic list"), ask(node, "queue namespace list")].concat();

@@ -152,6 +152,16 @@ impl TopicSettings {
         self.0.get(CLEANUP).is_none_or(|cleanup| cleanup.contains(CLEANUP_DELETE))
     }
 
+    /// Takes `delete` out of [`CLEANUP`]. The limits stay, and apply again once it is put back.
+    pub fn end_retention(&mut self) {
+        if self.has_retention() && !self.looks_compacted() {
+            let mut parts = self.0.get(CLEANUP).into_iter().flat_map(|cleanup| cleanup.split(','));
+            let rest =
+                parts.find(|part| *part != CLEANUP_DELETE).unwrap_or(CLEANUP_NONE).to_owned();
+            self.0.insert(CLEANUP.into(), rest);
+        }
+    }
+
     /// Whether the topic is stored as `compact` was before [`CLEANUP_SINCE`]: with two unlimited retentions. Its
     /// owner may have meant just those, so it must never be compacted.
     pub fn looks_compacted(&self) -> bool {
