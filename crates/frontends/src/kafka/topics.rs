@@ -11,10 +11,10 @@ use duramen_state::access::Action;
 use duramen_state::api::control::ControlError;
 use duramen_state::api::partition::PartitionApi;
 use duramen_state::api::topics::{Found, TopicView, TopicsApi};
-use duramen_state::cluster::{Command, RejectionKind, TopicSettings};
+use duramen_state::cluster::{Catalogue, Command, RejectionKind, TopicSettings};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The id of a topic.
 pub type TopicUuid = [u8; 16];
@@ -62,8 +62,15 @@ impl Topic {
     }
 }
 
-/// The names and numbers of topics by their ids, as far as they were asked for.
-pub type TopicIds = ArcSwap<BTreeMap<TopicUuid, (Arc<str>, u32)>>;
+/// The names and numbers of topics by their ids. They are listed again only for an id that is missing.
+pub type TopicIds = ArcSwap<IdTable>;
+
+#[derive(Debug, Default)]
+pub struct IdTable {
+    topics: BTreeMap<TopicUuid, (Arc<str>, u32)>,
+    /// It has all topics of this catalogue.
+    listed_from: Weak<Catalogue>,
+}
 
 impl<T: TopicsApi> App<T> {
     /// The id of the topic with this number.
@@ -84,21 +91,22 @@ impl<T: TopicsApi> App<T> {
 
     /// The name and the number of the topic with this id.
     pub fn named(&self, id: TopicUuid) -> Option<(Arc<str>, u32)> {
+        let (catalogue, table) = (self.control.catalogue(), self.ids.load());
         // Another topic may have the name by now.
         let is_still = |(name, number): &(Arc<str>, u32)| {
-            let catalogue = self.control.catalogue();
             let listed = catalogue.topics.get(&**name).map(|topic| topic.id.0);
             listed.unwrap_or_else(|| self.topics.topic_id(name, 0)) == *number
         };
-        let known = self.ids.load().get(&id).cloned();
-        if let Some(known) = known.filter(is_still) {
-            return Some(known);
+        let known = table.topics.get(&id).cloned();
+        let is_current = table.listed_from.as_ptr() == Arc::as_ptr(&catalogue);
+        if is_current || known.as_ref().is_some_and(is_still) {
+            return known;
         }
         let topics = self.topics.cluster().topics.into_iter();
         let topics = topics.map(|topic| (self.id_of(topic.id), (topic.name.into(), topic.id)));
-        let all: BTreeMap<_, (Arc<str>, u32)> = topics.collect();
-        let found = all.get(&id).cloned();
-        self.ids.store(Arc::new(all));
+        let table = IdTable { topics: topics.collect(), listed_from: Arc::downgrade(&catalogue) };
+        let found = table.topics.get(&id).cloned();
+        self.ids.store(Arc::new(table));
         found
     }
 }

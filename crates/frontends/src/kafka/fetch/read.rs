@@ -5,23 +5,19 @@ use super::request::TopicKey;
 use crate::kafka::errors::{Code, OK, of_read};
 use crate::kafka::leader::{NO_EPOCH, check_leads, confirmed_end};
 use crate::kafka::session::Session;
-use crate::kafka::topics::TopicUuid;
 use duramen_model::{Offset, Timestamp};
 use duramen_state::api::changes::ChangeSet;
 use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_state::api::producers::Marker;
 use duramen_state::api::readers::{Gone, ReaderWait};
 use duramen_state::api::topics::TopicsApi;
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How many reads of one partition may find only aborted batches before the answer is sent.
 const EMPTY_READS_MAX: u32 = 16;
 /// After so many batches that were read and did not fit into the answer, it counts as full.
 const MISFITS_MAX: u32 = 4;
-
-/// The names and numbers of the topics that were looked up by id.
-type Names = BTreeMap<TopicUuid, Option<(Arc<str>, u32)>>;
 
 /// How full the answer is.
 #[derive(Debug, Default)]
@@ -54,14 +50,13 @@ impl Progress {
 impl<T: TopicsApi> Session<T> {
     /// Reads on in the partitions that are due.
     pub(super) async fn read_due(&mut self, listing: &mut Listing, progress: &mut Progress) {
-        let mut names = Names::new();
         for slot in listing.take_due() {
             let Some((part, terms, changes)) = listing.part(slot) else { continue };
             progress.reads += 1;
-            let read = self.read_partition(part, (changes, slot), terms, &mut names, progress);
+            let read = self.read_partition(part, (changes, slot), terms, progress);
             let Err(mut code) = read.await else { continue };
             if let (Code::UnknownTopicOrPartition, TopicKey::Id(id)) = (code, &part.topic)
-                && self.name_of(*id, &mut names).is_err()
+                && self.app.named(*id).is_none()
             {
                 code = Code::UnknownTopicId;
             }
@@ -75,17 +70,12 @@ impl<T: TopicsApi> Session<T> {
         }
     }
 
-    fn name_of(&self, id: TopicUuid, names: &mut Names) -> Result<(Arc<str>, u32), Code> {
-        names.entry(id).or_insert_with(|| self.app.named(id)).clone().ok_or(Code::UnknownTopicId)
-    }
-
     /// Reads one partition, and has its next change marked.
     async fn read_partition(
         &mut self,
         part: &mut Part,
         (changes, slot): (&Arc<ChangeSet>, u32),
         terms: &Terms,
-        names: &mut Names,
         progress: &mut Progress,
     ) -> Result<(), Code> {
         if part.found.code != OK || part.found.nearer.is_some() {
@@ -95,7 +85,7 @@ impl<T: TopicsApi> Session<T> {
         let (name, number) = match (&part.attached, &part.topic) {
             (Some((name, _)), _) | (None, TopicKey::Name(name)) => (Arc::clone(name), None),
             (None, TopicKey::Id(id)) => {
-                self.name_of(*id, names).map(|(name, n)| (name, Some(n)))?
+                self.app.named(*id).map(|(name, n)| (name, Some(n))).ok_or(Code::UnknownTopicId)?
             }
         };
         if let (Some(rack), false, 0) = (&terms.rack, terms.is_near, part.found.bytes) {
@@ -124,15 +114,23 @@ impl<T: TopicsApi> Session<T> {
             true => self.check_follower(&here, &name, index).await?,
             false => check_leads(&here, epoch)?,
         }
-        let from = part.found.next;
-        if from > here.written_end() || from < here.start_offset() {
-            // "Out of range" makes consumers start over, and the offset may be valid at a newer leader.
+        let (from, mut is_confirmed) = (part.found.next, false);
+        while let Err(code) = read_on(&here, part, terms.isolation, progress).await {
+            if code != Code::OffsetOutOfRange || is_confirmed {
+                return Err(code);
+            }
+            // "Out of range" makes consumers start over, and the offset may be valid at a newer leader. The replica
+            // may run on another thread, and can have stepped down and cut its log since it was checked.
             let confirmed = confirmed_end(&here, self.app.limits.request_deadline).await;
             confirmed.map_err(|_| Code::NotLeaderOrFollower)?;
+            is_confirmed = true;
         }
-        read_on(&here, part, terms.isolation, progress).await?;
         if part.found.batches.is_empty() && part.found.next > from {
             progress.bytes += pass_hole(&mut part.found);
+        }
+        if part.found.batches.is_empty() && !here.is_follower() && here.leads().is_none() {
+            // Its actors are down. If there are other replicas, new records go to one of those.
+            confirmed_end(&here, Duration::ZERO).await.map_err(|_| Code::NotLeaderOrFollower)?;
         }
         if let Some((_, reader)) = &part.attached {
             let wait = if part.found.has_more { ReaderWait::Node } else { ReaderWait::Records };

@@ -64,15 +64,9 @@ pub async fn consumer_heartbeat<T: TopicsApi>(
 
 /// What a member reports, without the topics that this node does not know.
 fn owned<T: TopicsApi>(app: &App<T>, topics: &[asked::TopicPartitions]) -> Partitions {
-    let (mut owned, mut is_current) = (Partitions::new(), false);
+    let mut owned = Partitions::new();
     for topic in topics {
-        let id = topic.topic_id.into_bytes();
-        // For an id that it lacks, `name` lists all topics again: once is enough.
-        if !is_current && !app.ids.load().contains_key(&id) {
-            is_current = true;
-            app.name(id);
-        }
-        let Some(number) = app.ids.load().get(&id).map(|known| known.1) else { continue };
+        let Some((_, number)) = app.named(topic.topic_id.into_bytes()) else { continue };
         let partitions = topic.partitions.iter().filter_map(|index| u32::try_from(*index).ok());
         owned.extend(partitions.map(|partition| (TopicId(number), partition)));
     }
