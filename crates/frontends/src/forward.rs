@@ -1,9 +1,9 @@
 //! Forwards append requests to the node that leads their partition. A forwarded request is marked,
-//! and is not forwarded again. One stream to each node carries the requests of all clients of a shard, in order.
+//! and is not forwarded again. One stream to each node carries the requests of one thread's clients, in order.
 
 use super::links::{CONNECT_MAX, Dialer};
 use super::refusal::produce_error;
-use crate::net::per_shard::PerShard;
+use crate::net::per_thread::PerThread;
 use duramen_client::wire::convert::durability_from_wire;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::PeerProof;
@@ -32,13 +32,13 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The largest answer: they hold numbers and a sentence.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// Has a connection of its own to each leader, on each shard. Clones share them.
+/// Has a connection of its own to each leader, on each thread. Clones share them.
 #[derive(Debug, Clone)]
 pub struct Forwarder(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    streams: PerShard<Mutex<BTreeMap<NodeId, LeaderStream>>>,
+    streams: PerThread<Mutex<BTreeMap<NodeId, LeaderStream>>>,
     in_flight: Arc<Semaphore>,
     request_bytes_max: usize,
     dialer: Dialer,
@@ -66,7 +66,12 @@ impl Forwarder {
     pub fn new(request_bytes_max: usize, tls: Option<ClientTls>, proof: PeerProof) -> Self {
         let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_KIB_MAX));
         let dialer = Dialer { tls, proof };
-        Self(Arc::new(Inner { streams: PerShard::default(), in_flight, request_bytes_max, dialer }))
+        Self(Arc::new(Inner {
+            streams: PerThread::default(),
+            in_flight,
+            request_bytes_max,
+            dialer,
+        }))
     }
 
     /// Forwards a request to a leader. `partition` names its target in error

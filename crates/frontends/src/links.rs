@@ -3,7 +3,7 @@
 //! open calls need. Forwarded appends are dialled the same way, but stay outside the pool, so that their bulk does not
 //! delay small calls.
 
-use crate::net::per_shard::PerShard;
+use crate::net::per_thread::PerThread;
 use crate::refusal::Refusal;
 use duramen_client::wire::dial;
 use duramen_client::wire::peer::PeerProof;
@@ -51,7 +51,7 @@ pub struct NodeLinks(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    channels: PerShard<Mutex<BTreeMap<String, Vec<Connection>>>>,
+    channels: PerThread<Mutex<BTreeMap<String, Vec<Connection>>>>,
     dialer: Dialer,
     /// How long a node may take to answer.
     answer_max: Duration,
@@ -107,7 +107,7 @@ impl NodeLinks {
         // Half, because the other node counts a cancelled call a little longer.
         let calls_per_connection = (streams_max / 2).clamp(1, CALLS_PER_CONNECTION_MAX) as usize;
         Self(Arc::new(Inner {
-            channels: PerShard::default(),
+            channels: PerThread::default(),
             dialer: Dialer { tls, proof },
             answer_max,
             calls_per_connection,

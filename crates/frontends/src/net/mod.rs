@@ -12,7 +12,7 @@ pub mod drain;
 pub mod floods;
 pub mod handshake;
 pub mod listener;
-pub mod per_shard;
+pub mod per_thread;
 pub mod quota;
 pub mod request_body;
 pub mod shards;

@@ -76,7 +76,6 @@ impl ShardPool {
     /// # Panics
     /// When the number is 0 or that of no shard.
     pub fn lend(self: &Arc<Self>, number: usize) -> Lent {
-        super::per_shard::enter(number);
         let lease = Arc::new(Lease { runtime: Some(Handle::current()), ..Lease::default() });
         let shard = &self.others[number - 1];
         // A thread that hangs cannot end its lease itself.

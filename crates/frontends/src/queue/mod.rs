@@ -17,7 +17,7 @@ use super::links::NodeLinks;
 use super::refusal::Refusal;
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
-use crate::net::per_shard::PerShard;
+use crate::net::per_thread::PerThread;
 use crate::net::quota::Quotas;
 use bytes::Bytes;
 use convert::{checked, shard_count, size, time, too_many, verdict, warnings, wire_namespace};
@@ -85,7 +85,7 @@ pub struct QueueRoute {
     /// The time of the messages.
     pub clock: Arc<dyn Clock>,
     /// What the requests to namespaces with several shards share, on each thread.
-    pub merging: Arc<PerShard<Merging>>,
+    pub merging: Arc<PerThread<Merging>>,
 }
 
 impl QueueRoute {

@@ -1,0 +1,48 @@
+//! State of which each thread has its own. Tasks and connections to other nodes run on the thread that started them.
+//! If threads shared them, one that hangs would stop all others, and also the thread that replaces it.
+
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
+
+thread_local! {
+    /// Identifies this thread, and lives as long as it does.
+    static THREAD: Arc<()> = Arc::default();
+}
+
+/// One value for each thread that uses it.
+#[derive(Debug, Default)]
+pub struct PerThread<T>(Mutex<Vec<(Weak<()>, Arc<T>)>>);
+
+impl<T: Default> PerThread<T> {
+    /// The value of the calling thread. A thread's first call drops the values of those that have ended.
+    pub fn get(&self) -> Arc<T> {
+        THREAD.with(|thread| {
+            let mut all = self.0.lock();
+            if let Some((_, own)) = all.iter().find(|(of, _)| of.as_ptr() == Arc::as_ptr(thread)) {
+                return Arc::clone(own);
+            }
+            let new = Arc::<T>::default();
+            all.retain(|(of, _)| of.strong_count() > 0);
+            all.push((Arc::downgrade(thread), Arc::clone(&new)));
+            new
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    #[test]
+    fn each_thread_has_its_own_value_which_is_dropped_after_its_end() {
+        let values = PerThread::<AtomicU64>::default();
+        let count = || values.get().fetch_add(1, Ordering::Relaxed);
+        let on_new_thread =
+            || std::thread::scope(|scope| scope.spawn(|| [count(), count()]).join().unwrap());
+        assert_eq!(count(), 0);
+        assert_eq!([on_new_thread(), on_new_thread(), on_new_thread()], [[0, 1]; 3]);
+        assert_eq!(count(), 1);
+        assert_eq!(values.0.lock().len(), 2);
+    }
+}
