@@ -13,7 +13,7 @@ from typing import IO, Any
 
 from nodes import Cluster, Node, wait
 
-from commands import ask, command, run
+from commands import ask, run
 
 TOPIC = "events"
 LINE_BYTES = 1000
@@ -90,8 +90,7 @@ def replace(cluster: Cluster, directory: Path, lost: Node, local_bytes: int) -> 
     others, cluster.nodes = cluster.nodes, [*cluster.nodes, new]
     end = replica(others[0])["high_watermark"]
     wait("the new node", 60, lambda: any(one["name"] == new.name for one in cluster.status().get("nodes", [])))
-    remove = command(others[0], "node", "remove", lost.name, "--yes")
-    wait("the removal", 30, lambda: subprocess.run(remove, capture_output=True, check=False).returncode == 0)
+    run(others[0], "node", "remove", lost.name, "--yes")
     wait("the new replica", 300, lambda: (replica(new) or {}).get("high_watermark") == end)
     number = next(one["id"] for one in cluster.status()["nodes"] if one["name"] == new.name)
     sent = sum(metric(node, "duramen_peer_sent_bytes_total", f'node="n{number}"') for node in others)

@@ -95,7 +95,10 @@ impl ClusterView {
         if self.control.node() == Some(node) {
             return Some(Seen::Alive);
         }
-        self.presence.of(node).map(|present| present.seen)
+        // A node that has just joined votes before gossip has spread its number.
+        let by_uuid =
+            || self.presence.now().get(&self.control.catalogue().nodes.get(&node)?.uuid).cloned();
+        self.presence.of(node).or_else(by_uuid).map(|present| present.seen)
     }
 
     fn gossips(&self) -> bool {
