@@ -1,6 +1,8 @@
 //! Copies one partition: whole batches, in order, from the end of the local log. The local log counts without
-//! gaps, so each batch gets the offsets that it has at the source. This is checked, and copying stops at a hole.
+//! gaps, so each batch gets the offsets that it has at the source. This is checked, and copying stops at a hole,
+//! unless the source is tiered.
 
+use super::holes::filled;
 use super::{Mirror, MirrorError, blocking};
 use crate::actors::handle::PartitionHandle;
 use crate::api::partition::{Ack, PartitionApi, PartitionState, ProduceError};
@@ -11,6 +13,7 @@ use crate::ops::data_dir::FORMAT_VERSION;
 use crate::wire::client::{
     Chunk, ClientError, ClusterClient, Consistency, FetchOptions, Position, Target,
 };
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use slog::warn;
@@ -50,6 +53,7 @@ pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u
         lives: 0,
         behind: 0,
         has_new_format: false,
+        is_tiered: false,
         chance: chance_of_machine(),
     };
     let (mut failures, mut reached) = (0, Offset(0));
@@ -129,6 +133,8 @@ struct Copy {
     behind: u32,
     /// Whether the data directory is known to have the format that transactions need.
     has_new_format: bool,
+    /// Whether the source is known to be tiered.
+    is_tiered: bool,
     chance: Chance,
 }
 
@@ -169,10 +175,9 @@ impl Copy {
             here.published().source_ends(end);
         }
         self.mirror.copies.note(self.target.partition, Some(next), None);
-        let batch_bytes_max = self.mirror.context.settings.log.batch_bytes_max.len();
         let options = FetchOptions {
             position: Position::Offset(next),
-            chunk_bytes_max: CHUNK_BYTES_MAX.min(batch_bytes_max) as u32,
+            chunk_bytes_max: self.chunk_bytes_max() as u32,
             records_max: None,
             follow: true,
             consistency: Consistency::Committed,
@@ -225,7 +230,57 @@ impl Copy {
         }
         self.mirror.copies.note(self.target.partition, None, Some(chunk.high_watermark));
         here.published().source_ends(chunk.high_watermark);
-        let (base, Dense { bytes, next, has_transactions }) = (chunk.base, Dense::of(&chunk));
+        let Dense { bytes, next, has_transactions } = Dense::of(&chunk);
+        if bytes > 0 {
+            self.append(here, (chunk.batches.slice(..bytes), next), has_transactions, open).await?;
+        }
+        while open.next < chunk.next {
+            let part = filled(&chunk, open.next, self.chunk_bytes_max());
+            let may_fill = self.source_is_tiered().await?;
+            let Some(part) = part.filter(|_| may_fill) else {
+                return Err(MirrorError::Stop(format!(
+                    "the source has removed records at or after offset {}, by compaction or because \
+                     they were aborted, and a mirror cannot keep its offsets over such a hole; to \
+                     copy the records under new offsets: duramen consume TOPIC --format json | \
+                     duramen produce TOPIC --input records",
+                    open.next
+                )));
+            };
+            while open.bytes >= IN_FLIGHT_BYTES_MAX
+                && let Some(stored) = open.storing.next().await
+            {
+                open.bytes -= stored.bytes;
+                self.note_stored(here, stored)?;
+            }
+            self.append(here, part, true, open).await?;
+        }
+        Ok(())
+    }
+
+    fn chunk_bytes_max(&self) -> usize {
+        CHUNK_BYTES_MAX.min(self.mirror.context.settings.log.batch_bytes_max.len())
+    }
+
+    async fn source_is_tiered(&mut self) -> Result<bool, MirrorError> {
+        if !self.is_tiered {
+            let described = self.client.describe(&self.target.topic).await?;
+            let source = described.partitions.iter().find(|one| one.id == self.target.partition);
+            // Only a node with a replica reports either.
+            let source = source.filter(|it| it.stable_offset.is_some() || it.compaction.is_some());
+            let unknown = || MirrorError::Passing("no replica of the source describes it".into());
+            self.is_tiered = source.ok_or_else(unknown)?.tiering.is_some();
+        }
+        Ok(self.is_tiered)
+    }
+
+    /// Begins to store the batches from `open.next` to `next`.
+    async fn append(
+        &mut self,
+        here: &PartitionHandle,
+        (batches, next): (Bytes, Offset),
+        has_transactions: bool,
+        open: &mut Open,
+    ) -> Result<(), MirrorError> {
         if has_transactions && !self.has_new_format {
             // Programs that know no transactions would serve aborted records from this directory.
             let data_dir = Arc::clone(&self.mirror.data_dir);
@@ -233,24 +288,13 @@ impl Copy {
             raised.map_err(|error| MirrorError::Passing(with_causes(&error)))?;
             self.has_new_format = true;
         }
-        if bytes > 0 {
-            let pending = here.copy_batches(chunk.batches.slice(..bytes));
-            let pending = pending.map_err(|error| self.not_stored(here, &error))?;
-            let records = next.0 - base.0;
-            open.bytes += bytes;
-            open.next = next;
-            open.storing.push_back(Box::pin(async move {
-                Stored { base, bytes, records, acked: pending.await }
-            }));
-        }
-        if next < chunk.next {
-            return Err(MirrorError::Stop(format!(
-                "the source has removed records at or after offset {next}, by compaction or because \
-                 they were aborted, and a mirror cannot keep its offsets over such a hole; to copy \
-                 the records under new offsets: duramen consume TOPIC --format json | duramen \
-                 produce TOPIC --input records"
-            )));
-        }
+        let (base, bytes, records) = (open.next, batches.len(), next.0 - open.next.0);
+        let pending = here.copy_batches(batches).map_err(|error| self.not_stored(here, &error))?;
+        open.bytes += bytes;
+        open.next = next;
+        open.storing.push_back(Box::pin(async move {
+            Stored { base, bytes, records, acked: pending.await }
+        }));
         Ok(())
     }
 

@@ -7,6 +7,7 @@
 
 mod control;
 mod copy;
+mod holes;
 
 pub(super) use control::MirrorControl;
 
