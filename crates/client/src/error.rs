@@ -95,6 +95,10 @@ impl LeaderHint {
 }
 
 impl Refusal {
+    /// What a node's message says when records wait for the object store.
+    #[doc(hidden)]
+    pub const IN_STORE: &str = "the partition's old records are in the object store";
+
     /// Whether the node itself does not know if the request took effect.
     #[doc(hidden)]
     pub fn is_outcome_unknown(&self) -> bool {
@@ -181,6 +185,12 @@ impl ClientError {
             Self::Refused(refusal) => refusal.definite,
             Self::Deadline { definite, .. } => *definite,
         }
+    }
+
+    /// Whether a node has answered, but cannot get the records from its object store now.
+    #[doc(hidden)]
+    pub fn waits_for_store(&self) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.message.contains(Refusal::IN_STORE))
     }
 
     /// Whether the requested offset does not exist.

@@ -6,7 +6,7 @@ use crate::api::partition::{Chunk, PartitionApi, ReadError};
 use crate::log::cold::first_since;
 use crate::log::tier::Object;
 use crate::log::{LogView, ReadMode, ReadOutcome};
-use crate::model::{Offset, Timestamp};
+use crate::model::{Offset, Timestamp, with_causes};
 use bytes::Bytes;
 use slog::error;
 use std::pin::pin;
@@ -14,8 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a read waits for the store. The load goes on, so the client's next try may find it done.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long a read waits for the store: less than a client waits before it takes the node for silent. The load goes
+/// on, so the client's next try may find it done.
+const WAIT_MAX: Duration = Duration::from_secs(4);
 /// How much a search for a time reads at once.
 const STEP_BYTES: usize = 256 << 10;
 
@@ -74,7 +75,8 @@ impl PartitionHandle {
                 Chunk { batches: Bytes::new(), base: next, next, records: 0 }
             }
             Err(error) => {
-                let error = self.explain(error);
+                // All replicas read the same object, so no other one can take over.
+                let error = ReadError::Corrupt { message: with_causes(&error) };
                 cache_of(tier)?.reject(tier.group, object, &error);
                 if tier.checked(from, Some(&error.to_string())) {
                     error!(self.0.logger, "an object in the store is damaged"; "error" => %error);

@@ -31,7 +31,7 @@ pub async fn stored_end(
     cluster_id: &str,
     group: GroupId,
 ) -> Result<Offset, StoreError> {
-    Ok(end_of(&list_objects(store, cluster_id, group).await?))
+    Ok(list_objects(store, cluster_id, group).await?.end())
 }
 
 /// Copies a partition's objects to another cluster, inside the store. Returns their [`stored_end`].
@@ -53,9 +53,5 @@ pub async fn copy_partition(
     if listing.start() > Offset(0) {
         store.put(&format!("{to}/{}", start_name(listing.start())), Bytes::new()).await?;
     }
-    Ok(end_of(&listing))
-}
-
-fn end_of(listing: &Listing) -> Offset {
-    listing.objects().last().map_or(listing.start(), |newest| newest.end)
+    Ok(listing.end())
 }

@@ -48,6 +48,9 @@ impl Tier {
         else {
             return Due { lists: true, ..Due::default() };
         };
+        if listing.conflict().is_some() {
+            return Due { lists: now - listed_at >= REFRESH_WITH_GAP, ..Due::default() };
+        }
         let first = start.max(deleted);
         let (covered, from) = (listing.reach(first), listing.reach(first.max(local.start())));
         let pending = self.retention.bytes_max.map_or(0, |_| local.bytes_from(from));

@@ -5,6 +5,7 @@ use crate::actors::published::Published;
 use crate::api::partition::ReadError;
 use crate::log::tier::{Listing, Local, Object, Retention};
 use crate::model::{GroupId, Offset, Term};
+use crate::wire::client::Refusal;
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
@@ -104,6 +105,11 @@ impl Tier {
         self.notes.lock().floor = floor;
     }
 
+    /// Whether the store must have objects of a replica whose records begin at `local_start`.
+    pub fn expects_objects(&self, local_start: Offset, deleted: Offset) -> bool {
+        self.notes.lock().floor.max(deleted) < local_start
+    }
+
     /// The offset below which local records may be removed.
     pub fn granted(&self) -> Offset {
         self.notes.lock().granted
@@ -137,7 +143,7 @@ impl Tier {
         let before = std::mem::replace(&mut notes.suspected, gap.clone());
         notes.gap = gap.filter(|gap| before.is_some_and(|before| before.contains(&gap.start)));
         let (before, covered) = (notes.granted, listing.reach(start));
-        notes.granted = notes.wanted.min(covered);
+        notes.granted = listing.conflict().map_or(notes.wanted.min(covered), |_| Offset(0));
         notes.granted > before.max(local_start)
     }
 
@@ -198,7 +204,9 @@ impl Tier {
             return Ok(object);
         }
         notes.is_doubted = true;
-        let listing = notes.listing.as_ref().filter(|_| notes.gap.is_some());
+        // The last listings before a failure may have been incomplete.
+        let is_sure = notes.gap.is_some() && notes.failure.is_none();
+        let listing = notes.listing.as_ref().filter(|_| is_sure);
         if let Some(gap) = listing.and_then(|listing| listing.gap(offset..notes.judged_end)) {
             return Err(ReadError::Corrupt { message: super::status::lacks(&gap) });
         }
@@ -217,7 +225,7 @@ impl Tier {
 
     /// The error for old records that clients retry.
     pub fn not_now(why: &str) -> ReadError {
-        let message = format!("the partition's old records are in the object store, and {why}");
+        let message = format!("{}, and {why}", Refusal::IN_STORE);
         ReadError::Unavailable { message, retry_after: RETRY_AFTER }
     }
 }

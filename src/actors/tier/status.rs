@@ -34,6 +34,13 @@ impl Tier {
         let load = notes.load_failure.as_ref().filter(|(at, _)| at.elapsed() < LOAD_FAILURE_SHOWN);
         let (state, reason) = if self.cache.is_none() {
             (State::NoStore, "this node has no store.url".into())
+        } else if let Some(end) = listing.conflict() {
+            let reason = format!(
+                "from offset {end} on, the object store has other records than the partition, so \
+                 tiering has stopped; docs/tiering.md (\"The store is ahead of the nodes\") says \
+                 what to do"
+            );
+            (State::Damaged, reason)
         } else if let Some(gap) = gap {
             (State::Damaged, lacks(gap))
         } else if let Some((_, damage)) = damage {

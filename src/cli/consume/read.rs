@@ -9,7 +9,7 @@ use duramen::wire::client::{
 };
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt, TryStreamExt};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc::Sender;
@@ -43,6 +43,8 @@ pub struct Reading<'a> {
     consistency: Consistency,
     /// How far each partition was handed to the printer: the next offset.
     handed: RefCell<BTreeMap<u32, Offset>>,
+    /// Whether it has said that it waits for the object store.
+    has_waited: Cell<bool>,
 }
 
 /// A partition with the range to read.
@@ -96,6 +98,7 @@ impl<'a> Reading<'a> {
             follow: args.follow,
             consistency: args.consistency.into(),
             handed: RefCell::default(),
+            has_waited: Cell::default(),
         })
     }
 
@@ -114,6 +117,7 @@ impl<'a> Reading<'a> {
             follow: args.follow,
             consistency: args.consistency.into(),
             handed: RefCell::default(),
+            has_waited: Cell::default(),
         })
     }
 
@@ -197,14 +201,21 @@ impl<'a> Reading<'a> {
             follow: self.follow,
             consistency: self.consistency,
         };
-        let fetched = cluster.fetch(&self.target(partition), options, PATIENCE).await;
-        let mut chunks = fetched.map_err(failed)?;
+        let mut chunks = loop {
+            match cluster.fetch(&self.target(partition), options, PATIENCE).await {
+                Err(error) if self.waits_out(&error) => {}
+                fetched => break fetched.map_err(failed)?,
+            }
+        };
         let first = chunks.first().unwrap_or_default();
         let end = end.unwrap_or(Offset(u64::MAX));
         let mut next = first;
-        while next < end
-            && let Some(chunk) = chunks.next().await.map_err(failed)?
-        {
+        while next < end {
+            let chunk = match chunks.next().await {
+                Err(error) if self.waits_out(&error) => continue,
+                received => received.map_err(failed)?,
+            };
+            let Some(chunk) = chunk else { break };
             next = chunk.next;
             if to_print.send(Piece { partition, first, end, chunk }).await.is_err() {
                 break;
@@ -212,6 +223,19 @@ impl<'a> Reading<'a> {
             self.handed.borrow_mut().insert(partition, next);
         }
         Ok(())
+    }
+
+    /// Whether to go on after this error: a read that follows outlasts an outage of the object store, and says so once.
+    fn waits_out(&self, error: &ClientError) -> bool {
+        let waits = self.follow && error.waits_for_store();
+        if waits && !self.has_waited.replace(true) {
+            eprintln!(
+                "note: waiting for the object store, which has old records of {0}; \
+                 `duramen describe {0}` shows its error",
+                self.topic
+            );
+        }
+        waits
     }
 
     /// The first connection to the cluster.

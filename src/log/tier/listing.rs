@@ -1,6 +1,6 @@
 //! What the store has of a partition. There is no manifest: the names of the objects say everything.
 
-use super::object::{Object, parse_start, start_name};
+use super::object::{Object, parse_conflict, parse_start, start_name};
 use crate::log::cold::is_older;
 use crate::model::{Offset, Timestamp};
 use std::cmp::Reverse;
@@ -27,17 +27,21 @@ pub struct Listing {
     /// The offsets that these cover. Between two ranges is a gap.
     covered: Vec<Range<Offset>>,
     bytes: u64,
+    conflict: Option<Offset>,
 }
 
 impl Listing {
     /// From the names and lengths of the objects. Other names are ignored.
     pub fn new(entries: &mut dyn Iterator<Item = (&str, u64)>) -> Self {
-        let (mut all, mut starts) = (Vec::new(), Vec::new());
+        let (mut all, mut starts, mut conflict) = (Vec::new(), Vec::new(), None);
         for (name, bytes) in entries {
             all.extend(Object::parse(name, bytes));
             starts.extend(parse_start(name));
+            conflict = conflict.or(parse_conflict(name));
         }
-        Self::of(all, starts)
+        // A start beyond the conflict would hide the nodes' own records.
+        starts.iter_mut().for_each(|start| *start = conflict.unwrap_or(*start).min(*start));
+        Self { conflict, ..Self::of(all, starts) }
     }
 
     fn of(mut all: Vec<Object>, mut starts: Vec<Offset>) -> Self {
@@ -84,6 +88,16 @@ impl Listing {
     /// The records before this offset were removed on purpose.
     pub fn start(&self) -> Offset {
         self.starts.last().copied().unwrap_or_default()
+    }
+
+    /// The offset after the newest record that the store has or had.
+    pub fn end(&self) -> Offset {
+        self.needed.last().map_or(self.start(), |newest| newest.end)
+    }
+
+    /// The offset from which the store has other records than the nodes. Nothing may be changed then.
+    pub fn conflict(&self) -> Option<Offset> {
+        self.conflict
     }
 
     /// The objects that readers need, in the order of their offsets.

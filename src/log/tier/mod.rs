@@ -10,5 +10,5 @@ mod tests;
 
 pub use floor::{floor, save_floor};
 pub use listing::{Listing, Retention};
-pub use object::{Object, partition_prefix, start_name};
+pub use object::{Object, conflict_name, partition_prefix, start_name};
 pub use source::Local;

@@ -4,6 +4,7 @@ use crate::log::cold::ColdFile;
 use crate::model::{GroupId, Offset, Timestamp};
 
 const START: &str = "start-";
+const CONFLICT: &str = "conflict-";
 
 /// A cold file in the store, as far as a listing tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +54,15 @@ pub fn start_name(start: Offset) -> String {
 
 pub(super) fn parse_start(name: &str) -> Option<Offset> {
     offset(name.strip_prefix(START)?).filter(|start| start_name(*start) == name)
+}
+
+/// The name of the empty object which says that the store had records from `end` on when the partition ended there.
+pub fn conflict_name(end: Offset) -> String {
+    format!("{CONFLICT}{:020}", end.0)
+}
+
+pub(super) fn parse_conflict(name: &str) -> Option<Offset> {
+    offset(name.strip_prefix(CONFLICT)?).filter(|end| conflict_name(*end) == name)
 }
 
 /// Offsets fit Kafka's signed numbers.

@@ -2,10 +2,16 @@
 
 use super::*;
 use crate::harness::binary::{http, run};
+use crate::harness::{on_a_system, settings, silent};
 use crate::telemetry::metrics::{scrape, sum};
 use duramen::api::producers::Marker;
 use duramen::log::batch::BatchBuilder;
 use duramen::log::cold::ColdEncoder;
+use duramen::model::TopicName;
+use duramen::node::{MirrorPlan, Node, Surroundings};
+use duramen::testing::until_async;
+use duramen::wire::client::Bearer;
+use std::time::Duration;
 
 /// `NOT_LEADER_OR_FOLLOWER`.
 const RETRY: i16 = 6;
@@ -64,6 +70,16 @@ fn while_the_store_is_away_nothing_local_goes_and_old_reads_are_retried() {
     assert_eq!(command(&node, &["consume", TOPIC, "--format", "json"]).lines().count(), 45);
     assert_eq!(numbers(&node), Vec::from_iter(0..45));
     node.until("all is well", |node| status(node).state == TieringState::Working);
+}
+
+#[test]
+fn a_store_that_lists_nothing_is_away_and_not_damaged() {
+    let (node, store, _faults) = tiered();
+    objects(&store).iter().for_each(|(key, _)| block_on(store.delete(key)).unwrap());
+    node.until("the listing is doubted", |node| {
+        assert_eq!(kafka_fetch(node, 0), (RETRY, false));
+        status(node).reason.contains("lists no object")
+    });
 }
 
 #[test]
@@ -157,7 +173,49 @@ fn the_store_gets_no_open_or_aborted_transaction() {
     append(&node, 15..30);
     until_local_from(&node, 20);
     restart_replica(&node, "durability=os");
-    assert_eq!(numbers(&node), Vec::from_iter((0..3).chain([200]).chain(3..30)));
+    let committed = Vec::from_iter((0..3).chain([200]).chain(3..30));
+    assert_eq!(numbers(&node), committed);
+
+    let (from, end) = (vec![node.rpc_addr().to_string()], replica(&node).high_watermark());
+    let plan = MirrorPlan { from, topic: TopicName::new(TOPIC).unwrap(), token: Bearer::default() };
+    let home = tempfile::tempdir().unwrap();
+    on_a_system(async {
+        let surroundings = Surroundings { mirror: Some(plan), ..Surroundings::of(silent()) };
+        let mirror = Node::start_with(&settings(home.path()), surroundings).unwrap();
+        let copy = || mirror.partitions().get(TOPIC, 0).filter(|it| it.high_watermark() == end);
+        until_async("the mirror has all offsets", async || copy().is_some()).await;
+        let (mut copied, mut from) = (Vec::new(), Offset(0));
+        while from < end {
+            let page = copy().unwrap().read_page(from, 99, 1 << 20).await.unwrap();
+            copied.extend(page.records.iter().map(|(_, it)| (it.timestamp.0 - 1000) as u64));
+            from = page.next;
+        }
+        assert_eq!(copied, committed);
+        mirror.shutdown(Duration::from_secs(2)).await;
+    });
+}
+
+#[test]
+fn nothing_local_goes_for_objects_that_were_there_before_their_records() {
+    let (node, store, _faults) = tiered();
+    // As if the node had been started from an older copy of its directory.
+    let all = objects(&store);
+    let prefix = all[0].0.rsplit_once('/').unwrap().0;
+    let other = format!("{prefix}/{:020}-{:020}-5-00000000.cold", all[all.len() - 1].1.end.0, 60);
+    block_on(store.put(&other, "other records".into())).unwrap();
+    restart_replica(&node, "durability=os");
+    let is_known = |node: &TestNode| status(node).reason.contains("from offset 30 on");
+    node.until("the conflict is known", is_known);
+    append(&node, 30..66);
+    restart_replica(&node, "durability=fsync");
+    node.until("it is known although the log has grown", is_known);
+    assert_eq!((status(&node).local_start.0, numbers(&node)), (24, (0..66).collect()));
+    for key in [other, format!("{prefix}/conflict-{:020}", 30)] {
+        block_on(store.delete(&key)).unwrap();
+    }
+    restart_replica(&node, "durability=os");
+    until_local_from(&node, 57);
+    assert_eq!(numbers(&node), Vec::from_iter(0..66));
 }
 
 #[test]

@@ -52,6 +52,8 @@ pub struct ClusterChunks {
     /// How many replicas in a row gave no chunk, and since when.
     fruitless: u32,
     since: Duration,
+    /// The last of these failures that named the object store. It says more than that of a node which is down.
+    of_store: Option<Refusal>,
     /// Chooses the next follower. Each read counts for itself, so that it gets to every one of them.
     turn: usize,
     /// When the current replica began to answer.
@@ -117,6 +119,7 @@ impl ClusterChunks {
             read: 0,
             fruitless: 0,
             since,
+            of_store: None,
             turn,
             opened: since,
             chance: chance_of_machine(),
@@ -235,6 +238,11 @@ impl ClusterChunks {
                     let source = "it ended a read that has no end".into();
                     self.on_failure(ClientError::Lost { address, source }).await?;
                 }
+                // The time that the replica has waited for its store does not make it healthy.
+                Err(error) if error.waits_for_store() => {
+                    self.chunks = None;
+                    self.on_failure(error).await?;
+                }
                 Err(error) => {
                     self.drop_replica();
                     self.on_failure(error).await?;
@@ -345,7 +353,12 @@ impl ClusterChunks {
     /// Decides whether to retry after an error, and pauses.
     async fn on_failure(&mut self, error: ClientError) -> Result<(), ClientError> {
         if self.fruitless == 0 {
-            self.since = self.cluster.now();
+            (self.since, self.of_store) = (self.cluster.now(), None);
+        }
+        if let ClientError::Refused(refusal) = &error
+            && error.waits_for_store()
+        {
+            self.of_store = Some(refusal.clone());
         }
         self.fruitless = self.fruitless.saturating_add(1);
         let waited = self.cluster.now().saturating_sub(self.since);
@@ -360,6 +373,11 @@ impl ClusterChunks {
         };
         if let Some(error) = self.cluster.ends_with(&error, false) {
             return Err(error);
+        }
+        if let Some(refusal) = self.of_store.take_if(|_| may_pass && waited >= self.patience) {
+            // A caller that asks again gets the whole patience again.
+            self.fruitless = 0;
+            return Err(ClientError::Refused(refusal));
         }
         if !may_pass || waited >= self.patience {
             return Err(self.with_deletion(error));
@@ -386,6 +404,8 @@ impl ClusterChunks {
             Code::OutOfRange if self.is_located => waited < LAG_MAX,
             // A follower may lag behind or be new. The leader's answer is final.
             Code::OutOfRange => has_others && may_be_old_news,
+            // Another replica may be intact.
+            Code::DataLoss => has_others && may_be_old_news,
             Code::NotFound => (has_others || self.has_begun) && may_be_old_news,
             // The client is over its quota, or the node is busy.
             Code::ResourceExhausted => refusal.retry_after.is_some(),

@@ -6,7 +6,7 @@ use crate::actors::published::Published;
 use crate::actors::tier::{Tier, list_objects};
 use crate::api::partition::PartitionApi;
 use crate::api::tiering::TieringState;
-use crate::log::tier::{Object, partition_prefix, start_name};
+use crate::log::tier::{Listing, Object, conflict_name, partition_prefix, start_name};
 use crate::model::{Offset, with_causes};
 use crate::node::partitions::LocalReplica;
 use crate::node::partitions::partition::{Partition, PartitionPlan};
@@ -90,6 +90,18 @@ impl<'w> Work<'w> {
         let before = (local.start(), self.replica.handle.leads());
         let listed = list_objects(&self.node.store, self.cluster, self.plan.group);
         let listing = request(LONG_REQUEST_MAX, Box::pin(listed)).await?;
+        // SeaweedFS lists nothing while it shuts down. Taken for damage, that would end consumers.
+        let deleted = self.published.deleted_before();
+        if listing == Listing::default() && self.tier.expects_objects(before.0, deleted) {
+            return Err(
+                "the store lists no object of this partition: it is starting or stopping, \
+                        has lost them, or store.url is wrong"
+                    .into(),
+            );
+        }
+        if before.1.is_some() && listing.conflict().is_none() {
+            self.check_not_ahead(&listing).await?;
+        }
         let was = self.tier.status(self.published).state;
         if self.tier.listed(listing, before, self.published.deleted_before()) {
             // A log that is down finds out at its first housekeeping.
@@ -98,10 +110,32 @@ impl<'w> Work<'w> {
         self.published.readers().changed();
         let now = self.tier.status(self.published);
         if now.state == TieringState::Damaged && was != now.state {
-            error!(self.node.logger, "records are missing in the store";
+            error!(self.node.logger, "the store lacks records, or has wrong ones";
                 "partition" => self.plan.name(), "error" => now.reason);
         }
         Ok(())
+    }
+
+    /// A store that has more than was committed means that the nodes were started from an older copy of their
+    /// directories. Their new records would count as stored, and be removed. The conflict is noted in the store, because
+    /// followers cannot tell it from their own lag, and it no longer shows once the log has grown.
+    async fn check_not_ahead(&self, listing: &Listing) -> Result<(), String> {
+        if listing.end() <= self.published.high_watermark() {
+            return Ok(());
+        }
+        let end = tokio::time::timeout(CONFIRM_MAX, Box::pin(self.replica.handle.read_index()));
+        let Ok(Ok(end)) = end.await else {
+            return Err("no majority has confirmed where the partition ends".into());
+        };
+        if listing.end() <= end {
+            return Ok(());
+        }
+        let key = self.key(&conflict_name(end));
+        request(REQUEST_MAX, Box::pin(self.node.store.put(&key, Bytes::new()))).await?;
+        Err(format!(
+            "the store has records up to {}, but the partition ends at {end}",
+            listing.end()
+        ))
     }
 
     /// The store has the only copy, so a node that may have missed a longer retention removes nothing.
