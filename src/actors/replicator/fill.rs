@@ -49,6 +49,19 @@ fn is_stored(held: &Held) -> bool {
 }
 
 impl Filling {
+    /// The waiting append that `new` repeats. A leader repeats an unanswered one after each heartbeat. With many groups
+    /// the repetitions would come faster than they are read, and a follower would never catch up.
+    pub fn repeated_by(&mut self, new: &Held) -> Option<&mut Held> {
+        let place = |held: &Held| {
+            let message = &held.outgoing.message;
+            (message.group, message.to, message.term, message.index)
+        };
+        if !self.groups.contains_key(&new.outgoing.message.group) || !is_stored(new) {
+            return None;
+        }
+        self.waiting.iter_mut().find(|old| place(old) == place(new) && is_stored(old))
+    }
+
     /// Returns a message that can be sent at once; keeps one that has to wait.
     pub fn sort(&mut self, held: Held) -> Option<Held> {
         let (group, kind) = (held.outgoing.message.group, held.outgoing.message.kind);
@@ -134,4 +147,27 @@ fn read(log: &LogView, meant: &PeerEntry) -> Result<PeerPayload, String> {
         true => PeerPayload::Data(vec![stored.payload]),
         false => PeerPayload::Internal(stored.payload),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{NodeId, PeerMessage, RaftIndex, ReplicaId, Term};
+
+    fn append_after(index: u64) -> Held {
+        let (one, two) = (ReplicaId::new(NodeId(1), 1), ReplicaId::new(NodeId(2), 2));
+        let mut message = PeerMessage::new(GroupId::LOG, PeerKind::Append, one, two, Term(1));
+        message.index = RaftIndex(index);
+        let (term, index) = (Term(1), RaftIndex(index + 1));
+        message.entries.push(PeerEntry { term, index, payload: PeerPayload::Stored });
+        Held { outgoing: Outgoing { message, log: None }, counted_bytes: 0 }
+    }
+
+    #[test]
+    fn only_an_append_at_the_same_place_repeats_one_that_waits() {
+        let mut filling = Filling::default();
+        assert!(filling.sort(append_after(5)).is_none());
+        assert!(filling.repeated_by(&append_after(5)).is_some());
+        assert!(filling.repeated_by(&append_after(6)).is_none());
+    }
 }

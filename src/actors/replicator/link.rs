@@ -271,7 +271,10 @@ impl Link {
     fn take(&self, queue: &mut SendQueue, filling: &mut Filling) {
         for outgoing in self.outbox.take() {
             let counted_bytes = wire_bytes(&outgoing.message);
-            if let Some(held) = filling.sort(Held { outgoing, counted_bytes }) {
+            let held = Held { outgoing, counted_bytes };
+            if let Some(older) = filling.repeated_by(&held) {
+                self.outbox.gone(1, std::mem::replace(older, held).counted_bytes);
+            } else if let Some(held) = filling.sort(held) {
                 queue.push(held);
             }
         }
