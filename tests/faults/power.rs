@@ -47,7 +47,7 @@ pub const RUNGS: [Rung; 2] = [
         name: "P1",
         about: "power cuts of a node with 100 busy partitions",
         full: 100,
-        gate: 2,
+        gate: 1,
         bug: None,
         all_well: "lost 0, doubled 0, out of order 0",
     },
