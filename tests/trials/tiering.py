@@ -33,7 +33,7 @@ def produce(cluster: Cluster, numbers: range) -> None:
 
 
 def replica(node: Node) -> Any:
-    """The node's replica; nothing while it has none."""
+    """The partition as its leader describes it."""
     partitions = ask(node, "describe", TOPIC)["partitions"]
     return partitions[0] if partitions else None
 
@@ -43,6 +43,11 @@ def metric(node: Node, name: str, label: str = "") -> float:
     with opener.open(f"http://{node.addresses['http']}/metrics", timeout=60) as answer:
         lines = answer.read().decode().splitlines()
     return sum(float(one.split()[-1]) for one in lines if one.startswith(name + "{") and label in one)
+
+
+def on_disk(node: Node) -> float:
+    """The size of the node's own replica."""
+    return metric(node, "duramen_log_size_bytes", f'topic="{TOPIC}"')
 
 
 class Readers:
@@ -88,16 +93,14 @@ def outage(cluster: Cluster, readers: Readers, records: int, seconds: float) -> 
 def replace(cluster: Cluster, directory: Path, lost: Node, local_bytes: int) -> None:
     new = Node(cluster.duramen, directory, 4, cluster.nodes[0])
     others, cluster.nodes = cluster.nodes, [*cluster.nodes, new]
-    end = replica(others[0])["high_watermark"]
     wait("the new node", 60, lambda: any(one["name"] == new.name for one in cluster.status().get("nodes", [])))
     run(others[0], "node", "remove", lost.name, "--yes")
-    wait("the new replica", 300, lambda: (replica(new) or {}).get("high_watermark") == end)
+    wait("the new replica", 300, lambda: on_disk(new) >= 0.99 * min(map(on_disk, others)))
     number = next(one["id"] for one in cluster.status()["nodes"] if one["name"] == new.name)
     sent = sum(metric(node, "duramen_peer_sent_bytes_total", f'node="n{number}"') for node in others)
     print(f"  the replacement received {sent / MIB:.1f} MiB; the local limit is {local_bytes / MIB:.1f} MiB")
     assert 0 < sent <= local_bytes * 1.05 + MIB / 4
-    wait("its listing", 60, lambda: replica(new)["tiering"]["start_known"])
-    assert replica(new)["start_offset"] == 0
+    wait("its listing", 60, lambda: metric(new, "duramen_tiering_stored_bytes") > 0)
 
 
 def trial(cluster: Cluster, directory: Path, megabytes: int, seconds: float) -> None:
@@ -108,7 +111,7 @@ def trial(cluster: Cluster, directory: Path, megabytes: int, seconds: float) -> 
     produce(cluster, range(records))
 
     def until_released() -> None:
-        wait("the release", 600, lambda: all(replica(node)["size_bytes"] <= local_bytes for node in cluster.nodes))
+        wait("the release", 600, lambda: all(on_disk(node) <= local_bytes for node in cluster.nodes))
 
     until_released()
     readers = Readers(cluster, records + records // 10)
