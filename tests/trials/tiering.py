@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.error
 import urllib.request
 from pathlib import Path
 from typing import IO, Any
@@ -48,6 +49,15 @@ def metric(node: Node, name: str, label: str = "") -> float:
 def on_disk(node: Node) -> float:
     """The size of the node's own replica."""
     return metric(node, "duramen_log_size_bytes", f'topic="{TOPIC}"')
+
+
+def has_started(node: Node) -> bool:
+    """Until then, its HTTP port answers 503."""
+    try:
+        on_disk(node)
+    except urllib.error.HTTPError:
+        return False
+    return True
 
 
 class Readers:
@@ -95,6 +105,7 @@ def replace(cluster: Cluster, directory: Path, lost: Node, local_bytes: int) -> 
     others, cluster.nodes = cluster.nodes, [*cluster.nodes, new]
     wait("the new node", 60, lambda: any(one["name"] == new.name for one in cluster.status().get("nodes", [])))
     run(others[0], "node", "remove", lost.name, "--yes")
+    wait("its start", 60, lambda: has_started(new))
     wait("the new replica", 300, lambda: on_disk(new) >= 0.99 * min(map(on_disk, others)))
     number = next(one["id"] for one in cluster.status()["nodes"] if one["name"] == new.name)
     sent = sum(metric(node, "duramen_peer_sent_bytes_total", f'node="n{number}"') for node in others)
