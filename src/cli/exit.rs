@@ -3,8 +3,8 @@
 use super::bench::BenchError;
 use super::misdirected;
 use duramen::guards::tls::TlsError;
-use duramen::model::escape;
 use duramen::log::LogError;
+use duramen::model::escape;
 use duramen::node::NodeError;
 use duramen::ops::data_dir::DataDirError;
 use duramen::ops::settings::{Fault, SettingsError};

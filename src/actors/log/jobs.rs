@@ -153,6 +153,11 @@ impl QueuedJob {
         matches!(self.job, Job::Append(_))
     }
 
+    /// Whether requests may wait for it.
+    pub fn is_awaited(&self) -> bool {
+        matches!(self.job, Job::Append(_) | Job::Wait(_))
+    }
+
     /// Whether it is of the same kind as `job`.
     pub fn is_like(&self, job: &Job) -> bool {
         self.job.name() == job.name()

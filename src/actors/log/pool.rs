@@ -65,7 +65,7 @@ pub(super) enum IoTask {
     /// Do the jobs of a parked log, or close it.
     Run {
         queue: Arc<Queue>,
-        is_closing: bool,
+        rank: Rank,
     },
 }
 
@@ -74,8 +74,8 @@ impl IoTask {
         match self {
             Self::Open(opening) if opening.is_urgent() => Rank::Controller,
             Self::Run { queue, .. } if queue.is_urgent => Rank::Controller,
-            Self::Run { is_closing: false, .. } => Rank::Job,
-            Self::Open(_) | Self::Run { .. } => Rank::Other,
+            Self::Run { rank, .. } => *rank,
+            Self::Open(_) => Rank::Other,
         }
     }
 }
@@ -86,12 +86,13 @@ enum Work {
 }
 
 /// The order in which tasks are done.
-#[derive(Debug, Clone, Copy)]
-enum Rank {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
     /// The whole cluster waits for the controller's log.
     Controller,
-    /// Open partitions elect their leaders while others are still being opened.
-    Job,
+    /// A raft actor waits for it. So open partitions elect their leaders while others are still being opened.
+    Awaited,
+    /// Opening, closing and housekeeping, which come for hundreds of logs at once.
     Other,
 }
 
@@ -163,9 +164,10 @@ impl PoolState {
             }
         }
         let is_late = || self.round_since.is_some_and(|since| timers::now() > since + WAIT_MAX);
+        let is_next = self.tasks.len() == self.tasks.0[Rank::Other as usize].len();
         if !self.is_round_running
             && !self.round.is_empty()
-            && (self.tasks.len() == 0 || self.round.len() >= ROUND_LOGS_ENOUGH || is_late())
+            && (is_next || self.round.len() >= ROUND_LOGS_ENOUGH || is_late())
         {
             (self.is_round_running, self.round_since) = (true, None);
             return Some(Work::Round(std::mem::take(&mut self.round)));
@@ -222,7 +224,7 @@ impl IoPool {
         self.state.lock().threads
     }
 
-    /// Queues a task. Each log has one at most, which bounds the queue.
+    /// Queues a task. Each log has one of each rank at most, which bounds the queue.
     ///
     /// # Errors
     /// No thread runs, and none can be started. The task waits for the next attempt.
@@ -296,7 +298,7 @@ impl IoPool {
                         state.retry_at.get_or_insert(timers::now() + LINGER);
                     }
                 }
-                Work::Task(IoTask::Run { queue, .. }) => queue.run(&mut turn),
+                Work::Task(IoTask::Run { queue, rank }) => queue.run(rank, &mut turn),
                 Work::Round(logs) => {
                     self.rounds.sync(&logs);
                     self.state.lock().is_round_running = false;
@@ -356,9 +358,9 @@ mod tests {
     fn votes_of_partitions_do_not_overtake_the_controllers_log() {
         let mut tasks = Ranked::default();
         tasks.push(Rank::Other, "open");
-        tasks.push(Rank::Job, "first vote");
+        tasks.push(Rank::Awaited, "first vote");
         tasks.push(Rank::Controller, "controller");
-        tasks.push(Rank::Job, "second vote");
+        tasks.push(Rank::Awaited, "second vote");
         let done: Vec<_> = std::iter::from_fn(|| tasks.pop()).collect();
         assert_eq!(done, ["controller", "first vote", "second vote", "open"]);
     }

@@ -4,7 +4,7 @@ use super::cold::ColdSource;
 use super::jobs::{Job, QueuedJob};
 use super::open_log::OpenLog;
 use super::plan::LogPlan;
-use super::pool::{IoPool, IoTask, Turn};
+use super::pool::{IoPool, IoTask, Rank, Turn};
 use super::timers::{self, Alarm};
 use crate::model::Durability;
 use crate::observe::{Mailbox, Recorder};
@@ -38,8 +38,8 @@ struct State {
     is_over: bool,
     /// The log, while it is neither with a thread nor in a round of the journal.
     parked: Option<Box<OpenLog>>,
-    /// The pool has a task for the parked log.
-    is_called: bool,
+    /// Whether the pool has a task of [`Rank::Awaited`] for the log, and one of [`Rank::Other`].
+    is_called: [bool; 2],
     /// When the parked log wants a thread without a job.
     idle_until: Option<Instant>,
     /// The earliest alarm that is set. It is not withdrawn: when it rings too early, the next one is set.
@@ -103,15 +103,19 @@ impl Queue {
         self.state.lock().is_over
     }
 
-    /// Works on the parked log.
-    pub fn run(self: Arc<Self>, turn: &mut Turn<'_>) {
+    /// Works on the parked log, if a task of another rank has left something to do.
+    pub fn run(self: Arc<Self>, rank: Rank, turn: &mut Turn<'_>) {
         let mut state = self.state.lock();
-        state.is_called = false;
-        let is_idle = state.jobs.is_empty() && !state.is_over;
-        let parked = state.parked.take();
-        drop(state);
-        if let Some(parked) = parked {
-            parked.resume(&self, is_idle, turn);
+        state.is_called[usize::from(rank == Rank::Other)] = false;
+        let has_work = !state.jobs.is_empty() || state.is_over;
+        let is_idle = !has_work && state.idle_until.is_some_and(|until| until <= timers::now());
+        match state.parked.take_if(|_| has_work || is_idle) {
+            Some(parked) => {
+                drop(state);
+                parked.resume(&self, is_idle, turn);
+            }
+            // The pool has a thread, which is this one.
+            None => _ = self.schedule(state, false),
         }
     }
 
@@ -142,15 +146,16 @@ impl Queue {
         mut state: MutexGuard<'_, State>,
         is_due: bool,
     ) -> std::io::Result<()> {
-        if state.parked.is_none() || state.is_called {
-            return Ok(());
-        }
+        let Some(log) = &state.parked else { return Ok(()) };
         let waits_until = state.waits_until();
         if is_due || state.is_over || !state.jobs.is_empty() && waits_until.is_none() {
-            state.is_called = true;
-            let is_closing = state.is_over;
+            let is_awaited = log.staged.is_some() || state.jobs.iter().any(QueuedJob::is_awaited);
+            let rank = if is_awaited { Rank::Awaited } else { Rank::Other };
+            if std::mem::replace(&mut state.is_called[usize::from(rank == Rank::Other)], true) {
+                return Ok(());
+            }
             drop(state);
-            return self.io_pool.submit(IoTask::Run { queue: Arc::clone(self), is_closing });
+            return self.io_pool.submit(IoTask::Run { queue: Arc::clone(self), rank });
         }
         let until = waits_until.or(state.idle_until);
         if let Some(until) = until.filter(|until| state.alarm_at.is_none_or(|at| *until < at)) {

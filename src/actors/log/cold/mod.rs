@@ -15,8 +15,8 @@ mod state;
 mod tier;
 
 pub(crate) use compactor::{ColdPeers, Compactor};
-pub(crate) use hold::RecordsHold;
 pub(crate) use copy::ColdSource;
+pub(crate) use hold::RecordsHold;
 pub(super) use pass::SwitchAnswer;
 pub(super) use session::Session;
 pub(crate) use state::ColdState;

@@ -83,7 +83,17 @@ impl NodeTransactions {
         let create = move |_, _| Transactions::new(seeds.lock().next_u64(), Arc::clone(&outcomes));
         let hosts = Hosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
         let (wanted, commits) = (Notify::new(), Arc::default());
-        Self(Arc::new(Inner { topics, groups, links, hosts, wanted, commits, metrics, clock, logger }))
+        Self(Arc::new(Inner {
+            topics,
+            groups,
+            links,
+            hosts,
+            wanted,
+            commits,
+            metrics,
+            clock,
+            logger,
+        }))
     }
 
     /// The internal topic. If two nodes have each created one, the first counts.
