@@ -104,8 +104,9 @@ fn members_share_partitions_and_the_others_go_on_where_one_was_killed() {
     world.produce("0", "a\nb\n");
     world.produce("1", "c\nd\n");
     until("all is read, and committed", || {
-        let lag = &world.describe("billing")["lag"];
-        lines(&one.output).len() + lines(&two.output).len() == 4 && *lag == 0
+        // Not the lag, which leaves out a partition whose member has committed nothing yet.
+        let unread = &world.describe("billing")["unread"];
+        lines(&one.output).len() + lines(&two.output).len() == 4 && *unread == 0
     });
     assert_eq!(lines(&one.output).len(), 2, "each has read one partition");
     let read_by_two = lines(&two.output);
