@@ -1,6 +1,6 @@
 //! Backups of a running cluster in an object store. `docs/formats/backup.md` describes the objects.
 //!
-//! [`create`] is a client of the nodes: it holds them, takes a consistent cut, copies the records up to it as cold
+//! `create` is a client of the nodes: it holds them, takes a consistent cut, copies the records up to it as cold
 //! files, and writes the [`Manifest`] last. A backup exists only once that is stored. All else works on the store alone.
 
 mod check;

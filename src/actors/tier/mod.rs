@@ -1,7 +1,7 @@
 //! Tiering in a running node: what a replica knows of its objects, and the cache through which all replicas read them.
 //!
 //! Nothing here waits for the store, except the functions for `duramen recover`. The node's task `tiering` makes the
-//! requests, and notes their results in each replica's [`Tier`].
+//! requests, and notes their results in each replica's `Tier`.
 
 mod cache;
 mod objects;
