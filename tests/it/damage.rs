@@ -189,7 +189,11 @@ fn a_leader_that_cannot_read_for_a_follower_hands_over_and_a_repair_survives_a_c
     });
     let stores = files(cluster.node(bad), "t", 0, "store");
     rot(&stores[1]);
+    // Without the intact replica, no election can spare the damaged one the read.
+    cluster.crash(good);
     cluster.restart_unsettled(behind);
+    cluster.until("it finds the damage", |cluster| damaged_files(cluster.node(bad)) == 1);
+    cluster.restart_unsettled(good);
     fill(&cluster, "t", 0, 4);
     assert_whole(cluster.node(behind), "t", 0, 4);
     cluster.until_healthy();
