@@ -38,7 +38,7 @@ pub use LogThrottle as Seldom;
 
 /// The newest protocol that this program speaks with other nodes. It covers
 /// the catalogue's records and the messages between replicas.
-pub const PROTOCOL: u32 = 11;
+pub const PROTOCOL: u32 = 12;
 /// The first protocol with cold files: compaction and fixed-length topics.
 pub const COLD_FILES_SINCE: u32 = 8;
 /// The first protocol with users, rules for groups and transactional ids, and Kafka's new group protocol.
