@@ -2,6 +2,7 @@
 
 use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket};
 use crate::frontends::dns::{DnsFrontend, DnsLimits, PROTOCOL, Records};
+use crate::guards::tls::FileStamp;
 use crate::net::listener;
 use crate::node::task;
 use crate::ops::settings::{DnsSettings, Settings};
@@ -12,7 +13,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// How often the record file is looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -20,9 +21,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const WARNINGS_MAX: usize = 10;
 /// How often a free port is tried for both UDP and TCP.
 const PORT_TRIES: u32 = 16;
-
-/// Size and modification time of a file, which show that it has changed.
-type FileStamp = Option<(u64, Option<SystemTime>)>;
 
 pub(super) static PORT: Port = Port {
     section: "dns",
@@ -35,7 +33,7 @@ pub(super) static PORT: Port = Port {
 
 fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
     let Some(addr) = settings.dns.addr else { return Ok(None) };
-    let file = settings.dns.records.clone().map(|path| (stamp(&path), path));
+    let file = settings.dns.records.clone().map(|path| (FileStamp::of(&path), path));
     let records = Arc::new(ArcSwap::from_pointee(records(&settings.dns)?));
     let (tcp, udp) = sockets(addr).map_err(|source| PORT.cannot_listen(addr, source))?;
     let build = |context: &FrontendContext, backend| {
@@ -82,10 +80,15 @@ pub fn records(settings: &DnsSettings) -> Result<Records, NodeError> {
     read(file).map_err(|cause| NodeError::DnsRecords { file: file.clone(), cause })
 }
 
-async fn watch(path: PathBuf, mut seen: FileStamp, records: Arc<ArcSwap<Records>>, logger: Logger) {
+async fn watch(
+    path: PathBuf,
+    mut seen: Option<FileStamp>,
+    records: Arc<ArcSwap<Records>>,
+    logger: Logger,
+) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let now = stamp(&path);
+        let now = FileStamp::of(&path);
         if now == seen {
             continue;
         }
@@ -108,11 +111,6 @@ fn log_warnings(records: &Records, path: &Path, logger: &Logger) {
         warn!(logger, "a line of the record file is probably a mistake"; "file" => %path.display(),
             "warning" => %warning, "warnings" => all.len());
     }
-}
-
-fn stamp(path: &Path) -> FileStamp {
-    let metadata = fs::metadata(path).ok()?;
-    Some((metadata.len(), metadata.modified().ok()))
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge where the record file is read")]

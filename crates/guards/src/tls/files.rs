@@ -54,12 +54,25 @@ pub struct TlsFiles {
 
 /// The metadata that shows that a file has changed, or that a symbolic link has a new target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub struct FileStamp {
     device: u64,
     inode: u64,
     size: u64,
     modified: (i64, i64),
     changed: (i64, i64),
+}
+
+impl FileStamp {
+    /// `None` if there is no such file. Blocks shortly.
+    pub fn of(file: &Path) -> Option<Self> {
+        std::fs::metadata(file).ok().map(|meta| Self {
+            device: meta.dev(),
+            inode: meta.ino(),
+            size: meta.size(),
+            modified: (meta.mtime(), meta.mtime_nsec()),
+            changed: (meta.ctime(), meta.ctime_nsec()),
+        })
+    }
 }
 
 impl TlsFiles {
@@ -108,16 +121,8 @@ impl TlsFiles {
     }
 
     /// Metadata by which changes of the files are noticed. Blocks shortly.
-    pub(super) fn stamps(&self) -> [Option<Stamp>; 4] {
-        let of = |file: &Path| {
-            std::fs::metadata(file).ok().map(|meta| Stamp {
-                device: meta.dev(),
-                inode: meta.ino(),
-                size: meta.size(),
-                modified: (meta.mtime(), meta.mtime_nsec()),
-                changed: (meta.ctime(), meta.ctime_nsec()),
-            })
-        };
+    pub(super) fn stamps(&self) -> [Option<FileStamp>; 4] {
+        let of = FileStamp::of;
         [of(&self.ca), of(&self.cert), of(&self.key), self.crl.as_deref().and_then(of)]
     }
 }

@@ -3,7 +3,7 @@
 
 use super::credentials::{ClientTls, Credentials, Side, unix_time};
 use super::describe::ExpiredAuthority;
-use super::files::{Stamp, TlsError, TlsFiles};
+use super::files::{FileStamp, TlsError, TlsFiles};
 use super::reason::in_words;
 use arc_swap::ArcSwap;
 use duramen_model::Timestamp;
@@ -122,7 +122,7 @@ struct Files {
     is_client_certificate_optional: bool,
 }
 
-type Stamps = ([Option<Stamp>; 4], Option<[Option<Stamp>; 4]>);
+type Stamps = ([Option<FileStamp>; 4], Option<[Option<FileStamp>; 4]>);
 
 impl Files {
     fn stamps(&self) -> Stamps {

@@ -24,6 +24,8 @@ pub use describe::{
     Described, ExpiredAuthority, RevokedList, certificates_in, describe, lists_in, revoked_in,
     unfit,
 };
+#[doc(hidden)] // internal: for the other files that a node watches
+pub use files::FileStamp;
 pub use files::{TlsError, TlsFiles};
 pub use identity::{Identity, IdentityError};
 pub use live::{Faults, Generation, Reloaded, Tls};
