@@ -62,6 +62,12 @@ fn check(node: &TestNode, running: &BTreeSet<NodeId>) -> Result<(), String> {
     if !is_current || !catalogue.is_founded() {
         return Err(format!("node {me} has not read the catalogue"));
     }
+    if node.cluster().gate.waits_for().is_some()
+        && !catalogue.access.is_on
+        && !node.settings().access.enabled
+    {
+        return Err(format!("node {me} has not applied the access policy"));
+    }
     if !is_recorded(node, me, &catalogue) {
         return Err(format!("the catalogue lacks the version or the address of node {me}"));
     }

@@ -1,15 +1,23 @@
 //! `duramen acl`: who may do what in a cluster, over `duramen.v1.Admin`.
 
-use super::{About, Class, Failure};
+use super::{About, Class, Failure, block_on};
 use clap::{Args, Subcommand};
-use duramen::access::{Effect, Membership, Policy, ROLE_PREFIX, Rule};
+use duramen::access::{Effect, Membership, OPEN_TO_ALL, Policy, ROLE_PREFIX, Rule};
 use duramen::cluster::NOT_HELD;
+use duramen::model::escape::one_line;
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
 use duramen::wire::pb::duramen::v1::{
     AccessState, ChangeAccessRequest, GetAccessRequest, TestAccessRequest, TestAccessResponse,
 };
+use futures_util::future::join_all;
 use std::fmt::Write;
 use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// How long `acl on` waits for a node to enforce the policy, and the pause between two questions.
+const CONFIRM_MAX: Duration = Duration::from_secs(5);
+const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
 
 /// Arguments of `duramen acl`.
 #[derive(Debug, Args)]
@@ -32,7 +40,7 @@ enum Act {
     Explain(Case),
     /// Replace the policy with that of a file, in casbin's CSV format.
     Load(File),
-    /// Enforce the policy: deny every request that no rule permits.
+    /// Enforce the policy: deny every request that no rule permits. Names the nodes that do not confirm it.
     On(Nothing),
     /// Stop enforcing the policy. Access settings of single nodes still apply.
     Off(Nothing),
@@ -121,6 +129,7 @@ fn policy(line: &RuleArgs) -> Result<Policy, Failure> {
 }
 
 fn change(about: &About, change: Change) -> Result<(), Failure> {
+    let is_switched_on = change == Change::Switch(true);
     let request = ChangeAccessRequest { change: Some(change) };
     let asked = about.ask(async |admin| admin.change_access(request).await);
     let state = asked.map_err(|failure| match failure.class {
@@ -131,7 +140,48 @@ fn change(about: &About, change: Change) -> Result<(), Failure> {
         Class::BadInput | Class::Runtime => Failure { advice: None, ..failure },
         _ => failure,
     })?;
-    about.shape.print(&state, as_text)
+    about.shape.print(&state, as_text)?;
+    if is_switched_on {
+        // The change is made, so nothing here is a failure of the command.
+        let notes = block_on(unconfirmed(about, state.generation)).unwrap_or_else(|failure| {
+            vec![format!(
+                "the other nodes were not asked whether they enforce the policy: {}",
+                failure.error
+            )]
+        });
+        notes.iter().for_each(|note| eprintln!("note: {}", one_line(note)));
+    }
+    Ok(())
+}
+
+/// A note for each node that does not confirm in time that it enforces this generation of the policy.
+async fn unconfirmed(about: &About, generation: u64) -> Result<Vec<String>, Failure> {
+    let known =
+        about.asked_of_cluster(async |cluster| cluster.any().await?.metadata(Vec::new()).await);
+    let nodes = known.await?.nodes;
+    // A single node has answered itself, perhaps at another address than it advertises.
+    let asked = nodes.iter().filter(|_| nodes.len() > 1).map(|node| async move {
+        let why =
+            match timeout(CONFIRM_MAX, until_enforced(about, &node.rpc_addr, generation)).await {
+                Ok(enforced) => enforced.err()?.error,
+                Err(_) => format!("no confirmation within {} s", CONFIRM_MAX.as_secs()),
+            };
+        Some(format!(
+            "node {} ({}, {}) was not reached, and may let every client in until it hears from the \
+             others; stop it, or start it with DURAMEN_ACCESS_ENABLED=true ({why})",
+            node.id, node.name, node.rpc_addr
+        ))
+    });
+    Ok(join_all(asked).await.into_iter().flatten().collect())
+}
+
+async fn until_enforced(about: &About, address: &str, generation: u64) -> Result<(), Failure> {
+    let mut admin = about.cluster.connect_to(address).await?.admin();
+    let is_enforced = |it: AccessState| it.generation >= generation && it.here != OPEN_TO_ALL;
+    while !admin.get_access(GetAccessRequest {}).await.is_ok_and(is_enforced) {
+        sleep(CONFIRM_PAUSE).await;
+    }
+    Ok(())
 }
 
 /// Runs the subcommand.

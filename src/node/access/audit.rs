@@ -61,7 +61,10 @@ impl AuditCopy {
             stored.mark_unchanged();
             policies.mark_unchanged();
             let copied = match self.control.node() {
-                Some(me) if !self.gate.is_open() => self.copy(me, &mut tail).await,
+                // While the policy is not known, access control may be off. Then there must be no topic.
+                Some(me) if !self.gate.is_open() && self.gate.waits_for().is_none() => {
+                    self.copy(me, &mut tail).await
+                }
                 _ => Ok(false),
             };
             match copied {

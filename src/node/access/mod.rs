@@ -3,8 +3,9 @@
 //!
 //! A node that does not know the current policy denies requests. A mark in the data directory says that access
 //! control was on when the node last knew. Then a restarted node denies until its catalogue is current, and so does a
-//! node that joins a cluster. If access control was off, requests are served at once. A node that is cut off from the
-//! controller's leader denies after `access.stale_after`, because its policy may be out of date.
+//! node that joins a cluster. Any other member may have missed `acl on`: it holds clients back until its catalogue is
+//! current, but only for [`START_HOLD_MAX`], because an open cluster serves reads without a majority. A node that is cut
+//! off from the controller's leader denies after `access.stale_after`, because its policy may be out of date.
 
 pub(super) mod audit;
 pub(super) mod certificates;
@@ -17,8 +18,9 @@ use crate::access::{
 };
 use crate::api::control::ControlApi;
 use crate::cluster::Catalogue;
+use crate::guards::tls::FileStamp;
 use crate::model::Clock;
-use crate::net::authenticator::{Authenticator, TokenShelf};
+use crate::net::authenticator::{Authenticator, START_HOLD_MAX, TokenShelf};
 use crate::ops::audit::AuditLog;
 use crate::ops::data_dir::{DataDir, sync_directory};
 use crate::ops::settings::{AccessSettings, ClientCertificates, Settings};
@@ -30,15 +32,18 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// How often to check the files, and whether the catalogue is current.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How often the catalogue is checked while requests are denied until it is current.
 const LOOK_EVERY_UNKNOWN: Duration = Duration::from_millis(10);
+/// The same while clients wait for it.
+const LOOK_EVERY_HELD: Duration = Duration::from_millis(1);
 /// This file exists while access control is on.
-const MARK: &str = "ACCESS";
+pub(super) const MARK: &str = "ACCESS";
 
 /// The authenticator, and what keeps its policy up to date.
 #[derive(Debug, Clone)]
@@ -47,10 +52,12 @@ pub(super) struct Access {
     pub gate: Gate,
     tokens: TokenShelf,
     settings: AccessSettings,
-    mark: PathBuf,
+    directory: PathBuf,
     clock: Arc<dyn Clock>,
     /// Whether access control may be on at the start. Then requests are denied until the catalogue is current.
     starts_unknown: bool,
+    /// Until then clients wait for the catalogue, although access control was off when the node last knew.
+    held_until: Option<Instant>,
     logger: Logger,
 }
 
@@ -60,12 +67,14 @@ enum PolicyKnowledge {
     Off,
     On,
     Unknown,
+    /// It was off when the node last knew, and clients wait.
+    Awaited,
     /// It is on, and this node's copy may be out of date.
     Doubtful,
 }
 
-/// Size and modification time of each file, which show that it has changed.
-type FileStamps = [Option<(u64, Option<SystemTime>)>; 3];
+/// Of the model, the policy and the token keys.
+type FileStamps = [Option<FileStamp>; 3];
 
 impl Access {
     /// For a node that starts. If access control may be on, requests are denied until the policy is known.
@@ -76,12 +85,12 @@ impl Access {
         audit: &AuditLog,
         logger: Logger,
     ) -> Self {
-        let mark = data_dir.path().join(MARK);
+        let directory = data_dir.path().to_owned();
         let is_new = settings.gossip.joins() && data_dir.cluster().is_none();
-        // Programs that embed a node can start it with settings that were not checked.
-        let enabled = settings.access.enabled
-            || settings.tls.client_certificates == ClientCertificates::Optional;
-        let starts_unknown = enabled || is_new || mark.exists();
+        let enabled = is_enabled(settings);
+        let starts_unknown = enabled || is_new || directory.join(MARK).exists();
+        let is_held = !starts_unknown && data_dir.cluster().is_some();
+        let held_until = is_held.then(|| Instant::now() + START_HOLD_MAX);
         let (gate, tokens) = (Gate::default(), TokenShelf::default());
         let proof = peer_proof(settings);
         warn_of_strangers(settings, &logger);
@@ -94,14 +103,27 @@ impl Access {
             has_tls,
             Arc::clone(clock),
             audit,
+            logger.clone(),
         );
+        if !is_held {
+            authenticator.release_clients();
+        }
         authenticator.set_users(None);
         let (settings, clock) =
             (AccessSettings { enabled, ..settings.access.clone() }, Arc::clone(clock));
-        let access =
-            Self { authenticator, gate, tokens, settings, mark, clock, starts_unknown, logger };
+        let access = Self {
+            authenticator,
+            gate,
+            tokens,
+            settings,
+            directory,
+            clock,
+            starts_unknown,
+            held_until,
+            logger,
+        };
         let _read_again_soon = access.read_tokens();
-        let state = if starts_unknown { PolicyKnowledge::Unknown } else { PolicyKnowledge::Off };
+        let state = access.knowledge(false, false, false);
         access.gate.set(access.policies(state, &Policy::default(), 0));
         access
     }
@@ -124,6 +146,18 @@ impl Access {
     /// Whether access control is on, by the node's settings or by this catalogue.
     fn is_on(&self, catalogue: &Catalogue) -> bool {
         self.settings.enabled || catalogue.access.is_on
+    }
+
+    fn knowledge(&self, is_current: bool, is_on: bool, is_doubtful: bool) -> PolicyKnowledge {
+        let is_held = || self.held_until.is_some_and(|until| Instant::now() < until);
+        match (is_current, is_on) {
+            (true, true) if is_doubtful => PolicyKnowledge::Doubtful,
+            (true, true) => PolicyKnowledge::On,
+            (true, false) => PolicyKnowledge::Off,
+            (false, is_on) if is_on || self.starts_unknown => PolicyKnowledge::Unknown,
+            (false, _) if is_held() => PolicyKnowledge::Awaited,
+            (false, _) => PolicyKnowledge::Off,
+        }
     }
 
     /// Reports when the catalogue may be stale, while access control is on.
@@ -149,13 +183,7 @@ impl Access {
             let is_on = self.is_on(&catalogue);
             let doubtful = *doubts.borrow_and_update();
             let generation = catalogue.access.generation;
-            let state = match (is_current, is_on) {
-                (true, true) if doubtful => PolicyKnowledge::Doubtful,
-                (true, true) => PolicyKnowledge::On,
-                (true, false) => PolicyKnowledge::Off,
-                (false, is_on) if is_on || self.starts_unknown => PolicyKnowledge::Unknown,
-                (false, _) => PolicyKnowledge::Off,
-            };
+            let state = self.knowledge(is_current, is_on, doubtful);
             let users = (is_current && state != PolicyKnowledge::Doubtful).then(|| control.users());
             let users_generation = users.as_ref().map(|users| users.generation);
             let has_other_users =
@@ -172,12 +200,14 @@ impl Access {
                     }
                 }
                 // The mark comes before the policy takes effect: a restart at any moment must find it right.
-                if is_current && let Err(error) = self.set_mark(is_on) {
+                if is_current && let Err(error) = set_mark(&self.directory, is_on) {
                     warn!(self.logger, "cannot save for the next start whether access control is \
-                        on"; "file" => %self.mark.display(), "error" => %error);
+                        on"; "file" => %self.directory.join(MARK).display(), "error" => %error);
                 }
                 self.gate.set(self.policies(state, &catalogue.access.policy, generation));
-                if known.is_some() || state != PolicyKnowledge::Off {
+                let is_open_start = known.is_none_or(|(was, ..)| was == PolicyKnowledge::Awaited)
+                    && matches!(state, PolicyKnowledge::Off | PolicyKnowledge::Awaited);
+                if !is_open_start {
                     info!(self.logger, "the access policy was loaded"; "cluster" => ?state,
                         "files" => self.settings.policy_file.is_some());
                 }
@@ -186,26 +216,30 @@ impl Access {
                 // Open streams check their permissions again, and with them their users.
                 self.gate.set(self.policies(state, &catalogue.access.policy, generation));
             }
-            let must_look = !is_current || self.names_files() || stamps != FileStamps::default();
-            let again = async {
-                match state {
-                    PolicyKnowledge::Unknown => tokio::time::sleep(LOOK_EVERY_UNKNOWN).await,
-                    _ if must_look => tokio::time::sleep(LOOK_EVERY).await,
-                    _ => std::future::pending().await,
-                }
-            };
+            if state != PolicyKnowledge::Awaited {
+                self.authenticator.release_clients();
+            }
             tokio::select! {
                 changed = catalogues.changed() => if changed.is_err() { return },
                 changed = doubts.changed() => if changed.is_err() { return },
-                () = again => {}
+                () = self.until_next_look(state, is_current) => {}
             }
+        }
+    }
+
+    async fn until_next_look(&self, state: PolicyKnowledge, is_current: bool) {
+        match state {
+            PolicyKnowledge::Awaited => tokio::time::sleep(LOOK_EVERY_HELD).await,
+            PolicyKnowledge::Unknown => tokio::time::sleep(LOOK_EVERY_UNKNOWN).await,
+            _ if !is_current || self.names_files() => tokio::time::sleep(LOOK_EVERY).await,
+            _ => std::future::pending().await,
         }
     }
 
     fn policies(&self, state: PolicyKnowledge, policy: &Policy, generation: u64) -> Policies {
         let cluster = match state {
             PolicyKnowledge::Off => PolicyState::Off,
-            PolicyKnowledge::Unknown => PolicyState::Unknown("its catalogue is not up to date yet".into()),
+            PolicyKnowledge::Unknown | PolicyKnowledge::Awaited => PolicyState::Unknown("its catalogue is not up to date yet".into()),
             PolicyKnowledge::Doubtful => PolicyState::Unknown(
                 "it has not heard for too long (access.stale_after) that its policy is the cluster's \
                  newest: it may be cut off, or nobody leads the controller"
@@ -255,27 +289,29 @@ impl Access {
 
     fn stamps(&self) -> FileStamps {
         let AccessSettings { model_file, policy_file, token_keys_file, .. } = &self.settings;
-        [model_file, policy_file, token_keys_file].map(|file| {
-            let metadata = fs::metadata(file.as_ref()?).ok()?;
-            Some((metadata.len(), metadata.modified().ok()))
-        })
+        [model_file, policy_file, token_keys_file].map(|file| FileStamp::of(file.as_ref()?))
     }
+}
 
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "the edge where the mark in the directory is kept"
-    )]
-    fn set_mark(&self, is_on: bool) -> io::Result<()> {
-        if is_on == self.mark.exists() {
-            return Ok(());
-        }
-        if is_on {
-            fs::File::create(&self.mark)?.sync_all()?;
-        } else {
-            fs::remove_file(&self.mark)?;
-        }
-        self.mark.parent().map_or(Ok(()), sync_directory)
+/// Saves in a data directory whether access control is on. Blocks.
+#[allow(clippy::disallowed_methods, reason = "the edge where the mark in the directory is kept")]
+pub(super) fn set_mark(directory: &Path, is_on: bool) -> io::Result<()> {
+    let mark = directory.join(MARK);
+    if is_on == mark.exists() {
+        return Ok(());
     }
+    if is_on {
+        fs::File::create(&mark)?.sync_all()?;
+    } else {
+        fs::remove_file(&mark)?;
+    }
+    sync_directory(directory)
+}
+
+/// Whether a node with these settings enforces the cluster's policy also after `acl off`.
+pub(super) fn is_enabled(settings: &Settings) -> bool {
+    // Programs that embed a node can start it with settings that were not checked.
+    settings.access.enabled || settings.tls.client_certificates == ClientCertificates::Optional
 }
 
 /// Logs the warnings of a start, and returns what would be denied, with the reasons. Files that the settings

@@ -12,6 +12,7 @@ mod ports;
 pub mod raw;
 mod revocation;
 mod stale;
+mod start;
 mod switch;
 mod tokens;
 mod transactions;

@@ -193,6 +193,33 @@ fn failures_of_scram_slow_down_the_address_on_all_ports() {
 }
 
 #[test]
+fn an_outdated_password_or_token_slows_down_only_its_client_and_the_logs_name_the_user() {
+    let (issuer, directory) = (Issuer::new(), tempfile::tempdir().unwrap());
+    let (data, log) = (directory.path().join("data"), directory.path().join("log"));
+    let keys = issuer.keys_file().display().to_string();
+    let file = std::fs::File::create(&log).unwrap();
+    let mut node = binary::Binary::start_logging_to(&data, &["--token-keys-file", &keys], file);
+    let rpc = node.rpc.parse().unwrap();
+    for name in ["ada", "bob"] {
+        set_user(&mut issuer.admin(rpc), name, PASSWORD);
+    }
+    issuer.enforce(rpc, "");
+    let status = |shown: &str| {
+        binary::http_with(&node.http, "GET", "/ns", &format!("authorization: {shown}\r\n"), "").0
+    };
+    let foreign = format!("Bearer {}", Issuer::new().token("ada"));
+    for outdated in [basic("ada", "before"), basic("nobody", "before"), foreign] {
+        duramen::testing::until("it is slowed down", || (0..30).any(|_| status(&outdated) == 429));
+        assert_eq!(status(&basic("bob", PASSWORD)), 200, "{outdated}");
+    }
+    let audit = || std::fs::read_to_string(data.join("audit/current.jsonl")).unwrap_or_default();
+    duramen::testing::until("all are audited", || audit().contains(r#""what":"authenticate""#));
+    assert!(audit().contains("authenticate as ada") && !audit().contains("nobody"), "{}", audit());
+    assert_eq!(node.until_logged(&log, "a user cannot sign in")["user"], "ada");
+    assert!(!std::fs::read_to_string(&log).unwrap().contains(r#""nobody""#));
+}
+
+#[test]
 fn kafkas_requests_change_and_describe_the_same_users() {
     let issuer = Issuer::new();
     let node = start(&issuer);

@@ -101,6 +101,25 @@ fn keys_are_changed_with_commands_alone_and_flags_go_before_the_environment() {
 }
 
 #[test]
+fn a_replaced_file_of_keys_is_read_again_although_size_and_time_are_the_same() {
+    let (old, new) = (super::Issuer::new(), super::Issuer::new());
+    for issuer in [&old, &new] {
+        let file = std::fs::File::options().write(true).open(issuer.keys_file()).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    let node = duramen::testing::TestNode::builder().settings(old.trusted()).start();
+    old.enforce(node.rpc_addr(), "");
+    let status = |issuer: &super::Issuer| {
+        let header = format!("authorization: Bearer {}\r\n", issuer.token("root"));
+        crate::harness::binary::http_with(&node.http_addr().to_string(), "GET", "/ns", &header, "")
+            .0
+    };
+    assert_eq!([status(&old), status(&new)], [200, 401]);
+    std::fs::rename(new.keys_file(), old.keys_file()).unwrap();
+    until("only the new key counts", || status(&old) == 401 && status(&new) == 200);
+}
+
+#[test]
 fn a_node_warns_of_keys_that_make_tokens_where_it_needs_none() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path();

@@ -215,13 +215,25 @@ impl<B: log_v1::Log, D: duramen::Log> hyper::service::Service<http::Request<Inco
     fn call(&self, call: http::Request<Incoming>) -> Self::Future {
         let needed = methods::needed(call.uri().path());
         let header = basic(call.headers()).filter(|_| needed != Needed::Nothing);
-        let Some((header, client)) = header.zip(self.client.as_ref()) else {
+        let password = header.zip(self.client.as_ref().map(|client| client.peer));
+        // Other nodes must get through: they bring the catalogue that clients wait for.
+        let is_held =
+            !matches!(needed, Needed::Nothing | Needed::Node) && self.authenticator.holds_clients();
+        if password.is_none() && !is_held {
             return Either::Left(self.answer(call, needed, None));
-        };
-        let (own, peer) = (self.clone(), client.peer);
+        }
+        let own = self.clone();
         Either::Right(Box::pin(async move {
-            let verdict = own.authenticator.check_basic(header.as_bytes(), peer).await;
-            own.answer(call, needed, Some(&verdict)).await
+            if is_held {
+                own.authenticator.until_released().await;
+            }
+            let verdict = match password {
+                Some((header, peer)) => {
+                    Some(own.authenticator.check_basic(header.as_bytes(), peer).await)
+                }
+                None => None,
+            };
+            own.answer(call, needed, verdict.as_ref()).await
         }))
     }
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 const METRICS: &str = "/metrics";
 
 /// What a request to this path needs.
-fn needed(path: &str) -> Needed {
+pub(super) fn needed(path: &str) -> Needed {
     match path {
         "/livez" | "/readyz" => Needed::Nothing,
         METRICS => Needed::Whole(Action::Observe),

@@ -10,7 +10,7 @@ use super::{admit, directory, error, health, log_v1, measured, observe, openapi,
 use crate::backend::Backend;
 use crate::calls::Calls;
 use crate::grpc::{Client, GrpcFrontend, GrpcWeb};
-use crate::net::authenticator::Authenticator;
+use crate::net::authenticator::{Authenticator, Needed};
 use crate::net::connections::ConnectionSlot;
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
@@ -257,6 +257,12 @@ impl<T: TopicsApi> Port<T> {
         client: Client,
         mut request: http::Request<Incoming>,
     ) -> Result<Response, Infallible> {
+        // Before the check of the host, which depends on whether access control is on.
+        if self.authenticator.holds_clients()
+            && super::admit::needed(request.uri().path()) != Needed::Nothing
+        {
+            self.authenticator.until_released().await;
+        }
         let names = self.host_names.as_ref().filter(|_| self.authenticator.is_open());
         let reply = if let Err(foreign) = origin::check(request.headers(), names) {
             foreign.into_response()

@@ -112,6 +112,7 @@ async fn converse<T: TopicsApi>(
 ) -> Result<(), FrameError> {
     let local = stream.tcp().local_addr()?;
     let stream = counted(stream, metrics, slot.clone());
+    authenticator.until_released().await;
     let auth = authenticator.ask(Credentials::default(), &caller, peer, (&PROTOCOL, "Kafka"));
     let auth = auth.map_err(|denied| Unanswerable(denied.to_string()))?;
     let limits = &app.limits;

@@ -1,22 +1,36 @@
-//! Limits attempts to authenticate with invalid tokens or passwords: each source may fail a number of times at once, then once a
-//! second. The table is bounded. Filling it from other addresses does not clear a source that failed often.
+//! Limits attempts to authenticate with invalid tokens or passwords: a number of failures at once, then one a second.
+//! Each source has that allowance for each of a few names, and once more for all others together. So a client with an
+//! outdated password slows down only itself. The table is bounded. Filling it from other addresses does not clear a
+//! source that failed often.
 
 use duramen_guards::{TokenBucket, TokenBucketOptions};
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 /// How many failing sources are remembered.
 pub const SOURCES_MAX: usize = 4096;
-/// How often a source may fail at once, and how many attempts it gets back each second.
+/// How many names of one source have an allowance of their own.
+const NAMES_MAX: usize = 8;
+/// An allowance: how often a client may fail at once, and how many attempts it gets back each second.
 const FAILURES: TokenBucketOptions = TokenBucketOptions { capacity: 20, refill_per_second: 1 };
 /// The part of an IPv6 address that identifies one customer's network: the upper half.
 const NETWORK: u128 = !0 << 64;
 
 #[derive(Debug, Default)]
 pub struct Sources {
-    failures: HashMap<IpAddr, TokenBucket>,
+    failures: HashMap<IpAddr, Failures>,
+    /// Names and tokens are kept only as hashes.
+    names: RandomState,
     forgotten: u64,
+}
+
+/// The allowances of one source.
+#[derive(Debug)]
+struct Failures {
+    names: Vec<(u64, TokenBucket)>,
+    others: TokenBucket,
 }
 
 /// An IPv4 address, also if it is mapped into IPv6; for IPv6 the network of 64 bits.
@@ -27,30 +41,59 @@ pub(super) fn source(address: IpAddr) -> IpAddr {
     }
 }
 
+impl Failures {
+    /// The allowance that decides about this name.
+    fn of(&mut self, name: Option<u64>) -> &mut TokenBucket {
+        let own = self.names.iter_mut().find(|(known, _)| Some(*known) == name);
+        own.map_or(&mut self.others, |(_, bucket)| bucket)
+    }
+
+    fn count(&mut self, name: Option<u64>, now: Duration) {
+        // Only a name that has all its attempts back gives up its place, so that nobody gains any.
+        self.names.retain_mut(|(_, bucket)| used(bucket, now) > 0.0);
+        let new = name.filter(|name| self.names.iter().all(|(known, _)| known != name));
+        if let Some(name) = new.filter(|_| self.names.len() < NAMES_MAX) {
+            self.names.push((name, TokenBucket::new(FAILURES, now)));
+        }
+        self.of(name).allow(now);
+    }
+
+    /// The attempts that have not come back yet.
+    fn used(&mut self, now: Duration) -> f64 {
+        let of_names: f64 = self.names.iter_mut().map(|(_, bucket)| used(bucket, now)).sum();
+        of_names + used(&mut self.others, now)
+    }
+}
+
+fn used(bucket: &mut TokenBucket, now: Duration) -> f64 {
+    f64::from(FAILURES.capacity) - bucket.tokens(now)
+}
+
 impl Sources {
-    /// How long this address must wait before its next attempt; zero: not at all.
-    pub fn wait(&mut self, address: IpAddr, now: Duration) -> Duration {
-        let known = self.failures.get_mut(&source(address));
-        known.map_or(Duration::ZERO, |bucket| bucket.wait(now))
+    /// How long this address must wait before its next attempt with this name or token; zero: not at all.
+    pub fn wait(&mut self, address: IpAddr, name: Option<&str>, now: Duration) -> Duration {
+        let Some(known) = self.failures.get_mut(&source(address)) else { return Duration::ZERO };
+        known.of(name.map(|name| self.names.hash_one(name))).wait(now)
     }
 
     /// Records a failed attempt.
-    pub fn failed(&mut self, address: IpAddr, now: Duration) {
-        let source = source(address);
+    pub fn failed(&mut self, address: IpAddr, name: Option<&str>, now: Duration) {
+        let (source, name) = (source(address), name.map(|name| self.names.hash_one(name)));
         if self.failures.len() >= SOURCES_MAX && !self.failures.contains_key(&source) {
             self.make_room(now);
         }
-        self.failures.entry(source).or_insert_with(|| TokenBucket::new(FAILURES, now)).allow(now);
+        let none = || Failures { names: Vec::new(), others: TokenBucket::new(FAILURES, now) };
+        self.failures.entry(source).or_insert_with(none).count(name, now);
     }
 
     /// Forgets all sources that have not failed for a while. If there are none, forgets the one that failed least.
     fn make_room(&mut self, now: Duration) {
-        self.failures.retain(|_, bucket| bucket.tokens(now) < f64::from(FAILURES.capacity));
+        self.failures.retain(|_, failures| failures.used(now) > 0.0);
         if self.failures.len() < SOURCES_MAX {
             return;
         }
-        let failed = self.failures.iter_mut().map(|(source, bucket)| (bucket.tokens(now), *source));
-        if let Some((_, least)) = failed.max_by(|one, other| one.0.total_cmp(&other.0)) {
+        let failed = self.failures.iter_mut().map(|(source, it)| (it.used(now), *source));
+        if let Some((_, least)) = failed.min_by(|one, other| one.0.total_cmp(&other.0)) {
             self.failures.remove(&least);
             self.forgotten += 1;
         }
@@ -75,12 +118,12 @@ mod tests {
 
     fn fail(sources: &mut Sources, address: &str, times: u32) {
         for _ in 0..times {
-            sources.failed(address.parse().unwrap(), NOW);
+            sources.failed(address.parse().unwrap(), None, NOW);
         }
     }
 
     fn is_heard(sources: &mut Sources, address: &str) -> bool {
-        sources.wait(address.parse().unwrap(), NOW).is_zero()
+        sources.wait(address.parse().unwrap(), None, NOW).is_zero()
     }
 
     #[test]
@@ -99,8 +142,38 @@ mod tests {
         );
         assert!(is_heard(&mut sources, "192.0.2.2") && is_heard(&mut sources, "::ffff:192.0.2.2"));
         assert_eq!(sources.remembered(), 2);
-        let later = sources.wait("192.0.2.1".parse().unwrap(), NOW + Duration::from_secs(1));
+        let later = sources.wait("192.0.2.1".parse().unwrap(), None, NOW + Duration::from_secs(1));
         assert!(later.is_zero(), "one comes back each second");
+    }
+
+    /// How many of these attempts are looked at, if all fail.
+    fn heard(sources: &mut Sources, names: impl Iterator<Item = usize>, now: Duration) -> usize {
+        let address = IpAddr::from([192, 0, 2, 1]);
+        let is_heard = |name: &String| {
+            let is_heard = sources.wait(address, Some(name), now).is_zero();
+            if is_heard {
+                sources.failed(address, Some(name), now);
+            }
+            is_heard
+        };
+        names.map(|name| name.to_string()).filter(is_heard).count()
+    }
+
+    #[test]
+    fn a_few_names_fail_alone_and_all_further_ones_together() {
+        let (sources, allowance) = (&mut Sources::default(), FAILURES.capacity as usize);
+        for name in 0..NAMES_MAX {
+            assert_eq!(heard(sources, std::iter::repeat_n(name, 100), NOW), allowance);
+            assert!(is_heard(sources, "192.0.2.1"), "others at the address are not slowed");
+        }
+        assert_eq!(heard(sources, 100..1000, NOW), allowance);
+        for second in 1..60 {
+            let now = NOW + Duration::from_secs(second);
+            assert_eq!(heard(sources, (0..50).cycle().take(500), now), NAMES_MAX + 1);
+        }
+        let later = NOW + Duration::from_secs(100);
+        assert_eq!(heard(sources, std::iter::repeat_n(777, 100), later), allowance);
+        assert!(sources.wait([192, 0, 2, 1].into(), None, later).is_zero(), "places come free");
     }
 
     #[test]
@@ -115,7 +188,7 @@ mod tests {
         assert!(!is_heard(&mut sources, "192.0.2.1"));
         // The other sources have all their attempts back, so they are forgotten.
         let later = NOW + Duration::from_secs(2);
-        sources.failed("192.0.2.99".parse().unwrap(), later);
+        sources.failed("192.0.2.99".parse().unwrap(), None, later);
         assert_eq!(sources.remembered(), 2);
     }
 }

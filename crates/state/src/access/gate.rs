@@ -16,6 +16,9 @@ use tokio::sync::watch;
 /// Decisions remembered by one stream.
 const DECISIONS_MAX: usize = 8;
 
+/// What [`Gate::basis`] says while access control is off. `duramen acl on` compares it, also that of older nodes.
+pub const OPEN_TO_ALL: &str = "everybody may do everything";
+
 /// The state of one policy.
 #[derive(Debug, Default)]
 pub enum PolicyState {
@@ -78,7 +81,7 @@ pub enum Denied {
         /// The caller, escaped for display.
         subject: String,
     },
-    /// Too many invalid tokens came from the caller's address.
+    /// Too many invalid tokens or wrong passwords came from the caller's address.
     #[error("too many attempts to authenticate failed; try again later")]
     TooOften {
         /// When to try again.
@@ -238,7 +241,7 @@ impl Gate {
         let state = self.0.state.load();
         let policies = &state.policies;
         if state.is_open {
-            return "everybody may do everything".into();
+            return OPEN_TO_ALL.into();
         }
         let decides = match (state.unknown(), state.broken()) {
             (Some(reason), _) => format!("everything is denied: {reason}"),

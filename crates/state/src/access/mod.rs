@@ -20,7 +20,7 @@ pub use audit::{
     AUDIT_TOPIC, AuditCounts, AuditEntry, AuditFault, AuditNote, AuditSink, Chain, verify_line,
 };
 pub use evaluator::{BrokenPolicy, Evaluator};
-pub use gate::{DecisionCache, Denied, Gate, Policies, PolicyState, nameable};
+pub use gate::{DecisionCache, Denied, Gate, OPEN_TO_ALL, Policies, PolicyState, nameable};
 pub use policy::{
     ANYONE, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule, is_subject,
 };

@@ -1,6 +1,7 @@
 //! What a request leaves in the audit log.
 
 use super::AuthContext;
+use super::passwords::FailedSignIn;
 use duramen_model::Caller;
 use duramen_state::access::{AuditNote, Denied};
 
@@ -18,6 +19,14 @@ impl AuthContext {
         }
         self.note("denied", what.to_owned(), denied.to_string());
         denied
+    }
+
+    /// As [`AuthContext::refused`]. The line has no subject, because the name was not proved.
+    pub(super) fn refused_sign_in(&self, FailedSignIn { denied, user }: FailedSignIn) -> Denied {
+        match user {
+            Some(user) => self.refused(denied, &format!("authenticate as {user}")),
+            None => self.refused(denied, "authenticate"),
+        }
     }
 
     /// Audits a command that was denied when it should have been applied.

@@ -6,11 +6,13 @@ mod listing;
 mod named;
 mod passwords;
 mod sign_in;
+mod start;
 mod stream_pass;
 mod tokens;
 
 pub use passwords::{PasswordVerdict, is_basic};
 pub use sign_in::{PendingScram, alter_user};
+pub use start::START_HOLD_MAX;
 pub use stream_pass::StreamPass;
 
 use super::denials::Denials;
@@ -27,11 +29,13 @@ use duramen_state::access::{
 use duramen_state::cluster::OnBehalf;
 use http::Extensions;
 use parking_lot::{Mutex, MutexGuard};
-use passwords::Passwords;
+use passwords::{FailedSignIn, Passwords};
+use slog::{Discard, Logger, o};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokens::TokenCache;
+use tokio::sync::Semaphore;
 
 /// Stands for a protocol in requests that this process made itself. Nothing is counted for it.
 static INTERNAL: Protocol = Protocol { name: "internal", methods: &[] };
@@ -79,10 +83,14 @@ pub struct Authenticator {
     good: Mutex<TokenCache>,
     failures: Mutex<Sources>,
     denials: Denials,
+    /// Has no permits, and is closed when clients may go on.
+    start: Semaphore,
+    logger: Logger,
 }
 
 impl Authenticator {
     /// Checks tokens with these keys, and permissions with this gate. `proof` is what nodes send each other.
+    /// Clients wait until [`Authenticator::release_clients`].
     pub fn new(
         gate: Gate,
         tokens: TokenShelf,
@@ -90,6 +98,7 @@ impl Authenticator {
         has_tls: bool,
         clock: Arc<dyn Clock>,
         audit: Option<Arc<dyn AuditSink>>,
+        logger: Logger,
     ) -> Arc<Self> {
         let (good, failures, denials) = (Mutex::default(), Mutex::default(), Denials::default());
         let passwords = Passwords::default();
@@ -104,12 +113,17 @@ impl Authenticator {
             good,
             failures,
             denials,
+            start: Semaphore::new(0),
+            logger,
         })
     }
 
     /// Accepts every request.
     pub fn open(clock: Arc<dyn Clock>) -> Arc<Self> {
-        Self::new(Gate::default(), TokenShelf::default(), PeerProof::default(), false, clock, None)
+        let (gate, tokens, proof) = (Gate::default(), TokenShelf::default(), PeerProof::default());
+        let open = Self::new(gate, tokens, proof, false, clock, None, Logger::root(Discard, o!()));
+        open.release_clients();
+        open
     }
 
     /// Whether access control is off.
@@ -152,33 +166,35 @@ impl Authenticator {
                 auth.user = Some(user.generation);
                 user.name
             }),
-            (None, Some(shown)) => self.proven(shown, peer.ip()).map(|token| {
-                auth.token = Some((token.until, token.key));
-                token.subject
-            }),
+            (None, Some(shown)) => {
+                self.proven(shown, peer.ip()).map_err(FailedSignIn::from).map(|token| {
+                    auth.token = Some((token.until, token.key));
+                    token.subject
+                })
+            }
             (None, None) => return Ok(auth),
         };
         match proved {
             Ok(name) => {
                 auth.caller = Caller { subject: Some(name), proof: Proof::Token, peer: None }
             }
-            Err(denied) => {
-                if matches!(denied, Denied::Unauthenticated(_)) {
+            Err(failed) => {
+                if matches!(failed.denied, Denied::Unauthenticated(_)) {
                     self.denials.failed_token(protocol);
                 }
                 // Without access control invalid credentials do no harm.
                 if !self.gate.is_open() {
-                    return Err(auth.refused(denied, "authenticate"));
+                    return Err(auth.refused_sign_in(failed));
                 }
             }
         }
         Ok(auth)
     }
 
-    /// Rejects an attempt from an address whose tokens or passwords failed too often.
-    fn may_fail(&self, source: IpAddr) -> Result<(), Denied> {
+    /// Rejects an attempt if too many from that address have failed, with this name or token.
+    fn may_fail(&self, source: IpAddr, name: Option<&str>) -> Result<(), Denied> {
         let now = self.clock.monotonic();
-        match self.failures().wait(source, now) {
+        match self.failures().wait(source, name, now) {
             Duration::ZERO => Ok(()),
             retry_after => Err(Denied::TooOften { retry_after }),
         }

@@ -1,19 +1,21 @@
 //! Verifies passwords that clients send as they are: by HTTP's Basic scheme, or by SASL PLAIN.
 //!
 //! A node hashes one password at a time, on a thread that serves no connection, and remembers a keyed digest of each
-//! user's password once it was right. Unlike a token, a password can be guessed. So an address that failed too often gets
-//! no answer from that memory either, except on a connection whose last password was the same right one.
+//! user's password once it was right. Unlike a token, a password can be guessed. So a name that failed too often at an
+//! address gets no answer from that memory either, except on a connection whose last password was the same right one.
 
 use super::Authenticator;
 use arc_swap::ArcSwapOption;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use duramen_model::LogThrottle;
 use duramen_state::access::Denied;
 use duramen_state::access::scram::{PASSWORD_BYTES_MAX, ScramError};
 use duramen_state::cluster::{USERS_MAX, Users};
 use parking_lot::Mutex;
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
+use slog::warn;
 use std::collections::HashMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -27,6 +29,8 @@ const WAITING_MAX: usize = 256;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// How many connections are remembered with their last password.
 const CONNECTIONS_MAX: usize = 16_384;
+/// How often the failures of one user are logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const BASIC: &[u8] = b"basic ";
 
 /// A user whose password was right.
@@ -36,8 +40,22 @@ pub struct VerifiedUser {
     pub(super) generation: u64,
 }
 
+/// Why a password or token was not accepted.
+#[derive(Debug, Clone)]
+pub struct FailedSignIn {
+    pub(super) denied: Denied,
+    /// The name that was given, if there is such a user. Any other may be a password in the wrong field.
+    pub(super) user: Option<Arc<str>>,
+}
+
+impl From<Denied> for FailedSignIn {
+    fn from(denied: Denied) -> Self {
+        Self { denied, user: None }
+    }
+}
+
 /// Whether a name and a password are right.
-pub type PasswordVerdict = Result<VerifiedUser, Denied>;
+pub type PasswordVerdict = Result<VerifiedUser, FailedSignIn>;
 
 type Digest = [u8; 32];
 
@@ -50,6 +68,8 @@ pub(super) struct Passwords {
     /// The key of the digests, which never leaves this process.
     key: OnceLock<hmac::Key>,
     right: Mutex<RightPasswords>,
+    /// By user: when a failure was last logged.
+    logged: Mutex<HashMap<Arc<str>, LogThrottle>>,
 }
 
 #[derive(Default)]
@@ -66,6 +86,7 @@ impl Default for Passwords {
             turn: Arc::new(Semaphore::new(1)),
             key: OnceLock::new(),
             right: Mutex::default(),
+            logged: Mutex::default(),
         }
     }
 }
@@ -94,6 +115,21 @@ impl Passwords {
     /// The current users.
     pub fn known(&self) -> Result<Arc<Users>, Denied> {
         self.users.load_full().ok_or_else(users_not_known)
+    }
+
+    /// The name, if it is a user's.
+    pub fn existing(&self, name: Option<&str>) -> Option<Arc<str>> {
+        let users = self.known().ok()?;
+        name.filter(|name| users.by_name.contains_key(*name)).map(Arc::from)
+    }
+
+    fn is_log_due(&self, user: &Arc<str>, now: Duration) -> bool {
+        let mut logged = self.logged.lock();
+        // Deleted users leave their entries behind.
+        if logged.len() >= 2 * USERS_MAX {
+            logged.clear();
+        }
+        logged.entry(Arc::clone(user)).or_default().take(now, LOG_INTERVAL)
     }
 
     /// Does work that hashes passwords when it is its turn. Work that has begun is finished, even if the future is
@@ -188,14 +224,25 @@ impl Authenticator {
         password: &str,
         peer: SocketAddr,
     ) -> PasswordVerdict {
+        let verified = self.user_of(name, password, peer).await;
+        verified
+            .map_err(|denied| FailedSignIn { denied, user: self.passwords.existing(Some(name)) })
+    }
+
+    async fn user_of(
+        self: &Arc<Self>,
+        name: &str,
+        password: &str,
+        peer: SocketAddr,
+    ) -> Result<VerifiedUser, Denied> {
         let users = self.passwords.known()?;
         let digest = self.passwords.digest(name, password);
         if let Some(user) = self.passwords.right.lock().repeated(peer, &digest, &users) {
             return Ok(user);
         }
-        self.may_fail(peer.ip())?;
+        self.may_fail(peer.ip(), Some(name))?;
         if users.by_name.is_empty() || name.len().max(password.len()) > PASSWORD_BYTES_MAX {
-            return Err(self.failed(peer, ScramError::Wrong));
+            return Err(self.failed(peer, Some(name), ScramError::Wrong));
         }
         let (own, name, password) = (Arc::clone(self), Arc::from(name), password.to_owned());
         self.passwords.in_turn(Box::new(move || own.verify(name, &password, digest, peer))).await?
@@ -208,24 +255,32 @@ impl Authenticator {
         password: &str,
         digest: Digest,
         peer: SocketAddr,
-    ) -> PasswordVerdict {
-        self.may_fail(peer.ip())?;
+    ) -> Result<VerifiedUser, Denied> {
+        self.may_fail(peer.ip(), Some(&name))?;
         let users = self.passwords.known()?;
         let remembered = self.passwords.right.lock().user(&digest, &users);
         let user = remembered.or_else(|| {
             // An unknown name takes as long as a known one.
             let (keys, generation) = users.keys_of(&name, None);
             let is_right = keys.accept(password);
+            let name = Arc::clone(&name);
             generation.filter(|_| is_right).map(|generation| VerifiedUser { name, generation })
         });
-        let user = user.ok_or_else(|| self.failed(peer, ScramError::Wrong))?;
+        let user = user.ok_or_else(|| self.failed(peer, Some(&name), ScramError::Wrong))?;
         self.passwords.right.lock().insert(peer, digest, &user, &users);
         Ok(user)
     }
 
-    /// Counts a failed attempt.
-    pub(super) fn failed(&self, peer: SocketAddr, error: ScramError) -> Denied {
-        self.failures().failed(peer.ip(), self.clock.monotonic());
+    /// Counts a failed attempt. Names that exist and names that do not count alike.
+    pub(super) fn failed(&self, peer: SocketAddr, name: Option<&str>, error: ScramError) -> Denied {
+        let now = self.clock.monotonic();
+        self.failures().failed(peer.ip(), name, now);
+        if let Some(user) = self.passwords.existing(name)
+            && self.passwords.is_log_due(&user, now)
+        {
+            warn!(self.logger, "a user cannot sign in"; "user" => &*user, "peer" => %peer.ip(),
+                "error" => %error, "advice" => "a client there may have an outdated password");
+        }
         Denied::Unauthenticated(error.to_string())
     }
 }
@@ -256,8 +311,8 @@ mod tests {
     #[tokio::test]
     async fn guesses_are_slowed_down_and_the_memory_of_right_passwords_does_not_help_them() {
         let (own, clock) = with_ada();
-        let check = |password, port| own.check_password("ada", password, at(port));
-        let is_slowed = |verdict: &PasswordVerdict| matches!(verdict, Err(Denied::TooOften { .. }));
+        let check = |password, port| own.user_of("ada", password, at(port));
+        let is_slowed = |verdict: &Result<_, _>| matches!(verdict, Err(Denied::TooOften { .. }));
         check("right", 1).await.unwrap();
         let verdicts = join_all((0..100).map(|_| check("wrong", 2))).await;
         assert_eq!(verdicts.iter().filter(|verdict| !is_slowed(verdict)).count(), 20);
@@ -271,7 +326,7 @@ mod tests {
     #[tokio::test]
     async fn few_passwords_wait_and_unknown_users_are_no_wrong_password() {
         let (own, _) = with_ada();
-        let check = |port| own.check_password("ada", "right", at(port));
+        let check = |port| own.user_of("ada", "right", at(port));
         let turn = own.passwords.turn.acquire().await.unwrap();
         let mut waiting: Vec<_> =
             (0..WAITING_MAX as u16).map(|port| Box::pin(check(port))).collect();

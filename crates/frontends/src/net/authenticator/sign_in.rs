@@ -1,6 +1,6 @@
 //! A connection's sign-in as a user: by SCRAM or by a plain password, and how long it lasts.
 
-use super::passwords::{VerifiedUser, random, users_not_known};
+use super::passwords::{FailedSignIn, VerifiedUser, random, users_not_known};
 use super::{AuthContext, Authenticator, Credentials};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,8 +17,10 @@ const NONCE_BYTES: usize = 24;
 #[derive(Debug)]
 pub struct PendingScram {
     exchange: Exchange,
+    /// The name that the client has given.
+    name: String,
     /// `None`: there is no such user, which the client is not told.
-    user: Option<VerifiedUser>,
+    generation: Option<u64>,
 }
 
 impl AuthContext {
@@ -46,13 +48,11 @@ impl AuthContext {
         message: &str,
     ) -> Result<(PendingScram, String), Denied> {
         let users = self.of_node()?.passwords.known()?;
-        let first = ClientFirst::read(message).map_err(|error| self.failed_scram(error))?;
+        let first = ClientFirst::read(message).map_err(|error| self.failed_scram(None, error))?;
         let (keys, generation) = users.keys_of(&first.name, Some(mechanism));
         let (exchange, answer) =
             first.challenge(keys, &URL_SAFE_NO_PAD.encode(random::<NONCE_BYTES>()));
-        let user =
-            generation.map(|generation| VerifiedUser { name: first.name.into(), generation });
-        Ok((PendingScram { exchange, user }, answer))
+        Ok((PendingScram { exchange, name: first.name, generation }, answer))
     }
 
     /// Verifies the last message of SCRAM. Returns the same connection as the user's, and the answer.
@@ -67,24 +67,32 @@ impl AuthContext {
     ) -> Result<(Self, String), Denied> {
         let authenticator = self.of_node()?;
         let users = authenticator.passwords.known()?;
-        authenticator
-            .may_fail(self.from.0.ip())
-            .map_err(|denied| self.refused(denied, "authenticate"))?;
-        let answer = pending.exchange.finish(message).map_err(|error| self.failed_scram(error))?;
-        let user =
-            pending.user.clone().filter(|user| users.is_unchanged(&user.name, user.generation));
-        let user = user.ok_or_else(|| self.failed_scram(ScramError::Wrong))?;
+        let (PendingScram { exchange, name, generation }, source) = (pending, self.from.0.ip());
+        if let Err(denied) = authenticator.may_fail(source, Some(name)) {
+            let user = authenticator.passwords.existing(Some(name));
+            return Err(self.refused_sign_in(FailedSignIn { denied, user }));
+        }
+        let answer =
+            exchange.finish(message).map_err(|error| self.failed_scram(Some(name), error))?;
+        let generation = generation.filter(|generation| users.is_unchanged(name, *generation));
+        let generation =
+            generation.ok_or_else(|| self.failed_scram(Some(name), ScramError::Wrong))?;
+        let user = VerifiedUser { name: name.as_str().into(), generation };
         Ok((
             self.with(Credentials { password: Some(&Ok(user)), ..Credentials::default() })?,
             answer,
         ))
     }
 
-    fn failed_scram(&self, error: ScramError) -> Denied {
+    fn failed_scram(&self, name: Option<&str>, error: ScramError) -> Denied {
         match self.of_node() {
             Ok(authenticator) => {
                 authenticator.denials.failed_token(self.from.1);
-                self.refused(authenticator.failed(self.from.0, error), "authenticate")
+                let denied = authenticator.failed(self.from.0, name, error);
+                self.refused_sign_in(FailedSignIn {
+                    denied,
+                    user: authenticator.passwords.existing(name),
+                })
             }
             Err(denied) => denied,
         }

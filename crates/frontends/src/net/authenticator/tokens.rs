@@ -27,8 +27,8 @@ impl Authenticator {
             scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
         });
         let Some(token) = token else {
-            self.may_fail(source)?;
-            self.failures().failed(source, self.clock.monotonic());
+            self.may_fail(source, None)?;
+            self.failures().failed(source, None, self.clock.monotonic());
             return Err(odd("the authorization is neither \"Bearer TOKEN\" nor Basic"));
         };
         let now = self.clock.wall();
@@ -44,7 +44,8 @@ impl Authenticator {
                 return Ok(proven.clone());
             }
         }
-        self.may_fail(source)?;
+        // A client that repeats an expired token is slowed down alone.
+        self.may_fail(source, Some(token))?;
         match keys.verify(token, now) {
             Ok(proven) => {
                 let mut good = self.good.lock();
@@ -57,7 +58,7 @@ impl Authenticator {
                 Ok(proven)
             }
             Err(error) => {
-                self.failures().failed(source, self.clock.monotonic());
+                self.failures().failed(source, Some(token), self.clock.monotonic());
                 Err(Denied::Unauthenticated(error.to_string()))
             }
         }
