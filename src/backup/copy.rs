@@ -3,11 +3,12 @@
 
 use super::cut::PartitionAt;
 use super::error::{failed, interrupted};
+use super::history::{checksum_at, shared};
 use super::lease::now_ms;
 use super::nodes::judged;
-use super::reuse::{FILE_BYTES, reusable};
+use super::reuse::FILE_BYTES;
 use super::{BackupError, Meter, Partition, StoredFile};
-use crate::log::batch::{self, BatchLimits};
+use crate::log::batch;
 use crate::log::cold::ColdEncoder;
 use crate::model::{Offset, Timestamp, TopicId};
 use crate::wire::client::{Admin, Chunks, ClientError};
@@ -42,18 +43,13 @@ pub(super) async fn copy(
     earlier: Option<Partition>,
 ) -> Result<Partition, BackupError> {
     let cut = &at.cut;
-    let mut files = earlier.map_or_else(Vec::new, |it| reusable(&it, cut));
-    if let Some(last) = files.last()
-        && !has_same_history(admin.clone(), at, last).await?
-    {
-        files.clear();
-    }
+    let files = shared(to, &admin, at, earlier).await?;
     let from = files.last().map_or(Offset(cut.start), |last| last.end);
     let mut counted: u64 = files.iter().map(|file| file.bytes).sum::<u64>().min(cut.size_bytes);
     to.meter.advance(counted);
     let (topic, partition) = (TopicId(cut.topic_id), cut.partition);
     let [start, end, stable] = [cut.start, cut.end, cut.stable].map(Offset);
-    let done = Partition { topic, partition, start, end, stable, files };
+    let done = Partition { topic, partition, start, end, stable, cut_id: at.cut_id, files };
     let mut writer = Writer { to, done, open: None, upload: JoinSet::new(), spare: None };
     let mut reader = Reader::new(admin, at, from, end);
     while let Some(batches) = reader.next().await? {
@@ -70,34 +66,7 @@ pub(super) async fn copy(
     Ok(writer.done)
 }
 
-/// Whether the partition still has the last record of a file. A cluster that was put back from copies of its disks has
-/// the same id, and other records at the same offsets.
-async fn has_same_history(
-    admin: Admin,
-    at: &PartitionAt,
-    file: &StoredFile,
-) -> Result<bool, BackupError> {
-    let batches = Reader::new(admin, at, Offset(file.end.0 - 1), file.end).next().await?;
-    Ok(batches.and_then(|batches| checksum_at(batches, file.end)) == Some(file.last_crc))
-}
-
-/// A checksum of the record before `end`, whichever way it is stored.
-fn checksum_at(batches: Bytes, end: Offset) -> Option<u32> {
-    // The node has checked the sizes by its own limits.
-    const BYTES_MAX: usize = 1 << 30;
-    let limits = BatchLimits {
-        batch_bytes_max: BYTES_MAX,
-        record_bytes_max: BYTES_MAX,
-        decompressed_bytes_max: BYTES_MAX,
-    };
-    let mut records = batch::records(batches, limits).map_while(Result::ok);
-    let (_, record) = records.find(|(offset, _)| offset.next() == end)?;
-    let time = record.timestamp.0.to_be_bytes();
-    let (key, value) = (record.key.unwrap_or_default().0, record.value.unwrap_or_default().0);
-    Some([&time[..], &key, &value].into_iter().fold(0, crc32c::crc32c_append))
-}
-
-struct Reader {
+pub(super) struct Reader {
     admin: Admin,
     /// Its `from` follows the reads.
     request: pb::ReadCutRequest,
@@ -106,14 +75,14 @@ struct Reader {
 }
 
 impl Reader {
-    fn new(admin: Admin, at: &PartitionAt, from: Offset, end: Offset) -> Self {
+    pub fn new(admin: Admin, at: &PartitionAt, from: Offset, end: Offset) -> Self {
         let cut = Some(pb::PartitionCut { end: end.0, ..at.cut.clone() });
         let request = pb::ReadCutRequest { topic: at.topic.clone(), cut, from: from.0 };
         Self { admin, request, end, chunks: None }
     }
 
     /// The next batches, which may be none at a hole; `None` at the end.
-    async fn next(&mut self) -> Result<Option<Bytes>, BackupError> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, BackupError> {
         let mut tries = 0;
         while self.request.from < self.end.0 {
             tries += 1;

@@ -49,7 +49,7 @@ impl Meter {
         self.done_bytes.fetch_add(bytes, Relaxed);
     }
 
-    fn note(&self, note: String) {
+    pub(super) fn note(&self, note: String) {
         self.notes.lock().push(note);
     }
 }
@@ -256,6 +256,7 @@ fn manifest(name: &str, cluster_id: String, cut: Cut, mut stored: Stored) -> Man
         taken_ms: cut.taken_ms,
         version: env!("CARGO_PKG_VERSION").into(),
         added_bytes: files.filter(|file| file.backup == name).map(|file| file.bytes).sum(),
+        settings_access: cut.settings_access,
         partitions,
         catalogue: cut.catalogue,
     }

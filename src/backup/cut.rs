@@ -7,7 +7,7 @@
 use super::BackupError;
 use super::error::{failed, interrupted};
 use super::lease::now_ms;
-use super::manifest::snapshot_in;
+use super::manifest::{SettingsAccess, snapshot_in};
 use super::nodes::{HeldCluster, asking};
 use crate::cluster::{Catalogue, CatalogueRecord, Topic, Users};
 use crate::model::{Offset, TopicId};
@@ -15,11 +15,17 @@ use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
 use duramen_state::injected::{InjectedBug, is_injected};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How often a cut is tried while the same nodes are held, and the pause in which commits catch up.
 const TRIES_MAX: usize = 10;
 const PAUSE: Duration = Duration::from_millis(500);
+/// How long nodes pause commits. Leaders that take longer to report would let each pause run out.
+const REPORTS_MAX: Duration = Duration::from_secs(2);
+/// How many partitions without a leader are named.
+const NAMED_MAX: usize = 5;
 /// The services whose topics have a rule of their own.
 const GROUPS: &str = "groups";
 const TRANSACTIONS: &str = "transactions";
@@ -30,12 +36,17 @@ pub(super) struct PartitionAt {
     pub cut: pb::PartitionCut,
     /// Its leader's place among the held nodes.
     pub node: usize,
+    /// Names the cut in the nodes' notes.
+    pub cut_id: u64,
+    /// The cuts that its leader has noted; `None` if it is too old to note any.
+    pub noted: Option<Arc<pb::NotedCuts>>,
 }
 
 pub(super) struct Cut {
     pub taken_ms: i64,
     pub catalogue: Bytes,
     pub partitions: Vec<PartitionAt>,
+    pub settings_access: Option<SettingsAccess>,
 }
 
 type Ends = BTreeMap<(u32, u32), (usize, pb::PartitionCut)>;
@@ -56,7 +67,7 @@ pub(super) async fn take(cluster: &mut HeldCluster) -> Result<Cut, BackupError> 
     let mut why = String::new();
     for _ in 0..TRIES_MAX {
         match try_once(cluster).await {
-            Ok(cut) => return Ok(cut),
+            Ok(cut) => return noted(cluster, cut).await,
             Err(Miss::Again(reason)) => why = reason,
             Err(Miss::Ended(error)) => return Err(error),
         }
@@ -66,6 +77,53 @@ pub(super) async fn take(cluster: &mut HeldCluster) -> Result<Cut, BackupError> 
     Err(interrupted(format!("no consistent cut was possible: {}", reasons.join("; "))))
 }
 
+/// Has all nodes note the cut. That comes last, so a copy of a leader's disk that has the note has the records too.
+async fn noted(cluster: &mut HeldCluster, mut cut: Cut) -> Result<Cut, BackupError> {
+    let cut_id = uuid::Uuid::new_v4().as_u64_pair().1;
+    let answers = cluster.step(&pb::HoldRequest { cut_id, ..asking(pb::HoldStep::Check) }).await?;
+    let any_has = |setting| answers.iter().any(|answer| answer.access_setting() == setting);
+    cut.settings_access = match () {
+        () if any_has(pb::AccessSetting::Enabled) => Some(SettingsAccess::Enabled),
+        () if any_has(pb::AccessSetting::Files) => Some(SettingsAccess::Files),
+        () if any_has(pb::AccessSetting::Unknown) => None,
+        () => Some(SettingsAccess::Off),
+    };
+    let noted: Vec<_> = answers.into_iter().map(|it| it.noted_cuts.map(Arc::new)).collect();
+    for at in &mut cut.partitions {
+        (at.cut_id, at.noted) = (cut_id, noted[at.node].clone());
+    }
+    Ok(cut)
+}
+
+/// Looks for what would make a cut fail, without holding any commit back.
+async fn check_obstacles(cluster: &mut HeldCluster, catalogue: &Catalogue) -> Result<(), Miss> {
+    let topics = catalogue.topics.values().map(|topic| topic.id.0).collect();
+    let step = pb::HoldRequest { topics, stuck_commits: true, ..asking(pb::HoldStep::Ends) };
+    let began = Instant::now();
+    let answers = agreed(cluster, &step).await?;
+    let took = began.elapsed();
+    let cuts = answers.iter().flat_map(|answer| &answer.cuts);
+    let led: BTreeSet<_> = cuts.map(|cut| (TopicId(cut.topic_id), cut.partition)).collect();
+    let mut missing = catalogue.partitions().filter_map(|(group, name, ..)| {
+        let (_, number) = group.partition().filter(|partition| !led.contains(partition))?;
+        Some(format!("{name}/{number}"))
+    });
+    let (named, mut obstacles) = (Vec::from_iter(missing.by_ref().take(NAMED_MAX)), Vec::new());
+    match missing.count() {
+        _ if named.is_empty() => {}
+        0 => obstacles.push(format!("no leader answers for {}", named.join(", "))),
+        more => obstacles
+            .push(format!("no leader answers for {} and {more} more partitions", named.join(", "))),
+    }
+    obstacles.extend(answers.into_iter().flat_map(|answer| answer.stuck_commits));
+    if obstacles.is_empty() && took > REPORTS_MAX {
+        obstacles.push(format!(
+            "the leaders need {took:.1?} to report, which is longer than commits wait"
+        ));
+    }
+    if obstacles.is_empty() { Ok(()) } else { Err(Miss::Again(obstacles.join("; "))) }
+}
+
 async fn try_once(cluster: &mut HeldCluster) -> Result<Cut, Miss> {
     let (before, _) = catalogue(cluster).await?;
     let transactions = before.topics.values().find(|it| it.internal() == Some(TRANSACTIONS));
@@ -73,6 +131,7 @@ async fn try_once(cluster: &mut HeldCluster) -> Result<Cut, Miss> {
     else {
         return while_paused(cluster, &before).await;
     };
+    check_obstacles(cluster, &before).await?;
     let cut = async {
         let paused = agreed(cluster, &asking(pb::HoldStep::Pause)).await?;
         let paused: BTreeSet<u32> = paused.into_iter().flat_map(|it| it.coordinators).collect();
@@ -114,11 +173,17 @@ async fn while_paused(cluster: &mut HeldCluster, before: &Catalogue) -> Result<C
             let is_dropped = topic.internal() == Some(TRANSACTIONS);
             cut.start = if is_dropped { cut.end } else { cut.start.max(placement.start.0) };
             cut.start = cut.start.min(cut.end);
-            partitions.push(PartitionAt { topic: name.to_string(), cut, node });
+            partitions.push(PartitionAt {
+                topic: name.to_string(),
+                cut,
+                node,
+                cut_id: 0,
+                noted: None,
+            });
         }
     }
     let catalogue = CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode();
-    Ok(Cut { taken_ms, catalogue, partitions })
+    Ok(Cut { taken_ms, catalogue, partitions, settings_access: None })
 }
 
 /// Undoes the deletions of records since `before`: they may go beyond the positions in the cut.

@@ -25,11 +25,26 @@ pub struct Manifest {
     pub version: String,
     /// The size of the files that no earlier backup had.
     pub added_bytes: u64,
+    /// The access control that came from the nodes' settings; `None` if an older program or node has not said.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings_access: Option<SettingsAccess>,
     /// Exactly those of the catalogue, by topic number and partition.
     pub partitions: Vec<Partition>,
     /// A snapshot of the controller's log. It has the salted keys of users.
     #[serde(skip)]
     pub catalogue: Bytes,
+}
+
+/// The strictest access control that a node had by its own settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SettingsAccess {
+    /// None.
+    Off,
+    /// Policy files, which no backup has.
+    Files,
+    /// It enforced the cluster's policy, also while that was not in force.
+    Enabled,
 }
 
 /// A partition at the cut.
@@ -45,6 +60,9 @@ pub struct Partition {
     pub end: Offset,
     /// Where the oldest open transaction began; else `end`. Later backups reuse only files below it.
     pub stable: Offset,
+    /// The number by which the nodes have noted the cut; 0 in backups of older programs.
+    #[serde(default)]
+    pub cut_id: u64,
     /// Ascending, with holes between them. The first may begin below `start`.
     pub files: Vec<StoredFile>,
 }

@@ -4,11 +4,13 @@
 //! files, and writes the [`Manifest`] last. A backup exists only once that is stored. All else works on the store alone.
 
 mod check;
+mod clusters;
 mod copy;
 mod create;
 mod cut;
 mod delete;
 mod error;
+mod history;
 mod layout;
 mod lease;
 mod manifest;
@@ -18,10 +20,11 @@ mod reuse;
 mod tests;
 
 pub use check::{Depth, check, load};
+pub use clusters::{OtherCluster, other_clusters};
 pub use create::{Meter, create};
 pub use delete::{Collected, collect, delete, surplus};
 pub use error::BackupError;
 pub use layout::{names, open};
 pub use lease::LEASE;
-pub use manifest::{Manifest, Partition, StoredFile, Unreadable};
+pub use manifest::{Manifest, Partition, SettingsAccess, StoredFile, Unreadable};
 pub use nodes::Source;

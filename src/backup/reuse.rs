@@ -30,6 +30,19 @@ pub(super) fn reusable(earlier: &Partition, cut: &pb::PartitionCut) -> Vec<Store
     files
 }
 
+/// How many of the newest reusable files are compared with the partition, record by record. `noted`: the cuts that the
+/// partition's leader has seen.
+pub(super) fn doubtful(earlier_cut_id: u64, noted: Option<&pb::NotedCuts>) -> usize {
+    match noted {
+        // An older node never knows, and each backup would read all records twice.
+        None => 0,
+        Some(noted) if noted.since_start.contains(&earlier_cut_id) => 0,
+        // Its disk is no older than the cut, but the end of a log may have been lost while it was down.
+        Some(noted) if noted.before_start.contains(&earlier_cut_id) => 1,
+        Some(_) => usize::MAX,
+    }
+}
+
 fn first_to_merge(files: &[StoredFile]) -> Option<usize> {
     let small = files.iter().enumerate().rev().take_while(|(_, file)| file.bytes < FILE_BYTES / 2);
     let (mut first, mut later_bytes) = (None, 0);

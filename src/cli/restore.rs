@@ -4,11 +4,14 @@ use super::cluster::consent::Consent;
 use super::progress::Progress;
 use super::store_flags::StoreFlags;
 use super::{Class, Failure, block_on, path, stdout, table};
+use duramen::backup::{Manifest, other_clusters};
+use duramen::model::escape::one_line;
 use duramen::model::{Timestamp, TopicName, with_causes};
 use duramen::node::restore::{
-    Findings, FoundPartition, LoweredPosition, RestoreError, Restored, Survivor, check_target,
-    end_retention, restore,
+    Findings, FoundPartition, LoweredPosition, RestoreError, Restored, RestoredAccess, Survivor,
+    check_target, end_retention, restore,
 };
+use duramen_store::Store;
 use serde_json::json;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -22,7 +25,7 @@ pub struct RestoreArgs {
     /// The data directory of the new node. It must be new or empty.
     #[arg(long, value_name = "DIR", value_parser = path::path())]
     data_dir: PathBuf,
-    /// The backup, as `duramen backup list` names it [default: the newest].
+    /// The backup, as `duramen backup list` names it [default: the newest, of any cluster].
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
     /// Restore only this topic; repeatable. Users, rules and the groups' positions in these topics are restored too.
@@ -72,6 +75,9 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
     beside_runtime(Box::new(move |runtime| {
         let mut manifest =
             runtime.block_on(duramen::backup::open(&store, args.backup.as_deref()))?;
+        if args.backup.is_none() {
+            runtime.block_on(note_other_clusters(&store, &manifest));
+        }
         if args.no_retention {
             end_retention(&mut manifest)?;
         }
@@ -81,6 +87,7 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
         let restored = restore((&store, runtime), manifest, &args.topic, &args.data_dir, &show);
         progress.end();
         let restored = restored?;
+        note_access(restored.access);
         if args.json {
             return print_json(&json!({"backup": name, "taken": taken, "restored": restored}));
         }
@@ -116,11 +123,62 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         let show = |done, total| progress.show(done, total, "recovering".into());
         let restored = survivor.recover(&args.data_dir, &show);
         progress.end();
+        let restored = restored?;
+        note_access(restored.access);
         match args.json {
-            true => print_json(&json!({"found": found, "restored": restored?})),
-            false => stdout::write_text(&outcome_text(&restored?, &args.data_dir)),
+            true => print_json(&json!({"found": found, "restored": restored})),
+            false => stdout::write_text(&outcome_text(&restored, &args.data_dir)),
         }
     }))
+}
+
+/// Says which backup is taken, if the newest may not be the wanted one.
+async fn note_other_clusters(store: &Store, chosen: &Manifest) {
+    let (others, fault) = other_clusters(store, chosen).await;
+    if !others.is_empty() {
+        eprintln!(
+            "note: there are backups of {} clusters. The newest is restored: {} of cluster {}, with {} records",
+            others.len() + 1,
+            chosen.name,
+            one_line(&chosen.cluster_id),
+            chosen.records()
+        );
+    }
+    for other in &others {
+        eprintln!(
+            "note: the newest of the other cluster {} was taken {}, with {} records; to restore it \
+             instead, give an empty --data-dir and --backup {}",
+            one_line(&other.cluster_id),
+            Timestamp(other.taken_ms).rfc3339(),
+            other.records,
+            other.name
+        );
+    }
+    if let Some(fault) = fault {
+        eprintln!(
+            "note: an older backup may be of another cluster: {}",
+            one_line(&with_causes(&fault))
+        );
+    }
+}
+
+fn note_access(access: RestoredAccess) {
+    match access {
+        RestoredAccess::Same => {}
+        RestoredAccess::TurnedOn => eprintln!(
+            "note: access control is on, because an old node had it on by its settings. Start the \
+             node with its access.admins and keys; `duramen acl off` leaves it to the settings again"
+        ),
+        RestoredAccess::LacksFiles => eprintln!(
+            "warning: the new node will be open to every client, unless it gets the old nodes' \
+             access.model_file and access.policy_file, which no backup has"
+        ),
+        RestoredAccess::Doubtful => eprintln!(
+            "warning: the new node will be open to every client. The backup has users or rules, but \
+             is too old to say whether settings enforced them. If they did, start the node with \
+             DURAMEN_ACCESS_ENABLED=true"
+        ),
+    }
 }
 
 type Work = Box<dyn FnOnce(&Handle) -> Result<(), Failure> + Send>;
@@ -149,7 +207,7 @@ fn findings_text(found: &Findings) -> String {
          Its last records are kept, also if they were never acknowledged. Partitions lag differently, so a \
          transaction may be torn: kept in one partition and lost in another. Topics, users and rules are as this \
          node last knew them.\n\n",
-        duramen::model::escape::one_line(&found.node),
+        one_line(&found.node),
         found.cluster_id,
         table::align(&rows),
         lowered_text(&found.lowered_positions),
@@ -188,7 +246,7 @@ fn loss_text(one: &FoundPartition) -> String {
 
 fn lowered_text(positions: &[LoweredPosition]) -> String {
     let line = |LoweredPosition { group, topic, partition, from, to }: &LoweredPosition| {
-        let group = duramen::model::escape::one_line(group);
+        let group = one_line(group);
         format!(
             "group {group}: its position in {topic}/{partition} is lowered from {from} to {to}\n"
         )

@@ -2,6 +2,7 @@
 //! up to there. The client, `crate::backup`, decides the order of the steps.
 
 mod last;
+mod noted;
 
 pub(crate) use last::LastBackup;
 
@@ -19,8 +20,9 @@ use crate::log::disk::Disk;
 use crate::model::{GroupId, Offset, Timestamp, TopicId, with_causes};
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use noted::NotedCuts;
 use slog::{Logger, warn};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -43,6 +45,8 @@ struct Inner {
     transactions: NodeTransactions,
     compactor: Arc<Compactor>,
     last: Arc<LastBackup>,
+    noted: NotedCuts,
+    access: pb::AccessSetting,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     /// With less free space a hold ends: twice the reserve at which appends are rejected.
@@ -69,6 +73,12 @@ impl NodeBackups {
             transactions,
             compactor: Arc::clone(compactor),
             last,
+            noted: NotedCuts::default(),
+            access: match settings.access.policy_file {
+                _ if super::access::is_enabled(settings) => pb::AccessSetting::Enabled,
+                Some(_) => pb::AccessSetting::Files,
+                None => pb::AccessSetting::None,
+            },
             disk: Arc::clone(disk),
             directory: settings.data_dir.clone(),
             free_bytes_min: settings.log.reserve_free_bytes.bytes().saturating_mul(2),
@@ -117,6 +127,17 @@ impl NodeBackups {
         let (mut cuts, until) = (Vec::new(), Instant::now() + CONFIRM_MAX);
         while let Ok(Some(cut)) = timeout_at(until, cutting.next()).await {
             cuts.extend(cut);
+        }
+        cuts
+    }
+
+    async fn note_cut(&self, cut_id: u64) -> pb::NotedCuts {
+        let node = Arc::clone(&self.0);
+        let (cuts, saved) =
+            blocking(move || node.noted.note(&*node.disk, &node.directory, cut_id)).await;
+        if let Err(error) = saved {
+            warn!(self.0.logger, "the cut of a backup was not saved: after the next start, a backup \
+                compares all records"; "error" => with_causes(&error));
         }
         cuts
     }
@@ -214,7 +235,7 @@ impl Held {
     async fn cut(
         &mut self,
         step: pb::HoldStep,
-        topics: &[u32],
+        asked: &pb::HoldRequest,
     ) -> Result<pb::HoldResponse, &'static str> {
         let mut answer = pb::HoldResponse::default();
         match step {
@@ -224,7 +245,15 @@ impl Held {
                 let pause = self.pause.insert(self.node.0.transactions.pause().await?);
                 answer.coordinators = pause.coordinators.iter().map(|led| led.2).collect();
             }
-            pb::HoldStep::Ends => answer.cuts = self.node.cuts(topics).await,
+            pb::HoldStep::Ends if asked.stuck_commits => {
+                let stuck = self.node.0.transactions.stuck_commits();
+                (answer.cuts, answer.stuck_commits) =
+                    join(self.node.cuts(&asked.topics), stuck).await;
+            }
+            pb::HoldStep::Ends => answer.cuts = self.node.cuts(&asked.topics).await,
+            pb::HoldStep::Check if asked.cut_id != 0 => {
+                answer.noted_cuts = Some(self.node.note_cut(asked.cut_id).await);
+            }
             pb::HoldStep::Resume => {
                 self.pause.take().ok_or("commits were not paused")?.end().await?
             }
@@ -245,10 +274,11 @@ impl HeldNode for Held {
                 _ => {}
             }
             let again = |why: &str| pb::HoldResponse { again: why.into(), ..Default::default() };
-            let mut answer = self.cut(step, &asked.topics).await.unwrap_or_else(again);
+            let mut answer = self.cut(step, &asked).await.unwrap_or_else(again);
             let control = self.node.0.topics.control();
             answer.cluster_id.clone_from(&control.catalogue().cluster_id);
             answer.node = control.node().map_or(0, |node| node.0);
+            answer.access_setting = self.node.0.access.into();
             Ok(answer)
         })
     }

@@ -54,8 +54,15 @@ pub fn restore(
         return Err(fault.into());
     }
     fix_tiered_starts(&mut catalogue, &manifest);
-    let bytes = manifest.bytes();
-    let origin = Origin { catalogue: &catalogue, users: &users, chosen, term: Term(0), bytes };
+    let (bytes, settings_access) = (manifest.bytes(), manifest.settings_access);
+    let origin = Origin {
+        catalogue: &catalogue,
+        users: &users,
+        chosen,
+        term: Term(0),
+        bytes,
+        settings_access,
+    };
     let node = NewNode::begin(path, origin, on_progress)?;
     let mut files = Vec::new();
     for partition in &manifest.partitions {

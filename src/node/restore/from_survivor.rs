@@ -10,12 +10,14 @@ use super::replica::NewReplica;
 use super::target::{LOCK, at};
 use super::{LoweredPosition, OnProgress, RestoreError, Restored};
 use crate::actors::tier;
+use crate::backup::SettingsAccess;
 use crate::cluster::{Catalogue, Replay, ReplicaState, Topic, Users};
 use crate::log::LogError;
 use crate::log::batch::{self, BatchLimits};
 use crate::log::cold::ColdEncoder;
 use crate::log::journal::{JournalFiles, LogKey};
 use crate::model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
+use crate::node::access::MARK;
 use crate::node::offline::{CONTROLLER, PARTITIONS};
 use crate::node::partitions::files::Mark;
 use crate::node::services::coordinator;
@@ -157,7 +159,11 @@ impl<'s> Survivor<'s> {
         Self::check_apart(&self.path, path)?;
         let (Self { catalogue, users, .. }, found) = (self, &self.findings.partitions);
         let (term, bytes) = (*self.highest_term.lock(), found.iter().map(|it| it.bytes).sum());
-        let origin = Origin { catalogue, users, chosen: &[], term, bytes };
+        // The survivor has the mark also if only its settings turned access control on.
+        let is_marked = self.path.join(MARK).try_exists().map_err(at(&self.path))?;
+        let settings_access =
+            Some(if is_marked { SettingsAccess::Enabled } else { SettingsAccess::Off });
+        let origin = Origin { catalogue, users, chosen: &[], term, bytes, settings_access };
         let node = NewNode::begin(path, origin, progress)?;
         in_parallel(COPIED_AT_ONCE, found.len(), &|number| self.copy(&found[number], &node))?;
         node.finish()

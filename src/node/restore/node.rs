@@ -4,10 +4,15 @@ use super::catalogue::{NODE, first_term, renewed};
 use super::parallel::{WAITING_THREADS, in_parallel};
 use super::positions::{Corrections, Ends};
 use super::replica::{NewReplica, new_log, write_log};
-use super::target::Target;
-use super::{LoweredPosition, OnProgress, RestoreError, Restored, RestoredPartition};
+use super::target::{Target, at};
+use super::{
+    LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, RestoredPartition,
+};
+use crate::access::Policy;
+use crate::backup::SettingsAccess;
 use crate::cluster::{Catalogue, CatalogueRecord, INTERNAL, Users};
 use crate::model::{Clock, GroupId, Offset, Record, ReplicaId, SystemClock, Term, TopicName};
+use crate::node::access::set_mark;
 use crate::node::offline::{CONTROLLER, PARTITIONS};
 use crate::node::services::coordinator;
 use crate::ops::data_dir::{Cluster, DataDir, FORMAT_VERSION, ReplicaRecord, Replicas};
@@ -29,6 +34,22 @@ pub(super) struct Origin<'o> {
     pub term: Term,
     /// About the size of the records.
     pub bytes: u64,
+    /// The access control that came from the nodes' settings, if that is known.
+    pub settings_access: Option<SettingsAccess>,
+}
+
+impl Origin<'_> {
+    fn access(&self) -> RestoredAccess {
+        let old = &self.catalogue.access;
+        let is_used = !self.users.by_name.is_empty() || old.policy != Policy::default();
+        match self.settings_access {
+            _ if old.is_on => RestoredAccess::Same,
+            Some(SettingsAccess::Enabled) => RestoredAccess::TurnedOn,
+            Some(SettingsAccess::Files) => RestoredAccess::LacksFiles,
+            None if is_used => RestoredAccess::Doubtful,
+            Some(SettingsAccess::Off) | None => RestoredAccess::Same,
+        }
+    }
 }
 
 /// A data directory that is being built.
@@ -55,7 +76,8 @@ impl<'n> NewNode<'n> {
         let (cluster_id, term) =
             (uuid::Uuid::new_v4().to_string(), first_term(origin.catalogue, origin.term));
         let ids = (&*cluster_id, data_dir.node_id());
-        let catalogue = renewed(origin.catalogue, origin.chosen, ids, term)?;
+        let mut catalogue = renewed(origin.catalogue, origin.chosen, ids, term)?;
+        catalogue.access.is_on |= origin.access() == RestoredAccess::TurnedOn;
         let all: Vec<_> = catalogue.hosted_by(NODE).zip(catalogue.partitions()).collect();
         let replicas = Mutex::new(BTreeMap::new());
         in_parallel(WAITING_THREADS, all.len(), &|number| {
@@ -97,6 +119,8 @@ impl<'n> NewNode<'n> {
         let cluster_id = self.catalogue.cluster_id.clone();
         let replicas = self.replicas.values().map(|replica| replica.record.clone()).collect();
         let seen_incarnation = self.catalogue.last_incarnation;
+        let directory = self.data_dir.path();
+        set_mark(directory, self.catalogue.access.is_on).map_err(at(directory))?;
         self.data_dir.raise_format(FORMAT_VERSION)?;
         self.data_dir.set_replicas(&Replicas { seen_incarnation, replicas })?;
         self.data_dir.set_cluster(&Cluster { cluster_id: cluster_id.clone(), node: NODE })?;
@@ -115,6 +139,7 @@ impl<'n> NewNode<'n> {
             partitions: partitions.collect(),
             omitted_topics: omitted.cloned().collect(),
             lowered_positions,
+            access: self.origin.access(),
         };
         drop(self.data_dir);
         self.target.publish(&|| (self.on_progress)(restored.bytes, restored.bytes))?;

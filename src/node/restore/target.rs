@@ -5,6 +5,7 @@
 
 use super::RestoreError;
 use crate::log::disk::{Disk, RealDisk};
+use crate::node::access::MARK;
 use crate::node::offline::{CONTROLLER, PARTITIONS};
 use crate::ops::data_dir::{DataDirError, UNFINISHED, sync_directory};
 use rustix::fs::{FlockOperation, flock};
@@ -15,8 +16,8 @@ use std::path::{Path, PathBuf};
 
 pub(super) const LOCK: &str = "LOCK";
 const VERSION: &str = "VERSION";
-/// What is moved before `VERSION`.
-const PARTS: [&str; 5] = [PARTITIONS, CONTROLLER, "NODE", "replicas.json", "CLUSTER"];
+/// What is moved before `VERSION`. Only the mark of access control may be missing.
+const PARTS: [&str; 6] = [PARTITIONS, CONTROLLER, MARK, "NODE", "replicas.json", "CLUSTER"];
 /// Records and users' keys are for the node's user alone.
 const OWN_MODE: u32 = 0o700;
 
@@ -86,6 +87,9 @@ impl Target {
     pub fn publish(self, after_step: &dyn Fn()) -> Result<(), RestoreError> {
         let staging = self.staging();
         for name in PARTS.into_iter().chain([VERSION]) {
+            if name == MARK && !staging.join(name).try_exists().map_err(at(&staging))? {
+                continue;
+            }
             after_step();
             let moved = fs::rename(staging.join(name), self.path.join(name));
             moved.and_then(|()| sync_directory(&self.path)).map_err(at(&self.path))?;

@@ -51,7 +51,15 @@ pub(crate) fn sample() -> Manifest {
         last_crc: 2,
     };
     let [start, end, stable] = [3, 12, 10].map(Offset);
-    let log = Partition { topic: TopicId(1), partition: 0, start, end, stable, files: vec![file] };
+    let log = Partition {
+        topic: TopicId(1),
+        partition: 0,
+        start,
+        end,
+        stable,
+        cut_id: 5,
+        files: vec![file],
+    };
     let snapshot =
         CatalogueRecord::Snapshot { catalogue, users: Default::default(), at: Offset(0) };
     Manifest {
@@ -60,6 +68,7 @@ pub(crate) fn sample() -> Manifest {
         taken_ms: 7,
         version: "1".into(),
         added_bytes: 300,
+        settings_access: None,
         partitions: vec![log],
         catalogue: snapshot.encode(),
     }

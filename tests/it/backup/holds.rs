@@ -4,12 +4,16 @@ use super::{append, create, create_around, create_compacted, source, try_create,
 use crate::frontends::kafka::Client as Kafka;
 use crate::frontends::kafka_transactions::Producer;
 use duramen::api::partition::PartitionApi;
+use duramen::backup::{self, Meter};
 use duramen::cluster::Command;
 use duramen::model::{Offset, Record, Timestamp, TopicName};
 use duramen::ops::settings::Value;
 use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_store::Store;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 
 fn step(step: pb::HoldStep) -> pb::HoldRequest {
     pb::HoldRequest { step: step.into(), ..Default::default() }
@@ -110,6 +114,32 @@ fn a_backup_goes_on_through_a_change_of_leaders_and_starts_over_without_a_dead_n
     });
     assert!(notes.contains("starts over") && notes.contains("without a node"), "{notes}");
     assert_eq!(values(&store, &again, "t"), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_stuck_commit_and_a_missing_leader_are_named_before_any_commit_is_paused() {
+    let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    let (node, source, meter) = (cluster.node(1), source(&cluster), Meter::default());
+    cluster.create_topic("down", 1, 1);
+    let producer = Producer::start(node.kafka_addr(), "stuck", 600_000);
+    let kafka = &mut block_on(Kafka::connect(node.kafka_addr()));
+    until_ok("it is sent", || producer.send(kafka, "down", 0, "x"));
+    block_on(node.tree().remove(&node.path("partitions/down/0"))).unwrap();
+    producer.end(kafka, true).unwrap_err();
+    let mut creating = pin!(backup::create(&store, &source, &meter));
+    let note = block_on(poll_fn(|context| {
+        assert!(creating.as_mut().poll(context).is_pending());
+        meter.take_notes().pop().map_or(Poll::Pending, Poll::Ready)
+    }));
+    // A pause that runs out names neither.
+    assert!(note.contains("no leader answers for down/0"), "{note}");
+    assert!(
+        note.contains("transaction stuck is stuck") && note.contains("partition down/0"),
+        "{note}"
+    );
+    block_on(cluster.admin(1).delete_topic(pb::DeleteTopicRequest { name: "down".into() }))
+        .unwrap();
+    block_on(creating).unwrap();
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod command;
 mod cut;
+mod history;
 mod holds;
 mod load;
 mod store;

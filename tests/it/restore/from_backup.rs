@@ -38,6 +38,30 @@ fn all_kinds_of_topic_are_restored_and_survive_the_first_node() {
 }
 
 #[test]
+fn among_backups_of_several_clusters_the_newest_is_taken_and_the_others_are_named() {
+    let root = tempfile::tempdir().unwrap();
+    let url = root.path().join("backups").display().to_string();
+    let back_up = |cluster: &Cluster| {
+        let made: Value =
+            serde_json::from_str(&ask(cluster.node(1), &format!("backup create {url}"))).unwrap();
+        made["backup"]["name"].as_str().unwrap().to_owned()
+    };
+    let (real, empty) = (Cluster::start(1), Cluster::start(1));
+    ask(real.node(1), "produce log a b c");
+    let [older, wanted, _, newest] = [&real, &real, &empty, &empty].map(back_up);
+    let restore = |flags: &str, new: &str| {
+        typed(&format!("restore {url} {flags} --data-dir {}", root.path().join(new).display()))
+    };
+    let (code, text) = restore("--json", "a");
+    let says = |parts: [&str; 2]| text.lines().any(|line| parts.iter().all(|it| line.contains(it)));
+    assert!(code == 0 && text.contains(&format!(r#""backup":"{newest}""#)), "{text}");
+    assert!(says([&newest, "with 0 records"]) && !text.contains(&older), "{text}");
+    assert!(says([&format!("--backup {wanted}"), "with 3 records"]), "{text}");
+    let (code, text) = restore(&format!("--backup {wanted}"), "b");
+    assert!(code == 0 && !text.contains("note"), "{text}");
+}
+
+#[test]
 fn a_released_backup_is_restored_whole_or_by_topic() {
     let backup = unpacked(FIXTURE);
     let whole = restored(backup.path(), "");

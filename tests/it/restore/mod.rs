@@ -1,5 +1,6 @@
 //! A new cluster from a backup or from a survivor has the old records at their offsets, and grows again.
 
+mod access;
 mod from_backup;
 mod from_survivor;
 

@@ -7,6 +7,7 @@
 //! NODE           the node's id, written once
 //! CLUSTER        the node's cluster and its number there, written once
 //! MIRROR         what a mirror copies, written once; a mirror has no CLUSTER
+//! ACCESS         exists while access control is on (node/access/)
 //! replicas.json  the replicas assigned to the node, each written before its first data
 //! ports.json     where a running node listens; exists from readiness to the stop
 //! crash/         crash reports, limited in number and size (ops/crash/)

@@ -1,13 +1,16 @@
 //! Pauses commits for the cut of a backup. Meanwhile each committed transaction has its marker in all participants, and
 //! each other one has a commit marker in none.
 
-use super::{NodeTransactions, PARTITIONS};
+use super::{NodeTransactions, PARTITIONS, Shard};
+use crate::actors::explain::MarkerFacts;
 use crate::api::confirm::confirm_leadership;
-use crate::api::coordinator::{Filter, Phase};
+use crate::api::coordinator::{Described, Filter, Phase};
 use crate::api::partition::PartitionApi;
+use crate::model::escape::one_line;
 use crate::model::{Term, TopicId, TopicName};
 use crate::services::transactions::{Answer, Request};
 use futures_util::future::join_all;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -17,6 +20,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Time between two looks at the commits under way.
 const LOOK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// How many stuck commits a node names.
+const NAMED_MAX: usize = 3;
 
 /// Commits go on when it is dropped, or after [`PAUSE_MAX`].
 pub(crate) struct Pause {
@@ -58,6 +64,55 @@ impl NodeTransactions {
             return Err("a coordinator of transactions is changing");
         }
         Ok(Pause { transactions: self.clone(), release, coordinators })
+    }
+
+    /// Describes the commits of this node's coordinators that a pause would wait for in vain. Holds nothing back.
+    pub async fn stuck_commits(&self) -> Vec<String> {
+        let Some((_, topic)) = self.topic() else { return Vec::new() };
+        let led =
+            (0..PARTITIONS).map(|partition| (topic, partition)).filter(|shard| self.leads(*shard));
+        let stuck = join_all(led.map(|shard| self.stuck_at(shard))).await;
+        stuck.into_iter().flatten().take(NAMED_MAX).collect()
+    }
+
+    /// Watches the commits that are decided now, until they have finished, one is known to fail, or the time is up.
+    async fn stuck_at(&self, shard: Shard) -> Vec<String> {
+        let until = Instant::now() + PAUSE_MAX;
+        let filter = Filter { phases: vec![Phase::Committing], ..Filter::default() };
+        let key = |one: &Described| (one.id.clone(), one.producer.id, one.number);
+        let mut watched: Option<BTreeSet<_>> = None;
+        loop {
+            let listed =
+                timeout(PAUSE_MAX, self.ask_host(shard, Request::List(filter.clone()))).await;
+            let Ok(Ok((_, Answer::Listed(mut left)))) = listed else {
+                return vec![format!("coordinator {} of transactions does not answer", shard.1)];
+            };
+            let watched = watched.get_or_insert_with(|| left.iter().map(key).collect());
+            left.retain(|one| watched.contains(&key(one)));
+            let failing: Vec<_> = left.iter().filter_map(|one| self.failing(one)).collect();
+            if left.is_empty() || !failing.is_empty() {
+                return failing;
+            }
+            if Instant::now() >= until {
+                let late = |one: &Described| {
+                    format!(
+                        "the commit of transaction {} takes more than two seconds",
+                        one_line(&one.id)
+                    )
+                };
+                return left.iter().map(late).collect();
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    /// Why a commit cannot finish, if its markers keep failing.
+    fn failing(&self, commit: &Described) -> Option<String> {
+        let failures = self.0.metrics.failures.lock();
+        let MarkerFacts { id, participant, error, .. } = failures.get(commit.id.as_str())?;
+        Some(format!(
+            "the commit of transaction {id} is stuck: its marker is not stored in {participant} ({error})"
+        ))
     }
 
     /// Waits until the commits of a coordinator have all their markers. False if it does not answer.

@@ -87,7 +87,7 @@ impl NodeTransactions {
         }
     }
 
-    fn leads(&self, shard: Shard) -> bool {
+    pub(super) fn leads(&self, shard: Shard) -> bool {
         self.elsewhere(shard) == Ok(None)
     }
 

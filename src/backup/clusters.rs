@@ -1,0 +1,51 @@
+//! Finds the backups of other clusters below the same URL. A node that has lost its disk founds a new cluster, whose
+//! scheduled backups are then the newest.
+
+use super::{BackupError, Manifest, names, open};
+use duramen_store::Store;
+use futures_util::{StreamExt, stream};
+
+/// How many manifests are read at a time.
+const READS_MAX: usize = 8;
+
+/// The newest backup of a cluster.
+#[derive(Debug)]
+#[allow(missing_docs, reason = "each is what the manifest has under the same name")]
+pub struct OtherCluster {
+    pub cluster_id: String,
+    pub name: String,
+    pub taken_ms: i64,
+    pub records: u64,
+}
+
+/// The clusters other than that of `chosen`, newest first, and the first reason why there may be more.
+pub async fn other_clusters(
+    store: &Store,
+    chosen: &Manifest,
+) -> (Vec<OtherCluster>, Option<BackupError>) {
+    let (mut others, mut fault) = (Vec::<OtherCluster>::new(), None);
+    let names = match names(store).await {
+        Ok(names) => names,
+        Err(error) => return (others, Some(error)),
+    };
+    let names = stream::iter(names.iter().rev().filter(|name| **name != chosen.name));
+    let mut manifests = names.map(|name| open(store, Some(name))).buffered(READS_MAX);
+    while let Some(opened) = manifests.next().await {
+        match opened {
+            Ok(manifest) => {
+                let records = manifest.records();
+                let Manifest { cluster_id, name, taken_ms, .. } = manifest;
+                if cluster_id != chosen.cluster_id
+                    && others.iter().all(|it| it.cluster_id != cluster_id)
+                {
+                    others.push(OtherCluster { cluster_id, name, taken_ms, records });
+                }
+            }
+            // It was deleted meanwhile.
+            Err(BackupError::Unknown { .. }) => {}
+            Err(error @ BackupError::Store(_)) => return (others, Some(error)),
+            Err(error) => fault = fault.or(Some(error)),
+        }
+    }
+    (others, fault)
+}

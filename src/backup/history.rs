@@ -1,0 +1,124 @@
+//! Checks that a partition still has the records of an earlier backup. A cluster that was put back from copies of its
+//! disks has the same id, and may have other records at the same offsets.
+
+use super::copy::{Destination, Reader};
+use super::cut::PartitionAt;
+use super::reuse::{doubtful, reusable};
+use super::{BackupError, Partition, StoredFile, load};
+use crate::log::batch::{self, BatchLimits};
+use crate::log::cold::ColdReader;
+use crate::log::{ReadMode, ReadOutcome};
+use crate::model::{Offset, Payload};
+use crate::wire::client::Admin;
+use bytes::Bytes;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
+
+/// The node has checked the sizes by its own limits.
+const BYTES_MAX: usize = 1 << 30;
+const LIMITS: BatchLimits = BatchLimits {
+    batch_bytes_max: BYTES_MAX,
+    record_bytes_max: BYTES_MAX,
+    decompressed_bytes_max: BYTES_MAX,
+};
+/// About how much of a stored file is decoded at a time.
+const READ_BYTES: usize = 1 << 20;
+
+/// The files of an earlier backup that the partition begins with.
+pub(super) async fn shared(
+    to: Destination<'_>,
+    admin: &Admin,
+    at: &PartitionAt,
+    earlier: Option<Partition>,
+) -> Result<Vec<StoredFile>, BackupError> {
+    let Some(earlier) = earlier else { return Ok(Vec::new()) };
+    let files = reusable(&earlier, &at.cut);
+    let Some(last) = files.last() else { return Ok(files) };
+    let batches = Reader::new(admin.clone(), at, Offset(last.end.0 - 1), last.end).next().await?;
+    let mut is_same = batches.and_then(|it| checksum_at(it, last.end)) == Some(last.last_crc);
+    // Newest first: a history that differs does so at its end.
+    for number in (0..files.len()).rev().take(doubtful(earlier.cut_id, at.noted.as_deref())) {
+        // With the hole before the file, where the partition must have no record either.
+        let from = number.checked_sub(1).map_or(Offset(at.cut.start), |before| files[before].end);
+        is_same =
+            is_same && has_same_records(to, admin, at, (&earlier, &files[number]), from).await?;
+    }
+    if !is_same {
+        to.meter.note(format!(
+            "{}/{} does not have the records of the earlier backup, and is stored anew",
+            at.topic, at.cut.partition
+        ));
+        return Ok(Vec::new());
+    }
+    Ok(files)
+}
+
+/// A checksum of the record before `end`, whichever way it is stored.
+pub(super) fn checksum_at(batches: Bytes, end: Offset) -> Option<u32> {
+    let mut records = batch::records(batches, LIMITS).map_while(Result::ok);
+    let (_, record) = records.find(|(offset, _)| offset.next() == end)?;
+    let time = record.timestamp.0.to_be_bytes();
+    let (key, value) = (record.key.unwrap_or_default().0, record.value.unwrap_or_default().0);
+    Some([&time[..], &key, &value].into_iter().fold(0, crc32c::crc32c_append))
+}
+
+/// A file that cannot be read counts as different.
+async fn has_same_records(
+    to: Destination<'_>,
+    admin: &Admin,
+    at: &PartitionAt,
+    (earlier, file): (&Partition, &StoredFile),
+    from: Offset,
+) -> Result<bool, BackupError> {
+    let stored = load(to.store, earlier, file).await.ok();
+    let Some(stored) = stored.and_then(|bytes| digest_of_file(file, bytes, from)) else {
+        return Ok(false);
+    };
+    let mut reader = Reader::new(admin.clone(), at, from, file.end);
+    let mut digest = Digest { left: from..file.end, hasher: DefaultHasher::new() };
+    while let Some(batches) = reader.next().await? {
+        digest.add(batches);
+    }
+    Ok(digest.hasher.finish() == stored)
+}
+
+fn digest_of_file(file: &StoredFile, bytes: Bytes, from: Offset) -> Option<u64> {
+    let reader = ColdReader::of_bytes(&file.name, bytes).ok()?;
+    let mut digest = Digest { left: from..file.end, hasher: DefaultHasher::new() };
+    let mut next = from.max(file.base);
+    while next < file.end {
+        match reader.read(next, file.end, READ_BYTES, ReadMode::Blocking).ok()? {
+            Some(ReadOutcome::Chunk(chunk)) if chunk.next > next => {
+                next = chunk.next;
+                digest.add(chunk.batches);
+            }
+            _ => return None,
+        }
+    }
+    Some(digest.hasher.finish())
+}
+
+/// A hash of the records in a range of offsets. It does not depend on how they are divided into batches.
+struct Digest {
+    left: Range<Offset>,
+    hasher: DefaultHasher,
+}
+
+impl Digest {
+    fn add(&mut self, batches: Bytes) {
+        fn bytes(payload: Option<&Payload>) -> Option<&[u8]> {
+            payload.map(|payload| &payload.0[..])
+        }
+        for (offset, record) in batch::records(batches, LIMITS).map_while(Result::ok) {
+            if self.left.contains(&offset) {
+                self.left.start = offset.next();
+                let (key, value) = (bytes(record.key.as_ref()), bytes(record.value.as_ref()));
+                (offset.0, record.timestamp.0, key, value, record.headers.len())
+                    .hash(&mut self.hasher);
+                for header in &record.headers {
+                    (&header.key, bytes(header.value.as_ref())).hash(&mut self.hasher);
+                }
+            }
+        }
+    }
+}
