@@ -63,6 +63,7 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
         grace: shutdown.grace,
         advertised: Arc::default(),
         creates_topics: kafka.creates_topics(),
+        partitions: kafka.num_partitions,
         replication_factor: cluster.replication_factor,
         defaults: TopicDefaults {
             retention_age: log.retention_age,

@@ -84,7 +84,8 @@ impl Base {
         let (clock, actor_logger) = (Arc::clone(&self.clock), self.named("node/coordinator"));
         let (seed, metrics) = (self.partition_context.seed, Arc::clone(&metrics.groups));
         let session_timeout = self.settings.kafka.group_session_timeout;
-        let options = Options { session_timeout, ..Options::default() };
+        let gather = self.settings.kafka.group_initial_rebalance_delay;
+        let options = Options { gather, session_timeout, ..Options::default() };
         let groups = NodeGroups::new(
             topics.clone(),
             clock,

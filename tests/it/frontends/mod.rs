@@ -18,6 +18,7 @@ mod http_spread;
 pub mod kafka;
 mod kafka_admin;
 pub mod kafka_consumers;
+mod kafka_create;
 pub mod kafka_fetch;
 pub mod kafka_groups;
 pub mod kafka_operators;

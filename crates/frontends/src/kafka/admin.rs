@@ -1,6 +1,5 @@
-//! Requests that create, delete and enlarge topics. Any node accepts them.
+//! What the requests that change topics share, and `DeleteTopics`. Any node accepts them.
 
-use super::configs::{Edit, TopicConfigs};
 use super::errors::{Code, OK, of_control, of_denied};
 use super::session::Session;
 use crate::cluster::wait_until;
@@ -8,24 +7,38 @@ use duramen_model::{Proof, TopicName};
 use duramen_state::access::Action;
 use duramen_state::api::control::ControlError;
 use duramen_state::api::topics::TopicsApi;
-use duramen_state::cluster::{Command, TopicSettings, check_replication};
-use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::create_topics_response::{
-    CreatableTopicConfigs, CreatableTopicResult,
-};
+use duramen_state::cluster::Command;
+use futures_util::future::join_all;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
-use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteTopicsRequest, DeleteTopicsResponse, TopicName as Named,
-};
+use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
-use std::collections::BTreeMap;
-use uuid::Uuid;
+use std::time::Duration;
+use tokio::time::Instant;
 
-const NAMED_TWICE: &str = "the request names the topic more than once";
+pub const NAMED_TWICE: &str = "the request names the topic more than once";
+/// Changes of one request that are in progress at once. A node admits 1,000 of all clients.
+const TOGETHER_MAX: usize = 100;
+
+/// When a request has to be answered.
+#[derive(Clone, Copy)]
+pub struct Deadline(Instant);
+
+impl Deadline {
+    pub fn left(self) -> Duration {
+        self.0.saturating_duration_since(Instant::now())
+    }
+}
+
+/// Makes changes at the same time, so that they share the controller's syncs. Returns their outcomes in order.
+pub async fn together<F: Future>(changes: Vec<F>) -> Vec<F::Output> {
+    let mut outcomes = Vec::with_capacity(changes.len());
+    let mut changes = changes.into_iter();
+    while changes.len() > 0 {
+        outcomes.extend(join_all(changes.by_ref().take(TOGETHER_MAX)).await);
+    }
+    outcomes
+}
 
 /// Why a request was not carried out: for programs, and for people.
 pub type Refusal = (Code, String);
@@ -38,7 +51,7 @@ pub fn code_and_text<T>(outcome: &Result<T, Refusal>) -> (i16, Option<StrBytes>)
     }
 }
 
-fn refused(error: &ControlError) -> Refusal {
+pub fn refused(error: &ControlError) -> Refusal {
     (of_control(error), error.to_string())
 }
 
@@ -72,70 +85,18 @@ impl<T: TopicsApi> Session<T> {
         Err((Code::NotController, message.into()))
     }
 
-    async fn create_one(&self, asked: &CreatableTopic, is_trial: bool) -> Result<(), Refusal> {
-        let name = self.may_change(Action::Create, &asked.name)?;
-        self.until_current().await?;
-        // Where the client names brokers, only their number counts: replicas are placed here.
-        let first = asked.assignments.first().map(|first| first.broker_ids.len() as u32);
-        let partitions = match (u32::try_from(asked.num_partitions), first) {
-            (Ok(partitions), _) => partitions,
-            (Err(_), None) => 1,
-            (Err(_), Some(_)) => asked.assignments.len() as u32,
-        };
-        let replicas = u32::try_from(asked.replication_factor).ok().or(first);
-        let replicas = replicas.unwrap_or(self.app.limits.replication_factor);
-        if partitions == 0 {
-            return Err((Code::InvalidPartitions, "a topic has at least one partition".into()));
-        }
-        let wrong_replicas = match first {
-            Some(_) if asked.replication_factor < 0 => Code::InvalidReplicaAssignment,
-            _ => Code::InvalidReplicationFactor,
-        };
-        check_replication(replicas).map_err(|no| (wrong_replicas, no.message))?;
-        if self.app.topics.topic(&asked.name).is_some() {
-            return Err((Code::TopicAlreadyExists, format!("the topic {name} exists already")));
-        }
-        let settings = self.settings_of_new(asked, replicas)?;
-        let room = self.app.control.catalogue().check_room(partitions);
-        room.map_err(|error| refused(&error.into()))?;
-        if is_trial {
-            return Ok(());
-        }
-        let created = self.create(name, partitions, replicas, settings).await;
-        created.map_err(|error| refused(&error))?;
-        self.until_usable(&asked.name).await;
-        Ok(())
+    /// The end of a request with this `timeout_ms`. Clients that do not want to wait for leaders send 0.
+    pub fn deadline(&self, timeout_ms: i32) -> Deadline {
+        let longest = self.app.limits.request_deadline;
+        let asked = u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
+        Deadline(Instant::now() + asked.map_or(longest, |asked| asked.min(longest)))
     }
 
-    fn settings_of_new(
+    async fn delete_one(
         &self,
-        asked: &CreatableTopic,
-        replicas: u32,
-    ) -> Result<TopicSettings, Refusal> {
-        let catalogue = self.app.control.catalogue();
-        let new = TopicConfigs {
-            stored: &TopicSettings::default(),
-            replicas: replicas as usize,
-            defaults: &self.app.limits.defaults,
-            protocol: catalogue.protocol,
-        };
-        let edits = asked.configs.iter().map(|c| (&*c.name, Edit::Set(c.value.as_deref())));
-        new.create(&edits.collect::<Vec<_>>())
-    }
-
-    fn configs_of_new(&self, topic: &str) -> Vec<CreatableTopicConfigs> {
-        let configs = self.configs_of(topic).unwrap_or_default().into_iter();
-        let configs = configs.map(|config| {
-            CreatableTopicConfigs::default()
-                .with_name(StrBytes::from_static_str(config.name))
-                .with_config_source(config.source())
-                .with_read_only(config.is_fixed)
-                .with_value(Some(config.value.into()))
-        });
-        configs.collect()
-    }
-
-    async fn delete_one(&self, asked: &DeleteTopicState) -> Result<String, Refusal> {
+        asked: &DeleteTopicState,
+        deadline: Deadline,
+    ) -> Result<String, Refusal> {
         let unknown = |code: Code| (code, code.to_string());
         let name = match &asked.name {
             Some(name) => name.to_string(),
@@ -148,69 +109,10 @@ impl<T: TopicsApi> Session<T> {
             }
         };
         let topic = self.may_change(Action::Delete, &name)?;
-        let deleted = self.change(Command::DeleteTopic { name: topic }).await;
+        let deleted =
+            self.change_within(Command::DeleteTopic { name: topic }, deadline.left()).await;
         deleted.map(|()| name).map_err(|error| refused(&error))
     }
-
-    async fn enlarge(&self, asked: &CreatePartitionsTopic, is_trial: bool) -> Result<(), Refusal> {
-        let name = self.may_change(Action::Alter, &asked.name)?;
-        self.until_current().await?;
-        let unknown = (Code::UnknownTopicOrPartition, format!("there is no topic {name}"));
-        let has = self.app.topics.topic(&asked.name).ok_or(unknown)?.partitions.len() as u32;
-        let more = u32::try_from(asked.count).ok().and_then(|count| count.checked_sub(has));
-        let Some(more) = more.filter(|more| *more > 0) else {
-            let message = format!("the topic has {has} partitions, and can only get more");
-            return Err((Code::InvalidPartitions, message));
-        };
-        let room = self.app.control.catalogue().check_room(more);
-        room.map_err(|error| refused(&error.into()))?;
-        if is_trial {
-            return Ok(());
-        }
-        let (partitions, settings) = (Some(has + more), TopicSettings::default());
-        let command = Command::AlterTopic { name, partitions, replication_factor: None, settings };
-        self.change(command).await.map_err(|error| refused(&error))?;
-        self.until_usable(&asked.name).await;
-        Ok(())
-    }
-}
-
-/// How often each topic is named. Clients expect one answer for each name.
-fn counts<'t>(names: impl Iterator<Item = &'t Named>) -> BTreeMap<Named, usize> {
-    names.fold(BTreeMap::new(), |mut counts, name| {
-        *counts.entry(name.clone()).or_default() += 1;
-        counts
-    })
-}
-
-/// Creates topics, one after the other.
-pub async fn create_topics<T: TopicsApi>(
-    session: &mut Session<T>,
-    asked: CreateTopicsRequest,
-) -> CreateTopicsResponse {
-    let mut topics = Vec::with_capacity(asked.topics.len());
-    let mut counts = counts(asked.topics.iter().map(|topic| &topic.name));
-    for topic in asked.topics {
-        let created = match counts.remove(&topic.name) {
-            None => continue,
-            Some(1) => session.create_one(&topic, asked.validate_only).await,
-            Some(_) => Err((Code::InvalidRequest, NAMED_TWICE.into())),
-        };
-        let (code, message) = code_and_text(&created);
-        let answer = CreatableTopicResult::default()
-            .with_replication_factor(topic.replication_factor)
-            .with_error_code(code)
-            .with_error_message(message);
-        let answer = match session.app.topics.topic(&topic.name).filter(|_| code == OK) {
-            Some(view) => answer
-                .with_topic_id(Uuid::from_bytes(session.app.id_of(view.id)))
-                .with_num_partitions(view.partitions.len() as i32)
-                .with_configs(Some(session.configs_of_new(&topic.name))),
-            None => answer.with_configs(None),
-        };
-        topics.push(answer.with_name(topic.name));
-    }
-    CreateTopicsResponse::default().with_topics(topics)
 }
 
 /// Deletes topics with all their records.
@@ -220,9 +122,12 @@ pub async fn delete_topics<T: TopicsApi>(
 ) -> DeleteTopicsResponse {
     let named = asked.topic_names.into_iter();
     let named = named.map(|name| DeleteTopicState::default().with_name(Some(name)));
-    let mut responses = Vec::new();
-    for topic in asked.topics.into_iter().chain(named) {
-        let deleted = session.delete_one(&topic).await;
+    let topics: Vec<_> = asked.topics.into_iter().chain(named).collect();
+    let deadline = session.deadline(asked.timeout_ms);
+    let deletions = topics.iter().map(|topic| session.delete_one(topic, deadline)).collect();
+    let outcomes = together(deletions).await;
+    let mut responses = Vec::with_capacity(topics.len());
+    for (topic, deleted) in topics.into_iter().zip(outcomes) {
         let (code, message) = code_and_text(&deleted);
         let name = topic.name.or_else(|| Some(StrBytes::from(deleted.ok()?).into()));
         responses.push(
@@ -234,24 +139,4 @@ pub async fn delete_topics<T: TopicsApi>(
         );
     }
     DeleteTopicsResponse::default().with_responses(responses)
-}
-
-/// Adds partitions to topics.
-pub async fn create_partitions<T: TopicsApi>(
-    session: &mut Session<T>,
-    asked: CreatePartitionsRequest,
-) -> CreatePartitionsResponse {
-    let mut results = Vec::with_capacity(asked.topics.len());
-    let mut counts = counts(asked.topics.iter().map(|topic| &topic.name));
-    for topic in asked.topics {
-        let enlarged = match counts.remove(&topic.name) {
-            None => continue,
-            Some(1) => session.enlarge(&topic, asked.validate_only).await,
-            Some(_) => Err((Code::InvalidRequest, NAMED_TWICE.into())),
-        };
-        let (code, message) = code_and_text(&enlarged);
-        let result = CreatePartitionsTopicResult::default().with_name(topic.name);
-        results.push(result.with_error_code(code).with_error_message(message));
-    }
-    CreatePartitionsResponse::default().with_results(results)
 }

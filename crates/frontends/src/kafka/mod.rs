@@ -14,6 +14,7 @@ mod acls;
 mod admin;
 mod brokers;
 mod configs;
+mod create;
 mod delete_records;
 mod describe;
 mod errors;

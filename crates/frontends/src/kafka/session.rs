@@ -53,6 +53,8 @@ pub struct KafkaLimits {
     pub advertised: Arc<ArcSwapOption<String>>,
     /// Whether a topic is created when a producer first asks for it …
     pub creates_topics: bool,
+    /// … with how many partitions …
+    pub partitions: u32,
     /// … and with how many replicas.
     pub replication_factor: u32,
     /// What holds for topics that do not set it.

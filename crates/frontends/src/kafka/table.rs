@@ -4,8 +4,8 @@ use super::fields::Unanswerable;
 use super::frame::{Answer, Request};
 use super::session::Session;
 use super::{
-    acls, admin, delete_records, describe, features, fetch, groups, metadata, offsets, operators,
-    produce, producer_id, sasl, shape, transactions, users, versions,
+    acls, admin, create, delete_records, describe, features, fetch, groups, metadata, offsets,
+    operators, produce, producer_id, sasl, shape, transactions, users, versions,
 };
 use crate::net::authenticator::Needed;
 use bytes::BytesMut;
@@ -157,13 +157,13 @@ apis! {
     OffsetDelete "offset_delete" (0, 0), 1, Known
         => typed!("s [ s [ 4 ] ]", groups::delete_positions);
     CreateTopics "create_topics" (2, 7), 5, Topic(Action::Create)
-        => typed!(informed "[ s 4 2 [ 4 *4 ] [ s s ] ] 4 1", admin::create_topics);
+        => typed!(informed "[ s 4 2 [ 4 *4 ] [ s s ] ] 4 1", create::create_topics);
     DeleteTopics "delete_topics" (1, 6), 4, Topic(Action::Delete)
         => typed!(informed "6+:[ s 16 ] -5:*s 4", admin::delete_topics);
     DeleteRecords "delete_records" (0, 2), 2, Topic(Action::Delete)
         => typed!(informed "[ s [ 4 8 ] ] 4", delete_records::answer);
     CreatePartitions "create_partitions" (0, 3), 2, Topic(Action::Alter)
-        => typed!(informed "[ s 4 [ *4 ] ] 4 1", admin::create_partitions);
+        => typed!(informed "[ s 4 [ *4 ] ] 4 1", create::create_partitions);
     DescribeConfigs "describe_configs" (1, 4), 4, Known
         => typed!(informed "[ 1 s *s ] 1 3+:1", describe::describe_configs);
     AlterConfigs "alter_configs" (0, 2), 2, Topic(Action::Alter)

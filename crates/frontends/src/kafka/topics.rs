@@ -2,7 +2,7 @@
 
 use super::errors::{Code, of_control, of_denied};
 use super::fields::{Reader, Unanswerable, Writer};
-use super::session::{App, Session};
+use super::session::{App, KafkaLimits, Session};
 use crate::cluster::{self, wait_until};
 use crate::kafka::topic_uuid::topic_uuid;
 use arc_swap::ArcSwap;
@@ -15,6 +15,7 @@ use duramen_state::cluster::{Catalogue, Command, RejectionKind, TopicSettings};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 /// The id of a topic.
 pub type TopicUuid = [u8; 16];
@@ -120,9 +121,13 @@ impl<T: TopicsApi> Session<T> {
             return Err(unknown);
         }
         self.auth.check(Action::Create, name).map_err(|denied| of_denied(&denied))?;
-        let replication_factor = self.app.limits.replication_factor;
+        let KafkaLimits { partitions, replication_factor, .. } = self.app.limits;
+        // Before the command becomes a record of the controller's log.
+        let room = self.app.control.catalogue().check_room(partitions);
+        room.map_err(|no| of_control(&no.into()))?;
         let settings = TopicSettings::default();
-        self.create(topic, 1, replication_factor, settings).await.or_else(|error| match error {
+        let create = Command::CreateTopic { name: topic, partitions, replication_factor, settings };
+        self.change(create).await.or_else(|error| match error {
             ControlError::Rejected(no) if no.kind == RejectionKind::Exists => Ok(()),
             error => Err(of_control(&error)),
         })?;
@@ -130,8 +135,8 @@ impl<T: TopicsApi> Session<T> {
         self.app.topics.topic(name).ok_or(Code::LeaderNotAvailable)
     }
 
-    /// Gives a new topic a moment to get its leaders. If that takes longer its clients ask again.
-    pub async fn until_usable(&self, name: &str) {
+    /// Gives a new topic a moment to get its leaders, and returns whether it has them. If not, its clients ask again.
+    pub async fn until_usable(&self, name: &str) -> bool {
         let topics = &self.app.topics;
         let has_leader = |partition: u32| match topics.partition(name, partition) {
             Ok(Found::Here(here)) => {
@@ -141,29 +146,24 @@ impl<T: TopicsApi> Session<T> {
             Err(_) => false,
         };
         let partitions = topics.topic(name).map_or(0, |topic| topic.partitions.len() as u32);
-        wait_until(|| (0..partitions).all(has_leader)).await;
-    }
-
-    /// Creates a topic on the client's behalf.
-    pub async fn create(
-        &self,
-        name: TopicName,
-        partitions: u32,
-        replication_factor: u32,
-        settings: TopicSettings,
-    ) -> Result<(), ControlError> {
-        // Before the command becomes a record of the controller's log.
-        self.app.control.catalogue().check_room(partitions)?;
-        self.change(Command::CreateTopic { name, partitions, replication_factor, settings }).await
+        wait_until(|| (0..partitions).all(has_leader)).await
     }
 
     /// Changes the catalogue on the client's behalf, and notes that in the audit log.
     pub async fn change(&self, command: Command) -> Result<(), ControlError> {
+        self.change_within(command, self.app.limits.request_deadline).await
+    }
+
+    /// The same with a time limit of the request's own.
+    pub async fn change_within(
+        &self,
+        command: Command,
+        time: Duration,
+    ) -> Result<(), ControlError> {
         let late = || {
             let message = "the deadline passed before the change was made; it may still be".into();
             ControlError::Unknown { message }
         };
-        let time = self.app.limits.request_deadline;
         cluster::change(&*self.app.control, &self.auth, command, time, late).await.map(drop)
     }
 }

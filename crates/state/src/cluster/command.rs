@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 
 /// The first protocol in which records can be deleted up to an offset.
 const DELETE_RECORDS_SINCE: u32 = 5;
+/// The first protocol in which a client can name the nodes of new partitions.
+const NAMED_NODES_SINCE: u32 = 12;
 
 /// A change of the catalogue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +46,22 @@ pub enum Command {
         replication_factor: Option<u32>,
         /// Set as given; an empty value removes a key.
         settings: TopicSettings,
+    },
+    /// Creates a topic on the nodes that a client has named.
+    CreateTopicOn {
+        name: TopicName,
+        /// The nodes of each partition, the preferred leader first.
+        nodes: Vec<Vec<NodeId>>,
+        /// Settings that differ from the nodes' own.
+        settings: TopicSettings,
+    },
+    /// Adds partitions on the nodes that a client has named.
+    AddPartitionsOn {
+        name: TopicName,
+        /// How many the topic has afterwards.
+        partitions: u32,
+        /// The nodes of each new partition, the preferred leader first.
+        nodes: Vec<Vec<NodeId>>,
     },
     /// Removes a topic with all its records.
     DeleteTopic {
@@ -197,10 +215,12 @@ impl Command {
     /// The permission that a client needs for this command, and on which object. `None`: only nodes issue it.
     pub fn needs(&self) -> Option<(Action, &str)> {
         match self {
-            Self::CreateTopic { name, .. } => Some((Action::Create, name.as_str())),
-            Self::AlterTopic { name, .. } | Self::ResizeNamespace { name, .. } => {
-                Some((Action::Alter, name.as_str()))
+            Self::CreateTopic { name, .. } | Self::CreateTopicOn { name, .. } => {
+                Some((Action::Create, name.as_str()))
             }
+            Self::AlterTopic { name, .. }
+            | Self::AddPartitionsOn { name, .. }
+            | Self::ResizeNamespace { name, .. } => Some((Action::Alter, name.as_str())),
             Self::DeleteTopic { name } | Self::DeleteRecords { name, .. } => {
                 Some((Action::Delete, name.as_str()))
             }
@@ -222,6 +242,7 @@ impl Command {
     /// The first protocol that knows this command. Older nodes stop at a record that they cannot read.
     pub fn since(&self) -> u32 {
         match self {
+            Self::CreateTopicOn { .. } | Self::AddPartitionsOn { .. } => NAMED_NODES_SINCE,
             Self::DeleteRecords { .. } => DELETE_RECORDS_SINCE,
             Self::ResizeNamespace { .. } | Self::RetireShard { .. } => SHARDS_SINCE,
             Self::Access(AccessChange::Add(policy) | AccessChange::Load(policy))

@@ -192,7 +192,7 @@ impl TopicSettings {
 
     /// These settings after a command's changes, in which an empty value removes a key. From [`CLEANUP_SINCE`] on, no
     /// topic begins to look compacted.
-    pub(super) fn changed(&self, changes: &Self, protocol: u32) -> Self {
+    pub fn changed(&self, changes: &Self, protocol: u32) -> Self {
         let mut after = self.clone();
         after.0.extend(changes.0.clone());
         after.0.retain(|_, value| !value.is_empty());

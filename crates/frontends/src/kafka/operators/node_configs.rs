@@ -53,7 +53,7 @@ impl<T: TopicsApi> Session<T> {
             ("log.dirs", limits.data_dir.clone()),
             ("max.connections", limits.connections_max.to_string()),
             ("node.id", id.to_string()),
-            ("num.partitions", "1".into()),
+            ("num.partitions", limits.partitions.to_string()),
             ("socket.request.max.bytes", limits.request_bytes_max.to_string()),
             ("unclean.leader.election.enable", false.to_string()),
         ];

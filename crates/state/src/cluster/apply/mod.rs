@@ -1,6 +1,7 @@
 //! Applies commands to the catalogue. The result is the same on every node. Repeating
 //! a command is harmless: the caller may not know whether it was carried out.
 
+mod named;
 mod nodes;
 mod replicas;
 mod topics;
@@ -62,6 +63,12 @@ impl Catalogue {
             }
             Command::AlterTopic { name, partitions, replication_factor, settings } => {
                 self.alter_topic(name, (*partitions, *replication_factor), settings, absent)
+            }
+            Command::CreateTopicOn { name, nodes, settings } => {
+                self.create_topic_on(name, nodes, settings, absent)
+            }
+            Command::AddPartitionsOn { name, partitions, nodes } => {
+                self.add_partitions_on(name, *partitions, nodes, absent)
             }
             Command::DeleteTopic { name } => self.delete_topic(name),
             Command::DeleteRecords { name, before } => self.delete_records(name, before),

@@ -21,6 +21,20 @@ impl Catalogue {
         settings: &TopicSettings,
         absent: &[NodeId],
     ) -> Applied {
+        let topic = self.new_topic(name, (partitions, replication_factor), settings)?;
+        let placed = self.place(&topic, partitions, absent)?;
+        self.last_topic = topic.id.0;
+        self.topics.insert(name.clone(), Topic { partitions: placed, ..topic });
+        Ok(Outcome::Done)
+    }
+
+    /// The topic with the next number and no partitions yet, if it can be created.
+    pub(super) fn new_topic(
+        &self,
+        name: &TopicName,
+        (partitions, replication_factor): (u32, u32),
+        settings: &TopicSettings,
+    ) -> Result<Topic, Rejection> {
         if self.topics.contains_key(name) {
             return Err(exists(format!(
                 "the topic {name} exists already: `duramen topic describe {name}` shows it"
@@ -31,17 +45,13 @@ impl Catalogue {
         settings.check_together(None, self.protocol)?;
         self.check_room(partitions)?;
         let id = TopicId(self.last_topic.checked_add(1).ok_or_else(ids_exhausted)?);
-        let topic = Topic {
+        Ok(Topic {
             id,
             replication_factor,
             settings: TopicSettings::default().changed(settings, self.protocol),
             partitions: Vec::new(),
             resized: None,
-        };
-        let placed = self.place(&topic, partitions, absent)?;
-        self.last_topic = id.0;
-        self.topics.insert(name.clone(), Topic { partitions: placed, ..topic });
-        Ok(Outcome::Done)
+        })
     }
 
     pub(in crate::cluster) fn alter_topic(
@@ -165,7 +175,7 @@ impl Catalogue {
     }
 }
 
-fn unknown_topic(name: &TopicName) -> Rejection {
+pub(super) fn unknown_topic(name: &TopicName) -> Rejection {
     not_found(format!(
         "there is no topic {name}: `duramen topic list` shows all, `duramen topic create {name}` \
          makes it"

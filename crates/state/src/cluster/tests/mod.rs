@@ -3,6 +3,7 @@
 
 mod catalogue;
 mod judged;
+mod named;
 mod placement;
 
 use super::*;

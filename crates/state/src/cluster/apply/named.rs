@@ -1,0 +1,116 @@
+//! Applies the commands that create partitions on nodes that a client has named.
+
+use super::topics::unknown_topic;
+use super::{Applied, ids_exhausted};
+use crate::cluster::catalogue::{
+    Catalogue, NodeState, Placement, Replica, ReplicaState, Topic, TopicSettings,
+};
+use crate::cluster::check;
+use crate::cluster::command::{Outcome, Rejection};
+use duramen_model::{NodeId, ReplicaId, TopicName};
+
+impl Catalogue {
+    pub(super) fn create_topic_on(
+        &mut self,
+        name: &TopicName,
+        nodes: &[Vec<NodeId>],
+        settings: &TopicSettings,
+        absent: &[NodeId],
+    ) -> Applied {
+        let factor = nodes.first().map_or(0, Vec::len) as u32;
+        let topic = self.new_topic(name, (nodes.len() as u32, factor), settings)?;
+        self.check_named(nodes, factor as usize, absent)?;
+        let partitions = self.place_on(nodes)?;
+        self.last_topic = topic.id.0;
+        self.topics.insert(name.clone(), Topic { partitions, ..topic });
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn add_partitions_on(
+        &mut self,
+        name: &TopicName,
+        partitions: u32,
+        nodes: &[Vec<NodeId>],
+        absent: &[NodeId],
+    ) -> Applied {
+        let mut topic = self.topics.get(name).ok_or_else(|| unknown_topic(name))?.clone();
+        self.check_named_more(&topic, partitions, nodes, absent)?;
+        self.check_room(nodes.len() as u32)?;
+        topic.partitions.extend(self.place_on(nodes)?);
+        self.topics.insert(name.clone(), topic);
+        Ok(Outcome::Done)
+    }
+
+    /// Whether a topic can grow to `partitions` by new ones on these nodes.
+    ///
+    /// # Errors
+    /// The lists are not as many as the new partitions, or fail [`Catalogue::check_named`].
+    pub fn check_named_more(
+        &self,
+        topic: &Topic,
+        partitions: u32,
+        nodes: &[Vec<NodeId>],
+        absent: &[NodeId],
+    ) -> Result<(), Rejection> {
+        let (has, named) = (topic.partitions.len(), nodes.len());
+        if has + named != partitions as usize {
+            return Err(Rejection::invalid(format!(
+                "the topic has {has} partitions and is to have {partitions}, but replicas are \
+                 named for {named}: give one list for each new partition"
+            )));
+        }
+        let replicas = self.active_nodes().count().min(topic.replication_factor as usize);
+        self.check_named(nodes, replicas, absent)
+    }
+
+    /// Whether new partitions can have their replicas on these nodes: one list of `replicas` nodes for each.
+    ///
+    /// # Errors
+    /// A list has another length, names a node twice or one that takes no replicas, or has no majority that runs.
+    pub fn check_named(
+        &self,
+        nodes: &[Vec<NodeId>],
+        replicas: usize,
+        absent: &[NodeId],
+    ) -> Result<(), Rejection> {
+        check::replication(u32::try_from(replicas).unwrap_or(u32::MAX))?;
+        let takes_replicas = |node: &NodeId| {
+            self.nodes.get(node).is_some_and(|node| node.state == NodeState::Active)
+        };
+        for list in nodes {
+            let fault = if list.len() != replicas {
+                format!("a partition has {} replicas: give each {replicas}", list.len())
+            } else if let Some(node) = list.iter().find(|node| !takes_replicas(node)) {
+                format!("no node {node} takes replicas: `duramen node list` shows the nodes")
+            } else if let Some(at) = (1..replicas).find(|at| list[..*at].contains(&list[*at])) {
+                format!("a partition names node {} twice: give different nodes", list[at])
+            } else if 2 * list.iter().filter(|node| !absent.contains(node)).count() <= replicas {
+                "a partition would have no majority, because its nodes are down: start them, or \
+                 name others"
+                    .to_owned()
+            } else {
+                continue;
+            };
+            return Err(Rejection::invalid(fault));
+        }
+        Ok(())
+    }
+
+    /// The first node of each list is the preferred leader.
+    fn place_on(&mut self, nodes: &[Vec<NodeId>]) -> Result<Vec<Placement>, Rejection> {
+        let needed = nodes.iter().map(Vec::len).sum::<usize>() as u32;
+        self.last_incarnation.checked_add(needed).ok_or_else(ids_exhausted)?;
+        let mut placed = Vec::with_capacity(nodes.len());
+        for list in nodes {
+            let mut placement = Placement::default();
+            for node in list {
+                self.last_incarnation += 1;
+                let id = ReplicaId::new(*node, self.last_incarnation);
+                placement.replicas.push(Replica { id, state: ReplicaState::Member });
+            }
+            placement.founders = placement.wanted();
+            placed.push(placement);
+        }
+        Ok(placed)
+    }
+}
