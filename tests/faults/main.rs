@@ -29,6 +29,8 @@ mod read;
 mod rights;
 mod rungs;
 mod show;
+#[path = "../harness/skip.rs"]
+mod skip;
 mod stage;
 mod transactions;
 
@@ -142,7 +144,7 @@ fn main() -> ExitCode {
             continue;
         }
         if let Some(missing) = rung.needs.missing() {
-            println!("{}: skipped: {missing}", rung.name);
+            skip::skip(rung.name, &missing);
             continue;
         }
         let count = if wishes.full { rung.full } else { rung.gate };
@@ -201,7 +203,7 @@ fn play_power(wishes: &Wishes, seed: u64) -> Vec<&'static str> {
         }
         let missing = rung.bug.and_then(|_| Needs::DebugBuild.missing()).or_else(power::missing);
         if let Some(missing) = missing {
-            println!("{}: skipped: {missing}", rung.name);
+            skip::skip(rung.name, &missing);
             continue;
         }
         println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);
@@ -264,7 +266,7 @@ fn show(kills: u32) -> bool {
 /// Runs a rung of Kafka's clients and the queue's; true if all checks pass, or this machine does not allow it.
 fn play_clients(rung: &clients::Rung, count: u32, seed: u64, is_gate: bool) -> bool {
     if let Some(missing) = rung.needs.missing() {
-        println!("{}: skipped: {missing}", rung.name);
+        skip::skip(rung.name, &missing);
         return true;
     }
     println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);
@@ -276,7 +278,7 @@ fn play_clients(rung: &clients::Rung, count: u32, seed: u64, is_gate: bool) -> b
 /// As [`play_clients`], for a rung of transactions.
 fn play_transactions(rung: &transactions::Rung, count: u32, seed: u64, is_gate: bool) -> bool {
     if let Some(missing) = rung.needs.missing() {
-        println!("{}: skipped: {missing}", rung.name);
+        skip::skip(rung.name, &missing);
         return true;
     }
     println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);

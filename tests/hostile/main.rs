@@ -28,6 +28,8 @@ mod peer;
 #[allow(dead_code, reason = "shared with other test programs")]
 #[path = "../harness/process.rs"]
 mod process;
+#[path = "../harness/skip.rs"]
+mod skip;
 mod tls;
 mod verdict;
 mod wire;
@@ -283,7 +285,7 @@ fn play(listener: &Listener, wishes: &Wishes) -> bool {
     let Some((directory, _lock)) = directory_of(listener.name) else { return false };
     let mut node = Node::start(&directory, listener.is_tls, listener.flags);
     if listener.flags.contains(&node::DISCOVERS) && node.target().multicast.is_none() {
-        println!("  skipped: multicast cannot be used here, nothing that was said was heard");
+        skip::skip(listener.name, "multicast does not work here");
         return true;
     }
     let machine = Machine::watch(&directory);

@@ -34,7 +34,7 @@ impl Btrfs {
         for command in [make.arg("-q").arg(&image), &mut mount] {
             let output = command.output();
             if !output.as_ref().is_ok_and(|output| output.status.success()) {
-                eprintln!("not tried on a real btrfs, {command:?}: {output:?}");
+                crate::harness::skip::skip("btrfs", &format!("{command:?}: {output:?}"));
                 return None;
             }
         }

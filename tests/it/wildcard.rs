@@ -1,6 +1,7 @@
 // Nodes that listen on all addresses, in their own network namespace.
 
 use crate::harness::binary::EXE;
+use crate::harness::skip::skip;
 use std::process::Command;
 
 /// Two nodes on 0.0.0.0, and what the second knows of both.
@@ -25,8 +26,7 @@ echo "$told"
 fn nodes_that_listen_everywhere_find_each_other() {
     let has_namespaces = Command::new("unshare").args(["-n", "ip", "link"]).output();
     if !has_namespaces.is_ok_and(|output| output.status.success()) {
-        eprintln!("skipped: this machine gives no network of its own (unshare -n)");
-        return;
+        return skip("wildcard", "`unshare -n` gives no network namespace");
     }
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new("unshare");

@@ -1,6 +1,9 @@
 //! Tests of gossip with real sockets on the loopback interface. Each node has a
 //! tree and a thread of its own, so that it can be killed without leaving the cluster.
 
+#[path = "../../../tests/harness/skip.rs"]
+mod skip;
+
 use super::*;
 use crate::api::presence::view;
 use crate::cluster::Node;
@@ -379,8 +382,7 @@ async fn two_nodes_without_an_address_find_each_other_by_multicast() {
     let port = std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let group: SocketAddr = format!("239.255.84.0:{port}").parse().unwrap();
     if let Err(reason) = multicast_works(group).await {
-        eprintln!("skipped: multicast cannot be used here: {reason}");
-        return;
+        return skip::skip("multicast", &reason.to_string());
     }
     let looking = |uuid| {
         let mut plan = plan(uuid, &[]);
@@ -400,8 +402,7 @@ async fn news_travels_by_multicast_alone_and_only_to_nodes_with_the_key() {
     let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let group: SocketAddr = format!("239.255.84.0:{port}").parse().unwrap();
     if let Err(reason) = multicast_works(group).await {
-        eprintln!("skipped: multicast cannot be used here: {reason}");
-        return;
+        return skip::skip("multicast", &reason.to_string());
     }
     let in_group = |uuid, join: &[String], key| {
         let mut plan = plan(uuid, join);

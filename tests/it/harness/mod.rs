@@ -8,6 +8,8 @@ pub mod cluster;
 #[path = "../../harness/process.rs"]
 pub mod process;
 pub mod settle;
+#[path = "../../harness/skip.rs"]
+pub mod skip;
 
 pub use duramen::testing::PATIENCE;
 

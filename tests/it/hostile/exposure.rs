@@ -282,9 +282,8 @@ fn a_node_writes_below_its_data_directory_only_and_reads_only_configured_files()
     let probe =
         Command::new("strace").args(["-o", "/dev/null", "true"]).stderr(Stdio::null()).status();
     if !probe.is_ok_and(|status| status.success()) {
-        println!(
-            "skipped: strace is not installed, or may not trace; what is open is looked at instead"
-        );
+        // Without a trace, only the files that are open can be checked.
+        crate::harness::skip::skip("exposure", "strace is not installed, or may not trace");
         let node = guarded.start();
         assert!(guarded.run(&node.rpc, &["produce", "log"]).0);
         for entry in fs::read_dir(format!("/proc/{}/fd", node.pid())).unwrap().flatten() {

@@ -210,8 +210,7 @@ fn no_call_of_the_system_leads_out_of_the_data_directory() {
     let (data, trace) = (outer.join("data"), outer.join("trace"));
     let traced = Command::new("strace").args(["-f", "-qq", "true"]).output();
     if !traced.is_ok_and(|output| output.status.success()) {
-        eprintln!("skipped: there is no strace here, or it cannot be used");
-        return;
+        return crate::harness::skip::skip("names", "strace is not installed, or may not trace");
     }
     let serve = serve(&data, &[]);
     let mut strace = Command::new("strace");
