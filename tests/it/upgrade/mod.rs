@@ -3,10 +3,12 @@
 
 mod kafka;
 mod library;
+mod library_765f2046;
 mod paths;
+mod storage;
 mod writer;
 
-use crate::harness::binary::{Binary, run};
+use crate::harness::binary::{Binary, run, serve};
 use crate::harness::settle::until_settled;
 use duramen::cluster::PROTOCOL;
 use duramen::guards::tls::{Tls, TlsFiles};
@@ -14,7 +16,7 @@ use duramen::ops::data_dir::DataDir;
 use duramen::testing::Subnet;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 const PLACES: [(&str, u32); 5] =
@@ -120,6 +122,8 @@ fn verify_finds_the_directories_of_all_releases_whole() {
         ("0.2.0/services", 1),
         ("3a22a1c/alone", 1),
         ("3a22a1c/cluster", 3),
+        ("765f2046/alone", 1),
+        ("765f2046/cluster", 3),
     ] {
         let fixture = fixture(name);
         for node in 0..nodes {
@@ -161,6 +165,11 @@ fn assert_whole_but_for_new_topics(node: &Binary, fixture: &Path) {
 }
 
 fn start_cluster(fixture: &Path) -> Vec<Binary> {
+    start_cluster_in(fixture, &[])
+}
+
+/// The same with environment variables.
+fn start_cluster_in(fixture: &Path, variables: &[(&str, &str)]) -> Vec<Binary> {
     let network = Subnet::allocate();
     let gossip = |n: usize| format!("{}:8401", network.host(n + 1));
     let directory = |n: usize| -> PathBuf { fixture.join(format!("n{n}")) };
@@ -172,7 +181,9 @@ fn start_cluster(fixture: &Path) -> Vec<Binary> {
             scope.spawn(move || {
                 let name = format!("node-{n}");
                 let flags = ["--node-name", &name, "--gossip-addr", &own, "--join", first];
-                Binary::start_with(&directory, &flags)
+                let mut command = serve(&directory, &flags);
+                command.envs(variables.iter().copied()).stderr(Stdio::null());
+                Binary::start_as(&directory, &mut command)
             })
         });
         started.into_iter().map(|node| node.join().unwrap()).collect()
