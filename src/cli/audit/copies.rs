@@ -6,6 +6,7 @@ use crate::cli::{Class, ClusterAddress, Failure};
 use duramen::access::{AUDIT_TOPIC, AuditEntry, verify_line};
 use duramen::log::batch::{BatchLimits, batches, records, verify_crc};
 use duramen::model::{Offset, Payload, escape};
+use duramen::node::restore::TERM_STEP;
 use duramen::wire::client::{Chunk, Consistency, FetchOptions, Position, Target};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -28,6 +29,10 @@ const FAULTS_MAX: usize = 20;
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     nodes: BTreeMap<String, Lines>,
+    /// The nodes of the clusters from which this one was restored. They had the same numbers, and other logs.
+    earlier: Vec<(String, Lines)>,
+    /// How many restores lie before the last batch, by its term. A node cannot choose the term of its copies.
+    restores: u64,
     faults: Vec<String>,
     more_faults: u64,
 }
@@ -97,8 +102,9 @@ impl Copies {
     ) -> Result<(), Failure> {
         let damaged = |what: String| Failure::new(Class::Io, format!("{AUDIT_TOPIC}/0: {what}"));
         for batch in batches(&chunk.batches) {
-            let (_, batch) = batch.map_err(|error| damaged(error.to_string()))?;
+            let (header, batch) = batch.map_err(|error| damaged(error.to_string()))?;
             verify_crc(&batch).map_err(|error| damaged(error.to_string()))?;
+            self.enter_term(header.leader_epoch);
             for record in records(batch, LIMITS) {
                 let (offset, record) = record.map_err(|error| damaged(error.to_string()))?;
                 let text = |bytes: Option<Payload>| {
@@ -112,6 +118,15 @@ impl Copies {
             }
         }
         Ok(())
+    }
+
+    /// Begins new chains if the term shows that the cluster was restored or recovered.
+    fn enter_term(&mut self, term: u32) {
+        let restores = u64::from(term) / TERM_STEP;
+        if restores > self.restores {
+            self.restores = restores;
+            self.earlier.extend(std::mem::take(&mut self.nodes));
+        }
     }
 
     /// Checks one line. Returns its entry, unless it is damaged or was copied before.
@@ -190,13 +205,15 @@ impl Copies {
             .advice("compare with the nodes' own files: duramen audit verify --data-dir DIR"));
         }
         let mut text = String::new();
-        for (node, lines) in &self.nodes {
+        let earlier = self.earlier.iter().map(|(node, lines)| (node, " before a restore", lines));
+        let current = self.nodes.iter().map(|(node, lines)| (node, "", lines));
+        for (node, when, lines) in earlier.chain(current) {
             let (count, first, last) = (lines.marks.len(), lines.first, lines.last());
             let node = escape::one_line(node);
             // Writing to a text cannot fail.
             let _ = writeln!(
                 text,
-                "{node}: {count} lines, numbers {first} to {last}: each follows the one before"
+                "{node}{when}: {count} lines, numbers {first} to {last}: each follows the one before"
             );
         }
         if text.is_empty() {
@@ -215,6 +232,8 @@ impl Copies {
             own.iter().filter(|(number, mark)| lines.mark(*number) == Some(*mark)).count() as u64
         };
         let nodes = self.nodes.iter().map(|(node, lines)| (of(lines), node, lines));
+        let earlier = self.earlier.iter().map(|(node, lines)| (of(lines), node, lines));
+        let nodes = earlier.filter(|(same, ..)| *same > 0).chain(nodes);
         let Some((same, node, lines)) = nodes.max_by_key(|(same, ..)| *same) else {
             return Err(Failure::new(Class::Io, "nothing was copied yet"));
         };

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub(super) const NODE: NodeId = NodeId(1);
 /// Terms are Kafka's leader epochs, which stay in batches and committed positions. Clients ignore a leader whose epoch
 /// is below one that they have seen. So the new cluster begins at the next multiple of this.
-const TERM_STEP: u64 = 1_000_000;
+pub const TERM_STEP: u64 = 1_000_000;
 
 /// Whether a topic gets its records. No names choose all topics.
 pub(super) fn keeps_records(name: &TopicName, topic: &Topic, chosen: &[TopicName]) -> bool {

@@ -15,6 +15,8 @@ mod positions;
 mod replica;
 mod target;
 
+#[doc(hidden)]
+pub use catalogue::TERM_STEP;
 pub use error::RestoreError;
 pub use from_backup::{end_retention, restore};
 pub use from_survivor::{Findings, FoundPartition, Survivor, Tier};

@@ -39,6 +39,38 @@ fn duramen(arguments: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
+fn a_restored_cluster_begins_new_logs_and_that_is_no_tampering() {
+    let (issuer, backup) = (Issuer::new(), tempfile::tempdir().unwrap());
+    let trusted = issuer.trusted();
+    let mut cluster = Cluster::start_with(1, move |settings: &mut Settings| trusted(settings));
+    issuer.enforce(cluster.node(1).rpc_addr(), "p, olga, *, *");
+    let (token, url) = (issuer.token("olga"), backup.path().display().to_string());
+    let ask = |node: &TestNode, arguments: &[&str]| {
+        let address = node.rpc_addr().to_string();
+        duramen(&[arguments, &["--addr", &address, "--token", &token]].concat())
+    };
+    let deny = |node: &TestNode, who: &str| {
+        until("the stranger is refused", || is_refused_by(&issuer, node, who));
+        let tail = ["audit", "tail", "--cluster", "-n", "10000"];
+        until("the refusal was copied", || ask(node, &tail).1.contains(who));
+    };
+    deny(cluster.node(1), "mallory");
+    let (status, text) = ask(cluster.node(1), &["backup", "create", &url]);
+    assert_eq!(status, Some(0), "{text}");
+    let directory = cluster.node(1).data_dir().display().to_string();
+    cluster.stop_node(1);
+    fs::remove_dir_all(&directory).unwrap();
+    let (status, text) = duramen(&["restore", &url, "--data-dir", &directory]);
+    assert_eq!(status, Some(0), "{text}");
+    cluster.restart(1);
+    deny(cluster.node(1), "trudy");
+    let (status, text) =
+        ask(cluster.node(1), &["audit", "verify", "--cluster", "--data-dir", &directory]);
+    assert_eq!(status, Some(0), "{text}");
+    assert!(text.contains("n1 before a restore: ") && text.contains("\nn1: "), "{text}");
+}
+
+#[test]
 fn the_topic_has_the_entries_of_each_node_and_reveals_a_recreated_file() {
     let issuer = Issuer::new();
     let cluster = start(&issuer);
