@@ -286,3 +286,23 @@ fn a_file_that_is_removed_during_its_check_is_no_damage() {
     node.until("the segment is gone", |_| !all.directory().join(&name).exists());
     assert_eq!(check.step(), Step::Ended(Verdict::Replaced));
 }
+
+/// A time index is never synced, so a power cut can leave it empty.
+#[test]
+fn an_incomplete_time_index_is_written_again_and_not_called_damaged() {
+    let cluster = Cluster::start(1);
+    create(&cluster, "t", 1, "segment_bytes_max=64KiB");
+    fill(&cluster, "t", 0, 2);
+    let node = cluster.node(1);
+    let times = files(node, "t", 0, "time").remove(0);
+    let whole = fs::read(&times).unwrap();
+    fs::write(&times, "").unwrap();
+    let store = times.with_extension("store");
+    let log = Files { log: node.partition("t", 0).published().view().unwrap(), cold: None };
+    let mut check = log.check(store.file_name().unwrap().to_str().unwrap()).unwrap();
+    let mut steps = std::iter::repeat_with(|| check.step());
+    let end = steps.find(|step| matches!(step, Step::Ended(_)));
+    assert!(matches!(end, Some(Step::Ended(Verdict::Intact))), "{end:?}");
+    assert!(checked(node, "t").is_empty());
+    node.until("the index is as before", |_| fs::read(&times).is_ok_and(|now| now == whole));
+}

@@ -152,6 +152,12 @@ impl FileCheck {
         }
     }
 
+    /// Whether the check has rebuilt the segment's time index, which the log's next checkpoint writes. That is no sign
+    /// of damage: the file is never synced, so a power cut can leave it incomplete.
+    pub fn has_rebuilt_times(&self) -> bool {
+        matches!(&self.0, Kind::Segment(check) if check.has_new_times)
+    }
+
     fn read(&mut self) -> Result<Step, LogError> {
         match &mut self.0 {
             Kind::Segment(check) => check.step(),

@@ -28,6 +28,7 @@ pub(super) struct SegmentCheck {
     position_bytes: u64,
     pub next: Offset,
     has_wrong_index: bool,
+    pub has_new_times: bool,
 }
 
 impl SegmentCheck {
@@ -42,6 +43,7 @@ impl SegmentCheck {
             position_bytes: 0,
             next: base,
             has_wrong_index: false,
+            has_new_times: false,
         })
     }
 
@@ -117,7 +119,7 @@ impl SegmentCheck {
     }
 
     /// Whether the segment has a file of times that fails its checksum.
-    fn has_damaged_times(&self) -> bool {
+    fn has_invalid_times(&self) -> bool {
         let path = Part::Time.path(&self.log.directory, self.segment.base);
         let Ok(file) = Uncached::open(&*self.log.disk, &path) else { return false };
         let mut bytes = vec![0; file.len().unwrap_or(0).min(TIMES_BYTES_MAX) as usize];
@@ -128,13 +130,13 @@ impl SegmentCheck {
     }
 
     /// Has the log write the indexes again that were found wrong.
-    fn finish(&self) -> Verdict {
+    fn finish(&mut self) -> Verdict {
         let LogView { disk, directory, .. } = &*self.log;
-        let has_new_times =
-            self.has_damaged_times() && seek::times_of(&**disk, &self.segment, directory).is_ok();
-        self.segment.has_new_times.fetch_or(has_new_times, Ordering::Relaxed);
+        self.has_new_times =
+            self.has_invalid_times() && seek::times_of(&**disk, &self.segment, directory).is_ok();
+        self.segment.has_new_times.fetch_or(self.has_new_times, Ordering::Relaxed);
         self.segment.suspect.fetch_or(self.has_wrong_index, Ordering::Relaxed);
-        match has_new_times || self.has_wrong_index {
+        match self.has_wrong_index {
             true if self.is_current() => Verdict::IndexDamaged,
             _ => Verdict::Intact,
         }

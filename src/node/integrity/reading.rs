@@ -56,6 +56,12 @@ impl Checker {
                     Verdict::Replaced => continue,
                     Verdict::Damaged { .. } if !check.is_current() => continue,
                     Verdict::Unknown(why) => return Err(why),
+                    Verdict::Intact if check.has_rebuilt_times() => {
+                        info!(self.logger, "a time index was incomplete, as after a power cut, and \
+                            is written again"; "partition" => now.name(), "file" => &file.name);
+                        now.checkpoint();
+                        None
+                    }
                     Verdict::Intact => None,
                     Verdict::IndexDamaged => {
                         warn!(self.logger, "an index was damaged, and is written again";
