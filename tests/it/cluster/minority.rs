@@ -80,6 +80,9 @@ fn after_a_restart_it_does_not_say_that_a_topic_that_it_has_missed_does_not_exis
         (KafkaCode::LeaderNotAvailable.code(), true)
     );
     let code = kafka::commit(&mut connect(&cluster), "g", None, ("late", 0));
+    let http = cluster.node(1).http_addr().to_string();
+    let (status, explained) = crate::harness::binary::http(&http, "GET", "/observe/explain", "");
+    assert!(status == 200 && !explained.contains("bad_client"), "no mistake: {explained}");
     let again = [KafkaCode::NotCoordinator, KafkaCode::CoordinatorLoadInProgress];
     assert!(again.iter().any(|again| again.code() == code), "{code}");
 

@@ -4,6 +4,7 @@
 //! From some version on, a message is *flexible*: lengths are varints, and each struct ends with tagged fields.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use duramen_state::access::Denied;
 use kafka_protocol::protocol::StrBytes;
 
 /// Items in all lists of one request: more than a cluster has partitions.
@@ -13,12 +14,26 @@ const COPIED_BYTES_MAX: usize = 2 << 10;
 
 /// Why a request gets no answer but the end of its connection: there is none that its client would understand.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Unanswerable(pub String);
+pub enum Unanswerable {
+    /// The client's mistake.
+    #[error("{0}")]
+    Invalid(String),
+    /// The node cannot answer now. The client did nothing wrong, and asks again.
+    #[error("{0}")]
+    NotNow(String),
+}
 
 impl Unanswerable {
+    /// For a request that access control does not let pass.
+    pub fn denied(denied: &Denied) -> Self {
+        match denied {
+            Denied::NotKnownYet { .. } => Self::NotNow(denied.to_string()),
+            _ => Self::Invalid(denied.to_string()),
+        }
+    }
+
     fn cut_off() -> Self {
-        Self("a request ends before its last field".into())
+        Self::Invalid("a request ends before its last field".into())
     }
 }
 
@@ -79,10 +94,10 @@ impl Reader {
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return u32::try_from(value)
-                    .map_err(|_| Unanswerable("a varint is too large".into()));
+                    .map_err(|_| Unanswerable::Invalid("a varint is too large".into()));
             }
         }
-        Err(Unanswerable("a varint has no end".into()))
+        Err(Unanswerable::Invalid("a varint has no end".into()))
     }
 
     /// A length, as `plain` reads it where the message is not flexible; `None` means null.
@@ -97,7 +112,9 @@ impl Reader {
             -1 => Ok(None),
             length => {
                 let length = usize::try_from(length);
-                length.map(Some).map_err(|_| Unanswerable(format!("a length is {length:?}")))
+                length
+                    .map(Some)
+                    .map_err(|_| Unanswerable::Invalid(format!("a length is {length:?}")))
             }
         }
     }
@@ -108,7 +125,7 @@ impl Reader {
             return Ok(None);
         };
         let text = StrBytes::from_utf8(self.bytes(length)?);
-        text.map(Some).map_err(|_| Unanswerable("a text is not UTF-8".into()))
+        text.map(Some).map_err(|_| Unanswerable::Invalid("a text is not UTF-8".into()))
     }
 
     /// Bytes or a null.
@@ -126,7 +143,7 @@ impl Reader {
         }
         let left = self.items_left.checked_sub(count);
         self.items_left = left.ok_or_else(|| {
-            Unanswerable(format!(
+            Unanswerable::Invalid(format!(
                 "a request lists more than {ITEMS_MAX} items; ask for fewer at once"
             ))
         })?;

@@ -157,7 +157,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         let silence = self.silence.get_or_insert_with(|| Box::pin(tokio::time::sleep(SILENCE_MAX)));
         while silence.as_mut().poll(cx).is_ready() {
             if self.memory.is_awaited(bytes) {
-                return Err(Unanswerable(format!(
+                return Err(Unanswerable::Invalid(format!(
                     "it sent nothing for {SILENCE_MAX:?} within a request of {bytes} bytes, while others waited \
                      for that memory; send the request again"
                 )));
@@ -177,16 +177,16 @@ impl<S: AsyncRead + Unpin> Frames<S> {
             Ok(length) if (HEADER_BYTES_MIN..=self.bytes_max).contains(&length) => {
                 Ok(PREFIX_BYTES + length)
             }
-            _ if prefix[..2] == TLS_HANDSHAKE => {
-                Err(Unanswerable("it speaks TLS, and this port does not (--tls-dir)".into()))
-            }
+            _ if prefix[..2] == TLS_HANDSHAKE => Err(Unanswerable::Invalid(
+                "it speaks TLS, and this port does not (--tls-dir)".into(),
+            )),
             Ok(length) if length > self.bytes_max && prefix[0] < b' ' => {
-                Err(Unanswerable(format!(
+                Err(Unanswerable::Invalid(format!(
                     "a request has {length} bytes, over the limit of {} (kafka.request_bytes_max); send less at once",
                     self.bytes_max
                 )))
             }
-            _ => Err(Unanswerable("it does not speak Kafka's protocol".into())),
+            _ => Err(Unanswerable::Invalid("it does not speak Kafka's protocol".into())),
         }
     }
 
@@ -203,7 +203,11 @@ impl<S: AsyncRead + Unpin> Frames<S> {
 }
 
 fn cut_off(wanted: usize, has: usize) -> FrameError {
-    Unanswerable(format!("the connection ended {} bytes before a request did", wanted - has)).into()
+    Unanswerable::Invalid(format!(
+        "the connection ended {} bytes before a request did",
+        wanted - has
+    ))
+    .into()
 }
 
 /// A request.

@@ -35,7 +35,7 @@ pub async fn answer<T: TopicsApi>(
     match named {
         None => {
             informed?;
-            let all = session.all_topics().map_err(|denied| Unanswerable(denied.to_string()))?;
+            let all = session.all_topics().map_err(|denied| Unanswerable::denied(&denied))?;
             found.extend(all.into_iter().map(Ok));
         }
         Some(named) => {
@@ -56,7 +56,7 @@ pub async fn answer<T: TopicsApi>(
     }
     let brokers = session.brokers();
     if brokers.is_empty() {
-        return Err(Unanswerable(CATALOGUE_BEHIND.into()));
+        return Err(Unanswerable::NotNow(CATALOGUE_BEHIND.into()));
     }
     let mut there: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
     for node in session.app.topics.nodes().iter().filter(|node| !node.is_there) {

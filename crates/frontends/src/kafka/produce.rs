@@ -154,7 +154,9 @@ fn read<T: TopicsApi>(
     is_flexible: bool,
 ) -> Result<ProduceState, Unanswerable> {
     if request.version < VERSION_MIN {
-        return Err(Unanswerable("it sends records in a format from before Kafka 0.11".into()));
+        return Err(Unanswerable::Invalid(
+            "it sends records in a format from before Kafka 0.11".into(),
+        ));
     }
     let mut message = request.message(is_flexible)?;
     let transactional_id = message.text()?;
@@ -351,9 +353,19 @@ async fn no_answer(
                 true => stored(proposed, numbered, deadline.as_mut()).await.err(),
                 false => proposed.err(),
             };
-            if let Some(Refusal { message, .. }) = refused {
+            if let Some(Refusal { code, message, .. }) = refused {
                 let message = format!("records that are sent without acks were refused: {message}");
-                return Err(Unanswerable(message));
+                let is_transient = matches!(
+                    code,
+                    Code::NotLeaderOrFollower
+                        | Code::LeaderNotAvailable
+                        | Code::NotEnoughReplicas
+                        | Code::RequestTimedOut
+                );
+                return Err(match is_transient {
+                    true => Unanswerable::NotNow(message),
+                    false => Unanswerable::Invalid(message),
+                });
             }
         }
     }

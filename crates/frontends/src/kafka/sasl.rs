@@ -116,7 +116,7 @@ pub async fn authenticate<T: TopicsApi>(
     };
     let (auth, answer) = match session.verified(&shown).await {
         Ok(verified) => verified,
-        Err(denied @ Denied::NotKnownYet { .. }) => return Err(Unanswerable(denied.to_string())),
+        Err(denied @ Denied::NotKnownYet { .. }) => return Err(Unanswerable::denied(&denied)),
         Err(denied) => return Ok(refused(Code::SaslAuthenticationFailed, denied.to_string())),
     };
     let response = SaslAuthenticateResponse::default().with_auth_bytes(answer.into());

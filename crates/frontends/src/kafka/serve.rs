@@ -93,8 +93,8 @@ impl<T: TopicsApi> KafkaFrontend<T> {
                 async move {
                     let ended = converse(app, admitted, &authenticator, metrics, memory).await;
                     let Err(error) = ended else { return };
-                    if let FrameError::Unanswerable(reason) = &error {
-                        invalid_requests.note(peer, &reason.to_string());
+                    if let FrameError::Unanswerable(Unanswerable::Invalid(reason)) = &error {
+                        invalid_requests.note(peer, reason);
                     }
                     debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
                 }
@@ -114,7 +114,7 @@ async fn converse<T: TopicsApi>(
     let stream = counted(stream, metrics, slot.clone());
     authenticator.until_released().await;
     let auth = authenticator.ask(Credentials::default(), &caller, peer, (&PROTOCOL, "Kafka"));
-    let auth = auth.map_err(|denied| Unanswerable(denied.to_string()))?;
+    let auth = auth.map_err(|denied| Unanswerable::denied(&denied))?;
     let limits = &app.limits;
     let arriving = limits.request_budget.of_frames(&PROTOCOL, limits.request_deadline);
     let frames = Frames::new(stream, arriving, memory, limits.request_bytes_max);
@@ -202,7 +202,7 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
                 let stops = stopping(self.session.app.drain.clone());
                 let answer = tokio::select! {
                     answer = answer(&mut self.session, request, api) => answer,
-                    () = stops => Err(Unanswerable("the node stops".into())),
+                    () = stops => Err(Unanswerable::NotNow("the node stops".into())),
                 };
                 drop(reservation);
                 self.write(finish(call, answer)?).await?;
@@ -247,7 +247,9 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
         let Some(api) = api.filter(|api| api.speaks(version) || is_hello) else {
             let name =
                 ApiKey::try_from(key).map_or(format!("request {key}"), |key| format!("{key:?}"));
-            return Err(Unanswerable(format!("{name} of version {version} is not answered")));
+            return Err(Unanswerable::Invalid(format!(
+                "{name} of version {version} is not answered"
+            )));
         };
         let call = self.slot.call();
         if api.needed == Needed::Nothing {
@@ -257,9 +259,9 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
         let allowed = auth.is_client().and_then(|()| auth.has(api.needed));
         allowed.map_err(|denied| match denied {
             Denied::Unauthenticated(_) if auth.caller().subject.is_none() => {
-                Unanswerable(UNPROVEN.into())
+                Unanswerable::Invalid(UNPROVEN.into())
             }
-            denied => Unanswerable(denied.to_string()),
+            denied => Unanswerable::denied(&denied),
         })?;
         Ok((api, call.authorized()))
     }
@@ -329,7 +331,7 @@ async fn signed_out(user: oneshot::Receiver<AuthContext>) -> Unanswerable {
     let Ok(user) = user.await else { return std::future::pending().await };
     let reason = user.until_signed_out().await;
     tokio::time::sleep(FAREWELL).await;
-    Unanswerable(reason.to_string())
+    Unanswerable::Invalid(reason.to_string())
 }
 
 /// The first answer that is due. If the future is dropped, nothing is lost.

@@ -174,8 +174,12 @@ impl<T: TopicsApi> Session<T> {
     pub async fn until_informed(&self) -> Result<(), Unanswerable> {
         let (topics, auth) = (&self.app.topics, &self.auth);
         wait_until(|| topics.is_current() && auth.check_policy_known().is_ok()).await;
-        auth.check_policy_known().map_err(|denied| Unanswerable(denied.to_string()))?;
-        if topics.is_current() { Ok(()) } else { Err(Unanswerable(CATALOGUE_BEHIND.into())) }
+        auth.check_policy_known().map_err(|denied| Unanswerable::denied(&denied))?;
+        if topics.is_current() {
+            Ok(())
+        } else {
+            Err(Unanswerable::NotNow(CATALOGUE_BEHIND.into()))
+        }
     }
 
     /// The code of a request to a group that this node cannot decide yet. Clients repeat it here, or look for the

@@ -221,7 +221,7 @@ impl<T: TopicsApi> Api<T> {
         let message = request.message(self.is_flexible(request.version))?;
         shape::check(shape, request.version, message.clone())?;
         let decoded = Q::decode(&mut message.rest().clone(), request.version);
-        decoded.map_err(|error| Unanswerable(format!("a {:?} request: {error}", self.key)))
+        decoded.map_err(|error| Unanswerable::Invalid(format!("a {:?} request: {error}", self.key)))
     }
 
     fn encode<A: Encodable>(
@@ -231,7 +231,9 @@ impl<T: TopicsApi> Api<T> {
     ) -> Result<Option<Answer>, Unanswerable> {
         let mut message = BytesMut::new();
         let encoded = answer.encode(&mut message, request.version);
-        encoded.map_err(|error| Unanswerable(format!("no answer to {:?}: {error}", self.key)))?;
+        encoded.map_err(|error| {
+            Unanswerable::Invalid(format!("no answer to {:?}: {error}", self.key))
+        })?;
         let has_tags = self.is_flexible(request.version);
         Ok(Some(Answer::new(request, has_tags, vec![message.freeze()])))
     }

@@ -41,7 +41,9 @@ pub fn answer<T: TopicsApi>(
         features::announce(&mut response, protocol.map(|catalogue| catalogue.protocol));
     }
     let mut message = BytesMut::new();
-    response.encode(&mut message, version).map_err(|error| Unanswerable(error.to_string()))?;
+    response
+        .encode(&mut message, version)
+        .map_err(|error| Unanswerable::Invalid(error.to_string()))?;
     // The header is of the old form in every version, because the client does not know yet what the node speaks.
     Ok(Some(Answer::new(request, false, vec![message.freeze()])))
 }
