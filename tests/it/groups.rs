@@ -153,6 +153,12 @@ fn a_group_continues_where_it_stopped_and_its_positions_can_be_set() {
     }
     drop(member);
     until("it has left", || world.members("new").0 == "Empty");
+    // `consume --group` would take the backlog from the group's real consumers.
+    let described = world.describe("new").to_string();
+    assert!(
+        described.contains("start its consumers") && !described.contains("--group"),
+        "{described}"
+    );
     world.ok(&["group", "delete", "new", "--yes"]);
     assert!(world.fails(64, &["group", "describe", "new"]).contains("no such group"));
     assert!(world.fails(64, &["consume", "nope", "--group", "g"]).contains("no topic"));

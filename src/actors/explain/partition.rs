@@ -116,7 +116,10 @@ pub(super) fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation>
             sentence: format!("the disk is full, so writes are refused: {}", known.status.reason),
             since: matches!(wait, Wait::Space { .. }).then_some(waited),
             next: format!("it looks for free space by itself four times a second.{needs}"),
-            advice: "free some space, or set log.retention_bytes or log.reserve_free_bytes".into(),
+            advice:
+                "free some space, or lower log.reserve_free_bytes; or set retention_bytes, which \
+                     deletes the oldest records, read or not"
+                    .into(),
             ..blank(path, Reason::DiskFull)
         });
     }

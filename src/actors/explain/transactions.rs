@@ -35,7 +35,7 @@ pub(super) fn holds_back(known: &PartitionFacts, facts: &Facts) -> Option<Explan
         sentence,
         since: Some(age),
         next: "readers and retention go on when it commits, aborts or reaches its timeout".into(),
-        advice: "`duramen transaction list` shows its id and client; `duramen transaction abort` ends it".into(),
+        advice: "`duramen transaction list` shows its id and client; `duramen transaction abort` ends it, and discards its records".into(),
         ..blank(known.path(), reason)
     })
 }

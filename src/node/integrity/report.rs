@@ -50,7 +50,9 @@ impl Checker {
         let facts = |(target, damage): (Target, Vec<pb::DamagedFile>)| {
             let partition = target.name();
             let advice = match target.local {
-                Some(_) => format!("duramen partition repair {partition}"),
+                Some(_) => format!(
+                    "duramen partition repair {partition} (deletes this replica, and copies an intact one)"
+                ),
                 None => {
                     "replace this node: start a new one with --join, then `duramen node leave` \
                          for this one; a single node needs a backup (`duramen restore`)"

@@ -185,7 +185,7 @@ impl Gathered {
             Kind::NoMembers => lasts && !found.partitions.is_empty(),
             _ => false,
         };
-        let findings = lag::findings(&name, group, partitions, &history, now);
+        let findings = lag::findings(group, partitions, &history, now);
         if let Some(Finding { sentence, .. }) = findings.into_iter().find(raises) {
             let condition = Condition {
                 kind: STUCK_GROUP,

@@ -50,7 +50,7 @@ fn positions_are_shown_set_and_deleted_only_by_clients_that_may_read_the_topic()
     assert_eq!((lag(&alice), lag(&bob)), (Some(0), None));
     let hidden = block_on(bob.groups()).unwrap().groups.remove(0);
     assert_eq!((hidden.unread, hidden.oldest_unread_ms), (None, None));
-    assert!(hidden.findings[0].advice.starts_with("duramen consume TOPIC "), "{hidden:?}");
+    assert!(hidden.findings[0].advice.contains("`duramen consume TOPIC`"), "{hidden:?}");
     let delete = |client: &ClusterClient| {
         block_on(client.ask_group(PATIENCE, async |groups| groups.delete(GROUP).await))
     };

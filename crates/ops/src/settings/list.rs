@@ -94,7 +94,7 @@ settings! {
         num_partitions: u32 = 1, in 1..=10_000;
         /// An empty classic group waits until no further member has joined for so long, before it assigns partitions.
         /// Kafka's group.initial.rebalance.delay.ms.
-        group_initial_rebalance_delay: Duration = millis(100), in secs(0)..=secs(300);
+        group_initial_rebalance_delay: Duration = ms(100), in secs(0)..=secs(300);
         /// A consumer with group.protocol=consumer is removed from its group after so long without a heartbeat. It sends
         /// one nine times as often, and at least every 5s. Classic consumers choose their own.
         group_session_timeout: Duration = secs(45), in secs(1)..=secs(1800);

@@ -26,7 +26,7 @@ impl Judged {
         let mut history = histories.history(name);
         let (now, wall) = histories.now();
         history.observe(group, partitions, now);
-        let findings = lag::findings(name, group, partitions, &history, (now, wall));
+        let findings = lag::findings(group, partitions, &history, (now, wall));
         Self {
             lag: partitions.iter().filter_map(Progress::lag).reduce(u64::saturating_add),
             unread: lag::unread(partitions),

@@ -125,7 +125,7 @@ impl<T: TopicsApi> GroupsService<T> {
             some.map(|one| judged::partition(one, wall)).collect::<Vec<_>>()
         };
         let (partitions, other_partitions) = (shown(false), shown(true));
-        let troubles = troubles::of(&group, &described, &partitions);
+        let troubles = troubles::of(&described, &partitions);
         let coordinator = groups.coordinator(&group);
         let DescribedGroup { protocol_type, protocol, generation, .. } = described;
         Ok(pb::GroupDescription {

@@ -4,17 +4,14 @@
 use crate::cluster::named;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_state::api::groups::{DescribedGroup, GroupState};
+use duramen_state::api::lag::start_consumers;
 use std::time::Duration;
 
 /// A member that was not heard of for so long may be gone: Kafka's clients send a heartbeat every three seconds.
 const SILENCE_MIN: Duration = Duration::from_secs(10);
 
 /// The reasons, the most serious first.
-pub fn of(
-    name: &str,
-    group: &DescribedGroup,
-    partitions: &[pb::GroupPartition],
-) -> Vec<pb::GroupTrouble> {
+pub fn of(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<pb::GroupTrouble> {
     let mut troubles = Vec::new();
     let mut add = |reason: &str, sentence: String, since: Option<Duration>, advice: String| {
         let since_ms = since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
@@ -28,8 +25,7 @@ pub fn of(
     }
     if group.state == GroupState::Empty {
         let topic = partitions.first().map_or("TOPIC", |at| &at.topic);
-        let advice = format!("duramen consume {topic} --group {name}, or start your consumers");
-        add("no_members", "it has no members".into(), None, advice);
+        add("no_members", "it has no members".into(), None, start_consumers(topic));
     }
     if let Some(since) = group.rebalances_for {
         let awaited = group.members.iter().filter(|member| member.is_awaited);
@@ -106,7 +102,7 @@ mod tests {
     }
 
     fn reasons(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<String> {
-        let troubles = of("g", group, partitions);
+        let troubles = of(group, partitions);
         troubles.into_iter().map(|trouble| trouble.reason).collect()
     }
 
@@ -127,7 +123,7 @@ mod tests {
             vec![member("late", Duration::ZERO, true), member("m", Duration::ZERO, false)];
         let mut rebalancing = group(GroupState::PreparingRebalance, members);
         rebalancing.rebalances_for = Some(Duration::from_secs(7));
-        let trouble = of("g", &rebalancing, &[]).remove(0);
+        let trouble = of(&rebalancing, &[]).remove(0);
         assert_eq!((&*trouble.reason, trouble.since_ms), ("rebalancing", Some(7_000)));
         assert_eq!(trouble.sentence, "it rebalances, and waits for late");
     }

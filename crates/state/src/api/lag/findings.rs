@@ -2,7 +2,7 @@
 
 use super::history::{History, REBALANCE_USUAL, REBALANCES_KEPT, Trail};
 use super::pace::{Pace, trend};
-use super::wording::{named, place, places, quoted, rate, time};
+use super::wording::{named, place, places, rate, start_consumers, time};
 use super::{Progress, oldest, unread};
 use crate::api::groups::{DescribedGroup, GroupState};
 use duramen_model::Timestamp;
@@ -122,13 +122,12 @@ impl Finding {
 /// The findings on a group, the most serious first; at least one. They mention no partitions but these. The last look
 /// in `history` is the one at these partitions, at `now`.
 pub fn findings(
-    name: &str,
     group: &DescribedGroup,
     partitions: &[Progress],
     history: &History,
     (now, wall): (Duration, Timestamp),
 ) -> Vec<Finding> {
-    let case = Case { name, group, partitions, history, now, wall };
+    let case = Case { group, partitions, history, now, wall };
     let mut found = case.of_members();
     found.extend(case.of_partitions());
     found.extend(case.of_reading());
@@ -145,7 +144,6 @@ pub fn findings(
 
 /// All that is known of a group.
 struct Case<'a> {
-    name: &'a str,
     group: &'a DescribedGroup,
     partitions: &'a [Progress],
     history: &'a History,
@@ -246,9 +244,7 @@ impl<'a> Case<'a> {
             _ => (Severity::Warning, format!("it has no members; {}", self.left(&waiting))),
         };
         let topic = self.partitions.first().map_or("TOPIC", |one| one.at.topic.as_str());
-        let name = quoted(self.name);
-        Finding::new(Kind::NoMembers, severity, sentence, &waiting)
-            .advice(format!("duramen consume {topic} --group {name}, or start your consumers"))
+        Finding::new(Kind::NoMembers, severity, sentence, &waiting).advice(start_consumers(topic))
     }
 
     fn of_partitions(&self) -> Vec<Finding> {

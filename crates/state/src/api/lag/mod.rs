@@ -18,7 +18,7 @@ mod wording;
 pub use findings::{Finding, Kind, Severity, findings};
 pub use history::{History, LOOK_INTERVAL};
 pub use progress::{Progress, Times, measure, oldest, progress_of, unread};
-pub use wording::quoted;
+pub use wording::{quoted, start_consumers};
 
 use duramen_model::Timestamp;
 use std::fmt;

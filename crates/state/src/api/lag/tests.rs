@@ -75,7 +75,7 @@ impl World {
     fn findings(&self) -> Vec<Finding> {
         let (mut history, now) = (self.history.clone(), Duration::from_secs(self.second));
         history.observe(&self.group, &self.partitions, now);
-        findings("g", &self.group, &self.partitions, &history, (now, Timestamp(600_000)))
+        findings(&self.group, &self.partitions, &history, (now, Timestamp(600_000)))
     }
 
     fn sentence(&self) -> String {

@@ -16,6 +16,14 @@ pub fn quoted(name: &str) -> String {
     }
 }
 
+/// The advice for a group without members. It names no command with `--group`: that would commit the backlog, and the
+/// group's real consumers would never get it.
+pub fn start_consumers(topic: &str) -> String {
+    format!(
+        "start its consumers; `duramen consume {topic}` shows the records, and moves no position"
+    )
+}
+
 pub(super) fn place(one: &Progress) -> String {
     format!("{}/{}", one.at.topic, one.at.partition)
 }

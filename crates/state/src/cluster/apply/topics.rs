@@ -127,7 +127,8 @@ impl Catalogue {
         if more > PARTITIONS_MAX.saturating_sub(has) {
             return Err(Rejection::invalid(format!(
                 "{more} more partitions are too many: there are {has}, and at most \
-                 {PARTITIONS_MAX} in all topics together; `duramen topic delete` makes room"
+                 {PARTITIONS_MAX} in all topics together; `duramen topic delete` makes room, and \
+                 deletes that topic's records"
             )));
         }
         Ok(())
