@@ -9,7 +9,7 @@ use crate::net::drain::Drain;
 use crate::net::handshake::Secured;
 use crate::net::listener::{ConnectionCounters, Listener};
 use crate::net::quota::Quotas;
-use duramen_guards::tls::{ClientTls, ExpectedServer, Tls};
+use duramen_guards::tls::Tls;
 use duramen_model::Clock;
 use duramen_observe::{Instruments, InvalidRequestLog};
 use duramen_state::api::observe::ObserveApi;
@@ -46,6 +46,8 @@ pub struct Backend<T> {
     pub instruments: Instruments,
     /// The certificates for TLS; `None`: nothing is encrypted, and clients show no certificate.
     pub tls: Option<Arc<Tls>>,
+    /// Makes calls to other nodes.
+    pub links: NodeLinks,
     /// Where diagnostics are written.
     pub logger: Logger,
 }
@@ -53,24 +55,8 @@ pub struct Backend<T> {
 impl<T: TopicsApi> Backend<T> {
     /// The way to partitions. If `forward` is set, appends of at most `bytes_max` go on to leaders on other nodes.
     pub(super) fn route(&self, forward: bool, bytes_max: usize) -> Route<T> {
-        let forwarder = forward.then(|| {
-            Forwarder::new(bytes_max, self.tls_to_nodes(), self.authenticator.proof().clone())
-        });
+        let forwarder = forward.then(|| Forwarder::new(bytes_max, self.links.clone()));
         Route { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
-    }
-
-    /// New connections to other nodes, which may take `answer_max` to answer.
-    pub(super) fn links(&self, answer_max: Duration, streams_max: u32) -> NodeLinks {
-        NodeLinks::new(
-            self.tls_to_nodes(),
-            self.authenticator.proof().clone(),
-            answer_max,
-            streams_max,
-        )
-    }
-
-    fn tls_to_nodes(&self) -> Option<ClientTls> {
-        self.tls.as_ref().map(|tls| tls.client().expecting(ExpectedServer::Node))
     }
 
     /// The way to the work queue. If `forward` is set, requests go on to leaders on other nodes.
@@ -79,10 +65,9 @@ impl<T: TopicsApi> Backend<T> {
         queue: Arc<dyn QueueApi>,
         forward: bool,
         wait_max: Duration,
-        streams_max: u32,
         drain: &Drain,
     ) -> QueueRoute {
-        let links = forward.then(|| self.links(2 * wait_max, streams_max));
+        let links = forward.then(|| self.links.clone());
         let (quotas, drain) = (self.quotas.clone(), drain.clone());
         let (tracer, clock) = (Arc::clone(&self.instruments.tracer), Arc::clone(&self.clock));
         QueueRoute { queue, links, quotas, wait_max, drain, tracer, clock, merging: Arc::default() }

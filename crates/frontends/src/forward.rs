@@ -1,21 +1,21 @@
 //! Forwards append requests to the node that leads their partition. A forwarded request is marked,
 //! and is not forwarded again. One stream to each node carries the requests of one thread's clients, in order.
 
-use super::links::{CONNECT_MAX, Dialer};
+use super::links::{CONNECT_MAX, NodeLinks};
 use super::refusal::produce_error;
 use crate::net::per_thread::PerThread;
 use duramen_client::wire::convert::durability_from_wire;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::wire::peer::PeerProof;
-use duramen_guards::tls::ClientTls;
 use duramen_model::{NodeId, Offset, Timestamp};
 use duramen_state::api::partition::{Ack, AckSender, LeaderHint, PendingAck, ProduceError};
 use parking_lot::Mutex;
 use pb::log_client::LogClient;
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
@@ -27,6 +27,8 @@ const REQUEST_KIB_MIN: u32 = 16;
 const OUTSTANDING_MAX: usize = 256;
 /// A connection without requests is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// So is one whose node answers pings, but none of the waiting requests. They hold room that other leaders' need.
+const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// When to retry after an error of forwarding.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The largest answer: they hold numbers and a sentence.
@@ -41,7 +43,7 @@ struct Inner {
     streams: PerThread<Mutex<BTreeMap<NodeId, LeaderStream>>>,
     in_flight: Arc<Semaphore>,
     request_bytes_max: usize,
-    dialer: Dialer,
+    links: NodeLinks,
 }
 
 /// The stream of requests to a node.
@@ -61,17 +63,10 @@ struct Job {
 }
 
 impl Forwarder {
-    /// Forwards requests of at most `request_bytes_max` bytes, over TLS if `tls` is given. The
-    /// receiving node trusts the client names in them because of this node's certificate or `proof`.
-    pub fn new(request_bytes_max: usize, tls: Option<ClientTls>, proof: PeerProof) -> Self {
+    /// Forwards requests of at most `request_bytes_max` bytes.
+    pub fn new(request_bytes_max: usize, links: NodeLinks) -> Self {
         let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_KIB_MAX));
-        let dialer = Dialer { tls, proof };
-        Self(Arc::new(Inner {
-            streams: PerThread::default(),
-            in_flight,
-            request_bytes_max,
-            dialer,
-        }))
+        Self(Arc::new(Inner { streams: PerThread::default(), in_flight, request_bytes_max, links }))
     }
 
     /// Forwards a request to a leader. `partition` names its target in error
@@ -135,6 +130,7 @@ async fn run_stream(
         Ok((outgoing, mut responses)) => {
             // Dropping this answers the requests that are left in it: their outcome is unknown.
             let mut unanswered: VecDeque<(AckSender, OwnedSemaphorePermit)> = VecDeque::new();
+            let mut limit = pin!(sleep(IDLE_MAX));
             loop {
                 tokio::select! {
                     job = jobs.recv(), if unanswered.len() < OUTSTANDING_MAX => {
@@ -143,12 +139,17 @@ async fn run_stream(
                         if outgoing.try_send(request).is_err() {
                             break;
                         }
+                        if unanswered.is_empty() {
+                            limit.as_mut().reset(Instant::now() + ANSWER_MAX);
+                        }
                         unanswered.push_back((answer, permit));
                     }
                     response = responses.message() => match response {
                         Ok(Some(response)) => {
                             let Some((answer, _permit)) = unanswered.pop_front() else { break };
                             answer.send(outcome(response));
+                            let time = if unanswered.is_empty() { IDLE_MAX } else { ANSWER_MAX };
+                            limit.as_mut().reset(Instant::now() + time);
                         }
                         Ok(None) => break,
                         Err(status) => {
@@ -156,7 +157,7 @@ async fn run_stream(
                             break;
                         }
                     },
-                    () = tokio::time::sleep(IDLE_MAX), if unanswered.is_empty() => break,
+                    () = &mut limit => break,
                 }
             }
         }
@@ -174,12 +175,12 @@ async fn run_stream(
 type Opened = (mpsc::Sender<pb::ProduceRequest>, Streaming<pb::ProduceResponse>);
 
 async fn open(address: &str, inner: &Inner) -> Result<Opened, String> {
-    let channel = inner.dialer.connect(address).await?;
+    let channel = inner.links.connect(address).await?;
     let mut client = LogClient::new(channel)
         .max_encoding_message_size(inner.request_bytes_max)
         .max_decoding_message_size(ANSWER_BYTES_MAX);
     let (outgoing, requests) = mpsc::channel(OUTSTANDING_MAX);
-    let opened = client.produce(inner.dialer.forwarded(ReceiverStream::new(requests))).await;
+    let opened = client.produce(inner.links.forwarded(ReceiverStream::new(requests))).await;
     let responses = opened.map_err(|status| status.message().to_owned())?.into_inner();
     Ok((outgoing, responses))
 }

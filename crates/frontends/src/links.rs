@@ -1,47 +1,75 @@
-//! Connections to other nodes, for calls that this node makes on behalf of a client. [`NodeLinks`] pools them: a node
-//! serves only so many calls on one connection, and workers wait in theirs, so there are as many connections as the
-//! open calls need. Forwarded appends are dialled the same way, but stay outside the pool, so that their bulk does not
-//! delay small calls.
+//! Calls to other nodes. A node has one [`NodeLinks`], which gives each call TLS or the node's proof, keep-alive and a
+//! time limit, and replaces connections that fail. A node serves only so many calls on one connection, and workers wait
+//! in theirs, so there are as many connections as the open calls need.
 
 use crate::net::per_thread::PerThread;
 use crate::refusal::Refusal;
+use duramen_client::ClientError;
 use duramen_client::wire::dial;
 use duramen_client::wire::peer::PeerProof;
 use duramen_guards::tls::ClientTls;
 use duramen_model::with_causes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
-use tonic::Request;
+use tokio::time::{Instant, timeout};
 use tonic::metadata::MetadataValue;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
 
 /// The metadata key that marks a call whose requests were forwarded.
 pub(super) const FORWARDED: &str = "duramen-forwarded";
 /// The key of the name of the client that a node asks for.
 pub(super) const ON_BEHALF_OF: &str = "duramen-on-behalf-of-bin";
 
+/// In place of a client's name: the node asks for itself.
+pub const OWN: &str = "";
+
 /// How long connecting to a node may take; after that, its requests fail and clients can retry.
 pub(super) const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// Calls fail when their node has answered no ping for this long. It is longer than for Raft's messages, which are sent
+/// again without harm: here a false alarm leaves clients with appends whose outcome is unknown.
+const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// The most calls on one connection: half of the default of `rpc.streams_max`, which the other node may have.
 const CALLS_PER_CONNECTION_MAX: u32 = 64;
 
 /// A connection, opened by its first call. Each open call holds a reference, and so does the list.
 type Connection = Arc<OnceCell<Channel>>;
 
-/// Counts as one call on a connection, until it is dropped.
-#[derive(Debug)]
-pub struct LinkCall {
-    channel: Channel,
-    _counted: Connection,
+/// Why a call to another node has no result.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    /// The call was not sent.
+    #[error("the node at {address} cannot be reached: {reason}")]
+    Unreachable { address: String, reason: String },
+    /// The connection broke, or the time was over. The node may have carried the call out.
+    #[error("the node at {address} does not answer: {reason}")]
+    Unanswered { address: String, reason: String },
+    /// The node answered with an error.
+    #[error("the node at {address} says: {}", status.message())]
+    Refused { address: String, status: Status },
 }
 
-impl LinkCall {
-    /// The connection to make the call on.
-    pub fn channel(&self) -> Channel {
-        self.channel.clone()
+impl CallError {
+    /// The code of the node's answer; `None` if there is none.
+    pub fn code(&self) -> Option<Code> {
+        match self {
+            Self::Refused { status, .. } => Some(status.code()),
+            Self::Unreachable { .. } | Self::Unanswered { .. } => None,
+        }
+    }
+}
+
+impl From<CallError> for Refusal {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Refused { status, .. } => Self::of_leader(status),
+            // Workers give up at any other code.
+            other => Self::unavailable(other.to_string()),
+        }
     }
 }
 
@@ -52,94 +80,94 @@ pub struct NodeLinks(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     channels: PerThread<Mutex<BTreeMap<String, Vec<Connection>>>>,
-    dialer: Dialer,
-    /// How long a node may take to answer.
-    answer_max: Duration,
+    tls: Option<ClientTls>,
+    proof: PeerProof,
     calls_per_connection: usize,
-}
-
-/// Connects to other nodes as a node. They trust the client names in its requests because of the certificate in `tls`,
-/// or because of `proof`.
-#[derive(Debug)]
-pub(super) struct Dialer {
-    pub tls: Option<ClientTls>,
-    pub proof: PeerProof,
-}
-
-impl Dialer {
-    /// Opens a new connection; the error is the reason. The caller limits the time.
-    pub async fn connect(&self, address: &str) -> Result<Channel, String> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"));
-        let endpoint = endpoint.map_err(|error| error.to_string())?.tcp_nodelay(true);
-        let channel = dial::connect(endpoint, address, self.tls.as_ref()).await;
-        channel.map_err(|error| with_causes(&*error))
-    }
-
-    /// A request with this node's proof, marked so that it is not forwarded again.
-    pub fn forwarded<Q>(&self, message: Q) -> Request<Q> {
-        let mut request = Request::new(message);
-        request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
-        self.proof.show(&mut request);
-        request
-    }
-}
-
-/// Whether another node forwarded the requests of the call with these headers to this one.
-pub(super) fn is_forwarded(headers: &http::HeaderMap) -> bool {
-    headers.contains_key(FORWARDED)
-}
-
-/// The client on whose behalf another node asks; empty for requests of clients.
-pub(super) fn on_behalf_of(headers: &tonic::metadata::MetadataMap) -> String {
-    let name = headers.get_bin(ON_BEHALF_OF).and_then(|name| name.to_bytes().ok());
-    name.and_then(|name| String::from_utf8(name.into()).ok()).unwrap_or_default()
 }
 
 impl NodeLinks {
     /// Connects over TLS if `tls` is given. The other nodes trust the names in requests because of this node's
     /// certificate or `proof`. They are taken to serve `streams_max` calls on a connection, as this node does.
-    pub fn new(
-        tls: Option<ClientTls>,
-        proof: PeerProof,
-        answer_max: Duration,
-        streams_max: u32,
-    ) -> Self {
+    pub fn new(tls: Option<ClientTls>, proof: PeerProof, streams_max: u32) -> Self {
         // Half, because the other node counts a cancelled call a little longer.
         let calls_per_connection = (streams_max / 2).clamp(1, CALLS_PER_CONNECTION_MAX) as usize;
-        Self(Arc::new(Inner {
-            channels: PerThread::default(),
-            dialer: Dialer { tls, proof },
-            answer_max,
-            calls_per_connection,
-        }))
+        Self(Arc::new(Inner { channels: PerThread::default(), tls, proof, calls_per_connection }))
     }
 
-    /// A connection to a node that can take one more call, and the request marked as forwarded for a client.
-    pub async fn prepare<Q>(
+    /// Makes a call once, on behalf of `client` or as the node's [`OWN`]. `send` gets a connection and the marked
+    /// request. The node has `time` to answer; otherwise the next call opens a new connection.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn call<Q, A, F: Future<Output = Result<Response<A>, Status>>>(
         &self,
         address: &str,
-        on_behalf_of: &str,
-        request: Q,
-    ) -> Result<(LinkCall, Request<Q>), Refusal> {
-        let mut request = self.0.dialer.forwarded(request);
-        request.set_timeout(self.0.answer_max);
-        let metadata = request.metadata_mut();
-        metadata.insert_bin(ON_BEHALF_OF, MetadataValue::from_bytes(on_behalf_of.as_bytes()));
-        Ok((self.call(address).await?, request))
-    }
-
-    /// Closes the connections to a node once their calls are over; the next call opens another.
-    pub fn forget(&self, address: &str) {
-        self.0.channels.get().lock().remove(address);
-    }
-
-    async fn call(&self, address: &str) -> Result<LinkCall, Refusal> {
+        time: Duration,
+        client: &str,
+        message: Q,
+        send: impl FnOnce(Channel, Request<Q>) -> F,
+    ) -> Result<A, CallError> {
         let connection = self.connection_with_room(address);
-        let connecting = connection.get_or_try_init(|| self.0.dialer.connect(address));
-        let channel = tokio::time::timeout(CONNECT_MAX, connecting).await;
-        let channel = channel.unwrap_or_else(|_| Err("it does not answer".into()));
-        let channel = channel.map_err(|reason| gone(address, &reason))?.clone();
-        Ok(LinkCall { channel, _counted: connection })
+        let connecting = connection.get_or_try_init(|| self.connect(address));
+        // Calls that share a connection try in turn to open it, so each needs a limit of its own.
+        let channel = timeout(CONNECT_MAX, connecting).await;
+        let channel = channel.unwrap_or_else(|_| Err(no_answer(CONNECT_MAX))).cloned();
+        let channel =
+            channel.map_err(|reason| CallError::Unreachable { address: address.into(), reason })?;
+        let mut request = self.forwarded(message);
+        request.set_timeout(time);
+        let name = MetadataValue::from_bytes(client.as_bytes());
+        request.metadata_mut().insert_bin(ON_BEHALF_OF, name);
+        let reason = match timeout(time, send(channel, request)).await {
+            Ok(Ok(answer)) => return Ok(answer.into_inner()),
+            // Only a status that the transport has made has a cause.
+            Ok(Err(status)) => match status.source().map(with_causes) {
+                Some(cause) => cause,
+                None => return Err(CallError::Refused { address: address.into(), status }),
+            },
+            Err(_) => no_answer(time),
+        };
+        // Other calls keep these connections open until they are over.
+        self.0.channels.get().lock().remove(address);
+        Err(CallError::Unanswered { address: address.into(), reason })
+    }
+
+    /// As [`NodeLinks::call`], for a request that can be repeated without harm. If its connection breaks, as one does
+    /// that the other node no longer knows, it is sent once more on a new one, in the time that is left.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn ask<Q: Clone, A, F: Future<Output = Result<Response<A>, Status>>>(
+        &self,
+        address: &str,
+        time: Duration,
+        client: &str,
+        message: Q,
+        send: impl FnOnce(Channel, Request<Q>) -> F + Clone,
+    ) -> Result<A, CallError> {
+        let began = Instant::now();
+        match self.call(address, time, client, message.clone(), send.clone()).await {
+            Err(CallError::Unanswered { .. }) if began.elapsed() < time => {}
+            outcome => return outcome,
+        }
+        self.call(address, time.saturating_sub(began.elapsed()), client, message, send).await
+    }
+
+    /// Opens a connection outside the pool, for a stream whose bulk would delay calls. The error is the reason.
+    pub(super) async fn connect(&self, address: &str) -> Result<Channel, String> {
+        let channel = dial::to_node(address, self.0.tls.as_ref(), CONNECT_MAX, SILENCE_MAX).await;
+        channel.map_err(|error| match error {
+            ClientError::Unavailable { source, .. } => with_causes(&*source),
+            other => other.to_string(),
+        })
+    }
+
+    /// A request with this node's proof, marked so that it is not forwarded again.
+    pub(super) fn forwarded<Q>(&self, message: Q) -> Request<Q> {
+        let mut request = Request::new(message);
+        request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
+        self.0.proof.show(&mut request);
+        request
     }
 
     fn connection_with_room(&self, address: &str) -> Connection {
@@ -156,7 +184,17 @@ impl NodeLinks {
     }
 }
 
-/// The error for a node that cannot be reached.
-pub(super) fn gone(address: &str, reason: &str) -> Refusal {
-    Refusal::unavailable(format!("the node at {address} cannot be reached: {reason}"))
+fn no_answer(time: Duration) -> String {
+    format!("no answer within {time:.1?}")
+}
+
+/// Whether another node forwarded the requests of the call with these headers to this one.
+pub(super) fn is_forwarded(headers: &http::HeaderMap) -> bool {
+    headers.contains_key(FORWARDED)
+}
+
+/// The client on whose behalf another node asks; empty for requests of clients.
+pub(super) fn on_behalf_of(headers: &tonic::metadata::MetadataMap) -> String {
+    let name = headers.get_bin(ON_BEHALF_OF).and_then(|name| name.to_bytes().ok());
+    name.and_then(|name| String::from_utf8(name.into()).ok()).unwrap_or_default()
 }

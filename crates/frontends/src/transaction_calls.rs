@@ -1,6 +1,6 @@
 //! Calls to the coordinators of transactions, and to their participants, on another node.
 
-use crate::links::NodeLinks;
+use crate::links::{CallError, NodeLinks, OWN};
 use crate::transactions::{described_from_pb, enlisted_from_pb, participant_to_pb};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::FRAME_BYTES_MAX;
@@ -11,9 +11,7 @@ use duramen_state::api::coordinator::{
 use pb::peer_client::PeerClient;
 use pb::transactions_client::TransactionsClient;
 use std::time::Duration;
-use tokio::time::timeout;
-use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::Code;
 
 /// How long the node may take to answer.
 pub const CALL_MAX: Duration = Duration::from_secs(5);
@@ -27,25 +25,6 @@ pub struct OtherNode<'l> {
 }
 
 impl OtherNode<'_> {
-    /// After a call without an answer the next one opens a new connection: this one may be broken without a sign.
-    async fn call<Q, A, F: Future<Output = Result<Response<A>, Status>>>(
-        &self,
-        request: Q,
-        call: impl FnOnce(Channel, Request<Q>) -> F,
-    ) -> Result<A, Status> {
-        let (links, address) = (self.links, &self.address);
-        let (link, request) = links.prepare(address, "", request).await?;
-        let answer = timeout(CALL_MAX, call(link.channel(), request)).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::cancelled("it does not answer")));
-        let is_lost = |status: &Status| {
-            status.code() == Code::Cancelled || std::error::Error::source(status).is_some()
-        };
-        if answer.as_ref().is_err_and(is_lost) {
-            links.forget(address);
-        }
-        answer.map(Response::into_inner)
-    }
-
     pub async fn enlist(
         &self,
         id: String,
@@ -62,9 +41,10 @@ impl OtherNode<'_> {
             subject: by.subject,
             granted: by.is_granted,
         };
-        let answer = self.call(request, |channel, request| async {
-            PeerClient::new(channel).enlist(request).await
-        });
+        let answer =
+            self.links.ask(&self.address, CALL_MAX, OWN, request, |channel, request| async {
+                PeerClient::new(channel).enlist(request).await
+            });
         enlisted_from_pb(answer.await.map_err(|_| TransactionError::Loading)?)
     }
 
@@ -78,18 +58,19 @@ impl OtherNode<'_> {
             number: marker.number,
             commit: marker.is_commit,
         };
-        let answer = self.call(request, |channel, request| async {
-            PeerClient::new(channel).mark(request).await
-        });
+        let answer =
+            self.links.ask(&self.address, CALL_MAX, OWN, request, |channel, request| async {
+                PeerClient::new(channel).mark(request).await
+            });
         let why = match answer.await {
             Ok(pb::MarkResponse { errors }) if errors.len() == participants.len() => {
                 let errors = errors.into_iter();
                 return errors.map(|error| Some(error).filter(|why| !why.is_empty())).collect();
             }
-            Ok(_) => "its answer is incomplete".to_owned(),
-            Err(status) => status.message().to_owned(),
+            Ok(_) => format!("the answer of the node at {} is incomplete", self.address),
+            Err(error) => error.to_string(),
         };
-        vec![Some(format!("its leader at {}: {why}", self.address)); participants.len()]
+        vec![Some(format!("its leader: {why}")); participants.len()]
     }
 
     pub async fn list(
@@ -103,25 +84,35 @@ impl OtherNode<'_> {
             producer_ids: filter.producers.clone(),
             coordinator: Some(partition),
         };
-        let answer = self.call(request, |channel, request| async {
-            let client = TransactionsClient::new(channel);
-            client.max_decoding_message_size(FRAME_BYTES_MAX).list_transactions(request).await
-        });
-        let listed = answer.await.map_err(|_| TransactionError::Loading)?.transactions;
+        let answer =
+            self.links.ask(&self.address, CALL_MAX, OWN, request, |channel, request| async {
+                let client = TransactionsClient::new(channel);
+                client.max_decoding_message_size(FRAME_BYTES_MAX).list_transactions(request).await
+            });
+        let listed = answer.await.map_err(|error| failed(&error))?.transactions;
         let listed = listed.into_iter().map(described_from_pb);
         listed.collect::<Option<_>>().ok_or(TransactionError::Newer)
     }
 
     pub async fn abort(&self, id: String, number: Option<u32>) -> Result<(), TransactionError> {
         let request = pb::AbortTransactionRequest { id, number, forwarded: true };
-        let answer = self.call(request, |channel, request| async {
-            TransactionsClient::new(channel).abort_transaction(request).await
-        });
-        answer.await.map(drop).map_err(|status| match status.code() {
-            Code::InvalidArgument => TransactionError::InvalidId,
-            Code::NotFound => TransactionError::UnknownId,
-            Code::FailedPrecondition => TransactionError::NotOpen,
-            _ => TransactionError::Loading,
+        let answer =
+            self.links.call(&self.address, CALL_MAX, OWN, request, |channel, request| async {
+                TransactionsClient::new(channel).abort_transaction(request).await
+            });
+        answer.await.map(drop).map_err(|error| match error.code() {
+            Some(Code::InvalidArgument) => TransactionError::InvalidId,
+            Some(Code::NotFound) => TransactionError::UnknownId,
+            Some(Code::FailedPrecondition) => TransactionError::NotOpen,
+            _ => failed(&error),
         })
+    }
+}
+
+/// Asking again helps, unless the other node denies this one.
+fn failed(error: &CallError) -> TransactionError {
+    match error.code() {
+        Some(Code::PermissionDenied | Code::Unauthenticated) => TransactionError::NodeDenied,
+        _ => TransactionError::Loading,
     }
 }

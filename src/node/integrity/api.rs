@@ -4,12 +4,10 @@ use super::{Checker, Request, Target};
 use crate::api::partition::{PartitionApi, PartitionState};
 use crate::api::topics::TopicsApi;
 use crate::frontends::integrity::IntegrityApi;
-use crate::frontends::links::NodeLinks;
-use crate::guards::tls::ClientTls;
+use crate::frontends::links::{NodeLinks, OWN};
 use crate::model::NodeId;
 use crate::node::partitions::topics::NodeTopics;
 use crate::wire::pb::duramen::v1 as pb;
-use crate::wire::peer::PeerProof;
 use futures_util::future::BoxFuture;
 use pb::peer_client::PeerClient;
 use prost::Message;
@@ -28,15 +26,8 @@ pub(crate) struct NodeIntegrity {
 }
 
 impl NodeIntegrity {
-    /// `streams_max`: the calls that a node serves on one connection.
-    pub fn new(
-        checker: Arc<Checker>,
-        topics: NodeTopics,
-        tls: Option<ClientTls>,
-        proof: PeerProof,
-        streams_max: u32,
-    ) -> Self {
-        Self { checker, topics, links: NodeLinks::new(tls, proof, REPORT_MAX, streams_max) }
+    pub fn new(checker: Arc<Checker>, topics: NodeTopics, links: NodeLinks) -> Self {
+        Self { checker, topics, links }
     }
 
     fn report(&self, target: &Target) -> pb::ReplicaCheck {
@@ -71,11 +62,11 @@ impl NodeIntegrity {
         address: &str,
         request: pb::CheckRequest,
     ) -> Result<pb::ReplicaChecks, String> {
-        let prepared = self.links.prepare(address, "", request).await;
-        let (link, request) = prepared.map_err(|refusal| refusal.message().to_owned())?;
-        let mut client = PeerClient::new(link.channel()).max_decoding_message_size(usize::MAX);
-        let answer = client.check(request).await.map_err(|status| status.message().to_owned())?;
-        pb::ReplicaChecks::decode(answer.into_inner().replicas).map_err(|error| error.to_string())
+        let answer = self.links.ask(address, REPORT_MAX, OWN, request, |to, request| async {
+            PeerClient::new(to).max_decoding_message_size(usize::MAX).check(request).await
+        });
+        let answer = answer.await.map_err(|error| error.to_string())?;
+        pb::ReplicaChecks::decode(answer.replicas).map_err(|error| error.to_string())
     }
 }
 
@@ -107,14 +98,8 @@ impl IntegrityApi for NodeIntegrity {
             let (first_group, last_group) = groups.into_inner();
             let request = pb::CheckRequest { cluster_id, first_group, last_group, start };
             let address = self.topics.address_of(node);
-            let why = match tokio::time::timeout(REPORT_MAX, self.ask(&address, request)).await {
-                Ok(Ok(answer)) => return Ok(answer.replicas),
-                Ok(Err(why)) => why,
-                Err(_) => "no answer in time".into(),
-            };
-            // The next call opens a new connection, because this one may be broken without a sign.
-            self.links.forget(&address);
-            Err(format!("node {node} at {address} cannot be asked: {why}"))
+            let answer = self.ask(&address, request).await;
+            Ok(answer.map_err(|why| format!("node {node} cannot be asked: {why}"))?.replicas)
         })
     }
 }

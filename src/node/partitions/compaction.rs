@@ -7,12 +7,10 @@ use crate::api::partition::PartitionState;
 use crate::api::topics::TopicsApi;
 use crate::cluster::Topic;
 use crate::frontends::compaction::{CompactionApi, to_pb};
-use crate::frontends::links::NodeLinks;
-use crate::guards::tls::ClientTls;
+use crate::frontends::links::{NodeLinks, OWN};
 use crate::model::{GroupId, NodeId, TopicId, TopicName, with_causes};
 use crate::node::task::blocking;
 use crate::wire::pb::duramen::v1 as pb;
-use crate::wire::peer::PeerProof;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use pb::peer_client::PeerClient;
@@ -20,7 +18,6 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
 
 /// How long another node may take to report on its replicas.
 const REPORT_MAX: Duration = Duration::from_secs(2);
@@ -40,14 +37,7 @@ pub(crate) struct NodeCompaction {
 }
 
 impl NodeCompaction {
-    /// `streams_max`: the calls that a node serves on one connection.
-    pub fn new(
-        topics: NodeTopics,
-        tls: Option<ClientTls>,
-        proof: PeerProof,
-        streams_max: u32,
-    ) -> Self {
-        let links = NodeLinks::new(tls, proof, PART_MAX, streams_max);
+    pub fn new(topics: NodeTopics, links: NodeLinks) -> Self {
         Self {
             topics,
             links,
@@ -70,24 +60,12 @@ impl NodeCompaction {
             return Ok(self.here(&request.topic, TopicId(request.topic_id), request.start));
         }
         let address = self.topics.address_of(node);
-        let prepared = self.links.prepare(&address, "", request).await;
-        let (link, request) = prepared.map_err(|refusal| refusal.message().to_owned())?;
-        let answer = timeout(REPORT_MAX, PeerClient::new(link.channel()).compact(request)).await;
-        let answer = answer.ok().map(|it| it.map_err(|status| status.message().to_owned()));
-        let answer = self.answered(&address, answer)?.into_inner();
+        let answer = self.links.ask(&address, REPORT_MAX, OWN, request, |to, request| async {
+            PeerClient::new(to).compact(request).await
+        });
+        let answer = answer.await.map_err(|error| error.to_string())?;
         let decoded = pb::TopicCompaction::decode(answer.replicas);
         decoded.map(|all| all.replicas).map_err(|error| error.to_string())
-    }
-
-    /// After a failure the next call opens a new connection, because this one may be broken without a sign.
-    fn answered<A>(&self, address: &str, answer: Option<Result<A, String>>) -> Result<A, String> {
-        let why = match answer {
-            Some(Ok(answer)) => return Ok(answer),
-            Some(Err(why)) => format!("the node at {address} says: {why}"),
-            None => format!("the node at {address} does not answer"),
-        };
-        self.links.forget(address);
-        Err(why)
     }
 }
 
@@ -198,12 +176,10 @@ impl ColdPeers for NodeCompaction {
             let (address, cluster_id) = (self.topics.address_of(node), self.cluster_id());
             let request =
                 pb::ReadColdRequest { cluster_id, group: group.raw(), file, position_bytes };
-            let prepared = self.links.prepare(&address, "", request).await;
-            let (link, request) = prepared.map_err(|refusal| refusal.message().to_owned())?;
-            let answer =
-                timeout(PART_MAX, PeerClient::new(link.channel()).read_cold(request)).await;
-            let answer = answer.ok().map(|it| it.map_err(|status| status.message().to_owned()));
-            Ok(self.answered(&address, answer)?.into_inner().content)
+            let answer = self.links.ask(&address, PART_MAX, OWN, request, |to, request| async {
+                PeerClient::new(to).read_cold(request).await
+            });
+            Ok(answer.await.map_err(|error| error.to_string())?.content)
         })
     }
 }

@@ -5,11 +5,10 @@ use crate::api::ends::{EndsApi, Extent, PendingEnds, PendingExtents, Sought, TIM
 use crate::api::groups::TopicPartition;
 use crate::api::partition::PartitionApi;
 use crate::api::topics::{Found, TopicsApi};
-use crate::frontends::links::NodeLinks;
-use crate::guards::tls::ClientTls;
+use crate::frontends::links::{NodeLinks, OWN};
 use crate::model::{NodeId, Offset, Timestamp, TopicId, TopicName};
 use crate::wire::pb::duramen::v1 as pb;
-use crate::wire::peer::{ENDS_MAX, PeerProof};
+use crate::wire::peer::ENDS_MAX;
 use futures_util::future::join_all;
 use pb::peer_client::PeerClient;
 use std::collections::BTreeMap;
@@ -32,14 +31,8 @@ pub(crate) struct NodeEnds {
 type Asked = Vec<(usize, Sought)>;
 
 impl NodeEnds {
-    /// `streams_max`: the calls that a node serves on one connection.
-    pub fn new(
-        topics: NodeTopics,
-        tls: Option<ClientTls>,
-        proof: PeerProof,
-        streams_max: u32,
-    ) -> Self {
-        Self { topics, links: NodeLinks::new(tls, proof, CALL_MAX, streams_max) }
+    pub fn new(topics: NodeTopics, links: NodeLinks) -> Self {
+        Self { topics, links }
     }
 
     /// What the replica here knows, whether it leads or not.
@@ -82,16 +75,12 @@ impl NodeEnds {
         extents
     }
 
-    /// `None` if the node does not answer. The next call then opens a new connection, because this one may be
-    /// broken without a sign.
+    /// `None` if the node does not answer.
     async fn ask(&self, node: NodeId, asked: &Asked) -> Option<Vec<Option<Extent>>> {
         let address = self.topics.address_of(node);
         let mut extents = Vec::with_capacity(asked.len());
         for some in asked.chunks(ENDS_MAX) {
-            let Some(answer) = self.call(&address, some).await else {
-                self.links.forget(&address);
-                return None;
-            };
+            let answer = self.call(&address, some).await?;
             extents.extend((0..some.len()).map(|index| extent_in(&answer, index)));
         }
         Some(extents)
@@ -105,11 +94,10 @@ impl NodeEnds {
             time_of: offset.map(|offset| offset.0),
         });
         let request = pb::EndsRequest { cluster_id, partitions: partitions.collect() };
-        // The node asks for itself, so it names no client.
-        let (link, request) = self.links.prepare(address, "", request).await.ok()?;
-        let mut client = PeerClient::new(link.channel());
-        let answer = tokio::time::timeout(CALL_MAX, client.ends(request)).await;
-        Some(answer.ok()?.ok()?.into_inner())
+        let answer = self.links.ask(address, CALL_MAX, OWN, request, |to, request| async {
+            PeerClient::new(to).ends(request).await
+        });
+        answer.await.ok()
     }
 }
 

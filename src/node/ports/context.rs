@@ -8,6 +8,7 @@ use crate::api::readiness::NodeInfo;
 use crate::frontends::backend::Backend;
 use crate::frontends::dns::DnsFaults;
 use crate::frontends::grpc::{AdminService, GroupParts, PeerService};
+use crate::frontends::links::NodeLinks;
 use crate::guards::tls::Tls;
 use crate::model::Clock;
 use crate::net::authenticator::Authenticator;
@@ -42,6 +43,7 @@ pub struct FrontendContext {
     /// The rules for answers of the DNS port, which the gRPC port changes.
     pub(in crate::node) dns_faults: DnsFaults,
     pub(in crate::node) tls: Option<Arc<Tls>>,
+    pub(in crate::node) links: NodeLinks,
     /// The address that Kafka's clients get for the node; `None`: the one that they used.
     pub(in crate::node) kafka_advertised: Arc<ArcSwapOption<String>>,
     /// The settings with their origin, once they are known.
@@ -81,6 +83,7 @@ impl FrontendContext {
             quotas: self.limits.quotas.clone(),
             instruments: self.instruments.clone(),
             tls: self.tls.clone(),
+            links: self.links.clone(),
             logger: self.logger.new(o!("actor" => format!("node/frontends/{name}"))),
         }
     }

@@ -42,7 +42,6 @@ pub fn http(settings: &Settings) -> HttpLimits {
         header_read_max: HEADER_READ_MAX,
         request_deadline: rpc.request_deadline,
         forward: rpc.forward,
-        streams_max: rpc.streams_max,
         rotation_grace: tls.rotation_grace,
         grace: shutdown.grace,
         host_names: HostNames::default(),

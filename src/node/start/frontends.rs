@@ -9,7 +9,6 @@ use crate::frontends::grpc::{AdminService, PeerParts, PeerService};
 use crate::frontends::integrity::IntegrityApi;
 use crate::frontends::route::Route;
 use crate::net::quota::Quotas;
-use crate::node::access::Access;
 use crate::node::cluster::Cluster;
 use crate::node::cluster::membership::advertised_rpc;
 use crate::node::integrity::NodeIntegrity;
@@ -26,30 +25,20 @@ use std::sync::Arc;
 
 impl Base {
     /// The way to partitions for records of the node itself.
-    pub(super) fn route(&self, topics: &NodeTopics, access: &Access) -> Route<NodeTopics> {
-        let tls = self.partition_context.tls.clone();
+    pub(super) fn route(&self, topics: &NodeTopics) -> Route<NodeTopics> {
         let request_max = self.settings.rpc.message_bytes_max.len();
-        let forwarder = Forwarder::new(request_max, tls, access.authenticator.proof().clone());
+        let forwarder = Forwarder::new(request_max, self.links.clone());
         let forwarder = self.settings.rpc.forward.then_some(forwarder);
         Route { topics: topics.clone(), forwarder, quotas: Quotas::default() }
     }
 
-    pub(super) fn ends(&self, topics: &NodeTopics, access: &Access) -> Arc<dyn EndsApi> {
-        let tls = self.partition_context.tls.clone();
-        let proof = access.authenticator.proof().clone();
-        Arc::new(NodeEnds::new(topics.clone(), tls, proof, self.settings.rpc.streams_max))
+    pub(super) fn ends(&self, topics: &NodeTopics) -> Arc<dyn EndsApi> {
+        Arc::new(NodeEnds::new(topics.clone(), self.links.clone()))
     }
 
     /// Passes and copies of cold files start only after this, and while the result lives.
-    pub(super) fn compaction(
-        &self,
-        topics: &NodeTopics,
-        access: &Access,
-    ) -> Arc<dyn CompactionApi> {
-        let (tls, proof) =
-            (self.partition_context.tls.clone(), access.authenticator.proof().clone());
-        let streams_max = self.settings.rpc.streams_max;
-        let compaction = Arc::new(NodeCompaction::new(topics.clone(), tls, proof, streams_max));
+    pub(super) fn compaction(&self, topics: &NodeTopics) -> Arc<dyn CompactionApi> {
+        let compaction = Arc::new(NodeCompaction::new(topics.clone(), self.links.clone()));
         self.partition_context.compactor.connect(Arc::downgrade(&compaction) as _);
         compaction
     }
@@ -57,13 +46,10 @@ impl Base {
     pub(super) fn integrity(
         &self,
         topics: &NodeTopics,
-        access: &Access,
         metrics: &NodeMetrics,
     ) -> Arc<dyn IntegrityApi> {
-        let (tls, proof) =
-            (self.partition_context.tls.clone(), access.authenticator.proof().clone());
-        let (checker, streams_max) = (Arc::clone(&metrics.checker), self.settings.rpc.streams_max);
-        Arc::new(NodeIntegrity::new(checker, topics.clone(), tls, proof, streams_max))
+        let checker = Arc::clone(&metrics.checker);
+        Arc::new(NodeIntegrity::new(checker, topics.clone(), self.links.clone()))
     }
 
     pub(super) fn peer_service(

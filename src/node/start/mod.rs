@@ -14,7 +14,7 @@ use super::access::certificates::Certificates;
 use super::cluster::group_health::GroupHealth;
 use super::cluster::handover::HandOver;
 use super::cluster::membership::advertised_rpc;
-use super::cluster::{Cluster, advertise};
+use super::cluster::{Cluster, advertise, peer_proof};
 use super::integrity::Checker;
 use super::metrics::alerts::Alerter;
 use super::metrics::explainer::{NodeExplainer, OwnLogger};
@@ -37,6 +37,7 @@ use crate::api::control::ControlApi;
 use crate::api::leadership::Leadership;
 use crate::api::observe::{LogLevelControl, ObserveApi};
 use crate::frontends::dns::DnsFaults;
+use crate::frontends::links::NodeLinks;
 use crate::guards::tls::{ExpectedServer, Tls};
 use crate::guards::{OpenFiles, chance_of_machine};
 use crate::log::disk::Disk;
@@ -70,6 +71,7 @@ struct Base {
     crashes: Arc<CrashStore>,
     root: Supervisor,
     peers: Arc<Peers>,
+    links: NodeLinks,
     partition_context: PartitionContext,
     ports: Ports,
     limits: SharedLimits,
@@ -109,16 +111,16 @@ impl Node {
         let topics = NodeTopics { partitions: registry.clone(), groups: groups.clone(), read_only };
         base.copy_audit(&audit, &topics, &access);
         let observer = base.observer(registry, groups, &invalid_requests, &metrics);
-        let (ends, compaction) = (base.ends(&topics, &access), base.compaction(&topics, &access));
+        let (ends, compaction) = (base.ends(&topics), base.compaction(&topics));
         let groups = base.consumer_groups(&topics, Arc::clone(&ends), &metrics);
-        let transactions = base.transactions(&topics, &groups, &access, &metrics);
-        let files = (compaction, base.integrity(&topics, &access, &metrics));
+        let transactions = base.transactions(&topics, &groups, &metrics);
+        let files = (compaction, base.integrity(&topics, &metrics));
         let context = FrontendContext {
             root: base.root.clone(),
             logger: base.logger.clone(),
             peer: base.peer_service(&cluster, &files.0, &ends, &transactions, &files.1),
             groups,
-            queue: base.queue(&topics, &access, &metrics),
+            queue: base.queue(&topics, &metrics),
             admin: base.admin_service(&cluster, files, transactions, &view, &topics, &metrics),
             topics,
             info: base.info(),
@@ -132,6 +134,7 @@ impl Node {
             limits: base.limits.clone(),
             dns_faults: DnsFaults::new(chance_of_machine().next_u64()),
             tls: base.tls().cloned(),
+            links: base.links.clone(),
             kafka_advertised: Arc::clone(&base.kafka_advertised),
             loaded: Arc::default(),
         };
@@ -230,7 +233,9 @@ impl Base {
             seed,
         };
         let advertised = settings.kafka.advertised_addr.as_ref().map(ToString::to_string);
+        let tls = partition_context.tls.clone();
         Ok(Self {
+            links: NodeLinks::new(tls, peer_proof(&settings), settings.rpc.streams_max),
             kafka_advertised: Arc::new(ArcSwapOption::from_pointee(advertised)),
             limits: SharedLimits::new(&settings, &clock),
             is_new: data_dir.cluster().is_none() && !settings.gossip.joins(),
@@ -350,7 +355,7 @@ impl Base {
         }
         AuditCopy {
             audit: audit.clone(),
-            route: self.route(topics, access),
+            route: self.route(topics),
             control: Arc::clone(&topics.groups.view.control),
             gate: access.gate.clone(),
             clock: Arc::clone(&self.clock),

@@ -6,11 +6,8 @@ use crate::api::directory::DirectoryApi;
 use crate::api::ends::EndsApi;
 use crate::api::queue::QueueApi;
 use crate::frontends::grpc::{Backups, GroupParts};
-use crate::frontends::links::NodeLinks;
-use crate::frontends::transaction_calls::CALL_MAX;
 use crate::log::LogError;
 use crate::model::with_causes;
-use crate::node::access::Access;
 use crate::node::backup::NodeBackups;
 use crate::node::metrics::NodeMetrics;
 use crate::node::partitions::Registry;
@@ -60,7 +57,6 @@ impl Base {
     pub(super) fn queue(
         &self,
         topics: &NodeTopics,
-        access: &Access,
         metrics: &NodeMetrics,
     ) -> Option<Arc<dyn QueueApi>> {
         if topics.read_only.is_some() {
@@ -69,7 +65,7 @@ impl Base {
         let PartitionContext { seed, shard, .. } = &self.partition_context;
         let headroom = Headroom::new(&self.partition_context);
         let queues = NodeQueues::new(topics.clone(), headroom, Arc::clone(&self.clock), *seed);
-        let (route, actor_logger) = (self.route(topics, access), self.named("node/queues"));
+        let (route, actor_logger) = (self.route(topics), self.named("node/queues"));
         let results = queues.results(route, &metrics.queue, Arc::clone(&self.clock), actor_logger);
         queues.spawn(&self.root, shard.clone(), results, &metrics.queue);
         Some(Arc::new(queues))
@@ -106,21 +102,18 @@ impl Base {
         &self,
         topics: &NodeTopics,
         groups: &GroupParts,
-        access: &Access,
         metrics: &NodeMetrics,
     ) -> NodeTransactions {
-        let PartitionContext { tls, shard, .. } = &self.partition_context;
-        let proof = access.authenticator.proof().clone();
         let transactions = NodeTransactions::new(
             topics.clone(),
             Arc::clone(&groups.groups),
-            NodeLinks::new(tls.clone(), proof, CALL_MAX, self.settings.rpc.streams_max),
+            self.links.clone(),
             Arc::clone(&metrics.transactions),
             Arc::clone(&self.clock),
             self.named("node/transactions"),
         );
         if topics.read_only.is_none() {
-            transactions.spawn(&self.root, shard.clone());
+            transactions.spawn(&self.root, self.partition_context.shard.clone());
         }
         transactions
     }

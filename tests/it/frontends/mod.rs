@@ -26,6 +26,7 @@ mod kafka_producers;
 pub mod kafka_settings;
 pub mod kafka_transactions;
 mod limits;
+mod links;
 pub mod memory;
 mod peer_nodes;
 mod peers;

@@ -7,6 +7,7 @@ use super::topics::MemoryTopics;
 use duramen::api::readiness::{NodeInfo, Readiness};
 use duramen::frontends::backend::Backend;
 use duramen::frontends::grpc::{GrpcFrontend, PROTOCOL, PeerService, RpcLimits};
+use duramen::frontends::links::NodeLinks;
 use duramen::model::{ManualClock, Timestamp};
 use duramen::net::authenticator::Authenticator;
 use duramen::net::drain::{Drain, DrainSwitch};
@@ -16,6 +17,7 @@ use duramen::observe::metrics::{Outcome, ProtocolMetrics};
 use duramen::observe::{Instruments, InvalidRequestLog};
 use duramen::wire::pb::duramen::v1::log_client::LogClient as DuramenClient;
 use duramen::wire::pb::log::v1::log_client::LogClient as BookClient;
+use duramen::wire::peer::PeerProof;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
@@ -113,6 +115,7 @@ pub fn backend(partition: &MemoryPartition, address: SocketAddr) -> Backend<Memo
         quotas: Quotas::default(),
         instruments: Instruments::default(),
         tls: None,
+        links: NodeLinks::new(None, PeerProof::default(), rpc_limits().streams_max),
         logger,
     }
 }

@@ -3,11 +3,13 @@
 use super::read_ahead::ReadAhead;
 use super::revocable::Revocable;
 use super::tls_rejection::TlsRejection;
+use crate::ClientError;
 use duramen_guards::tls::{ClientTls, failed_handshake};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use std::error::Error;
 use std::io;
+use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -15,6 +17,42 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 type Failed = Box<dyn Error + Send + Sync>;
+
+/// HTTP/2 flow-control window of a stream between nodes (unit: bytes).
+const STREAM_WINDOW: u32 = 4 << 20;
+/// HTTP/2 flow-control window of a connection between nodes (unit: bytes).
+const CONNECTION_WINDOW: u32 = 16 << 20;
+/// Largest HTTP/2 frame read from another node (unit: bytes).
+const HTTP_FRAME_BYTES_MAX: u32 = 256 << 10;
+
+/// Opens a connection from one node to another, within `connect_max`. Pings end it when the other node has been silent
+/// for `silence_max`, also while no call is open.
+///
+/// # Errors
+/// As [`connect`], or `address` is not `host:port`.
+pub async fn to_node(
+    address: &str,
+    tls: Option<&ClientTls>,
+    connect_max: Duration,
+    silence_max: Duration,
+) -> Result<Channel, ClientError> {
+    let ping_after = silence_max * 2 / 5;
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(|_| ClientError::Address { address: address.into() })?
+        .connect_timeout(connect_max)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_frame_size(HTTP_FRAME_BYTES_MAX)
+        .http2_keep_alive_interval(ping_after)
+        .keep_alive_timeout(silence_max - ping_after)
+        .keep_alive_while_idle(true)
+        .tcp_nodelay(true);
+    // The endpoint's timeout does not cover the lookup of names.
+    let connected = tokio::time::timeout(connect_max, connect(endpoint, address, tls)).await;
+    connected
+        .unwrap_or_else(|_| Err(format!("no answer within {connect_max:?}").into()))
+        .map_err(|source| ClientError::Unavailable { address: address.into(), source })
+}
 
 /// Connects to `address` (`host:port`), from which `endpoint` was made. With `tls`, the server
 /// must prove that it is the expected one, and the connection ends when its certificate is no

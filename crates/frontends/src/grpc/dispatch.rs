@@ -40,11 +40,13 @@ use tower::util::BoxCloneSyncService;
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The service that other nodes call.
 const PEER_SERVICE: &str = "duramen.v1.Peer";
-/// The method by which nodes forward appends of their clients.
-const PASSED_ON: [&str; 3] = [
+/// The methods of clients that nodes forward.
+const PASSED_ON: [&str; 5] = [
     "/duramen.v1.Log/Produce",
     "/duramen.v1.Admin/RegisterService",
     "/duramen.v1.Admin/DeregisterService",
+    "/duramen.v1.Transactions/ListTransactions",
+    "/duramen.v1.Transactions/AbortTransaction",
 ];
 /// The methods of the work queue: nodes forward all of them.
 const QUEUE: &str = "/duramen.v1.Queue/";
@@ -397,7 +399,7 @@ impl<B: log_v1::Log, D: duramen::Log> Dispatch<B, D> {
     }
 }
 
-/// Whether a node may make this call as a node: calls between nodes, and appends that it forwards.
+/// Whether a node may make this call as a node: calls between nodes, and those that it forwards.
 fn is_for_nodes<B>(needed: Needed, call: &http::Request<B>) -> bool {
     let path = call.uri().path();
     let is_passed_on = PASSED_ON.contains(&path) || path.starts_with(QUEUE);

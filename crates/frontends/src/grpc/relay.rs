@@ -1,12 +1,13 @@
 //! Passes a call of gRPC-Web on to the node that it names. A web page reaches only the node that it came from, but
 //! each node knows only the groups that it coordinates and the replicas that it has.
 
-use crate::links::{CONNECT_MAX, NodeLinks, ON_BEHALF_OF, gone, on_behalf_of};
+use crate::links::{CONNECT_MAX, NodeLinks, ON_BEHALF_OF, on_behalf_of};
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
+use bytes::Bytes;
 use duramen_client::wire::convert::MESSAGE_BYTES_MAX_KEY;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{NodeId, with_causes};
+use duramen_model::NodeId;
 use duramen_state::access::{Action, Named};
 use duramen_state::api::control::ControlApi;
 use http::header::CONTENT_TYPE;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
+use tonic::transport::Channel;
 use tower::ServiceExt;
 
 /// The header with the number of the node that is to answer.
@@ -54,7 +56,7 @@ pub struct Relay {
 
 impl Relay {
     /// How long the other node may take.
-    pub const ANSWER_MAX: Duration = CONNECT_MAX.saturating_mul(2);
+    const ANSWER_MAX: Duration = CONNECT_MAX.saturating_mul(2);
 
     /// The address of the node that a call names; `None` if it names none, or this one.
     pub fn target<B>(&self, call: &Request<B>) -> Option<Result<String, Refusal>> {
@@ -97,33 +99,27 @@ impl Relay {
         for topic in topics {
             auth.check(Action::Consume, &topic).map_err(Refusal::from)?;
         }
-        let call = Request::from_parts(head, Body::new(Full::new(body)));
-        Ok(self.send(address, auth.name(), call).await?)
+        let (call, client) = (Request::from_parts(head, body), auth.name());
+        let answer = self.links.ask(address, Self::ANSWER_MAX, client, call, send);
+        Ok(answer.await.map_err(Refusal::from)?)
     }
+}
 
-    async fn send(
-        &self,
-        address: &str,
-        client: &str,
-        mut call: Request<Body>,
-    ) -> Result<Response<Body>, Refusal> {
-        let (link, marked) = self.links.prepare(address, client, ()).await?;
-        let message_limit = call.headers_mut().remove(MESSAGE_BYTES_MAX_KEY);
-        *call.headers_mut() = marked.into_parts().0.into_headers();
-        call.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        if let Some(limit) = message_limit {
-            call.headers_mut().insert(MESSAGE_BYTES_MAX_KEY, limit);
-        }
-        *call.version_mut() = Version::HTTP_2;
-        let reason =
-            match tokio::time::timeout(Self::ANSWER_MAX, link.channel().oneshot(call)).await {
-                Ok(Ok(reply)) => return Ok(reply),
-                Ok(Err(error)) => with_causes(&error),
-                Err(_) => "it does not answer".into(),
-            };
-        self.links.forget(address);
-        Err(gone(address, &reason))
+/// Sends a client's call with the headers of a node in place of its own.
+async fn send(
+    channel: Channel,
+    marked: tonic::Request<Request<Bytes>>,
+) -> Result<tonic::Response<Response<Body>>, Status> {
+    let (headers, _, mut call) = marked.into_parts();
+    let message_limit = call.headers_mut().remove(MESSAGE_BYTES_MAX_KEY);
+    *call.headers_mut() = headers.into_headers();
+    call.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    if let Some(limit) = message_limit {
+        call.headers_mut().insert(MESSAGE_BYTES_MAX_KEY, limit);
     }
+    *call.version_mut() = Version::HTTP_2;
+    let reply = channel.oneshot(call.map(|body| Body::new(Full::new(body)))).await;
+    reply.map(tonic::Response::new).map_err(|error| Status::from_error(error.into()))
 }
 
 /// The group whose positions a request sets, and the topics of these or of the records that it reads.

@@ -197,7 +197,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
         GrpcWeb::new(move || {
             let relay = self.admin.as_ref().map(|admin| Relay {
                 control: Arc::clone(&admin.view.control),
-                links: self.backend.links(Relay::ANSWER_MAX, self.limits.streams_max),
+                links: self.backend.links.clone(),
             });
             self.for_clients(&drain).relaying(relay)
         })
@@ -270,13 +270,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
             drain: drain.clone(),
         });
         let queue = self.queue.clone().map(|queue| {
-            let queue = backend.queue(
-                queue,
-                limits.forward,
-                limits.request_deadline,
-                limits.streams_max,
-                drain,
-            );
+            let queue = backend.queue(queue, limits.forward, limits.request_deadline, drain);
             QueueServer::new(QueueService(queue))
                 .max_decoding_message_size(limits.message_bytes_max)
         });

@@ -41,8 +41,13 @@ impl TransactionsService {
 
 /// Checks the caller: a node, which has checked its client, or a client that needs this permission.
 fn scope(auth: &AuthContext, is_from_node: bool, action: Action) -> Result<Scope, Refusal> {
-    auth.has(if is_from_node { Needed::Node } else { Needed::Whole(action) })?;
-    Ok(if is_from_node { Scope::Here } else { Scope::Cluster })
+    if is_from_node {
+        auth.has(Needed::Node)?;
+        return Ok(Scope::Here);
+    }
+    auth.is_client()?;
+    auth.has(Needed::Whole(action))?;
+    Ok(Scope::Cluster)
 }
 
 #[tonic::async_trait]

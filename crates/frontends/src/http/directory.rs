@@ -45,14 +45,15 @@ pub async fn register<T: TopicsApi>(
         serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
     let asked = pb::RegisterServiceRequest { name, address, ttl_ms };
     let here = directory::register(app.directory.as_deref(), asked.clone()).await;
-    let links = app.queue.as_ref().and_then(|queue| queue.links.as_ref());
-    let registered = match (here, links) {
-        (Err(Refusal { leader: Some(leader), .. }), Some(links)) => {
-            let (link, request) = links.prepare(&leader.rpc_addr, &client, asked).await?;
-            let answered = AdminClient::new(link.channel()).register_service(request).await;
-            answered.map_err(Refusal::of_leader)?.into_inner()
+    let registered = match here {
+        Err(Refusal { leader: Some(leader), .. }) if app.limits.forward => {
+            let (links, time) = (&app.backend.links, app.limits.request_deadline);
+            let answer = links.ask(&leader.rpc_addr, time, &client, asked, |to, request| async {
+                AdminClient::new(to).register_service(request).await
+            });
+            answer.await.map_err(Refusal::from)?
         }
-        (here, _) => here?,
+        here => here?,
     };
     Ok(Json(json!({ "dns_name": registered.dns_name })))
 }
@@ -69,13 +70,14 @@ pub async fn deregister<T: TopicsApi>(
         serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
     let asked = pb::DeregisterServiceRequest { name, address };
     let here = directory::deregister(app.directory.as_deref(), asked.clone()).await;
-    let links = app.queue.as_ref().and_then(|queue| queue.links.as_ref());
-    Ok(Json(match (here, links) {
-        (Err(Refusal { leader: Some(leader), .. }), Some(links)) => {
-            let (link, request) = links.prepare(&leader.rpc_addr, &client, asked).await?;
-            let answered = AdminClient::new(link.channel()).deregister_service(request).await;
-            answered.map_err(Refusal::of_leader)?.into_inner()
+    Ok(Json(match here {
+        Err(Refusal { leader: Some(leader), .. }) if app.limits.forward => {
+            let (links, time) = (&app.backend.links, app.limits.request_deadline);
+            let answer = links.call(&leader.rpc_addr, time, &client, asked, |to, request| async {
+                AdminClient::new(to).deregister_service(request).await
+            });
+            answer.await.map_err(Refusal::from)?
         }
-        (here, _) => here?,
+        here => here?,
     }))
 }

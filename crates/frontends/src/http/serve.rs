@@ -62,8 +62,6 @@ pub struct HttpLimits {
     pub body_bytes_max: usize,
     /// Whether to forward appends to leaders on other nodes.
     pub forward: bool,
-    /// Calls that those nodes serve on one connection.
-    pub streams_max: u32,
     /// How long a client may take to send a request's head; also how long it may stay silent
     /// between two requests.
     pub header_read_max: Duration,
@@ -131,9 +129,7 @@ impl<T: TopicsApi> HttpFrontend<T> {
         let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, 2 * limits.body_bytes_max);
         let wait_max = limits.request_deadline;
-        let queue = queue.map(|queue| {
-            backend.queue(queue, limits.forward, wait_max, limits.streams_max, &drain)
-        });
+        let queue = queue.map(|queue| backend.queue(queue, limits.forward, wait_max, &drain));
         let port = Arc::new(Port {
             authenticator: Arc::clone(&backend.authenticator),
             host_names: backend.tls.is_none().then(|| limits.host_names.clone()),

@@ -1,11 +1,10 @@
 //! Asks the node that leads a shard, for requests that came to another node.
 
-use crate::links::{NodeLinks, gone};
+use crate::links::NodeLinks;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1::queue_client::QueueClient;
-use duramen_model::with_causes;
 use duramen_state::api::partition::LeaderHint;
-use std::error::Error;
+use std::time::Duration;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -27,6 +26,8 @@ pub(super) struct ShardLink<'r> {
     pub leader: LeaderHint,
     pub shard: u32,
     pub on_behalf_of: &'r str,
+    /// How long the leader may take to answer.
+    pub time: Duration,
 }
 
 impl ShardLink<'_> {
@@ -36,24 +37,23 @@ impl ShardLink<'_> {
         request: Q,
         call: impl AsyncFnOnce(&mut QueueClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Refusal> {
-        let Self { links, leader, shard, on_behalf_of } = self;
-        // Boxed, so that requests which stay on this node need no room for a handshake.
-        let (link, mut request) =
-            Box::pin(links.prepare(&leader.rpc_addr, on_behalf_of, request)).await?;
-        request.metadata_mut().insert(SHARD, MetadataValue::from(*shard));
-        let mut client = QueueClient::new(link.channel())
-            .max_decoding_message_size(ANSWER_BYTES_MAX)
-            .max_encoding_message_size(ANSWER_BYTES_MAX);
-        let answered = Box::pin(call(&mut client, request)).await;
-        answered.map(Response::into_inner).map_err(|status| match status.source() {
-            // The connection broke. Workers give up at any other code.
-            Some(cause) => gone(&leader.rpc_addr, &with_causes(cause)),
-            None if status.code() == Code::Unimplemented => Refusal::not_now(format!(
+        let Self { links, ref leader, shard, on_behalf_of, time } = *self;
+        let send = move |channel: Channel, mut request: Request<Q>| async move {
+            request.metadata_mut().insert(SHARD, MetadataValue::from(shard));
+            let mut client = QueueClient::new(channel)
+                .max_decoding_message_size(ANSWER_BYTES_MAX)
+                .max_encoding_message_size(ANSWER_BYTES_MAX);
+            call(&mut client, request).await
+        };
+        // Boxed, so that requests which stay on this node need no room for a call.
+        let answer = Box::pin(links.call(&leader.rpc_addr, time, on_behalf_of, request, send));
+        answer.await.map_err(|error| match error.code() {
+            Some(Code::Unimplemented) => Refusal::not_now(format!(
                 "node {} leads the shard, and runs an earlier release that cannot do this. Nothing was changed: \
                  upgrade that node, and ask again",
                 leader.node
             )),
-            None => Refusal::of_leader(status),
+            _ => error.into(),
         })
     }
 }

@@ -57,7 +57,9 @@ impl QueueRoute {
         };
         match self.links.as_ref().filter(|_| scope.forwarded_to.is_none()) {
             Some(links) => {
-                Ok(Some(ShardLink { links, leader, shard, on_behalf_of: &scope.client }))
+                // The leader may wait as long as this node would.
+                let time = 2 * self.wait_max;
+                Ok(Some(ShardLink { links, leader, shard, on_behalf_of: &scope.client, time }))
             }
             None => Err(Refusal::elsewhere(leader)),
         }

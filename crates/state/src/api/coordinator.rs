@@ -270,6 +270,11 @@ pub enum TransactionError {
     )]
     Loading,
     #[error(
+        "the node that coordinates a transaction denies this one, and its `duramen audit tail` says \
+         why: upgrade all nodes, and give each a node's certificate or the same gossip.key"
+    )]
+    NodeDenied,
+    #[error(
         "transactions cannot be used yet: upgrade all nodes, then type `duramen cluster finish-upgrade`"
     )]
     TooEarly,

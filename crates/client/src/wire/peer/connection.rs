@@ -11,20 +11,11 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-/// HTTP/2 flow-control window of a stream (unit: bytes).
-const STREAM_WINDOW: u32 = 4 << 20;
-/// HTTP/2 flow-control window of a connection (unit: bytes).
-const CONNECTION_WINDOW: u32 = 16 << 20;
-/// Largest HTTP/2 frame read (unit: bytes).
-const HTTP_FRAME_BYTES_MAX: u32 = 256 << 10;
-
-/// How often the transport pings the other node, and how long the answer may take. A
-/// link that breaks silently is noticed within the sum of both, even without traffic.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(400);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(600);
+/// A link that breaks silently is noticed within this time, even without traffic.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// A connection to another node.
 #[derive(Debug, Clone)]
@@ -87,22 +78,7 @@ impl PeerClient {
         timeout: Duration,
         tls: Option<&ClientTls>,
     ) -> Result<Self, ClientError> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|_| ClientError::Address { address: address.into() })?
-            .connect_timeout(timeout)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_frame_size(HTTP_FRAME_BYTES_MAX)
-            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-            .tcp_nodelay(true);
-        let unavailable = |source| ClientError::Unavailable { address: address.into(), source };
-        // The endpoint's timeout does not cover the lookup of names.
-        let connecting = dial::connect(endpoint, address, tls);
-        let channel = match tokio::time::timeout(timeout, connecting).await {
-            Ok(connected) => connected.map_err(unavailable)?,
-            Err(_) => return Err(unavailable(format!("no answer within {timeout:?}").into())),
-        };
+        let channel = dial::to_node(address, tls, timeout, SILENCE_MAX).await?;
         let grpc = Grpc::new(channel)
             .max_decoding_message_size(FRAME_BYTES_MAX)
             .max_encoding_message_size(FRAME_BYTES_MAX);

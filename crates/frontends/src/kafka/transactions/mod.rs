@@ -78,7 +78,7 @@ fn code(error: TransactionError, knows_fenced: bool) -> Code {
         TransactionError::NotOwner => Code::TransactionalIdAuthorizationFailed,
         TransactionError::NotCoordinator => Code::NotCoordinator,
         TransactionError::TooEarly => Code::UnsupportedVersion,
-        TransactionError::Newer => Code::CoordinatorNotAvailable,
+        TransactionError::Newer | TransactionError::NodeDenied => Code::CoordinatorNotAvailable,
     }
 }
 
