@@ -1,5 +1,7 @@
 //! Stops a task that loops. It looks for the signal between two turns, so no turn is left half done.
 
+#![allow(clippy::disallowed_methods, reason = "plain tasks, outside a node")]
+
 use std::time::Duration;
 use tokio::time::{interval, sleep};
 use tokio_util::sync::CancellationToken;

@@ -1,5 +1,7 @@
 //! A task that owns its state. Others send it requests, so the state needs no lock.
 
+#![allow(clippy::disallowed_methods, reason = "plain tasks, outside a node")]
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use tokio::sync::{mpsc, oneshot};

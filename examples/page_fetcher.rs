@@ -1,5 +1,7 @@
 //! Fetches pages, several at a time, and gathers statistics. One task keeps the numbers, so they need no lock.
 
+#![allow(clippy::disallowed_methods, reason = "plain tasks, outside a node")]
+
 mod http;
 
 use futures_util::{FutureExt, StreamExt, stream};

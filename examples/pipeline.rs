@@ -1,5 +1,7 @@
 //! Stages that work at the same time, linked by short queues: a slow stage slows down those before it.
 
+#![allow(clippy::disallowed_methods, reason = "plain tasks, outside a node")]
+
 use tokio::sync::mpsc;
 
 /// Starts a stage. It ends after its input has, or as soon as nobody reads its output.

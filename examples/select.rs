@@ -1,5 +1,7 @@
 //! Waits for whichever comes first: a message from one of several channels, a time limit, or the end.
 
+#![allow(clippy::disallowed_methods, reason = "plain tasks, outside a node")]
+
 use std::time::Duration;
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::time::sleep;

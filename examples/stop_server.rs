@@ -1,5 +1,7 @@
 //! Stops an HTTP server: it accepts no more connections, lets open requests end, and after a limit cancels them.
 
+#![allow(clippy::disallowed_methods, reason = "plain tasks, outside a node")]
+
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;

@@ -1,6 +1,8 @@
 //! Publishes events within a process. A topic keeps the newest ones; a subscriber that is too slow misses the others,
 //! and never holds up the publisher.
 
+#![allow(clippy::disallowed_methods, reason = "plain tasks, outside a node")]
+
 use futures_util::future::join_all;
 use std::collections::VecDeque;
 use std::time::Duration;

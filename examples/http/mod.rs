@@ -1,5 +1,7 @@
 //! Just enough HTTP for the examples: a server on loopback that misbehaves as they want, and a client.
 
+#![allow(clippy::disallowed_methods, reason = "plain tasks, outside a node")]
+
 use duramen::guards::{Marked, permanent, retryable};
 use std::io;
 use std::net::SocketAddr;

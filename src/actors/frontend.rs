@@ -14,8 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Restart policy of a front end: always. It holds no state, so a restart costs
-/// nothing. If a port cannot be served at all, the failure escalates and ends the node.
+/// Restart policy of a front end: always. It holds no state, so a restart costs nothing.
 pub fn spec(name: &'static str, drain: Duration) -> ChildSpec {
     ChildSpec {
         restart: Restart::Permanent,

@@ -3,7 +3,7 @@
 
 use super::log::{IoPool, JournalHost, LogActor, SyncSegment};
 use crate::log::journal::{JournalTrouble, LogKey};
-use crate::supervision::{ActorEnv, ActorRef, ChildSpec, Restart, receives};
+use crate::supervision::{ActorEnv, ActorRef, ChildSpec, ExitReason, Restart, receives};
 use actix::prelude::*;
 use slog::{debug, warn};
 use std::mem::{Discriminant, discriminant};
@@ -22,6 +22,13 @@ pub type FindLogs = Arc<dyn Fn(&[LogKey]) -> Vec<ActorRef<LogActor>> + Send + Sy
 #[rtype(result = "()")]
 pub struct SyncsDue {
     pub logs: Vec<LogKey>,
+}
+
+/// A round has panicked on a thread of the pool. That counts as a crash of this actor.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct RoundPanicked {
+    pub exit: ExitReason,
 }
 
 pub struct JournalActor {
@@ -73,7 +80,7 @@ impl Drop for JournalActor {
     }
 }
 
-receives!(JournalActor: SyncsDue);
+receives!(JournalActor: SyncsDue, RoundPanicked);
 
 impl crate::observe::Mail for SyncsDue {
     const NAME: &'static str = "SyncsDue";
@@ -96,5 +103,24 @@ impl Handler<SyncsDue> for JournalActor {
                 debug!(self.env.logger(), "a log was not told to sync"; "refused" => %refused);
             }
         }
+    }
+}
+
+impl crate::observe::Mail for RoundPanicked {
+    const NAME: &'static str = "RoundPanicked";
+}
+
+impl std::fmt::Debug for RoundPanicked {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RoundPanicked")
+    }
+}
+
+impl Handler<RoundPanicked> for JournalActor {
+    type Result = ();
+
+    fn handle(&mut self, RoundPanicked { exit }: RoundPanicked, context: &mut Self::Context) {
+        self.env.worker_died("round", exit);
+        context.stop();
     }
 }

@@ -15,18 +15,18 @@
 //! | `restore/` | offline: builds a data directory from a backup or a survivor |
 //!
 //! ```text
-//! node                         one-for-one; gives up → the process ends with its own exit code
+//! node                         one-for-one, then quarantine; a vital part ends the process
 //! ├─ shards                    one-for-one, then quarantine: lend shards 1 and up to connections
 //! ├─ plugins                   one-for-one, then quarantine: a process each (control thread)
 //! ├─ partitions                one-for-one
 //! │  └─ log/0 …                one-for-all, then quarantine: log ─ raft      (any shard)
 //! ├─ controller, replicators, audit, alerts: see ARCHITECTURE.md
-//! ├─ access                    applies the catalogue's policy               (control thread)
+//! ├─ access                    vital: applies the catalogue's policy        (control thread)
 //! ├─ queues                    the work queue                               (shard 0)
-//! ├─ planter                   matches the partitions to the catalogue      (control thread)
+//! ├─ planter                   vital: starts and stops partitions           (control thread)
 //! ├─ housekeeping              retention and checkpoints                    (control thread)
 //! ├─ membership                one-for-one: gossip                          (control thread)
-//! └─ frontends                 one-for-one: grpc, kafka, dns (accept on shard 0), http (control thread)
+//! └─ frontends                 one-for-one: grpc (vital), kafka, dns on shard 0; http (control thread)
 //! ```
 
 mod access;

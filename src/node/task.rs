@@ -1,4 +1,5 @@
-//! Background tasks of the node, supervised like front ends: restarted after a panic, ended when the node stops.
+//! Background tasks of the node, supervised like front ends: restarted after a panic, ended when the node stops. One
+//! that keeps crashing is taken out of service, unless it is added through [`Supervisor::vital`].
 
 use super::CLOSE_GRACE;
 use crate::actors::frontend::{self, Draining, FrontendActor, Serve, Serving};

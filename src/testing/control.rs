@@ -46,6 +46,7 @@ pub(super) struct ControlThread {
 
 impl ControlThread {
     /// Starts a node and returns once its ports are open.
+    #[allow(clippy::disallowed_methods, reason = "watches the tree from outside")]
     pub(super) fn start(
         settings: Settings,
         surroundings: Surroundings,

@@ -29,7 +29,9 @@ const GROUP_RAFT: &str = "node/controller/group/raft";
 const CATALOGUE: &str = "node/controller/catalogue";
 const FORMATION: &str = "node/controller/formation";
 const GOSSIP: &str = "node/membership/gossip";
-const ACTORS: [&str; 21] = [
+const MEMBERS: &str = "node/members";
+const TOMBSTONES: &str = "node/tombstones";
+const ACTORS: [&str; 23] = [
     LOG,
     RAFT,
     GRPC,
@@ -51,6 +53,8 @@ const ACTORS: [&str; 21] = [
     CATALOGUE,
     FORMATION,
     GOSSIP,
+    MEMBERS,
+    TOMBSTONES,
 ];
 
 /// The actors that restart together: those of a partition. All others restart alone.
@@ -90,9 +94,10 @@ fn every_actor_of_a_node_belongs_to_a_known_fault_domain() {
 /// panic inside the actor's task while 64 clients produce; then read everything.
 #[test]
 fn a_panic_in_any_actor_stays_in_its_fault_domain_and_loses_nothing_acknowledged() {
-    let node =
-        TestNode::builder().settings(|settings| settings.supervision.restarts_max = 100).start();
+    let node = TestNode::start();
     node.ready();
+    node.until("all actors are there", |node| node.actors().len() >= ACTORS.len());
+    node.await_life_after(MEMBERS, 0);
     let load = node.load(LoadPlan::default());
     load.await_acknowledged(64);
     for actor in ACTORS {

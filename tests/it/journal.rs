@@ -1,11 +1,12 @@
 //! The journal and the pool of threads in a node: shared syncs, power cuts, failures, and a log that hangs.
 
-use crate::harness::binary::http;
+use crate::harness::binary::{http, run};
 use duramen::api::partition::{PartitionApi, PartitionState};
 use duramen::log::disk::SimDisk;
 use duramen::log::disk::sim::{CrashMode, DiskCall, Fault};
 use duramen::model::{Offset, Record, Timestamp};
 use duramen::ops::settings::ByteSize;
+use duramen::supervision::State;
 use duramen::testing::{TestNode, block_on};
 use duramen::wire::pb::duramen::v1 as pb;
 use futures_util::future::join_all;
@@ -124,7 +125,7 @@ fn after_a_failed_sync_of_the_journal_partitions_go_on_and_explain_says_so() {
     append_to_all(&node, rounds);
     assert_eq!(disk.calls_on(DiskCall::Sync, "0.journal"), 2, "a failed sync is never repeated");
     let explain = ["explain", "node", "--addr", &node.rpc_addr().to_string()];
-    let explained = String::from_utf8(crate::harness::binary::run(&explain, b"").stdout).unwrap();
+    let explained = String::from_utf8(run(&explain, b"").stdout).unwrap();
     assert!(explained.contains("the journal has failed"), "{explained}");
     assert_all_have(&node.power_cut(CrashMode::Torn).start(), rounds + 1);
 }
@@ -152,4 +153,29 @@ fn a_log_that_hangs_holds_up_only_itself() {
     assert_eq!(node.partition("busy", 0).high_watermark(), Offset(0), "the others were first");
     drop(release);
     block_on(held).and(block_on(late)).unwrap();
+}
+
+#[test]
+fn panics_in_the_journal_are_reported_and_take_only_the_journal_out_of_service() {
+    let disk = SimDisk::new();
+    let node = node_with_topic(&disk);
+    disk.set_sync_hook(Some(Arc::new(|path| {
+        assert!(path.extension().is_none_or(|kind| kind != "journal"), "injected into a round");
+    })));
+    let is_out = || matches!(node.place("node/journal").state, State::Quarantined { .. });
+    let rounds = append_until(&node, 0, "the journal is out of service", is_out);
+    let exit = node.last_exit("node/journal").unwrap().to_string();
+    assert!(exit.contains("injected into a round"), "{exit}");
+    let reports = ["crash", "list", "--data-dir", node.data_dir().to_str().unwrap()];
+    node.until("there is a crash report", |_| {
+        String::from_utf8(run(&reports, b"").stdout).unwrap().contains("journal")
+    });
+    append_to_all(&node, rounds);
+
+    disk.set_sync_hook(None);
+    block_on(node.tree().release(&node.path("node/journal"))).unwrap();
+    let before = metric(&node, "duramen_journal_syncs_total");
+    let is_used = || metric(&node, "duramen_journal_syncs_total") > before;
+    let rounds = append_until(&node, rounds + 1, "the journal is used again", is_used);
+    assert_all_have(&node.power_cut(CrashMode::Lost).start(), rounds);
 }

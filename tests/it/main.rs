@@ -13,6 +13,7 @@ mod cluster;
 mod compaction;
 mod confirmation;
 mod controller;
+mod crash_loops;
 mod crash_reports;
 mod damage;
 mod diagnosis;

@@ -267,6 +267,7 @@ fn a_call_ends_when_its_node_has_vanished_silently() {
 }
 
 #[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "a task of a test")]
 async fn the_client_of_each_service_sends_the_trace_context() {
     const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let echo = |request: Request<()>| -> Result<Request<()>, Status> {

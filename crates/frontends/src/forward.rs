@@ -74,6 +74,10 @@ impl Forwarder {
     ///
     /// # Errors
     /// Too much is in flight: nothing is stored.
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the next request replaces a stream that has ended"
+    )]
     pub fn forward(
         &self,
         leader: &LeaderHint,

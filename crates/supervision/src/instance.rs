@@ -145,6 +145,7 @@ pub(super) struct TypedRunner<A: Child> {
 }
 
 impl<A: Child> Runner for TypedRunner<A> {
+    #[allow(clippy::disallowed_methods, reason = "an actor, whose exit the tree is told")]
     fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> InstanceHandle {
         let host = match &self.thread {
             ActorThread::Control => None,

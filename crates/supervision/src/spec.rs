@@ -117,7 +117,8 @@ pub enum Exhausted {
     /// This supervisor fails, and its parent decides. At the root, the process ends.
     Escalate,
     /// The fault domain is quarantined with a reason, until it is released. With [`Strategy::OneForOne`]
-    /// that is the one child (crashes are then counted for each child), else all of them.
+    /// that is the one child (crashes are then counted for each child), else all of them. A
+    /// [vital](super::Supervisor::vital) child escalates all the same.
     Quarantine,
 }
 

@@ -46,6 +46,8 @@ pub struct Supervisor {
     pub(super) shared: Arc<Shared>,
     pub(super) id: u64,
     pub(super) path: ActorPath,
+    /// Whether the children that are added through this handle are vital.
+    pub(super) adds_vital: bool,
 }
 
 impl Supervisor {
@@ -56,9 +58,17 @@ impl Supervisor {
         let (id, slot_state) = shared
             .register(&path, None, Kind::Supervisor, spec.is_one_domain())
             .expect("the first name is free");
-        let (parent, spec) = (None, Box::new(spec));
-        shared.inbox.send(Input::Command(Command::AddSupervisor { id, parent, spec, slot_state }));
-        Self { shared, id, path }
+        let (parent, spec, is_vital) = (None, Box::new(spec), false);
+        let command = Command::AddSupervisor { id, parent, spec, slot_state, is_vital };
+        shared.inbox.send(Input::Command(command));
+        Self { shared, id, path, adds_vital: false }
+    }
+
+    /// The same supervisor, for adding children that it cannot do without. When such a child exceeds the restart
+    /// limit, the supervisor escalates, even if it quarantines its other children.
+    #[must_use]
+    pub fn vital(&self) -> Self {
+        Self { adds_vital: true, ..self.clone() }
     }
 
     /// Adds a supervisor below this one.
@@ -84,8 +94,9 @@ impl Supervisor {
             parent,
             spec,
             slot_state,
+            is_vital: self.adds_vital,
         }));
-        Ok(Self { shared: Arc::clone(&self.shared), id, path })
+        Ok(Self { shared: Arc::clone(&self.shared), id, path, adds_vital: false })
     }
 
     /// Adds an actor. `factory` is called on `thread` at each start; a panic in it
@@ -123,7 +134,8 @@ impl Supervisor {
         let (mailbox_len_max, factory) = (spec.mailbox_len_max, Arc::new(factory));
         let runner = TypedRunner { slot, mailbox_len_max, thread, factory };
         let (spec, runner) = (Box::new(spec), Box::new(runner));
-        let command = Command::AddActor { id, parent, spec, slot_state, runner };
+        let is_vital = self.adds_vital;
+        let command = Command::AddActor { id, parent, spec, slot_state, runner, is_vital };
         self.shared.inbox.send(Input::Command(command));
         Ok(actor)
     }
@@ -142,6 +154,7 @@ impl Supervisor {
     ///
     /// # Panics
     /// When the tree was started before, or there is no actix system on this thread.
+    #[allow(clippy::disallowed_methods, reason = "the tree itself")]
     pub fn start(&self) -> TreeHandle {
         install_hook();
         let unread = self.shared.unread.lock().take().expect("a tree is started once");

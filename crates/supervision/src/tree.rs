@@ -212,7 +212,12 @@ impl TreeHandle {
             let (path, state) = (path.clone(), "an actor".to_owned());
             return Err(TreeError::NotNow { path, verb: "add a child to", state });
         }
-        Ok(Supervisor { shared: Arc::clone(&self.shared), id, path: path.clone() })
+        Ok(Supervisor {
+            shared: Arc::clone(&self.shared),
+            id,
+            path: path.clone(),
+            adds_vital: false,
+        })
     }
 
     /// Stops what is at this path, waits until it has ended, and removes it.

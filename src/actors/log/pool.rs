@@ -208,6 +208,7 @@ impl IoPool {
     /// Sets where rounds are recorded. The actor removes it when it ends.
     pub(crate) fn set_journal_host(&self, host: &Arc<JournalHost>) {
         self.rounds.host.store(Some(Arc::clone(host)));
+        self.rounds.resume();
     }
 
     pub(crate) fn remove_journal_host(&self, host: &Arc<JournalHost>) {

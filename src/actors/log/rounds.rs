@@ -3,13 +3,14 @@
 use super::open_log::OpenLog;
 use super::plan::Counted;
 use super::queue::Queue;
-use crate::actors::journal::{JournalActor, SyncsDue};
+use crate::actors::journal::{JournalActor, RoundPanicked, SyncsDue};
 use crate::log::journal::Journal;
 use crate::observe::{MailLoad, Recorder, Stamp};
-use crate::supervision::InstanceAddr;
+use crate::supervision::{ExitReason, InstanceAddr};
 use arc_swap::ArcSwapOption;
+use slog::error;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 
 /// A larger append syncs its segment: writing it twice would cost more than the sync.
 pub(super) const JOURNAL_BYTES_MAX: u64 = 256 << 10;
@@ -31,11 +32,18 @@ pub(super) struct Rounds {
     /// The appends of all logs that are queued or under way, and could use the journal.
     appends: Arc<AtomicUsize>,
     stay: AtomicU32,
+    /// A round has panicked. No append uses the journal until its actor has started again.
+    has_panicked: AtomicBool,
 }
 
 impl Rounds {
     pub fn of(journal: Arc<Journal>) -> Self {
         Self { journal: Some(journal), ..Self::default() }
+    }
+
+    /// Lets appends use the journal again after a panic.
+    pub fn resume(&self) {
+        self.has_panicked.store(false, Ordering::SeqCst);
     }
 
     /// Counts an append that could use the journal, until the result is dropped.
@@ -45,6 +53,9 @@ impl Rounds {
 
     /// Whether a counted append should use the journal. One busy partition never does.
     pub fn is_worthwhile(&self) -> bool {
+        if self.has_panicked.load(Ordering::Relaxed) {
+            return false;
+        }
         if self.appends.load(Ordering::Relaxed) > 1 {
             self.stay.store(STAY_APPENDS, Ordering::Relaxed);
             return true;
@@ -63,11 +74,25 @@ impl Rounds {
             let show = || format!("Sync({} logs, {bytes}B)", logs.len());
             recorder.begin(&Stamp::now(&**recorder.clock()), "Sync", load, show)
         });
-        // After a panic no log is covered, so each syncs its own segment.
-        let due = crate::supervision::contain(|| journal.sync()).unwrap_or_default();
+        let due = match crate::supervision::contain(|| journal.sync()) {
+            Ok(due) => due,
+            // No log is covered, so each syncs its own segment.
+            Err(exit) => return self.report_panic(exit, logs),
+        };
         let is_lost = logs.iter().any(|waiting| !waiting.log.log.is_covered());
         if let Some(host) = host.as_ref().filter(|_| is_lost || !due.is_empty()) {
             host.actor.complete(SyncsDue { logs: due });
+        }
+    }
+
+    /// Has the journal actor crash with the panic of a round. If it is down, the panic is only logged.
+    fn report_panic(&self, exit: ExitReason, logs: &[InRound]) {
+        self.has_panicked.store(true, Ordering::SeqCst);
+        if let Some(host) = self.host.load_full() {
+            host.actor.complete(RoundPanicked { exit });
+        } else if let Some(first) = logs.first() {
+            error!(first.log.worker.plan.logger, "a round of the journal panicked";
+                "because" => %exit);
         }
     }
 }

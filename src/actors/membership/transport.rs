@@ -149,6 +149,7 @@ impl Transport for Gated {
     type Runtime = TokioRuntime;
     type Options = GatedOptions;
 
+    #[allow(clippy::disallowed_methods, reason = "ends with the transport of one gossip actor")]
     async fn new(GatedOptions { net, rounds, gate }: GatedOptions) -> Result<Self, Failure> {
         let inner = Inner::new(net).await?;
         let rounds = rounds.map(|group| Rounds::open(group, *inner.advertise_address()));

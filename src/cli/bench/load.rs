@@ -129,6 +129,7 @@ pub async fn connected(
 }
 
 /// Producers on connections of their own that wait for each acknowledgement.
+#[allow(clippy::disallowed_methods, reason = "a client of a benchmark")]
 pub async fn lock_step(
     clients: Vec<LogGrpc>,
     unary: bool,

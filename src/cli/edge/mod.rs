@@ -101,6 +101,7 @@ pub fn run(args: EdgeArgs) -> Result<(), Failure> {
     }
 }
 
+#[allow(clippy::disallowed_methods, reason = "an edge has no supervision tree")]
 async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let EdgeArgs { origin, origin_ca, listen: address, capacity, purges, .. } = args;
     let mut signals =

@@ -72,6 +72,7 @@ pub enum Source<'a> {
 }
 
 impl Program {
+    #[allow(clippy::disallowed_methods, reason = "ends with the program that it reads")]
     pub fn start(&self, line: Line, source: Source<'_>) -> Result<Running, String> {
         let mut command = Command::new(&self.path);
         command.args(line.command.split(' ')).args(line.flags);

@@ -17,6 +17,7 @@ const MESSAGE_BYTES_MAX: u64 = 16 << 20;
 const REQUESTS_MAX: usize = 256;
 
 /// Serves until the input has ended and its requests are answered.
+#[allow(clippy::disallowed_methods, reason = "ends with the session")]
 pub async fn serve(server: Server) -> io::Result<()> {
     let server = Arc::new(server);
     // A task of its own, because a read that `select!` drops would lose a part of its line.

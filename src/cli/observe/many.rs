@@ -113,6 +113,7 @@ pub fn tap(args: &TapArgs, addresses: &[String], request: &TapRequest) -> Result
 type Responses = mpsc::Receiver<(usize, TapResponse)>;
 
 /// Taps the nodes, and returns the names of those that can be tapped. The others are left out with a warning.
+#[allow(clippy::disallowed_methods, reason = "ends with the command")]
 async fn open_all(
     addresses: &[String],
     options: &ClientOptions,

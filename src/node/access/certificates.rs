@@ -3,10 +3,10 @@
 
 use crate::guards::tls::{Described, Faults, Generation, Reloaded, Tls, TlsFiles, describe};
 use crate::model::Clock;
-use crate::node::NodeError;
+use crate::node::{NodeError, task};
 use crate::observe::metrics::Counter;
 use crate::ops::settings::{ClientCertificates, Settings, TlsSettings};
-use crate::supervision::TreeHandle;
+use crate::supervision::Supervisor;
 use slog::{Logger, error, info, warn};
 use std::path::Path;
 use std::sync::Arc;
@@ -147,19 +147,17 @@ impl Certificates {
         }
     }
 
-    /// Reads changed files again until the tree ends.
-    pub async fn watch(self: Arc<Self>, tree: TreeHandle) {
-        let look = async {
-            let mut every = tokio::time::interval(LOOK_EVERY);
-            every.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            loop {
-                every.tick().await;
-                self.reload(false);
-            }
-        };
-        tokio::select! {
-            () = look => {}
-            _ = tree.outcome() => {}
+    /// Adds the task that reads changed files again below `root`.
+    pub fn spawn(self: Arc<Self>, root: &Supervisor) {
+        task::spawn(root, "certificates", move || Arc::clone(&self).watch());
+    }
+
+    async fn watch(self: Arc<Self>) {
+        let mut every = tokio::time::interval(LOOK_EVERY);
+        every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            every.tick().await;
+            self.reload(false);
         }
     }
 }

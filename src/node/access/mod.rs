@@ -130,7 +130,8 @@ impl Access {
 
     /// Adds the task that keeps the policy up to date below `root`.
     pub fn spawn(self, root: &Supervisor, control: Arc<dyn ControlApi>) {
-        task::spawn(root, "access", move || {
+        // Without it the node would go on permitting what has been revoked.
+        task::spawn(&root.vital(), "access", move || {
             let (sender, doubts) = watch::channel(false);
             let follow = self.clone().follow(Arc::clone(&control), doubts);
             let doubt = self.clone().doubt(Arc::clone(&control), sender);

@@ -9,7 +9,7 @@ pub(super) mod membership;
 pub mod peers;
 
 use super::partitions::partition::{Partition, PartitionContext, PartitionPlan};
-use super::supervisor;
+use super::{supervisor, task};
 use crate::actors::controller::{
     Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
     PeerCalls, ReplicaControl,
@@ -91,6 +91,7 @@ impl Cluster {
         ));
         let replicators = Replicators {
             peers,
+            root: root.clone(),
             parent: spawn_replicators(root),
             addresses: Arc::clone(&addresses),
             known: KnownMembers::of(data_dir.path()),
@@ -177,6 +178,7 @@ pub(super) struct ClusterHome {
 
 struct Replicators {
     peers: Arc<Peers>,
+    root: Supervisor,
     parent: Supervisor,
     addresses: Arc<Addresses>,
     known: KnownMembers,
@@ -206,7 +208,7 @@ impl ClusterHome {
         }
         let PartitionContext { settings, logger, leadership, groups, shard, seed, tls, .. } =
             &self.context;
-        let Replicators { peers, parent, addresses, known } = &self.replicators;
+        let Replicators { peers, root, parent, addresses, known } = &self.replicators;
         let logger = logger.new(o!("actor" => parent.path().to_string()));
         match known.load() {
             // Nothing saved yet: if the node has just joined, `meet` has named the members.
@@ -232,8 +234,11 @@ impl ClusterHome {
             seed: *seed,
         };
         let (peers, parent, place) = (Arc::clone(peers), parent.clone(), shard.clone());
-        // Ends with the tree.
-        actix_rt::spawn(follow_members(peers, parent, place, parts, known.clone(), logger));
+        let known = known.clone();
+        task::spawn(root, "members", move || {
+            let (peers, parent, place) = (Arc::clone(&peers), parent.clone(), place.clone());
+            follow_members(peers, parent, place, parts.clone(), known.clone(), logger.clone())
+        });
     }
 }
 

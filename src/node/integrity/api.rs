@@ -81,6 +81,7 @@ impl IntegrityApi for NodeIntegrity {
             self.checker.requested.notify_one();
         }
         drop(requests);
+        self.checker.fail_unserved();
         targets.iter().map(|target| self.report(target)).collect()
     }
 

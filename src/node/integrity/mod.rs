@@ -22,7 +22,7 @@ use crate::log::scrub::{Files, Suspects};
 use crate::model::{Clock, GroupId};
 use crate::observe::metrics::Counter;
 use crate::ops::settings::CheckSettings;
-use crate::supervision::Supervisor;
+use crate::supervision::{State, Supervisor, TreeHandle};
 use parking_lot::Mutex;
 use record::Record;
 use slog::{Logger, o};
@@ -57,6 +57,7 @@ pub(crate) struct Checker {
     requests: Mutex<BTreeMap<Key, Request>>,
     requested: Notify,
     read_bytes: Counter,
+    tree: TreeHandle,
 }
 
 /// A client's request for a check of one replica.
@@ -137,6 +138,7 @@ impl Checker {
             requests: Mutex::default(),
             requested: Notify::new(),
             read_bytes: Counter::default(),
+            tree: root.handle(),
         });
         let own = Arc::clone(&checker);
         task::spawn(root, "check", move || {
@@ -146,6 +148,21 @@ impl Checker {
             }
         });
         checker
+    }
+
+    /// Fails the open requests if the task is out of service, so that their clients stop waiting.
+    fn fail_unserved(&self) {
+        let root = self.tree.status();
+        let task = root.find(&root.path.child("check"));
+        let Some(State::Quarantined { reason, .. }) = task.map(|task| &task.state) else { return };
+        let why = format!(
+            "the node's checks are out of service ({reason}): type `duramen actor release check` there"
+        );
+        for request in self.requests.lock().values_mut() {
+            if !matches!(request, Request::Ended(_)) {
+                *request = Request::Ended(Err(why.clone()));
+            }
+        }
     }
 
     /// All replicas, by group.

@@ -112,7 +112,7 @@ impl Partitions {
         let settings = Arc::clone(&context.settings);
         let spec = supervisor("partitions", Strategy::OneForOne, Exhausted::Escalate, &settings);
         // Partitions do not depend on each other, and there may be thousands.
-        let parent = root.supervisor(SupervisorSpec { order: Order::Together, ..spec });
+        let parent = root.vital().supervisor(SupervisorSpec { order: Order::Together, ..spec });
         let logger = context.logger.new(o!("actor" => parent.path().to_string()));
         let mut recovered = Vec::new();
         for known in &record.replicas {

@@ -20,7 +20,8 @@ pub(crate) fn spawn(
     control: Arc<dyn ControlApi>,
     logger: Logger,
 ) {
-    task::spawn(root, "planter", move || {
+    // Without it the node would serve deleted topics, and never start the replicas that the cluster counts on.
+    task::spawn(&root.vital(), "planter", move || {
         follow(partitions.clone(), Arc::clone(&control), logger.clone())
     });
 }

@@ -74,7 +74,7 @@ impl FrontendContext {
         Backend {
             topics: self.topics.clone(),
             node: Arc::clone(&self.info),
-            readiness: Arc::new(NodeReadiness::new(partitions, groups)),
+            readiness: Arc::new(NodeReadiness::new(partitions, groups, self.root.handle())),
             clock: Arc::clone(&self.clock),
             counters: Arc::clone(counters),
             invalid_requests: Arc::clone(&self.invalid_requests),

@@ -158,8 +158,10 @@ impl Ports {
             }
             let spec =
                 frontend::spec(port.protocol.name, context.settings.shutdown.grace + CLOSE_GRACE);
-            let _ =
-                frontends.child(spec, place, move |_, env| FrontendActor::new(env, serve.clone()));
+            // Other nodes need gRPC, and so does the command that releases a part.
+            let is_vital = port.section == grpc::PORT.section;
+            let parent = if is_vital { frontends.vital() } else { frontends.clone() };
+            let _ = parent.child(spec, place, move |_, env| FrontendActor::new(env, serve.clone()));
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::cluster::NodeState;
 use crate::model::GroupId;
 use crate::node::cluster::group_health::GroupHealth;
 use crate::node::partitions::{LocalReplica, Registry};
+use crate::supervision::{State, TreeHandle, TreeStatus};
 use std::time::Duration;
 
 /// How long after its start a node is not ready because it lacks the cluster's catalogue. It gets that from a
@@ -16,15 +17,16 @@ pub(crate) const CATALOGUE_PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) struct NodeReadiness {
     partitions: Registry,
     groups: GroupHealth,
+    tree: TreeHandle,
     /// When the node started (monotonic time).
     started: Duration,
 }
 
 impl NodeReadiness {
     /// For a node that starts now.
-    pub fn new(partitions: Registry, groups: GroupHealth) -> Self {
+    pub fn new(partitions: Registry, groups: GroupHealth, tree: TreeHandle) -> Self {
         let started = groups.clock.monotonic();
-        Self { partitions, groups, started }
+        Self { partitions, groups, tree, started }
     }
 
     /// The worst condition that one partition may report. Once all partitions have worked, a failed one only
@@ -110,6 +112,11 @@ impl Readiness for NodeReadiness {
             part.condition = part.condition.min(worst);
         }
         parts.extend(self.of_controller());
+        let root = self.tree.status();
+        let partitions = root.path.child("partitions");
+        for part in root.children.iter().filter(|part| part.path != partitions) {
+            out_of_service(part, &mut parts);
+        }
         parts.extend(self.outside().map(|reason| SubsystemStatus {
             subsystem: "membership".into(),
             condition: Condition::NotReady,
@@ -128,6 +135,19 @@ impl Readiness for NodeReadiness {
             && self.catalogue() != Condition::NotReady
             && self.outside().is_none()
     }
+}
+
+/// Adds `part` if it is quarantined, otherwise the quarantined parts below it.
+fn out_of_service(part: &TreeStatus, found: &mut Vec<SubsystemStatus>) {
+    let State::Quarantined { reason, .. } = &part.state else {
+        return part.children.iter().for_each(|child| out_of_service(child, found));
+    };
+    let path = part.path.as_str();
+    found.push(SubsystemStatus {
+        subsystem: path.split_once('/').map_or(path, |(_, below_root)| below_root).into(),
+        condition: Condition::Degraded,
+        reason: format!("quarantined: {reason}"),
+    });
 }
 
 fn condition_of(local: &LocalReplica, state: PartitionState, reason: &str) -> Condition {

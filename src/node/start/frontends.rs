@@ -36,20 +36,17 @@ impl Base {
         Arc::new(NodeEnds::new(topics.clone(), self.links.clone()))
     }
 
-    /// Passes and copies of cold files start only after this, and while the result lives.
-    pub(super) fn compaction(&self, topics: &NodeTopics) -> Arc<dyn CompactionApi> {
-        let compaction = Arc::new(NodeCompaction::new(topics.clone(), self.links.clone()));
-        self.partition_context.compactor.connect(Arc::downgrade(&compaction) as _);
-        compaction
-    }
-
-    pub(super) fn integrity(
+    /// What compacts and checks the files of replicas. Passes and copies of cold files start only after this, and
+    /// while the result lives.
+    pub(super) fn files(
         &self,
         topics: &NodeTopics,
         metrics: &NodeMetrics,
-    ) -> Arc<dyn IntegrityApi> {
+    ) -> (Arc<dyn CompactionApi>, Arc<dyn IntegrityApi>) {
+        let compaction = Arc::new(NodeCompaction::new(topics.clone(), self.links.clone()));
+        self.partition_context.compactor.connect(Arc::downgrade(&compaction) as _);
         let checker = Arc::clone(&metrics.checker);
-        Arc::new(NodeIntegrity::new(checker, topics.clone(), self.links.clone()))
+        (compaction, Arc::new(NodeIntegrity::new(checker, topics.clone(), self.links.clone())))
     }
 
     pub(super) fn peer_service(
@@ -114,9 +111,9 @@ impl Base {
     /// Serves each protocol on its socket.
     pub(super) fn listen(&self, context: &FrontendContext, sockets: Sockets) {
         // Together: while one drains, the other must not accept requests.
-        let frontends = self.root.supervisor(SupervisorSpec {
+        let frontends = self.root.vital().supervisor(SupervisorSpec {
             order: Order::Together,
-            ..supervisor("frontends", Strategy::OneForOne, Exhausted::Escalate, &self.settings)
+            ..supervisor("frontends", Strategy::OneForOne, Exhausted::Quarantine, &self.settings)
         });
         self.ports.serve(sockets, context, &frontends, &self.partition_context.shards);
     }

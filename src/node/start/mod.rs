@@ -111,10 +111,9 @@ impl Node {
         let topics = NodeTopics { partitions: registry.clone(), groups: groups.clone(), read_only };
         base.copy_audit(&audit, &topics, &access);
         let observer = base.observer(registry, groups, &invalid_requests, &metrics);
-        let (ends, compaction) = (base.ends(&topics), base.compaction(&topics));
+        let (ends, files) = (base.ends(&topics), base.files(&topics, &metrics));
         let groups = base.consumer_groups(&topics, Arc::clone(&ends), &metrics);
         let transactions = base.transactions(&topics, &groups, &metrics);
-        let files = (compaction, base.integrity(&topics, &metrics));
         let context = FrontendContext {
             root: base.root.clone(),
             logger: base.logger.clone(),
@@ -202,16 +201,15 @@ impl Base {
         // Not the time itself: services combine the seed with the time, and the two would cancel out.
         let seed = seed.unwrap_or_else(|| chance_of_machine().next_u64());
         let journal = journal::open(&settings, &disk, &data_dir, seed)?;
-        let root = Supervisor::new(
-            supervisor("node", Strategy::OneForOne, Exhausted::Escalate, &settings),
-            Environment {
-                clock: Arc::clone(&clock),
-                seed,
-                logger: logger.clone(),
-                hub: Arc::clone(&hub),
-                crashes: Some(Arc::clone(&crashes) as Arc<dyn CrashSink>),
-            },
-        );
+        let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
+        let environment = Environment {
+            clock: Arc::clone(&clock),
+            seed,
+            logger: logger.clone(),
+            hub: Arc::clone(&hub),
+            crashes: Some(Arc::clone(&crashes) as Arc<dyn CrashSink>),
+        };
+        let root = Supervisor::new(spec, environment);
         let (shards, peers) = (Shards::new(&root, &settings), Arc::<Peers>::default());
         let partition_context = PartitionContext {
             settings: Arc::clone(&settings),
@@ -233,9 +231,8 @@ impl Base {
             seed,
         };
         let advertised = settings.kafka.advertised_addr.as_ref().map(ToString::to_string);
-        let tls = partition_context.tls.clone();
         Ok(Self {
-            links: NodeLinks::new(tls, peer_proof(&settings), settings.rpc.streams_max),
+            links: node_links(&partition_context),
             kafka_advertised: Arc::new(ArcSwapOption::from_pointee(advertised)),
             limits: SharedLimits::new(&settings, &clock),
             is_new: data_dir.cluster().is_none() && !settings.gossip.joins(),
@@ -464,15 +461,19 @@ impl Base {
         })
     }
 
-    /// Starts all actors, logs where the node listens, and watches its certificates from now on.
+    /// Starts all actors, and logs where the node listens.
     fn start_tree(&self, metrics: &NodeMetrics) -> TreeHandle {
+        if let Some(certificates) = self.certificates.clone() {
+            certificates.spawn(&self.root);
+        }
         let tree = metrics.tree.get_or_init(|| self.root.start()).clone();
         info!(self.logger, "listening"; &self.ports, "tls" => self.certificates.is_some());
-        if let Some(certificates) = self.certificates.clone() {
-            actix_rt::spawn(certificates.watch(tree.clone()));
-        }
         tree
     }
+}
+
+fn node_links(PartitionContext { tls, settings, .. }: &PartitionContext) -> NodeLinks {
+    NodeLinks::new(tls.clone(), peer_proof(settings), settings.rpc.streams_max)
 }
 
 fn new_hub(settings: &Settings, logger: &Logger, log_control: Option<LogControl>) -> Arc<Hub> {

@@ -88,6 +88,7 @@ impl Shared {
 }
 
 /// Runs all clients to their end, then reads everything back.
+#[allow(clippy::disallowed_methods, reason = "a client of a test, which is awaited")]
 pub(super) async fn run(shared: Arc<Shared>, patience: Duration) -> Ledger {
     let (goal, goals) = watch::channel(None);
     let Ok(begin) = tokio::time::timeout(patience, end_of_log(&shared)).await else {

@@ -1,7 +1,10 @@
 //! Replicas that the leader's log no longer reaches.
 
 use super::*;
+use duramen::log::disk::SimDisk;
 use duramen::testing::Cluster;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 fn until_level(cluster: &Cluster, leader: usize) {
     let end = cluster.node(leader).partition(TOPIC, 0).high_watermark();
@@ -76,4 +79,25 @@ fn a_new_replica_receives_about_the_live_bytes() {
     assert_eq!(partition.compaction().unwrap().passes, 0, "it has not compacted by itself");
     let (bytes, live) = (partition.describe().size_bytes as usize, KEYS * VALUE_BYTES);
     assert!((live..live * 11 / 10).contains(&bytes), "{bytes} bytes");
+}
+
+#[test]
+fn a_panic_in_the_copy_of_cold_files_is_a_crash_of_the_log() {
+    let mut cluster = Cluster::start(1);
+    try_create(cluster.node(1), 2, "cleanup=compact").unwrap();
+    write_keys(cluster.node(1), 10, "cold");
+    compact(cluster.node(1));
+    write_keys(cluster.node(1), 1, "in the log");
+    let (disk, is_armed) = (SimDisk::new(), AtomicBool::new(true));
+    disk.set_sync_hook(Some(Arc::new(move |path| {
+        let is_copy = path.to_string_lossy().contains(".cold");
+        assert!(!(is_copy && is_armed.swap(false, Ordering::SeqCst)), "injected into the copy");
+    })));
+    let new = cluster.builder().sim_disk(&disk).start();
+    let new = cluster.admit(new);
+    until_level(&cluster, 1);
+    assert_eq!(records(cluster.node(new)), records(cluster.node(1)));
+    let exit = cluster.node(new).last_exit(&format!("node/partitions/{TOPIC}/0/log"));
+    let exit = exit.expect("the log has crashed").to_string();
+    assert!(exit.contains("injected into the copy"), "{exit}");
 }

@@ -137,6 +137,7 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
             "journal",
             "rounds",
             "planter",
+            "members",
             "check",
             "access",
             "alerts",

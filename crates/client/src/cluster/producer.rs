@@ -150,6 +150,7 @@ impl ClusterProducer {
         self.cluster.partitions(&self.topic).await.unwrap_or(1).max(1)
     }
 
+    #[allow(clippy::disallowed_methods, reason = "a client has no supervision tree")]
     fn lane(&mut self, partition: u32) -> &mpsc::Sender<Submitted> {
         self.lanes.entry(partition).or_insert_with(|| {
             let (sender, incoming) = mpsc::channel(1);

@@ -239,6 +239,7 @@ struct LeasedMessage {
 
 impl LeasedMessage {
     /// Works on the message, keeps its lease meanwhile, and settles it.
+    #[allow(clippy::disallowed_methods, reason = "one job, whose panic is reported")]
     async fn work<E: Send + 'static>(
         self,
         work: impl Future<Output = Result<Option<JobResult>, E>> + Send + 'static,

@@ -105,6 +105,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[allow(clippy::disallowed_methods, reason = "a task of a test")]
     async fn what_is_read_is_what_was_sent_however_much_is_taken_at_a_time() {
         for count in [0, 1, 4095, 4096, 4097, AHEAD, 300_000] {
             for room in [1, 100, 4096, 100_000] {

@@ -119,6 +119,7 @@ impl Edge {
         passed(head, body.boxed_unsync())
     }
 
+    #[allow(clippy::disallowed_methods, reason = "one request to the origin")]
     async fn get(self: &Arc<Self>, asked: CacheRequest) -> Response<Body> {
         let Some(stored) = self.find(&asked).await else { return self.ask_once(&asked).await };
         let now = self.now();

@@ -87,6 +87,7 @@ impl pb::queue_server::Queue for QueueService {
 
     type DequeueStreamStream = ReceiverStream<Result<pb::DequeueResponse, Status>>;
 
+    #[allow(clippy::disallowed_methods, reason = "ends with its call")]
     async fn dequeue_stream(
         &self,
         request: Request<Streaming<pb::DequeueStreamRequest>>,

@@ -329,6 +329,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[allow(clippy::disallowed_methods, reason = "a task of a test")]
     async fn requests_are_found_however_their_bytes_arrive() {
         let all = [frame(8), frame(5_000), frame(9), frame(200_000)].concat();
         for piece in [1, 3, 4_099, 1 << 20] {

@@ -286,6 +286,7 @@ mod tests {
             Self { table, counters, clock }
         }
 
+        #[allow(clippy::disallowed_methods, reason = "a task of a test")]
         fn connect(&mut self) -> Option<(ConnectionClass, ConnectionSlot, Connection)> {
             let (class, _) = self.table.make_room()?;
             let slot = ConnectionSlot::new(self.clock.clone());

@@ -103,6 +103,7 @@ mod tests {
     use std::future::poll_fn;
 
     #[tokio::test(flavor = "current_thread")]
+    #[allow(clippy::disallowed_methods, reason = "a task of a test")]
     async fn a_waiting_task_is_woken_by_the_drain_and_a_later_one_sees_it_at_once() {
         let (switch, drain) = Drain::channel();
         let mut poller = drain.clone().poller();

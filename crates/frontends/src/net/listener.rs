@@ -319,6 +319,7 @@ impl Listener {
         open.begin(slot, class, placed, None, serve(admitted));
     }
 
+    #[allow(clippy::disallowed_methods, reason = "ends with its connection")]
     fn admit_secured(&self, open: &mut Open, serve: Serve<'_>, client: TlsClient, placed: Placed) {
         let TlsClient { stream, peer, caller, shown } = client;
         let Some(secured) = self.secured.clone() else { return };

@@ -154,6 +154,7 @@ impl QueueRoute {
     }
 
     /// Which shards have the next messages, and a refusal if some do not answer; an error if none does.
+    #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
     async fn look(
         &self,
         scope: &Scope,
@@ -219,6 +220,7 @@ impl QueueRoute {
     }
 
     /// Has each shard wake the wait list when it has a message. A watch goes on for the next request in the list.
+    #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
     fn watch(&self, scope: &Scope, queue: &str, wait_list: &Arc<WaitList>) {
         let mut watched = locked(&wait_list.watched);
         let workers = Arc::strong_count(wait_list).saturating_sub(watched.len()) as u32;

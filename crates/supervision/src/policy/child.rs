@@ -36,6 +36,8 @@ pub(super) struct Record {
     /// Not started yet since its supervisor was.
     pub(super) fresh: bool,
     pub(super) removing: bool,
+    /// Its supervisor escalates rather than quarantine it.
+    pub(super) is_vital: bool,
     pub(super) quarantine: Option<String>,
     pub(super) started_at: Duration,
     /// Crashes in the window; used if they are counted for each child.
@@ -53,6 +55,7 @@ impl Record {
             state: State::Idle,
             fresh: true,
             removing: false,
+            is_vital: false,
             quarantine: None,
             started_at: Duration::ZERO,
             crashes: VecDeque::new(),

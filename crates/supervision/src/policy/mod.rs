@@ -10,6 +10,7 @@
 mod child;
 mod children;
 mod decision;
+mod goal;
 #[cfg(test)]
 mod random_tests;
 #[cfg(test)]
@@ -20,33 +21,9 @@ use super::{ExitReason, Intensity};
 use child::{Record, State};
 use children::Children;
 pub use decision::{Changed, ChildId, Decision, View};
+use goal::{After, Goal, Group};
 use std::collections::VecDeque;
 use std::time::Duration;
-
-#[derive(Debug, Clone, PartialEq)]
-enum Goal {
-    /// Nothing runs, and nothing is to run.
-    Down,
-    /// All children that may run are to run.
-    Up,
-    /// All children are to stop, followed by this.
-    Stop(After),
-}
-
-#[derive(Debug, Clone, PartialEq)]
-enum After {
-    Done,
-    Escalate { child: ChildId, reason: ExitReason },
-    Quarantine,
-    StartAgain,
-}
-
-/// Children from `first` on are to stop, and to start again after `until`.
-#[derive(Debug, Clone, Copy, PartialEq)]
-struct Group {
-    first: ChildId,
-    until: Duration,
-}
 
 /// One supervisor's state.
 #[derive(Debug)]
@@ -103,6 +80,14 @@ impl Policy {
         now: Duration,
     ) -> Vec<Decision> {
         self.children.insert(child, Record::new(restart, backoff, generation));
+        self.step(now)
+    }
+
+    /// From now on the supervisor escalates when it gives this child up.
+    pub fn make_vital(&mut self, child: ChildId, now: Duration) -> Vec<Decision> {
+        if let Some(record) = self.children.get_mut(child) {
+            record.is_vital = true;
+        }
         self.step(now)
     }
 
@@ -320,7 +305,8 @@ impl Policy {
         if self.goal == Goal::Stop(After::Done) || self.goal == Goal::Stop(After::Quarantine) {
             return;
         }
-        match (self.exhausted, self.strategy) {
+        let is_vital = self.children.get(child).is_some_and(|record| record.is_vital);
+        match (if is_vital { Exhausted::Escalate } else { self.exhausted }, self.strategy) {
             (Exhausted::Quarantine, Strategy::OneForOne) => {
                 let why = reason.to_string();
                 if let Some(record) = self.children.get_mut(child) {

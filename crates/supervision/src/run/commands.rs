@@ -6,14 +6,20 @@ use crate::{Backoff, Restart};
 impl Tree {
     pub(super) fn execute(&mut self, command: Command) {
         match command {
-            Command::AddSupervisor { id, parent, spec, slot_state } => {
+            Command::AddSupervisor { id, parent, spec, slot_state, is_vital } => {
                 self.add_supervisor(id, parent, &spec, slot_state);
+                if let Some(parent) = parent.filter(|_| is_vital) {
+                    self.decide(parent, |policy, now| policy.make_vital(id, now));
+                }
             }
-            Command::AddActor { id, parent, spec, slot_state, runner } => {
+            Command::AddActor { id, parent, spec, slot_state, runner, is_vital } => {
                 let ChildSpec { restart, backoff, hang_after, shutdown_grace, .. } = *spec;
                 let body =
                     Body::Actor { runner, hang_after, shutdown_grace, instance: None, ended: 0 };
                 self.add(id, parent, slot_state, body, restart, backoff);
+                if is_vital {
+                    self.decide(parent, |policy, now| policy.make_vital(id, now));
+                }
             }
             Command::Remove { id, done } => self.remove(id, done),
             Command::Inject { id, fault, done } => {

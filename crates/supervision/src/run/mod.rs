@@ -56,6 +56,7 @@ pub(super) enum Command {
         parent: Option<u64>,
         spec: Box<SupervisorSpec>,
         slot_state: Arc<SlotState>,
+        is_vital: bool,
     },
     AddActor {
         id: u64,
@@ -63,6 +64,7 @@ pub(super) enum Command {
         spec: Box<ChildSpec>,
         slot_state: Arc<SlotState>,
         runner: Box<dyn Runner>,
+        is_vital: bool,
     },
     Remove {
         id: u64,

@@ -10,7 +10,10 @@ use crate::log::cold::{ColdFile, ColdList};
 use crate::log::compact::Progress;
 use crate::model::{GroupId, NodeId};
 use slog::info;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -51,7 +54,8 @@ impl OpenLog {
         }
         if session.state().notes().copied.is_none() {
             work.is_copying = true;
-            runtime.spawn(copy(Arc::clone(session), peers, source));
+            let copying = copy(Arc::clone(session), peers, source);
+            runtime.spawn(supervised(Arc::clone(session), copying));
         }
     }
 
@@ -76,6 +80,20 @@ impl OpenLog {
 impl ColdSource {
     /// In place of a position: asks the sender to check the file.
     pub const ARRIVED_DAMAGED: u64 = u64::MAX;
+}
+
+/// Runs `task` as work of the log actor, which a panic in it crashes.
+async fn supervised(session: Arc<Session>, task: impl Future<Output = ()>) {
+    let mut task = pin!(task);
+    poll_fn(|context| {
+        let mut polled = Poll::Ready(());
+        session.worker.run(|| {
+            polled = task.as_mut().poll(context);
+            Ok(())
+        });
+        polled
+    })
+    .await;
 }
 
 async fn copy(session: Arc<Session>, peers: Arc<dyn ColdPeers>, source: Arc<ColdSource>) {
@@ -170,8 +188,16 @@ async fn blocking<T: Send + 'static>(
     }
     let session = Arc::clone(session);
     let done = tokio::task::spawn_blocking(move || {
-        let _inside = session.enter().ok_or(Interrupted::Unwanted)?;
-        work(&session).map_err(Interrupted::Failed)
+        // After a panic the log ends.
+        let mut done = Err(Interrupted::Unwanted);
+        session.worker.run(|| {
+            if let Some(_inside) = session.enter() {
+                done = work(&session).map_err(Interrupted::Failed);
+            }
+            Ok(())
+        });
+        done
     });
-    done.await.unwrap_or_else(|error| Err(Interrupted::Unsent(error.to_string())))
+    // An error means that the runtime is ending.
+    done.await.unwrap_or(Err(Interrupted::Unwanted))
 }

@@ -38,6 +38,7 @@ impl NodeTransactions {
     ///
     /// # Errors
     /// Why that was not possible in time.
+    #[allow(clippy::disallowed_methods, reason = "only ends one pause, in two seconds at most")]
     pub async fn pause(&self) -> Result<Pause, &'static str> {
         let until = Instant::now() + PAUSE_MAX;
         let late = "commits of transactions did not finish within two seconds";

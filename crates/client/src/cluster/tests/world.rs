@@ -275,6 +275,7 @@ impl Log for Scripted {
     type ProduceStream = Answers<pb::ProduceResponse>;
     type FetchStream = Answers<pb::FetchResponse>;
 
+    #[allow(clippy::disallowed_methods, reason = "a task of a test")]
     async fn produce(
         &self,
         request: Request<Streaming<pb::ProduceRequest>>,

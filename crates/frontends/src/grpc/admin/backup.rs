@@ -53,6 +53,7 @@ fn may_back_up(auth: &AuthContext, catalogue: &Catalogue) -> Result<(), Refusal>
     Ok(catalogue.topics.keys().try_for_each(|topic| auth.check(Action::Consume, topic.as_str()))?)
 }
 
+#[allow(clippy::disallowed_methods, reason = "ends with its call")]
 pub(super) async fn hold(
     admin: &AdminService,
     request: Request<Streaming<pb::HoldRequest>>,

@@ -304,6 +304,7 @@ impl<T: TopicsApi> pb::groups_server::Groups for GroupsService<T> {
 
     type JoinStream = ReceiverStream<Result<pb::MemberEvent, Status>>;
 
+    #[allow(clippy::disallowed_methods, reason = "ends with its call")]
     async fn join(
         &self,
         request: Request<Streaming<pb::MemberRequest>>,

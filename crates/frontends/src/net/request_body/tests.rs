@@ -74,6 +74,7 @@ async fn over_the_budget_the_oldest_incomplete_request_is_rejected_and_complete_
 }
 
 #[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "a task of a test")]
 async fn bodies_are_passed_on_as_they_arrive_and_a_message_that_is_cut_off_is_an_error() {
     let all = [message(3), message(0), message(5_000), message(90), message(700)].concat();
     let cut_off = all.len() - 1;
@@ -101,6 +102,7 @@ async fn bodies_are_passed_on_as_they_arrive_and_a_message_that_is_cut_off_is_an
 }
 
 #[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "a task of a test")]
 async fn a_waiting_request_is_woken_when_it_is_rejected_for_the_budget() {
     let budget = RequestBudget::new(100);
     let ((old, first), (young, second)) = (pipe(), pipe());

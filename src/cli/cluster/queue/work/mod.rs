@@ -149,6 +149,7 @@ async fn work(
 }
 
 /// Listens from now on. The future advances the stage at each signal, and returns the second one.
+#[allow(clippy::disallowed_methods, reason = "prints one line")]
 fn stop_at_signals(
     stage: &watch::Sender<Stage>,
 ) -> Result<impl Future<Output = StopSignal>, Failure> {
