@@ -6,6 +6,7 @@ mod check;
 mod compaction;
 mod nodes;
 mod repair;
+mod topics;
 mod users;
 
 pub use backup::Backups;
@@ -23,7 +24,7 @@ use arguments::{
     test_named, topic_name,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{GroupId, TopicName};
+use duramen_model::GroupId;
 use duramen_state::access::{ANYONE, Action, Effect, Named};
 use duramen_state::api::control::ControlError;
 use duramen_state::api::coordinator::TransactionsApi;
@@ -99,15 +100,6 @@ impl AdminService {
         let here = auth.basis(on, generation);
         pb::AccessState { on, generation, policy: access.policy.to_string(), here }
     }
-
-    async fn describe(&self, name: &TopicName) -> Result<pb::TopicDescription, Refusal> {
-        let mut catalogue = self.view.control.catalogue();
-        if !catalogue.topics.contains_key(name) {
-            catalogue = self.view.whole_catalogue().await?;
-        }
-        let topic = find_topic(&catalogue, name)?;
-        Ok(self.view.topic(name, topic))
-    }
 }
 
 #[tonic::async_trait]
@@ -140,7 +132,7 @@ impl pb::admin_server::Admin for AdminService {
             settings: settings(asked.settings, self.setting_to_store)?,
         };
         self.change(&by, command).await?;
-        Ok(Response::new(self.describe(&name).await?))
+        Ok(Response::new(self.describe_new(&by, &name).await?))
     }
 
     async fn alter_topic(
@@ -225,7 +217,10 @@ impl pb::admin_server::Admin for AdminService {
     ) -> Answer<pb::TopicCompaction> {
         let (by, asked) = parts(request);
         let name = topic_name(&asked.name)?;
-        by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
+        // A client that may start passes gets the same report from that call, and has to wait for their end.
+        if !by.auth.may(Action::Alter, name.as_str()) {
+            by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
+        }
         Ok(Response::new(self.compaction_of(&name, false).await?))
     }
 
