@@ -21,6 +21,7 @@ mod dns;
 mod dry_run;
 mod duplicates;
 mod edge;
+mod every_command;
 mod fault_domains;
 mod files_in;
 mod filters;

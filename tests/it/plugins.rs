@@ -21,6 +21,9 @@ use tonic::{Request, Response, Status};
 
 type Answer<T> = Result<Response<T>, Status>;
 
+/// Only the plugin with this mark implements `Docs`.
+pub const DOCUMENTED: &str = "=";
+
 /// Appends its mark to each value, unless a value says what else to do.
 struct Marker(&'static str);
 
@@ -31,7 +34,8 @@ impl Plugin for Marker {
     }
 
     async fn docs(&self, _: Request<pb::DocsRequest>) -> Answer<pb::DocsResponse> {
-        Err(Status::unimplemented(""))
+        let docs = (self.0 == DOCUMENTED).then(pb::DocsResponse::default);
+        docs.map(Response::new).ok_or_else(|| Status::unimplemented(""))
     }
 
     async fn transform(
@@ -59,7 +63,7 @@ impl Plugin for Marker {
     }
 }
 
-fn marker(mark: &'static str) -> SocketAddr {
+pub fn marker(mark: &'static str) -> SocketAddr {
     let _runtime = runtime().enter();
     let incoming = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = incoming.local_addr().unwrap();
