@@ -16,6 +16,7 @@ mod controller;
 mod crash_loops;
 mod crash_reports;
 mod damage;
+mod deleted_records;
 mod diagnosis;
 mod dns;
 mod dry_run;

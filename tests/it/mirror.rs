@@ -28,7 +28,7 @@ fn try_mirror(directory: &Path, from: &str, topic: &str) -> Result<Node, NodeErr
     Node::start_with(&settings(directory), surroundings)
 }
 
-fn mirror(directory: &Path, from: &str, topic: &str) -> Node {
+pub fn mirror(directory: &Path, from: &str, topic: &str) -> Node {
     try_mirror(directory, from, topic).unwrap()
 }
 

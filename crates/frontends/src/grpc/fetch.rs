@@ -2,6 +2,7 @@
 
 use super::Answers;
 use super::cursor::{Cursor, end_for};
+use super::deleted::without_deleted;
 use super::dispatch::Client;
 use super::holes::{before_end, before_hole};
 use super::message_limit::MessageLimit;
@@ -208,6 +209,9 @@ impl<P: PartitionApi> Fetch<P> {
             .partition
             .read_isolated(from, self.bytes_max, self.cursor.isolation)
             .await?;
+        if chunk.base < from {
+            chunk = without_deleted(chunk, self.cursor.partition.start_offset().min(from))?;
+        }
         if !self.has_holes {
             chunk = before_hole(chunk, from)?;
         }

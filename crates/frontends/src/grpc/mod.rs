@@ -4,6 +4,7 @@ mod acks;
 mod admin;
 mod cursor;
 mod deadline;
+mod deleted;
 mod directory;
 mod dispatch;
 mod fetch;

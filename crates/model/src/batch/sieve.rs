@@ -1,10 +1,10 @@
-//! Looks at the keys of a stored batch, and rebuilds it without some of its records. For compaction:
-//! nothing is allocated per record, and the records that stay are copied byte for byte.
+//! Looks at the keys of a stored batch, and rebuilds it without some of its records. For compaction and
+//! deleted records: nothing is allocated per record, and the contents that stay are copied byte for byte.
 
 use super::header::seal;
-use super::{BatchError, BatchHeader, HEADER_BYTES, varint};
+use super::{BatchError, BatchHeader, HEADER_BYTES, sequence_after, varint};
 use crate::{Offset, Timestamp};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 /// Stored batches were checked when they were appended, by limits that may have been lowered since.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
@@ -29,6 +29,8 @@ pub struct RawRecord<'b> {
     pub has_headers: bool,
     /// All of it, with its length.
     bytes: &'b [u8],
+    /// The end of `bytes`: key, value and headers.
+    content: &'b [u8],
 }
 
 impl Unpacked {
@@ -89,17 +91,47 @@ impl Unpacked {
         if header.record_count == 0 || header.record_count == self.header.record_count {
             return Ok(header.record_count);
         }
-        let compression = header.compression()?;
-        if compression != super::Compression::None {
-            let packed = compression.compress(&target[HEADER_BYTES..]);
-            let packed = packed.map_err(|error| compression.damaged(error))?;
-            target.truncate(HEADER_BYTES);
-            target.extend_from_slice(&packed);
-        }
-        header.length_bytes = target.len();
-        header.write(target.first_chunk_mut().expect("room was left for the header"));
-        seal(target);
+        pack(header, target)?;
         Ok(header.record_count)
+    }
+
+    /// The records from `from` on, as a batch that begins at the first of them; `None` if there is none. It keeps its
+    /// codec, flags and producer, and each record its offset, time and sequence number.
+    ///
+    /// # Errors
+    /// As [`Unpacked::each`].
+    pub fn starting_at(&self, from: Offset) -> Result<Option<Bytes>, BatchError> {
+        let mut header =
+            BatchHeader { record_count: 0, max_timestamp: Timestamp(i64::MIN), ..self.header };
+        let (mut target, mut start) = (BytesMut::zeroed(HEADER_BYTES), BytesMut::new());
+        self.each(&mut |record| {
+            if record.offset < from {
+                return;
+            }
+            if header.record_count == 0 {
+                (header.base_offset, header.base_timestamp) = (record.offset, record.timestamp);
+            }
+            header.record_count += 1;
+            header.last_offset_delta = record.offset.0.saturating_sub(header.base_offset.0) as u32;
+            header.max_timestamp = header.max_timestamp.max(record.timestamp);
+            start.clear();
+            start.extend_from_slice(&[0]);
+            varint::write(&mut start, record.timestamp.0.wrapping_sub(header.base_timestamp.0));
+            varint::write(&mut start, header.last_offset_delta.into());
+            varint::write(&mut target, (start.len() + record.content.len()) as i64);
+            target.extend_from_slice(&start);
+            target.extend_from_slice(record.content);
+        })?;
+        if header.record_count == 0 {
+            return Ok(None);
+        }
+        if header.has_producer() {
+            let skipped = (header.base_offset.0 - self.header.base_offset.0) as u32;
+            header.base_sequence = sequence_after(header.base_sequence, skipped);
+        }
+        let mut target = Vec::from(target);
+        pack(header, &mut target)?;
+        Ok(Some(target.into()))
     }
 
     fn parse(&self, start: usize) -> Option<RawRecord<'_>> {
@@ -110,6 +142,7 @@ impl Unpacked {
         let created =
             self.header.base_timestamp.0.checked_add(varint::read_i64(bytes, &mut at)?)?;
         let delta = u32::try_from(varint::read_i32(bytes, &mut at)?).ok()?;
+        let content = bytes.get(at..)?;
         let mut nullable = || match varint::read_i32(bytes, &mut at)? {
             -1 => Some(None),
             length => {
@@ -129,6 +162,22 @@ impl Unpacked {
             value,
             has_headers: varint::read_i32(bytes, &mut at)? != 0,
             bytes: &bytes[start..],
+            content,
         })
     }
+}
+
+/// Makes a batch of `target`, which has room for the header and then the records.
+fn pack(mut header: BatchHeader, target: &mut Vec<u8>) -> Result<(), BatchError> {
+    let compression = header.compression()?;
+    if compression != super::Compression::None {
+        let packed = compression.compress(&target[HEADER_BYTES..]);
+        let packed = packed.map_err(|error| compression.damaged(error))?;
+        target.truncate(HEADER_BYTES);
+        target.extend_from_slice(&packed);
+    }
+    header.length_bytes = target.len();
+    header.write(target.first_chunk_mut().expect("room was left for the header"));
+    seal(target);
+    Ok(())
 }

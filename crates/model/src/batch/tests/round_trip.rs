@@ -151,3 +151,23 @@ fn debug_output_shows_no_user_bytes() {
     let text = format!("{built:?}");
     assert!(text.contains("record_count: 1") && !text.contains("secret"), "{text}");
 }
+
+proptest! {
+    #[test]
+    fn the_rest_of_a_batch_is_a_valid_batch_of_the_same_records(
+        records in any_records(),
+        compression in any_compression(),
+        skipped in 0usize..20,
+    ) {
+        let whole = build(&records, compression).stamped(Offset(100), 1).into_bytes();
+        let unpacked = Unpacked::new(&verify_crc(&whole).unwrap(), &whole).unwrap();
+        let rest = unpacked.starting_at(Offset(100 + skipped as u64)).unwrap();
+        prop_assert_eq!(rest.is_some(), skipped < records.len());
+        if let Some(rest) = rest {
+            let valid = validate(rest.clone(), &BatchLimits::default()).unwrap();
+            prop_assert_eq!(valid.bytes(), &rest);
+            let all = read(whole).unwrap();
+            prop_assert_eq!(&read(rest).unwrap()[..], &all[skipped..]);
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Removes deleted records from stored batches. A client that reads from "the start" does not know its offset, so it
+//! could not leave them out itself.
+
+use duramen_model::Offset;
+use duramen_model::batch::{self, BatchError, Unpacked};
+use duramen_state::api::partition::{Chunk, ReadError};
+
+/// The chunk without its records before `start`. A batch that has both kinds is built anew.
+pub fn without_deleted(chunk: Chunk, start: Offset) -> Result<Chunk, ReadError> {
+    if chunk.base >= start {
+        return Ok(chunk);
+    }
+    let damaged = |error: BatchError| ReadError::Corrupt {
+        message: format!("the batch at offset {start} cannot be decoded: {error}"),
+    };
+    let (mut kept, mut base, mut records) = (Vec::new(), None, 0);
+    for stored in batch::batches(&chunk.batches) {
+        let (mut header, mut bytes) = stored.map_err(damaged)?;
+        if header.base_offset < start {
+            // The new batch gets a new checksum, which must not hide damage.
+            batch::verify_crc(&bytes).map_err(damaged)?;
+            let rest = Unpacked::new(&header, &bytes).and_then(|it| it.starting_at(start));
+            let Some(rest) = rest.map_err(damaged)? else { continue };
+            (header, bytes) = (batch::BatchHeader::parse(&rest).map_err(damaged)?, rest);
+        }
+        base.get_or_insert(header.base_offset);
+        records += u64::from(header.record_count);
+        kept.extend_from_slice(&bytes);
+    }
+    Ok(Chunk { batches: kept.into(), base: base.unwrap_or(chunk.next), next: chunk.next, records })
+}
