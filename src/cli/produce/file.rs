@@ -3,7 +3,7 @@
 use crate::cli::{Class, Failure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum, value_parser};
-use duramen::ops::input::{Encoding, Format, Options};
+use duramen::ops::input::{Encoding, Escapes, Format, Options, Quote};
 
 /// What the input holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -16,6 +16,17 @@ enum Kind {
     Jsonl,
     /// What `consume --format json` writes: keys, values, headers, times and partitions
     Records,
+}
+
+/// Whose backslash escapes a file has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Writer {
+    /// Backslashes are ordinary characters
+    None,
+    /// Within quotes, a backslash stands before a quote or a backslash
+    Spark,
+    /// A backslash escapes the next character in any cell, and \N is null; also for PostgreSQL's COPY
+    Mysql,
 }
 
 /// Arguments of `duramen produce` about the input's format.
@@ -35,6 +46,13 @@ pub struct FileArgs {
     /// csv: the character between cells, or `tab` [default: found in the file].
     #[arg(long, value_name = "CHARACTER", value_parser = separator)]
     separator: Option<u8>,
+    /// csv: the character that encloses cells, or `none` if quotes are ordinary characters, as in many
+    /// files with tabs [default: "].
+    #[arg(long, value_name = "CHARACTER", value_parser = quote)]
+    quote: Option<Quote>,
+    /// csv: read backslash escapes as this program writes them [default: none].
+    #[arg(long, value_name = "STYLE")]
+    escapes: Option<Writer>,
     /// csv: the line with the names of the columns; lines above it are left out.
     #[arg(long, value_name = "LINE", value_parser = value_parser!(u64).range(1..))]
     header_line: Option<u64>,
@@ -50,8 +68,9 @@ pub struct FileArgs {
     from_line: Option<u64>,
 }
 
+/// The names that `--columns` gives.
 #[derive(Debug, Clone)]
-struct Columns(Vec<String>);
+pub struct Columns(pub Vec<String>);
 
 impl FileArgs {
     /// `None`: plain lines.
@@ -77,16 +96,24 @@ impl FileArgs {
             separator: self.separator,
             header_line: self.header_line,
             pads_rows: self.pad_rows,
+            quote: self.quote,
+            escapes: self.escapes.map(|writer| match writer {
+                Writer::None => Escapes::None,
+                Writer::Spark => Escapes::Spark,
+                Writer::Mysql => Escapes::Mysql,
+            }),
         }
     }
 
     /// Rejects flags that would have no effect on this format.
     pub fn check(&self, has_record_key: bool, has_key_separator: bool) -> Result<(), Failure> {
         use Kind::{Csv, Jsonl, Lines, Records};
-        let flags: [(&str, bool, &[Kind]); 9] = [
+        let flags: [(&str, bool, &[Kind]); 11] = [
             ("--key-field", self.key_field.is_some(), &[Csv, Jsonl]),
             ("--columns", self.columns.is_some(), &[Csv]),
             ("--separator", self.separator.is_some(), &[Csv]),
+            ("--quote", self.quote.is_some(), &[Csv]),
+            ("--escapes", self.escapes.is_some(), &[Csv]),
             ("--header-line", self.header_line.is_some(), &[Csv]),
             ("--pad-rows", self.pad_rows, &[Csv]),
             ("--encoding", self.encoding.is_some(), &[Csv, Jsonl, Records]),
@@ -97,7 +124,7 @@ impl FileArgs {
         let kind = self.input.unwrap_or(Lines);
         let name = |kind: &Kind| format!("--input {kind:?}").to_lowercase();
         match flags.iter().find(|(_, is_given, kinds)| *is_given && !kinds.contains(&kind)) {
-            None => Ok(()),
+            None => self.check_separator(),
             Some((flag, _, kinds)) => {
                 let kinds = kinds.iter().map(name).collect::<Vec<_>>().join(" or ");
                 let error = format!("{flag} does not apply to {}", name(&kind));
@@ -106,9 +133,33 @@ impl FileArgs {
             }
         }
     }
+
+    fn check_separator(&self) -> Result<(), Failure> {
+        let has_escapes = self.escapes.is_some_and(|writer| writer != Writer::None);
+        let other = match self.separator {
+            Some(separator) if self.quote == Some(Quote::Character(separator)) => "--quote",
+            Some(b'\\') if has_escapes => "--escapes",
+            _ => return Ok(()),
+        };
+        let error = format!("--separator and {other} need the same character");
+        Err(Failure::new(Class::BadInput, error).advice("correct or leave out one of them"))
+    }
 }
 
-fn columns(text: &str) -> Result<Columns, String> {
+fn quote(text: &str) -> Result<Quote, String> {
+    match text.as_bytes() {
+        b"none" | b"" => Ok(Quote::None),
+        [byte] if byte.is_ascii_punctuation() && !b",;|\\".contains(byte) => {
+            Ok(Quote::Character(*byte))
+        }
+        _ => {
+            Err("expected `none`, or one punctuation mark other than , ; | \\ such as \"'\"".into())
+        }
+    }
+}
+
+/// Parses the value of `--columns`.
+pub fn columns(text: &str) -> Result<Columns, String> {
     let names: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();
     for (position, name) in names.iter().enumerate() {
         if name.is_empty() || names[..position].contains(name) {

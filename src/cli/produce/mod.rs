@@ -8,6 +8,7 @@ mod notes;
 mod report;
 mod send;
 
+pub(super) use file::{Columns, columns};
 pub(super) use lines::LineSplitter;
 
 use super::path::path_text;

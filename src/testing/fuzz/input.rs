@@ -1,10 +1,10 @@
 //! The files of `duramen produce --input`: CSV, JSON Lines and exported records.
 
-use crate::ops::input::{Entry, Format, InputError, Options, Reader, Sink};
+use crate::ops::input::{Entry, Escapes, Format, InputError, Options, Quote, Reader, Sink};
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
-const KINDS: u8 = 5;
+const KINDS: u8 = 8;
 
 #[derive(Debug, Default, PartialEq)]
 struct Found {
@@ -38,12 +38,22 @@ pub(super) fn run(bytes: &[u8]) {
         1 => (Format::Csv, Options { key_field: Some("id".into()), pads_rows: true, ..plain }),
         2 => (Format::Csv, Options { columns: Some(vec!["a".into(), "b".into()]), ..plain }),
         3 => (Format::Jsonl, Options { key_field: Some("a.b[0]".into()), ..plain }),
-        _ => (Format::Records, plain),
+        4 => (Format::Records, plain),
+        5 => (Format::Csv, Options { quote: Some(Quote::None), ..plain }),
+        6 => (Format::Csv, Options { escapes: Some(Escapes::Spark), ..plain }),
+        _ => {
+            let (quote, escapes) = (Some(Quote::Character(b'\'')), Some(Escapes::Mysql));
+            (Format::Csv, Options { quote, escapes, ..plain })
+        }
     };
     let found = read(format, &options, bytes, usize::MAX);
     assert_eq!(found, read(format, &options, bytes, 3), "however the file is cut");
     for value in &found.values {
         match format {
+            // It has nulls and CRs, which other files cannot have.
+            Format::Csv if options.escapes == Some(Escapes::Mysql) => {
+                drop(serde_json::from_slice::<IgnoredAny>(value).expect("JSON"));
+            }
             Format::Csv => written_and_read_again(value),
             Format::Jsonl => drop(serde_json::from_slice::<IgnoredAny>(value).expect("JSON")),
             Format::Records => {}
@@ -76,7 +86,7 @@ fn written_and_read_again(value: &[u8]) {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let files: [(u8, &[u8]); 7] = [
+    let files: [(u8, &[u8]); 10] = [
         (0, b"Report\n\nid,name\n1,\"Doe, \"\"J\"\"\"\n2,\"two\nlines\"\n"),
         (0, b"\xff\xfea\0\t\0b\0\r\0\n\0x\0\t\0y\0"),
         (1, b"\xef\xbb\xbfsep=;\r\n;id;n\r\n0;1;2,5\r\n1;2\r\n"),
@@ -84,6 +94,9 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         (3, b"{\"a\":{\"b\":[\"k\"]}}\n\n{\"a\":null}\n[1]\n"),
         (4, b"{\"partition\":1,\"timestamp\":5,\"key_base64\":\"/w==\",\"value\":null}\n"),
         (4, b"{\"value\":\"v\",\"headers\":[{\"key\":\"h\",\"value\":\"\"}]}\n"),
+        (5, b"# a, comment\n#id\ttext\n1\t\"open\n2\t3\"\n"),
+        (6, b"a,b\n\"5\\\" \\\\\",C:\\new\n"),
+        (7, b"a\tb\n\\N\t'it\\'s'\nx\\\ty\r\\\nz\t\\0\r\n"),
     ];
     files.map(|(kind, file)| super::of_kind(kind, file)).to_vec()
 }

@@ -111,6 +111,17 @@ impl Jsonl {
     }
 }
 
+/// The JSON at each of these fields or paths; `None` if the text is no JSON object or array.
+pub fn values_at<'j>(json: &'j str, paths: &[String]) -> Option<Vec<Option<&'j str>>> {
+    let fields = match fields(json) {
+        Some(fields) => fields,
+        None => serde_json::from_str::<Vec<IgnoredAny>>(json).map(|_| BTreeMap::new()).ok()?,
+    };
+    let at =
+        |path: &String| fields.get(path).map(|&found| found.get()).or_else(|| find(json, path));
+    Some(paths.iter().map(at).collect())
+}
+
 fn fields(json: &str) -> Option<BTreeMap<String, &RawValue>> {
     serde_json::from_str(json).ok()
 }

@@ -13,6 +13,7 @@ mod text;
 mod tests;
 
 pub use encoding_rs::Encoding;
+pub use jsonl::values_at;
 pub use text::unicode_of;
 
 use duramen_model::{Header, Timestamp};
@@ -51,6 +52,39 @@ pub struct Options {
     pub header_line: Option<u64>,
     /// CSV: cells that are missing at the end of a row are empty.
     pub pads_rows: bool,
+    /// CSV: what encloses cells; `None`: `"`, with a note or an error where that is doubtful.
+    pub quote: Option<Quote>,
+    /// CSV: what backslashes mean; `None`: nothing, with a note where that is doubtful.
+    pub escapes: Option<Escapes>,
+}
+
+/// What encloses the cells of a CSV file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Quote {
+    /// Nothing: quotes are text.
+    None,
+    /// ASCII punctuation other than the separator and the backslash.
+    Character(u8),
+}
+
+impl Quote {
+    fn character(self) -> Option<u8> {
+        match self {
+            Self::None => None,
+            Self::Character(quote) => Some(quote),
+        }
+    }
+}
+
+/// What backslashes mean in a CSV file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Escapes {
+    /// Nothing: they are text.
+    None,
+    /// Within quotes, one stands before a quote or a backslash. Elsewhere they are text.
+    Spark,
+    /// One escapes the next character in any cell, as in `\t`. A cell that is `\N` is null.
+    Mysql,
 }
 
 /// A record that was read.
@@ -134,7 +168,9 @@ impl Reader {
                 (Parser::Records { from_line: options.from_line }, EXPORTED_BYTES_MAX)
             }
         };
-        Self { lines: Lines::new(options.encoding, line_bytes_max), parser }
+        // MySQL escapes a value's LF, but not its CR.
+        let is_cr_text = options.escapes == Some(Escapes::Mysql);
+        Self { lines: Lines::new(options.encoding, line_bytes_max, is_cr_text), parser }
     }
 
     /// Reads the next piece of the file.

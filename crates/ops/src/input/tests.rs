@@ -121,6 +121,111 @@ fn flags_settle_what_a_csv_file_leaves_open() {
     }
 }
 
+/// The values of column `b`, as JSON.
+fn column_b(found: &Found) -> String {
+    let values = found.records.iter().map(|record| {
+        let object: serde_json::Value =
+            serde_json::from_str(record.split_once(' ').unwrap().1).unwrap();
+        object["b"].to_string()
+    });
+    values.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn quotes_in_a_file_with_tabs_join_no_rows_in_silence() {
+    let as_text = Options { quote: Some(Quote::None), ..by("a") };
+    for cells in [
+        &["\"We came, early.", "No, nobody.", "So, we left.\"", "End"][..],
+        &["Oslo", "\"", "\"", "Rome"],
+        &["\"Heroes\" (live)", "Low"],
+        &["\"Open", "Low"],
+    ] {
+        let rows = cells.iter().map(|cell| format!("1\t{cell}\n"));
+        let file = format!("a\tb\n{}", rows.collect::<String>());
+        let found = read(Format::Csv, &by("a"), &file);
+        assert!(
+            found.error.contains("quotes are ordinary") && found.error.contains("--quote none"),
+            "{found:?}"
+        );
+        let found = read(Format::Csv, &as_text, &file);
+        let expected: Vec<_> =
+            cells.iter().map(|cell| serde_json::json!(cell).to_string()).collect();
+        assert_eq!((column_b(&found), &*found.notes), (expected.join(" "), ""));
+    }
+    let quoted = Options { quote: Some(Quote::Character(b'"')), ..by("a") };
+    let found = read(Format::Csv, &quoted, "a\tb\n1\t\"x\n2\ty\"\n");
+    assert_eq!((&*column_b(&found), &*found.notes), (r#""x\n2\ty""#, ""));
+}
+
+#[test]
+fn a_doubtful_quote_or_backslash_names_its_flag() {
+    for (file, flag) in [
+        ("a\tb\n1\t\"Hello\"\n", "--quote none"),
+        ("a\tb\n1\t\"x\n2\n3\ty\"\n", "--quote none"),
+        ("a|b\n1|\"x\n2|y\"\n", "--quote none"),
+        ("a\tb\tc\n1\t\"\t\"\n", "--quote none"),
+        ("a,b\n1,'x'\n", "--quote \"'\""),
+        ("a,b\n1,'x, y'\n", "--quote"),
+        ("a,b\n1,\"say \\\"hi\\\" now\"\n", "--escapes spark"),
+        ("a,b\n1,\"5\\\"\"\n2,x\"\n", "--escapes spark"),
+        ("a\tb\n1\t\\N\n", "--escapes mysql"),
+        ("a\tb\tc\n1\tx\\\ny\tz\n", "--escapes mysql"),
+    ] {
+        let found = read(Format::Csv, &by("a"), file);
+        assert!(found.error.contains(flag) || found.notes.contains(flag), "{file} {found:?}");
+    }
+    let found = read(Format::Csv, &by("a"), "\"a\"\t\"b\"\n\"1\"\t\"24\"\" screen\"\n2\t3\"\n");
+    assert_eq!((found.records.len(), &*found.notes), (2, ""));
+}
+
+#[test]
+fn flags_read_other_quotes_and_escapes() {
+    let escaped = |escapes| Options { escapes: Some(escapes), ..by("a") };
+    let apostrophes = Options { quote: Some(Quote::Character(b'\'')), ..by("a") };
+    for (options, file, values) in [
+        (apostrophes, "'a','b'\n1,'it''s, \"so\"'\n", r#""it's, \"so\"""#),
+        (escaped(Escapes::Spark), "a,b\n1,\"5\\\", \\\\\"\n2,C:\\new\n", r#""5\", \\" "C:\\new""#),
+        (escaped(Escapes::Mysql), "a\tb\n1\tx\\\ty\r\\\nz\\0\\\\\r\n", r#""x\ty\r\nz\u0000\\""#),
+        (escaped(Escapes::Mysql), "a,b\n\\N,\\N\n2,\"\\\"\\n\"\n3,\\\\N\n", r#"null "\"\n" "\\N""#),
+        (escaped(Escapes::None), "a,b\n1,\\N\n", r#""\\N""#),
+    ] {
+        let found = read(Format::Csv, &options, file);
+        assert_eq!((&*column_b(&found), &*found.error), (values, ""), "{file}");
+        assert!(!found.notes.contains("--"), "{found:?}");
+    }
+}
+
+#[test]
+fn comments_above_the_header_are_left_out() {
+    let many = "## one; of; many\n".repeat(300);
+    for comments in
+        ["# it's \"open\n", "#v1\n\n#by: Ada\n", "# by Ada, Monday\n", "\"# a, b\",\n", &many]
+    {
+        for options in [by("id"), Options::default()] {
+            let found = read(Format::Csv, &options, format!("{comments}id,b\n1,x\n#2,y\n"));
+            assert_eq!(column_b(&found), r#""x" "y""#, "{comments} {found:?}");
+            assert!(found.notes.starts_with("the comments above line"), "{found:?}");
+        }
+    }
+    let columns = Options { columns: Some(vec!["a".into(), "b".into()]), ..Options::default() };
+    assert_eq!(column_b(&read(Format::Csv, &columns, "# colours\n#fff,x\nred,y\n")), r#""x" "y""#);
+}
+
+#[test]
+fn a_header_and_rows_may_begin_like_comments() {
+    for (file, note) in [
+        ("#,b\n1,x\n", ""),
+        ("# id,b\n1,x\n", ""),
+        ("#hex,b\n#fff,x\n", ""),
+        ("##format\n#id\tb\nk\tx\n", "comments above line 2"),
+        ("# name,b\nada,x\n", "if it is a comment, give --header-line 2"),
+    ] {
+        let found = read(Format::Csv, &Options::default(), file);
+        assert!(column_b(&found) == "\"x\"" && found.notes.contains(note), "{file} {found:?}");
+    }
+    assert_eq!(read(Format::Csv, &Options::default(), "#tag\n#one\ntwo\n").records.len(), 2);
+}
+
 #[test]
 fn a_repeated_header_is_left_out_also_if_its_first_column_has_no_name() {
     let found = read(Format::Csv, &by("id"), ",id\n0,x\n,id\n0,y\n");
@@ -192,6 +297,26 @@ fn other_json_is_an_error_that_names_the_cause() {
 }
 
 proptest! {
+    #[test]
+    fn any_table_that_is_written_with_backslashes_is_read_back(
+        cells in proptest::collection::vec("[a-cnNé,\t\"' \n\\\\]{0,6}", 1..8),
+        is_quoted: bool,
+    ) {
+        let (escapes, quote) = if is_quoted { (Escapes::Spark, "\"") } else { (Escapes::Mysql, "") };
+        let (mut file, mut expected) = (String::from("a\tb\n"), Vec::new());
+        for cell in &cells {
+            let mut written = cell.replace('\\', "\\\\").replace('"', "\\\"");
+            if !is_quoted {
+                written = written.replace('\t', "\\\t").replace('\n', "\\\n");
+            }
+            file += &format!("k\t{quote}{written}{quote}\n");
+            expected.push(format!("k {}", serde_json::json!({"a": "k", "b": cell})));
+        }
+        let (escapes, quote) = (Some(escapes), Some(Quote::Character(b'"')));
+        let options = Options { separator: Some(b'\t'), escapes, quote, ..by("a") };
+        prop_assert_eq!(read(Format::Csv, &options, &file).records, expected);
+    }
+
     #[test]
     fn any_table_that_is_written_as_csv_is_read_back(
         rows in proptest::collection::vec(["k[a-z\" ]{0,3}k", "[a-zé,;\t\" \n]{0,6}"], 1..8),

@@ -57,13 +57,24 @@ pub struct Lines {
     line: String,
     number: u64,
     line_bytes_max: usize,
+    /// Only LF and CRLF end a line.
+    is_cr_text: bool,
     is_after_cr: bool,
 }
 
 impl Lines {
-    pub fn new(given: Option<&'static Encoding>, line_bytes_max: usize) -> Self {
+    pub fn new(given: Option<&'static Encoding>, line_bytes_max: usize, is_cr_text: bool) -> Self {
         let (start, line) = (Vec::new(), String::new());
-        Self { given, start, decoder: None, line, number: 1, line_bytes_max, is_after_cr: false }
+        Self {
+            given,
+            start,
+            decoder: None,
+            line,
+            number: 1,
+            line_bytes_max,
+            is_cr_text,
+            is_after_cr: false,
+        }
     }
 
     /// Calls `take` with every line that ends in this piece, or with the file.
@@ -171,7 +182,8 @@ impl Lines {
             if std::mem::take(&mut self.is_after_cr) {
                 text = text.strip_prefix('\n').unwrap_or(text);
             }
-            let end = text.bytes().position(|byte| byte == b'\n' || byte == b'\r');
+            let end =
+                text.bytes().position(|byte| byte == b'\n' || byte == b'\r' && !self.is_cr_text);
             self.line.push_str(&text[..end.unwrap_or(text.len())]);
             if self.line.len() > self.line_bytes_max {
                 return Err(self.too_long().into());
@@ -185,6 +197,9 @@ impl Lines {
     }
 
     fn end_line<E>(&mut self, take: &mut impl FnMut(Line<'_>) -> Result<(), E>) -> Result<(), E> {
+        if self.line.ends_with('\r') {
+            self.line.pop();
+        }
         self.line.push('\n');
         take(Line { number: self.number, text: &self.line })?;
         self.line.clear();

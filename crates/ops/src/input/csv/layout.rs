@@ -1,6 +1,7 @@
 //! Finds the separator, the header and the columns from the first lines of a CSV file.
 
-use super::rows::Rows;
+use super::comments::below_comments;
+use super::rows::{Dialect, Rows};
 use crate::input::text::Line;
 use crate::input::{InputError, Options, Sink, listed, quoted};
 use std::collections::BTreeSet;
@@ -17,7 +18,7 @@ pub type Head = [(u64, String)];
 
 /// How the rows of a file are read.
 pub struct Layout {
-    pub separator: u8,
+    pub dialect: Dialect,
     /// The name of each column. A column without one must have no values.
     pub names: Vec<String>,
     /// The first line after the header, and not before `--from-line`.
@@ -27,20 +28,22 @@ pub struct Layout {
     /// The number of cells that all first rows have; else that of the names.
     pub width: usize,
     pub key_column: Option<usize>,
+    pub has_quoted_header: bool,
 }
 
 /// A row of the first lines.
-struct Row {
-    line: u64,
+pub struct Row {
+    pub line: u64,
     last_line: u64,
     /// Without spaces around them. A row that cannot be split is one cell.
-    cells: Vec<String>,
+    pub cells: Vec<String>,
     is_spaced: bool,
+    is_quoted: bool,
     error: Option<InputError>,
 }
 
 impl Row {
-    fn filled(&self) -> usize {
+    pub fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.is_empty()).count()
     }
 }
@@ -51,14 +54,21 @@ pub fn extent(cells: &[String]) -> usize {
 }
 
 impl Layout {
+    /// The number of cells that a row must have.
+    pub fn columns(&self) -> usize {
+        extent(&self.names)
+    }
+
     /// `None` if the lines have no row with content.
     pub fn of(
         head: &Head,
         options: &Options,
         sink: &mut impl Sink,
     ) -> Result<Option<Self>, InputError> {
+        let head = below_comments(head, options, sink);
         let separator = options.separator.map_or_else(|| separator(head, options), Ok)?;
-        let mut rows = split(head, separator);
+        let dialect = Dialect::new(separator, options);
+        let mut rows = split(head, dialect);
         if options.columns.is_none() && options.header_line.is_none() {
             skip_title(&mut rows, sink);
         }
@@ -90,12 +100,14 @@ impl Layout {
             ));
         }
         let first_line = first_line.max(options.from_line);
-        Ok(Some(Self { separator, names, first_line, trims: first.is_spaced, width, key_column }))
+        let (trims, has_quoted_header) =
+            (first.is_spaced, first.is_quoted && options.columns.is_none());
+        Ok(Some(Self { dialect, names, first_line, trims, width, key_column, has_quoted_header }))
     }
 }
 
-fn split(head: &Head, separator: u8) -> Vec<Row> {
-    let mut rows = Rows::new(separator);
+pub fn split(head: &Head, dialect: Dialect) -> Vec<Row> {
+    let mut rows = Rows::new(dialect);
     let mut found = Vec::new();
     for (number, text) in head {
         let (cells, error) = match rows.push(Line { number: *number, text }) {
@@ -103,26 +115,41 @@ fn split(head: &Head, separator: u8) -> Vec<Row> {
             Ok(true) => (rows.cells(false).map(|cell| cell.trim().to_owned()).collect(), None),
             Err(error) => (vec![text.clone()], Some(error)),
         };
-        let is_spaced = rows.is_spaced();
-        found.push(Row { line: rows.line, last_line: *number, cells, is_spaced, error });
+        let (is_spaced, is_quoted) = (rows.is_spaced(), rows.quoted_cells().next().is_some());
+        found.push(Row { line: rows.line, last_line: *number, cells, is_spaced, is_quoted, error });
     }
     if let Err(error) = rows.finish() {
         let (line, last_line, cells) = (rows.line, rows.last_line, vec!["\"".into()]);
-        found.push(Row { line, last_line, cells, is_spaced: false, error: Some(error) });
+        found.push(Row {
+            line,
+            last_line,
+            cells,
+            is_spaced: false,
+            is_quoted: false,
+            error: Some(error),
+        });
     }
     found
 }
 
 /// The separator that gives most rows the same number of cells, above one.
-fn separator(head: &Head, options: &Options) -> Result<u8, InputError> {
+pub fn separator(head: &Head, options: &Options) -> Result<u8, InputError> {
     let named = options.columns.as_ref().map(Vec::len);
-    let mut scores = SEPARATORS.map(|separator| {
-        let rows = split(head, separator);
+    let score = |dialect| {
+        let rows = split(head, dialect);
         let widths = rows.iter().filter(|row| row.filled() > 0).map(|row| row.cells.len());
         let widths: Vec<usize> = widths.filter(|width| *width > 1).collect();
         let rows_of = |width: usize| widths.iter().filter(|other| **other == width).count();
         let alike = widths.iter().map(|width| rows_of(*width)).max().unwrap_or(0);
-        ((named.map_or(0, rows_of), alike), separator)
+        (named.map_or(0, rows_of), alike)
+    };
+    let begins_with_tabs = head.first().is_some_and(|(_, text)| text.contains('\t'));
+    let mut scores = SEPARATORS.map(|separator| {
+        let dialect = Dialect::new(separator, options);
+        // Else quotes that are text would hide the tabs, and the error would not name their flag.
+        let may_be_text = separator == b'\t' && begins_with_tabs && options.quote.is_none();
+        let unquoted = may_be_text.then(|| score(Dialect { quote: None, ..dialect }));
+        (score(dialect).max(unquoted.unwrap_or_default()), separator)
     });
     scores.sort_by_key(|(score, _)| std::cmp::Reverse(*score));
     let [(best, first), (next, second), ..] = scores;
@@ -199,6 +226,7 @@ fn header(
                 format!(
                     "if that is a title, give the header's line, such as --header-line {other}\n\
                      if a cell contains the separator, quote it, or give another --separator\n\
+                     if the file quotes in another way, give --quote or --escapes\n\
                      or {rename}"
                 ),
             ));
@@ -228,12 +256,12 @@ fn has_value(rows: &[&Row], column: usize) -> bool {
 }
 
 /// Whether a text has digits and no letters, as numbers and dates do.
-fn is_numeric(text: &str) -> bool {
+pub fn is_numeric(text: &str) -> bool {
     text.contains(|c: char| c.is_ascii_digit()) && !text.contains(char::is_alphabetic)
 }
 
 /// The column of this name, or else the only one whose name differs just in case.
-fn column_of(name: &str, names: &[String]) -> Option<usize> {
+pub fn column_of(name: &str, names: &[String]) -> Option<usize> {
     let lower = name.to_lowercase();
     let mut alike = (0..names.len()).filter(|column| names[*column].to_lowercase() == lower);
     let only = alike.next().filter(|_| alike.next().is_none());

@@ -1,15 +1,18 @@
 //! CSV: holds the first lines until they show the file's layout, then passes rows on as they come.
 
+mod comments;
+mod doubts;
 mod layout;
 mod rows;
 mod table;
 
 use super::text::Line;
-use super::{InputError, Options, Sink};
+use super::{Escapes, InputError, Options, Sink};
 use layout::Layout;
+use rows::Dialect;
 use table::Table;
 
-/// The most lines that are held to find the layout.
+/// The most lines that are held to find the layout, after the comments at the top.
 const HEAD_LINES_MAX: usize = 100;
 /// No further line is held once they have this size (unit: bytes).
 const HEAD_BYTES_MAX: usize = 1 << 20;
@@ -18,12 +21,14 @@ pub struct Csv {
     options: Options,
     head: Vec<(u64, String)>,
     head_bytes: usize,
+    /// The first lines of `head` that are empty or look like comments.
+    comments: usize,
     table: Option<Table>,
 }
 
 impl Csv {
     pub fn new(options: &Options) -> Self {
-        Self { options: options.clone(), head: Vec::new(), head_bytes: 0, table: None }
+        Self { options: options.clone(), head: Vec::new(), head_bytes: 0, comments: 0, table: None }
     }
 
     pub fn take<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
@@ -41,16 +46,21 @@ impl Csv {
         if line.number < first_line || (self.head.is_empty() && line.text.trim().is_empty()) {
             return Ok(());
         }
+        let is_comment = comments::is_prose(line.text) || line.text.trim().is_empty();
+        if is_comment && self.comments == self.head.len() {
+            self.comments += 1;
+        }
         self.head.push((line.number, line.text.into()));
         self.head_bytes += line.text.len();
-        let is_full = self.head.len() >= HEAD_LINES_MAX || self.head_bytes >= HEAD_BYTES_MAX;
+        let is_full =
+            self.head.len() - self.comments >= HEAD_LINES_MAX || self.head_bytes >= HEAD_BYTES_MAX;
         if is_full { self.release(sink) } else { Ok(()) }
     }
 
     /// Releases the first lines, if they can hold a record and do not end within quotes.
     pub fn pause<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
-        let texts = self.head.iter().map(|(_, text)| text);
-        let quotes: usize = texts.clone().map(|text| text.matches('"').count()).sum();
+        let texts = self.head[self.comments..].iter().map(|(_, text)| text);
+        let quotes: usize = texts.clone().map(|text| self.quotes_in(text)).sum();
         let lines = texts.filter(|text| !text.trim().is_empty()).count();
         let header_lines = usize::from(self.options.columns.is_none());
         if lines > header_lines && quotes.is_multiple_of(2) { self.release(sink) } else { Ok(()) }
@@ -69,11 +79,24 @@ impl Csv {
         }
     }
 
+    /// The quotes of a line that no backslash escapes.
+    fn quotes_in(&self, line: &str) -> usize {
+        let Dialect { quote, escapes, .. } = Dialect::new(b',', &self.options);
+        let (mut bytes, mut quotes) = (line.bytes(), 0);
+        while let Some(byte) = bytes.next() {
+            quotes += usize::from(Some(byte) == quote);
+            if byte == b'\\' && escapes != Escapes::None {
+                bytes.next();
+            }
+        }
+        quotes
+    }
+
     fn release<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         let head = std::mem::take(&mut self.head);
-        self.head_bytes = 0;
+        (self.head_bytes, self.comments) = (0, 0);
         let Some(layout) = Layout::of(&head, &self.options, sink)? else { return Ok(()) };
-        let table = self.table.insert(Table::new(layout, self.options.pads_rows));
+        let table = self.table.insert(Table::new(layout, &self.options));
         head.iter().try_for_each(|(number, text)| table.take(Line { number: *number, text }, sink))
     }
 }

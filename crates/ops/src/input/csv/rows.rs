@@ -1,17 +1,35 @@
 //! Splits lines into rows of cells.
 //!
-//! `csv_core` accepts any quoting. Here a quoted cell must end with its quote: otherwise a quote
-//! that is never closed would join rows unnoticed, up to the next quoted cell.
+//! A quoted cell must end with its quote: otherwise a quote that is never closed would join rows
+//! unnoticed, up to the next quoted cell.
 
 use crate::input::text::Line;
-use crate::input::{InputError, ROW_BYTES_MAX};
-use csv_core::{ReadFieldResult, ReaderBuilder, Terminator};
+use crate::input::{Escapes, InputError, Options, Quote, ROW_BYTES_MAX};
 
 /// The most cells in a row: as many as a spreadsheet has.
 const CELLS_MAX: usize = 16_384;
 
-const MEND_QUOTES: &str =
-    "enclose the whole cell in quotes, and write each quote within it twice: \"5\"\" disk\"";
+/// How MySQL and PostgreSQL write null.
+pub const NULL: &str = "\\N";
+pub const QUOTES_ARE_TEXT: &str =
+    "if quotes are ordinary characters in this file, give --quote none";
+pub const BACKSLASHES_ESCAPE: &str =
+    "if backslashes escape characters in this file, give --escapes spark or --escapes mysql";
+
+/// The characters that have a meaning in a file.
+#[derive(Debug, Clone, Copy)]
+pub struct Dialect {
+    pub separator: u8,
+    pub quote: Option<u8>,
+    pub escapes: Escapes,
+}
+
+impl Dialect {
+    pub fn new(separator: u8, options: &Options) -> Self {
+        let quote = options.quote.unwrap_or(Quote::Character(b'"')).character();
+        Self { separator, quote, escapes: options.escapes.unwrap_or(Escapes::None) }
+    }
+}
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Cell {
@@ -19,27 +37,39 @@ struct Cell {
     end: usize,
     is_quoted: bool,
     follows_space: bool,
+    is_null: bool,
 }
 
 /// Holds one row at a time.
 pub struct Rows {
-    reader: csv_core::Reader,
-    /// The cells, without their quotes.
+    pub dialect: Dialect,
+    /// The cells, without their quotes and escapes.
     text: Vec<u8>,
     cells: Vec<Cell>,
-    /// A cell that continues in the next line, and its length in the file so far.
-    open: Option<(Cell, usize)>,
+    /// A cell that continues in the next line.
+    open: Option<Cell>,
     /// The row's first line.
     pub line: u64,
     /// The row's last line so far.
     pub last_line: u64,
+    /// Of a row with several lines: the fewest and the most cells that one of them has, if quotes are text.
+    pub line_cells: Option<(usize, usize)>,
+    /// Whether a line of the row has a backslash.
+    pub has_backslash: bool,
 }
 
 impl Rows {
-    pub fn new(separator: u8) -> Self {
-        let reader =
-            ReaderBuilder::new().delimiter(separator).terminator(Terminator::Any(b'\n')).build();
-        Self { reader, text: Vec::new(), cells: Vec::new(), open: None, line: 0, last_line: 0 }
+    pub fn new(dialect: Dialect) -> Self {
+        Self {
+            dialect,
+            text: Vec::new(),
+            cells: Vec::new(),
+            open: None,
+            line: 0,
+            last_line: 0,
+            line_cells: None,
+            has_backslash: false,
+        }
     }
 
     /// Adds a line. Returns whether a row ends with it. After an error the next line begins a row.
@@ -49,19 +79,26 @@ impl Rows {
         if self.open.is_none() {
             self.text.clear();
             self.cells.clear();
-            self.line = line.number;
+            (self.line, self.line_cells, self.has_backslash) = (line.number, None, false);
             text = line.unmarked();
             if text == "\n" {
                 return Ok(true);
             }
         }
-        self.split(text.as_bytes()).inspect_err(|_| self.reader.reset())
+        self.has_backslash |= text.contains('\\');
+        let has_ended = self.split(text.as_bytes())?;
+        if (!has_ended || self.last_line > self.line) && !text.trim().is_empty() {
+            let cells = text.matches(char::from(self.dialect.separator)).count() + 1;
+            let (fewest, most) = self.line_cells.unwrap_or((cells, cells));
+            self.line_cells = Some((fewest.min(cells), most.max(cells)));
+        }
+        Ok(has_ended)
     }
 
     /// Fails if the input ended within a row.
     pub fn finish(&self) -> Result<(), InputError> {
         match self.open {
-            Some(_) => Err(self.unclosed("the file ends within the quoted cell")),
+            Some(cell) => Err(self.unclosed(cell, "the file ends within that cell")),
             None => Ok(()),
         }
     }
@@ -75,72 +112,145 @@ impl Rows {
         })
     }
 
+    /// The cells that were in quotes.
+    pub fn quoted_cells(&self) -> impl Iterator<Item = &str> {
+        self.cells(false).zip(&self.cells).filter(|(_, cell)| cell.is_quoted).map(|(text, _)| text)
+    }
+
+    pub fn is_null(&self, column: usize) -> bool {
+        self.cells.get(column).is_some_and(|cell| cell.is_null)
+    }
+
     /// Whether each separator is followed by a space.
     pub fn is_spaced(&self) -> bool {
         self.cells.len() > 1 && self.cells[1..].iter().all(|cell| cell.follows_space)
     }
 
     fn split(&mut self, mut rest: &[u8]) -> Result<bool, InputError> {
-        let mut used = self.text.len();
-        self.text.resize(used + rest.len(), 0);
         loop {
-            let (mut cell, mut raw_bytes) = self.open.take().unwrap_or_else(|| {
-                let spaces = rest.iter().take_while(|byte| **byte == b' ').count();
-                let is_quoted = rest.get(spaces) == Some(&b'"');
-                if is_quoted {
-                    rest = &rest[spaces..];
-                }
-                (Cell { start: used, end: used, is_quoted, follows_space: spaces > 0 }, 0)
-            });
-            let (result, read, written) = self.reader.read_field(rest, &mut self.text[used..]);
-            used += written;
-            let ReadFieldResult::Field { record_end } = result else {
-                self.text.truncate(used);
-                if used > ROW_BYTES_MAX {
+            let mut cell = self.open.take().unwrap_or_else(|| self.begin(&mut rest));
+            let Some(last) = self.read(cell, &mut rest)? else {
+                if self.text.len() > ROW_BYTES_MAX {
                     let cause = format!("the row has more than {ROW_BYTES_MAX} bytes");
-                    return Err(self.unclosed(&cause));
+                    return Err(self.unclosed(cell, &cause));
                 }
-                self.open = Some((cell, raw_bytes + read));
+                self.open = Some(cell);
                 return Ok(false);
             };
-            cell.end = used;
-            if cell.is_quoted {
-                // Without the separator, and without spaces after the closing quote.
-                let raw = &rest[..read - 1];
-                let spaces = raw.iter().rev().take_while(|byte| **byte == b' ').count();
-                let raw = &raw[..raw.len() - spaces];
-                raw_bytes += raw.len();
-                cell.end -= spaces;
-                let text = &self.text[cell.start..cell.end];
-                let quotes = text.iter().filter(|byte| **byte == b'"').count();
-                if !raw.ends_with(b"\"") || raw_bytes != text.len() + quotes + 2 {
-                    return Err(self.misquoted());
-                }
-            }
             if self.cells.len() == CELLS_MAX {
                 let cause = format!("a row may have {CELLS_MAX}");
                 let advice = "check that the file is CSV, and that its rows end with line breaks";
                 return Err(InputError::new(self.line, "has too many cells", cause, advice));
             }
+            cell.end = self.text.len();
             self.cells.push(cell);
-            rest = &rest[read..];
-            if record_end {
+            if last == b'\n' {
                 return Ok(true);
             }
         }
     }
 
-    fn unclosed(&self, cause: &str) -> InputError {
-        InputError::new(self.line, "has a quote that is not closed", cause, MEND_QUOTES)
+    /// Takes a cell's opening quote, or its mark of null.
+    fn begin(&mut self, rest: &mut &[u8]) -> Cell {
+        let Dialect { separator, quote, escapes } = self.dialect;
+        let spaces = spaces(rest);
+        let mut cell =
+            Cell { start: self.text.len(), follows_space: spaces > 0, ..Cell::default() };
+        if quote.is_some() && rest.get(spaces) == quote.as_ref() {
+            cell.is_quoted = true;
+            *rest = &rest[spaces + 1..];
+        } else if escapes == Escapes::Mysql
+            && let Some(after) = rest.strip_prefix(NULL.as_bytes())
+            && after.first().is_some_and(|byte| [separator, b'\n'].contains(byte))
+        {
+            // With a text, so that a row of nulls is not taken for an empty one.
+            self.text.extend_from_slice(NULL.as_bytes());
+            (cell.is_null, *rest) = (true, after);
+        }
+        cell
     }
 
-    fn misquoted(&self) -> InputError {
-        if self.last_line > self.line {
-            let last = self.last_line;
-            return self
-                .unclosed(&format!("the row goes on to line {last}, where text follows a quote"));
+    /// Reads to the end of a cell, and returns the separator or newline there. `None`: the cell has a further line.
+    fn read(&mut self, cell: Cell, rest: &mut &[u8]) -> Result<Option<u8>, InputError> {
+        let Dialect { separator, quote, escapes } = self.dialect;
+        let quote = quote.filter(|_| cell.is_quoted);
+        let ends = quote.map_or([separator, b'\n'], |quote| [quote; 2]);
+        let has_escapes = escapes == Escapes::Mysql || escapes == Escapes::Spark && cell.is_quoted;
+        let is_special = |byte: &u8| ends.contains(byte) || has_escapes && *byte == b'\\';
+        while let Some(at) = rest.iter().position(is_special) {
+            self.text.extend_from_slice(&rest[..at]);
+            let (byte, next) = (rest[at], rest.get(at + 1).copied());
+            *rest = &rest[at + 1..];
+            let meant = match next {
+                _ if quote.is_none() && ends.contains(&byte) => return Ok(Some(byte)),
+                Some(next) if Some(byte) == quote && next == byte => byte,
+                _ if Some(byte) == quote => return self.after_quote(cell, rest).map(Some),
+                Some(next) if escapes == Escapes::Mysql => unescaped(next),
+                Some(next) if next == b'\\' || Some(next) == quote => next,
+                _ => {
+                    self.text.push(byte);
+                    continue;
+                }
+            };
+            self.text.push(meant);
+            *rest = &rest[1..];
         }
-        let cause = format!("text follows the closing quote of cell {}", self.cells.len() + 1);
-        InputError::new(self.line, "has a misplaced quote", cause, MEND_QUOTES)
+        self.text.extend_from_slice(rest);
+        Ok(None)
+    }
+
+    /// Takes the spaces after a closing quote, and the separator or newline.
+    fn after_quote(&self, cell: Cell, rest: &mut &[u8]) -> Result<u8, InputError> {
+        *rest = &rest[spaces(rest)..];
+        match rest.split_off_first() {
+            Some(&last) if last == self.dialect.separator || last == b'\n' => Ok(last),
+            _ if self.last_line > self.line => {
+                let last = self.last_line;
+                let cause = format!("the row goes on to line {last}, where text follows a quote");
+                Err(self.unclosed(cell, &cause))
+            }
+            _ => {
+                let cause =
+                    format!("text follows the closing quote of cell {}", self.cells.len() + 1);
+                Err(InputError::new(self.line, "has a misplaced quote", cause, self.mend_quotes()))
+            }
+        }
+    }
+
+    fn unclosed(&self, cell: Cell, cause: &str) -> InputError {
+        if cell.is_quoted {
+            let advice = self.mend_quotes();
+            return InputError::new(self.line, "has a quote that is not closed", cause, advice);
+        }
+        let advice = "if backslashes are ordinary characters in this file, leave out --escapes";
+        InputError::new(self.line, "has a cell that a backslash continues", cause, advice)
+    }
+
+    fn mend_quotes(&self) -> String {
+        let mut advice = format!("{QUOTES_ARE_TEXT}\n");
+        if self.has_backslash && self.dialect.escapes == Escapes::None {
+            advice += &format!("{BACKSLASHES_ESCAPE}\n");
+        }
+        advice
+            + "or enclose the whole cell in quotes, and write each quote within it twice: \"5\"\" disk\""
+    }
+}
+
+fn spaces(text: &[u8]) -> usize {
+    text.iter().take_while(|byte| **byte == b' ').count()
+}
+
+/// What MySQL and PostgreSQL mean by a backslash and this byte.
+fn unescaped(byte: u8) -> u8 {
+    match byte {
+        b'0' => 0,
+        b'b' => 0x08,
+        b't' => b'\t',
+        b'n' => b'\n',
+        b'v' => 0x0b,
+        b'f' => 0x0c,
+        b'r' => b'\r',
+        b'Z' => 0x1a,
+        other => other,
     }
 }

@@ -1,9 +1,10 @@
 //! Turns the rows of a CSV file into JSON objects, once its layout is known.
 
-use super::layout::{FIRST_NAME, Layout, extent, flag_value};
+use super::doubts::Doubts;
+use super::layout::{FIRST_NAME, Layout, flag_value};
 use super::rows::Rows;
 use crate::input::text::Line;
-use crate::input::{Entry, InputError, Sink, listed, quoted};
+use crate::input::{Entry, InputError, Options, Sink, listed, quoted};
 use std::collections::BTreeSet;
 
 /// First cells that mark a row of sums.
@@ -22,6 +23,7 @@ pub struct Table {
     layout: Layout,
     pads_rows: bool,
     rows: Rows,
+    doubts: Doubts,
     /// Each name as JSON, with its colon; empty for a column without a name.
     labels: Vec<Vec<u8>>,
     object: Vec<u8>,
@@ -29,7 +31,7 @@ pub struct Table {
 }
 
 impl Table {
-    pub fn new(layout: Layout, pads_rows: bool) -> Self {
+    pub fn new(layout: Layout, options: &Options) -> Self {
         let label = |name: &String| {
             let mut label = Vec::new();
             if !name.is_empty() {
@@ -39,15 +41,17 @@ impl Table {
             label
         };
         let labels = layout.names.iter().map(label).collect();
-        let rows = Rows::new(layout.separator);
-        Self { layout, pads_rows, rows, labels, object: Vec::new(), noted: BTreeSet::new() }
+        let (rows, doubts) = (Rows::new(layout.dialect), Doubts::new(&layout, options));
+        let pads_rows = options.pads_rows;
+        Self { layout, pads_rows, rows, doubts, labels, object: Vec::new(), noted: BTreeSet::new() }
     }
 
     pub fn take<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
         if line.number < self.layout.first_line || !self.rows.push(line)? {
             return Ok(());
         }
-        let Self { layout, rows, labels, object, noted, pads_rows } = self;
+        let Self { layout, rows, doubts, labels, object, noted, pads_rows } = self;
+        doubts.check(layout, rows, sink)?;
         let mut cells: Vec<&str> = rows.cells(layout.trims).collect();
         if cells.iter().all(|cell| cell.trim().is_empty()) {
             return Ok(());
@@ -58,7 +62,10 @@ impl Table {
                 sink.note(&format!("line {line} {text}"));
             }
         };
-        check(layout, &cells, line, *pads_rows)?;
+        check(layout, &cells, line, *pads_rows).map_err(|error| InputError {
+            advice: error.advice + doubts.advice(rows).as_str(),
+            ..error
+        })?;
         cells.resize(labels.len(), "");
         if is_header_again(&layout.names, &cells, line)? {
             note(Note::RepeatedHeader, "repeats the names of the columns; such rows are left out");
@@ -67,7 +74,8 @@ impl Table {
         if TOTALS.iter().any(|total| cells[0].eq_ignore_ascii_case(total)) {
             note(Note::Total, "looks like a row of totals; it is a record like all others");
         }
-        let key = layout.key_column.map(|column| cells[column]);
+        let key =
+            layout.key_column.map(|column| if rows.is_null(column) { "" } else { cells[column] });
         match key {
             Some("") => note(Note::EmptyKey, "has an empty key cell; such records get no key"),
             Some(key) if key.trim() != key => {
@@ -76,10 +84,13 @@ impl Table {
             _ => {}
         }
         object.clear();
-        for (label, cell) in labels.iter().zip(&cells).filter(|(label, _)| !label.is_empty()) {
+        for (column, label) in labels.iter().enumerate().filter(|(_, label)| !label.is_empty()) {
             object.push(if object.is_empty() { b'{' } else { b',' });
             object.extend_from_slice(label);
-            push_string(object, cell);
+            match rows.is_null(column) {
+                true => object.extend_from_slice(b"null"),
+                false => push_string(object, cells[column]),
+            }
         }
         object.push(b'}');
         let key = key.filter(|key| !key.is_empty()).map(str::as_bytes);
@@ -98,11 +109,11 @@ fn check(layout: &Layout, cells: &[&str], line: u64, pads_rows: bool) -> Result<
     let (names, count) = (&layout.names, cells.len());
     let wrong_length = |advice: &str| {
         let problem = format!("has {count} {}", if count == 1 { "cell" } else { "cells" });
-        let (columns, separator) = (extent(names), flag_value(layout.separator));
+        let (columns, separator) = (layout.columns(), flag_value(layout.dialect.separator));
         let cause = format!("{columns} are expected, separated by {separator}: {}", listed(names));
         Err(InputError::new(line, problem, cause, advice))
     };
-    if count < extent(names) && !pads_rows {
+    if count < layout.columns() && !pads_rows {
         return wrong_length(
             "correct or remove that line; --pad-rows takes missing cells as empty",
         );

@@ -1,0 +1,115 @@
+//! Notices rows that another quote or backslash escapes would read differently, unless flags have settled that.
+
+use super::layout::Layout;
+use super::rows::{BACKSLASHES_ESCAPE, NULL, QUOTES_ARE_TEXT, Rows};
+use crate::input::{InputError, Options, Sink};
+
+const APOSTROPHES_QUOTE: &str = "if apostrophes enclose the cells of this file, give --quote \"'\"";
+
+/// The doubts that are still open. Each is noted for its first row only.
+pub struct Doubts {
+    is_quote_given: bool,
+    are_escapes_given: bool,
+    pads_rows: bool,
+    joined_lines: bool,
+    removed_quotes: bool,
+    apostrophes: bool,
+    backslashes: bool,
+}
+
+impl Doubts {
+    pub fn new(layout: &Layout, options: &Options) -> Self {
+        let (is_quote_given, are_escapes_given) =
+            (options.quote.is_some(), options.escapes.is_some());
+        let has_tabs = layout.dialect.separator == b'\t';
+        Self {
+            is_quote_given,
+            are_escapes_given,
+            pads_rows: options.pads_rows,
+            joined_lines: !is_quote_given,
+            removed_quotes: !is_quote_given && has_tabs && !layout.has_quoted_header,
+            apostrophes: !is_quote_given,
+            backslashes: !are_escapes_given,
+        }
+    }
+
+    /// Looks at a row that has ended. Fails if a quote has probably joined rows.
+    pub fn check(
+        &mut self,
+        layout: &Layout,
+        rows: &Rows,
+        sink: &mut impl Sink,
+    ) -> Result<(), InputError> {
+        let (line, last) = (rows.line, rows.last_line);
+        let has_tabs = layout.dialect.separator == b'\t';
+        let mut note = |is_open: &mut bool, text: &str, advice: &str| {
+            if std::mem::take(is_open) {
+                sink.note(&format!("line {line} {text}; {advice}"));
+            }
+        };
+        if let Some((fewest, most)) = rows.line_cells
+            && rows.quoted_cells().any(|cell| cell.contains('\n'))
+        {
+            let cells = rows.cells(false).len().min(layout.width).max(layout.columns());
+            let are_whole = fewest >= cells && most <= layout.width;
+            // A cell in quotes of its own shows that the file's writer quotes.
+            let is_only_quoting = rows.quoted_cells().all(|cell| cell.contains('\n'));
+            if !self.is_quote_given && has_tabs && are_whole && fewest > 1 && is_only_quoting {
+                return Err(InputError::new(
+                    line,
+                    "can be read in two ways",
+                    format!(
+                        "a quote joins lines {line} to {last} into one row, but each has the \
+                         cells of a row"
+                    ),
+                    format!("{QUOTES_ARE_TEXT}\nif they enclose cells, give --quote '\"'"),
+                ));
+            }
+            let has_joined_tabs = has_tabs && rows.quoted_cells().any(|cell| cell.contains('\t'));
+            if are_whole || has_joined_tabs || self.pads_rows {
+                let text = format!("has a quote that joins lines {line} to {last} into one row");
+                note(&mut self.joined_lines, &text, QUOTES_ARE_TEXT);
+            }
+        }
+        if self.removed_quotes && rows.quoted_cells().any(|cell| !cell.contains(['"', '\n'])) {
+            let text = "has a cell in quotes; such quotes are removed";
+            note(&mut self.removed_quotes, text, QUOTES_ARE_TEXT);
+        }
+        if self.apostrophes && rows.cells(true).any(is_in_apostrophes) {
+            let text = "has a cell in apostrophes, which stay";
+            note(&mut self.apostrophes, text, APOSTROPHES_QUOTE);
+        }
+        if self.backslashes
+            && rows.has_backslash
+            && rows.cells(true).any(|cell| looks_escaped(cell, has_tabs))
+        {
+            let text = "has backslashes, which stay";
+            note(&mut self.backslashes, text, BACKSLASHES_ESCAPE);
+        }
+        Ok(())
+    }
+
+    /// Further lines of advice for a row whose cells do not fit the columns.
+    pub fn advice(&self, rows: &Rows) -> String {
+        let is_open = !self.is_quote_given;
+        let hints = [
+            (is_open && rows.quoted_cells().next().is_some(), QUOTES_ARE_TEXT),
+            (is_open && rows.cells(true).any(|cell| cell.starts_with('\'')), APOSTROPHES_QUOTE),
+            (!self.are_escapes_given && rows.has_backslash, BACKSLASHES_ESCAPE),
+        ];
+        hints
+            .into_iter()
+            .filter(|(applies, _)| *applies)
+            .flat_map(|(_, hint)| ["\n", hint])
+            .collect()
+    }
+}
+
+fn is_in_apostrophes(cell: &str) -> bool {
+    cell.len() > 1 && cell.starts_with('\'') && cell.ends_with('\'')
+}
+
+fn looks_escaped(cell: &str, has_tabs: bool) -> bool {
+    let has_any = |escapes: [&str; 2]| escapes.iter().any(|escape| cell.contains(escape));
+    cell == NULL || has_any(["\\\"", "\\\\"]) || has_tabs && has_any(["\\t", "\\n"])
+}
