@@ -75,6 +75,7 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen consume orders --group billing --follow       shares the partitions with other members
   duramen consume orders --where-key ada --grep paid    only records with this key and text
   duramen consume orders --format csv > orders.csv      for a spreadsheet
+  duramen consume orders --format csv --columns id,item   fields of JSON values as columns
   duramen consume log --format json | jq .value",
     ),
     (

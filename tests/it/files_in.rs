@@ -94,6 +94,52 @@ fn a_csv_file_goes_in_by_key_and_continues_where_its_error_says() {
 }
 
 #[test]
+fn a_file_with_tabs_is_read_by_the_flag_that_its_error_names() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Binary::start(directory.path());
+    let file = b"# by Ada\nid\ttext\n1\t\"We came\n2\tand left.\"\n3\t\\N\n";
+    let told = ends(64, &node, "produce log --input csv", file);
+    assert!(
+        told.contains("line 3 can be read in two ways") && told.contains("--quote none"),
+        "{told}"
+    );
+    ends(0, &node, "produce log --input csv --quote none --escapes mysql", file);
+    let values: Vec<_> = records(&node, "log").into_iter().map(|it| it["value"].clone()).collect();
+    let rows = [json!("\"We came"), json!("and left.\""), Value::Null];
+    let rows =
+        (1..).zip(rows).map(|(id, text)| json!({"id": format!("{id}"), "text": text}).to_string());
+    assert_eq!(values, rows.collect::<Vec<_>>());
+    for flags in ["--quote none", "--input csv --separator : --quote :"] {
+        ends(64, &node, &format!("produce log {flags}"), b"");
+    }
+}
+
+#[test]
+fn a_csv_file_comes_out_as_it_went_in_but_for_formulas() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Binary::start(directory.path());
+    let file = "id,note,n\n007,\"Doe, \"\"J\"\"\",-3.50\n2,\"two\nlines\",\n";
+    ends(0, &node, "produce log --input csv", file.as_bytes());
+    let output = call(&node, "consume log --format csv --columns id,note,n", b"");
+    assert_eq!((&*String::from_utf8_lossy(&output.stdout), output.stderr.len()), (file, 0));
+
+    let values = "{\"=f\":\"=1+1\",\"u\":{\"n\":1.50,\"l\":[1,2]}}\n{\"=f\":null}\nplain\n";
+    ends(0, &node, "produce log", values.as_bytes());
+    let output = call(&node, "consume log -o 2 --format csv --columns =f,u.n,u.l", b"");
+    assert_eq!(
+        String::from_utf8_lossy(&output.stdout),
+        "'=f,u.n,u.l\n'=1+1,1.50,\"[1,2]\"\n,,\n,,\n"
+    );
+    let notes = String::from_utf8_lossy(&output.stderr);
+    for note in
+        ["offset 3 of partition 0 has no field \"u.n\"", "offset 4 of partition 0 has no JSON"]
+    {
+        assert!(notes.contains(note), "{notes}");
+    }
+    ends(64, &node, "consume log --columns id", b"");
+}
+
+#[test]
 fn plain_lines_stay_bytes_with_a_note_for_each_surprise() {
     let directory = tempfile::tempdir().unwrap();
     let node = Binary::start(directory.path());

@@ -1,6 +1,7 @@
 //! `duramen consume`: prints records of a log.
 
 mod csv;
+mod fields;
 mod filter;
 pub mod format;
 mod group;
@@ -11,11 +12,13 @@ mod time;
 
 pub use position::{NotAPosition, parse as parse_position};
 
+use super::produce::{Columns, columns};
 use super::progress::Progress;
 use super::{Class, ClusterAddress, Failure, block_on, stdout};
 use clap::Args;
 use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::wire::client::{Consistency, Position};
+use fields::Fields;
 use filter::Filter;
 use format::Format;
 use group::GroupReader;
@@ -44,7 +47,8 @@ Formats; on a terminal, all but raw escape a record's control characters:
   json   one object per line: partition, offset, timestamp (ms since 1970), key, value, headers
          ({key, value}); bytes that are not UTF-8 are key_base64 or value_base64 instead
   csv    a header, then partition,offset,timestamp,key,value,headers; for spreadsheets, not exact:
-         text that could be a formula (= + - @) gets a ' before it, and binary bytes become \\xNN
+         text that could be a formula (= + - @) gets a ' before it, and binary bytes become \\xNN.
+         With --columns, the cells are fields of the JSON value instead
   a template, such as '%o %k: %v%n':
          %p partition  %o offset  %k key  %v value  %t timestamp (ms)  %T timestamp (text)
          %h headers (name=value,...)  %s size of the value  %K size of the key  %n newline  %%
@@ -77,6 +81,9 @@ pub struct ConsumeArgs {
     /// How to print a record: text, raw, json, csv or a template; see below.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     format: Format,
+    /// With --format csv: write these fields of each JSON value as the columns; paths such as user.id too.
+    #[arg(long, value_name = "A,B,…", value_parser = columns)]
+    columns: Option<Columns>,
     /// Read as a member of this consumer group: it shares the partitions with the group's other members,
     /// Kafka's clients too, and continues after the last record that the group has read. Only for a
     /// partition that it has not read yet, --offset says where to begin.
@@ -149,6 +156,10 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
             "`duramen group reset NAME --topic TOPIC:N --to OFFSET` sets the group's position",
         ));
     }
+    if args.columns.is_some() && args.format != Format::Csv {
+        return Err(Failure::new(Class::BadInput, "--columns applies only to --format csv")
+            .advice("add --format csv"));
+    }
     if args.count == Some(0) {
         return Ok(());
     }
@@ -217,9 +228,11 @@ fn start_printer(
     // Progress only for files: else the terminal may show the records, or another program's output.
     let is_file = output.get_ref().metadata().is_ok_and(|metadata| metadata.is_file());
     let (filter, format, wanted) = (args.filter.clone(), args.format.clone(), args.count);
+    let fields = args.columns.clone().map(|columns| Fields::new(columns.0));
     let print = move || {
         let progress = if is_file { Progress::begin(None) } else { Progress::none() };
-        Printer { output, filter, format, for_terminal, wanted, progress, printed }.run(pieces)
+        Printer { output, filter, format, fields, for_terminal, wanted, progress, printed }
+            .run(pieces)
     };
     let started = thread::Builder::new().name("printer".into()).spawn(print);
     started.map_err(|error| Failure::io("cannot start a thread", &error))

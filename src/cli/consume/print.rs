@@ -1,13 +1,14 @@
 //! Prints chunks of records: verifies checksums, and skips records outside the requested
 //! range, filter and count. Runs on a thread of its own, beside the one that receives.
 
+use super::fields::Fields;
 use super::filter::Filter;
 use super::format::{Format, RecordPosition};
 use crate::cli::progress::Progress;
 use crate::cli::stdout::settle;
 use crate::cli::{Class, Failure};
 use duramen::log::batch::{BatchLimits, batches, records, verify_crc};
-use duramen::model::Offset;
+use duramen::model::{Offset, Record};
 use duramen::wire::client::Chunk;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -39,6 +40,8 @@ pub struct Printer<W> {
     pub filter: Filter,
     /// What a record looks like.
     pub format: Format,
+    /// The columns, in place of those of the format.
+    pub fields: Option<Fields>,
     /// Whether the output is a terminal.
     pub for_terminal: bool,
     /// How many more are wanted; `None`: all.
@@ -68,7 +71,11 @@ impl<W: Write> Printer<W> {
     }
 
     fn run_through(&mut self, pieces: &mut mpsc::Receiver<Piece>) -> Result<(), Failure> {
-        if !settle(self.output.write_all(self.format.header().as_bytes()))? {
+        let header = match &self.fields {
+            Some(fields) => fields.header(self.for_terminal),
+            None => self.format.header().into(),
+        };
+        if !settle(self.output.write_all(&header))? {
             return Ok(());
         }
         loop {
@@ -122,8 +129,7 @@ impl<W: Write> Printer<W> {
                     continue;
                 }
                 self.wanted = self.wanted.map(|wanted| wanted - 1);
-                let place = RecordPosition { partition: Some(partition), offset };
-                self.format.write(&mut text, place, &record, self.for_terminal);
+                self.write(&mut text, (partition, offset), &record);
                 printed += 1;
                 if text.len() >= PIECE_BYTES {
                     if !settle(self.output.write_all(&text))? {
@@ -151,6 +157,18 @@ impl<W: Write> Printer<W> {
         }
         Ok(if is_read && self.wanted != Some(0) { Demand::More } else { Demand::Enough })
     }
+
+    fn write(&mut self, text: &mut Vec<u8>, (partition, offset): (u32, Offset), record: &Record) {
+        let Some(fields) = &mut self.fields else {
+            let place = RecordPosition { partition: Some(partition), offset };
+            return self.format.write(text, place, record, self.for_terminal);
+        };
+        for note in
+            fields.write(text, (partition, offset), record.value.as_deref(), self.for_terminal)
+        {
+            self.progress.note(&note);
+        }
+    }
 }
 
 fn limits() -> BatchLimits {
@@ -172,7 +190,7 @@ mod tests {
     use super::*;
     use bytes::{Bytes, BytesMut};
     use duramen::log::batch::BatchBuilder;
-    use duramen::model::{Record, Timestamp};
+    use duramen::model::Timestamp;
     use std::ops::Range;
 
     /// A batch of records "base", "base + 1", … whose timestamps are ten times their offsets.
@@ -204,6 +222,7 @@ mod tests {
             output,
             filter: Filter::default(),
             format,
+            fields: None,
             for_terminal,
             wanted,
             progress,
