@@ -6,6 +6,7 @@ use duramen::testing::{block_on, until, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::queue_client::QueueClient;
 use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
@@ -66,7 +67,11 @@ impl Jobs {
     }
 
     fn work(&self, flags: &[&str], program: &[&str]) -> Process {
-        let mut command = Command::new(EXE);
+        self.work_by(Command::new(EXE), flags, program)
+    }
+
+    /// `command` ends with this program's path.
+    fn work_by(&self, mut command: Command, flags: &[&str], program: &[&str]) -> Process {
         command.args(["queue", "work", "jobs/q", "--addr", &self.node.rpc]).args(flags);
         command.arg("--").args(program).current_dir(self.dir.path()).stdin(Stdio::null());
         Process::spawn(command.stderr(File::create(self.dir.path().join("stderr")).unwrap()))
@@ -126,6 +131,48 @@ fn a_command_fails_at_its_time_limit_whatever_its_exit_code() {
     jobs.enqueue(b"", b"");
     let _worker = jobs.work(&["--timeout", "1s"], &["sh", "-c", "trap 'exit 0' TERM; sleep 600"]);
     assert!(jobs.error().starts_with("timed out after 1s"));
+}
+
+#[test]
+fn a_program_behind_a_shell_has_time_to_clean_up() {
+    let jobs = Jobs::start();
+    jobs.enqueue(b"", b"");
+    // It cleans up only after the outer shell is gone.
+    let job = r#"trap 'while kill -0 $PPID 2>/dev/null; do sleep 0.05; done; sleep 0.2
+        echo cleaned >&2; exit' TERM; sleep 600 & wait"#;
+    let _worker = jobs.work(&["--timeout", "2s"], &["sh", "-c", "sh -c \"$0\"; echo done", job]);
+    let error = jobs.error();
+    assert!(error.starts_with("timed out") && error.ends_with("cleaned"), "{error}");
+}
+
+#[test]
+fn a_worker_that_inherits_orphans_leaves_no_zombies() {
+    let jobs = Jobs::start();
+    jobs.enqueue(b"", b"");
+    // A subreaper inherits orphans as a container's first process does, and needs no privileges.
+    let mut command = Command::new(EXE);
+    let adopt = || Ok(rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?);
+    // SAFETY: it only makes system calls.
+    unsafe { std::os::unix::process::CommandExt::pre_exec(&mut command, adopt) };
+    let _worker = jobs.work_by(command, &[], &["sh", "-c", LEAVE_CHILD]);
+    let process = format!("/proc/{}", jobs.until_said("child "));
+    until("the orphan is collected", || !fs::exists(&process).unwrap_or(true));
+}
+
+#[test]
+fn a_worker_whose_output_is_closed_stops_and_uses_no_attempt() {
+    let jobs = Jobs::start();
+    jobs.enqueue(b"first\n", b"");
+    let mut command = Command::new(EXE);
+    command.stdout(Stdio::piped());
+    let mut worker = jobs.work_by(command, &["--concurrency", "2"], &["cat"]);
+    assert_eq!(BufReader::new(worker.stdout()).lines().next().unwrap().unwrap(), "first");
+    for _ in 0..3 {
+        jobs.enqueue(b"unread\n", b"");
+    }
+    assert!(worker.wait().success());
+    jobs.until_said("standard output is closed");
+    assert_eq!(jobs.peek("q").iter().map(|it| it.attempt).collect::<Vec<_>>(), [0, 0, 0]);
 }
 
 #[test]

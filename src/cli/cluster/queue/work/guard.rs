@@ -4,19 +4,24 @@
 //! guard's standard input when the command starts, and the negated number when it has ended. The system closes that pipe
 //! when the worker ends, and the guard then kills the groups that are left.
 
+use super::children::{Child, Children};
 use crate::cli::{Failure, block_on};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use std::collections::BTreeSet;
 use std::io::{self, PipeWriter, Read, Write};
-use std::process::Stdio;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
-use tokio::process::{Child, Command};
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+
+/// How often a group that was asked to end is looked at. No event tells when it is empty.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The worker's connection to its guard.
 pub struct Guard {
     pipe: Arc<PipeWriter>,
-    _process: Child,
+    children: Children,
 }
 
 /// A command with the processes that it has started. They are killed when this is dropped, or the worker dies.
@@ -38,7 +43,9 @@ impl Guard {
             }
         }
         command.stdin(reader).stdout(Stdio::null()).process_group(0);
-        Ok(Self { pipe: Arc::new(writer), _process: command.spawn()? })
+        let children = Children::watch()?;
+        children.spawn(&mut command)?;
+        Ok(Self { pipe: Arc::new(writer), children })
     }
 
     /// Starts a command in a process group of its own, so that Ctrl-C reaches only the worker.
@@ -46,9 +53,8 @@ impl Guard {
         // 0 is no group. Without a guard, no command starts.
         send(&self.pipe, 0)
             .map_err(|_| io::Error::other("the worker's guard process has ended"))?;
-        let child = command.process_group(0).spawn()?;
-        let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
-        let id = id.expect("a process that was not waited for has an id");
+        let child = self.children.spawn(command.process_group(0))?;
+        let id = child.id;
         let _ = send(&self.pipe, id.as_raw_pid());
         Ok((child, ProcessGroup { id, pipe: Arc::clone(&self.pipe) }))
     }
@@ -58,6 +64,13 @@ impl ProcessGroup {
     /// Sends a signal to all its processes; there may be none left.
     pub fn signal(&self, signal: Signal) {
         let _ = kill_process_group(self.id, signal);
+    }
+
+    /// Resolves when all its processes have ended.
+    pub async fn emptied(&self) {
+        while test_kill_process_group(self.id).is_ok() {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! `duramen queue work`: runs a command for each message. The client's `Worker` leases and settles the messages.
 
+mod children;
 mod guard;
 mod process;
 
@@ -12,7 +13,7 @@ use duramen::ops::signals::StopSignal;
 use duramen::wire::client::{Job, NotBegun};
 use duramen::wire::pb::duramen::v1 as pb;
 use guard::Guard;
-use process::{Program, write_stderr};
+use process::{Failed, Program, is_output_closed, write_stderr};
 use rustix::fs::{Access, access};
 use std::cell::OnceCell;
 use std::error::Error;
@@ -124,12 +125,11 @@ async fn work(
             start_failure.get_or_init(|| cannot_start(&program.name, &error));
             advance(&stage, Stage::Finishing);
         });
-        let kill = reached(&stage, Stage::Killing);
+        let (kill, stage) = (reached(&stage, Stage::Killing), stage.clone());
         async move {
             let Ok(running) = started else { return Err(NotBegun.into()) };
             let Err(failed) = running.finish(kill).await else { return Ok(None) };
-            note(format!("{} failed at attempt {}: {}", job.id, job.attempt, failed.status)).await;
-            Err(Box::<dyn Error + Send + Sync>::from(failed.text()))
+            Err(error_of(&job, failed, &stage).await)
         }
     });
     let last_settle = async {
@@ -146,6 +146,25 @@ async fn work(
             .cause("running commands were killed, which counts as an attempt of their messages"));
     }
     start_failure.into_inner().map_or(Ok(()), Err)
+}
+
+/// What a failed command means for its message. After `| head` has ended, each command that writes would fail.
+async fn error_of(
+    job: &Job,
+    failed: Failed,
+    stage: &watch::Sender<Stage>,
+) -> Box<dyn Error + Send + Sync> {
+    if failed.is_own_end && is_output_closed().await {
+        advance(stage, Stage::Finishing);
+        note(format!(
+            "standard output is closed, so the worker stops; {} goes back without losing an attempt",
+            job.id
+        ))
+        .await;
+        return NotBegun.into();
+    }
+    note(format!("{} failed at attempt {}: {}", job.id, job.attempt, failed.status)).await;
+    failed.text().into()
 }
 
 /// Listens from now on. The future advances the stage at each signal, and returns the second one.

@@ -1,5 +1,6 @@
 //! One run of the command for one message: its environment, input, time limit and outcome.
 
+use super::children::Child;
 use super::guard::{Guard, ProcessGroup};
 use bytes::Bytes;
 use duramen::wire::client::Job;
@@ -7,13 +8,15 @@ use rustix::process::Signal;
 use std::ffi::{OsStr, OsString};
 use std::future::pending;
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 use tempfile::{NamedTempFile, TempPath};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, ChildStderr, ChildStdin, Command};
+use tokio::io::unix::AsyncFd;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::process::{ChildStderr, ChildStdin};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -29,6 +32,8 @@ const PIECE_BYTES: usize = 64 << 10;
 /// until it pauses this long, and only so many more times; they cover the largest buffer of a pipe.
 const LATE_PAUSE_MAX: Duration = Duration::from_millis(200);
 const LATE_PIECES_MAX: usize = 17;
+/// Standard output that reports nothing for this long is full, so it still has a reader.
+const OUTPUT_CHECK_MAX: Duration = Duration::from_millis(100);
 
 /// What is run for each message.
 pub struct Program {
@@ -90,6 +95,8 @@ fn saved(metadata: &[u8]) -> io::Result<TempPath> {
 pub struct Failed {
     /// How it ended.
     pub status: String,
+    /// Whether it ended by itself, and was not stopped by the worker.
+    pub is_own_end: bool,
     /// The end of its standard error.
     tail: Vec<u8>,
 }
@@ -106,6 +113,9 @@ impl Failed {
     }
 }
 
+/// Why the worker has stopped a command.
+struct Stopped(String);
+
 impl Running {
     /// Waits for the command's end, and kills what it has left running. When `kill` resolves, the command is killed.
     pub async fn finish(self, kill: impl Future<Output = ()>) -> Result<(), Failed> {
@@ -116,17 +126,21 @@ impl Running {
             let outcome = tokio::select! {
                 biased;
                 outcome = wait_within(&mut child, &group, time_limit) => outcome,
-                () = kill => Err("killed, because the worker was stopped".into()),
+                () = kill => Err(Stopped("killed, because the worker was stopped".into())),
                 never = feed(stdin, &payload) => match never {},
             };
             drop(group);
             // It may have moved to another group.
-            let _ = child.kill().await;
+            child.kill();
+            child.wait().await;
             has_ended.send_replace(true);
             outcome
         };
         let (outcome, tail) = tokio::join!(wait, pass_on(stderr, has_ended.subscribe()));
-        outcome.map_err(|status| Failed { status, tail })
+        match outcome {
+            Ok(exit) => verdict(exit).map_err(|status| Failed { status, is_own_end: true, tail }),
+            Err(Stopped(status)) => Err(Failed { status, is_own_end: false, tail }),
+        }
     }
 }
 
@@ -142,19 +156,21 @@ async fn wait_within(
     child: &mut Child,
     group: &ProcessGroup,
     limit: Option<Duration>,
-) -> Result<(), String> {
-    let Some(limit) = limit else { return verdict(child.wait().await) };
+) -> Result<Option<ExitStatus>, Stopped> {
+    let Some(limit) = limit else { return Ok(child.wait().await) };
     if let Ok(status) = timeout(limit, child.wait()).await {
-        return verdict(status);
+        return Ok(status);
     }
     group.signal(Signal::TERM);
+    // A shell ends at once, while the programs that it has started still clean up.
+    let ended = async { tokio::join!(child.wait(), group.emptied()) };
     // Its exit code no longer counts: many programs answer SIGTERM with 0.
-    let _ = timeout(STOP_GRACE, child.wait()).await;
-    Err(format!("timed out after {limit:?}"))
+    let _ = timeout(STOP_GRACE, ended).await;
+    Err(Stopped(format!("timed out after {limit:?}")))
 }
 
-fn verdict(status: io::Result<ExitStatus>) -> Result<(), String> {
-    let status = status.map_err(|error| format!("its exit status is not known: {error}"))?;
+fn verdict(status: Option<ExitStatus>) -> Result<(), String> {
+    let status = status.ok_or("its exit status is not known")?;
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(()),
         (Some(code), _) => Err(format!("exit code {code}")),
@@ -186,6 +202,16 @@ async fn pass_on(stderr: Option<ChildStderr>, mut has_ended: watch::Receiver<boo
         write_stderr(piece).await;
     }
     tail
+}
+
+/// Whether standard output, which the commands share, has lost its reader.
+pub async fn is_output_closed() -> bool {
+    let output = io::stdout().as_fd().try_clone_to_owned();
+    // Files cannot be watched, and have no reader to lose.
+    let watched = output.and_then(|output| AsyncFd::with_interest(output, Interest::WRITABLE));
+    let Ok(output) = watched else { return false };
+    let state = timeout(OUTPUT_CHECK_MAX, output.writable()).await;
+    matches!(state, Ok(Ok(state)) if state.ready().is_write_closed())
 }
 
 /// Writes on another thread, so that leases are extended and signals handled while the reader is slow.

@@ -1,0 +1,81 @@
+//! Waits for all children of this process, not only for those that it has started: as the first process of a
+//! container it inherits every orphan, which would stay a zombie. Nothing else in the process may wait for a child.
+
+use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
+use std::collections::HashMap;
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitStatus};
+use std::sync::Arc;
+use tokio::process::{ChildStderr, ChildStdin};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+/// Starts processes, and passes on their exit statuses.
+#[derive(Clone, Default)]
+pub struct Children(Arc<Mutex<HashMap<Pid, StatusSender>>>);
+
+type StatusSender = watch::Sender<Option<ExitStatus>>;
+
+/// A process that was started.
+pub struct Child {
+    pub id: Pid,
+    pub stdin: Option<ChildStdin>,
+    pub stderr: Option<ChildStderr>,
+    status: watch::Receiver<Option<ExitStatus>>,
+}
+
+impl Children {
+    /// Waits for children from now on, in a task of its own.
+    pub fn watch() -> io::Result<Self> {
+        let (children, mut ends) = (Self::default(), signal(SignalKind::child())?);
+        let watched = children.clone();
+        tokio::spawn(async move {
+            watched.collect();
+            while ends.recv().await.is_some() {
+                watched.collect();
+            }
+        });
+        Ok(children)
+    }
+
+    pub fn spawn(&self, command: &mut Command) -> io::Result<Child> {
+        // Locked first, so that no status is collected before its process is listed.
+        let mut running = self.0.lock();
+        let mut child = command.spawn()?;
+        let (id, (sender, status)) = (Pid::from_child(&child), watch::channel(None));
+        running.insert(id, sender);
+        let mut started = Child { id, stdin: None, stderr: None, status };
+        let mut connect = || {
+            started.stdin = child.stdin.take().map(ChildStdin::from_std).transpose()?;
+            started.stderr = child.stderr.take().map(ChildStderr::from_std).transpose()?;
+            io::Result::Ok(())
+        };
+        connect().inspect_err(|_| started.kill())?;
+        Ok(started)
+    }
+
+    fn collect(&self) {
+        let mut running = self.0.lock();
+        while let Ok(Some((id, status))) = wait(WaitOptions::NOHANG) {
+            if let Some(waiting) = running.remove(&id) {
+                waiting.send_replace(Some(ExitStatus::from_raw(status.as_raw())));
+            }
+        }
+    }
+}
+
+impl Child {
+    /// Its exit status; `None` if nothing waits for children any more.
+    pub async fn wait(&mut self) -> Option<ExitStatus> {
+        *self.status.wait_for(Option::is_some).await.ok()?
+    }
+
+    /// Sends SIGKILL, unless it has ended: its id may then be that of another process.
+    pub fn kill(&self) {
+        if self.status.borrow().is_none() {
+            let _ = kill_process(self.id, Signal::KILL);
+        }
+    }
+}
