@@ -3,6 +3,7 @@
 import asyncio
 import json
 import signal
+import subprocess
 import sys
 import threading
 from datetime import datetime, timezone
@@ -200,6 +201,45 @@ def test_signals(duramen_node: Node, client: Client, tmp_path: Path, number: int
     # The key is free once the message is done.
     assert (client.enqueue("n/q", "x", unique_key="k") == first) == twice
     assert [job.attempt for job in drain(client)] == ([] if twice else [1])
+
+
+FORKING = """
+import multiprocessing, signal, time, duramen
+fork = multiprocessing.get_context("fork")
+def exit_code(target, *arguments, terminate=False):
+    child = fork.Process(target=target, args=arguments, daemon=True)
+    child.start()
+    if terminate:
+        child.terminate()
+    child.join(30)
+    child.kill()
+    return child.exitcode
+def has_own_handler():
+    assert signal.getsignal(signal.SIGINT) is print and not signal.pthread_sigmask(signal.SIG_BLOCK, [])
+def handle(job):
+    print(exit_code(time.sleep, 600, terminate=True), exit_code(has_own_handler))
+    signal.raise_signal(signal.SIGTERM)
+signal.signal(signal.SIGINT, print)
+duramen.Worker(duramen.Client(), "n/q", handle).run()
+"""
+
+
+def test_forked_children_behave_as_outside_a_worker(duramen_node: Node, client: Client) -> None:
+    client.enqueue("n/q", "x")
+    assert output(sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKING) == "-15 0\n"
+
+
+def test_a_worker_whose_output_is_closed_stops_and_uses_no_attempt(duramen_node: Node, client: Client) -> None:
+    script = "import duramen, os; duramen.Worker(duramen.Client(), 'n/q', lambda job: os.write(1, job.payload)).run()"
+    with subprocess.Popen([sys.executable, "-c", script], stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout
+            process.stdout.close()
+            client.enqueue_many("n/q", ["a", "b"])
+            assert process.wait(PATIENCE) == 0
+        finally:
+            process.kill()
+    assert [job.attempt for job in drain(client)] == [1, 1]
 
 
 def test_modules_that_protoc_wrote_stay_importable(tmp_path: Path) -> None:

@@ -3,11 +3,10 @@
 import asyncio
 import contextlib
 import inspect
-import signal
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
 
 from ._client import Client
@@ -15,6 +14,7 @@ from ._cluster import PAUSE_SECONDS_MAX, log
 from ._errors import OutcomeUnknown, Rejected, Unavailable, printable
 from ._leases import Leases
 from ._messages import SECONDS_MAX, Job, Json, Result, address, check_range, encode_result
+from ._process import is_output_closed, stop_at_signals
 
 CONCURRENCY_MAX = 10_000
 # How long a node waits for a message before it answers that there is none.
@@ -67,7 +67,7 @@ class Worker:
         A second signal ends the process at once. Nodes that do not answer are asked again without end; `Rejected`
         is raised if the queue cannot be used.
         """
-        with self._stop_at_signals():
+        with stop_at_signals(self.stop):
             asyncio.run(self.run_async(until_idle=until_idle))
 
     async def run_async(self, *, until_idle: float | None = None) -> None:
@@ -81,23 +81,6 @@ class Worker:
             self.stop()
             await working
             raise
-
-    @contextlib.contextmanager
-    def _stop_at_signals(self) -> Iterator[None]:
-        is_main = threading.current_thread() is threading.main_thread()
-        numbers = [signal.SIGINT, signal.SIGTERM] if is_main else []
-
-        def on_signal(*_: object) -> None:
-            for number in numbers:
-                signal.signal(number, signal.SIG_DFL)
-            self.stop()
-
-        before = {number: signal.signal(number, on_signal) for number in numbers}
-        try:
-            yield
-        finally:
-            for number, handler in before.items():
-                signal.signal(number, signal.SIG_DFL if handler is None else handler)
 
     async def _work(self, until_idle: float | None) -> None:
         loop = asyncio.get_running_loop()
@@ -163,6 +146,11 @@ class Worker:
         return await result if inspect.isawaitable(result) else result
 
     async def _fail(self, job: Job, error: BaseException, leases: Leases) -> None:
+        if isinstance(error, BrokenPipeError) and is_output_closed():
+            # Each further message would fail in the same way.
+            self.stop()
+            log.warning("standard output is closed, so the worker stops; message %s keeps its attempts", job.id)
+            return await asyncio.wrap_future(leases.settle(job, NOT_BEGUN))
         lines = "".join(traceback.format_exception(error)).rstrip().split("\n")
         log.warning("message %s failed in attempt %d:\n  %s", job.id, job.attempt, "\n  ".join(map(printable, lines)))
         delay = retry_delay(job.attempt, self._delay, self._delay_max)
