@@ -161,6 +161,64 @@ fn a_user_changes_only_what_the_policy_permits_and_the_node_audits_it() {
 }
 
 #[test]
+fn calls_are_taken_as_models_write_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Binary::start(dir.path());
+    // The second address is never asked, because the first answers.
+    let mut session = Session::start(&["--allow-changes", "--addr", &format!("{0},{0}", node.rpc)]);
+    session.answer("create_topic", json!({"topic": 2026, "partitions": "1", "settings": []}));
+    session.answer("produce", json!({"topic": 2026, "values": "a", "key": 7, "headers": [""]}));
+    session.answer("produce", json!({"topic": "2026", "values": [5, ""], "partition": ""}));
+    for (mut arguments, values) in [
+        (
+            json!({"key": "", "from": "", "until": "", "pattern": "", "cursor": ""}),
+            vec!["a", "5", ""],
+        ),
+        (json!({"limit": 2.0}), vec!["a", "5"]),
+        (json!({"limit": "1", "partition": "0.0", "from": 1}), vec!["5"]),
+        (json!({"from": -2, "limit": ""}), vec!["5", ""]),
+        (json!({"key": 7.0}), vec!["a"]),
+    ] {
+        arguments["topic"] = 2026.into();
+        let answer = session.answer("read_records", arguments.clone());
+        let records = answer["data"]["records"].as_array().unwrap();
+        let read: Vec<_> = records.iter().map(|record| record["value"].as_str().unwrap()).collect();
+        assert_eq!(read, values, "{arguments}");
+    }
+    session.answer("explain", json!({"subject": "Node", "name": "", "node": ""}));
+    session.answer("list_alerts", json!({"node": 1, "ended": "true"}));
+    session.answer("list_alerts", json!("{}"));
+    for unclear in [json!({"limit": 1.5}), json!({"limit": "many"}), json!({"key": 1.10})] {
+        let mut arguments = unclear;
+        arguments["topic"] = "log".into();
+        assert!(session.error("read_records", arguments).contains("does not fit"));
+    }
+    session.error("produce", json!({"topic": "log", "values": "[\"a\", \"b\"]"}));
+}
+
+#[test]
+fn a_client_of_each_version_connects_and_no_error_has_a_null_id() {
+    for version in ["2024-11-05", "2025-03-26", "2025-06-18", "2025-11-25"] {
+        let request = |id, method| json!({"jsonrpc": "2.0", "id": id, "method": method, "params": {"protocolVersion": version}});
+        let ready = json!({"jsonrpc": "2.0", "method": "notifications/initialized"});
+        let batch = json!([request(2, "ping"), ready, request(3, "none")]);
+        let input = format!("{}\n{{broken\n7\n[]\n[{ready}]\n{batch}\n", request(1, "initialize"));
+        let output = run(&["mcp"], input.as_bytes());
+        let answers = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+        let answers: Vec<Value> = answers.map(Result::unwrap).collect();
+        let hello = answers.iter().find(|answer| answer["id"] == 1).unwrap();
+        assert_eq!(hello["result"]["protocolVersion"], version);
+        let batch = answers.iter().find(|answer| answer.is_array()).unwrap();
+        let (ping, unknown) = (&batch[0], &batch[1]);
+        assert!(ping["id"] == 2 && unknown["id"] == 3 && unknown["error"].is_object(), "{batch}");
+        let errors: Vec<_> = answers.iter().filter(|answer| answer["error"].is_object()).collect();
+        assert!(errors.iter().all(|error| error.get("id").is_none()), "{errors:?}");
+        let warnings = String::from_utf8_lossy(&output.stderr).lines().count();
+        assert_eq!((errors.len(), warnings), if version == "2025-11-25" { (3, 0) } else { (0, 3) });
+    }
+}
+
+#[test]
 fn every_page_of_the_manual_is_a_resource() {
     let mut session = Session::start(&[]);
     let listed = session.ask("resources/list", json!({}))["result"]["resources"].take();

@@ -6,6 +6,8 @@ use serde_json::{Map, Value, json};
 const TEXT_CHARS_MAX: usize = 1_000;
 /// Texts in a list.
 const TEXTS_MAX: usize = 100;
+/// From here on, a number with a decimal point may have been rounded.
+const EXACT_MAX: f64 = (1u64 << 53) as f64;
 
 pub enum Kind {
     Text,
@@ -51,6 +53,27 @@ impl Kind {
         }
     }
 
+    /// What a model means by a value of another type. A value that has no certain meaning stays as it is.
+    fn meant(&self, value: Value) -> Value {
+        let word = value.as_str().map(str::trim);
+        let meant = match self {
+            Self::Text => return as_text(value),
+            Self::Texts(_) => match value {
+                Value::Array(texts) => return texts.into_iter().map(as_text).collect(),
+                // One text, or a list that was written as JSON twice.
+                _ if word.is_some_and(|word| word.starts_with('[')) => None,
+                _ => return vec![as_text(value)].into(),
+            },
+            Self::Number(..) => match word {
+                Some(word) => serde_json::from_str(word).ok().as_ref().and_then(whole),
+                None => whole(&value),
+            },
+            Self::Flag => word.and_then(|it| it.to_lowercase().parse().ok()).map(Value::Bool),
+            Self::OneOf(_) => word.map(|word| word.to_lowercase().into()),
+        };
+        meant.unwrap_or(value)
+    }
+
     fn accepts(&self, value: &Value) -> bool {
         let is_text = |value: &Value, chars_max: usize| {
             value.as_str().is_some_and(|text| text.chars().count() <= chars_max)
@@ -70,6 +93,28 @@ impl Kind {
     }
 }
 
+/// The value as an integer, also if it is written like `5.0`.
+fn whole(value: &Value) -> Option<Value> {
+    if value.is_u64() || value.is_i64() {
+        return Some(value.clone());
+    }
+    let number = value.as_f64().filter(|it| it.fract() == 0.0 && it.abs() < EXACT_MAX)?;
+    Some((number as i64).into())
+}
+
+/// A whole number as its digits. A fraction stays a number, because its spelling is lost: `1.10` is not `1.1`.
+fn as_text(value: Value) -> Value {
+    whole(&value).map_or(value, |number| number.to_string().into())
+}
+
+fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::String(text) => text.is_empty(),
+        Value::Array(values) => values.iter().all(is_empty),
+        _ => false,
+    }
+}
+
 /// The JSON Schema of a tool's arguments.
 pub fn schema(parameters: &[Parameter]) -> Value {
     let (mut properties, mut required) = (Map::new(), Vec::new());
@@ -86,7 +131,7 @@ pub fn schema(parameters: &[Parameter]) -> Value {
 pub struct Arguments(Map<String, Value>);
 
 impl Arguments {
-    /// Checks them. Null counts as not given, because some clients send every parameter.
+    /// Checks them. Null counts as not given, and so does an optional one that is empty: models fill every parameter.
     pub fn check(mut given: Map<String, Value>, parameters: &[Parameter]) -> Result<Self, String> {
         given.retain(|_, value| !value.is_null());
         let names: Vec<&str> = parameters.iter().map(|parameter| parameter.name).collect();
@@ -94,6 +139,9 @@ impl Arguments {
             return Err(format!("error: there is no parameter {unknown:.60}; known are {names:?}"));
         }
         for Parameter { name, kind, is_required, description } in parameters {
+            if let Some(value) = given.remove(*name).filter(|it| *is_required || !is_empty(it)) {
+                given.insert((*name).into(), kind.meant(value));
+            }
             match given.get(*name) {
                 None if *is_required => {
                     return Err(format!("error: {name} is missing: {description}"));

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Versions of the protocol, the newest first. In the first, each request names its version; the others begin with
-/// `initialize`. 2025-03-26 is missing because it requires batches of requests.
-const VERSIONS: [&str; 4] = ["2026-07-28", "2025-11-25", "2025-06-18", "2024-11-05"];
+/// `initialize`.
+const VERSIONS: [&str; 5] = ["2026-07-28", "2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05"];
 const VERSION_KEY: &str = "io.modelcontextprotocol/protocolVersion";
 /// Calls that run at the same time; more wait.
 const CALLS_MAX: usize = 8;
@@ -94,10 +94,15 @@ impl Server {
     async fn call(&self, params: &Value) -> Result<Value, ErrorData> {
         let tool = self.find(params["name"].as_str().unwrap_or_default())?;
         let arguments = match &params["arguments"] {
-            Value::Object(arguments) => arguments.clone(),
-            Value::Null => Map::new(),
-            _ => return Err(ErrorData::invalid_params("arguments is not an object", None)),
+            Value::Object(arguments) => Some(arguments.clone()),
+            Value::Null => Some(Map::new()),
+            // Some programs pass on a model's text unparsed.
+            Value::String(text) if text.is_empty() => Some(Map::new()),
+            Value::String(text) => serde_json::from_str(text).ok(),
+            _ => None,
         };
+        let arguments = arguments
+            .ok_or_else(|| ErrorData::invalid_params("arguments is not an object", None))?;
         let call = async {
             let _running = self.calls.acquire().await;
             tool.call(&self.program, arguments).await

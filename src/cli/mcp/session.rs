@@ -1,4 +1,4 @@
-//! JSON-RPC on standard input and output, a message on each line.
+//! JSON-RPC on standard input and output, a message on each line, or a batch of them as in version 2025-03-26.
 //!
 //! The service of `rmcp` would add 2.7 MiB to the program, so only a few of its types are used.
 
@@ -9,50 +9,95 @@ use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::mpsc;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 /// A longer message ends the session.
 const MESSAGE_BYTES_MAX: u64 = 16 << 20;
-/// With so many unanswered requests, no more are read.
+/// With so many unanswered requests, no more are read. A batch may have as many.
 const REQUESTS_MAX: usize = 256;
+/// The first version of the protocol in which an error may lack an id. In none may the id be null.
+const ERRORS_WITHOUT_ID_SINCE: &str = "2025-11-25";
 
 /// Serves until the input has ended and its requests are answered.
 #[allow(clippy::disallowed_methods, reason = "ends with the session")]
 pub async fn serve(server: Server) -> io::Result<()> {
-    let server = Arc::new(server);
+    let mut session = Session { server: Arc::new(server), running: Vec::new(), needs_ids: false };
     // A task of its own, because a read that `select!` drops would lose a part of its line.
     let (sender, mut lines) = mpsc::channel(1);
     let reader = tokio::spawn(read(sender));
     let mut answers = JoinSet::new();
-    let mut running: Vec<(Value, AbortHandle)> = Vec::new();
     let mut output = tokio::io::stdout();
     loop {
-        let answer = tokio::select! {
-            Some(line) = lines.recv(), if answers.len() < REQUESTS_MAX => match parse(&line) {
-                Message::Request { id, method, params } => {
-                    let (server, answered) = (Arc::clone(&server), id.clone());
-                    let answer = async move { reply(answered, server.answer(&method, params).await) };
-                    running.retain(|(_, task)| !task.is_finished());
-                    running.push((id, answers.spawn(answer)));
-                    continue;
+        session.running.retain(|(_, task)| !task.is_finished());
+        let has_room = answers.len().max(session.running.len()) < REQUESTS_MAX;
+        tokio::select! {
+            Some(line) = lines.recv(), if has_room => {
+                let (messages, is_batch) = parse(&line);
+                let replies = messages.into_iter().filter_map(|message| session.take(message));
+                answers.spawn(gather(replies.collect(), is_batch));
+            }
+            Some(ended) = answers.join_next() => {
+                if let Some(answer) = ended?? {
+                    output.write_all(format!("{answer}\n").as_bytes()).await?;
+                    output.flush().await?;
                 }
-                Message::Cancel(id) => {
-                    running.iter().filter(|(of, _)| *of == id).for_each(|(_, task)| task.abort());
-                    continue;
-                }
-                Message::Other => continue,
-                Message::Invalid(id, error) => reply(id, Err(error)),
-            },
-            Some(ended) = answers.join_next() => match ended {
-                Ok(answer) => answer,
-                Err(error) if error.is_cancelled() => continue,
-                Err(error) => return Err(io::Error::other(error)),
-            },
+            }
             else => return reader.await?,
-        };
-        output.write_all(format!("{answer}\n").as_bytes()).await?;
-        output.flush().await?;
+        }
     }
+}
+
+struct Session {
+    server: Arc<Server>,
+    /// The requests that can be cancelled, by id.
+    running: Vec<(Value, AbortHandle)>,
+    /// Whether the client's version has no errors without an id.
+    needs_ids: bool,
+}
+
+impl Session {
+    /// Begins the reply to a message, if it gets one.
+    fn take(&mut self, message: Message) -> Option<JoinHandle<Value>> {
+        match message {
+            Message::Request { id, method, params } => {
+                if let ("initialize", Some(version)) =
+                    (&*method, params["protocolVersion"].as_str())
+                {
+                    self.needs_ids = version < ERRORS_WITHOUT_ID_SINCE;
+                }
+                let (server, answered) = (Arc::clone(&self.server), Some(id.clone()));
+                let task =
+                    tokio::spawn(
+                        async move { reply(answered, server.answer(&method, params).await) },
+                    );
+                self.running.push((id, task.abort_handle()));
+                Some(task)
+            }
+            Message::Cancel(id) => {
+                self.running.iter().filter(|(of, _)| *of == id).for_each(|(_, task)| task.abort());
+                None
+            }
+            Message::Other => None,
+            Message::Invalid(None, error) if self.needs_ids => {
+                eprintln!("warning: a message without an id is left out: {}", error.message);
+                None
+            }
+            Message::Invalid(id, error) => Some(tokio::spawn(async { reply(id, Err(error)) })),
+        }
+    }
+}
+
+/// The answer to a line, without the requests that were cancelled.
+async fn gather(tasks: Vec<JoinHandle<Value>>, is_batch: bool) -> io::Result<Option<Value>> {
+    let mut replies = Vec::new();
+    for task in tasks {
+        match task.await {
+            Ok(reply) => replies.push(reply),
+            Err(error) if error.is_cancelled() => {}
+            Err(error) => return Err(io::Error::other(error)),
+        }
+    }
+    Ok(if is_batch && !replies.is_empty() { Some(replies.into()) } else { replies.pop() })
 }
 
 async fn read(lines: mpsc::Sender<Vec<u8>>) -> io::Result<()> {
@@ -77,36 +122,57 @@ enum Message {
         params: Value,
     },
     Cancel(Value),
-    /// A notification, which needs no answer.
+    /// A notification or a response, which needs no answer.
     Other,
-    Invalid(Value, ErrorData),
+    /// With its id, if it has a usable one.
+    Invalid(Option<Value>, ErrorData),
 }
 
-fn parse(line: &[u8]) -> Message {
-    let invalid = |id| {
-        let error = "expected one request of JSON-RPC 2.0 on a line";
-        Message::Invalid(id, ErrorData::invalid_request(error, None))
-    };
-    let mut message = match serde_json::from_slice(line) {
-        Ok(message @ Value::Object(_)) => message,
-        Ok(_) => return invalid(Value::Null),
+/// The messages of a line, and whether they are a batch.
+fn parse(line: &[u8]) -> (Vec<Message>, bool) {
+    match serde_json::from_slice(line) {
+        Ok(Value::Array(batch)) if (1..=REQUESTS_MAX).contains(&batch.len()) => {
+            (batch.into_iter().map(message).collect(), true)
+        }
+        Ok(Value::Array(batch)) => {
+            // Its first request gets the error, so that the client does not wait.
+            let error = format!("a batch must have 1 to {REQUESTS_MAX} messages");
+            let error = ErrorData::invalid_request(error, None);
+            (vec![Message::Invalid(batch.iter().find_map(id_of), error)], false)
+        }
+        Ok(one) => (vec![message(one)], false),
         Err(error) => {
-            return Message::Invalid(Value::Null, ErrorData::parse_error(error.to_string(), None));
+            (vec![Message::Invalid(None, ErrorData::parse_error(error.to_string(), None))], false)
         }
-    };
-    match (message["id"].take(), message["method"].take(), message["params"].take()) {
-        (Value::Null, Value::String(method), params) if method == "notifications/cancelled" => {
-            Message::Cancel(params["requestId"].clone())
-        }
-        (Value::Null, Value::String(_), _) => Message::Other,
-        (id, Value::String(method), params) => Message::Request { id, method, params },
-        (id, ..) => invalid(id),
     }
 }
 
-fn reply(id: Value, answer: Result<Value, ErrorData>) -> Value {
-    match answer {
-        Ok(result) => json!({"jsonrpc": "2.0", "id": id, "result": result}),
-        Err(error) => json!({"jsonrpc": "2.0", "id": id, "error": error}),
+fn id_of(message: &Value) -> Option<Value> {
+    message.get("id").filter(|id| id.is_string() || id.is_number()).cloned()
+}
+
+fn message(mut sent: Value) -> Message {
+    let params = sent.get_mut("params").map(Value::take).unwrap_or_default();
+    let is_response = sent.get("result").or(sent.get("error")).is_some();
+    match (id_of(&sent), sent["method"].as_str()) {
+        (Some(id), Some(method)) => Message::Request { id, method: method.into(), params },
+        (None, Some("notifications/cancelled")) => Message::Cancel(params["requestId"].clone()),
+        (None, Some(_)) if sent["id"].is_null() => Message::Other,
+        (_, None) if is_response => Message::Other,
+        (id, _) => {
+            let error = "expected a request of JSON-RPC 2.0, with a method and an id";
+            Message::Invalid(id, ErrorData::invalid_request(error, None))
+        }
     }
+}
+
+fn reply(id: Option<Value>, answer: Result<Value, ErrorData>) -> Value {
+    let mut reply = match answer {
+        Ok(result) => json!({"jsonrpc": "2.0", "result": result}),
+        Err(error) => json!({"jsonrpc": "2.0", "error": error}),
+    };
+    if let Some(id) = id {
+        reply["id"] = id;
+    }
+    reply
 }

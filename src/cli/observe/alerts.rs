@@ -18,7 +18,6 @@ pub struct AlertsArgs {
 
 /// Asks the node, and prints its alerts.
 pub fn run(AlertsArgs { all, common: Common { shape, node } }: AlertsArgs) -> Result<(), Failure> {
-    node.must_be_one()?;
     let mut answer = block_on(async { asked(&node, connect(&node).await?.alerts()).await })?;
     answer.alerts.retain(|alert| all || alert.ended_ms.is_none());
     shape.print(&answer, as_text)
