@@ -2,7 +2,9 @@
 
 use super::exit::{Class, Failure};
 use super::path;
-use duramen_store::{Location, Secret, Store, StoreError, StoreOptions};
+use duramen::model::escape;
+use duramen_store::{Location, Patience, Secret, Store, StoreError, StoreOptions};
+use std::io::IsTerminal;
 use std::path::PathBuf;
 
 /// Keys are never flags, because other users of a machine can read a command line.
@@ -46,7 +48,8 @@ impl StoreFlags {
             let error = format!("{location} is a directory, and the --store flags are for buckets");
             return Err(Failure::new(Class::BadInput, error).advice("write s3://BUCKET/PREFIX"));
         }
-        Store::open(&location, &given.or(StoreOptions::from_environment())).map_err(misconfigured)
+        let store = Store::open(&location, &given.or(StoreOptions::from_environment()));
+        Ok(store.map_err(misconfigured)?.with_patience(Patience::long(note)))
     }
 
     fn given(&self) -> Result<StoreOptions, StoreError> {
@@ -62,6 +65,12 @@ impl StoreFlags {
             cloud_role: self.store_cloud_role,
         })
     }
+}
+
+/// Prints a note about the store. On a terminal it takes the place of the progress, which is then drawn again.
+pub fn note(text: &str) {
+    let erase = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
+    eprintln!("{erase}note: {}", escape::one_line(text));
 }
 
 fn misconfigured(error: StoreError) -> Failure {

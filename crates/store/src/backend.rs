@@ -1,7 +1,7 @@
 //! What a kind of store must provide. Keys arrive checked, and with the store's prefix.
 
-use crate::Object;
 use crate::error::Cause;
+use crate::{Object, Patience};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::ops::Range;
@@ -14,6 +14,14 @@ pub(crate) trait Backend: Send + Sync {
         Ok(())
     }
 
+    /// For stores that repeat requests.
+    fn set_patience(&self, _: Patience) {}
+
+    /// Whether a deletion has shown that deleted objects stay as older versions.
+    fn keeps_versions(&self) -> bool {
+        false
+    }
+
     /// Starts an object, without a request.
     fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer>;
 
@@ -24,6 +32,11 @@ pub(crate) trait Backend: Send + Sync {
 
     /// `prefix` is empty or ends with a slash. Any order will do.
     async fn list(&self, prefix: &str) -> Result<Vec<Object>, Cause>;
+
+    /// Like `list`. It may leave out `key` and all that sort before it.
+    async fn list_after(&self, prefix: &str, _key: &str) -> Result<Vec<Object>, Cause> {
+        self.list(prefix).await
+    }
 
     /// Like `list`. The results end without a slash, and may repeat.
     async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, Cause>;
@@ -43,7 +56,4 @@ pub(crate) trait Writer: Send + Sync {
 
     /// Writes the last part, which may be empty, and makes the object visible and durable.
     async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), Cause>;
-
-    /// For writers that need a request to discard their parts.
-    async fn abort(&mut self) {}
 }

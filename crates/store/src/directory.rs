@@ -29,6 +29,9 @@ const STEP_MAX: Duration = Duration::from_secs(300);
 const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// A deletion may remove an empty folder just when an upload is moved into it.
 const RENAME_TRIES_MAX: usize = 5;
+/// EBADF and EINVAL, by which shared folders of virtual machines and old CIFS say that they cannot
+/// sync a directory. The log excuses the same (`duramen_model`'s `offers_no_directory_sync`).
+const NO_DIRECTORY_SYNC: [i32; 2] = [9, 22];
 
 pub(crate) struct Directory {
     root: Arc<Path>,
@@ -58,7 +61,9 @@ impl Directory {
 #[async_trait]
 impl Backend for Directory {
     async fn create(&self) -> Result<(), Cause> {
-        self.run(|root| create_root(root).map_err(io::Error::other)).await
+        // A missing parent is no missing object.
+        let named = |error| if is_absent(&error) { io::Error::other(error) } else { error };
+        self.run(move |root| create_root(root).map_err(named)).await
     }
 
     fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer> {
@@ -76,11 +81,19 @@ impl Backend for Directory {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Object>, Cause> {
-        let mut folders = vec![prefix.to_owned()];
+        let (mut folders, prefix) = (vec![prefix.to_owned()], prefix.to_owned());
         self.run(move |root| {
             let mut objects = Vec::new();
             while let Some(folder) = folders.pop() {
-                let below = read_folder(root, &folder, &mut objects)?;
+                let below = match read_folder(root, &folder, &mut objects) {
+                    // Somebody else's. If it is ours, a request for one of its objects says so.
+                    Err(error)
+                        if error.kind() == ErrorKind::PermissionDenied && folder != prefix =>
+                    {
+                        continue;
+                    }
+                    below => below?,
+                };
                 folders.extend(below.into_iter().map(|folder| folder + "/"));
             }
             Ok(objects)
@@ -163,7 +176,7 @@ impl UploadFile {
         let renamed = (0..RENAME_TRIES_MAX).map(|_| rename()).find(is_final);
         renamed.unwrap_or_else(|| Err(io::Error::other("the unfinished upload was removed")))?;
         // All of them: another process may have made a folder and not flushed its parent yet.
-        folders.iter().try_for_each(|folder| File::open(folder)?.sync_all())
+        folders.iter().try_for_each(|folder| sync_folder(&File::open(folder)?))
     }
 }
 
@@ -200,7 +213,16 @@ fn create_root(root: &Path) -> io::Result<()> {
     let root = std::path::absolute(root)?;
     let missing = root.ancestors().take_while(|folder| !folder.exists()).count();
     DirBuilder::new().recursive(true).mode(0o700).create(&root)?;
-    root.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
+    root.ancestors().skip(1).take(missing).try_for_each(|parent| sync_folder(&File::open(parent)?))
+}
+
+fn sync_folder(folder: &File) -> io::Result<()> {
+    match folder.sync_all() {
+        Err(error) if error.raw_os_error().is_some_and(|it| NO_DIRECTORY_SYNC.contains(&it)) => {
+            Ok(())
+        }
+        result => result,
+    }
 }
 
 fn create_folder(path: &Path) -> io::Result<()> {
@@ -242,9 +264,11 @@ fn read_folder(root: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Resu
         // Only root may read `lost+found`, which is at the top of most volumes.
         let is_ours = |name: &&str| ![UPLOADS, "lost+found"].contains(name);
         let Some(name) = name.to_str().filter(is_ours) else { continue };
-        // Follows links as reading does. The kernel's limit on links ends a cycle with an error.
+        // Follows links as reading does, except those that lead nowhere or back.
+        let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
         let metadata = match fs::metadata(entry.path()) {
-            Err(error) if is_absent(&error) => continue,
+            Err(error) if is_absent(&error) || is_link => continue,
+            Ok(_) if is_link && leads_back(&entry.path()) => continue,
             metadata => metadata?,
         };
         let key = format!("{prefix}{name}");
@@ -261,6 +285,13 @@ fn read_folder(root: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Resu
     Ok(folders)
 }
 
+/// Whether a link leads to a folder that a listing has passed on its way to the link.
+fn leads_back(link: &Path) -> bool {
+    let Ok(target) = link.canonicalize() else { return true };
+    let mut passed = link.ancestors().skip(1).filter_map(|folder| folder.canonicalize().ok());
+    passed.any(|folder| folder.starts_with(&target))
+}
+
 /// Durable, so that a manifest never returns after the files that it names were deleted.
 fn delete(root: &Path, key: &str) -> io::Result<()> {
     remove_abandoned_uploads(root);
@@ -270,7 +301,7 @@ fn delete(root: &Path, key: &str) -> io::Result<()> {
         if folder.as_os_str().is_empty() || fs::remove_dir(&path).is_err() {
             match File::open(path) {
                 Err(error) if is_absent(&error) => {}
-                folder => return folder?.sync_all(),
+                folder => return sync_folder(&folder?),
             }
         }
     }
@@ -284,13 +315,33 @@ fn is_absent(error: &io::Error) -> bool {
 fn cause(root: &Path, error: &io::Error) -> Cause {
     match error.kind() {
         _ if is_absent(error) && root.is_dir() => Cause::not_found(),
-        _ if is_absent(error) => Cause::new(
-            Kind::MissingStore,
-            "the store's directory does not exist; check the path, and create or mount it",
-        ),
-        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
-            Cause::new(Kind::Denied, error.to_string())
+        _ if is_absent(error) => {
+            Cause::new(Kind::MissingStore, "the store's directory does not exist")
+                .advice("check the path, and create or mount it")
+        }
+        ErrorKind::PermissionDenied => Cause::new(Kind::Denied, error.to_string())
+            .advice("check the owner and the mode of the directory and its files"),
+        ErrorKind::ReadOnlyFilesystem => Cause::new(Kind::Denied, error.to_string())
+            .advice("mount it for writing; under systemd, add it to ReadWritePaths"),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+            Cause::new(Kind::Unavailable, error.to_string()).advice("make room on its disk")
         }
         _ => Cause::new(Kind::Unavailable, error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_system_without_a_sync_of_folders_is_excused_and_a_denial_names_no_keys() {
+        // A pipe answers as such a folder does.
+        let pipe = File::from(std::os::fd::OwnedFd::from(io::pipe().unwrap().0));
+        assert!(pipe.sync_all().is_err() && sync_folder(&pipe).is_ok());
+        let denied = cause(Path::new("."), &ErrorKind::PermissionDenied.into());
+        assert!(
+            denied.about(String::new()).take_advice().unwrap().contains("the owner and the mode")
+        );
     }
 }

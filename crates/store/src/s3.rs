@@ -1,125 +1,158 @@
-//! A store in a bucket. `object_store` signs, retries and parses; `transport` sends.
+//! A store in a bucket. `object_store` signs and parses, `patience` repeats, and `exchange` sends.
 
 use crate::backend::{Backend, Writer};
 use crate::error::{Cause, Kind};
-use crate::options::variable;
-use crate::transport::{Transport, sources};
-use crate::{LISTED_OBJECTS_MAX, Object, StoreOptions};
+use crate::exchange::Exchange;
+use crate::keys::{Variables, keys};
+use crate::patience::Retries;
+use crate::rejection::is_region;
+use crate::transport::{Connector, Transport};
+use crate::{LISTED_OBJECTS_MAX, Object, Patience, StoreOptions};
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::Uri;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
+use object_store::client::HttpClient;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
-use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{
-    BackoffConfig, GetOptions, GetResultPayload, ObjectStore, ObjectStoreExt, RetryConfig,
+    GetOptions, GetResultPayload, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig,
 };
-use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// S3 takes 10,000 parts, so an object has at most 80 GiB.
-const PART_BYTES: usize = 8 << 20;
-const RETRIES_MAX: usize = 8;
-/// No retry begins after this time.
-const RETRYING_MAX: Duration = Duration::from_secs(30);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// S3's limit for one PUT.
+const OBJECT_BYTES_MAX: usize = if usize::BITS > 32 { (5u64 << 30) as usize } else { usize::MAX };
 /// Also ends the listing of a server that sends empty pages for ever.
 const PAGES_MAX: usize = 100_000;
 
-/// Where platforms say how to get temporary keys. Without any, the metadata address is asked.
-const CLOUD_VARIABLES: [(&str, Key); 8] = [
-    ("AWS_WEB_IDENTITY_TOKEN_FILE", Key::WebIdentityTokenFile),
-    ("AWS_ROLE_ARN", Key::RoleArn),
-    ("AWS_ROLE_SESSION_NAME", Key::RoleSessionName),
-    ("AWS_ENDPOINT_URL_STS", Key::StsEndpoint),
-    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", Key::ContainerCredentialsRelativeUri),
-    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", Key::ContainerCredentialsFullUri),
-    ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", Key::ContainerAuthorizationTokenFile),
-    ("AWS_EC2_METADATA_SERVICE_ENDPOINT", Key::MetadataEndpoint),
-];
-
-pub(crate) struct Bucket(AmazonS3);
+pub(crate) struct Bucket {
+    plain: AmazonS3,
+    /// The same, with a checksum header in uploads. Object Lock demands one; some servers reject it.
+    checksummed: AmazonS3,
+    sends_checksums: AtomicBool,
+    keeps_versions: Arc<AtomicBool>,
+    retries: Retries,
+}
 
 impl Bucket {
-    pub fn new(bucket: &str, options: &StoreOptions) -> Result<Self, Cause> {
+    pub fn new(
+        bucket: &str,
+        options: &StoreOptions,
+        variables: Variables<'_>,
+    ) -> Result<Self, Cause> {
         let region = options.region.as_deref().unwrap_or("us-east-1");
-        if region.is_empty() || !region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') {
-            return Err(invalid("a region has letters, digits and hyphens, as in eu-west-1"));
+        if !is_region(region) {
+            return Err(Cause::invalid(
+                "a region has letters, digits and hyphens, as in eu-west-1",
+            ));
         }
         let amazon = format!("https://s3.{region}.amazonaws.com");
         let server = options.endpoint.as_ref().map_or(&amazon, |endpoint| &endpoint.0);
         let endpoint = endpoint(server, options.virtual_hosted.then_some(bucket))?;
-        let builder = with_keys(AmazonS3Builder::new(), options)?;
-        let needs_tls = endpoint.starts_with("https:") || options.cloud_role;
+        let has_keys = options.access_key_id.is_some() && options.secret_access_key.is_some();
+        let needs_tls = endpoint.starts_with("https:") && has_keys || options.cloud_role;
         let transport = Transport::new(options.ca_file.as_deref(), needs_tls).map_err(|error| {
-            invalid(&format!("cannot load CAs: {error}; AWS_CA_BUNDLE can name a file of them"))
+            Cause::invalid(format!(
+                "cannot load CAs: {error}; AWS_CA_BUNDLE can name a file of them"
+            ))
         })?;
-        let backoff = BackoffConfig { max_backoff: BACKOFF_MAX, ..BackoffConfig::default() };
-        let retry = RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: RETRYING_MAX };
-        let builder = builder
+        let builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
             .with_region(region)
             .with_endpoint(endpoint)
             .with_virtual_hosted_style_request(options.virtual_hosted)
             // Not every server has the request that deletes many objects.
             .with_disable_bulk_delete(true)
-            .with_retry(retry)
-            .with_http_connector(transport);
-        Ok(Self(builder.build()?))
+            // Its own retries would count tries, and keep a signature that grows old.
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
+        let keys = keys(options, variables, builder.clone(), &transport)?;
+        let keeps_versions = Arc::new(AtomicBool::new(false));
+        let client = HttpClient::new(Exchange {
+            transport,
+            keys: Arc::clone(&keys),
+            region: region.into(),
+            keeps_versions: Arc::clone(&keeps_versions),
+        });
+        let builder = builder.with_credentials(keys).with_http_connector(Connector(client));
+        let checksums = variables("AWS_REQUEST_CHECKSUM_CALCULATION").unwrap_or_default();
+        Ok(Self {
+            plain: builder.clone().build()?,
+            checksummed: builder.with_checksum_algorithm(Checksum::SHA256).build()?,
+            sends_checksums: AtomicBool::new(!checksums.eq_ignore_ascii_case("when_required")),
+            keeps_versions,
+            retries: Retries::default(),
+        })
     }
 
     /// The objects below `prefix`; with a delimiter, only those directly below, and the prefixes.
     async fn listing(
         &self,
         prefix: &str,
-        delimiter: Option<&'static str>,
+        mut options: PaginatedListOptions,
     ) -> Result<(Vec<Object>, Vec<String>), Cause> {
-        let (mut objects, mut prefixes, mut page_token) = (Vec::new(), Vec::new(), None);
+        let (mut objects, mut prefixes) = (Vec::new(), Vec::new());
+        let prefix = Some(prefix).filter(|prefix| !prefix.is_empty());
         for _ in 0..PAGES_MAX {
-            let delimiter = delimiter.map(Into::into);
-            let options = PaginatedListOptions { delimiter, page_token, ..Default::default() };
-            let prefix = Some(prefix).filter(|prefix| !prefix.is_empty());
-            let page = self.0.list_paginated(prefix, options).await?;
+            let page = || async { Ok(self.plain.list_paginated(prefix, options.clone()).await?) };
+            let page = self.retries.run(page).await?;
             prefixes.extend(page.result.common_prefixes.into_iter().map(String::from));
             objects.extend(page.result.objects.into_iter().map(|object| Object {
                 key: object.location.into(),
                 bytes: object.size,
                 modified_ms: object.last_modified.timestamp_millis(),
             }));
-            page_token = page.page_token.filter(|token| !token.is_empty());
+            options.page_token = page.page_token.filter(|token| !token.is_empty());
             if objects.len() + prefixes.len() > LISTED_OBJECTS_MAX {
                 break;
-            } else if page_token.is_none() {
+            } else if options.page_token.is_none() {
                 return Ok((objects, prefixes));
             }
+            options.offset = None;
         }
-        Err(invalid(&format!("a listing has at most {LISTED_OBJECTS_MAX} objects")))
+        Err(Cause::invalid(format!("a listing has at most {LISTED_OBJECTS_MAX} objects")))
     }
 
     async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<(Bytes, u64), Cause> {
-        let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
-        let result = self.0.get_opts(&path(key)?, options).await?;
-        let GetResultPayload::Stream(stream) = result.payload else {
-            return Err(invalid("expected the object in the answer"));
+        let path = path(key)?;
+        let read = || async {
+            let options = GetOptions { range: range.clone().map(Into::into), ..Default::default() };
+            let result = self.plain.get_opts(&path, options).await?;
+            let GetResultPayload::Stream(stream) = result.payload else {
+                return Err(Cause::invalid("expected the object in the answer"));
+            };
+            Ok((object_store::collect_bytes(stream, None).await?, result.meta.size))
         };
-        Ok((object_store::collect_bytes(stream, None).await?, result.meta.size))
+        self.retries.run(read).await
+    }
+
+    async fn put(&self, path: &Path, content: &PutPayload, checksum: bool) -> Result<(), Cause> {
+        let client = if checksum { &self.checksummed } else { &self.plain };
+        self.retries.run(|| async { Ok(client.put(path, content.clone()).await.map(drop)?) }).await
     }
 }
 
 #[async_trait]
 impl Backend for Bucket {
+    fn set_patience(&self, patience: Patience) {
+        *self.retries.patience.lock() = patience;
+    }
+
+    fn keeps_versions(&self) -> bool {
+        self.keeps_versions.load(Relaxed)
+    }
+
     fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer> {
-        Box::new(PartWriter { bucket: self, key, id: None, parts: Vec::new() })
+        Box::new(ObjectWriter { bucket: self, key })
     }
 
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, Cause> {
         Ok(self.read(key, range).await?.0)
     }
 
-    /// By GET: the answer to HEAD does not say whether the object or the bucket is missing.
+    /// By GET: the answer to HEAD does not say whether the object or the bucket is missing, nor that
+    /// the object is archived.
     async fn size(&self, key: &str) -> Result<u64, Cause> {
         match self.read(key, Some(0..1)).await {
             Ok((_, size)) => Ok(size),
@@ -132,121 +165,59 @@ impl Backend for Bucket {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Object>, Cause> {
-        Ok(self.listing(prefix, None).await?.0)
+        Ok(self.listing(prefix, PaginatedListOptions::default()).await?.0)
+    }
+
+    async fn list_after(&self, prefix: &str, key: &str) -> Result<Vec<Object>, Cause> {
+        let options = PaginatedListOptions { offset: Some(key.into()), ..Default::default() };
+        Ok(self.listing(prefix, options).await?.0)
     }
 
     async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, Cause> {
-        Ok(self.listing(prefix, Some("/")).await?.1)
+        let options = PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
+        Ok(self.listing(prefix, options).await?.1)
     }
 
     async fn delete(&self, key: &str) -> Result<(), Cause> {
-        Ok(self.0.delete(&path(key)?).await?)
+        let path = path(key)?;
+        self.retries.run(|| async { Ok(self.plain.delete(&path).await?) }).await
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), Cause> {
-        Ok(self.0.copy(&path(from)?, &path(to)?).await?)
+        let (from, to) = (path(from)?, path(to)?);
+        self.retries.run(|| async { Ok(self.plain.copy(&from, &to).await?) }).await
     }
 }
 
-/// An object of one part takes one request; a larger one is a multipart upload.
-struct PartWriter {
+/// Sends an object as one PUT. The last request of a multipart upload could not be repeated after a
+/// lost answer.
+struct ObjectWriter {
     bucket: Arc<Bucket>,
     key: String,
-    /// Of a multipart upload that is neither completed nor aborted.
-    id: Option<String>,
-    parts: Vec<PartId>,
 }
 
 #[async_trait]
-impl Writer for PartWriter {
+impl Writer for ObjectWriter {
     fn part_bytes(&self) -> usize {
-        PART_BYTES
+        OBJECT_BYTES_MAX
     }
 
-    async fn write(&mut self, part: Vec<Bytes>) -> Result<(), Cause> {
-        let (s3, path) = (&self.bucket.0, path(&self.key)?);
-        let id = match &self.id {
-            Some(id) => id,
-            None => &*self.id.insert(s3.create_multipart(&path).await?),
-        };
-        let written = s3.put_part(&path, id, self.parts.len(), part.into_iter().collect()).await?;
-        self.parts.push(written);
-        Ok(())
+    async fn write(&mut self, _: Vec<Bytes>) -> Result<(), Cause> {
+        Err(Cause::invalid(format!("an object in a bucket has at most {OBJECT_BYTES_MAX} bytes")))
     }
 
     async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), Cause> {
-        let path = path(&self.key)?;
-        let Some(id) = self.id.clone() else {
-            self.bucket.0.put(&path, part.into_iter().collect()).await?;
-            return Ok(());
-        };
-        self.write(part).await?;
-        self.bucket.0.complete_multipart(&path, &id, mem::take(&mut self.parts)).await?;
-        self.id = None;
-        Ok(())
-    }
-
-    async fn abort(&mut self) {
-        if let Some(id) = self.id.take() {
-            abort(Arc::clone(&self.bucket), mem::take(&mut self.key), id).await;
-        }
-    }
-}
-
-impl Drop for PartWriter {
-    fn drop(&mut self) {
-        if let (Some(id), Ok(runtime)) = (self.id.take(), tokio::runtime::Handle::try_current()) {
-            runtime.spawn(abort(Arc::clone(&self.bucket), mem::take(&mut self.key), id));
-        }
-    }
-}
-
-/// If this fails, the parts stay until the bucket's lifecycle rule removes them.
-async fn abort(bucket: Arc<Bucket>, key: String, id: String) {
-    if let Ok(path) = path(&key) {
-        let _ = bucket.0.abort_multipart(&path, &id).await;
-    }
-}
-
-fn with_keys(
-    mut builder: AmazonS3Builder,
-    options: &StoreOptions,
-) -> Result<AmazonS3Builder, Cause> {
-    let keys = [
-        (Key::AccessKeyId, &options.access_key_id),
-        (Key::SecretAccessKey, &options.secret_access_key),
-        (Key::Token, &options.session_token),
-    ];
-    match (&options.access_key_id, &options.secret_access_key) {
-        (Some(_), Some(_)) => {
-            for (key, secret) in keys {
-                let Some(secret) = secret else { continue };
-                // The signer panics on text that cannot be in a header.
-                if !secret.0.chars().all(|c| c.is_ascii_graphic()) {
-                    return Err(invalid("a key has spaces, several lines or non-ASCII letters"));
-                }
-                builder = builder.with_config(key, secret.0.clone());
+        let (bucket, path, content) = (&self.bucket, path(&self.key)?, PutPayload::from_iter(part));
+        let checksum = bucket.sends_checksums.load(Relaxed);
+        match bucket.put(&path, &content, checksum).await {
+            Err(cause) if cause.kind == Kind::ChecksumHeader => {
+                bucket.put(&path, &content, !checksum).await?;
+                bucket.sends_checksums.store(!checksum, Relaxed);
+                Ok(())
             }
+            outcome => outcome,
         }
-        (None, None) if options.cloud_role => {
-            for (name, key) in CLOUD_VARIABLES {
-                if let Some(value) = variable(name) {
-                    builder = builder.with_config(key, value);
-                }
-            }
-        }
-        // The builder would ask the metadata address.
-        (None, None) => {
-            return Err(invalid(
-                "no keys; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or allow the role of \
-                this machine or pod with --store-cloud-role (for a node: \
-                store.cloud_role = true)",
-            ));
-        }
-        (Some(_), None) => return Err(invalid("no secret key; set AWS_SECRET_ACCESS_KEY")),
-        (None, Some(_)) => return Err(invalid("no id of the key; set AWS_ACCESS_KEY_ID")),
     }
-    Ok(builder)
 }
 
 /// Whether a text is the URL of a server. Such a URL contains no password.
@@ -257,7 +228,7 @@ pub fn is_endpoint(text: &str) -> bool {
 /// Checks a server's URL, and puts the bucket in front of its host if there is one.
 fn endpoint(text: &str, bucket: Option<&str>) -> Result<String, Cause> {
     let wrong = || {
-        invalid(
+        Cause::invalid(
             "expected an endpoint such as https://s3.example.com or http://127.0.0.1:9000, \
             without a user or password",
         )
@@ -285,17 +256,5 @@ fn endpoint(text: &str, bucket: Option<&str>) -> Result<String, Cause> {
 }
 
 fn path(key: &str) -> Result<Path, Cause> {
-    Path::parse(key).map_err(|error| invalid(&error.to_string()))
-}
-
-fn invalid(reason: &str) -> Cause {
-    Cause::new(Kind::Invalid, reason)
-}
-
-impl From<object_store::Error> for Cause {
-    /// Failed requests carry the transport's cause. The rest are answers that make no sense.
-    fn from(error: object_store::Error) -> Self {
-        let known = sources(&error).find_map(|error| error.downcast_ref::<Self>());
-        known.cloned().unwrap_or_else(|| invalid(&format!("unexpected answer: {error}")))
-    }
+    Path::parse(key).map_err(|error| Cause::invalid(error.to_string()))
 }

@@ -4,8 +4,9 @@ use crate::backend::Backend;
 use crate::directory::Directory;
 use crate::error::{Cause, Kind};
 use crate::location::{Place, check_key};
+use crate::options::variable;
 use crate::s3::Bucket;
-use crate::{Faults, Location, READ_BYTES_MAX, StoreError, StoreOptions, Upload, memory};
+use crate::{Faults, Location, Patience, READ_BYTES_MAX, StoreError, StoreOptions, Upload, memory};
 use bytes::Bytes;
 use std::fmt;
 use std::ops::Range;
@@ -42,7 +43,7 @@ impl Store {
         Ok(match &location.0 {
             Place::Directory(path) => Self::new(Arc::new(Directory::new(path)), path),
             Place::S3 { bucket, prefix } => {
-                let backend = Arc::new(Bucket::new(bucket, options).map_err(failed)?);
+                let backend = Arc::new(Bucket::new(bucket, options, &variable).map_err(failed)?);
                 Self::new(backend, &format!("s3://{bucket}")).child(prefix)
             }
             Place::Memory(name) => {
@@ -60,6 +61,18 @@ impl Store {
 
     fn new(backend: Arc<dyn Backend>, root: &str) -> Self {
         Self { backend, root: root.trim_end_matches('/').into(), prefix: "".into() }
+    }
+
+    /// Sets for how long requests to a bucket are repeated, for all clones and children too.
+    #[must_use]
+    pub fn with_patience(self, patience: Patience) -> Self {
+        self.backend.set_patience(patience);
+        self
+    }
+
+    /// Whether a deletion has shown that the bucket keeps deleted objects as older versions.
+    pub fn keeps_versions(&self) -> bool {
+        self.backend.keeps_versions()
     }
 
     /// The store of the objects below `prefix`.
@@ -117,13 +130,34 @@ impl Store {
         self.backend.size(&self.full(key)?).await.map_err(|cause| self.failed(key, cause))
     }
 
-    /// All objects below `prefix`, sorted by key. `a/1` covers `a/1/x`, but not `a/10/x`.
+    /// Whether an object is there, archived or not. Unlike a listing, this can show that it is not.
+    pub async fn has(&self, key: &str) -> Result<bool, StoreError> {
+        match self.size(key).await {
+            Err(error) if error.may_be_absent() => Ok(false),
+            Err(error) if !error.is_archived() => Err(error),
+            _ => Ok(true),
+        }
+    }
+
+    /// All objects below `prefix`, sorted by key. `a/1` covers `a/1/x`, but not `a/10/x`. Objects with
+    /// keys that [`Store::put`] rejects are left out.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Object>, StoreError> {
         let listed = self.backend.list(&self.full_prefix(prefix)?).await;
-        let mut objects = listed.map_err(|cause| self.failed(prefix, cause))?;
+        Ok(self.sorted(listed.map_err(|cause| self.failed(prefix, cause))?))
+    }
+
+    /// Those of [`Store::list`] that sort after `key`. A bucket sends no others.
+    pub async fn list_after(&self, prefix: &str, key: &str) -> Result<Vec<Object>, StoreError> {
+        let listed = self.backend.list_after(&self.full_prefix(prefix)?, &self.full(key)?).await;
+        let mut objects = self.sorted(listed.map_err(|cause| self.failed(prefix, cause))?);
+        objects.retain(|object| object.key.as_str() > key);
+        Ok(objects)
+    }
+
+    fn sorted(&self, mut objects: Vec<Object>) -> Vec<Object> {
         objects.retain_mut(|object| self.make_relative(&mut object.key));
         objects.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-        Ok(objects)
+        objects
     }
 
     /// The prefixes directly below `prefix`, sorted: `a/x` and `a/y` for `a`.
@@ -166,7 +200,7 @@ impl Store {
 
     /// False for what is not below the prefix, such as a console's marker for the folder itself.
     fn make_relative(&self, key: &mut String) -> bool {
-        let is_below = key.starts_with(&*self.prefix);
+        let is_below = key.starts_with(&*self.prefix) && check_key(key).is_ok();
         if is_below {
             key.drain(..self.prefix.len());
         }

@@ -1,59 +1,45 @@
 //! The HTTP client below `object_store`: hyper and rustls, with limits of time and size.
-//!
-//! S3's error documents can quote the signed request, session token included. They end here: only
-//! their code and message are passed on.
 
-use crate::READ_BYTES_MAX;
-use crate::error::{Cause, Kind};
-use async_trait::async_trait;
+use crate::error::{Cause, Kind, sources};
+use crate::patience::silence_max;
+use crate::{READ_BYTES_MAX, tls};
 use bytes::Bytes;
-use http::StatusCode;
-use http_body::Body as _;
+use http::Response;
+use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::{Client, connect};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use object_store::ClientOptions;
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpService,
-};
-use rustls::crypto::ring;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
+use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpRequestBody};
+use parking_lot::Mutex;
 use std::error::Error;
 use std::path::Path;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use std::{fmt, io, iter};
-use tokio::time::timeout;
+use std::{fmt, io};
+use tokio::time::{Instant, timeout, timeout_at};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// How long a server may be silent, before its answer and within it.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// A request gets one more second for each so many bytes that it sends.
+/// What was sent may wait in buffers. For each so many bytes, a server may be silent for one more
+/// second, up to twice as long as otherwise.
 const SENT_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+/// A body is sent in pieces of this size, which shows that a slow line is not silent.
+const PIECE_BYTES: usize = 64 << 10;
 /// Amazon closes idle connections after about 20 seconds.
 const IDLE_MAX: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS_MAX: usize = 16;
-const MESSAGE_CHARS_MAX: usize = 300;
 
 #[derive(Clone)]
-pub(crate) struct Transport(Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>);
+pub(crate) struct Transport(Client<HttpsConnector<connect::HttpConnector>, Pieces>);
 
 impl Transport {
     /// Without `needs_tls`, the machine need not have any CAs.
     pub fn new(ca_file: Option<&Path>, needs_tls: bool) -> io::Result<Self> {
-        let (provider, builder) = (ring::default_provider(), HttpsConnectorBuilder::new());
-        let builder = if ca_file.is_none() && needs_tls {
-            builder.with_provider_and_native_roots(provider)?
-        } else {
-            let config = ClientConfig::builder_with_provider(provider.into());
-            let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-            let roots = ca_file.map_or_else(|| Ok(RootCertStore::empty()), authorities)?;
-            builder.with_tls_config(config.with_root_certificates(roots).with_no_client_auth())
-        };
+        let builder = tls::connector(ca_file, needs_tls)?;
         let mut http = connect::HttpConnector::new();
         http.enforce_http(false);
         http.set_nodelay(true);
@@ -65,6 +51,26 @@ impl Transport {
             .build(builder.https_or_http().enable_http1().wrap_connector(http));
         Ok(Self(client))
     }
+
+    /// Sends a request once, and returns the whole answer, whatever its status.
+    pub async fn send(&self, request: HttpRequest) -> Result<Response<Bytes>, Cause> {
+        let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
+        let buffered = request.body().content_length() as u64 / SENT_BYTES_PER_SECOND_MIN;
+        let limit = silence_max() + silence_max().min(Duration::from_secs(buffered));
+        let sent_at = Arc::new(Mutex::new(Instant::now()));
+        let pieces = |body| Pieces { body, rest: Bytes::new(), sent_at: Arc::clone(&sent_at) };
+        let mut response = pin!(self.0.request(request.map(pieces)));
+        let response = loop {
+            let end = *sent_at.lock() + limit;
+            match timeout_at(end, &mut response).await {
+                Ok(response) => break response.map_err(|error| broken(&server, &error))?,
+                Err(_) if *sent_at.lock() + limit > end => {}
+                Err(_) => return Err(silent(&server)),
+            }
+        };
+        let (head, body) = response.into_parts();
+        Ok(Response::from_parts(head, collect(&server, body).await?))
+    }
 }
 
 impl fmt::Debug for Transport {
@@ -73,36 +79,58 @@ impl fmt::Debug for Transport {
     }
 }
 
-impl HttpConnector for Transport {
+/// Gives `object_store` a client in place of its own.
+#[derive(Debug)]
+pub(crate) struct Connector(pub HttpClient);
+
+impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
+        Ok(self.0.clone())
     }
 }
 
-#[async_trait]
-impl HttpService for Transport {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        let sending = request.body().content_length() as u64 / SENT_BYTES_PER_SECOND_MIN;
-        let limit = SILENCE_MAX + Duration::from_secs(sending);
-        let response = timeout(limit, self.0.request(request)).await;
-        let response = response.map_err(|_| silent(&server))?.map_err(|e| broken(&server, &e))?;
-        let (head, body) = response.into_parts();
-        let body = collect(&server, body).await?;
-        if !head.status.is_success() {
-            return Err(rejection(head.status, &String::from_utf8_lossy(&body)));
+/// A request's body that notes when the connection last took a piece of it.
+struct Pieces {
+    body: HttpRequestBody,
+    rest: Bytes,
+    sent_at: Arc<Mutex<Instant>>,
+}
+
+impl Body for Pieces {
+    type Data = Bytes;
+    type Error = HttpError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
+        while self.rest.is_empty() {
+            match ready!(Pin::new(&mut self.body).poll_frame(context)) {
+                Some(Ok(frame)) => self.rest = frame.into_data().unwrap_or_default(),
+                end => return Poll::Ready(end),
+            }
         }
-        Ok(HttpResponse::from_parts(head, body.into()))
+        *self.sent_at.lock() = Instant::now();
+        let length = self.rest.len().min(PIECE_BYTES);
+        Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(length)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.rest.is_empty() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.rest.len() as u64 + self.body.size_hint().lower())
     }
 }
 
-async fn collect(server: &str, mut body: Incoming) -> Result<Bytes, HttpError> {
+async fn collect(server: &str, mut body: Incoming) -> Result<Bytes, Cause> {
     let check = |bytes: u64| match bytes {
         0..=READ_BYTES_MAX => Ok(bytes as usize),
-        _ => Err(HttpError::new(HttpErrorKind::Unknown, Cause::too_large())),
+        _ => Err(Cause::too_large()),
     };
-    let mut bytes = Vec::with_capacity(check(body.size_hint().lower())?);
-    while let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(|_| silent(server))? {
+    let (mut bytes, limit) = (Vec::with_capacity(check(body.size_hint().lower())?), silence_max());
+    while let Some(frame) = timeout(limit, body.frame()).await.map_err(|_| silent(server))? {
         if let Some(data) = frame.map_err(|error| broken(server, &error))?.data_ref() {
             check((bytes.len() + data.len()) as u64)?;
             bytes.extend_from_slice(data);
@@ -111,63 +139,13 @@ async fn collect(server: &str, mut body: Incoming) -> Result<Bytes, HttpError> {
     Ok(bytes.into())
 }
 
-/// `object_store` retries this kind for any method. All of our requests can be repeated.
-fn retriable(reason: String) -> HttpError {
-    HttpError::new(HttpErrorKind::Request, Cause::new(Kind::Unavailable, reason))
+fn silent(server: &str) -> Cause {
+    Cause::new(Kind::Unavailable, format!("{server} did not answer in time"))
 }
 
-fn silent(server: &str) -> HttpError {
-    retriable(format!("{server} did not answer in time"))
-}
-
-fn broken(server: &str, error: &(dyn Error + 'static)) -> HttpError {
-    let deepest = sources(error).last().unwrap_or(error);
-    retriable(format!("no answer from {server}: {deepest}"))
-}
-
-/// An error and its causes.
-pub(crate) fn sources<'a>(
-    error: &'a (dyn Error + 'static),
-) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    iter::successors(Some(error), |&error| error.source())
-}
-
-fn rejection(status: StatusCode, document: &str) -> HttpError {
-    let (code, message) = (element(document, "Code"), element(document, "Message"));
-    let mut said = format!("the server answered {status}");
-    for text in [code, message].into_iter().filter(|text| !text.is_empty()) {
-        said.push_str(": ");
-        said.extend(text.trim_end_matches('.').chars().take(MESSAGE_CHARS_MAX));
-    }
-    let cause = match (status.as_u16(), code) {
-        (408 | 429 | 500.., _) | (_, "RequestTimeout") => return retriable(said),
-        (404, "NoSuchBucket") => Cause::new(
-            Kind::MissingStore,
-            "the bucket does not exist; create it, or check the URL and the endpoint",
-        ),
-        (404, "NoSuchKey") => Cause::not_found(),
-        (416, _) => Cause::too_short(),
-        (401 | 403, _) | (_, "ExpiredToken" | "InvalidToken") => {
-            Cause::new(Kind::Denied, said + "; check the keys and their permissions")
-        }
-        _ => Cause::new(Kind::Unavailable, said + "; check the store's endpoint and region"),
-    };
-    HttpError::new(HttpErrorKind::Unknown, cause)
-}
-
-fn element<'a>(document: &'a str, name: &str) -> &'a str {
-    let rest = document.split_once(&format!("<{name}>")).unwrap_or_default().1;
-    rest.split_once('<').unwrap_or_default().0
-}
-
-fn authorities(file: &Path) -> io::Result<RootCertStore> {
-    let failed = |reason: &dyn Error| io::Error::other(format!("{}: {reason}", file.display()));
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(file).map_err(|error| failed(&error))? {
-        roots.add(certificate.map_err(|error| failed(&error))?).map_err(|error| failed(&error))?;
-    }
-    if roots.is_empty() {
-        return Err(io::Error::other(format!("{} has no certificate in PEM", file.display())));
-    }
-    Ok(roots)
+fn broken(server: &str, error: &(dyn Error + 'static)) -> Cause {
+    sources(error).find_map(|error| tls::mismatch(server, error)).unwrap_or_else(|| {
+        let deepest = sources(error).last().unwrap_or(error);
+        Cause::new(Kind::Unavailable, format!("no answer from {server}: {deepest}"))
+    })
 }

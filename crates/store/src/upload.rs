@@ -1,4 +1,4 @@
-//! An object that is written piece by piece, with one part of it in memory.
+//! An object that is written piece by piece, with one part of it in memory. A bucket takes it as one part.
 
 use crate::StoreError;
 use crate::backend::Writer;
@@ -24,7 +24,6 @@ impl Upload {
     /// Appends bytes. After a failure, the upload cannot be finished.
     pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), StoreError> {
         self.check()?;
-        // Some servers demand that all parts but the last have the same size.
         let part_bytes = self.writer.part_bytes();
         while !bytes.is_empty() {
             if self.buffered_bytes == part_bytes {
@@ -46,10 +45,8 @@ impl Upload {
         self.writer.finish(self.part).await.map_err(|cause| cause.about(self.name))
     }
 
-    /// Discards what was written, as far as the store can be reached.
-    pub async fn abort(mut self) {
-        self.writer.abort().await;
-    }
+    /// Discards what was written.
+    pub async fn abort(self) {}
 
     fn check(&self) -> Result<(), StoreError> {
         if self.is_broken {

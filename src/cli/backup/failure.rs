@@ -3,6 +3,7 @@
 use super::report::Verdict;
 use crate::cli::{Class, Failure};
 use duramen::backup::BackupError;
+use duramen_store::StoreError;
 
 const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backups are whole; make a \
                              new one with `duramen backup create URL --full`, and then delete the \
@@ -13,18 +14,7 @@ impl From<BackupError> for Failure {
         let text = error.to_string();
         let (class, advice) = match error {
             BackupError::Node(error) => return error.into(),
-            BackupError::Store(error) if error.is_denied() => {
-                (Class::Permission, "check the keys, and what they permit in the store")
-            }
-            BackupError::Store(error) if error.is_missing_store() => (
-                Class::BadInput,
-                "check the URL, and that its bucket exists or its disk is mounted",
-            ),
-            BackupError::Store(error) if error.is_unavailable() => (
-                Class::Temporary,
-                "check that the store can be reached and has room, and try again",
-            ),
-            BackupError::Store(_) => (Class::Io, "check the store, and try again"),
+            BackupError::Store(error) => return of_store(error),
             BackupError::NoBackup { .. } | BackupError::Unknown { .. } => {
                 (Class::BadInput, "`duramen backup list URL` shows the complete backups")
             }
@@ -41,6 +31,22 @@ impl From<BackupError> for Failure {
         };
         Self::new(class, text).advice(advice)
     }
+}
+
+fn of_store(mut error: StoreError) -> Failure {
+    let (class, otherwise) = match &error {
+        error if error.is_denied() => (Class::Permission, "check what the store permits"),
+        error if error.is_missing_store() => {
+            (Class::BadInput, "check the URL, and that its bucket exists or its disk is mounted")
+        }
+        error if error.is_misconfigured() => (Class::Config, "check how the store is reached"),
+        error if error.is_unavailable() => {
+            (Class::Temporary, "check that the store can be reached and is healthy, and try again")
+        }
+        _ => (Class::Io, "check the store, and try again"),
+    };
+    let advice = error.take_advice().unwrap_or_else(|| otherwise.into());
+    Failure::new(class, error.to_string()).advice(advice)
 }
 
 fn because(what: String, error: BackupError) -> Failure {

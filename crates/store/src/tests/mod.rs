@@ -1,10 +1,10 @@
 //! One contract for all kinds of store, and what is special to each.
 #![expect(clippy::disallowed_methods, reason = "the tests look at the directory's files")]
 
+mod answers;
+
 use crate::{Location, Store, StoreOptions};
 use bytes::Bytes;
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::path::Path;
 
 fn open(url: &str, options: &StoreOptions) -> Store {
@@ -43,6 +43,8 @@ async fn keeps_the_contract(top: &Store) {
     let missing = store.get("a/none").await.unwrap_err();
     assert!(missing.is_not_found() && missing.to_string().contains("%41/a/none"), "{missing}");
     assert_eq!(keys(&store, "a/1").await, ["a/1/empty"]);
+    assert_eq!(store.list_after("a", "a/1/empty").await.unwrap()[0].key, "a/10/x");
+    assert_eq!((store.has("a/1/empty").await, store.has("a/none").await), (Ok(true), Ok(false)));
     assert_eq!(store.list_prefixes("a").await.unwrap(), ["a/1", "a/10"]);
     assert!(store.put("../out", Bytes::new()).await.is_err());
 
@@ -140,27 +142,13 @@ fn wrong_options_fail_before_any_request_and_show_no_secret() {
 }
 
 #[tokio::test]
-async fn server_errors_are_retried_and_rejections_are_told_apart() {
-    let answers = [
-        (503, "<Code>SlowDown</Code>"),
-        (403, "<Code>SignatureDoesNotMatch</Code><CanonicalRequest>hunter3</CanonicalRequest>"),
-        (404, "<Code>NoSuchKey</Code>"),
-        (404, "<Code>NoSuchBucket</Code>"),
-        (404, "a proxy without a route"),
-    ];
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let store = open("s3://b", &with_keys(&format!("http://{}", listener.local_addr().unwrap())));
-    let server = std::thread::spawn(move || {
-        for (status, body) in answers {
-            let (mut socket, _) = listener.accept().unwrap();
-            BufReader::new(&socket).lines().find(|line| line.as_ref().unwrap().is_empty());
-            write!(socket, "HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n{body}").unwrap();
-        }
-    });
-    let denied = store.get("k").await.unwrap_err();
-    assert!(denied.is_denied() && !format!("{denied:?}").contains("hunter"), "{denied}");
-    assert!(store.get("k").await.unwrap_err().is_not_found());
-    assert!(store.list("").await.unwrap_err().is_missing_store());
-    assert!(store.get("k").await.unwrap_err().is_unavailable());
-    server.join().unwrap();
+async fn foreign_files_and_links_in_a_directory_stop_no_listing() {
+    let root = tempfile::tempdir().unwrap();
+    let store = directory(root.path());
+    store.put("a/b/x", Bytes::new()).await.unwrap();
+    std::fs::write(root.path().join("a/two\nlines"), "").unwrap();
+    for (link, target) in [("a/itself", "itself"), ("a/b/here", "."), ("a/b/up", "../..")] {
+        std::os::unix::fs::symlink(target, root.path().join(link)).unwrap();
+    }
+    assert_eq!(keys(&store, "a").await, ["a/b/x"]);
 }

@@ -1,0 +1,148 @@
+//! One request to a bucket: follows redirects, and passes on only an answer that is the bucket's own.
+
+use crate::error::{Cause, Kind};
+use crate::rejection::{header, rejection, unexpected};
+use crate::transport::Transport;
+use crate::{is_endpoint, xml};
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{Method, Response, StatusCode, Uri};
+use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
+use object_store::client::{HttpError, HttpRequest, HttpResponse, HttpService};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+const REDIRECTS_MAX: usize = 3;
+
+#[derive(Debug)]
+pub(crate) struct Exchange {
+    pub transport: Transport,
+    pub keys: AwsCredentialProvider,
+    pub region: String,
+    /// A deletion was answered with a delete marker.
+    pub keeps_versions: Arc<AtomicBool>,
+}
+
+#[async_trait]
+impl HttpService for Exchange {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        Ok(self.send(request).await?.map(Into::into))
+    }
+}
+
+impl Exchange {
+    async fn send(&self, mut request: HttpRequest) -> Result<Response<Bytes>, Cause> {
+        for _ in 0..=REDIRECTS_MAX {
+            let answer = self.transport.send(request.clone()).await?;
+            if answer.status().is_success() {
+                if header(&answer, "x-amz-delete-marker") == Some("true") {
+                    self.keeps_versions.store(true, Relaxed);
+                }
+                return checked(&request, answer);
+            }
+            // Amazon sends these for the first hours of a new bucket.
+            match header(&answer, "location")
+                .filter(|_| matches!(answer.status().as_u16(), 307 | 308))
+            {
+                Some(location) => self.redirect(&mut request, location).await?,
+                None => return Err(rejection(&answer)),
+            }
+        }
+        let cause = Cause::new(Kind::Misconfigured, "the server redirects again and again");
+        Err(cause.advice("check the bucket's region and the endpoint"))
+    }
+
+    /// The signature covers the host, so it is made anew.
+    async fn redirect(&self, request: &mut HttpRequest, location: &str) -> Result<(), Cause> {
+        *request.uri_mut() = target(request.uri(), location).ok_or_else(|| {
+            let place = location.split('?').next().unwrap_or_default();
+            let reason = format!("the server redirects to {place:.200}, which is not followed");
+            Cause::new(Kind::Misconfigured, reason)
+                .advice("if that server is yours, give it as the endpoint")
+        })?;
+        request.headers_mut().remove(AUTHORIZATION);
+        let digest = request.headers().get("x-amz-content-sha256").and_then(|digest| {
+            let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+            digest.as_bytes().chunks(2).map(byte).collect::<Option<Vec<u8>>>()
+        });
+        let keys = self.keys.get_credential().await?;
+        Ok(AwsAuthorizer::new(&keys, "s3", &self.region)
+            .try_authorize(request, digest.as_deref())?)
+    }
+}
+
+/// Where a redirect leads, unless it gives up TLS or leaves the server's domain.
+fn target(from: &Uri, location: &str) -> Option<Uri> {
+    let to: Uri = match location.starts_with('/') {
+        true => format!("{}://{}{location}", from.scheme()?, from.authority()?).parse().ok()?,
+        false => location.parse().ok()?,
+    };
+    let (old, new) = (from.host()?, to.host()?);
+    // `s3.example.com` may send to `eu.example.com`, and any host to one below it.
+    let parent = old.split_once('.').map(|(_, rest)| rest).filter(|rest| rest.contains('.'));
+    let domain =
+        if old.ends_with(".amazonaws.com") { "amazonaws.com" } else { parent.unwrap_or(old) };
+    let is_name = domain.ends_with(|c: char| c.is_ascii_alphabetic());
+    let is_near = new == old || is_name && new.ends_with(&format!(".{domain}"));
+    let keeps_tls = to.scheme_str() == Some("https") || from.scheme_str() == Some("http");
+    let is_valid = is_endpoint(&format!("{}://{}", to.scheme()?, to.authority()?));
+    (is_near && keeps_tls && is_valid).then_some(to)
+}
+
+/// Proxies answer any request with a page and status 200, and S3 itself sends some errors so.
+fn checked(request: &HttpRequest, answer: Response<Bytes>) -> Result<Response<Bytes>, Cause> {
+    let text = || String::from_utf8_lossy(answer.body());
+    let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
+    let has = |name: &str| answer.headers().contains_key(name);
+    let (is_right, wanted) = match *request.method() {
+        Method::GET if is_listing => {
+            let page = xml::listing_page(&text());
+            let page = page.ok_or_else(|| unexpected(&answer, "a whole listing"))?;
+            return Ok(answer.map(|_| page.into()));
+        }
+        Method::GET => {
+            // No object of ours is markup, but somebody may have overwritten one.
+            let is_markup = answer.body().trim_ascii_start().starts_with(b"<")
+                || header(&answer, "content-type").is_some_and(|it| it.starts_with("text/html"));
+            let is_object = match is_markup {
+                true => has("x-amz-request-id") && has("last-modified"),
+                false => has("x-amz-request-id") || has("last-modified") || has("etag"),
+            };
+            (is_object || answer.status() == StatusCode::PARTIAL_CONTENT, "the object")
+        }
+        Method::PUT if request.headers().contains_key("x-amz-copy-source") => (
+            xml::root(&text()).is_some_and(|root| root.starts_with("CopyObject")),
+            "a confirmation",
+        ),
+        _ => {
+            let is_empty = answer.body().trim_ascii().is_empty();
+            let is_result =
+                |root: &str| root.starts_with("PutObject") || root.starts_with("Delete");
+            let is_stored = has("etag") || request.method() != Method::PUT;
+            (is_stored && (is_empty || xml::root(&text()).is_some_and(is_result)), "a confirmation")
+        }
+    };
+    if is_right { Ok(answer) } else { Err(unexpected(&answer, wanted)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_keeps_tls_and_the_domain() {
+        for (from, to, is_followed) in [
+            ("https://b.s3.us-east-1.amazonaws.com/k", "https://b.s3-eu.amazonaws.com/k", true),
+            ("https://s3.example.com/b/k", "https://eu.example.com/b/k", true),
+            ("http://127.0.0.1:1/b/k", "http://127.0.0.1:2/b/k", true),
+            ("http://127.0.0.1:1/b/k", "/c/k", true),
+            ("https://s3.example.com/b/k", "http://s3.example.com/b/k", false),
+            ("https://example.com/b/k", "https://other.com/b/k", false),
+            ("http://127.0.0.1/b/k", "http://10.0.0.1/b/k", false),
+            ("http://127.0.0.1/b/k", "http://u:p@127.0.0.1/b/k", false),
+        ] {
+            assert_eq!(target(&from.parse().unwrap(), to).is_some(), is_followed, "{from} {to}");
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! The keys that sign requests: given ones, or those of the machine's or pod's role.
+//!
+//! `object_store` fetches and caches a role's keys. It panics on text that cannot be in a header or a
+//! URL, so all that it gets from the environment and from servers is checked here.
+
+use crate::error::{Cause, Kind, sources};
+use crate::rejection::{rejection, unexpected};
+use crate::transport::{Connector, Transport};
+use crate::{Secret, StoreOptions, is_endpoint};
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Response, Uri};
+use object_store::aws::{
+    AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, AwsCredentialProvider,
+};
+use object_store::client::{HttpClient, HttpError, HttpRequest, HttpResponse, HttpService};
+use object_store::{CredentialProvider, StaticCredentialProvider};
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+const WEB_TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
+const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
+const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+
+/// Reads the environment.
+pub(crate) type Variables<'v> = &'v dyn Fn(&str) -> Option<String>;
+
+/// Makes no request. `builder` has the bucket and the region.
+pub(crate) fn keys(
+    options: &StoreOptions,
+    variables: Variables<'_>,
+    builder: AmazonS3Builder,
+    transport: &Transport,
+) -> Result<AwsCredentialProvider, Cause> {
+    match (&options.access_key_id, &options.secret_access_key) {
+        (Some(id), Some(secret)) => {
+            let token = options.session_token.as_ref().map(|token| token.0.clone());
+            let keys = AwsCredential { key_id: id.0.clone(), secret_key: secret.0.clone(), token };
+            if !can_sign(&keys) {
+                return Err(Cause::invalid("a key has spaces, several lines or non-ASCII letters"));
+            }
+            Ok(Arc::new(StaticCredentialProvider::new(keys)))
+        }
+        (None, None) if options.cloud_role => {
+            let (builder, source, token) = role(variables, builder)?;
+            let client = HttpClient::new(KeyRequests { transport: transport.clone(), token });
+            let client = builder.with_http_connector(Connector(client)).build()?;
+            Ok(Arc::new(Role { keys: Arc::clone(client.credentials()), source }))
+        }
+        (None, None) => Err(Cause::invalid(
+            "no keys; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or allow the role of \
+            this machine or pod with --store-cloud-role (for a node: store.cloud_role = true)",
+        )),
+        (Some(_), None) => Err(Cause::invalid("no secret key; set AWS_SECRET_ACCESS_KEY")),
+        (None, Some(_)) => Err(Cause::invalid("no id of the key; set AWS_ACCESS_KEY_ID")),
+    }
+}
+
+fn can_sign(keys: &AwsCredential) -> bool {
+    let mut texts = [&keys.key_id, &keys.secret_key].into_iter().chain(&keys.token);
+    texts.all(|text| text.chars().all(|c| c.is_ascii_graphic()))
+}
+
+/// Chooses the source in the order of AWS' SDKs. One that is named never gives way to the next,
+/// whose role may have other permissions.
+fn role(
+    variables: Variables<'_>,
+    mut builder: AmazonS3Builder,
+) -> Result<(AmazonS3Builder, &'static str, Option<Token>), Cause> {
+    let url = |name: &str, base: &str| match variables(name) {
+        Some(text) if !is_url(&format!("{base}{text}")) => {
+            Err(Cause::invalid(format!("{name} is no valid address")))
+        }
+        text => Ok(text),
+    };
+    if let Some((file, role)) = variables(WEB_TOKEN_FILE).zip(variables("AWS_ROLE_ARN")) {
+        for (key, value) in [
+            (Key::WebIdentityTokenFile, Some(file)),
+            (Key::RoleArn, Some(role)),
+            (Key::RoleSessionName, variables("AWS_ROLE_SESSION_NAME")),
+            (Key::StsEndpoint, url("AWS_ENDPOINT_URL_STS", "")?),
+        ] {
+            builder = value.into_iter().fold(builder, |builder, it| builder.with_config(key, it));
+        }
+        return Ok((builder, "STS", None));
+    } else if variables(WEB_TOKEN_FILE).is_some() {
+        return Err(Cause::invalid(format!("{WEB_TOKEN_FILE} is set; set AWS_ROLE_ARN too")));
+    }
+    let file = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(|it| Token::File(it.into()));
+    let text = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(|it| Token::Text(Secret(it)));
+    let (container, token) = ("the container's credentials endpoint", file.or(text));
+    if let Some(path) = url(RELATIVE_URI, "http://169.254.170.2")? {
+        return Ok((
+            builder.with_config(Key::ContainerCredentialsRelativeUri, path),
+            container,
+            token,
+        ));
+    }
+    if let Some(url) = url(FULL_URI, "")? {
+        // Without a file, `object_store` would ask the metadata address. `KeyRequests` adds the token.
+        let builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "/dev/null");
+        return Ok((builder.with_config(Key::ContainerCredentialsFullUri, url), container, token));
+    }
+    if variables("AWS_EC2_METADATA_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+        return Err(Cause::invalid(format!(
+            "no keys: AWS_EC2_METADATA_DISABLED forbids the machine's role, and neither \
+            {WEB_TOKEN_FILE} nor {FULL_URI} names another"
+        )));
+    }
+    if let Some(url) = url("AWS_EC2_METADATA_SERVICE_ENDPOINT", "")? {
+        builder = builder.with_config(Key::MetadataEndpoint, url.trim_end_matches('/'));
+    }
+    Ok((builder, "the cloud's metadata address", None))
+}
+
+fn is_url(text: &str) -> bool {
+    text.parse::<Uri>().is_ok_and(|uri| {
+        let parts = uri.scheme().zip(uri.authority());
+        parts.is_some_and(|(scheme, authority)| is_endpoint(&format!("{scheme}://{authority}")))
+    })
+}
+
+/// What a container shows to its credentials endpoint.
+#[derive(Debug)]
+enum Token {
+    Text(Secret),
+    /// Read for each request, because the platform replaces it.
+    File(PathBuf),
+}
+
+impl Token {
+    async fn header(&self) -> Result<HeaderValue, Cause> {
+        let wrong = |reason: String| Cause::new(Kind::Misconfigured, reason);
+        let token = match self {
+            Self::Text(token) => token.clone(),
+            Self::File(path) => {
+                let path = path.clone();
+                let read = tokio::task::spawn_blocking(move || Secret::from_file(&path)).await;
+                read.map_err(|no| wrong(no.to_string()))?.map_err(|no| wrong(no.to_string()))?
+            }
+        };
+        HeaderValue::from_str(&token.0).map_err(|_| wrong("its token has several lines".into()))
+    }
+}
+
+/// Sends the requests for a role's keys.
+#[derive(Debug)]
+struct KeyRequests {
+    transport: Transport,
+    token: Option<Token>,
+}
+
+#[async_trait]
+impl HttpService for KeyRequests {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        request.headers_mut().remove(AUTHORIZATION);
+        if let Some(token) = &self.token {
+            request.headers_mut().insert(AUTHORIZATION, token.header().await?);
+        }
+        let path = request.uri().path();
+        let is_word = path.ends_with("/api/token") || path.ends_with("/security-credentials/");
+        let answer = self.transport.send(request).await?;
+        if !answer.status().is_success() {
+            return Err(refusal(&answer).into());
+        }
+        let answer = answer.map(|body| Bytes::copy_from_slice(body.trim_ascii()));
+        // The metadata address answers with words that go into the next header and URL.
+        let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"+=,.@_-/".contains(byte);
+        if is_word && !answer.body().iter().all(is_plain) {
+            return Err(unexpected(&answer, "a token or the name of a role").into());
+        }
+        Ok(answer.map(Into::into))
+    }
+}
+
+fn refusal(answer: &Response<Bytes>) -> Cause {
+    let cause = rejection(answer);
+    match answer.status().as_u16() {
+        400 | 401 | 403 | 404 => Cause::new(Kind::Denied, cause.to_string()),
+        _ => cause,
+    }
+}
+
+/// The keys of a role. Its errors name their source, so that they are not taken for the bucket's.
+struct Role {
+    keys: AwsCredentialProvider,
+    source: &'static str,
+}
+
+#[async_trait]
+impl CredentialProvider for Role {
+    type Credential = AwsCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        let unusable = || Cause::new(Kind::Misconfigured, "its answer has no usable keys");
+        let cause = match self.keys.get_credential().await {
+            Ok(keys) if can_sign(&keys) => return Ok(keys),
+            Ok(_) => unusable(),
+            Err(error) => Cause::within(&error).unwrap_or_else(|| {
+                // A parser's error may quote the keys.
+                let deepest = sources(&error).last().map(ToString::to_string);
+                let of_file = deepest.filter(|text| text.starts_with("Failed to read"));
+                of_file.map_or_else(unusable, |text| Cause::new(Kind::Misconfigured, text))
+            }),
+        };
+        let cause = cause.reworded(|why| format!("no keys from {}: {why}", self.source));
+        let cause = cause.advice("check the role of this machine or pod, and the token for it");
+        Err(object_store::Error::Generic { store: "S3", source: Box::new(cause) })
+    }
+}
+
+impl fmt::Debug for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Role({})", self.source)
+    }
+}

@@ -1,0 +1,226 @@
+//! Repeats the requests to a bucket, by time. All of them may be sent twice.
+
+use crate::error::{Cause, Kind};
+use parking_lot::Mutex;
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long a server may be silent at the first try. After a silence it is twice this.
+const SILENCE: Duration = Duration::from_secs(30);
+/// For how long a node and a command repeat a request. A node has its own schedule beyond that.
+const NODE_SPAN: Duration = Duration::from_secs(3);
+const COMMAND_SPAN: Duration = Duration::from_secs(5 * 60);
+/// While a person waits for a first result: all tries together, and the silence at the first.
+const PROMPT_MAX: Duration = Duration::from_secs(25);
+const PROMPT_SILENCE: Duration = Duration::from_secs(10);
+/// No try begins with less time than this, because its silence would hide the true cause.
+const TRY_MIN: Duration = Duration::from_secs(3);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+/// The shortest time between two lines about repeated requests.
+const NOTE_INTERVAL: Duration = Duration::from_secs(15);
+
+tokio::task_local! {
+    /// Passes `object_store`, which lies between the retries and the transport.
+    static SILENCE_MAX: Duration;
+}
+
+/// How long the server may be silent in the present try.
+pub(crate) fn silence_max() -> Duration {
+    SILENCE_MAX.try_with(|silence| *silence).unwrap_or(SILENCE)
+}
+
+type OnRetry = Arc<dyn Fn(&str) + Send + Sync>;
+
+/// For how long a failed request to a bucket is repeated. The default is a few seconds.
+#[derive(Clone)]
+pub struct Patience {
+    /// From a request's first failure on.
+    span: Duration,
+    silence: Duration,
+    prompt: Prompt,
+    on_retry: Option<OnRetry>,
+}
+
+/// Which requests end within [`PROMPT_MAX`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Prompt {
+    None,
+    UntilFirstAnswer,
+    All,
+}
+
+impl Default for Patience {
+    fn default() -> Self {
+        Self { span: NODE_SPAN, silence: SILENCE, prompt: Prompt::None, on_retry: None }
+    }
+}
+
+impl Patience {
+    /// Five minutes, once the store has answered; until then less than 30 seconds. `on_retry` gets a
+    /// line for people at the first repetition, and now and then afterwards.
+    pub fn long(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        let (prompt, on_retry) = (Prompt::UntilFirstAnswer, Some(Arc::new(on_retry) as OnRetry));
+        Self { span: COMMAND_SPAN, silence: SILENCE, prompt, on_retry }
+    }
+
+    /// Less than 30 seconds for each request.
+    pub fn short(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self { prompt: Prompt::All, ..Self::long(on_retry) }
+    }
+
+    /// The same with other times: for how long a request is repeated, and a server may be silent.
+    #[must_use]
+    pub fn with_times(self, span: Duration, silence: Duration) -> Self {
+        Self { span, silence, ..self }
+    }
+}
+
+impl fmt::Debug for Patience {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Patience({:?}, {:?})", self.span, self.prompt)
+    }
+}
+
+/// What the requests to one bucket share.
+#[derive(Default)]
+pub(crate) struct Retries {
+    pub patience: Mutex<Patience>,
+    has_answered: AtomicBool,
+    noted_at: Mutex<Option<Instant>>,
+}
+
+impl Retries {
+    /// Tries until the store answers, or the time is up.
+    pub async fn run<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Cause>
+    where
+        F: Future<Output = Result<T, Cause>>,
+    {
+        let mut schedule = Schedule::new(self.patience.lock().clone(), &self.has_answered);
+        loop {
+            let cause = match SILENCE_MAX.scope(schedule.silence_max(), attempt()).await {
+                Err(cause) if cause.kind == Kind::Unavailable => cause,
+                outcome => {
+                    self.has_answered.store(true, Relaxed);
+                    return outcome;
+                }
+            };
+            let Some((pause, left)) = schedule.after_failure() else {
+                let seconds = schedule.begun.elapsed().as_secs();
+                return Err(cause.reworded(|why| format!("{why} (tried for {seconds} s)")));
+            };
+            self.note(&schedule.patience, &cause, left);
+            sleep(pause).await;
+            schedule.tried_at = Instant::now();
+        }
+    }
+
+    fn note(&self, patience: &Patience, cause: &Cause, left: Duration) {
+        let mut noted_at = self.noted_at.lock();
+        if let Some(on_retry) = &patience.on_retry
+            && noted_at.is_none_or(|at| at.elapsed() >= NOTE_INTERVAL)
+        {
+            *noted_at = Some(Instant::now());
+            let seconds = left.as_secs_f64().ceil();
+            on_retry(&format!(
+                "a request to the store failed: {cause}; trying again for up to {seconds} s"
+            ));
+        }
+    }
+}
+
+/// The times of one request.
+struct Schedule {
+    patience: Patience,
+    begun: Instant,
+    tried_at: Instant,
+    failed_at: Option<Instant>,
+    deadline: Option<Instant>,
+    silence: Duration,
+    pause: Duration,
+}
+
+impl Schedule {
+    fn new(patience: Patience, has_answered: &AtomicBool) -> Self {
+        let is_prompt = match patience.prompt {
+            Prompt::UntilFirstAnswer => !has_answered.load(Relaxed),
+            prompt => prompt == Prompt::All,
+        };
+        let begun = Instant::now();
+        Self {
+            begun,
+            tried_at: begun,
+            failed_at: None,
+            deadline: is_prompt.then_some(begun + PROMPT_MAX),
+            silence: patience.silence.min(if is_prompt { PROMPT_SILENCE } else { Duration::MAX }),
+            pause: PAUSE_MIN,
+            patience,
+        }
+    }
+
+    fn silence_max(&self) -> Duration {
+        self.deadline.map_or(self.silence, |end| self.silence.min(end - Instant::now()))
+    }
+
+    /// The pause before the next try, and the time that is left; `None` if it is up.
+    fn after_failure(&mut self) -> Option<(Duration, Duration)> {
+        let now = Instant::now();
+        let end = *self.failed_at.get_or_insert(now) + self.patience.span;
+        let left = self.deadline.map_or(end, |deadline| end.min(deadline - TRY_MIN)) - now;
+        if now - self.tried_at >= self.silence {
+            self.silence = (2 * self.silence).min(2 * self.patience.silence);
+        }
+        // Random, so that requests that failed together do not return together.
+        let percent = 50 + (RandomState::new().hash_one(0) % 51) as u32;
+        let pause = (self.pause * percent / 100).min(left);
+        self.pause = (2 * self.pause).min(PAUSE_MAX);
+        (!left.is_zero()).then_some((pause, left))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A request to a store that fails for `bad`, by silence or at once. Returns the seconds it took.
+    async fn request(retries: &Retries, bad: u64, is_silent: bool) -> Result<u64, u64> {
+        let begun = Instant::now();
+        let outcome = retries.run(|| async move {
+            if begun.elapsed().as_secs() >= bad {
+                return Ok(());
+            }
+            sleep(if is_silent { silence_max() } else { Duration::ZERO }).await;
+            Err(Cause::new(Kind::Unavailable, "slow down"))
+        });
+        let (is_ok, seconds) = (outcome.await.is_ok(), begun.elapsed().as_secs());
+        if is_ok { Ok(seconds) } else { Err(seconds) }
+    }
+
+    fn retries(patience: Patience) -> Retries {
+        Retries { patience: Mutex::new(patience), ..Retries::default() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_command_waits_for_minutes_but_not_for_its_first_answer() {
+        for is_silent in [false, true] {
+            let lines = Arc::new(Mutex::new(Vec::new()));
+            let noted = Arc::clone(&lines);
+            let long = retries(Patience::long(move |line| noted.lock().push(line.to_owned())));
+            assert!(matches!(request(&long, 999, is_silent).await, Err(20..=25)));
+            assert!(request(&long, 5, is_silent).await.is_ok());
+            assert!(request(&long, 240, is_silent).await.is_ok());
+            assert!(matches!(request(&long, 999, is_silent).await, Err(300..=360)));
+            let lines = lines.lock().clone();
+            assert!(lines[0].contains("slow down; trying again") && lines.len() < 50, "{lines:?}");
+
+            let short = retries(Patience::short(|_| {}));
+            assert!(request(&short, 5, is_silent).await.is_ok());
+            assert!(matches!(request(&short, 999, is_silent).await, Err(20..=25)));
+        }
+        assert_eq!(request(&Retries::default(), 999, false).await, Err(3));
+    }
+}

@@ -1,0 +1,123 @@
+//! Finds the cause in an answer that is no success.
+//!
+//! S3's error documents can quote the signed request, session token included. They end here: only
+//! their code and message are passed on.
+
+use crate::error::{Cause, Kind};
+use crate::xml::element;
+use bytes::Bytes;
+use http::Response;
+
+const MESSAGE_CHARS_MAX: usize = 300;
+/// Codes of failures that pass with time, whatever their status.
+const PASSING: [&str; 8] = [
+    "InternalError",
+    "ServiceUnavailable",
+    "SlowDown",
+    "RequestTimeout",
+    "OperationAborted",
+    "ConditionalRequestConflict",
+    "IncompleteBody",
+    "BadDigest",
+];
+
+const ENDPOINT: &str = "check the store's endpoint, and any proxy before it";
+const PERMISSIONS: &str = "check the keys' permissions, and the bucket's policy";
+const CLOCK: &str = "set this machine's clock, or the server's: they differ too much";
+const ARCHIVED: &str = "a lifecycle rule has archived the object; have the store bring it back \
+    (aws s3api restore-object), and exempt this prefix from the rule";
+const LOCKED: &str = "the bucket locks the object; repeat this once its retention has ended";
+const ROOM: &str = "make room in the store, or raise the bucket's quota";
+const ENCRYPTION: &str =
+    "check that the bucket's KMS key is enabled, and that its policy allows this";
+
+pub(crate) fn rejection(answer: &Response<Bytes>) -> Cause {
+    let (document, status) = (String::from_utf8_lossy(answer.body()), answer.status());
+    let (code, message) = (element(&document, "Code"), element(&document, "Message"));
+    let mut said = format!("the server answered {status}");
+    for text in [code, message].into_iter().filter(|text| !text.is_empty()) {
+        said.push_str(": ");
+        said.extend(text.trim_end_matches('.').chars().take(MESSAGE_CHARS_MAX));
+    }
+    let words = format!("{code} {message}").to_ascii_lowercase();
+    let says = |any: &[&str]| any.iter().any(|word| words.contains(word));
+    let (kind, advice) = match (status.as_u16(), code) {
+        (404, "NoSuchBucket") => {
+            return Cause::new(Kind::MissingStore, "the bucket does not exist")
+                .advice("create it, or check the URL and the endpoint");
+        }
+        (404, "NoSuchKey") => return Cause::not_found(),
+        (416, _) => return Cause::too_short(),
+        (301, _) | (_, "IllegalLocationConstraintException" | "InvalidRegion") => {
+            return wrong_region(said, answer, &document);
+        }
+        (_, "AuthorizationHeaderMalformed") if says(&["region"]) => {
+            return wrong_region(said, answer, &document);
+        }
+        (_, "RequestTimeTooSkewed" | "RequestExpired") => {
+            let time = header(answer, "date").unwrap_or(element(&document, "ServerTime"));
+            if !time.is_empty() {
+                said += &format!(" (its time is {time:.40})");
+            }
+            (Kind::Denied, CLOCK)
+        }
+        (_, "InvalidObjectState" | "ObjectNotInActiveTierError") => (Kind::Archived, ARCHIVED),
+        (507, _) => (Kind::Rejected, ROOM),
+        (408 | 429 | 500 | 502.., _) => return Cause::new(Kind::Unavailable, said),
+        _ if PASSING.contains(&code) => return Cause::new(Kind::Unavailable, said),
+        (400 | 501, _) if says(&["checksum", "md5", "notimplemented"]) => {
+            (Kind::ChecksumHeader, ENDPOINT)
+        }
+        _ if says(&["object lock", "objectlock", "worm ", "retention", "legal hold"]) => {
+            (Kind::Denied, LOCKED)
+        }
+        (401 | 403, _) if says(&["quota", "cap exceeded"]) => (Kind::Denied, ROOM),
+        _ if says(&["quota"]) => (Kind::Rejected, ROOM),
+        (401 | 403, _) if says(&["kms"]) => (Kind::Denied, ENCRYPTION),
+        _ if says(&["kms"]) => (Kind::Rejected, ENCRYPTION),
+        (_, "ExpiredToken" | "TokenRefreshRequired") => {
+            (Kind::Denied, "the temporary keys have expired; get new ones")
+        }
+        (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken") => {
+            (Kind::Denied, "check the keys")
+        }
+        (401 | 403, "") => (Kind::Denied, ENDPOINT),
+        (_, "AccessDenied") => (Kind::Forbidden, PERMISSIONS),
+        (401 | 403, _) => (Kind::Denied, PERMISSIONS),
+        // A proxy says this while its server starts.
+        (404, "") => (Kind::Unavailable, ENDPOINT),
+        (200..=299, _) => (Kind::Unavailable, ENDPOINT),
+        _ => (Kind::Rejected, ENDPOINT),
+    };
+    Cause::new(kind, said).advice(advice)
+}
+
+/// A success that does not have what was asked for: an error with status 200, or another server's page.
+pub(crate) fn unexpected(answer: &Response<Bytes>, wanted: &str) -> Cause {
+    if !element(&String::from_utf8_lossy(answer.body()), "Code").is_empty() {
+        return rejection(answer);
+    }
+    let reason =
+        format!("the server answered {} with a page that is not {wanted}", answer.status());
+    Cause::new(Kind::Unavailable, reason).advice(ENDPOINT)
+}
+
+pub(crate) fn header<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
+    answer.headers().get(name)?.to_str().ok()
+}
+
+pub(crate) fn is_region(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+}
+
+fn wrong_region(said: String, answer: &Response<Bytes>, document: &str) -> Cause {
+    let region = header(answer, "x-amz-bucket-region").unwrap_or(element(document, "Region"));
+    let advice = match is_region(region) {
+        true => format!(
+            "the bucket is in the region {region:.64}; set AWS_REGION={region:.64} or \
+            --store-region (for a node: store.region), and an endpoint of that region if you give one"
+        ),
+        false => "the bucket is elsewhere; check its region and the endpoint".into(),
+    };
+    Cause::new(Kind::Misconfigured, said).advice(advice)
+}

@@ -1,0 +1,220 @@
+//! A bucket and the sources of keys, as servers on loopback that give prepared answers.
+
+use super::{keys, open, with_keys};
+use crate::backend::Backend;
+use crate::s3::Bucket;
+use crate::{Patience, Store, StoreOptions};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+const KEYS: &str = r#"{"AccessKeyId":"ROLE","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}"#;
+const STORED: &str = "200\netag: 1\n";
+/// In place of an answer: the connection stays open.
+const SILENCE: &str = "";
+
+/// Answers are a status, headers in further lines, an empty line and the body. The last one repeats.
+struct Server {
+    url: String,
+    /// The head of each request, in lower case.
+    seen: Arc<Mutex<Vec<String>>>,
+}
+
+impl Server {
+    fn new(answers: &[&str]) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let answers: Vec<_> = answers.iter().map(|answer| answer.replace("URL", &url)).collect();
+        let seen = Arc::new(Mutex::new(Vec::new()));
+        let (noted, mut open) = (Arc::clone(&seen), Vec::new());
+        std::thread::spawn(move || {
+            for (number, socket) in listener.incoming().enumerate() {
+                let (mut socket, mut head) = (BufReader::new(socket.unwrap()), String::new());
+                while socket.read_line(&mut head).unwrap_or(0) > 2 {}
+                let head = head.to_lowercase();
+                let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+                let _ = socket.read_exact(&mut vec![0; length.map_or(0, |it| it.parse().unwrap())]);
+                noted.lock().push(head);
+                let answer = &answers[number.min(answers.len() - 1)];
+                let (head, body) = answer.split_once("\n\n").unwrap_or((answer.trim(), ""));
+                let (head, length) = (head.replace('\n', "\r\n"), body.len());
+                if answer != SILENCE {
+                    let rest =
+                        format!("connection: close\r\ncontent-length: {length}\r\n\r\n{body}");
+                    let _ = write!(socket.get_mut(), "HTTP/1.1 {head}\r\n{rest}");
+                }
+                open.push(socket);
+            }
+        });
+        Self { url, seen }
+    }
+
+    /// It repeats a request for so many seconds.
+    fn store(&self, seconds: u64) -> Store {
+        let times = [seconds, 60].map(Duration::from_secs);
+        let patience = Patience::default().with_times(times[0], times[1]);
+        open("s3://b", &with_keys(&self.url)).with_patience(patience)
+    }
+
+    fn seen(&self, text: &str) -> Vec<bool> {
+        self.seen.lock().iter().map(|head| head.contains(text)).collect()
+    }
+}
+
+fn error(status: &str, code: &str, message: &str) -> String {
+    format!(
+        "{status}\n\n<Error><Code>{code}</Code><Message>{message}</Message>\
+        <CanonicalRequest>hunter3</CanonicalRequest></Error>"
+    )
+}
+
+#[tokio::test]
+async fn each_rejection_names_its_own_cause_and_only_passing_ones_are_repeated() {
+    let region = "the region 'us-east-1' is wrong</Message><Region>eu-north-1</Region><Message>";
+    for (status, code, message, cause) in [
+        ("403", "SignatureDoesNotMatch", "", "check the keys"),
+        ("403", "AccessDenied", "", "check the keys' permissions"),
+        ("400", "ExpiredToken", "", "have expired"),
+        (
+            "403\ndate: Sat, 26 Dec 2026",
+            "RequestTimeTooSkewed",
+            "",
+            "2026); set this machine's clock",
+        ),
+        ("301\nx-amz-bucket-region: eu-west-3", "PermanentRedirect", "", "AWS_REGION=eu-west-3"),
+        ("400", "AuthorizationHeaderMalformed", region, "AWS_REGION=eu-north-1"),
+        ("403", "InvalidObjectState", "", "has archived the object"),
+        ("403", "AccessDenied", "object protected by object lock", "the bucket locks"),
+        ("403", "QuotaExceeded", "", "make room"),
+        ("403", "", "", "any proxy"),
+        ("404", "NoSuchKey", "", "no such object"),
+        ("404", "NoSuchBucket", "", "the bucket does not exist"),
+    ] {
+        let server = Server::new(&[&error("503", "SlowDown", ""), &error(status, code, message)]);
+        let failure = server.store(60).get("k").await.unwrap_err();
+        let said = format!("{failure} {failure:?}");
+        assert!(said.contains(cause) && !said.contains("hunter"), "{said}");
+        assert_eq!(said.contains("check the keys"), cause.contains("check the keys"), "{said}");
+        assert_eq!(server.seen("get /b/k"), [true; 2], "{said}");
+    }
+}
+
+#[tokio::test]
+async fn a_page_with_status_200_is_no_listing_no_object_and_no_confirmation() {
+    for page in [
+        "<html><body>Sign in</body></html>",
+        "<ListAllMyBucketsResult></ListAllMyBucketsResult>",
+        "<Error><Code>InternalError</Code></Error>",
+        "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>",
+        "<ListBucketResult><Name>b</Name>",
+    ] {
+        let store = Server::new(&[&format!("{STORED}\n{page}")]).store(0);
+        for outcome in [
+            store.list("").await.map(drop),
+            store.get("k").await.map(drop),
+            store.put("k", Bytes::new()).await,
+            store.delete("k").await,
+            store.copy("k", "l").await,
+        ] {
+            assert!(outcome.as_ref().is_err_and(|it| it.is_unavailable()), "{page}: {outcome:?}");
+        }
+    }
+    assert!(Server::new(&["200"]).store(0).list("").await.is_err());
+}
+
+#[tokio::test]
+async fn foreign_keys_are_left_out_of_a_listing() {
+    let entry = |key| {
+        let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";
+        format!("<Contents><Key>{key}</Key>{time}<Size>1</Size></Contents>")
+    };
+    let all =
+        ["a//b", "a/../b", "a/.", "a/&#x1;", "a/&#0;", "a/\tb", "a/folder/", "/a/b", "a/x&amp;y"];
+    let page = format!("200\n\n<ListBucketResult>{}</ListBucketResult>", all.map(entry).concat());
+    assert_eq!(keys(&Server::new(&[&page]).store(0), "a").await, ["a/x&y"]);
+}
+
+#[tokio::test]
+async fn a_large_upload_is_one_request_that_is_repeated_after_silence() {
+    let server = Server::new(&[SILENCE, STORED]);
+    let patience =
+        Patience::default().with_times(Duration::from_secs(60), Duration::from_millis(500));
+    server.store(0).with_patience(patience).put("k", vec![1; 9 << 20].into()).await.unwrap();
+    let seen = server.seen("put /b/k http");
+    assert!(seen.len() >= 2 && !seen.contains(&false), "{seen:?}");
+}
+
+#[tokio::test]
+async fn uploads_have_a_checksum_unless_the_server_rejects_it() {
+    let (lacks, demands) = (error("501", "NotImplemented", ""), error("400", "X", "Content-MD5"));
+    let server = Server::new(&[STORED, &lacks, STORED, STORED, &demands, STORED]);
+    let store = server.store(0);
+    for _ in 0..4 {
+        store.put("k", "text".into()).await.unwrap();
+    }
+    assert_eq!(server.seen("x-amz-checksum-sha256:"), [true, true, false, false, false, true]);
+}
+
+#[tokio::test]
+async fn a_redirect_is_followed_with_a_new_signature_and_a_delete_marker_is_noticed() {
+    let server = Server::new(&["307\nlocation: URL/c/k", STORED, "204\nx-amz-delete-marker: true"]);
+    let store = server.store(0);
+    store.put("k", "text".into()).await.unwrap();
+    assert_eq!(server.seen("put /c/k"), [false, true]);
+    let values = |name: &str| {
+        let seen = server.seen.lock();
+        [0, 1].map(|at| seen[at].lines().find(|line| line.starts_with(name)).unwrap().to_owned())
+    };
+    let ([first, second], [digest, same]) =
+        (values("authorization"), values("x-amz-content-sha256"));
+    assert!(first != second && digest == same && !store.keeps_versions());
+    store.delete("k").await.unwrap();
+    assert!(store.keeps_versions());
+}
+
+/// Stores an object with a role's keys. The metadata address is always `machine`.
+async fn put_as_role(machine: &Server, variables: &[(&str, &str)]) -> Result<(), String> {
+    let server = Server::new(&[STORED]);
+    let endpoint = Some(server.url.as_str().into());
+    let options = StoreOptions { endpoint, cloud_role: true, ..StoreOptions::default() };
+    let all = [variables, &[("AWS_EC2_METADATA_SERVICE_ENDPOINT", machine.url.as_str())]].concat();
+    let variable = |name: &str| all.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
+    let bucket = Bucket::new("b", &options, &variable).map_err(|cause| cause.to_string())?;
+    let stored = Arc::new(bucket).writer("k".into()).finish(Vec::new()).await;
+    stored.map_err(|cause| cause.about(String::new()).to_string())?;
+    assert_eq!(server.seen("credential=role/"), [true]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_container_gets_its_own_keys_and_never_those_of_the_machine() {
+    const URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+    const TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN";
+    let (keys, file) = (format!("200\n\n{KEYS}"), tempfile::NamedTempFile::new().unwrap());
+    let machine = Server::new(&["200\n\ntoken\n", "200\n\nrole\n", &keys]);
+    std::fs::write(&file, "secret\n").unwrap();
+    let in_file = ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file.path().to_str().unwrap());
+    for (token, is_sent) in [((TOKEN, "secret"), true), (in_file, true), (("", ""), false)] {
+        let container = Server::new(&[&keys]);
+        put_as_role(&machine, &[(URI, &container.url), token]).await.unwrap();
+        assert_eq!(container.seen("authorization: secret\r"), [is_sent]);
+    }
+    let (refusing, garbled) =
+        (Server::new(&["403"]), Server::new(&[&keys.replace("ROLE", "a\\nb")]));
+    for (variables, cause) in [
+        ([(URI, refusing.url.as_str()), (TOKEN, "x")], "no keys from the container's"),
+        ([(URI, &garbled.url), (TOKEN, "x")], "no usable keys"),
+        ([(URI, &refusing.url), (TOKEN, "two\nlines")], "several lines"),
+        ([(URI, "no address"), (TOKEN, "x")], "no valid address"),
+        ([("AWS_WEB_IDENTITY_TOKEN_FILE", in_file.1), ("", "")], "set AWS_ROLE_ARN"),
+        ([("AWS_EC2_METADATA_DISABLED", "true"), ("", "")], "forbids the machine's role"),
+    ] {
+        let said = put_as_role(&machine, &variables).await.unwrap_err();
+        assert!(said.contains(cause) && !said.contains("check the keys"), "{said}");
+    }
+    assert!(machine.seen("").is_empty());
+    put_as_role(&machine, &[]).await.unwrap();
+}

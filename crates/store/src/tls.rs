@@ -1,0 +1,151 @@
+//! Which certificates of a store's server are trusted, and why one is not.
+
+use crate::error::{Cause, Kind};
+use hyper_rustls::HttpsConnectorBuilder;
+use hyper_rustls::builderstates::WantsSchemes;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
+use std::error::Error;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+const NAME_THE_FILE: &str = "give a file with its CA, or with the certificate itself if it is \
+    self-signed, in AWS_CA_BUNDLE or --store-ca-file (for a node: store.ca_file)";
+
+pub(crate) fn connector(
+    ca_file: Option<&Path>,
+    needs_tls: bool,
+) -> io::Result<HttpsConnectorBuilder<WantsSchemes>> {
+    let (provider, builder) = (ring::default_provider(), HttpsConnectorBuilder::new());
+    if ca_file.is_none() && needs_tls {
+        return builder.with_provider_and_native_roots(provider);
+    }
+    let config = ClientConfig::builder_with_provider(provider.into());
+    let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+    let config = match ca_file {
+        Some(file) => {
+            config.dangerous().with_custom_certificate_verifier(Arc::new(Trusted::read(file)?))
+        }
+        None => config.with_root_certificates(RootCertStore::empty()),
+    };
+    Ok(builder.with_tls_config(config.with_no_client_auth()))
+}
+
+/// The certificates of a file. Each is a CA, and a server may also present one of them as its own:
+/// `openssl req -x509` marks a self-signed certificate as a CA, which webpki rejects in a server.
+#[derive(Debug)]
+struct Trusted {
+    certificates: Vec<CertificateDer<'static>>,
+    webpki: Arc<WebPkiServerVerifier>,
+}
+
+impl Trusted {
+    fn read(file: &Path) -> io::Result<Self> {
+        let failed = |reason: &dyn Error| io::Error::other(format!("{}: {reason}", file.display()));
+        let (mut roots, mut certificates) = (RootCertStore::empty(), Vec::new());
+        for certificate in CertificateDer::pem_file_iter(file).map_err(|error| failed(&error))? {
+            let certificate = certificate.map_err(|error| failed(&error))?;
+            roots.add(certificate.clone()).map_err(|error| failed(&error))?;
+            certificates.push(certificate);
+        }
+        if roots.is_empty() {
+            return Err(io::Error::other(format!("{} has no certificate in PEM", file.display())));
+        }
+        let provider = ring::default_provider().into();
+        let webpki = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
+        Ok(Self { certificates, webpki: webpki.map_err(|error| failed(&error))? })
+    }
+}
+
+impl ServerCertVerifier for Trusted {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        match self.webpki.verify_server_cert(own, intermediates, name, ocsp, now) {
+            // webpki has checked the dates before it finds this.
+            Err(rustls::Error::InvalidCertificate(error))
+                if is_ca(&error) && self.certificates.iter().any(|it| it[..] == own[..]) =>
+            {
+                verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
+                Ok(ServerCertVerified::assertion())
+            }
+            verdict => verdict,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.webpki.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.webpki.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.webpki.supported_verify_schemes()
+    }
+}
+
+/// rustls has no variant for this error of webpki.
+fn is_ca(error: &CertificateError) -> bool {
+    matches!(error, CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity"))
+}
+
+/// The cause, if this is a failure of TLS that waiting does not end.
+pub(crate) fn mismatch(server: &str, mut error: &(dyn Error + 'static)) -> Option<Cause> {
+    use CertificateError as Wrong;
+    // `source` skips what an `io::Error` holds.
+    while let Some(inner) = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        error = inner;
+    }
+    let wrong = match error.downcast_ref::<rustls::Error>()? {
+        rustls::Error::InvalidCertificate(wrong) => wrong,
+        rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType) => {
+            let cause = Cause::new(Kind::Misconfigured, format!("{server} does not speak TLS"));
+            return Some(cause.advice("check the endpoint's port, or begin it with http://"));
+        }
+        _ => return None,
+    };
+    let (what, advice) = match wrong {
+        Wrong::UnknownIssuer | Wrong::BadSignature => {
+            ("is not signed by a trusted CA".into(), NAME_THE_FILE)
+        }
+        _ if is_ca(wrong) => ("is self-signed, and not trusted".into(), NAME_THE_FILE),
+        Wrong::NotValidForName | Wrong::NotValidForNameContext { .. } => (
+            format!("is for another name: {wrong}"),
+            "use a host that its subjectAltName has, or make a certificate that has this one",
+        ),
+        Wrong::Expired
+        | Wrong::ExpiredContext { .. }
+        | Wrong::NotValidYet
+        | Wrong::NotValidYetContext { .. } => {
+            (format!("is not valid now: {wrong}"), "renew it, or set this machine's clock")
+        }
+        _ => (format!("cannot be used: {wrong}"), "give the server another certificate"),
+    };
+    let reason = format!("the certificate of {server} {what}");
+    Some(Cause::new(Kind::Misconfigured, reason).advice(advice))
+}

@@ -1,0 +1,121 @@
+//! As much of XML as it takes to judge a bucket's answers before `object_store` reads them.
+
+use crate::location::check_key;
+
+/// The roots of listings. Amazon has the first; other servers name it after the request.
+const LISTINGS: [&str; 3] = ["ListBucketResult", "ListBucketV2Result", "ListObjects"];
+
+/// A page of a listing without the entries that cannot be objects of ours, because `object_store`
+/// fails on some keys and changes others. `None` unless it is a whole page that says where the
+/// listing goes on, or that it ends: `object_store` takes any document for an empty listing.
+#[doc(hidden)]
+pub fn listing_page(document: &str) -> Option<String> {
+    let root = root(document)?;
+    let is_truncated = element(document, "IsTruncated").trim().eq_ignore_ascii_case("true");
+    if !LISTINGS.iter().any(|name| root.starts_with(name))
+        || is_truncated && element(document, "NextContinuationToken").trim().is_empty()
+    {
+        return None;
+    }
+    let objects = retained(document, "Contents", |entry| is_ours(entry, "Key", ""))?;
+    retained(&objects, "CommonPrefixes", |entry| is_ours(entry, "Prefix", "/"))
+}
+
+/// The text of the first element of this name; empty if there is none.
+pub(crate) fn element<'a>(document: &'a str, name: &str) -> &'a str {
+    let rest = document.split_once(&format!("<{name}>")).unwrap_or_default().1;
+    rest.split_once('<').unwrap_or_default().0
+}
+
+/// The name of the outermost element, if the document reaches its end.
+pub(crate) fn root(document: &str) -> Option<&str> {
+    let mut rest = document.trim_start_matches('\u{feff}').trim();
+    for (open, close) in [("<?", "?>"), ("<!--", "-->")] {
+        if rest.starts_with(open) {
+            rest = rest.split_once(close)?.1.trim_start();
+        }
+    }
+    let (tag, content) = rest.strip_prefix('<')?.split_once('>')?;
+    let name = tag.split(|c: char| c.is_whitespace() || c == '/').next()?;
+    let is_whole = match tag.ends_with('/') {
+        true => content.is_empty(),
+        false => content.contains(&format!("</{name}>")),
+    };
+    is_whole.then_some(name)
+}
+
+/// The document without the elements of this name whose content fails the test.
+fn retained(mut rest: &str, name: &str, keeps: impl Fn(&str) -> bool) -> Option<String> {
+    let (open, close) = (format!("<{name}>"), format!("</{name}>"));
+    let mut kept = String::with_capacity(rest.len());
+    while let Some((before, entry)) = rest.split_once(&open) {
+        let (entry, after) = entry.split_once(&close)?;
+        kept.push_str(before);
+        if keeps(entry) {
+            kept.extend([open.as_str(), entry, close.as_str()]);
+        }
+        rest = after;
+    }
+    Some(kept + rest)
+}
+
+/// Whether an entry's key is one that duramen could have written.
+fn is_ours(entry: &str, name: &str, ending: &str) -> bool {
+    let key = match entry.split_once(&format!("<{name}><![CDATA[")) {
+        Some((_, rest)) => rest.split_once("]]>").map(|(key, _)| key.to_owned()),
+        None => unescaped(element(entry, name)),
+    };
+    key.is_some_and(|key| {
+        !key.ends_with(' ') && check_key(key.strip_suffix(ending).unwrap_or(&key)).is_ok()
+    })
+}
+
+fn unescaped(text: &str) -> Option<String> {
+    let mut pieces = text.split('&');
+    let mut plain = pieces.next()?.to_owned();
+    for piece in pieces {
+        let (name, rest) = piece.split_once(';')?;
+        plain.push(match name {
+            "amp" => '&',
+            "lt" => '<',
+            "gt" => '>',
+            "quot" => '"',
+            "apos" => '\'',
+            _ => char::from_u32(match name.strip_prefix("#x") {
+                Some(digits) => u32::from_str_radix(digits, 16).ok()?,
+                None => name.strip_prefix('#')?.parse().ok()?,
+            })?,
+        });
+        plain.push_str(rest);
+    }
+    Some(plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(50), ..Default::default() })]
+
+        #[test]
+        fn a_page_keeps_exactly_the_possible_keys_and_no_part_of_it_is_a_page(
+            keys in prop::collection::vec("[a/.&<é\n\u{1}]{0,5}", 0..6), cut: prop::sample::Index
+        ) {
+            let entry = |key: &String| {
+                let key = key.replace('&', "&amp;").replace('<', "&#60;").replace('\u{1}', "&#x1;");
+                format!("<Contents><Key>{key}</Key></Contents>")
+            };
+            let page = |entries: String| {
+                format!("<?xml version='1.0'?>\n<ListBucketResult a='b'>{entries}</ListBucketResult>")
+            };
+            let all = page(keys.iter().map(entry).collect());
+            let ours = page(keys.iter().filter(|key| check_key(key).is_ok()).map(entry).collect());
+            prop_assert_eq!(listing_page(&all), Some(ours));
+            let part = String::from_utf8_lossy(&all.as_bytes()[..cut.index(all.len())]).into_owned();
+            prop_assert_eq!(listing_page(&part), None);
+        }
+    }
+}
