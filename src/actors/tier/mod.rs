@@ -10,6 +10,6 @@ mod state;
 mod status;
 
 pub(crate) use cache::{Cache, Load, PART_BYTES, Piece};
-pub use objects::{copy_partition, list_objects, stored_end};
+pub use objects::{copy_partition, list_again, list_objects, stored_end};
 pub(crate) use plan::Due;
 pub(crate) use state::Tier;

@@ -15,11 +15,51 @@ pub async fn list_objects(
     group: GroupId,
 ) -> Result<Listing, StoreError> {
     let prefix = partition_prefix(cluster_id, group);
-    let listed = store.list(&prefix).await?;
+    Ok(listing_of(&prefix, &store.list(&prefix).await?))
+}
+
+/// What the store has of a partition now. With `from`, the objects that begin below it are taken from `known`.
+///
+/// # Errors
+/// Those of the store; also if it leaves out a known object that it has.
+pub async fn list_again(
+    store: &Store,
+    cluster_id: &str,
+    group: GroupId,
+    known: &Listing,
+    from: Option<Offset>,
+) -> Result<Listing, StoreError> {
+    let prefix = partition_prefix(cluster_id, group);
+    if let Some(from) = from {
+        // Starts and conflicts sort after all cold files.
+        let newer = store.list_after(&prefix, &format!("{prefix}/{:020}", from.0)).await?;
+        let listing = listing_of(&prefix, &newer).continuing(known, from);
+        if listing.lacks(known).is_none() {
+            return Ok(listing);
+        }
+    }
+    let listing = list_objects(store, cluster_id, group).await?;
+    match listing.lacks(known).map(|name| format!("{prefix}/{name}")) {
+        Some(key) if store.has(&key).await? => Err(StoreError::unlisted(store.name(&key))),
+        _ => Ok(listing),
+    }
+}
+
+fn listing_of(prefix: &str, listed: &[duramen_store::Object]) -> Listing {
     let mut entries = listed.iter().filter_map(|object| {
-        Some((object.key.strip_prefix(&prefix)?.strip_prefix('/')?, object.bytes))
+        Some((object.key.strip_prefix(prefix)?.strip_prefix('/')?, object.bytes))
     });
-    Ok(Listing::new(&mut entries))
+    Listing::new(&mut entries)
+}
+
+/// The second of two listings, if it lacks nothing of the first.
+async fn list_twice(
+    store: &Store,
+    cluster_id: &str,
+    group: GroupId,
+) -> Result<Listing, StoreError> {
+    let first = list_objects(store, cluster_id, group).await?;
+    list_again(store, cluster_id, group, &first, None).await
 }
 
 /// The offset after the newest record that the store has or had of a partition; 0 if there is none.
@@ -31,7 +71,7 @@ pub async fn stored_end(
     cluster_id: &str,
     group: GroupId,
 ) -> Result<Offset, StoreError> {
-    Ok(list_objects(store, cluster_id, group).await?.end())
+    Ok(list_twice(store, cluster_id, group).await?.end())
 }
 
 /// Copies a partition's objects to another cluster, inside the store. Returns their [`stored_end`].
@@ -44,7 +84,7 @@ pub async fn copy_partition(
     to_cluster: &str,
     group: GroupId,
 ) -> Result<Offset, StoreError> {
-    let listing = list_objects(store, from_cluster, group).await?;
+    let listing = list_twice(store, from_cluster, group).await?;
     let (from, to) = (partition_prefix(from_cluster, group), partition_prefix(to_cluster, group));
     for object in listing.objects() {
         let name = object.name();

@@ -12,6 +12,8 @@ use tokio::time::Instant;
 const REFRESH: Duration = Duration::from_secs(600);
 /// How often they are listed while some are missing.
 const REFRESH_WITH_GAP: Duration = Duration::from_secs(15);
+/// So many objects fill a page of a listing. With more, only the newest are listed between two refreshes.
+const PAGE_OBJECTS: usize = 1000;
 
 /// What is to be done. A listing comes first, and may change the rest. Only a leader changes the store.
 #[derive(Debug, Default)]
@@ -35,6 +37,24 @@ impl Due {
 }
 
 impl Tier {
+    /// The offset at which the next listing begins: that of the oldest object whose records are also local. `None` if
+    /// it must show all objects.
+    pub fn begin_listing(&self, local_start: Offset, led: Option<Term>) -> Option<Offset> {
+        let mut notes = self.notes.lock();
+        let is_routine = notes.listed_whole.is_some_and(|at| at.elapsed() < REFRESH)
+            && notes.listed.is_some_and(|(_, listed_as)| listed_as == led)
+            && !notes.is_doubted
+            && notes.suspected.is_none()
+            && notes.failure.is_none();
+        let long =
+            notes.listing.as_ref().filter(|it| is_routine && it.objects().len() > PAGE_OBJECTS);
+        let first = long.and_then(|it| it.holding(local_start).or(it.objects().last().copied()));
+        if first.is_none() {
+            notes.listed_whole = Some(Instant::now());
+        }
+        first.map(|object| object.base)
+    }
+
     /// `led`: the term in which the replica leads.
     pub fn due(&self, published: &Published, led: Option<Term>, wall: Timestamp) -> Due {
         let (Some(local), now) = (published.local(), Instant::now()) else { return Due::default() };
@@ -54,10 +74,13 @@ impl Tier {
         let first = start.max(deleted);
         let (covered, from) = (listing.reach(first), listing.reach(first.max(local.start())));
         let pending = self.retention.bytes_max.map_or(0, |_| local.bytes_from(from));
-        let retained = listing.retained(self.retention, pending, wall).max(deleted);
+        // An object that one listing lacks may exist, and be younger than those after it.
+        let seen = if notes.gap.is_some() { listing.end() } else { covered };
+        let retained = listing.retained(self.retention, pending, wall).min(seen).max(deleted);
         let awaits_leader = led.is_none() && (notes.wanted > covered || retained > first);
         let pause = pause(&notes, covered, local.start(), awaits_leader);
-        let lists = now - listed_at >= pause;
+        let lists =
+            now - listed_at >= pause || notes.listed_whole.is_some_and(|at| now - at >= REFRESH);
         if led.is_none() {
             return Due { lists, ..Due::default() };
         }

@@ -43,6 +43,8 @@ pub(super) struct Notes {
     pub listing: Option<Arc<Listing>>,
     /// When the last listing ended, and the term in which the replica led when it began.
     pub listed: Option<(Instant, Option<Term>)>,
+    /// When the last listing of all objects began.
+    pub listed_whole: Option<Instant>,
     /// Grows while listings show nothing new.
     pub poll: Duration,
     /// A reader found the listing outdated.
@@ -56,7 +58,7 @@ pub(super) struct Notes {
     /// Up to here there was nothing to upload but aborted records.
     pub searched: Offset,
     /// What the last listing lacked below the local start.
-    suspected: Option<Range<Offset>>,
+    pub suspected: Option<Range<Offset>>,
     /// The same, if the listing before lacked it too. One alone may have run beside retention.
     pub gap: Option<Range<Offset>>,
     /// The local start before the last listing. With a gap, later ones up to here are damage too.

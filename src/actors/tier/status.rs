@@ -14,8 +14,8 @@ const REPAIR: &str = "docs/tiering.md (\"An object is missing or damaged\") says
 
 pub(super) fn lacks(gap: &Range<Offset>) -> String {
     format!(
-        "the object store lacks the records {} to {}: an object was lost, or store.url differs \
-         between the nodes; {REPAIR}",
+        "the object store lacks the records {} to {}: an object was lost or is not listed, or \
+         store.url differs between the nodes; {REPAIR}",
         gap.start,
         gap.end.0 - 1
     )

@@ -1,6 +1,6 @@
 //! What the store has of a partition. There is no manifest: the names of the objects say everything.
 
-use super::object::{Object, parse_conflict, parse_start, start_name};
+use super::object::{Object, conflict_name, parse_conflict, parse_start, start_name};
 use crate::log::cold::is_older;
 use crate::model::{Offset, Timestamp};
 use std::cmp::Reverse;
@@ -68,6 +68,25 @@ impl Listing {
     #[must_use]
     pub fn with(&self, object: Object) -> Self {
         Self::of([&self.all[..], &[object]].concat(), self.starts.clone())
+    }
+
+    /// A listing that began at an offset, with the objects of an earlier one that begin below it.
+    #[must_use]
+    pub fn continuing(self, earlier: &Self, from: Offset) -> Self {
+        let older = earlier.all.iter().filter(|object| object.base < from);
+        let all = older.copied().chain(self.all).collect();
+        Self { conflict: self.conflict, ..Self::of(all, self.starts) }
+    }
+
+    /// The name of an object that an earlier listing had and this one lacks, although nothing has made it needless.
+    pub fn lacks(&self, earlier: &Self) -> Option<String> {
+        if let Some(end) = earlier.conflict.filter(|_| self.conflict.is_none()) {
+            return Some(conflict_name(end));
+        } else if self.start() < earlier.start() {
+            return Some(start_name(earlier.start()));
+        }
+        let is_lacking = |it: &&Object| self.reach(it.base.max(self.start())) < it.end;
+        earlier.needed.iter().find(is_lacking).map(Object::name)
     }
 
     /// The same after a higher start was stored.

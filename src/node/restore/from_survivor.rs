@@ -265,6 +265,12 @@ impl<'s> Survivor<'s> {
         if let Some((store, runtime)) = self.tier.filter(|_| found.tiered_end.is_some()) {
             let (old, new) = (&self.catalogue.cluster_id, &node.catalogue.cluster_id);
             tiered_end = runtime.block_on(tier::copy_partition(store, old, new, found.group))?;
+            let start =
+                self.catalogue.topics[&found.topic].partitions[found.partition as usize].start;
+            if Some(tiered_end.max(start).0) < found.tiered_end {
+                let objects = store.name(&crate::log::tier::partition_prefix(old, found.group));
+                return Err(duramen_store::StoreError::unlisted(objects).into());
+            }
             replica.expect_tiered_records()?;
         }
         match self.log(found.group, &found.topic, found.partition)? {

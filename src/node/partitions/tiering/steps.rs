@@ -3,7 +3,7 @@
 use super::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
 use crate::actors::log::RunRetention;
 use crate::actors::published::Published;
-use crate::actors::tier::{Tier, list_objects};
+use crate::actors::tier::{Tier, list_again};
 use crate::api::partition::PartitionApi;
 use crate::api::tiering::TieringState;
 use crate::log::tier::{Listing, Object, conflict_name, partition_prefix, start_name};
@@ -88,7 +88,9 @@ impl<'w> Work<'w> {
     async fn list(&self) -> Result<(), String> {
         let Some(local) = self.published.local() else { return Ok(()) };
         let before = (local.start(), self.replica.handle.leads());
-        let listed = list_objects(&self.node.store, self.cluster, self.plan.group);
+        let known = self.tier.listing().unwrap_or_default();
+        let from = self.tier.begin_listing(before.0, before.1);
+        let listed = list_again(&self.node.store, self.cluster, self.plan.group, &known, from);
         let listing = request(LONG_REQUEST_MAX, Box::pin(listed)).await?;
         // SeaweedFS lists nothing while it shuts down. Taken for damage, that would end consumers.
         let deleted = self.published.deleted_before();
