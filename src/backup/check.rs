@@ -5,14 +5,19 @@ use super::{BackupError, Manifest, Partition, StoredFile};
 use bytes::Bytes;
 use duramen_store::{Object, Store};
 use futures_util::{StreamExt, stream};
+use std::collections::BTreeMap;
 
 /// How many files are read at a time.
 const READS_MAX: usize = 4;
+/// How many files are asked for their length at a time.
+const QUESTIONS_MAX: usize = 16;
+/// So many of the oldest files are asked for although they are listed.
+const OLDEST_ASKED_MAX: usize = 64;
 
 /// How much is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
-    /// That each file is there, with its length. Takes one listing.
+    /// That each file is there, with its length, and not archived. Takes one listing, and a byte of some files.
     Sizes,
     /// Also the checksum of each file.
     Contents,
@@ -46,6 +51,71 @@ fn check_length(object: String, file: &StoredFile, found: Option<u64>) -> Result
     }
 }
 
+/// The files that are missing, archived or of another length, each with the place of its partition, in that order.
+pub(super) async fn quick_faults(
+    store: &Store,
+    partitions: &[Partition],
+) -> Result<Vec<(usize, BackupError)>, BackupError> {
+    let numbered = partitions.iter().enumerate();
+    let mut files: Vec<_> =
+        numbered.flat_map(|(at, of)| of.files.iter().map(move |it| (of.key(it), at, it))).collect();
+    if files.is_empty() {
+        return Ok(Vec::new());
+    }
+    files.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+    // Listings show archived objects like others. Lifecycle rules go by age, and may spare small objects.
+    let mut largest = BTreeMap::new();
+    for (_, _, file) in &files {
+        let bytes = largest.entry(file.backup.as_str()).or_insert(0);
+        *bytes = file.bytes.max(*bytes);
+    }
+    let listing = Listing::of(store).await?;
+    let (mut asked, mut others) = (Vec::new(), Vec::new());
+    for (age, (key, at, file)) in files.into_iter().enumerate() {
+        let is_largest = largest.get(file.backup.as_str()) == Some(&file.bytes);
+        if is_largest {
+            largest.remove(file.backup.as_str());
+        }
+        match is_largest || age < OLDEST_ASKED_MAX || listing.bytes(&key) != Some(file.bytes) {
+            true => asked.push((key, at, file)),
+            false => others.push((key, at, file)),
+        }
+    }
+    let mut faults = ask(store, &listing, asked).await?;
+    if faults.iter().any(|(_, fault)| matches!(fault, BackupError::Store(_))) {
+        faults.extend(ask(store, &listing, others).await?);
+    }
+    faults.sort_by_key(|(at, _)| *at);
+    Ok(faults)
+}
+
+/// Asks the store for the length of each file.
+async fn ask(
+    store: &Store,
+    listing: &Listing,
+    files: Vec<(String, usize, &StoredFile)>,
+) -> Result<Vec<(usize, BackupError)>, BackupError> {
+    let sizes = stream::iter(&files).map(|(key, ..)| store.size(key)).buffered(QUESTIONS_MAX);
+    let (mut answers, mut faults) = (sizes.zip(stream::iter(&files)), Vec::new());
+    while let Some((size, (key, at, file))) = answers.next().await {
+        let checked = match size {
+            Ok(bytes) => check_length(store.name(key), file, Some(bytes)),
+            Err(error)
+                if error.is_not_found()
+                    || error.may_be_absent() && listing.position(key).is_none() =>
+            {
+                check_length(store.name(key), file, None)
+            }
+            Err(error) => Err(error.into()),
+        };
+        match checked {
+            Err(error) if error.is_of_store() => return Err(error),
+            checked => faults.extend(checked.err().map(|fault| (*at, fault))),
+        }
+    }
+    Ok(faults)
+}
+
 /// The bytes of a file, if they are those that were written.
 ///
 /// # Errors
@@ -64,7 +134,7 @@ pub async fn load(store: &Store, of: &Partition, file: &StoredFile) -> Result<By
     Ok(bytes)
 }
 
-/// The files of a backup that are missing or damaged. `progress` learns how many bytes are checked so far.
+/// The files of a backup that are missing, damaged or archived. `progress` learns how many bytes are checked so far.
 ///
 /// # Errors
 /// The store failed, so it is not known whether the backup is whole.
@@ -75,19 +145,15 @@ pub async fn check(
     progress: &mut dyn FnMut(u64),
 ) -> Result<Vec<BackupError>, BackupError> {
     if depth == Depth::Sizes {
-        let listing = Listing::of(store).await?;
-        let faults = manifest.files().filter_map(|(of, file)| {
-            let key = of.key(file);
-            check_length(store.name(&key), file, listing.bytes(&key)).err()
-        });
-        return Ok(faults.collect());
+        let faults = quick_faults(store, &manifest.partitions).await?;
+        return Ok(faults.into_iter().map(|(_, fault)| fault).collect());
     }
     let read = |(of, file)| async move { (file, load(store, of, file).await.map(drop)) };
     let mut reads = stream::iter(manifest.files()).map(read).buffered(READS_MAX);
     let (mut faults, mut done_bytes) = (Vec::new(), 0u64);
     while let Some((file, outcome)) = reads.next().await {
         match outcome {
-            Err(error @ BackupError::Store(_)) => return Err(error),
+            Err(error) if error.is_of_store() => return Err(error),
             outcome => faults.extend(outcome.err()),
         }
         done_bytes = done_bytes.saturating_add(file.bytes);

@@ -43,7 +43,7 @@ pub async fn other_clusters(
             }
             // It was deleted meanwhile.
             Err(BackupError::Unknown { .. }) => {}
-            Err(error @ BackupError::Store(_)) => return (others, Some(error)),
+            Err(error) if error.is_of_store() => return (others, Some(error)),
             Err(error) => fault = fault.or(Some(error)),
         }
     }

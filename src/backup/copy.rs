@@ -7,6 +7,7 @@ use super::history::{checksum_at, shared};
 use super::lease::now_ms;
 use super::nodes::judged;
 use super::reuse::FILE_BYTES;
+use super::unfinished::{Change, Notes};
 use super::{BackupError, Meter, Partition, StoredFile};
 use crate::log::batch;
 use crate::log::cold::ColdEncoder;
@@ -15,6 +16,7 @@ use crate::wire::client::{Admin, Chunks, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
 use duramen_store::{Store, StoreError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -34,6 +36,8 @@ pub(super) struct Destination<'a> {
     pub store: &'a Store,
     pub name: &'a str,
     pub meter: &'a Meter,
+    pub notes: &'a Arc<Notes>,
+    pub is_full: bool,
 }
 
 pub(super) async fn copy(
@@ -43,6 +47,8 @@ pub(super) async fn copy(
     earlier: Option<Partition>,
 ) -> Result<Partition, BackupError> {
     let cut = &at.cut;
+    // A full backup has no record that was deleted before it began.
+    let earlier = earlier.filter(|it| !to.is_full || it.start.0 == cut.start && cut.compacted == 0);
     let files = shared(to, &admin, at, earlier).await?;
     let from = files.last().map_or(Offset(cut.start), |last| last.end);
     let mut counted: u64 = files.iter().map(|file| file.bytes).sum::<u64>().min(cut.size_bytes);
@@ -50,7 +56,7 @@ pub(super) async fn copy(
     let (topic, partition) = (TopicId(cut.topic_id), cut.partition);
     let [start, end, stable] = [cut.start, cut.end, cut.stable].map(Offset);
     let done = Partition { topic, partition, start, end, stable, cut_id: at.cut_id, files };
-    let mut writer = Writer { to, done, open: None, upload: JoinSet::new(), spare: None };
+    let mut writer = Writer { to, done, open: None, upload: JoinSet::new(), spare: None, noted: 0 };
     let mut reader = Reader::new(admin, at, from, end);
     while let Some(batches) = reader.next().await? {
         let bytes = (batches.len() as u64).min(cut.size_bytes - counted);
@@ -122,6 +128,8 @@ struct Writer<'a> {
     upload: JoinSet<Result<Bytes, StoreError>>,
     /// The memory of a file that is uploaded.
     spare: Option<Vec<u8>>,
+    /// How many of the files the notes have, or get with the running upload.
+    noted: usize,
 }
 
 impl Writer<'_> {
@@ -163,8 +171,17 @@ impl Writer<'_> {
         self.until_uploaded().await?;
         let (store, key) = (self.to.store.clone(), self.done.key(&file));
         let bytes = Bytes::from(bytes);
-        self.upload.spawn(async move { store.put(&key, bytes.clone()).await.map(|()| bytes) });
+        // Nothing is stored of the records after this file.
+        let stable = self.done.stable.min(file.end);
         self.done.files.push(file);
+        let kept = std::mem::replace(&mut self.noted, self.done.files.len());
+        let partition = Partition { stable, files: self.done.files[kept..].to_vec(), ..self.done };
+        let notes = Arc::clone(self.to.notes);
+        self.upload.spawn(async move {
+            store.put(&key, bytes.clone()).await?;
+            notes.add(Change { kept, partition });
+            notes.write(false).await.map(|()| bytes)
+        });
         Ok(())
     }
 

@@ -1,30 +1,32 @@
 //! Makes a backup: lease, holds, cut, files, and last the manifest.
 
-use super::check::Listing;
+use super::base::Base;
 use super::copy::{Destination, copy};
 use super::cut::{self, Cut};
 use super::error::failed;
-use super::layout::{manifest_key, names, new_name, open};
-use super::lease::{Lease, now_ms};
+use super::layout::{manifest_key, names, new_name};
+use super::lease::{Lease, TIDYING_MAX, now_ms};
 use super::nodes::{HeldCluster, asking};
-use super::{BackupError, Manifest, Partition, Source};
+use super::unfinished::{self, Notes, Stored};
+use super::{BackupError, Manifest, Partition, Source, index};
 use crate::model::TopicId;
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_store::{READ_BYTES_MAX, Store};
 use futures_util::future::{join_all, select_all};
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use tokio::time::{Instant, timeout};
 
 /// How often a backup begins, and the pause before it begins again.
 const ATTEMPTS_MAX: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 /// How many partitions are copied at a time. Each has up to two files in memory.
 const COPIES_MAX: usize = 4;
-/// Among so many of the newest backups, one of the same cluster is looked for.
-const EARLIER_MAX: usize = 100;
+/// If the store has kept a backup waiting for so long, it holds the nodes anew: they end a hold after a silent minute.
+const HOLD_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// Shows how far a backup is.
 #[derive(Debug, Default)]
@@ -54,13 +56,10 @@ impl Meter {
     }
 }
 
-/// The partitions as the store has them: from an earlier backup, or from an earlier attempt.
-type Stored = BTreeMap<(TopicId, u32), Partition>;
-
 /// Backs up a running cluster. It starts over if a node that it reads from stops, or a topic is deleted.
 ///
 /// # Errors
-/// [`BackupError`]. Earlier backups are as they were.
+/// [`BackupError`]. Earlier backups are as they were, and the next one shares what this one has uploaded.
 pub async fn create(
     store: &Store,
     source: &Source,
@@ -68,79 +67,64 @@ pub async fn create(
 ) -> Result<Manifest, BackupError> {
     let mut attempts = Attempts { source: source.clone(), meter, left: ATTEMPTS_MAX };
     let cluster = attempts.hold().await?;
+    let held_at = Instant::now();
     store.create().await?;
-    let name = new_name(now_ms(), names(store).await?.last().map(String::as_str));
-    let (lease, stored) = match source.is_full {
-        true => (Lease::take(store, &name, BTreeSet::new()).await?, Stored::new()),
-        false => begin(store, &name, &cluster.cluster_id, meter).await?,
+    let (cluster_id, is_full) = (cluster.cluster_id.clone(), source.is_full);
+    let mut known = names(store).await?;
+    let name = new_name(now_ms(), known.last().map(String::as_str));
+    let mut base = Box::pin(Base::find(store, &known, (&cluster_id, is_full), meter)).await?;
+    let lease = Lease::take(store, &name, base.writers()).await?;
+    let notes = Arc::new(Notes::new(store, &name, &cluster_id, is_full));
+    let to = Destination { store, name: &name, meter, notes: &notes, is_full };
+    known.push(name.clone());
+    let copying = async {
+        index::update(store, &known, &[]).await?;
+        let stored = base.take_whole(store, &notes, meter).await?;
+        let cluster = match held_at.elapsed() < HOLD_IDLE_MAX {
+            true => cluster,
+            false => attempts.hold_again(&cluster_id).await?,
+        };
+        let copied = attempts.copy_all(to, cluster, stored).await?;
+        // Again, in case another run has written the index at the same time.
+        index::update(store, std::slice::from_ref(&name), &[]).await?;
+        Ok(copied)
     };
-    let to = Destination { store, name: &name, meter };
-    let copied = tokio::select! {
-        copied = Box::pin(attempts.copy_all(to, cluster, stored)) => copied,
-        lost = lease.keep() => Err(lost),
-    };
+    let copied = lease.during(Box::pin(copying)).await;
     let (manifest, mut cluster) = match copied {
         Ok(copied) => copied,
         Err(error) => {
+            let _ = timeout(TIDYING_MAX, notes.write(true)).await;
             lease.end().await;
             return Err(error);
         }
     };
-    let bytes = manifest.encode();
-    Manifest::decode(&bytes).map_err(|why| failed(format!("the manifest is wrong: {why:?}")))?;
-    if bytes.len() as u64 > READ_BYTES_MAX {
-        return Err(failed("the backup has too many files: its manifest could not be read again"));
+    if let Err(error) = lease.during(Box::pin(publish(store, &manifest))).await {
+        // The lease stays, because the manifest may yet appear.
+        let _ = timeout(TIDYING_MAX, notes.write(true)).await;
+        return Err(error);
     }
-    lease.check()?;
-    // After a failure the lease stays, because the manifest may yet appear.
-    store.put(&manifest_key(&name), bytes).await?;
-    lease.end().await;
     let (backup, taken_ms) = (name.clone(), manifest.taken_ms);
     let finish = pb::HoldRequest { backup, taken_ms, ..asking(pb::HoldStep::Finish) };
     if let Err(error) = cluster.step(&finish).await {
         meter.note(format!("a node has not learnt of the backup: {error}"));
     }
+    drop(cluster);
+    // What stays of these goes with the next deletion.
+    let _ = timeout(TIDYING_MAX, notes.remove()).await;
+    if let Some(it) = base.failed {
+        let _ = timeout(TIDYING_MAX, unfinished::remove(store, &it.name, 0..it.notes)).await;
+    }
+    lease.end().await;
     Ok(manifest)
 }
 
-/// Takes the lease, and finds the files of the cluster's newest backup.
-async fn begin<'s>(
-    store: &'s Store,
-    name: &str,
-    cluster_id: &str,
-    meter: &Meter,
-) -> Result<(Lease<'s>, Stored), BackupError> {
-    let mut earlier = None;
-    for other in names(store).await?.iter().rev().take(EARLIER_MAX) {
-        match open(store, Some(other)).await {
-            Ok(manifest) if manifest.cluster_id == cluster_id => {
-                earlier = Some(manifest);
-                break;
-            }
-            Ok(_) | Err(BackupError::Unknown { .. }) => {}
-            Err(error @ BackupError::Store(_)) => return Err(error),
-            Err(error) => meter.note(error.to_string()),
-        }
+async fn publish(store: &Store, manifest: &Manifest) -> Result<(), BackupError> {
+    let bytes = manifest.encode();
+    Manifest::decode(&bytes).map_err(|why| failed(format!("the manifest is wrong: {why:?}")))?;
+    if bytes.len() as u64 > READ_BYTES_MAX {
+        return Err(failed("the backup has too many files: its manifest could not be read again"));
     }
-    let files = earlier.iter().flat_map(Manifest::files);
-    let lease = Lease::take(store, name, files.map(|(_, it)| it.backup.as_str()).collect()).await?;
-    // A deletion removes the manifest before it looks for leases. So it has seen this one, or has not begun.
-    let known = names(store).await?;
-    let Some(earlier) = earlier.filter(|earlier| known.contains(&earlier.name)) else {
-        return Ok((lease, Stored::new()));
-    };
-    let (listing, mut stored) = (Listing::of(store).await?, Stored::new());
-    for partition in earlier.partitions {
-        let mut keys = partition.files.iter().map(|file| (partition.key(file), file.bytes));
-        match keys.find(|(key, bytes)| listing.bytes(key) != Some(*bytes)) {
-            Some((key, _)) => meter.note(format!(
-                "{} is missing or damaged; its partition is stored anew",
-                store.name(&key)
-            )),
-            None => drop(stored.insert((partition.topic, partition.partition), partition)),
-        }
-    }
-    Ok((lease, stored))
+    Ok(store.put(&manifest_key(&manifest.name), bytes).await?)
 }
 
 struct Attempts<'m> {
@@ -181,6 +165,11 @@ impl Attempts<'_> {
         Ok(cluster)
     }
 
+    async fn hold_again(&mut self, cluster_id: &str) -> Result<HeldCluster, BackupError> {
+        let cluster = Some(self.hold().await?).filter(|cluster| cluster.cluster_id == cluster_id);
+        cluster.ok_or_else(|| failed("another cluster answers at the same addresses now"))
+    }
+
     async fn copy_all(
         &mut self,
         to: Destination<'_>,
@@ -195,10 +184,8 @@ impl Attempts<'_> {
             };
             drop(cluster);
             self.after(error).await?;
-            cluster = self.hold().await?;
-            if cluster.cluster_id != cluster_id {
-                return Err(failed("another cluster answers at the same addresses now"));
-            }
+            stored.extend(to.notes.stored());
+            cluster = self.hold_again(&cluster_id).await?;
         }
     }
 }

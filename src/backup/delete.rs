@@ -1,20 +1,26 @@
 //! Deletes backups. A manifest goes first, and then the files that neither a backup nor a running one needs. So a
 //! deletion that is killed leaves only unused files, and the next one removes them.
+//!
+//! A listing may be incomplete. So no file goes until each backup that the index or an unused file names was asked for
+//! by its key, and the listings have shown objects that were written just before them.
 
-use super::BackupError;
 use super::check::Listing;
 use super::error::interrupted;
-use super::layout::{LEASES, manifest_key, name_in, names, open, unknown, writer_of};
+use super::layout::{
+    DELETIONS_MAX, LEASES, MANIFESTS, is_name, listed_names, manifest_key, name_in, names, open,
+    unknown, writer_of,
+};
+use super::unfinished::{self, note_key};
+use super::{BackupError, index};
 use bytes::Bytes;
-use duramen_store::Store;
+use duramen_store::{Object, Store, StoreError};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How many objects are removed at a time.
-const DELETIONS_MAX: usize = 16;
-/// How often the search for unused files begins again because backups came or went.
-const SEARCHES_MAX: usize = 5;
+/// How often the search for unused files begins, and the first pause before it begins again. Each is twice the last.
+const SEARCHES_MAX: u32 = 6;
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// What [`collect`] did.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -58,9 +64,13 @@ pub async fn surplus(
 /// One of them does not exist, and none was removed. Or the store failed.
 pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError> {
     let known = names(store).await?;
-    if let Some(name) = backups.iter().find(|name| !known.contains(name)) {
-        return Err(unknown(store, name));
+    for name in backups.iter().filter(|name| !known.contains(name)) {
+        if !is_name(name) || !store.has(&manifest_key(name)).await? {
+            return Err(unknown(store, name));
+        }
     }
+    // Those that stay, which a later listing may lack.
+    index::update(store, &known, &[]).await?;
     for name in backups {
         store.delete(&manifest_key(name)).await?;
     }
@@ -70,28 +80,121 @@ pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError
 /// Removes the files that no backup needs. A run whose lease is older than `lease` counts as killed.
 ///
 /// # Errors
-/// A manifest cannot be read, so nobody knows what it needs, and no file was removed. Or the store failed.
+/// A manifest cannot be read, or the listings stay incomplete, and no file was removed. Or the store failed.
 pub async fn collect(store: &Store, lease: Duration) -> Result<Collected, BackupError> {
     // Listed first: whoever wrote one of these had its lease by then.
     let listing = Listing::of(store).await?;
-    for _ in 0..SEARCHES_MAX {
-        let backups = names(store).await?;
-        let (leased, running) = leased(store, &backups, lease).await?;
-        // A run that has ended meanwhile has a manifest. One that begins later builds on a backup that is known here.
-        if names(store).await? != backups {
-            continue;
+    let mut searches = 0;
+    let Found { unused, running, present, gone } = loop {
+        let doubt = match search(store, &listing, lease).await {
+            Ok(found) => break found,
+            Err(Miss::Ended(error)) => return Err(error),
+            Err(Miss::Unlisted(key)) => StoreError::unlisted(store.name(&key)).into(),
+            Err(Miss::Changed) => interrupted(
+                "no unused file was removed: the store's listings are incomplete, or backups are \
+                 made or deleted all the time",
+            ),
+        };
+        searches += 1;
+        if searches == SEARCHES_MAX {
+            return Err(doubt);
         }
-        let Some(is_needed) = needed(store, &backups, &listing).await? else { continue };
-        let unused = listing.0.iter().zip(is_needed).filter(|(object, is_needed)| {
-            !is_needed && writer_of(&object.key).is_some_and(|writer| !leased.contains(writer))
-        });
-        let unused: Vec<_> = unused.map(|(object, _)| object).collect();
-        let deleting = stream::iter(&unused).map(|object| store.delete(&object.key));
-        deleting.buffer_unordered(DELETIONS_MAX).try_collect::<()>().await?;
-        let bytes = unused.iter().map(|object| object.bytes).sum();
-        return Ok(Collected { files: unused.len() as u64, bytes, running });
+        tokio::time::sleep(PAUSE * (1 << (searches - 1))).await;
+    };
+    index::update(store, &present, &gone).await?;
+    let deleting = stream::iter(&unused).map(|object| store.delete(&object.key));
+    deleting.buffer_unordered(DELETIONS_MAX).try_collect::<()>().await?;
+    let bytes = unused.iter().map(|object| object.bytes).sum();
+    Ok(Collected { files: unused.len() as u64, bytes, running })
+}
+
+struct Found<'l> {
+    unused: Vec<&'l Object>,
+    running: u64,
+    /// The backups that are complete or running, and those of which at most files are left.
+    present: Vec<String>,
+    gone: Vec<String>,
+}
+
+/// Why a search has no result.
+enum Miss {
+    /// Backups came or went meanwhile.
+    Changed,
+    /// A listing lacked the object with this key.
+    Unlisted(String),
+    Ended(BackupError),
+}
+
+impl<E: Into<BackupError>> From<E> for Miss {
+    fn from(error: E) -> Self {
+        Self::Ended(error.into())
     }
-    Err(interrupted("backups are made or deleted all the time, so no unused file was removed"))
+}
+
+async fn search<'l>(
+    store: &Store,
+    listing: &'l Listing,
+    lease: Duration,
+) -> Result<Found<'l>, Miss> {
+    let (backups, noted) = (listed_names(store).await?, unfinished::listed(store).await?);
+    let Leases { running, leased } = leases(store, &backups, lease).await?;
+    // A run that has ended meanwhile has a manifest or notes. One that begins later builds on those that are known here.
+    if listed_names(store).await? != backups
+        || !unfinished::listed(store).await?.keys().eq(noted.keys())
+    {
+        return Err(Miss::Changed);
+    }
+    let failed: Vec<_> = noted.into_iter().filter(|(name, _)| !running.contains(name)).collect();
+    if !failed.is_empty() {
+        for (name, numbers) in failed {
+            unfinished::remove(store, &name, numbers.into_iter()).await?;
+        }
+        // A run may have begun to build on them.
+        return Err(Miss::Changed);
+    }
+    let is_needed = needed(store, &backups, listing).await?.ok_or(Miss::Changed)?;
+    let (mut unused, mut gone) = (Vec::new(), index::read(store).await?);
+    for (object, _) in listing.0.iter().zip(is_needed).filter(|(_, is_needed)| !is_needed) {
+        if let Some(writer) = writer_of(&object.key).filter(|writer| !leased.contains(*writer)) {
+            unused.push(object);
+            gone.insert(writer.to_owned());
+        }
+    }
+    gone.retain(|name| backups.binary_search(name).is_err() && !running.contains(name));
+    for name in &gone {
+        // The lease first: a run removes it last.
+        for key in [format!("{LEASES}/{name}"), manifest_key(name), note_key(name, 0)] {
+            if store.has(&key).await? {
+                return Err(Miss::Unlisted(key));
+            }
+        }
+    }
+    // For backups of older versions, which the index may lack.
+    if !unused.is_empty() {
+        let (listed, _) = probed(store, MANIFESTS, "probe").await?;
+        if !listed
+            .iter()
+            .filter_map(|it| name_in(&it.key, MANIFESTS))
+            .eq(backups.iter().map(String::as_str))
+        {
+            return Err(Miss::Changed);
+        }
+    }
+    let count = running.len() as u64;
+    let present = backups.into_iter().chain(running).collect();
+    Ok(Found { unused, running: count, present, gone: gone.into_iter().collect() })
+}
+
+/// A listing that has shown an object which was written for it, and sorts after all backups. Also the store's time.
+async fn probed(store: &Store, prefix: &str, name: &str) -> Result<(Vec<Object>, i64), Miss> {
+    let key = format!("{prefix}/{name}");
+    store.put(&key, Bytes::new()).await?;
+    let listed = store.list(prefix).await?;
+    store.delete(&key).await?;
+    match listed.iter().find(|object| object.key == key).map(|object| object.modified_ms) {
+        Some(now_ms) => Ok((listed, now_ms)),
+        None => Err(Miss::Unlisted(key)),
+    }
 }
 
 /// For each listed file, whether one of the backups needs it. `None` if one of them is gone: a run may build on it.
@@ -113,26 +216,25 @@ async fn needed(
     Ok(Some(is_needed))
 }
 
-/// The backups whose files running ones need, and how many run. Removes the leases of the others.
-async fn leased(
-    store: &Store,
-    complete: &[String],
-    lease: Duration,
-) -> Result<(BTreeSet<String>, u64), BackupError> {
-    let (mut leased, mut running) = (BTreeSet::new(), 0);
+#[derive(Default)]
+struct Leases {
+    running: BTreeSet<String>,
+    /// The backups whose files these need.
+    leased: BTreeSet<String>,
+}
+
+/// Reads the leases of running backups, and removes the others.
+async fn leases(store: &Store, complete: &[String], lease: Duration) -> Result<Leases, Miss> {
+    let mut found = Leases::default();
     if store.list(LEASES).await?.is_empty() {
-        return Ok((leased, running));
+        return Ok(found);
     }
     // Ages are measured by the store's clock, which need not agree with this machine's.
-    let clock = format!("{LEASES}/clock");
-    store.put(&clock, Bytes::new()).await?;
-    let leases = store.list(LEASES).await?;
-    store.delete(&clock).await?;
-    let now_ms = leases.iter().map(|object| i128::from(object.modified_ms)).max().unwrap_or(0);
+    let (leases, now_ms) = probed(store, LEASES, "clock").await?;
     for object in &leases {
         let Some(name) = name_in(&object.key, LEASES) else { continue };
-        let is_over = now_ms - i128::from(object.modified_ms) >= lease.as_millis() as i128;
-        if is_over || complete.iter().any(|it| it == name) {
+        let age_ms = now_ms.saturating_sub(object.modified_ms).max(0);
+        if age_ms as u128 >= lease.as_millis() || complete.iter().any(|it| it == name) {
             store.delete(&object.key).await?;
             continue;
         }
@@ -140,8 +242,10 @@ async fn leased(
             Err(error) if error.is_not_found() => continue,
             read => read?,
         };
-        leased.extend(String::from_utf8_lossy(&needs).lines().chain([name]).map(str::to_owned));
-        running += 1;
+        found
+            .leased
+            .extend(String::from_utf8_lossy(&needs).lines().chain([name]).map(str::to_owned));
+        found.running.insert(name.to_owned());
     }
-    Ok((leased, running))
+    Ok(found)
 }

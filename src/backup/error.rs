@@ -39,6 +39,13 @@ pub enum BackupError {
     Failed { reason: String },
 }
 
+impl BackupError {
+    /// Whether the store failed, so that nothing is known of the object. An archived one is a fault of its backup.
+    pub fn is_of_store(&self) -> bool {
+        matches!(self, Self::Store(error) if !error.is_archived())
+    }
+}
+
 pub(super) fn interrupted(reason: impl Into<String>) -> BackupError {
     BackupError::Interrupted { reason: reason.into() }
 }

@@ -62,7 +62,7 @@ pub(super) fn checksum_at(batches: Bytes, end: Offset) -> Option<u32> {
     Some([&time[..], &key, &value].into_iter().fold(0, crc32c::crc32c_append))
 }
 
-/// A file that cannot be read counts as different.
+/// A file that is missing or damaged counts as different.
 async fn has_same_records(
     to: Destination<'_>,
     admin: &Admin,
@@ -70,7 +70,10 @@ async fn has_same_records(
     (earlier, file): (&Partition, &StoredFile),
     from: Offset,
 ) -> Result<bool, BackupError> {
-    let stored = load(to.store, earlier, file).await.ok();
+    let stored = match load(to.store, earlier, file).await {
+        Err(error) if error.is_of_store() => return Err(error),
+        loaded => loaded.ok(),
+    };
     let Some(stored) = stored.and_then(|bytes| digest_of_file(file, bytes, from)) else {
         return Ok(false);
     };

@@ -1,13 +1,16 @@
 //! The names of backups, the keys of their objects, and the way from a name to a manifest.
 
 use super::manifest::Unreadable;
-use super::{BackupError, Manifest};
+use super::{BackupError, Manifest, index};
 use duramen_store::Store;
 
-/// The prefixes of manifests, of cold files, and of the leases of running backups.
+/// The prefixes of manifests, of cold files, of the leases of running backups, and of their notes.
 pub(super) const MANIFESTS: &str = "backups";
 pub(super) const DATA: &str = "data";
 pub(super) const LEASES: &str = "running";
+pub(super) const UNFINISHED: &str = "unfinished";
+/// How many objects are removed at a time.
+pub(super) const DELETIONS_MAX: usize = 16;
 
 /// A backup's name; `9` stands for a decimal digit, `f` for a hexadecimal one.
 const NAME: &str = "99999999T999999.999Z-ffffffff";
@@ -55,7 +58,10 @@ pub(super) fn manifest_key(name: &str) -> String {
 /// The backup that wrote this object, if it is a cold file of a backup.
 pub(super) fn writer_of(key: &str) -> Option<&str> {
     let (name, file) = key.strip_prefix(DATA)?.strip_prefix('/')?.split_once('/')?;
-    (is_name(name) && file.ends_with(".cold")).then_some(name)
+    let file = file.splitn(3, '-').nth(2).filter(|_| !file.contains('/'))?;
+    let mut offsets = file.split('-').map(str::parse);
+    let is_file = is_file_name(file, offsets.next()?.ok()?, offsets.next()?.ok()?);
+    (is_name(name) && is_file).then_some(name)
 }
 
 /// The backup whose manifest or lease this is.
@@ -72,6 +78,19 @@ pub(super) fn unknown(store: &Store, name: &str) -> BackupError {
 /// # Errors
 /// The store failed.
 pub async fn names(store: &Store) -> Result<Vec<String>, BackupError> {
+    let mut names = listed_names(store).await?;
+    let listed = names.len();
+    for name in index::read(store).await? {
+        if names[..listed].binary_search(&name).is_err() && store.has(&manifest_key(&name)).await? {
+            names.push(name);
+        }
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Those of [`names`] that a listing shows.
+pub(super) async fn listed_names(store: &Store) -> Result<Vec<String>, BackupError> {
     let listed = store.list(MANIFESTS).await?;
     Ok(listed.iter().filter_map(|it| name_in(&it.key, MANIFESTS)).map(str::to_owned).collect())
 }

@@ -10,6 +10,7 @@ use duramen_store::Store;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// A lease that was not written for so long is that of a killed run.
 pub const LEASE: Duration = Duration::from_secs(15 * 60);
@@ -17,6 +18,8 @@ pub const LEASE: Duration = Duration::from_secs(15 * 60);
 const RENEWAL: Duration = Duration::from_secs(60);
 /// A run that could not write it for so long gives up, well before others take it for killed.
 const GAP_MAX_MS: i64 = 10 * 60 * 1_000;
+/// How long a request may take that the outcome of a run does not depend on.
+pub(super) const TIDYING_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct Lease<'s> {
     store: &'s Store,
@@ -53,19 +56,31 @@ impl<'s> Lease<'s> {
     }
 
     /// Fails if the lease may have run out at any time.
-    pub fn check(&self) -> Result<(), BackupError> {
+    fn check(&self) -> Result<(), BackupError> {
         if now_ms().saturating_sub(self.written_ms.get()) <= GAP_MAX_MS {
             return Ok(());
         }
         Err(failed("the backup stood still for ten minutes, so its files may have been deleted"))
     }
 
+    /// Does the work while the lease is renewed, and ends it if the lease is lost.
+    pub async fn during<T>(
+        &self,
+        work: impl Future<Output = Result<T, BackupError>>,
+    ) -> Result<T, BackupError> {
+        self.check()?;
+        tokio::select! {
+            done = work => done,
+            lost = self.keep() => Err(lost),
+        }
+    }
+
     /// Renews the lease until it is lost.
-    pub async fn keep(&self) -> BackupError {
+    async fn keep(&self) -> BackupError {
         loop {
             tokio::time::sleep(RENEWAL).await;
             // A later attempt may still be in time.
-            let _ = self.renew().await;
+            let _ = timeout(2 * RENEWAL, self.renew()).await;
             if let Err(lost) = self.check() {
                 return lost;
             }
@@ -74,6 +89,6 @@ impl<'s> Lease<'s> {
 
     pub async fn end(self) {
         // Otherwise it runs out, and a deletion removes it.
-        let _ = self.store.delete(&self.key).await;
+        let _ = timeout(TIDYING_MAX, self.store.delete(&self.key)).await;
     }
 }

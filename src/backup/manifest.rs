@@ -103,7 +103,7 @@ impl Partition {
         format!("{DATA}/{}/{}-{}-{}", file.backup, self.topic.0, self.partition, file.name)
     }
 
-    fn is_possible(&self) -> bool {
+    pub(super) fn is_possible(&self) -> bool {
         let is_possible = |file: &StoredFile| {
             is_name(&file.backup)
                 && is_file_name(&file.name, file.base.0, file.end.0)

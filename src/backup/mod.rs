@@ -3,6 +3,7 @@
 //! `create` is a client of the nodes: it holds them, takes a consistent cut, copies the records up to it as cold
 //! files, and writes the [`Manifest`] last. A backup exists only once that is stored. All else works on the store alone.
 
+mod base;
 mod check;
 mod clusters;
 mod copy;
@@ -11,6 +12,7 @@ mod cut;
 mod delete;
 mod error;
 mod history;
+mod index;
 mod layout;
 mod lease;
 mod manifest;
@@ -18,6 +20,7 @@ mod nodes;
 mod reuse;
 #[cfg(all(test, debug_assertions))]
 mod tests;
+pub(crate) mod unfinished;
 
 pub use check::{Depth, check, load};
 pub use clusters::{OtherCluster, other_clusters};

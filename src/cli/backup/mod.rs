@@ -5,11 +5,11 @@ mod report;
 
 use super::progress::Progress;
 use super::shape::Shape;
-use super::store_flags::StoreFlags;
+use super::store_flags::{StoreFlags, note};
 use super::{ClusterAddress, Failure, block_on};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use duramen::backup::{self, BackupError, Depth, LEASE, Manifest, Meter, Source};
-use duramen_store::Store;
+use duramen_store::{Patience, Store};
 use report::{Created, Deleted, Listed, Summary, Verdict, Verified};
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -157,18 +157,25 @@ async fn prune(store: &Store, new: &Manifest, keep: u32) -> Result<Deleted, Back
 async fn delete(store: &Store, names: Vec<String>) -> Result<Deleted, BackupError> {
     backup::delete(store, &names).await?;
     let collected = Box::pin(backup::collect(store, LEASE)).await?;
+    if store.keeps_versions() && (collected.files > 0 || !names.is_empty()) {
+        note(
+            "the bucket keeps versions, so the deleted records are still there, and billed, until \
+             a lifecycle rule expires noncurrent versions",
+        );
+    }
     let (removed_files, removed_bytes) = (collected.files, collected.bytes);
     Ok(Deleted { deleted: names, removed_files, removed_bytes, running: collected.running })
 }
 
 async fn list(place: &Place) -> Result<(), Failure> {
-    let (store, mut listed) = (place.open()?, Listed::default());
+    let (store, mut listed) =
+        (place.open()?.with_patience(Patience::short(note)), Listed::default());
     for name in backup::names(&store).await? {
         match backup::open(&store, Some(&name)).await {
             Ok(manifest) => listed.backups.push(Summary::of(&manifest)),
             // It was deleted since the listing.
             Err(BackupError::Unknown { .. }) => {}
-            Err(error @ BackupError::Store(_)) => return Err(error.into()),
+            Err(error) if error.is_of_store() => return Err(error.into()),
             Err(error) => listed.unreadable.push(Verdict { name, faults: vec![error.to_string()] }),
         }
     }
@@ -202,6 +209,7 @@ async fn verify(
                 checked?
             }
             Err(error @ BackupError::Damaged { .. }) => vec![error],
+            Err(BackupError::Store(error)) if error.is_archived() => vec![error.into()],
             Err(error) => return Err(error.into()),
         };
         let faults = faults.iter().map(BackupError::to_string).collect();

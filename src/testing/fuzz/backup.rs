@@ -1,18 +1,42 @@
-//! The manifest of a backup, which comes from a store that others can write to.
+//! The manifest and the notes of a backup, and the pages of a listing. They come from a store that others can write to.
 
 use super::{choice, of_kind};
+use crate::backup::unfinished::{Change, Note};
 use crate::backup::{Manifest, Partition, StoredFile};
 use crate::cluster::{Catalogue, CatalogueRecord, Command, NodeReport, PROTOCOL, PROTOCOL_MIN};
 use crate::model::{Offset, TopicId};
 use std::path::{Component, Path};
 
-/// Decodes the bytes as they are, or behind a first line that vouches for them.
+/// Decodes a manifest as it is, or behind a first line that vouches for it; or a note; or a page.
 pub(super) fn run(bytes: &[u8]) {
-    let Some((kind, rest)) = choice(bytes, 2) else { return };
-    let sealed = if kind == 0 { rest.to_vec() } else { Manifest::sealed(rest) };
-    let Ok(manifest) = Manifest::decode(&sealed) else { return };
+    match choice(bytes, 4) {
+        Some((0, rest)) => manifest(rest),
+        Some((1, rest)) => manifest(&Manifest::sealed(rest)),
+        Some((2, rest)) => note(&Note::sealed(rest)),
+        Some((_, rest)) => page(&String::from_utf8_lossy(rest)),
+        None => {}
+    }
+}
+
+fn note(bytes: &[u8]) {
+    let Some(note) = Note::decode(bytes) else { return };
+    assert_eq!(Note::decode(&note.encode()).as_ref(), Some(&note), "written and read");
+    Note::replay(note.changes).values().for_each(has_plain_keys);
+}
+
+fn page(text: &str) {
+    let Some(page) = duramen_store::listing_page(text) else { return };
+    assert!(page.len() <= text.len() && text.contains("<List"), "{page}");
+}
+
+fn manifest(bytes: &[u8]) {
+    let Ok(manifest) = Manifest::decode(bytes) else { return };
     assert_eq!(Manifest::decode(&manifest.encode()).as_ref(), Ok(&manifest), "written and read");
-    for (of, file) in manifest.files() {
+    manifest.partitions.iter().for_each(has_plain_keys);
+}
+
+fn has_plain_keys(of: &Partition) {
+    for file in &of.files {
         let key = of.key(file);
         let is_plain = |part| matches!(part, Component::Normal(_));
         assert_eq!(Path::new(&key).components().filter(|part| is_plain(*part)).count(), 3, "{key}");
@@ -23,7 +47,18 @@ pub(super) fn run(bytes: &[u8]) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let whole = sample().encode();
     let body = whole.splitn(2, |byte| *byte == b'\n').last().unwrap_or_default();
-    vec![of_kind(0, &whole), of_kind(1, body), of_kind(1, "{}\n{}")]
+    let changes = sample().partitions.into_iter().map(|partition| Change { kept: 0, partition });
+    let note = Note { cluster_id: "c".into(), is_full: false, changes: changes.collect() }.encode();
+    let note = note.splitn(2, |byte| *byte == b'\n').last().unwrap_or_default();
+    let page = "<?xml?><ListBucketResult><Contents><Key>a/&#x1;&amp;</Key></Contents>\
+        <CommonPrefixes><Prefix>b/</Prefix></CommonPrefixes></ListBucketResult>";
+    vec![
+        of_kind(0, &whole),
+        of_kind(1, body),
+        of_kind(1, "{}\n{}"),
+        of_kind(2, note),
+        of_kind(3, page),
+    ]
 }
 
 /// A backup of a new cluster, with one file.

@@ -17,7 +17,7 @@ fn prune(store: &Store, lease: Duration) -> Result<backup::Collected, BackupErro
 }
 
 fn assert_only_needed_objects(store: &Store) {
-    let mut needed = BTreeSet::new();
+    let mut needed = BTreeSet::from(["backups.index".to_owned()]);
     for name in all_whole(store) {
         let manifest = block_on(backup::open(store, Some(&name))).unwrap();
         needed.extend(manifest.files().map(|(of, file)| of.key(file)));

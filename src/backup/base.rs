@@ -1,0 +1,100 @@
+//! What a backup builds on: the newest backup of its cluster, and what a failed one has uploaded since.
+
+use super::check::quick_faults;
+use super::layout::{manifest_key, open};
+use super::unfinished::{self, Change, Notes, Stored, Unfinished, note_key};
+use super::{BackupError, Manifest, Meter, Partition, index};
+use duramen_store::Store;
+use std::collections::BTreeSet;
+
+/// Among so many of the newest backups, one of the same cluster is looked for.
+const EARLIER_MAX: usize = 100;
+
+pub(super) struct Base {
+    earlier: Option<Manifest>,
+    pub failed: Option<Unfinished>,
+}
+
+impl Base {
+    /// `complete`: the store's backups, oldest first. A full backup builds only on a failed full one.
+    pub async fn find(
+        store: &Store,
+        complete: &[String],
+        (cluster_id, is_full): (&str, bool),
+        meter: &Meter,
+    ) -> Result<Self, BackupError> {
+        let mut base = Self { earlier: None, failed: None };
+        for name in complete.iter().rev().take(if is_full { 0 } else { EARLIER_MAX }) {
+            match open(store, Some(name)).await {
+                Ok(manifest) if manifest.cluster_id == cluster_id => {
+                    base.earlier = Some(manifest);
+                    break;
+                }
+                Ok(_) | Err(BackupError::Unknown { .. }) => {}
+                Err(error) if error.is_of_store() => return Err(error),
+                Err(error) => meter.note(error.to_string()),
+            }
+        }
+        let mut others = index::read(store).await?;
+        others.extend(unfinished::listed(store).await?.into_keys());
+        let since = base.earlier.as_ref().map(|earlier| &earlier.name);
+        others.retain(|name| Some(name) > since && complete.binary_search(name).is_err());
+        for name in others.iter().rev().take(EARLIER_MAX) {
+            let read = Unfinished::read(store, name, |note| {
+                note.cluster_id == cluster_id && (note.is_full || !is_full)
+            });
+            base.failed = read.await?;
+            if base.failed.is_some() {
+                break;
+            }
+        }
+        Ok(base)
+    }
+
+    /// The backups whose files the lease must cover.
+    pub fn writers(&self) -> BTreeSet<&str> {
+        let earlier = self.earlier.iter().flat_map(|it| &it.partitions);
+        let all = earlier.chain(self.failed.iter().flat_map(|it| it.partitions.values()));
+        all.flat_map(|it| &it.files).map(|file| file.backup.as_str()).collect()
+    }
+
+    /// With the lease taken: the partitions whose files are all there. `notes` takes over those of the failed backup.
+    pub async fn take_whole(
+        &mut self,
+        store: &Store,
+        notes: &Notes,
+        meter: &Meter,
+    ) -> Result<Stored, BackupError> {
+        // A deletion removes manifests and notes before it looks for leases. So it has seen ours, or has not begun.
+        let mut partitions: Vec<Partition> = Vec::new();
+        if let Some(earlier) = self.earlier.take()
+            && store.has(&manifest_key(&earlier.name)).await?
+        {
+            partitions = earlier.partitions;
+        }
+        let of_earlier = partitions.len();
+        if let Some(failed) = &mut self.failed
+            && store.has(&note_key(&failed.name, 0)).await?
+        {
+            meter.note(format!(
+                "the backup goes on with what the unfinished {} stored",
+                failed.name
+            ));
+            partitions.extend(std::mem::take(&mut failed.partitions).into_values());
+        }
+        let mut faults = quick_faults(store, &partitions).await?.into_iter().peekable();
+        let mut stored = Stored::new();
+        for (number, partition) in partitions.into_iter().enumerate() {
+            if let Some((_, fault)) = faults.next_if(|(of, _)| *of == number) {
+                while faults.next_if(|(of, _)| *of == number).is_some() {}
+                meter.note(format!("a partition is stored anew, because {fault}"));
+                continue;
+            }
+            if number >= of_earlier {
+                notes.add(Change { kept: 0, partition: partition.clone() });
+            }
+            stored.insert((partition.topic, partition.partition), partition);
+        }
+        Ok(stored)
+    }
+}

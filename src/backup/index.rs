@@ -1,0 +1,45 @@
+//! The index: one object with the names of all backups, finished or not. It finds those that a listing leaves out.
+//!
+//! It only adds to what a listing shows. Older versions do not write it, and of two writers at a time one may lose.
+
+use super::BackupError;
+use super::layout::is_name;
+use duramen_store::Store;
+use std::collections::BTreeSet;
+
+const KEY: &str = "backups.index";
+
+/// Empty if there is none, or none that these keys can read.
+pub(super) async fn read(store: &Store) -> Result<BTreeSet<String>, BackupError> {
+    let bytes = match store.get(KEY).await {
+        Err(error) if error.is_not_found() || error.is_denied() || error.is_archived() => {
+            return Ok(BTreeSet::new());
+        }
+        read => read?,
+    };
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(text.lines().filter(|line| is_name(line)).map(str::to_owned).collect())
+}
+
+/// Adds names, and removes those of backups that are known to be gone.
+pub(super) async fn update(
+    store: &Store,
+    present: &[String],
+    gone: &[String],
+) -> Result<(), BackupError> {
+    let before = read(store).await?;
+    let mut names = before.clone();
+    names.extend(present.iter().cloned());
+    gone.iter().for_each(|name| _ = names.remove(name));
+    let lines: String = names.iter().flat_map(|name| [name.as_str(), "\n"]).collect();
+    let written = match names == before {
+        true => Ok(()),
+        false if names.is_empty() => store.delete(KEY).await,
+        false => store.put(KEY, lines.into()).await,
+    };
+    match written {
+        // Some buckets let no object be replaced.
+        Err(error) if error.is_denied() => Ok(()),
+        written => Ok(written?),
+    }
+}
