@@ -4,7 +4,11 @@ mod command;
 mod cut;
 mod history;
 mod holds;
+mod listings;
 mod load;
+mod protected;
+mod resumed;
+mod seeded;
 mod store;
 
 use crate::harness::PATIENCE;

@@ -4,6 +4,7 @@
 #![allow(dead_code, reason = "each test takes what it needs")]
 
 pub mod binary;
+pub mod bucket;
 pub mod cluster;
 #[path = "../../harness/process.rs"]
 pub mod process;
