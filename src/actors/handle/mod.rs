@@ -22,7 +22,7 @@ use super::raft::{Body, Claim, Propose, RaftActor, ReadIndex};
 use super::service_failures::ServiceFailures;
 use crate::api::partition::{
     AckSender, Chunk, Isolation, Page, PartitionApi, PartitionState, PartitionStatus, PendingAck,
-    ProduceError, ReadError,
+    ProduceError, ReadError, RecordFault,
 };
 use crate::api::producers::{Marker, OpenTransaction, ProducerState};
 use crate::api::readers::Reader;
@@ -206,20 +206,23 @@ impl PartitionHandle {
         body: Body,
         answer: AckSender,
     ) -> Result<(), ProduceError> {
-        let bytes = match &body {
-            Body::Records(records) => check_records(&self.0.limits, records),
+        let (bytes, raw) = match &body {
+            Body::Records(records) => (check_records(&self.0.limits, records), Bytes::new()),
             Body::Batches(all)
             | Body::Resumed(all)
             | Body::Copied(all)
             | Body::Transactional(all, _)
             | Body::Marker(all) => {
-                check_request(&self.0.limits, all.len_bytes()).map(|()| all.len_bytes())
+                let bytes = all.len_bytes();
+                (check_request(&self.0.limits, bytes).map(|()| bytes), all.bytes().clone())
             }
         };
         match bytes.and_then(|bytes| Ok((self.by_rules(body)?, bytes, self.admit(bytes)?))) {
             Ok((body, bytes, permit)) => self.tell(Propose { body, bytes, answer, permit }),
             Err(error) => {
-                answer.send(Err(error.clone()));
+                let is_invalid = matches!(error, ProduceError::Invalid { .. });
+                let faults = if is_invalid { self.faults(&raw, true) } else { Vec::new() };
+                answer.reject(error.clone(), faults);
                 Err(error)
             }
         }
@@ -426,6 +429,11 @@ impl PartitionApi for PartitionHandle {
 
     fn is_follower(&self) -> bool {
         self.0.published.is_follower()
+    }
+
+    fn faults_in(&self, raw: &Bytes) -> Vec<RecordFault> {
+        // The rules are for the records that plugins make of these.
+        self.faults(raw, self.0.plugins.get().is_none())
     }
 
     fn sets_timestamps(&self) -> bool {

@@ -3,10 +3,11 @@
 use super::PartitionHandle;
 use super::check::{encoded_bytes_max, invalid};
 use crate::actors::raft::Body;
-use crate::api::partition::ProduceError;
+use crate::api::partition::{FaultKind, ProduceError, RECORD_FAULTS_MAX, RecordFault};
 use crate::cluster::RecordRules;
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, RecordShape, ValidBatches};
 use crate::model::{Offset, Record, Timestamp};
+use bytes::Bytes;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
@@ -27,6 +28,27 @@ impl PartitionHandle {
     pub(super) fn by_rules(&self, body: Body) -> Result<Body, ProduceError> {
         let Some(rules) = self.0.rules.get() else { return Ok(body) };
         apply(rules, body, self.0.limits, self.0.clock.wall())
+    }
+
+    /// The records that break the node's limit or, with `by_rules`, a rule of the topic. None if the batches are
+    /// damaged or too large as a whole.
+    pub(super) fn faults(&self, raw: &Bytes, by_rules: bool) -> Vec<RecordFault> {
+        let rules = self.0.rules.get().filter(|_| by_rules).copied().unwrap_or_default();
+        let (limits, now) = (&self.0.limits, self.0.clock.wall());
+        let (mut faults, mut index) = (Vec::new(), 0);
+        let mut judge = |shape, time, bytes: usize| {
+            let kind = match bytes > limits.record_bytes_max {
+                true => Some(FaultKind::TooLarge),
+                false => broken_rule(&rules, shape, time, now),
+            };
+            if let Some(kind) = kind.filter(|_| faults.len() < RECORD_FAULTS_MAX) {
+                faults.push(RecordFault::new(index, kind));
+            }
+            index += 1;
+        };
+        let is_whole = raw.len() <= limits.batch_bytes_max
+            && batch::each_shape(raw, limits, &mut judge).is_ok();
+        if is_whole { faults } else { Vec::new() }
     }
 
     /// The segment that a timestamp keeps from expiring, if there is one.
@@ -96,6 +118,20 @@ fn to_batches(
     Ok(batches)
 }
 
+fn broken_rule(
+    rules: &RecordRules,
+    shape: RecordShape,
+    time: Timestamp,
+    now: Timestamp,
+) -> Option<FaultKind> {
+    match fits(rules, shape) {
+        false if rules.value_bytes.is_some() => Some(FaultKind::NotFixedLength),
+        false => Some(FaultKind::NoKey),
+        true if rules.is_append_time => None,
+        true => exceeded_limit(rules, time, now).map(|_| FaultKind::Timestamp),
+    }
+}
+
 /// Whether a record has the parts that the topic demands, and no others.
 fn fits(rules: &RecordRules, shape: RecordShape) -> bool {
     match rules.value_bytes {
@@ -139,18 +175,23 @@ fn check_size(
     Err(ProduceError::TooLarge { message })
 }
 
-fn check_time(rules: &RecordRules, time: Timestamp, now: Timestamp) -> Result<(), ProduceError> {
+/// The side of `now` on which a timestamp is too far away, and the limit there.
+fn exceeded_limit(
+    rules: &RecordRules,
+    time: Timestamp,
+    now: Timestamp,
+) -> Option<(&'static str, u64)> {
     let (side, max) =
         if time < now { ("before", rules.before_ms_max) } else { ("after", rules.after_ms_max) };
-    match max {
-        Some(max) if time != NO_TIMESTAMP && time.0.abs_diff(now.0) > max => {
-            Err(ProduceError::invalid_timestamp(&format!(
-                "{time} is more than {max} ms {side} the node's time {now} (the topic's \
-                 message.timestamp.{side}.max.ms); give milliseconds since 1970, and check the clocks"
-            )))
-        }
-        _ => Ok(()),
-    }
+    max.filter(|max| time != NO_TIMESTAMP && time.0.abs_diff(now.0) > *max).map(|max| (side, max))
+}
+
+fn check_time(rules: &RecordRules, time: Timestamp, now: Timestamp) -> Result<(), ProduceError> {
+    let Some((side, max)) = exceeded_limit(rules, time, now) else { return Ok(()) };
+    Err(ProduceError::invalid_timestamp(&format!(
+        "{time} is more than {max} ms {side} the node's time {now} (the topic's \
+         message.timestamp.{side}.max.ms); give milliseconds since 1970, and check the clocks"
+    )))
 }
 
 fn into_batches(

@@ -35,6 +35,7 @@ mod produce;
 mod producer_id;
 mod producers;
 mod racks;
+mod refusal;
 mod sasl;
 mod serve;
 mod session;

@@ -5,11 +5,12 @@
 //! While a partition has too many requests in progress, its batches wait and the connection is not read. The
 //! batches for the other partitions of the request do not wait for it.
 
-use super::errors::{Code, OK, of_denied, of_produce, of_topic, outcome_of};
+use super::errors::{Code, OK, of_denied, of_topic};
 use super::fields::{Unanswerable, Writer};
 use super::frame::{Answer, Request};
 use super::memory::UNRESERVED_BYTES_MAX;
 use super::pipelines::Unanswered;
+use super::refusal::Refusal;
 use super::session::Session;
 use super::table::{Answering, Api, Beginning};
 use super::topics::Topic;
@@ -22,7 +23,7 @@ use duramen_state::api::partition::{Ack, PartitionApi, PendingAck, ProduceError}
 use duramen_state::api::topics::{Found, TopicsApi};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
-use std::future::ready;
+use std::future::{poll_fn, ready};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -37,6 +38,8 @@ const IDS_SINCE: i16 = 13;
 const ACKS_NONE: i16 = 0;
 /// The client expects its records on all replicas. Only then does its timeout count.
 const ACKS_ALL: i16 = -1;
+/// The client expects them on the leader.
+const ACKS_LEADER: i16 = 1;
 
 /// What a request asks for.
 struct ProduceState {
@@ -74,33 +77,6 @@ enum Kind {
     Transactional(Option<u32>),
 }
 
-/// Why nothing was stored.
-#[derive(Clone)]
-struct Refusal {
-    code: Code,
-    message: String,
-    /// Set if the partition only has no room at present: when to look again.
-    room_after: Option<Duration>,
-}
-
-impl Refusal {
-    /// The state of batches before their first attempt.
-    const UNTRIED: Self =
-        Self { code: Code::RequestTimedOut, message: String::new(), room_after: None };
-
-    fn new(code: Code, message: String) -> Self {
-        Self { code, message, room_after: None }
-    }
-}
-
-impl From<ProduceError> for Refusal {
-    fn from(error: ProduceError) -> Self {
-        let is_overload = matches!(error, ProduceError::Overloaded { .. });
-        let room_after = error.retry_after().filter(|_| is_overload);
-        Self { code: of_produce(&error), message: error.to_string(), room_after }
-    }
-}
-
 /// Proposes all batches of a request, and answers it later.
 pub fn propose<'s, T: TopicsApi>(
     session: &'s mut Session<T>,
@@ -130,6 +106,13 @@ async fn propose_all<T: TopicsApi>(
             partitions.into_iter().map(|(index, batches)| session.part(&topic, index, batches));
         let parts: Vec<Part> = parts.collect();
         topics.push((topic, parts));
+    }
+    if !(ACKS_ALL..=ACKS_LEADER).contains(&acks) {
+        let refusal = Refusal::new(Code::InvalidRequiredAcks, "acks is 0, 1 or all (-1)".into());
+        topics
+            .iter_mut()
+            .flat_map(|(_, parts)| parts)
+            .for_each(|part| part.refuse(refusal.clone()));
     }
     if let Some(id) = transactional_id {
         let adds = request.version >= ADDS_PARTITIONS;
@@ -259,13 +242,9 @@ impl<T: TopicsApi> Session<T> {
                 part.proposed = match overloaded.get(&place) {
                     // A partition that is named twice keeps the order of its batches.
                     Some(refusal) => Err(refusal.clone()),
-                    None => self.try_propose(
-                        topic,
-                        index,
-                        batches.clone(),
-                        (part.kind, may_resume),
-                        facts,
-                    ),
+                    None => {
+                        self.try_propose(topic, index, &batches, (part.kind, may_resume), facts)
+                    }
                 };
                 match (&part.proposed, topic.name()) {
                     (Err(refusal), _) if refusal.room_after.is_some() => {
@@ -288,7 +267,7 @@ impl<T: TopicsApi> Session<T> {
         &mut self,
         topic: &Topic,
         index: i32,
-        batches: Bytes,
+        batches: &Bytes,
         (kind, may_resume): (Kind, bool),
         (start, sets_timestamps): (&mut i64, &mut bool),
     ) -> Result<PendingAck, Refusal> {
@@ -306,13 +285,14 @@ impl<T: TopicsApi> Session<T> {
             Found::Here(here) => {
                 *start = here.start_offset().0 as i64;
                 *sets_timestamps = here.sets_timestamps();
-                match kind {
-                    Kind::Plain if may_resume => Ok(here.propose_resumed(batches)?),
-                    Kind::Plain => Ok(here.propose_batches(batches)?),
+                let proposed = match kind {
+                    Kind::Plain if may_resume => here.propose_resumed(batches.clone()),
+                    Kind::Plain => here.propose_batches(batches.clone()),
                     Kind::Transactional(number) => {
-                        Ok(here.propose_transactional(batches, number, may_resume)?)
+                        here.propose_transactional(batches.clone(), number, may_resume)
                     }
-                }
+                };
+                proposed.map_err(|error| Refusal::of_batches(error, &here, batches))
             }
             Found::Elsewhere(there) => Err(refusal(Code::NotLeaderOrFollower, there.sentence())),
         }
@@ -326,9 +306,11 @@ async fn stored(
     deadline: Pin<&mut Sleep>,
 ) -> Result<Ack, Refusal> {
     let stored = match proposed {
-        Ok(pending) => tokio::select! {
+        Ok(mut pending) => tokio::select! {
             biased;
-            stored = pending => stored.map_err(Refusal::from),
+            stored = poll_fn(|cx| pending.poll_with_faults(cx)) => {
+                stored.map_err(|(error, faults)| Refusal::from(error).with_faults(faults))
+            }
             () = deadline => Err(ProduceError::Deadline.into()),
         },
         Err(refusal) => Err(refusal),
@@ -391,8 +373,8 @@ async fn answer(
                 Ok(ack) => (OK, None, ack.base_offset.0 as i64),
                 Err(refusal) => (refusal.code.code(), Some(&*refusal.message), -1),
             };
-            if code != OK {
-                outcome = outcome_of(code);
+            if let Err(refusal) = &stored {
+                outcome = refusal.outcome();
             }
             answer.i32(index);
             answer.i16(code);
@@ -403,7 +385,13 @@ async fn answer(
                 answer.i64(start);
             }
             if request.version >= 8 {
-                answer.list(Some(0));
+                let faults = stored.as_ref().map_or_else(|no| no.faults.as_slice(), |_| &[]);
+                answer.list(Some(faults.len()));
+                for fault in faults {
+                    answer.i32(fault.index.cast_signed());
+                    answer.text(Some(fault.kind.sentence()));
+                    answer.end();
+                }
                 answer.text(message);
             }
             answer.end();

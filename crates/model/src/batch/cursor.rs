@@ -79,6 +79,12 @@ impl Cursor {
             .map_or(true, |length| length <= records.len() - at || length > self.record_bytes_max)
     }
 
+    /// The length that the next record states, which is what the limit for records applies to.
+    pub(super) fn stated_length(&self, records: &[u8]) -> Option<usize> {
+        let mut at = self.position;
+        usize::try_from(varint::read_i32(records, &mut at)?).ok()
+    }
+
     /// Continues at position 0, for a caller that drops the walked bytes. Returns how many those are.
     pub(super) fn drop_walked(&mut self) -> usize {
         std::mem::take(&mut self.position)

@@ -36,7 +36,7 @@ pub use producer::{BatchFacts, Producers, producers_of, sequence_after};
 pub use records::{Records, records};
 #[doc(hidden)]
 #[doc(hidden)]
-pub use shape::RecordShape;
+pub use shape::{RecordShape, each_shape};
 #[doc(hidden)]
 pub use sieve::{RawRecord, Unpacked};
 #[doc(hidden)]

@@ -1,8 +1,9 @@
-//! Which parts the records of valid batches have, for the rules of a topic. Nothing is allocated for a record.
+//! Which parts the records of batches have, for the rules of a topic. Nothing is allocated for a record.
 
-use super::cursor::Cursor;
-use super::{BatchError, BatchLimits, HEADER_BYTES, ValidBatches};
-use crate::Record;
+use super::cursor::{Cursor, RecordSpan};
+use super::{BatchError, BatchLimits, HEADER_BYTES, ValidBatches, batches, verify_crc};
+use crate::{Record, Timestamp};
+use bytes::Bytes;
 
 /// The parts of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +25,39 @@ impl RecordShape {
             value_bytes: record.value.as_deref().map(<[u8]>::len),
         }
     }
+
+    fn of_span(span: &RecordSpan) -> Self {
+        Self {
+            has_key: span.key.is_some(),
+            has_headers: span.header_count > 0,
+            value_bytes: span.value.as_ref().map(ExactSizeIterator::len),
+        }
+    }
+}
+
+/// Walks batches that need not be valid, and gives the shape, timestamp and length of each record, however long.
+///
+/// # Errors
+/// A batch is damaged, or all together decompress to more than the limit.
+pub fn each_shape(
+    bytes: &Bytes,
+    limits: &BatchLimits,
+    take: &mut dyn FnMut(RecordShape, Timestamp, usize),
+) -> Result<(), BatchError> {
+    let mut bytes_left = limits.decompressed_bytes_max;
+    for batch in batches(bytes) {
+        let (header, batch) = batch?;
+        verify_crc(&batch)?;
+        let plain = header.compression()?.decompress(&batch.slice(HEADER_BYTES..), bytes_left)?;
+        bytes_left = bytes_left.saturating_sub(plain.len());
+        let mut cursor = Cursor::new(&header, usize::MAX);
+        while !cursor.is_done() {
+            let length = cursor.stated_length(&plain).unwrap_or(0);
+            let span = cursor.next(&plain)?;
+            take(RecordShape::of_span(&span), span.timestamp, length);
+        }
+    }
+    Ok(())
 }
 
 impl ValidBatches {
@@ -42,12 +76,7 @@ impl ValidBatches {
             let plain = header.compression()?.decompress(&packed, limits.decompressed_bytes_max)?;
             let mut cursor = Cursor::new(&header, limits.record_bytes_max);
             while !cursor.is_done() {
-                let span = cursor.next(&plain)?;
-                let shape = RecordShape {
-                    has_key: span.key.is_some(),
-                    has_headers: span.header_count > 0,
-                    value_bytes: span.value.map(|value| value.len()),
-                };
+                let shape = RecordShape::of_span(&cursor.next(&plain)?);
                 if !accepts(shape) {
                     return Ok(Some(shape));
                 }

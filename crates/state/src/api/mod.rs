@@ -25,6 +25,7 @@ pub mod readers;
 pub mod readiness;
 mod reads;
 mod reason;
+mod record_faults;
 pub mod replicas;
 pub mod tiering;
 pub mod topics;

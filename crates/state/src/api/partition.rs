@@ -6,6 +6,7 @@ pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
 use super::producers::{Marker, OpenTransaction, ProducerState, unsupported};
 use super::readers::Reader;
 pub use super::reads::{Isolation, Page, until_stable};
+pub use super::record_faults::{FaultKind, RECORD_FAULTS_MAX, RecordFault};
 use super::tiering::TieringStatus;
 use bytes::Bytes;
 use duramen_model::{Durability, NodeId, Offset, RaftIndex, Record, ReplicaId, Term, Timestamp};
@@ -196,6 +197,11 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         false
     }
 
+    /// The records at fault in batches that were rejected when they were proposed. It reads them once more.
+    fn faults_in(&self, _raw: &Bytes) -> Vec<RecordFault> {
+        Vec::new()
+    }
+
     /// The term in which this replica leads; `None` while it does not. Cheap.
     fn leads(&self) -> Option<Term>;
 
@@ -226,20 +232,28 @@ pub struct Ack {
     pub durability: Durability,
 }
 
+/// An acknowledgement, or an error with the records that are at fault.
+pub type AckOrFaults = Result<Ack, (ProduceError, Vec<RecordFault>)>;
+
 /// The sending half of a [`PendingAck`]. If it is dropped unused, the caller gets "outcome unknown".
 #[derive(Debug)]
-pub struct AckSender(oneshot::Sender<Result<Ack, ProduceError>>);
+pub struct AckSender(oneshot::Sender<AckOrFaults>);
 
 impl AckSender {
     /// Answers the producer. A producer that has gone is no error.
     pub fn send(self, outcome: Result<Ack, ProduceError>) {
-        let _ = self.0.send(outcome);
+        let _ = self.0.send(outcome.map_err(|error| (error, Vec::new())));
+    }
+
+    /// Answers that the request is rejected for these records.
+    pub fn reject(self, error: ProduceError, faults: Vec<RecordFault>) {
+        let _ = self.0.send(Err((error, faults)));
     }
 }
 
 /// A pending acknowledgement: a future without a task, a timer or a lock of its own.
 #[derive(Debug)]
-pub struct PendingAck(oneshot::Receiver<Result<Ack, ProduceError>>);
+pub struct PendingAck(oneshot::Receiver<AckOrFaults>);
 
 impl PendingAck {
     /// A pending acknowledgement and the half that answers it.
@@ -248,19 +262,24 @@ impl PendingAck {
         let (sender, receiver) = oneshot::channel();
         (AckSender(sender), Self(receiver))
     }
+
+    /// Polls as the future does, and keeps the records that are at fault.
+    pub fn poll_with_faults(&mut self, cx: &mut Context<'_>) -> Poll<AckOrFaults> {
+        Pin::new(&mut self.0).poll(cx).map(|received| {
+            received.unwrap_or_else(|_| {
+                let message = "the partition went down before it answered; the records may or may \
+                               not be stored: read the log's end before sending them again";
+                Err((ProduceError::Unknown { message: message.into() }, Vec::new()))
+            })
+        })
+    }
 }
 
 impl Future for PendingAck {
     type Output = Result<Ack, ProduceError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(cx).map(|received| {
-            received.unwrap_or_else(|_| {
-                let message = "the partition went down before it answered; the records may or may \
-                               not be stored: read the log's end before sending them again";
-                Err(ProduceError::Unknown { message: message.into() })
-            })
-        })
+        self.poll_with_faults(cx).map_err(|(error, _)| error)
     }
 }
 

@@ -1,0 +1,76 @@
+//! Why the batches for a partition were not stored, and which of their records are at fault (KIP-467).
+
+use super::errors::{Code, of_produce, outcome_of};
+use bytes::Bytes;
+use duramen_model::batch::{self, BatchError};
+use duramen_observe::metrics::Outcome;
+use duramen_state::api::partition::{FaultKind, PartitionApi, ProduceError, RecordFault};
+use std::time::Duration;
+
+/// Why nothing was stored.
+#[derive(Clone)]
+pub struct Refusal {
+    pub code: Code,
+    pub message: String,
+    /// Set if the partition only has no room at present: when to look again.
+    pub room_after: Option<Duration>,
+    /// Clients give the records that are not listed another error. If none is listed, all get the code.
+    pub faults: Vec<RecordFault>,
+}
+
+impl Refusal {
+    /// The state of batches before their first attempt.
+    pub const UNTRIED: Self = Self::new(Code::RequestTimedOut, String::new());
+
+    pub const fn new(code: Code, message: String) -> Self {
+        Self { code, message, room_after: None, faults: Vec::new() }
+    }
+
+    /// For batches that a partition has rejected when they were proposed.
+    pub fn of_batches(error: ProduceError, partition: &impl PartitionApi, raw: &Bytes) -> Self {
+        let refusal = Self::from(error);
+        match refusal.code {
+            // Damaged on the way: clients send it again.
+            Code::InvalidRecord if has_wrong_checksum(raw) => {
+                Self { code: Code::CorruptMessage, ..refusal }
+            }
+            Code::InvalidRecord | Code::InvalidTimestamp | Code::MessageTooLarge => {
+                refusal.with_faults(partition.faults_in(raw))
+            }
+            _ => refusal,
+        }
+    }
+
+    /// Adds those faults that explain the code. As in Kafka, a wrong timestamp among them decides it.
+    pub fn with_faults(mut self, mut faults: Vec<RecordFault>) -> Self {
+        let is_too_large = self.code == Code::MessageTooLarge;
+        faults.retain(|fault| (fault.kind == FaultKind::TooLarge) == is_too_large);
+        if faults.iter().any(|fault| fault.kind == FaultKind::Timestamp) {
+            self.code = Code::InvalidTimestamp;
+        }
+        Self { faults, ..self }
+    }
+
+    /// How it counts in metrics.
+    pub fn outcome(&self) -> Outcome {
+        if self.code == Code::CorruptMessage {
+            Outcome::Invalid
+        } else {
+            outcome_of(self.code.code())
+        }
+    }
+}
+
+impl From<ProduceError> for Refusal {
+    fn from(error: ProduceError) -> Self {
+        let is_overload = matches!(error, ProduceError::Overloaded { .. });
+        let room_after = error.retry_after().filter(|_| is_overload);
+        Self { room_after, ..Self::new(of_produce(&error), error.to_string()) }
+    }
+}
+
+fn has_wrong_checksum(raw: &Bytes) -> bool {
+    let mut checked =
+        batch::batches(raw).map_while(Result::ok).map(|(_, one)| batch::verify_crc(&one));
+    checked.any(|checked| matches!(checked, Err(BatchError::ChecksumMismatch { .. })))
+}
