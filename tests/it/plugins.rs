@@ -123,6 +123,16 @@ fn plugins_change_records_in_their_order_and_one_rejection_rejects_the_whole_req
 }
 
 #[test]
+fn the_records_at_fault_are_those_that_break_a_rule_after_the_plugins() {
+    use crate::frontends::kafka_answers::{batch, produce};
+    let node = node("a", |_| {});
+    assert_eq!(typed(node.rpc_addr(), "topic create t --set record_bytes=3").0, 0);
+    node.await_life_after("t/0/transform", 0);
+    let sent = batch(&records(&["1", "333", "1"]), Compression::None);
+    assert_eq!(produce(&node, "t", -1, sent).1, [1]);
+}
+
+#[test]
 fn a_changed_batch_stays_in_its_transaction_and_a_marker_passes_no_plugin() {
     let node = node("a", |_| {});
     let batch = crate::partition_transactions::transactional(9, 0, "1");

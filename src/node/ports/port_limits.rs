@@ -78,6 +78,9 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
             .display()
             .to_string(),
         quota_bytes: settings.quota.bytes_per_second.map(ByteSize::bytes),
+        has_tls: tls.dir.is_some() || tls.cert_file.is_some(),
+        group_session_timeout: kafka.group_session_timeout,
+        group_initial_rebalance_delay: kafka.group_initial_rebalance_delay,
         anyone_may_act: settings.insecure_listen,
     }
 }

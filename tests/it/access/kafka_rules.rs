@@ -197,11 +197,53 @@ fn a_consumers_rules_reserve_its_group_on_all_ports_until_they_are_removed() {
     });
 }
 
+/// The numbers of the client's operations on the topic `log`, the group `shop` and the cluster.
+fn operations(client: &mut Client) -> [Vec<i8>; 3] {
+    let request = kafka::metadata("log").with_include_topic_authorized_operations(true);
+    let request = request.with_include_cluster_authorized_operations(true);
+    let metadata = block_on(client.ask(10, &request));
+    let of_topic = metadata.topics[0].topic_authorized_operations;
+    let paged = block_on(client.ask(0, &DescribeTopicPartitionsRequest::default())).topics;
+    assert_eq!(paged.last().unwrap().topic_authorized_operations, of_topic);
+    let request =
+        DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
+    let of_cluster = block_on(client.ask(0, &request)).cluster_authorized_operations;
+    assert_eq!(metadata.cluster_authorized_operations, of_cluster);
+    let request = DescribeGroupsRequest::default().with_groups(vec![kafka::group("shop")]);
+    let groups = block_on(client.ask(5, &request.with_include_authorized_operations(true))).groups;
+    let all = [of_topic, groups[0].authorized_operations, of_cluster];
+    all.map(|bits| (0..32_i8).filter(|bit| (bits >> *bit) & 1 == 1).collect())
+}
+
+#[test]
+fn permitted_operations_follow_the_rules() {
+    let issuer = Issuer::new();
+    let node = TestNode::builder().settings(issuer.trusted()).start();
+    issuer.enforce(node.rpc_addr(), "p, bob, log, produce");
+    let [mut root, mut ada, mut bob] =
+        ["root", "ada", "bob"].map(|subject| signed_in(&issuer, &node, subject));
+    let rules = [
+        allow("ada", READ, TOPIC, "log"),
+        allow("ada", READ, GROUP, "shop"),
+        allow("ada", CREATE, CLUSTER, "kafka-cluster"),
+        allow("bob", DESCRIBE, GROUP, "shop"),
+    ];
+    assert_eq!(create(&mut root, 3, &rules), [0; 4]);
+    until("ada has a position", || kafka::commit(&mut ada, "shop", None, ("log", 0)) == 0);
+    let all = [&[3, 4, 5, 6, 7, 8, 10, 11][..], &[3, 6, 8, 10, 11], &[5, 7, 8, 9, 10, 11, 12]];
+    assert_eq!(operations(&mut root), all);
+    assert_eq!(operations(&mut ada), [&[3, 5, 8, 10][..], &[3, 8, 10], &[5, 12]]);
+    assert_eq!(operations(&mut bob), [&[4, 8][..], &[8, 10], &[12]]);
+}
+
 /// Makes a request that needs a permission on the cluster, as a client that has none.
 pub fn for_operators(client: &mut Client, key: ApiKey) -> Option<()> {
     use crate::frontends::kafka_operators::{move_of, quorum};
     let code = block_on(async {
         Some(match key {
+            ApiKey::ListConfigResources => {
+                client.ask(1, &ListConfigResourcesRequest::default()).await.error_code
+            }
             ApiKey::CreateAcls => {
                 let rules = vec![allow("nobody", READ, TOPIC, "*")];
                 let request = CreateAclsRequest::default().with_creations(rules);

@@ -17,6 +17,7 @@ mod http_server;
 mod http_spread;
 pub mod kafka;
 mod kafka_admin;
+pub mod kafka_answers;
 pub mod kafka_consumers;
 mod kafka_create;
 pub mod kafka_fetch;

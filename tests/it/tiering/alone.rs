@@ -42,6 +42,21 @@ fn restart_replica(node: &TestNode, change: &str) {
 }
 
 #[test]
+fn the_latest_tiered_offset_is_the_last_one_in_the_store() {
+    const LATEST_TIERED: i64 = -5;
+    let (_store, faults) = Store::in_memory();
+    let node = TestNode::builder().settings(with_store(&faults)).start();
+    set(&node, TIERED).unwrap();
+    append(&node, 0..1);
+    node.until("none is known to be there", |node| kafka_offset(node, LATEST_TIERED) == (0, -1));
+    append(&node, 1..30);
+    until_local_from(&node, 24);
+    node.until("it is before the end of the objects", |node| {
+        kafka_offset(node, LATEST_TIERED) == (0, status(node).stored_end.0 as i64 - 1)
+    });
+}
+
+#[test]
 fn while_the_store_is_away_nothing_local_goes_and_old_reads_are_retried() {
     let (node, _store, faults) = tiered();
     faults.set_away(true);

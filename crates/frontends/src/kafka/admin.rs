@@ -3,7 +3,7 @@
 use super::errors::{Code, OK, of_control, of_denied};
 use super::session::Session;
 use crate::cluster::wait_until;
-use duramen_model::{Proof, TopicName};
+use duramen_model::TopicName;
 use duramen_state::access::Action;
 use duramen_state::api::control::ControlError;
 use duramen_state::api::topics::TopicsApi;
@@ -15,6 +15,7 @@ use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 pub const NAMED_TWICE: &str = "the request names the topic more than once";
 /// Changes of one request that are in progress at once. A node admits 1,000 of all clients.
@@ -59,8 +60,7 @@ impl<T: TopicsApi> Session<T> {
     /// Checks that the client may change a topic. Without access control only this machine's clients may, unless the
     /// node's settings say otherwise.
     pub fn may_change(&self, action: Action, topic: &str) -> Result<TopicName, Refusal> {
-        let is_stranger = self.auth.caller().proof == Proof::None && !self.is_here();
-        if is_stranger && !self.auth.is_judged() && !self.app.limits.anyone_may_act {
+        if self.is_stranger() {
             let message =
                 "topics can be changed from the node's own machine, or with a certificate";
             return Err((Code::ClusterAuthorizationFailed, message.into()));
@@ -96,10 +96,13 @@ impl<T: TopicsApi> Session<T> {
         &self,
         asked: &DeleteTopicState,
         deadline: Deadline,
-    ) -> Result<String, Refusal> {
+    ) -> Result<(String, Uuid), Refusal> {
         let unknown = |code: Code| (code, code.to_string());
         let name = match &asked.name {
             Some(name) => name.to_string(),
+            None if asked.topic_id.is_nil() => {
+                return Err((Code::InvalidRequest, "give the topic's name or its id".into()));
+            }
             None => {
                 // Ids can be computed, and an error would name the topic.
                 let uses = [Action::Delete, Action::Describe];
@@ -109,9 +112,15 @@ impl<T: TopicsApi> Session<T> {
             }
         };
         let topic = self.may_change(Action::Delete, &name)?;
+        let number = self.app.control.catalogue().topics.get(name.as_str()).map(|known| known.id.0);
+        let id = number.map_or(Uuid::nil(), |number| Uuid::from_bytes(self.app.id_of(number)));
+        if !asked.topic_id.is_nil() && asked.topic_id != id {
+            let message = "the id is not that of the named topic: give only one of them";
+            return Err((Code::InvalidRequest, message.into()));
+        }
         let deleted =
             self.change_within(Command::DeleteTopic { name: topic }, deadline.left()).await;
-        deleted.map(|()| name).map_err(|error| refused(&error))
+        deleted.map(|()| (name, id)).map_err(|error| refused(&error))
     }
 }
 
@@ -129,11 +138,14 @@ pub async fn delete_topics<T: TopicsApi>(
     let mut responses = Vec::with_capacity(topics.len());
     for (topic, deleted) in topics.into_iter().zip(outcomes) {
         let (code, message) = code_and_text(&deleted);
-        let name = topic.name.or_else(|| Some(StrBytes::from(deleted.ok()?).into()));
+        let (name, id) = match deleted {
+            Ok((name, id)) => (Some(StrBytes::from(name).into()), id),
+            Err(_) => (topic.name, topic.topic_id),
+        };
         responses.push(
             DeletableTopicResult::default()
                 .with_name(name)
-                .with_topic_id(topic.topic_id)
+                .with_topic_id(id)
                 .with_error_code(code)
                 .with_error_message(message),
         );

@@ -49,7 +49,7 @@ impl<T: TopicsApi> Session<T> {
         brokers.collect()
     }
 
-    fn own_address(&self) -> String {
+    pub(super) fn own_address(&self) -> String {
         let advertised = self.app.limits.advertised.load();
         advertised.as_ref().map_or_else(|| self.local.to_string(), ToString::to_string)
     }

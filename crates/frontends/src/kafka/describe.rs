@@ -10,19 +10,23 @@ use duramen_state::api::topics::TopicsApi;
 use duramen_state::cluster::Command;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_configs_response::{
-    DescribeConfigsResourceResult, DescribeConfigsResult,
+    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
+use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, BrokerId, DescribeClusterRequest,
     DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
-    incremental_alter_configs_response,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListConfigResourcesRequest,
+    ListConfigResourcesResponse, alter_configs_response, incremental_alter_configs_response,
 };
 use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeSet;
 
 /// Kinds of resources that have settings.
 const TOPIC: i8 = 2;
 const NODE: i8 = 4;
+/// Those that have none here: loggers, metrics of clients, and groups.
+const WITHOUT_SETTINGS: [i8; 3] = [8, 16, 32];
 /// Changes of a single setting.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -30,6 +34,7 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 /// The endpoints that are asked for: nodes that serve clients.
 const BROKERS: i8 = 1;
+const CONTROLLERS: i8 = 2;
 
 impl<T: TopicsApi> Session<T> {
     /// Looks at the settings of a topic.
@@ -63,9 +68,25 @@ impl<T: TopicsApi> Session<T> {
             error => (denied, error.to_string()),
         })?;
         match kind {
-            TOPIC => self.configs_of(name),
+            TOPIC => match TopicName::new(name) {
+                Ok(_) => self.configs_of(name),
+                Err(error) => Err((Code::InvalidTopicException, error.to_string())),
+            },
             NODE => self.configs_of_node(name),
             _ => Err((Code::InvalidRequest, "only topics and nodes have settings here".into())),
+        }
+    }
+
+    /// The names of the resources of one kind.
+    fn resources(&self, kind: i8) -> Result<Vec<String>, Code> {
+        match kind {
+            TOPIC => {
+                let topics = self.all_topics().map_err(|_| Code::ClusterAuthorizationFailed)?;
+                Ok(topics.into_iter().map(|topic| topic.name).collect())
+            }
+            NODE => Ok(self.brokers().iter().map(|broker| broker.id.to_string()).collect()),
+            _ if WITHOUT_SETTINGS.contains(&kind) => Ok(Vec::new()),
+            _ => Err(Code::UnsupportedVersion),
         }
     }
 
@@ -114,13 +135,8 @@ pub async fn describe_configs<T: TopicsApi>(
         let is_wanted = |config: &Config| {
             wanted.as_ref().is_none_or(|keys| keys.iter().any(|key| **key == *config.name))
         };
-        let configs = found.unwrap_or_default().into_iter().filter(is_wanted).map(|config| {
-            DescribeConfigsResourceResult::default()
-                .with_name(StrBytes::from_static_str(config.name))
-                .with_config_source(config.source())
-                .with_read_only(config.is_fixed)
-                .with_value(Some(config.value.into()))
-        });
+        let configs = found.unwrap_or_default().into_iter().filter(is_wanted);
+        let configs = configs.map(|config| described(config, asked.include_synonyms));
         DescribeConfigsResult::default()
             .with_error_code(code)
             .with_error_message(message)
@@ -129,6 +145,51 @@ pub async fn describe_configs<T: TopicsApi>(
             .with_configs(configs.collect())
     });
     DescribeConfigsResponse::default().with_results(results.collect())
+}
+
+fn described(config: Config, with_synonyms: bool) -> DescribeConfigsResourceResult {
+    let synonyms = config.synonyms().filter(|_| with_synonyms).map(|(name, value, source)| {
+        DescribeConfigsSynonym::default()
+            .with_name(StrBytes::from_static_str(name))
+            .with_value(Some(value.to_owned().into()))
+            .with_source(source)
+    });
+    let synonyms = synonyms.collect();
+    DescribeConfigsResourceResult::default()
+        .with_name(StrBytes::from_static_str(config.name))
+        .with_config_source(config.source())
+        .with_read_only(config.is_fixed)
+        .with_config_type(config.kind as i8)
+        .with_synonyms(synonyms)
+        .with_value(Some(config.value.into()))
+}
+
+/// Lists the topics and nodes. Version 0 asks for the subscriptions to clients' metrics, of which there are none.
+pub async fn list_config_resources<T: TopicsApi>(
+    session: &mut Session<T>,
+    asked: ListConfigResourcesRequest,
+) -> ListConfigResourcesResponse {
+    let mut response = ListConfigResourcesResponse::default();
+    if let Err((code, _)) = session.may_describe_cluster() {
+        return response.with_error_code(code.code());
+    }
+    let mut kinds = BTreeSet::from_iter(asked.resource_types);
+    if kinds.is_empty() && session.version > 0 {
+        kinds = [TOPIC, NODE].into();
+    }
+    for kind in kinds {
+        let names = match session.resources(kind) {
+            Ok(names) => names.into_iter(),
+            Err(code) => {
+                return ListConfigResourcesResponse::default().with_error_code(code.code());
+            }
+        };
+        let resource = ConfigResource::default().with_resource_type(kind);
+        response
+            .config_resources
+            .extend(names.map(|name| resource.clone().with_resource_name(name.into())));
+    }
+    response
 }
 
 /// Changes single settings.
@@ -194,11 +255,17 @@ pub async fn describe_cluster<T: TopicsApi>(
     session: &mut Session<T>,
     asked: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    let response = DescribeClusterResponse::default().with_endpoint_type(asked.endpoint_type);
+    let mut response = DescribeClusterResponse::default();
     if asked.endpoint_type != BROKERS {
         let message = "there are no nodes that only control: ask for brokers";
-        let code = Code::UnsupportedEndpointType.code();
-        return response.with_error_code(code).with_error_message(Some(message.into()));
+        let code = match asked.endpoint_type {
+            CONTROLLERS => Code::MismatchedEndpointType,
+            _ => Code::UnsupportedEndpointType,
+        };
+        return response.with_error_code(code.code()).with_error_message(Some(message.into()));
+    }
+    if asked.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = session.cluster_operations();
     }
     let brokers = session.brokers().into_iter().map(|broker| {
         DescribeClusterBroker::default()

@@ -11,6 +11,7 @@ use duramen_model::{NodeId, Term};
 use duramen_state::access::{Action, Denied};
 use duramen_state::api::queue;
 use duramen_state::api::topics::{PartitionView, TopicView, TopicsApi};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -18,6 +19,9 @@ use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, Topi
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
 use uuid::Uuid;
+
+/// A topic, or an error with the name and the id that were asked for.
+type Found = Result<TopicView, (Code, Option<StrBytes>, Uuid)>;
 
 /// Answers with all topics, or with those that the client names. One that is missing may be created for it.
 ///
@@ -31,29 +35,14 @@ pub async fn answer<T: TopicsApi>(
     let is_informed = informed.is_ok();
     let named = asked.topics.filter(|topics| session.version > 0 || !topics.is_empty());
     let may_create = asked.allow_auto_topic_creation && is_informed;
-    let mut found = Vec::new();
-    match named {
+    let found: Vec<Found> = match named {
         None => {
             informed?;
             let all = session.all_topics().map_err(|denied| Unanswerable::denied(&denied))?;
-            found.extend(all.into_iter().map(Ok));
+            all.into_iter().map(Ok).collect()
         }
-        Some(named) => {
-            for topic in named {
-                let (name, id) = (topic.name.map(|name| name.0), topic.topic_id);
-                // Java's consumer asks for an id with an empty name.
-                let name = name.filter(|name| !name.is_empty() || id.is_nil());
-                let view = session.find(name.as_ref(), id, may_create).await;
-                let view = view.map_err(|code| match code {
-                    Code::UnknownTopicOrPartition | Code::UnknownTopicId if !is_informed => {
-                        Code::LeaderNotAvailable
-                    }
-                    code => code,
-                });
-                found.push(view.map_err(|code| (code, name, id)));
-            }
-        }
-    }
+        Some(named) => session.find_all(named, may_create, is_informed).await,
+    };
     let brokers = session.brokers();
     if brokers.is_empty() {
         return Err(Unanswerable::NotNow(CATALOGUE_BEHIND.into()));
@@ -74,7 +63,10 @@ pub async fn answer<T: TopicsApi>(
             .with_name(name.or_else(|| (session.version < 12).then(StrBytes::new)).map(TopicName))
             .with_topic_id(id),
     });
-    let described: Vec<_> = described.collect();
+    let mut described: Vec<_> = described.collect();
+    if asked.include_topic_authorized_operations {
+        described.iter_mut().for_each(|topic| session.add_operations(topic));
+    }
     if described.iter().any(lacks_leader) {
         session.send_elsewhere();
     }
@@ -86,7 +78,11 @@ pub async fn answer<T: TopicsApi>(
             .with_rack(broker.rack.map(StrBytes::from))
     });
     let cluster_id = session.app.control.catalogue().cluster_id.clone();
-    Ok(MetadataResponse::default()
+    let mut response = MetadataResponse::default();
+    if asked.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = session.cluster_operations();
+    }
+    Ok(response
         .with_brokers(brokers.collect())
         .with_cluster_id(Some(cluster_id.into()))
         // Any node accepts changes of topics.
@@ -103,7 +99,7 @@ fn lacks_leader(topic: &MetadataResponseTopic) -> bool {
 impl<T: TopicsApi> Session<T> {
     /// The topics that the client may know of, without the namespaces of the work queue: a pattern would match them, and
     /// its consumer would get the queue's own records.
-    fn all_topics(&self) -> Result<Vec<TopicView>, Denied> {
+    pub(super) fn all_topics(&self) -> Result<Vec<TopicView>, Denied> {
         let mut all = self.app.topics.cluster().topics;
         let catalogue = self.app.control.catalogue();
         all.retain(|topic| {
@@ -111,6 +107,40 @@ impl<T: TopicsApi> Session<T> {
             known.is_none_or(|known| known.internal() != Some(queue::SERVICE))
         });
         self.auth.permitted(&AuthContext::TOPIC_USES, all, |topic| topic.name.as_str())
+    }
+
+    fn add_operations(&self, topic: &mut MetadataResponseTopic) {
+        let is_denied = topic.error_code == Code::TopicAuthorizationFailed.code();
+        if let Some(name) = topic.name.as_ref().filter(|name| !name.is_empty() && !is_denied) {
+            topic.topic_authorized_operations = self.topic_operations(name);
+        }
+    }
+
+    /// Each of the named topics once.
+    async fn find_all(
+        &self,
+        named: Vec<MetadataRequestTopic>,
+        may_create: bool,
+        is_informed: bool,
+    ) -> Vec<Found> {
+        let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+        for topic in named {
+            let (name, id) = (topic.name.map(|name| name.0), topic.topic_id);
+            // Java's consumer asks for an id with an empty name.
+            let name = name.filter(|name| !name.is_empty() || id.is_nil());
+            if !seen.insert((name.clone(), id)) {
+                continue;
+            }
+            let view = self.find(name.as_ref(), id, may_create).await;
+            let view = view.map_err(|code| match code {
+                Code::UnknownTopicOrPartition | Code::UnknownTopicId if !is_informed => {
+                    Code::LeaderNotAvailable
+                }
+                code => code,
+            });
+            found.push(view.map_err(|code| (code, name, id)));
+        }
+        found
     }
 
     async fn find(
@@ -135,6 +165,9 @@ impl<T: TopicsApi> Session<T> {
         }
         match topics.topic(name) {
             Some(topic) => Ok(topic),
+            None if duramen_model::TopicName::new(name).is_err() => {
+                Err(Code::InvalidTopicException)
+            }
             None if may_create => self.on_first_use(name).await,
             None => Err(Code::UnknownTopicOrPartition),
         }

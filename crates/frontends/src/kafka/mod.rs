@@ -29,6 +29,7 @@ mod leader;
 mod memory;
 mod metadata;
 mod offsets;
+mod operations;
 mod operators;
 mod pipelines;
 mod produce;

@@ -28,6 +28,8 @@ const EARLIEST: i64 = -2;
 const NEWEST_TIME: i64 = -3;
 /// Of what lies on the node itself.
 const EARLIEST_LOCAL: i64 = -4;
+/// The last offset in the object store.
+const LATEST_TIERED: i64 = -5;
 /// What is found where no record is that new.
 const NONE: (i64, i64) = (-1, -1);
 /// The first version of `ListOffsets` whose clients know `OFFSET_NOT_AVAILABLE`.
@@ -64,6 +66,7 @@ pub async fn answer<T: TopicsApi>(
             });
             let answer = ListOffsetsPartitionResponse::default().with_partition_index(index);
             partitions.push(match found {
+                Ok(NONE) => answer,
                 Ok((timestamp, offset)) => answer
                     .with_error_code(OK)
                     .with_timestamp(timestamp)
@@ -154,6 +157,7 @@ impl<T: TopicsApi> Session<T> {
                     let local = here.tiering().map_or(Offset(0), |tiering| tiering.local_start);
                     Ok((-1, here.start_offset().max(local).0 as i64))
                 }
+                LATEST_TIERED => latest_tiered(&here).map_err(|no| of_read(&no)),
                 LATEST => Ok((-1, end.0 as i64)),
                 NEWEST_TIME => seen(newest(&here).await),
                 time @ 0.. => seen(since(&here, Timestamp(time)).await),
@@ -163,6 +167,14 @@ impl<T: TopicsApi> Session<T> {
         let found = tokio::time::timeout(time, found).await;
         found.unwrap_or(Err(Code::OffsetNotAvailable))
     }
+}
+
+/// The last offset that the store was seen to have; none if it has no record of the partition.
+fn latest_tiered<P: PartitionApi>(partition: &P) -> Result<(i64, i64), ReadError> {
+    // The start is known once the store was listed.
+    let start = partition.known_start()?;
+    let end = partition.tiering().map(|tiering| tiering.stored_end).filter(|end| *end > start);
+    Ok(end.map_or(NONE, |end| (-1, end.0 as i64 - 1)))
 }
 
 /// The first record at or after a time. As in Kafka, markers and aborted records count: a consumer that starts at

@@ -33,7 +33,9 @@ pub async fn describe<T: TopicsApi>(
                     listed += all.len();
                     answer.with_active_producers(all.into_iter().map(to_kafka).collect())
                 }
-                Err(code) => answer.with_error_code(code.code()),
+                Err(code) => answer
+                    .with_error_code(code.code())
+                    .with_error_message(Some(code.to_string().into())),
             });
         }
         topics.push(TopicResponse::default().with_name(topic.name).with_partitions(partitions));

@@ -85,13 +85,18 @@ fn bearer(message: &str) -> Option<&str> {
     Some(token.trim()).filter(|token| scheme.eq_ignore_ascii_case("bearer") && !token.is_empty())
 }
 
+/// The names of the mechanisms that are offered.
+pub fn mechanisms() -> Vec<&'static str> {
+    Mechanism::ALL.map(Mechanism::name).into()
+}
+
 /// Agrees on the mechanism.
 pub async fn handshake<T: TopicsApi>(
     session: &mut Session<T>,
     asked: SaslHandshakeRequest,
 ) -> SaslHandshakeResponse {
-    let all = Mechanism::ALL.map(|known| StrBytes::from_static_str(known.name()));
-    let response = SaslHandshakeResponse::default().with_mechanisms(all.into());
+    let all = mechanisms().into_iter().map(StrBytes::from_static_str);
+    let response = SaslHandshakeResponse::default().with_mechanisms(all.collect());
     let mechanism = Mechanism::ALL.into_iter().find(|known| known.name() == &*asked.mechanism);
     (session.sasl.mechanism, session.sasl.scram) = (mechanism, None);
     response.with_error_code(match mechanism {

@@ -65,6 +65,12 @@ pub struct KafkaLimits {
     pub data_dir: String,
     /// The bytes that each client may append and read in a second, as they show it.
     pub quota_bytes: Option<u64>,
+    /// Whether the port is encrypted, as they show it.
+    pub has_tls: bool,
+    /// The setting `kafka.group_session_timeout`, as they show it.
+    pub group_session_timeout: Duration,
+    /// The same for `kafka.group_initial_rebalance_delay`.
+    pub group_initial_rebalance_delay: Duration,
 }
 
 /// What all connections share.
@@ -237,6 +243,10 @@ impl<T: TopicsApi> Connection for Session<T> {
         let permits = |object: &str| self.auth.permits(&[Action::Consume], object);
         let may = topic.map_or_else(|| permits(&self.auth.some_object(Action::Consume)), permits);
         may.map_err(|denied| self.not_consumed(&denied))
+    }
+
+    fn group_operations(&self, group: &str) -> i32 {
+        self.operations_on_group(group)
     }
 
     fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code> {

@@ -199,6 +199,8 @@ apis! {
         => typed!(informed "[ s 1 s ] 1", operators::describe_quotas);
     AlterClientQuotas "alter_client_quotas" (0, 1), 1, Known
         => typed!(informed "[ [ s s ] [ s 8 1 ] ] 1", operators::alter_quotas);
+    ListConfigResources "list_config_resources" (0, 1), 0, Known
+        => typed!(informed "1+:*1", describe::list_config_resources);
 }
 
 impl<T: TopicsApi> Api<T> {

@@ -18,6 +18,8 @@ pub const PARTITIONS_MAX: usize = 10_000;
 pub const GROUPS_MAX: usize = 100;
 /// Longest timeout of a transaction. Flink's default is an hour.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long an id without a transaction is kept.
+pub const IDLE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// A pending answer.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, TransactionError>> + Send>>;

@@ -5,6 +5,9 @@ mod numbers;
 #[cfg(test)]
 mod tests;
 mod tiering;
+mod types;
+
+pub use types::ConfigType;
 
 use super::admin::Refusal;
 use super::errors::Code;
@@ -20,6 +23,8 @@ const CLEANUP_POLICY: &str = "cleanup.policy";
 const COMPACT: &str = "compact";
 const DELETE: &str = "delete";
 const DURABILITY: &str = "durability";
+const SOURCE_TOPIC: i8 = 1;
+const SOURCE_DEFAULT: i8 = 5;
 /// The size of [`UNLIMITED`] in another unit. With it, a topic without limits does not look compacted, in any version.
 const UNLIMITED_BYTES: (&str, &str) = ("retention_bytes", "1073741824GiB");
 
@@ -51,12 +56,28 @@ pub struct Config {
     pub is_own: bool,
     /// Cannot be changed by a client.
     pub is_fixed: bool,
+    pub kind: ConfigType,
+    /// The broker's setting that holds unless the topic has its own, and its value.
+    pub of_broker: Option<(&'static str, String)>,
 }
 
 impl Config {
     /// Kafka's code for where the value comes from: the topic, or a default.
     pub fn source(&self) -> i8 {
-        if self.is_own { 1 } else { 5 }
+        if self.is_own { SOURCE_TOPIC } else { SOURCE_DEFAULT }
+    }
+
+    /// A setting of the node.
+    pub fn of_node(name: &'static str, kind: ConfigType, value: String) -> Self {
+        let of_broker = Some((name, value.clone()));
+        Self { name, value, is_own: false, is_fixed: true, kind, of_broker }
+    }
+
+    /// Name, value and source of each setting that could give the value. The first does.
+    pub fn synonyms(&self) -> impl Iterator<Item = (&'static str, &str, i8)> {
+        let own = self.is_own.then_some((self.name, self.value.as_str(), SOURCE_TOPIC));
+        let default = self.of_broker.iter().map(|(name, value)| (*name, &**value, SOURCE_DEFAULT));
+        own.into_iter().chain(default)
     }
 }
 
@@ -94,7 +115,9 @@ impl TopicConfigs<'_> {
         let own = self.own();
         let configs = names().filter_map(|name| {
             let value = own.get(name).cloned().or_else(|| self.default_of(name))?;
-            Some(Config { name, value, is_own: own.contains_key(name), is_fixed: false })
+            let (kind, default) = types::type_and_default(name);
+            let (is_own, of_broker) = (own.contains_key(name), default.zip(self.default_of(name)));
+            Some(Config { name, value, is_own, is_fixed: false, kind, of_broker })
         });
         configs.collect()
     }

@@ -1,6 +1,6 @@
 //! Looking at groups, and deleting them.
 
-use super::{Connection, OK, code, done};
+use super::{Connection, OK, client_host, code, done};
 use crate::groups::{describe, visible};
 use duramen_model::{Payload, TopicName};
 use duramen_state::api::groups::assigned::GroupType;
@@ -58,7 +58,7 @@ pub async fn describe_groups<C: Connection>(
 ) -> DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(asked.groups.len());
     for id in asked.groups {
-        let group = match describe(from.groups(), &id, from.asker()).await {
+        let mut group = match describe(from.groups(), &id, from.asker()).await {
             Ok((mut group, None)) => match hide_topics(from, &mut group) {
                 Ok(()) => described(group),
                 Err(code) => Described::default().with_error_code(code.code()),
@@ -68,6 +68,9 @@ pub async fn describe_groups<C: Connection>(
             }
             Err(error) => Described::default().with_error_code(code(&error).code()),
         };
+        if asked.include_authorized_operations && group.error_code == OK {
+            group.authorized_operations = from.group_operations(&id);
+        }
         groups.push(group.with_group_id(id));
     }
     DescribeGroupsResponse::default().with_groups(groups)
@@ -112,7 +115,7 @@ fn described(group: DescribedGroup) -> Described {
             .with_member_id(member.member.into())
             .with_group_instance_id(member.instance.map(StrBytes::from))
             .with_client_id(member.client.into())
-            .with_client_host(member.host.into())
+            .with_client_host(client_host(&member.host))
             .with_member_metadata(member.metadata.0)
             .with_member_assignment(member.assignment.0)
     });

@@ -1,6 +1,6 @@
 //! The two requests of groups whose coordinator assigns the partitions (KIP-848).
 
-use super::{Connection, OK, code, text};
+use super::{Connection, OK, client_host, code, text};
 use crate::kafka::session::{App, Session};
 use duramen_model::{TopicId, TopicName};
 use duramen_state::api::groups::assigned::{
@@ -94,12 +94,15 @@ pub async fn consumer_describe<T: TopicsApi>(
             let group = shown::DescribedGroup::default().with_error_code(code.code());
             group.with_error_message(Some(why.into()))
         };
-        let group = match crate::groups::describe(from.groups(), &id, from.asker()).await {
+        let mut group = match crate::groups::describe(from.groups(), &id, from.asker()).await {
             Ok((group, Some(details))) => described(from, group, details)
                 .unwrap_or_else(|code| failed(code, code.to_string())),
             Ok((_, None)) => failed(Code::GroupIdNotFound, "it is a classic group".into()),
             Err(error) => failed(code(&error), error.to_string()),
         };
+        if asked.include_authorized_operations && group.error_code == OK {
+            group.authorized_operations = from.group_operations(&id);
+        }
         groups.push(group.with_group_id(id));
     }
     ConsumerGroupDescribeResponse::default().with_groups(groups)
@@ -151,14 +154,14 @@ fn described_member<T: TopicsApi>(
     let (assigned, target) = (visible(details.assigned)?, visible(details.target)?);
     // A pattern can spell out names: it is shown with a topic that it found.
     let is_shown = from.asker().is_none() || !target.topic_partitions.is_empty();
-    let pattern = Some(details.pattern).filter(|pattern| is_shown && !pattern.is_empty());
+    let pattern = Some(details.pattern).filter(|pattern| is_shown || pattern.is_empty());
     Ok(shown::Member::default()
         .with_member_id(member.member.into())
         .with_instance_id(member.instance.map(StrBytes::from))
         .with_rack_id(details.rack.map(StrBytes::from))
         .with_member_epoch(details.epoch)
         .with_client_id(member.client.into())
-        .with_client_host(member.host.into())
+        .with_client_host(client_host(&member.host))
         .with_subscribed_topic_names(names)
         .with_subscribed_topic_regex(pattern.map(StrBytes::from))
         .with_assignment(assigned)

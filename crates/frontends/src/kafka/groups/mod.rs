@@ -65,6 +65,8 @@ pub trait Connection {
     fn check_consume(&self, topic: &str) -> Result<(), Code>;
     /// Whether it may read this topic or, with `None`, any. A "no" is not audited; an error: the node cannot decide.
     fn may_consume(&self, topic: Option<&str>) -> Result<bool, Code>;
+    /// What the client may do with a group, as a set of Kafka's operations.
+    fn group_operations(&self, group: &str) -> i32;
     /// Checks that there is such a partition.
     fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code>;
 
@@ -81,7 +83,7 @@ pub async fn find_coordinator<C: Connection>(
 ) -> FindCoordinatorResponse {
     let find = |group: &StrBytes| {
         if asked.key_type != KEY_OF_GROUP {
-            return Err(Code::UnsupportedVersion);
+            return Err(Code::InvalidRequest);
         }
         let node = from.groups().coordinator(group);
         node.and_then(|node| from.broker(node)).ok_or(Code::CoordinatorNotAvailable)
@@ -249,6 +251,11 @@ fn membership(generation: i32, member: &StrBytes, instance: Option<StrBytes>) ->
 
 fn text(text: Option<StrBytes>) -> Option<String> {
     text.map(|text| text.to_string())
+}
+
+/// A member's address as Kafka writes it. Tools cut off the first character.
+fn client_host(host: &str) -> StrBytes {
+    format!("/{host}").into()
 }
 
 fn millis(millis: i32) -> Duration {

@@ -88,6 +88,10 @@ impl Connection for Fake {
         Ok(topic != Some("secret"))
     }
 
+    fn group_operations(&self, _: &str) -> i32 {
+        0
+    }
+
     fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code> {
         if topic == "t" && partition < 2 { Ok(()) } else { Err(Code::UnknownTopicOrPartition) }
     }

@@ -15,8 +15,9 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The other type of election is the unclean one.
+/// The types of elections.
 const PREFERRED: i8 = 0;
+const UNCLEAN_TYPE: i8 = 1;
 /// The longest wait for new leaders: less than clients wait for an answer.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
@@ -64,6 +65,9 @@ pub async fn elect_leaders<T: TopicsApi>(
     asked: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     let allowed = match session.may_administer() {
+        Ok(()) if ![PREFERRED, UNCLEAN_TYPE].contains(&asked.election_type) => {
+            Err((Code::InvalidRequest, "an election is preferred (0) or unclean (1)".into()))
+        }
         Ok(()) => session.until_confirmed().await,
         denied => denied,
     };

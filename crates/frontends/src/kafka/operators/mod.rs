@@ -18,7 +18,6 @@ pub use reassignments::{alter_reassignments, list_reassignments};
 use super::admin::Refusal;
 use super::errors::{Code, of_control};
 use super::session::Session;
-use duramen_model::Proof;
 use duramen_state::access::{ANYONE, Action, Denied};
 use duramen_state::api::control::ControlError;
 use duramen_state::api::topics::TopicsApi;
@@ -50,8 +49,7 @@ impl<T: TopicsApi> Session<T> {
 
     /// Checks that the client may change the cluster. Without access control the same clients may as change topics.
     pub(super) fn may_administer(&self) -> Result<(), Refusal> {
-        let is_stranger = self.auth.caller().proof == Proof::None && !self.is_here();
-        if is_stranger && !self.auth.is_judged() && !self.app.limits.anyone_may_act {
+        if self.is_stranger() {
             let message =
                 "the cluster can be changed from the node's own machine, or with a certificate";
             return Err((Code::ClusterAuthorizationFailed, message.into()));

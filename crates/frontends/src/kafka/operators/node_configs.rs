@@ -1,34 +1,31 @@
 //! This node's settings under the names that Kafka's brokers have for them.
 
+use super::partitions::PARTITIONS_MAX;
 use crate::kafka::admin::Refusal;
+use crate::kafka::configs::ConfigType::{self, Boolean, Int, List, Text};
 use crate::kafka::configs::{Config, TopicConfigs};
 use crate::kafka::errors::Code;
+use crate::kafka::sasl::mechanisms;
 use crate::kafka::session::Session;
+use duramen_state::api::coordinator::{IDLE_MAX, TIMEOUT_MAX};
+use duramen_state::api::groups::{
+    MEMBERS_MAX, POSITION_TEXT_BYTES_MAX, POSITIONS_RETENTION, SESSION_TIMEOUT_MAX,
+    SESSION_TIMEOUT_MIN,
+};
 use duramen_state::api::topics::TopicsApi;
 use duramen_state::cluster::TopicSettings;
+use std::time::Duration;
 
-/// Settings of a broker, each with the setting of topics whose default it is.
-const TOPIC_DEFAULTS: [(&str, &str); 12] = [
-    ("compression.type", "compression.type"),
-    ("log.cleaner.delete.retention.ms", "delete.retention.ms"),
-    ("log.cleaner.min.cleanable.ratio", "min.cleanable.dirty.ratio"),
-    ("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms"),
-    ("log.cleanup.policy", "cleanup.policy"),
-    ("log.message.timestamp.type", "message.timestamp.type"),
-    ("log.retention.bytes", "retention.bytes"),
-    ("log.retention.ms", "retention.ms"),
-    ("log.roll.ms", "segment.ms"),
-    ("log.segment.bytes", "segment.bytes"),
-    ("message.max.bytes", "max.message.bytes"),
-    ("min.insync.replicas", "min.insync.replicas"),
-];
+/// Name, type and value.
+type Setting = (&'static str, ConfigType, String);
 
 impl<T: TopicsApi> Session<T> {
     /// The settings of the node with this number, which only that node knows; without a number, of this one.
     pub(in crate::kafka) fn configs_of_node(&self, name: &str) -> Result<Vec<Config>, Refusal> {
         let (id, limits) = (self.own_id(), &self.app.limits);
-        if let Some(other) = name.parse::<i32>().ok().filter(|asked| *asked != id) {
-            let message = format!("this is node {id}: ask node {other} for its own settings");
+        if !name.is_empty() && name.parse::<i32>() != Ok(id) {
+            let message =
+                format!("this is node {id}: ask each node by its number for its settings");
             return Err((Code::InvalidRequest, message));
         }
         let catalogue = self.app.control.catalogue();
@@ -40,24 +37,55 @@ impl<T: TopicsApi> Session<T> {
             protocol: catalogue.protocol,
         }
         .describe();
-        let defaults = TOPIC_DEFAULTS.into_iter().filter_map(|(name, of_topics)| {
-            Some((name, of_new_topic.iter().find(|one| one.name == of_topics)?.value.clone()))
+        let defaults = of_new_topic.into_iter().filter_map(|of_topics| {
+            let (name, value) = of_topics.of_broker?;
+            Some((name, of_topics.kind, value))
         });
-        let rack = self.own_rack().map(|rack| ("broker.rack", rack));
-        let own = [
-            ("auto.create.topics.enable", limits.creates_topics.to_string()),
-            ("auto.leader.rebalance.enable", true.to_string()),
-            ("broker.id", id.to_string()),
-            ("default.replication.factor", limits.replication_factor.to_string()),
-            ("delete.topic.enable", true.to_string()),
-            ("log.dirs", limits.data_dir.clone()),
-            ("max.connections", limits.connections_max.to_string()),
-            ("node.id", id.to_string()),
-            ("num.partitions", limits.partitions.to_string()),
-            ("socket.request.max.bytes", limits.request_bytes_max.to_string()),
-            ("unclean.leader.election.enable", false.to_string()),
+        let all = self.of_node().into_iter().chain(self.of_coordinators()).chain(defaults);
+        Ok(all.map(|(name, kind, value)| Config::of_node(name, kind, value)).collect())
+    }
+
+    fn of_node(&self) -> Vec<Setting> {
+        let (id, limits) = (self.own_id(), &self.app.limits);
+        let scheme = if limits.has_tls { "SSL" } else { "PLAINTEXT" };
+        let mut all = vec![
+            ("advertised.listeners", List, format!("{scheme}://{}", self.own_address())),
+            ("auto.create.topics.enable", Boolean, limits.creates_topics.to_string()),
+            ("auto.leader.rebalance.enable", Boolean, true.to_string()),
+            ("broker.id", Int, id.to_string()),
+            ("default.replication.factor", Int, limits.replication_factor.to_string()),
+            ("delete.topic.enable", Boolean, true.to_string()),
+            ("listeners", List, format!("{scheme}://{}", self.local)),
+            ("log.cleaner.enable", Boolean, true.to_string()),
+            ("log.dirs", List, limits.data_dir.clone()),
+            ("max.connections", Int, limits.connections_max.to_string()),
+            ("max.request.partition.size.limit", Int, PARTITIONS_MAX.to_string()),
+            ("node.id", Int, id.to_string()),
+            ("num.partitions", Int, limits.partitions.to_string()),
+            ("process.roles", List, "broker,controller".into()),
+            ("remote.log.storage.system.enable", Boolean, limits.defaults.has_store.to_string()),
+            ("sasl.enabled.mechanisms", List, mechanisms().join(",")),
+            ("socket.request.max.bytes", Int, limits.request_bytes_max.to_string()),
         ];
-        let all = own.into_iter().chain(rack).chain(defaults);
-        Ok(all.map(|(name, value)| Config { name, value, is_own: false, is_fixed: true }).collect())
+        all.extend(self.own_rack().map(|rack| ("broker.rack", Text, rack)));
+        all
+    }
+
+    fn of_coordinators(&self) -> Vec<Setting> {
+        let limits = &self.app.limits;
+        let ms = |name: &'static str, time: Duration| (name, Int, time.as_millis().to_string());
+        vec![
+            ("group.consumer.max.size", Int, MEMBERS_MAX.to_string()),
+            ms("group.consumer.session.timeout.ms", limits.group_session_timeout),
+            ("group.coordinator.rebalance.protocols", List, "classic,consumer".into()),
+            ms("group.initial.rebalance.delay.ms", limits.group_initial_rebalance_delay),
+            ms("group.max.session.timeout.ms", SESSION_TIMEOUT_MAX),
+            ("group.max.size", Int, MEMBERS_MAX.to_string()),
+            ms("group.min.session.timeout.ms", SESSION_TIMEOUT_MIN),
+            ("offset.metadata.max.bytes", Int, POSITION_TEXT_BYTES_MAX.to_string()),
+            ("offsets.retention.minutes", Int, (POSITIONS_RETENTION.as_secs() / 60).to_string()),
+            ms("transaction.max.timeout.ms", TIMEOUT_MAX),
+            ms("transactional.id.expiration.ms", IDLE_MAX),
+        ]
     }
 }

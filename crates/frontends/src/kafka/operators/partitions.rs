@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
 use std::collections::BTreeSet;
 
 /// Partitions in one answer.
-const PARTITIONS_MAX: usize = 2_000;
+pub const PARTITIONS_MAX: usize = 2_000;
 
 /// Describes the named topics, or all, in the order of their names and from the cursor on.
 ///
@@ -31,7 +31,9 @@ pub async fn describe_topic_partitions<T: TopicsApi>(
         let named = names.into_iter();
         named.map(|name| MetadataRequestTopic::default().with_name(Some(name))).collect()
     });
-    let request = MetadataRequest::default().with_topics(named);
+    let request = MetadataRequest::default()
+        .with_topics(named)
+        .with_include_topic_authorized_operations(true);
     let found = metadata::answer(session, request.with_allow_auto_topic_creation(false)).await?;
     let from = asked.cursor.unwrap_or_default();
     let mut room = (asked.response_partition_limit.max(1) as usize).min(PARTITIONS_MAX);
@@ -57,6 +59,7 @@ pub async fn describe_topic_partitions<T: TopicsApi>(
                     .with_name(Some(name))
                     .with_topic_id(topic.topic_id)
                     .with_is_internal(topic.is_internal)
+                    .with_topic_authorized_operations(topic.topic_authorized_operations)
                     .with_partitions(partitions.into_iter().map(described).collect()),
             );
         }

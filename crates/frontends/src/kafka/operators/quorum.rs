@@ -5,7 +5,7 @@ use crate::kafka::brokers::{broker_id, split};
 use crate::kafka::errors::Code;
 use crate::kafka::metadata::epoch;
 use crate::kafka::session::Session;
-use duramen_model::ReplicaId;
+use duramen_model::{Clock, ReplicaId, SystemClock};
 use duramen_state::api::partition::PartitionStatus;
 use duramen_state::api::topics::{NodeAt, TopicsApi};
 use kafka_protocol::messages::describe_quorum_response::{
@@ -39,12 +39,16 @@ impl<T: TopicsApi> Session<T> {
                 format!("ask node {}, which leads the controller", broker_id(leader.node()));
             return Err((Code::NotLeaderOrFollower, message));
         }
-        let end = status.high_watermark.0 as i64;
+        let (end, now) = (status.high_watermark.0 as i64, SystemClock::new().wall());
         let state = |replica: &ReplicaId| {
             // The lag counts entries, which mostly hold one record.
             let progress = status.replicas.iter().find(|known| known.replica == *replica);
             let behind = progress.map_or(UNKNOWN, |known| (end - known.lag as i64).max(0));
+            // Of the others only the progress is known, not when they made it.
+            let seen = if replica == leader { now.0 } else { UNKNOWN };
             ReplicaState::default()
+                .with_last_fetch_timestamp(seen)
+                .with_last_caught_up_timestamp(seen)
                 .with_replica_id(BrokerId(broker_id(replica.node())))
                 .with_log_end_offset(if replica == leader { end } else { behind })
         };

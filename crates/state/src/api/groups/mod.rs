@@ -40,9 +40,11 @@ pub const POSITION_TEXT_BYTES_MAX: usize = 4096;
 /// Largest commit (unit: bytes).
 pub(crate) const COMMIT_BYTES_MAX: usize = 4 << 20;
 /// Shortest time without a heartbeat after which a member may be removed.
-pub(crate) const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+pub const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Longest time without a heartbeat after which a member is removed.
-pub(crate) const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
+pub const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
+/// How long a position is kept that no member reads.
+pub const POSITIONS_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// A pending answer.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, GroupError>> + Send>>;

@@ -2,6 +2,7 @@
 
 use super::permission::Owner;
 use super::{Answer, TopicList, Topics};
+use crate::api::groups::POSITIONS_RETENTION;
 use crate::api::groups::{GroupAnswer, GroupError};
 use crate::services::fold::{Change, Moment, Step, Ticket};
 use bytes::Bytes;
@@ -24,7 +25,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             gather: Duration::from_millis(100),
-            retention: Duration::from_secs(7 * 24 * 60 * 60),
+            retention: POSITIONS_RETENTION,
             session_timeout: Duration::from_secs(45),
         }
     }

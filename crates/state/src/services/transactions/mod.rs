@@ -20,7 +20,7 @@ pub use stored::reencode;
 
 use super::fold::{Change, Moment, Service, Step, Ticket};
 use crate::api::coordinator::{
-    Described, Filter, Granted, ID_BYTES_MAX, IDS_MAX, Participant, Phase, Requester,
+    Described, Filter, Granted, ID_BYTES_MAX, IDLE_MAX, IDS_MAX, Participant, Phase, Requester,
     TransactionError, TransactionRequest,
 };
 use bytes::Bytes;
@@ -33,9 +33,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An id without a transaction is kept for so long …
-const IDLE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// … or for so long, while more than half of [`IDS_MAX`] exist.
+/// Replaces [`IDLE_MAX`] while more than half of [`IDS_MAX`] are in use.
 const CROWDED_IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// Time between two searches for expired ids.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);

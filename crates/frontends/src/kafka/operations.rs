@@ -1,0 +1,69 @@
+//! What a client may do with a topic, a group or the cluster, as a set of Kafka's operations (KIP-430). A missing
+//! permission is not audited here: the client has tried nothing.
+
+use super::session::Session;
+use duramen_model::Proof;
+use duramen_state::access::{ANYONE, Action, Named, Operation};
+use duramen_state::api::topics::TopicsApi;
+
+/// The bit of an operation that Kafka's brokers need among each other. No rule can name it.
+const CLUSTER_ACTION: i32 = 1 << 9;
+/// No topic's name begins so: only the rules for all topics match it.
+const ANY_TOPIC: &str = "?";
+
+fn bits<const N: usize>(operations: [(Operation, bool); N]) -> i32 {
+    operations.into_iter().map(|(operation, may)| i32::from(may) << operation as u8).sum()
+}
+
+impl<T: TopicsApi> Session<T> {
+    /// Whether the client may change nothing, because access control is off and it is on another machine.
+    pub(super) fn is_stranger(&self) -> bool {
+        let is_unknown = self.auth.caller().proof == Proof::None && !self.is_here();
+        is_unknown && !self.auth.is_judged() && !self.app.limits.anyone_may_act
+    }
+
+    pub(super) fn topic_operations(&self, topic: &str) -> i32 {
+        let may = |action| self.auth.may(action, topic);
+        let is_ordinary = !self.app.is_internal(topic);
+        let may_change = |action| is_ordinary && !self.is_stranger() && may(action);
+        bits([
+            (Operation::Read, may(Action::Consume)),
+            (Operation::Write, is_ordinary && may(Action::Produce)),
+            (Operation::Create, may_change(Action::Create)),
+            (Operation::Delete, may_change(Action::Delete)),
+            (Operation::Alter, may_change(Action::Alter)),
+            (Operation::AlterConfigs, may_change(Action::Alter)),
+            (Operation::Describe, self.auth.sees(topic) == Ok(true)),
+            (Operation::DescribeConfigs, may(Action::Describe)),
+        ])
+    }
+
+    /// By the rules for the group. Its members and positions can demand permissions on their topics too.
+    pub(super) fn operations_on_group(&self, group: &str) -> i32 {
+        let may = |action| self.auth.permits_named(action, Named::Group, group) == Ok(true);
+        let consumes = self.auth.may(Action::Consume, &self.auth.some_object(Action::Consume));
+        let [reads, deletes] = [Action::Consume, Action::Delete].map(|it| consumes && may(it));
+        bits([
+            (Operation::Read, reads),
+            (Operation::Delete, deletes),
+            (Operation::Describe, may(Action::Describe)),
+            (Operation::DescribeConfigs, may(Action::Describe)),
+            (Operation::AlterConfigs, reads && deletes),
+        ])
+    }
+
+    pub(super) fn cluster_operations(&self) -> i32 {
+        let is_admin = self.auth.may(Action::Admin, ANYONE);
+        let describes = self.auth.may(Action::Describe, ANYONE);
+        let administers = is_admin && !self.is_stranger();
+        let operations = bits([
+            (Operation::Create, self.auth.may(Action::Create, ANY_TOPIC) && !self.is_stranger()),
+            (Operation::Alter, administers),
+            (Operation::AlterConfigs, administers),
+            (Operation::Describe, describes || is_admin),
+            (Operation::DescribeConfigs, describes),
+            (Operation::IdempotentWrite, true),
+        ]);
+        if administers { operations | CLUSTER_ACTION } else { operations }
+    }
+}
