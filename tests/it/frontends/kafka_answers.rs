@@ -74,6 +74,7 @@ fn a_rejected_batch_names_the_records_at_fault_and_no_others() {
 #[test]
 fn settings_have_types_and_synonyms_and_their_resources_are_listed() {
     let node = TestNode::start();
+    node.until_settled();
     Admin(node.kafka_addr()).create("t", "retention.ms=1000");
     let client = &mut block_on(Client::connect(node.kafka_addr()));
     let mut shown = |kind, name: &'static str, key: &'static str| {
@@ -122,6 +123,7 @@ fn metadata_has_each_topic_once_and_members_have_their_host_as_in_kafka() {
 #[test]
 fn a_deletion_gives_the_topics_id_and_spares_a_topic_whose_id_is_another() {
     let node = TestNode::start();
+    node.until_settled();
     Admin(node.kafka_addr()).create("t", "");
     let client = &mut block_on(Client::connect(node.kafka_addr()));
     let [id, other] =

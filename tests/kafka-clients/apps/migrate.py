@@ -9,9 +9,10 @@ from pathlib import Path
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource, ResourceType  # type: ignore[attr-defined]
 
+from apps.broker import start_broker
 from apps.java import Java, Process
 from apps.steps import PATIENCE_S, Topics, until
-from nodes import Cluster, free_port
+from nodes import Cluster
 
 PAGE = Path(__file__).parents[3] / "docs/migrate.md"
 # The scripts of Kafka's distribution, which Maven does not have, and the classes that they start.
@@ -64,26 +65,7 @@ class Page:
 
 
 def start_kafka(java: Java) -> Topics:
-    broker, controller = (f"127.0.0.1:{free_port()}" for _ in range(2))
-    properties = java.directory / "kafka.properties"
-    properties.write_text(f"""
-        process.roles=broker,controller
-        node.id=1
-        controller.quorum.voters=1@{controller}
-        controller.listener.names=CONTROLLER
-        listeners=PLAINTEXT://{broker},CONTROLLER://{controller}
-        log.dirs={java.directory}/kafka
-        log.cleaner.dedupe.buffer.size=10485760
-        offsets.topic.num.partitions=2
-        offsets.topic.replication.factor=1
-        transaction.state.log.num.partitions=2
-        transaction.state.log.replication.factor=1
-        transaction.state.log.min.isr=1
-    """)
-    formatting = java.start("kafka.tools.StorageTool", "format", "-t", "ZHVyYW1lbi1taWdyYXRpbw", "-c", properties)
-    assert formatting.wait(PATIENCE_S) == 0, "Kafka's directory was not formatted"
-    java.start("kafka.Kafka", properties)
-    kafka = Topics(broker)
+    kafka = Topics(start_broker(java))
     kafka.admin.list_topics(timeout=PATIENCE_S)
     return kafka
 
