@@ -9,8 +9,8 @@ use std::ops::{Deref, DerefMut, Range};
 
 /// The most unused buffers that a thread keeps.
 const KEPT_MAX: usize = 4;
-/// The largest buffer that a thread keeps (unit: bytes). Larger reads allocate.
-const KEPT_BYTES_MAX: usize = 512 << 10;
+/// The largest buffer that a thread keeps (unit: bytes): what Kafka's clients fetch of a partition. Larger reads allocate.
+const KEPT_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
     static KEPT: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };

@@ -79,6 +79,21 @@ pub(super) fn extract_batches(mut run: Buffer, wanted: Wanted) -> Extracted {
     out
 }
 
+/// The first batches of a verified chunk that fit into `max_bytes`; at least one.
+pub(super) fn shortened(mut chunk: Chunk, max_bytes: usize) -> Chunk {
+    if chunk.batches.len() <= max_bytes {
+        return chunk;
+    }
+    let mut end = 0;
+    while let Ok(header) = BatchHeader::parse(&chunk.batches[end..])
+        && (end == 0 || end + header.length_bytes <= max_bytes)
+    {
+        (end, chunk.next) = (end + header.length_bytes, header.next_offset());
+    }
+    chunk.batches.truncate(end);
+    Chunk { records: chunk.next.0 - chunk.base.0, ..chunk }
+}
+
 /// Bytes of the verified batches that end at or below `from`, and the offset that follows them.
 fn skip_below(batches: &[u8], base: Offset, from: Offset) -> (usize, Offset) {
     let (mut at, mut first) = (0, base);

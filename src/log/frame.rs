@@ -195,7 +195,7 @@ pub fn verify(bytes: &[u8]) -> Result<FrameHeader, FrameFault> {
 }
 
 /// Checks a stored batch against its own checksum.
-fn check_batch(stored: &[u8]) -> Result<batch::BatchHeader, batch::BatchError> {
+pub(super) fn check_batch(stored: &[u8]) -> Result<batch::BatchHeader, batch::BatchError> {
     if is_injected(InjectedBug::IgnoreChecksums) {
         batch::BatchHeader::parse(stored)
     } else {

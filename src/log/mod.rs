@@ -58,6 +58,7 @@ pub(crate) mod control;
 mod entries;
 mod entry;
 mod error;
+mod frame_part;
 mod idle;
 mod index;
 mod options;

@@ -6,6 +6,7 @@
 use super::disk::{Disk, DiskFile};
 use super::error::LogError;
 use super::frame::{FrameHeader, HEADER_BYTES};
+use super::frame_part::ReadEnds;
 use super::index::{Entries, Index, IndexEntry};
 use super::time_index::TimeIndex;
 use crate::model::{Offset, RaftIndex};
@@ -74,6 +75,7 @@ pub(super) struct Segment {
     pub suspect: AtomicBool,
     /// Set when the time index was rebuilt, and its file must be written.
     pub has_new_times: AtomicBool,
+    pub read_ends: ReadEnds,
     published: Published,
 }
 
@@ -144,6 +146,7 @@ impl Segment {
             times: cell,
             suspect: AtomicBool::new(false),
             has_new_times: AtomicBool::new(false),
+            read_ends: ReadEnds::default(),
             published: Published::new(extent),
         }
     }

@@ -5,10 +5,11 @@
 
 use super::batch::BatchLimits;
 use super::buffer::Buffer;
-use super::chunk::{Extracted, Wanted, extract_batches};
+use super::chunk::{Extracted, Wanted, extract_batches, shortened};
 use super::disk::Disk;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
+use super::frame_part;
 use super::scrub::DamageSink;
 use super::segment::Segment;
 use crate::model::{Offset, RaftIndex};
@@ -29,7 +30,7 @@ pub struct LogView {
 }
 
 /// The most that a non-blocking read allocates if only the index gives the size.
-const TRUSTED_BYTES_MAX: u64 = 4 << 20;
+pub(super) const TRUSTED_BYTES_MAX: u64 = 4 << 20;
 
 /// Which bytes of a segment to read next.
 #[derive(Debug, Clone, Copy)]
@@ -103,7 +104,7 @@ impl LogView {
     /// out frames that end after `until`: the caller passes the committed end.
     ///
     /// # Arguments
-    /// - `max_bytes`: about how much to return; a larger first batch is returned whole.
+    /// - `max_bytes`: about how much to return; a larger first frame is returned whole.
     /// - `mode`: whether to wait for the device.
     ///
     /// # Errors
@@ -117,6 +118,35 @@ impl LogView {
         until: Offset,
         max_bytes: usize,
         mode: ReadMode,
+    ) -> Result<ReadOutcome, LogError> {
+        self.read_with(from, until, |segment| read_segment(segment, from, until, max_bytes, mode))
+    }
+
+    /// As [`LogView::read`], but only a single batch exceeds `max_bytes`: the read may end inside a frame.
+    pub(crate) fn read_within(
+        &self,
+        from: Offset,
+        until: Offset,
+        max_bytes: usize,
+        mode: ReadMode,
+    ) -> Result<ReadOutcome, LogError> {
+        self.read_with(from, until, |segment| {
+            if let Some(part) = frame_part::read(segment, from, until, max_bytes, mode) {
+                return Ok(part);
+            }
+            Ok(match read_segment(segment, from, until, max_bytes, mode)? {
+                ReadOutcome::Chunk(chunk) => ReadOutcome::Chunk(shortened(chunk, max_bytes)),
+                other => other,
+            })
+        })
+    }
+
+    /// Reads in the segment that holds `from`.
+    fn read_with(
+        &self,
+        from: Offset,
+        until: Offset,
+        read: impl FnOnce(&Segment) -> Result<ReadOutcome, LogError>,
     ) -> Result<ReadOutcome, LogError> {
         let segments = self.segments.load();
         // Take the end from the same list: a segment created meanwhile is not in it.
@@ -132,7 +162,7 @@ impl LogView {
         let Some(segment) = place.checked_sub(1).and_then(|place| segments.get(place)) else {
             return Err(LogError::OffsetOutOfRange { offset: from, start, next });
         };
-        read_segment(segment, from, until, max_bytes, mode)
+        read(segment)
     }
 }
 
@@ -185,7 +215,7 @@ fn read_segment(
 }
 
 /// Fills the buffer; `Ok(false)` when the read would block and `mode` forbids it.
-fn fill(
+pub(super) fn fill(
     segment: &Segment,
     bytes: &mut [u8],
     position: u64,

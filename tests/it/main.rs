@@ -51,6 +51,7 @@ mod queue_faults;
 mod queue_program;
 mod queue_shards;
 mod queue_workers;
+mod read_limits;
 mod readers;
 mod real_input;
 mod restore;

@@ -105,10 +105,11 @@ impl PartitionHandle {
         until: Offset,
         max_bytes: usize,
     ) -> Result<ReadOutcome, ReadError> {
-        match view.read(from, until, max_bytes, ReadMode::Cached) {
+        match view.read_within(from, until, max_bytes, ReadMode::Cached) {
             Ok(ReadOutcome::NeedsBlocking) => {
                 let view = Arc::clone(view);
-                self.cold(move || view.read(from, until, max_bytes, ReadMode::Blocking)).await
+                self.cold(move || view.read_within(from, until, max_bytes, ReadMode::Blocking))
+                    .await
             }
             outcome => outcome.map_err(|error| self.explain(error)),
         }

@@ -15,6 +15,7 @@ mod format;
 mod harness;
 mod journal;
 mod model;
+mod parts;
 mod reset;
 mod short_writes;
 mod times;

@@ -204,11 +204,9 @@ impl<P: PartitionApi> Fetch<P> {
     /// Also returns how many of the records are new to the client; in a batch with holes it may count too few.
     async fn read_batches(&self) -> Result<(pb::FetchResponse, u64), Refusal> {
         let from = self.cursor.next;
-        let mut chunk = self
-            .cursor
-            .partition
-            .read_isolated(from, self.bytes_max, self.cursor.isolation)
-            .await?;
+        let bytes_max = self.bytes_max.min(self.message.batches_bytes_max());
+        let mut chunk =
+            self.cursor.partition.read_isolated(from, bytes_max, self.cursor.isolation).await?;
         if chunk.base < from {
             chunk = without_deleted(chunk, self.cursor.partition.start_offset().min(from))?;
         }

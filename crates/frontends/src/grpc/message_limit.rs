@@ -10,6 +10,9 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use prost::Message;
 use tonic::metadata::MetadataMap;
 
+/// The most that a response takes besides its stored batches (unit: bytes).
+const ENVELOPE_BYTES_MAX: usize = 48;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MessageLimit {
     bytes_max: usize,
@@ -28,6 +31,11 @@ impl MessageLimit {
         let wrong =
             || Refusal::invalid(format!("{MESSAGE_BYTES_MAX_KEY} is not a number of bytes"));
         bytes_max.map(|bytes_max| Self { bytes_max }).ok_or_else(wrong)
+    }
+
+    /// How many bytes of stored batches fit into a response.
+    pub fn batches_bytes_max(self) -> usize {
+        self.bytes_max.saturating_sub(ENVELOPE_BYTES_MAX)
     }
 
     /// Checks a message that holds the record at this offset.
@@ -51,10 +59,10 @@ impl MessageLimit {
         )))
     }
 
-    /// Shortens a response to the client's limit. Stored batches are not shortened.
+    /// Shortens a response to the client's limit. Stored batches were read within it.
     ///
     /// # Errors
-    /// A single record, or the stored batches, are over the limit.
+    /// A single record or stored batch is over the limit.
     pub fn fit(self, response: &mut pb::FetchResponse) -> Result<(), Refusal> {
         let Self { bytes_max } = self;
         if bytes_max == usize::MAX {
@@ -72,7 +80,7 @@ impl MessageLimit {
             return self.check(first.unwrap_or(response.base_offset), response);
         }
         Err(Refusal::message_too_large(format!(
-            "the stored batches at offset {} take a message of {bytes} bytes, and this client \
+            "the stored batch at offset {} takes a message of {bytes} bytes, and this client \
              accepts {bytes_max} at most: raise its limit for received messages, or ask for \
              decoded records (FETCH_FORMAT_RECORDS), which come in smaller messages",
             response.base_offset

@@ -126,7 +126,7 @@ impl<T: TopicsApi> Session<T> {
             is_confirmed = true;
         }
         if part.found.batches.is_empty() && part.found.next > from {
-            progress.bytes += pass_hole(&mut part.found);
+            pass_hole(part, progress);
         }
         if part.found.batches.is_empty() && !here.is_follower() && here.leads().is_none() {
             // Its actors are down. If there are other replicas, new records go to one of those.
@@ -155,7 +155,7 @@ async fn read_on<P: PartitionApi>(
     isolation: Isolation,
     progress: &mut Progress,
 ) -> Result<(), Code> {
-    let mut empty_reads = 0;
+    let (mut empty_reads, mut last_bytes) = (0, 0);
     found.has_more = false;
     loop {
         // In this order: the stable offset is never reported above the high watermark.
@@ -172,7 +172,8 @@ async fn read_on<P: PartitionApi>(
         // An answer without records gets a batch of any size.
         let is_first = progress.bytes == 0;
         let room = progress.room().min(wanted.bytes_max.saturating_sub(found.bytes));
-        if room == 0 && !is_first || empty_reads == EMPTY_READS_MAX {
+        // A read that took most of the room has ended at its limit: the next batch would be read and not fit.
+        if !is_first && (room == 0 || room < last_bytes) || empty_reads == EMPTY_READS_MAX {
             break;
         }
         let chunk = match here.read_or_load(found.next, room, isolation).await {
@@ -195,8 +196,9 @@ async fn read_on<P: PartitionApi>(
             progress.misfits += u32::from(chunk.batches.len() > progress.room());
             break;
         }
-        progress.bytes += chunk.batches.len();
-        found.bytes += chunk.batches.len();
+        last_bytes = chunk.batches.len();
+        progress.bytes += last_bytes;
+        found.bytes += last_bytes;
         found.next = chunk.next;
         found.batches.push(chunk.batches);
     }
@@ -205,13 +207,17 @@ async fn read_on<P: PartitionApi>(
 }
 
 /// Makes the client go on at `next`, although no batch before it is sent. An answer without batches would leave
-/// its position where it is, and KafkaJS does not pass an empty batch. Every client passes a marker. Returns its bytes.
-fn pass_hole(found: &mut Found) -> usize {
+/// its position where it is, and KafkaJS does not pass an empty batch. Every client passes a marker.
+fn pass_hole(Part { wanted, found, .. }: &mut Part, progress: &mut Progress) {
     let marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
-    let Some(batch) = marker.to_batch(Timestamp(0)) else { return 0 };
+    let Some(batch) = marker.to_batch(Timestamp(0)) else { return };
     // No leader epoch: clients would take it for that of their position.
     let batch = batch.stamped(Offset(found.next.0 - 1), NO_EPOCH.cast_unsigned()).into_bytes();
+    if progress.bytes > 0 && batch.len() > progress.room().min(wanted.bytes_max) {
+        (found.has_more, progress.is_urgent) = (true, true);
+        return;
+    }
+    progress.bytes += batch.len();
     found.bytes = batch.len();
     found.batches.push(batch);
-    found.bytes
 }

@@ -1,0 +1,156 @@
+//! Reads some batches of a frame that is larger than its reader wants, without reading the others.
+//!
+//! The frame's checksum needs all batches, so what it covers is checked otherwise: the frame's header against the index,
+//! a batch's offset against the batch before, and its leader epoch against the frame's term. The batch's own checksum
+//! covers the rest. If anything disagrees, the caller reads the whole frame, which finds and reports the damage.
+
+use super::batch::{self, BatchHeader};
+use super::buffer::Buffer;
+use super::entry::{Chunk, ReadMode, ReadOutcome};
+use super::frame::{self, FrameHeader, HEADER_BYTES};
+use super::segment::Segment;
+use super::view::{TRUSTED_BYTES_MAX, fill};
+use crate::model::Offset;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+/// Frames up to this size are read whole: that costs less than further calls of the disk.
+const WHOLE_BYTES_MAX: usize = 64 << 10;
+/// How much is read at a time in the search for a batch.
+const SEARCH_BYTES: usize = 4 << 10;
+/// How many ends of reads a segment remembers.
+const READ_ENDS_MAX: usize = 16;
+
+/// Where the latest reads of a segment ended inside a frame, so that the next ones need not search. Each is an offset,
+/// counted from the segment's base, and in the low half the position of its batch in the frame.
+#[derive(Debug, Default)]
+pub(super) struct ReadEnds {
+    ends: [AtomicU64; READ_ENDS_MAX],
+    count: AtomicUsize,
+}
+
+impl ReadEnds {
+    fn note(&self, relative: u64, at: usize) {
+        let slot = self.count.fetch_add(1, Ordering::Relaxed) % READ_ENDS_MAX;
+        self.ends[slot].store((relative << 32) | at as u64, Ordering::Relaxed);
+    }
+
+    /// The last one at or before an offset.
+    fn before(&self, relative: u64) -> Option<(u64, usize)> {
+        let ends = self.ends.iter().map(|end| end.load(Ordering::Relaxed));
+        let end = ends.filter(|end| end >> 32 <= relative).max()?;
+        Some((end >> 32, end as u32 as usize))
+    }
+}
+
+/// Why no part was read.
+enum Stop {
+    NeedsBlocking,
+    ReadWhole,
+}
+
+/// A frame in its segment.
+struct Frame<'s> {
+    segment: &'s Segment,
+    position: u64,
+    bytes: usize,
+    mode: ReadMode,
+}
+
+/// Reads from the batch that holds `from`: at most `max_bytes`, or that batch alone. `None`: read whole frames instead.
+pub(super) fn read(
+    segment: &Segment,
+    from: Offset,
+    until: Offset,
+    max_bytes: usize,
+    mode: ReadMode,
+) -> Option<ReadOutcome> {
+    let extent = segment.extent();
+    let entries = segment.index.entries(extent.entries);
+    let number = entries.holding(u32::try_from(from.0 - segment.base.0).ok()?)?;
+    let (entry, end) = (entries.get(number), entries.end_of(number, extent.bytes));
+    let bytes = usize::try_from(end.checked_sub(entry.position_bytes)?).ok()?;
+    if bytes <= max_bytes.max(WHOLE_BYTES_MAX) || end > extent.bytes {
+        return None;
+    }
+    let frame = Frame { segment, position: entry.position_bytes, bytes, mode };
+    let is_wanted = |header: &FrameHeader| {
+        (header.frame_bytes, header.version) == (bytes as u64, frame::VERSION)
+            && header.index.0 == segment.first_index.0 + number
+            && header.base == segment.base.plus(entry.relative.into())
+            && header.next_offset() <= until
+    };
+    let header = frame.header().and_then(|it| Some(it).filter(is_wanted).ok_or(Stop::ReadWhole));
+    match header.and_then(|header| frame.read(&header, from, max_bytes)) {
+        Ok(chunk) => Some(ReadOutcome::Chunk(chunk)),
+        Err(Stop::NeedsBlocking) => Some(ReadOutcome::NeedsBlocking),
+        Err(Stop::ReadWhole) => None,
+    }
+}
+
+impl Frame<'_> {
+    fn header(&self) -> Result<FrameHeader, Stop> {
+        let mut bytes = [0; HEADER_BYTES];
+        self.fill(&mut bytes, 0)?;
+        FrameHeader::parse(&bytes).map_err(|_| Stop::ReadWhole)
+    }
+
+    fn read(&self, header: &FrameHeader, from: Offset, max_bytes: usize) -> Result<Chunk, Stop> {
+        let (start, first) = self.find(header, from)?;
+        let (left, first_bytes) = (self.bytes - start, first.length_bytes);
+        if first_bytes > left || HEADER_BYTES + first_bytes == self.bytes {
+            return Err(Stop::ReadWhole);
+        }
+        if self.mode == ReadMode::Cached && first_bytes as u64 > TRUSTED_BYTES_MAX {
+            return Err(Stop::NeedsBlocking);
+        }
+        // Batches tend to be alike, so a multiple of the first one leaves little of a further one to be dropped.
+        let mut bytes = Buffer::take((first_bytes * (max_bytes / first_bytes).max(1)).min(left));
+        self.fill(&mut bytes, start)?;
+        let (base, epoch) = (first.base_offset, (header.term.0 & i32::MAX as u64) as u32);
+        let (mut end, mut next) = (0, base);
+        while let Ok(batch) = frame::check_batch(&bytes[end..])
+            && (batch.base_offset, batch.leader_epoch) == (next, epoch)
+            && batch.length_bytes <= bytes.len() - end
+            && batch.next_offset() <= header.next_offset()
+        {
+            (end, next) = (end + batch.length_bytes, batch.next_offset());
+        }
+        if next <= from {
+            return Err(Stop::ReadWhole);
+        }
+        if end < left {
+            self.segment.read_ends.note(next.0 - self.segment.base.0, start + end);
+        }
+        Ok(Chunk { batches: bytes.share(0..end), base, next, records: next.0 - base.0 })
+    }
+
+    /// The position and the unchecked header of the batch that holds `from`.
+    fn find(&self, header: &FrameHeader, from: Offset) -> Result<(usize, BatchHeader), Stop> {
+        let Segment { base, read_ends, .. } = self.segment;
+        let known = read_ends.before(from.0 - base.0).map(|(offset, at)| (base.plus(offset), at));
+        let known = known.filter(|(offset, _)| *offset > header.base);
+        let (mut offset, mut at) = known.unwrap_or((header.base, HEADER_BYTES));
+        let (mut window, mut held) = ([0; SEARCH_BYTES], 0..0);
+        while at + batch::HEADER_BYTES <= self.bytes {
+            if at + batch::HEADER_BYTES > held.end {
+                held = at..(at + SEARCH_BYTES).min(self.bytes);
+                self.fill(&mut window[..held.len()], at)?;
+            }
+            let batch = BatchHeader::parse(&window[at - held.start..]).ok();
+            let batch = batch.filter(|it| it.base_offset == offset).ok_or(Stop::ReadWhole)?;
+            if batch.next_offset() > from {
+                return Ok((at, batch));
+            }
+            (offset, at) = (batch.next_offset(), at + batch.length_bytes);
+        }
+        Err(Stop::ReadWhole)
+    }
+
+    fn fill(&self, bytes: &mut [u8], at: usize) -> Result<(), Stop> {
+        match fill(self.segment, bytes, self.position + at as u64, self.mode) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Stop::NeedsBlocking),
+            Err(_) => Err(Stop::ReadWhole),
+        }
+    }
+}
