@@ -16,6 +16,7 @@ use crate::cluster::{Catalogue, NodeState, Topic};
 use crate::model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use crate::node::cluster::group_health::GroupHealth;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[derive(Debug, Clone)]
 pub struct NodeTopics {
@@ -197,6 +198,17 @@ impl TopicsApi for NodeTopics {
         let catalogue = self.control().catalogue();
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
         members.filter_map(|(id, _)| self.node_at(&catalogue, *id)).collect()
+    }
+
+    fn absent_for(&self, node: NodeId) -> Option<Duration> {
+        let since = match self.groups.view.presence.of(node) {
+            // Only the connection to it is lost.
+            Some(present) if present.seen == Seen::Alive => return Some(Duration::ZERO),
+            Some(present) => present.since,
+            // Not heard of since this node started.
+            None => Duration::ZERO,
+        };
+        Some(self.groups.clock.monotonic().saturating_sub(since))
     }
 
     fn topic(&self, name: &str) -> Option<TopicView> {

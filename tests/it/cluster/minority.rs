@@ -10,7 +10,9 @@ use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::log::v1::GetServersRequest;
 use duramen::wire::pb::log::v1::log_client::LogClient;
 use kafka_protocol::error::ResponseError as KafkaCode;
-use kafka_protocol::messages::{FindCoordinatorRequest, ListGroupsRequest, MetadataRequest};
+use kafka_protocol::messages::{
+    DescribeClusterRequest, FindCoordinatorRequest, ListGroupsRequest, MetadataRequest,
+};
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Code;
@@ -31,9 +33,16 @@ fn it_names_all_nodes_ends_connections_that_wait_for_a_leader_and_lists_no_part_
         block_on(connect(cluster).ask(3, &find)).error_code == 0 && brokers(cluster) == 3
     });
     cluster.crash(3);
-    cluster.until("the majority leaves out a lost node", |cluster| brokers(cluster) == 2);
+    let described = |cluster: &Cluster| {
+        block_on(connect(cluster).ask(0, &DescribeClusterRequest::default())).brokers.len()
+    };
+    cluster.until("the majority leaves out a lost node", |cluster| described(cluster) == 2);
+    assert_eq!(brokers(&cluster), 3, "but not yet in Metadata: librdkafka would hang");
+    let log = block_on(connect(&cluster).ask(9, &kafka::metadata("log"))).topics.remove(0);
+    assert!(log.partitions.iter().all(|one| one.leader_id.0 != 3 && one.isr_nodes.len() < 3));
     cluster.crash(2);
-    cluster.until("a minority names all", |cluster| brokers(cluster) == 3);
+    cluster.until("a minority names all", |cluster| described(cluster) == 3);
+    assert_eq!(brokers(&cluster), 3);
     let servers = block_on(async {
         let book = LogClient::connect(format!("http://{}", cluster.node(1).rpc_addr())).await;
         book.unwrap().get_servers(GetServersRequest {}).await.unwrap().into_inner().servers

@@ -4,12 +4,17 @@ use super::session::Session;
 use duramen_model::NodeId;
 use duramen_state::api::topics::{NodeAt, TopicsApi};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// The label with which nodes announce where they serve Kafka's clients.
 pub const KAFKA_LABEL: &str = "kafka";
 /// Set if that is a loopback address which an operator has advertised, as for a container's published port.
 pub const KAFKA_ADVERTISED_LABEL: &str = "kafka_advertised";
 pub const RACK_LABEL: &str = "rack";
+/// For how long `Metadata` names a node that is gone. librdkafka forgets a node that is not named, and then waits for
+/// ever if it still takes it for a group's coordinator (librdkafka#5511). This covers an election and its longest pause
+/// between two attempts to connect. Tools that ask every broker wait or fail meanwhile, so it is not longer.
+const ABSENT_NAMED_FOR: Duration = Duration::from_secs(15);
 
 /// A node that serves Kafka's clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,10 +38,23 @@ impl<T: TopicsApi> Session<T> {
 
     /// The nodes that this client can reach.
     pub fn brokers(&self) -> Vec<Broker> {
+        self.as_brokers(self.app.topics.nodes_for_clients())
+    }
+
+    /// The same with the nodes that were lost a moment ago, for `Metadata`.
+    pub fn brokers_and_recent(&self) -> Vec<Broker> {
+        let topics = &self.app.topics;
+        let named = topics.nodes_for_clients();
+        let is_recent = |id| topics.absent_for(id).is_some_and(|time| time < ABSENT_NAMED_FOR);
+        let mut nodes = topics.nodes();
+        nodes.retain(|node| named.iter().any(|it| it.id == node.id) || is_recent(node.id));
+        self.as_brokers(nodes)
+    }
+
+    fn as_brokers(&self, nodes: Vec<NodeAt>) -> Vec<Broker> {
         let catalogue = self.app.control.catalogue();
         let me = self.app.control.node();
-        let nodes = self.app.topics.nodes_for_clients().into_iter();
-        let brokers = nodes.filter_map(|node| {
+        let brokers = nodes.into_iter().filter_map(|node| {
             let label = |name| Some(catalogue.nodes.get(&node.id)?.labels.get(name)?.clone());
             let address = match Some(node.id) == me {
                 true => Some(self.own_address()),

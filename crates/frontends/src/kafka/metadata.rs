@@ -43,7 +43,7 @@ pub async fn answer<T: TopicsApi>(
         }
         Some(named) => session.find_all(named, may_create, is_informed).await,
     };
-    let brokers = session.brokers();
+    let brokers = session.brokers_and_recent();
     if brokers.is_empty() {
         return Err(Unanswerable::NotNow(CATALOGUE_BEHIND.into()));
     }

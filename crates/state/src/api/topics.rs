@@ -4,6 +4,7 @@
 use super::compaction::CompactionStatus;
 use super::partition::{LeaderHint, PartitionApi, PartitionStatus};
 use duramen_model::{NodeId, Term};
+use std::time::Duration;
 
 /// How many items of a list an error message names.
 const NAMED_MAX: usize = 5;
@@ -66,6 +67,11 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
             nodes.retain(|node| node.is_there);
         }
         nodes
+    }
+
+    /// For how long gossip has seen a node that does not answer as it does now; `None` if that is not known.
+    fn absent_for(&self, _node: NodeId) -> Option<Duration> {
+        None
     }
 
     /// One topic of that view.
