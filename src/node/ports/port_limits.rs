@@ -64,6 +64,7 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
         creates_topics: kafka.creates_topics(),
         partitions: kafka.num_partitions,
         replication_factor: cluster.replication_factor,
+        rejects_late_ends: kafka.reject_late_end_txn,
         defaults: TopicDefaults {
             retention_age: log.retention_age,
             retention_bytes: log.retention_bytes.map(ByteSize::bytes),

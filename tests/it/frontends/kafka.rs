@@ -104,6 +104,14 @@ impl Client {
     }
 
     pub async fn send<Q: Request>(&mut self, version: i16, number: i32, request: &Q) {
+        self.write(&Self::frame(version, number, request)).await;
+    }
+
+    pub async fn write(&mut self, frames: &[u8]) {
+        self.0.write_all(frames).await.unwrap();
+    }
+
+    pub fn frame<Q: Request>(version: i16, number: i32, request: &Q) -> Vec<u8> {
         let header = RequestHeader::default()
             .with_request_api_key(Q::KEY)
             .with_request_api_version(version)
@@ -112,8 +120,7 @@ impl Client {
         let mut bytes = BytesMut::new();
         header.encode(&mut bytes, Q::header_version(version)).unwrap();
         request.encode(&mut bytes, version).unwrap();
-        self.0.write_all(&(bytes.len() as u32).to_be_bytes()).await.unwrap();
-        self.0.write_all(&bytes).await.unwrap();
+        [&(bytes.len() as u32).to_be_bytes(), &bytes[..]].concat()
     }
 
     /// The next answer, which must be to the request of this number.

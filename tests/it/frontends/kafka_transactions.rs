@@ -1,12 +1,12 @@
 // Transactions over the Kafka port, request by request, as older and newer clients send them.
 
-use super::kafka::Client;
+use super::kafka::{Client, versions};
 use super::kafka_groups::{group, topic};
 use crate::harness::binary::run;
 use duramen::api::partition::PartitionApi;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Offset, Record, Timestamp};
-use duramen::testing::{Cluster, block_on, until, until_ok};
+use duramen::testing::{Cluster, TestNode, block_on, until, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::*;
@@ -116,14 +116,18 @@ impl Producer {
         outcome(answer.topics[0].partitions[0].error_code)
     }
 
-    /// Returns the producer of the next transaction.
-    pub fn end(self, client: &mut Client, is_commit: bool) -> Result<Self, Code> {
-        let request = EndTxnRequest::default()
+    fn ending(self, is_commit: bool) -> EndTxnRequest {
+        EndTxnRequest::default()
             .with_transactional_id(self.transactional_id())
             .with_producer_id(self.id.into())
-            .with_producer_epoch(self.epoch);
+            .with_producer_epoch(self.epoch)
+            .with_committed(is_commit)
+    }
+
+    /// Returns the producer of the next transaction.
+    pub fn end(self, client: &mut Client, is_commit: bool) -> Result<Self, Code> {
         let version = if self.is_new { 5 } else { 3 };
-        let answer = block_on(client.ask(version, &request.with_committed(is_commit)));
+        let answer = block_on(client.ask(version, &self.ending(is_commit)));
         let next = Self { id: answer.producer_id.0, epoch: answer.producer_epoch, ..self };
         outcome(answer.error_code).map(|()| if self.is_new { next } else { self })
     }
@@ -219,6 +223,46 @@ fn late_requests_of_an_older_client_open_no_transaction_and_do_not_end_the_next_
         (settled(&cluster, "log").unwrap(), position(client)),
         (vec!["resumed".into()], Ok(7))
     );
+}
+
+#[test]
+fn a_new_connection_ends_the_transaction_during_which_its_api_versions_was_answered() {
+    let (cluster, mut client, producer) = one_node(false);
+    let (client, address) = (&mut client, cluster.node(1).kafka_addr());
+    let greeted = || {
+        let mut new = connect(address);
+        block_on(versions(&mut new));
+        new
+    };
+    producer.add(client, "log").and(producer.send(client, "log", 0, "first")).unwrap();
+    let (mut abandoned, mut reconnected) = (greeted(), greeted());
+    producer.end(&mut reconnected, true).unwrap();
+    let mut between = greeted();
+
+    producer.add(client, "log").and(producer.send(client, "log", 1, "second")).unwrap();
+    for late in [&mut abandoned, &mut between, &mut connect(address)] {
+        assert_eq!(producer.end(late, true).unwrap_err(), Code::CoordinatorLoadInProgress);
+    }
+    let (hello, mut delayed) = (ApiVersionsRequest::default(), connect(address));
+    let whole = [Client::frame(0, 1, &hello), Client::frame(3, 2, &producer.ending(true))];
+    let answer = block_on(async {
+        delayed.write(&whole.concat()).await;
+        delayed.answer::<ApiVersionsRequest>(0, 1).await;
+        delayed.answer::<EndTxnRequest>(3, 2).await
+    });
+    assert_eq!(outcome(answer.error_code), Err(Code::CoordinatorLoadInProgress));
+    producer.end(&mut greeted(), false).unwrap();
+    assert_eq!(settled(&cluster, "log"), Some(vec!["first".into()]));
+}
+
+#[test]
+fn without_the_rule_any_connection_ends_a_transaction() {
+    let node = TestNode::builder().settings(|all| all.kafka.reject_late_end_txn = false).start();
+    let address = node.kafka_addr();
+    let producer = Producer { is_new: false, ..Producer::start(address, "a", 600_000) };
+    producer.add(&mut connect(address), "log").unwrap();
+    producer.end(&mut connect(address), true).unwrap();
+    assert_eq!(producer.end(&mut connect(address), false).unwrap_err(), Code::InvalidTxnState);
 }
 
 #[test]

@@ -5,13 +5,14 @@ use super::memory::{RequestMemory, Reservation, Reserving, UNRESERVED_BYTES_MAX}
 use crate::net::request_body::{Arriving, BodyError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duramen_observe::metrics::Outcome;
+use futures_util::FutureExt;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, Sleep};
 use tokio_util::io::poll_read_buf;
 
@@ -93,6 +94,15 @@ impl<S: AsyncRead + Unpin> Frames<S> {
     /// [`FrameError`]: the connection is of no more use.
     pub async fn next(&mut self) -> Result<Option<Frame>, FrameError> {
         poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// Whether anything has arrived that [`Frames::next`] has yet to return, the connection's end included.
+    pub fn has_input(&mut self) -> bool {
+        !self.buffer.is_empty() || {
+            // Unconstrained: a task that has used up its turn would find nothing.
+            let read = tokio::task::unconstrained(self.stream.read_buf(&mut self.buffer));
+            read.now_or_never().is_some()
+        }
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame>, FrameError>> {

@@ -43,6 +43,10 @@ pub async fn converse<T: TopicsApi>(
         control,
         groups,
         transactions: None,
+        late_ends: super::transactions::LateEnds::new(
+            Arc::new(duramen_model::SystemClock::new()),
+            slog::Logger::root(slog::Discard, slog::o!()),
+        ),
         ids,
         fetches: FetchCache::new(Arc::default()),
         quotas,

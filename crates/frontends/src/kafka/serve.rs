@@ -7,6 +7,7 @@ use super::memory::{RequestMemory, Reservation};
 use super::session::{App, KafkaLimits, Session};
 use super::table::{Answering, Api, Beginning, PROTOCOL, Serve};
 use super::topics::TopicIds;
+use super::transactions::LateEnds;
 use crate::backend::Backend;
 use crate::calls::{CallHead, Calls, OpenCall};
 use crate::net::authenticator::{AuthContext, Authenticator, Credentials, Needed};
@@ -67,7 +68,14 @@ impl<T: TopicsApi> KafkaFrontend<T> {
         let listener =
             backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
         let Backend {
-            topics, authenticator, invalid_requests, quotas, instruments, logger, ..
+            topics,
+            authenticator,
+            invalid_requests,
+            quotas,
+            instruments,
+            logger,
+            clock,
+            ..
         } = backend;
         let metrics = instruments.metrics.protocol(&PROTOCOL);
         let fetches = FetchCache::new(Arc::clone(&instruments.metrics));
@@ -78,6 +86,7 @@ impl<T: TopicsApi> KafkaFrontend<T> {
             control,
             groups,
             transactions,
+            late_ends: LateEnds::new(clock, logger.clone()),
             ids,
             fetches,
             quotas,
@@ -205,6 +214,7 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
                     () = stops => Err(Unanswerable::NotNow("the node stops".into())),
                 };
                 drop(reservation);
+                self.session.greeting.confirm_unless(|| self.frames.has_input());
                 self.write(finish(call, answer)?).await?;
             }
         }

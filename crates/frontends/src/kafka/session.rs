@@ -10,7 +10,7 @@ use super::pipelines::Pipelines;
 use super::racks::RackChecks;
 use super::sasl::Sasl;
 use super::topics::TopicIds;
-use super::transactions::KnownProducers;
+use super::transactions::{Greeting, KnownProducers, LateEnds};
 use crate::calls::Calls;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::groups::asker;
@@ -57,6 +57,8 @@ pub struct KafkaLimits {
     pub partitions: u32,
     /// … and with how many replicas.
     pub replication_factor: u32,
+    /// Whether an older client's `EndTxn` needs a connection that was used in its transaction.
+    pub rejects_late_ends: bool,
     /// What holds for topics that do not set it.
     pub defaults: TopicDefaults,
     /// Whether clients on other machines may change topics without authentication (the setting `insecure_listen`).
@@ -82,6 +84,7 @@ pub struct App<T> {
     /// Consumer groups.
     pub groups: Arc<dyn GroupsApi>,
     pub transactions: Option<Arc<dyn TransactionsApi>>,
+    pub late_ends: LateEnds,
     pub ids: TopicIds,
     /// Bounds what connections keep between their fetches.
     pub fetches: FetchCache,
@@ -120,6 +123,8 @@ pub struct Session<T> {
     pub pipelines: Pipelines,
     /// Its transactional producers.
     pub producers: KnownProducers,
+    /// When its `ApiVersions` was answered.
+    pub greeting: Greeting,
     /// For a consumer that names its rack.
     pub racks: RackChecks,
     /// Its fetch session, or the partitions of its last fetch.
@@ -142,6 +147,7 @@ impl<T> Session<T> {
             is_ending: false,
             pipelines: Pipelines::default(),
             producers: KnownProducers::default(),
+            greeting: Greeting::default(),
             racks: RackChecks::default(),
             fetch: KeptFetch::default(),
         }

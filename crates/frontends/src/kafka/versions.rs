@@ -18,7 +18,7 @@ const FEATURES_SINCE: i16 = 3;
 /// Answers whatever the client sent: its message holds nothing that matters, and may be of a newer version. Then the
 /// answer is of version 0 with an error, and the client asks again.
 pub fn answer<T: TopicsApi>(
-    session: &Session<T>,
+    session: &mut Session<T>,
     request: &Request,
 ) -> Result<Option<Answer>, Unanswerable> {
     let versions = Api::<T>::ALL.iter().map(|api| {
@@ -44,6 +44,7 @@ pub fn answer<T: TopicsApi>(
     response
         .encode(&mut message, version)
         .map_err(|error| Unanswerable::Invalid(error.to_string()))?;
+    session.greeting.answered(session.app.late_ends.clock.monotonic());
     // The header is of the old form in every version, because the client does not know yet what the node speaks.
     Ok(Some(Answer::new(request, false, vec![message.freeze()])))
 }

@@ -98,6 +98,9 @@ settings! {
         /// A consumer with group.protocol=consumer is removed from its group after so long without a heartbeat. It sends
         /// one nine times as often, and at least every 5s. Classic consumers choose their own.
         group_session_timeout: Duration = secs(45), in secs(1)..=secs(1800);
+        /// Has an older client repeat an EndTxn that comes on a connection which it has not used in the transaction.
+        /// false: KafkaJS commits after a lost connection, but a delayed EndTxn can end the next transaction, as in Kafka.
+        reject_late_end_txn: bool = true;
         /// Largest request of a Kafka client. All requests together take at most twice as much memory, or 64MiB;
         /// further ones wait. While this has its default, a larger rpc.message_bytes_max raises it.
         request_bytes_max: ByteSize = mib(100), in kib(64)..=gib(1);

@@ -126,6 +126,11 @@ pub enum EndGuard {
     NewEpoch,
     /// The request ends only the transaction with this number: the last one that its connection was used in.
     Number(u32),
+    /// As [`EndGuard::Number`], and also a transaction that was open at this time, when the connection's client showed
+    /// that it was there (the node's monotonic clock).
+    NumberOrTime(u32, Duration),
+    /// It is not: the request ends whichever transaction is open.
+    Off,
 }
 
 /// The answer to a [`TransactionRequest`].

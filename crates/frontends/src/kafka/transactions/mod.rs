@@ -5,10 +5,12 @@
 
 mod admin;
 mod batches;
+mod late_ends;
 mod positions;
 
 pub use admin::{describe_transactions, list_transactions, write_markers};
 pub use batches::transactional_producer;
+pub use late_ends::{Greeting, LateEnds};
 pub use positions::commit_positions;
 
 use super::errors::{Code, OK, of_topic};
@@ -170,6 +172,7 @@ impl<T: TopicsApi> Session<T> {
             }
             // A living client repeats the request, and an abandoned connection does not.
             Err(TransactionError::Unconfirmed(number)) => {
+                self.app.late_ends.note_rejection(id, &self.client, self.peer);
                 *self.producers.number_mut(producer.id) = number;
             }
             Err(error) => self.note_refusal(id, error),
@@ -308,9 +311,12 @@ pub async fn add_group<T: TopicsApi>(
 /// Commits or aborts. Success means that every participant has its marker on a majority.
 pub async fn end<T: TopicsApi>(session: &mut Session<T>, asked: EndTxnRequest) -> EndTxnResponse {
     let producer = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
-    let guard = match session.version >= END_RAISES_EPOCH {
-        true => EndGuard::NewEpoch,
-        false => EndGuard::Number(session.producers.0.get(&producer.id).copied().unwrap_or(0)),
+    let number = session.producers.0.get(&producer.id).copied().unwrap_or(0);
+    let guard = match session.greeting.at() {
+        _ if session.version >= END_RAISES_EPOCH => EndGuard::NewEpoch,
+        _ if !session.app.limits.rejects_late_ends => EndGuard::Off,
+        Some(at) => EndGuard::NumberOrTime(number, at),
+        None => EndGuard::Number(number),
     };
     let request = TransactionRequest::End(End { producer, is_commit: asked.committed, guard });
     let knows_fenced = session.version >= KNOWS_FENCED;

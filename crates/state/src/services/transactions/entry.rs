@@ -43,6 +43,8 @@ pub(super) struct Entry {
     pub host: String,
     /// Its timer (monotonic). It is not stored.
     pub wakes: Option<Duration>,
+    /// Since when this coordinator knows that the transaction is open (monotonic). It is not stored.
+    pub open_since: Duration,
 }
 
 /// What a request did.
@@ -80,6 +82,7 @@ impl Entry {
             client: String::new(),
             host: String::new(),
             wakes: None,
+            open_since: Duration::MAX,
         }
     }
 
@@ -159,23 +162,22 @@ impl Entry {
             };
         }
         self.check_producer(producer)?;
-        match (self.phase, guard) {
-            (Phase::Open, EndGuard::Number(number))
-                if number != self.number && !is_injected(InjectedBug::AcceptLateEnds) =>
-            {
+        let keeps_epoch = guard != EndGuard::NewEpoch;
+        match self.phase {
+            Phase::Open if self.may_be_late(guard) && !is_injected(InjectedBug::AcceptLateEnds) => {
                 return Err(TransactionError::Unconfirmed(self.number));
             }
-            (Phase::Open, _) => {}
-            (_, EndGuard::Number(_)) if outcome == Some(is_commit) => return Ok(Effect::Repeated),
-            (_, EndGuard::Number(_)) => return Err(TransactionError::NotOpen),
-            (Phase::Committing | Phase::Aborting, _) => return Ok(Effect::Blocked),
+            Phase::Open => {}
+            _ if keeps_epoch && outcome == Some(is_commit) => return Ok(Effect::Repeated),
+            _ if keeps_epoch => return Err(TransactionError::NotOpen),
+            Phase::Committing | Phase::Aborting => return Ok(Effect::Blocked),
             // The transaction of this epoch is aborted, so the commit is not that of an empty one.
-            (Phase::Aborted, _) if is_commit && self.previous.is_none() => {
+            Phase::Aborted if is_commit && self.previous.is_none() => {
                 return Err(TransactionError::NotOpen);
             }
             _ => {}
         }
-        if guard == EndGuard::NewEpoch {
+        if !keeps_epoch {
             self.raise(fresh);
         }
         self.phase = match (self.phase == Phase::Open, is_commit) {
@@ -185,6 +187,15 @@ impl Entry {
             (false, false) => Phase::Aborted,
         };
         Ok(Effect::Changed)
+    }
+
+    /// Whether a request to end the open transaction may be meant for an earlier one.
+    fn may_be_late(&self, guard: EndGuard) -> bool {
+        match guard {
+            EndGuard::NewEpoch | EndGuard::Off => false,
+            EndGuard::Number(number) => number != self.number,
+            EndGuard::NumberOrTime(number, at) => number != self.number && at <= self.open_since,
+        }
     }
 
     /// Aborts the transaction without its producer, whose later requests for it are fenced.

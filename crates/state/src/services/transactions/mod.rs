@@ -208,7 +208,10 @@ impl Transactions {
 
     /// Sets the timers of an id for the phase that it has entered.
     fn plan(&mut self, id: &Arc<str>, now: Moment, overdue_after: Duration) {
-        let Some(entry) = self.entries.get(id) else { return };
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        if entry.phase == Phase::Open {
+            entry.open_since = now.monotonic;
+        }
         let left = entry.timeout.saturating_sub(entry.age(now.wall));
         let due = (entry.phase == Phase::Open).then(|| now.monotonic + left);
         if Phase::UNFINISHED.contains(&entry.phase) {

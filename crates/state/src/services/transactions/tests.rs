@@ -144,6 +144,23 @@ fn a_transaction_costs_the_coordinator_two_appends_and_its_end_can_be_repeated()
 }
 
 #[test]
+fn a_time_counts_only_if_the_coordinator_knows_that_the_transaction_was_open_then() {
+    let (mut world, second) = (World::new(1), Duration::from_secs(1));
+    world.pass(second);
+    let producer = world.begin();
+    let end_at = |time| end(producer, true, EndGuard::NumberOrTime(0, time));
+    assert_eq!(world.ask(end_at(second)), Err(Unconfirmed(1)));
+    world.pass(2 * second);
+    world.ask(enlist(producer, 1, true)).unwrap();
+    world.ask(end_at(2 * second)).unwrap();
+    world.ask(enlist(producer, 0, true)).unwrap();
+    world.fail_over();
+    assert_eq!(world.ask(end_at(2 * second)), Err(Unconfirmed(2)));
+    world.pass(2 * second);
+    world.ask(end_at(4 * second)).unwrap();
+}
+
+#[test]
 fn an_older_client_ends_only_the_transaction_that_its_connection_was_used_in() {
     let mut world = World::new(1);
     let producer = world.begin();
@@ -255,7 +272,10 @@ fn a_damaged_record_is_read_consistently_and_a_newer_one_is_kept() {
     world.begin();
     world.entry().participants.insert(Participant::Group("billing".into()));
     let (key, value) = (stored::key("a"), stored::value(world.entry()));
-    assert_eq!(stored::read(&value), Some(Entry { wakes: None, ..world.entry().clone() }));
+    assert_eq!(
+        stored::read(&value),
+        Some(Entry { wakes: None, open_since: Duration::MAX, ..world.entry().clone() })
+    );
     let mut chance = Chance::new(5);
     for _ in 0..5_000 {
         let mut damaged = value[..=chance.below(value.len() as u64) as usize].to_vec();

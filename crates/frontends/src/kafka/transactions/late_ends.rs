@@ -1,0 +1,63 @@
+//! Keeps an older client's delayed `EndTxn` from ending the next transaction: the request counts only on a connection
+//! that was used in the open one. `docs/transactions.md` has the rule.
+
+use duramen_model::{Clock, LogThrottle};
+use parking_lot::Mutex;
+use slog::{Logger, info};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the log says that the rule has rejected a request.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What all connections share for the rule.
+#[derive(Debug)]
+pub struct LateEnds {
+    /// The clock of this node's coordinators.
+    pub clock: Arc<dyn Clock>,
+    logger: Logger,
+    logged: Mutex<LogThrottle>,
+}
+
+impl LateEnds {
+    pub fn new(clock: Arc<dyn Clock>, logger: Logger) -> Self {
+        Self { clock, logger, logged: Mutex::default() }
+    }
+
+    pub(super) fn note_rejection(&self, id: &str, client: &str, peer: SocketAddr) {
+        if self.logged.lock().take(self.clock.monotonic(), LOG_INTERVAL) {
+            info!(self.logger,
+                "an EndTxn came on a connection that was not used in its transaction, and has to be repeated; \
+                 for a client that fails instead, such as KafkaJS, set kafka.reject_late_end_txn = false";
+                "transactional_id" => id, "client" => client, "peer" => %peer);
+        }
+    }
+}
+
+/// When a connection's `ApiVersions` was answered (monotonic).
+///
+/// A connection that is delayed as a whole brings its `ApiVersions` and its `EndTxn` together. So the time counts only
+/// once an answer leaves while no further request has arrived.
+#[derive(Debug, Default)]
+pub struct Greeting {
+    unconfirmed: Option<Duration>,
+    confirmed: Option<Duration>,
+}
+
+impl Greeting {
+    pub fn answered(&mut self, now: Duration) {
+        self.unconfirmed = Some(now);
+    }
+
+    /// Called before an answer is written.
+    pub fn confirm_unless(&mut self, has_input: impl FnOnce() -> bool) {
+        if self.unconfirmed.is_some() && !has_input() {
+            self.confirmed = self.unconfirmed.take();
+        }
+    }
+
+    pub(super) fn at(&self) -> Option<Duration> {
+        self.confirmed
+    }
+}
