@@ -167,6 +167,26 @@ fn the_kafka_port_and_grpc_let_the_same_clients_change_a_group() {
 }
 
 #[test]
+fn a_consumer_is_told_whether_its_topic_or_its_group_is_denied() {
+    use crate::frontends::kafka_consumers::{beat, joining};
+    let issuer = Issuer::new();
+    let node = start(&issuer);
+    let mut alice = signed_in(&issuer, &node, "alice");
+    kafka::member(&mut alice, "classic", "log");
+    assert_eq!(beat(&mut alice, &joining("new", "a", "log")).error_code, 0);
+    let (topic, group) =
+        (ResponseError::TopicAuthorizationFailed, ResponseError::GroupAuthorizationFailed);
+    for (subject, reads, code) in
+        [("nobody", "log", topic), ("bob", "log", topic), ("bob", "other", group)]
+    {
+        let mut client = signed_in(&issuer, &node, subject);
+        let classic = block_on(client.ask(3, &kafka::join("classic", reads))).error_code;
+        let new = beat(&mut client, &joining("new", "b", reads)).error_code;
+        assert_eq!([classic, new], [code.code(); 2], "{subject} reads {reads}");
+    }
+}
+
+#[test]
 fn both_show_the_same_of_a_member_and_its_id_does_not_help_to_remove_it() {
     let issuer = Issuer::new();
     let node = start(&issuer);

@@ -246,10 +246,11 @@ fn for_groups(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
     let code = match key {
         ApiKey::JoinGroup => {
             let worker = kafka::join("new", TOPIC).with_protocol_type("connect".into());
-            for request in [worker, kafka::join("new", TOPIC), kafka::join(STOPPED, "log")] {
-                assert_eq!(ask(client, 3, request).error_code, GROUP_DENIED);
+            let member = kafka::join(RUNNING, TOPIC).with_member_id(id);
+            for request in [member, kafka::join("new", TOPIC), kafka::join(STOPPED, "log")] {
+                assert_eq!(ask(client, 3, request).error_code, TOPIC_DENIED);
             }
-            ask(client, 3, kafka::join(RUNNING, TOPIC).with_member_id(id)).error_code
+            ask(client, 3, worker).error_code
         }
         ApiKey::SyncGroup => ask(client, 3, kafka::sync(RUNNING, &scene.member, "log")).error_code,
         ApiKey::Heartbeat => {
@@ -258,9 +259,10 @@ fn for_groups(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
         }
         ApiKey::ConsumerGroupHeartbeat => {
             for request in [joining("new", "m", TOPIC), joining(RUNNING, "m", TOPIC)] {
-                assert_eq!(ask(client, 1, request).error_code, GROUP_DENIED);
+                assert_eq!(ask(client, 1, request).error_code, TOPIC_DENIED);
             }
-            ask(client, 1, joining(ASSIGNED, "m", TOPIC).with_member_epoch(-1)).error_code
+            let leaving = joining(ASSIGNED, "m", TOPIC).with_member_epoch(-1);
+            ask(client, 1, leaving.with_subscribed_topic_names(None)).error_code
         }
         ApiKey::LeaveGroup => {
             let request = LeaveGroupRequest::default().with_group_id(group(RUNNING));

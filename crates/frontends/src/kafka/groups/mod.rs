@@ -295,6 +295,7 @@ pub fn code(error: &GroupError) -> Code {
         GroupError::NonEmptyGroup => Code::NonEmptyGroup,
         GroupError::UnknownGroup => Code::GroupIdNotFound,
         GroupError::NotCoordinator => Code::NotCoordinator,
+        GroupError::Denied(_) if error.is_for_subscription() => Code::TopicAuthorizationFailed,
         GroupError::Denied(_) => Code::GroupAuthorizationFailed,
         GroupError::Loading | GroupError::PolicyUnknown(_) => Code::CoordinatorLoadInProgress,
         GroupError::NoGroups { .. } | GroupError::Newer => Code::CoordinatorNotAvailable,

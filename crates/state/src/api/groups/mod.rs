@@ -6,6 +6,7 @@
 
 pub mod assigned;
 pub mod consumer;
+mod denial;
 
 use super::coordinator::PositionsRequest;
 use crate::access::{Action, Named};

@@ -68,8 +68,9 @@ impl Group {
         all.dedup();
         all.into_iter().try_for_each(|(owner, subscribed)| match owner {
             Some(owner) if owner.name != client.name() => check_all(&owner.reads, client),
-            // The client's own member, or one that joined at an earlier coordinator.
-            _ => check_one(subscribed, client),
+            Some(_) => check_own(subscribed, client),
+            // It joined at an earlier coordinator.
+            None => check_one(subscribed, client),
         })
     }
 
@@ -85,7 +86,7 @@ fn owner(join: &JoinGroup, client: &dyn Permissions) -> Result<Owner, GroupError
     let is_consumer = join.protocol_type == PROTOCOL_TYPE;
     let subscribed =
         if is_consumer { Subscription::of(&join.protocols).topics } else { Vec::new() };
-    check_one(&subscribed, client)?;
+    check_own(&subscribed, client)?;
     let mut reads = Vec::new();
     for topic in subscribed {
         if client.may_consume(&topic)? {
@@ -105,6 +106,12 @@ pub(super) fn check_all<'t>(
         return client.check_consume(None);
     }
     topics.into_iter().try_for_each(|topic| client.check_consume(Some(topic)))
+}
+
+/// As [`check_one`], for the client's own subscription. A denial is then one of these topics, not of the group.
+pub(super) fn check_own(topics: &[TopicName], client: &dyn Permissions) -> Result<(), GroupError> {
+    let checked = check_one(topics, client);
+    if topics.is_empty() { checked } else { checked.map_err(GroupError::for_subscription) }
 }
 
 /// Checks that the client may consume one of these topics; if there are none, any topic.

@@ -5,7 +5,7 @@ use super::member::Member;
 use super::topic_list::TopicList;
 use crate::api::groups::assigned::{Heartbeat, JOINS};
 use crate::api::groups::{GroupError, GroupRequest, Permissions};
-use crate::services::groups::permission::{check_all, check_one};
+use crate::services::groups::permission::{check_all, check_one, check_own};
 
 impl Consumers {
     /// Joining, leaving and changing a subscription move the partitions of all members.
@@ -27,7 +27,7 @@ impl Consumers {
         // A pattern finds only topics that the client may consume.
         let has_pattern = beat.pattern.as_ref().is_some_and(|pattern| !pattern.is_empty());
         match beat.names.as_deref() {
-            Some(names) if !has_pattern => check_one(names, client)?,
+            Some(names) if !has_pattern => check_own(names, client)?,
             _ => client.check_consume(None)?,
         }
         check_members(self.members.values(), client, list)
@@ -62,9 +62,11 @@ fn check_members<'m>(
     all.dedup_by(|a, b| a.owner == b.owner && a.subscription.topics == b.subscription.topics);
     all.into_iter().try_for_each(|member| {
         let reads = member.subscription.found(list);
+        let names = || reads.iter().copied().cloned().collect::<Vec<_>>();
         match &member.owner {
-            Some(owner) if owner != client.name() => check_all(reads, client),
-            _ => check_one(&reads.into_iter().cloned().collect::<Vec<_>>(), client),
+            Some(owner) if owner != client.name() => check_all(reads.iter().copied(), client),
+            Some(_) => check_own(&names(), client),
+            None => check_one(&names(), client),
         }
     })
 }

@@ -201,7 +201,7 @@ fn a_member_gets_only_topics_that_it_may_consume_and_strangers_cannot_disturb_it
     let all = |join: &mut Heartbeat| join.pattern = Some(".*".into());
     assert_eq!(
         Consumer { by: by("u"), ..Consumer::new("x") }.beat(&mut world),
-        Err(denied.clone().into())
+        Err(denied.clone().for_subscription().into())
     );
     let mut a = Consumer { by: by("t"), ..Consumer::with("a", all) };
     assert_eq!(world.settle([&mut a]), [4]);
