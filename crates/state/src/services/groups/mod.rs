@@ -176,13 +176,13 @@ impl Groups {
         turn: &mut Turn,
     ) {
         let answer = match self.groups.get_mut(id) {
-            Some(group) => ask(group, ticket, request, by, turn),
+            Some(group) => ask(group, &mut self.pending, ticket, request, by, turn),
             None if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX => {
                 Err(GroupError::InvalidGroupId)
             }
             None => {
                 let mut group = Group::new(id);
-                let answer = ask(&mut group, ticket, request, by, turn);
+                let answer = ask(&mut group, &mut self.pending, ticket, request, by, turn);
                 if self.groups.len() >= GROUPS_MAX && !group.is_nothing() {
                     // Nothing of it is stored or answered.
                     turn.step = Step::default();
@@ -220,6 +220,7 @@ impl Groups {
 /// Handles a request to a group; `None` if it is answered later.
 fn ask(
     group: &mut Group,
+    pending: &mut pending::Pending,
     ticket: Ticket,
     request: GroupRequest,
     by: &CallerPermissions,
@@ -244,8 +245,10 @@ fn ask(
         GroupRequest::Fetch(partitions) => Ok(group.fetch(partitions)),
         GroupRequest::Describe if group.is_nothing() => Err(GroupError::UnknownGroup),
         GroupRequest::Describe => Ok(GroupAnswer::Described(group.described(turn.now.monotonic))),
-        GroupRequest::Delete => group.delete(turn),
-        GroupRequest::DeletePositions(partitions) => group.delete_positions(partitions, turn),
+        GroupRequest::Delete => pending.delete_group(group, by, turn),
+        GroupRequest::DeletePositions(partitions) => {
+            pending.delete_positions(group, partitions, turn)
+        }
     }
     .map(Some)
 }

@@ -2,18 +2,19 @@
 //! then keeps the marker's number for a while, so that a late commit cannot leave positions that nothing ends.
 
 use super::group::Group;
+use super::permission::check_all;
 use super::positions::Committed;
 use super::turn::Turn;
 use super::{Groups, stored};
 use crate::api::coordinator::PositionsRequest;
 use crate::api::groups::{
-    CallerPermissions, CommitPositions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, GroupRequest,
-    TopicPartition,
+    CallerPermissions, CommitPositions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError,
+    GroupRequest, TopicPartition,
 };
 use bytes::{Buf, BufMut, Bytes};
 use duramen_model::batch::Marker;
 use duramen_model::{Timestamp, TopicName};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The kind of these records' keys.
@@ -107,6 +108,65 @@ impl Pending {
             || self.open.get(key).is_some_and(|(open, _)| number < *open)
     }
 
+    /// The partitions in which open transactions set a position of this group.
+    fn partitions(&self, id: &str) -> Vec<TopicPartition> {
+        let open = self.open.range((id.into(), i64::MIN)..=(id.into(), i64::MAX));
+        open.flat_map(|(_, (_, all))| all.keys().cloned()).collect()
+    }
+
+    /// Deletes a group, and the positions of open transactions: their commit would bring it back.
+    pub fn delete_group(
+        &mut self,
+        group: &mut Group,
+        by: &CallerPermissions,
+        turn: &mut Turn,
+    ) -> Result<GroupAnswer, GroupError> {
+        let held = self.partitions(&group.id);
+        if let Some(client) = by {
+            check_all(held.iter().map(|at| &at.topic), &**client)?;
+        }
+        if held.is_empty() || !group.is_nothing() {
+            group.delete(turn)?;
+        }
+        self.remove_positions(&group.id, |_| true, turn);
+        Ok(GroupAnswer::Done)
+    }
+
+    /// Deletes positions of a group, also those of open transactions.
+    pub fn delete_positions(
+        &mut self,
+        group: &mut Group,
+        partitions: Vec<TopicPartition>,
+        turn: &mut Turn,
+    ) -> Result<GroupAnswer, GroupError> {
+        if group.is_nothing() && self.partitions(&group.id).is_empty() {
+            return Err(GroupError::UnknownGroup);
+        }
+        let read = group.topics_read().ok_or(GroupError::NonEmptyGroup)?;
+        let (kept, removed): (BTreeSet<_>, BTreeSet<_>) =
+            partitions.into_iter().partition(|at| read.contains(&at.topic));
+        group.remove_positions(|at, _| removed.contains(at), turn);
+        self.remove_positions(&group.id, |at| removed.contains(at), turn);
+        Ok(GroupAnswer::Kept(kept.into_iter().map(|at| at.topic).collect()))
+    }
+
+    /// The transactions stay open.
+    fn remove_positions(
+        &mut self,
+        id: &str,
+        is_removed: impl Fn(&TopicPartition) -> bool,
+        turn: &mut Turn,
+    ) {
+        let mut changed = Vec::new();
+        for (key, (_, all)) in self.open.range_mut((id.into(), i64::MIN)..=(id.into(), i64::MAX)) {
+            if all.keys().any(&is_removed) {
+                all.retain(|at, _| !is_removed(at));
+                changed.push(key.clone());
+            }
+        }
+        changed.iter().for_each(|key| self.store(key, turn));
+    }
+
     pub fn next_due(&self) -> Option<Duration> {
         (!self.ended.is_empty()).then_some(self.expiry_due)
     }
@@ -159,8 +219,7 @@ impl Groups {
         }
         let done = match request {
             PositionsRequest::Pending => {
-                let open = self.pending.open.range((id.into(), i64::MIN)..=(id.into(), i64::MAX));
-                return Ok(open.flat_map(|(_, (_, all))| all.keys().cloned()).collect());
+                return Ok(self.pending.partitions(id));
             }
             PositionsRequest::Commit { producer_id, number, commit } => {
                 self.hold((id.into(), producer_id), number, commit, by, turn)

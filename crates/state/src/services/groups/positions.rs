@@ -112,24 +112,8 @@ impl Group {
         Ok(GroupAnswer::Done)
     }
 
-    /// Removes positions, except in topics that members read.
-    pub fn delete_positions(
-        &mut self,
-        partitions: Vec<TopicPartition>,
-        turn: &mut Turn,
-    ) -> Result<GroupAnswer, GroupError> {
-        if self.is_nothing() {
-            return Err(GroupError::UnknownGroup);
-        }
-        let read = self.topics_read().ok_or(GroupError::NonEmptyGroup)?;
-        let (kept, removed): (BTreeSet<_>, BTreeSet<_>) =
-            partitions.into_iter().partition(|at| read.contains(&at.topic));
-        self.remove_positions(|partition, _| removed.contains(partition), turn);
-        Ok(GroupAnswer::Kept(kept.into_iter().map(|at| at.topic).collect()))
-    }
-
     /// The topics that members read; `None` if that is not known.
-    fn topics_read(&self) -> Option<BTreeSet<TopicName>> {
+    pub fn topics_read(&self) -> Option<BTreeSet<TopicName>> {
         if let Some(consumers) = &self.consumers {
             return Some(consumers.subscribed());
         }

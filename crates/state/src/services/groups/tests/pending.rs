@@ -75,3 +75,21 @@ fn a_position_does_not_pass_to_the_successor_of_its_topic() {
     mark(world, 1, true);
     assert_eq!(state(world), (vec![], 0));
 }
+
+#[test]
+fn a_commit_brings_back_neither_a_deleted_group_nor_a_deleted_position() {
+    for request in [GroupRequest::Delete, GroupRequest::DeletePositions(vec![partition("t", 0)])] {
+        for is_stored in [true, false] {
+            let world = &mut World::new(1);
+            if is_stored {
+                world.ask(commit(None, "t", 5)).unwrap();
+            }
+            hold(world, 1, None, 10).unwrap();
+            world.ask(request.clone()).unwrap();
+            world.change_coordinator();
+            assert_eq!(state(world), (vec![], 0));
+            mark(world, 1, true);
+            assert_eq!(world.ask(GroupRequest::Describe), Err(GroupError::UnknownGroup));
+        }
+    }
+}
