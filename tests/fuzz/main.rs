@@ -19,9 +19,9 @@ static METER: meter::Meter = meter::Meter;
 
 /// How many mutations each target gets, over all its inputs.
 const MUTATIONS: u64 = 1_500;
-/// The same for targets that plan a cluster or open a log each time.
+/// The same for targets that plan a cluster, open a log or compile a pattern each time.
 const MUTATIONS_OF_SLOW: u64 = 150;
-const SLOW: [&str; 5] = ["index", "recovery", "placement", "model", "journal"];
+const SLOW: [&str; 6] = ["index", "recovery", "placement", "model", "journal", "pattern"];
 const SEED_VARIABLE: &str = "DURAMEN_SEED";
 /// The limit for each file of a corpus, so that a person can read it.
 const FILE_BYTES_MAX: usize = 4096;
@@ -141,7 +141,7 @@ macro_rules! replays {
 }
 
 replays!(batch frame index recovery store cold catalogue backup placement peer files input http kafka settings
-    policy model records journal token scram transactions certificate forwarded);
+    policy model records journal token scram transactions pattern certificate forwarded);
 
 #[test]
 fn a_target_that_panics_or_takes_too_much_is_found_and_named() {

@@ -20,6 +20,7 @@ mod input;
 mod journal;
 mod kafka;
 mod log;
+mod pattern;
 mod peer;
 mod policy;
 mod records;
@@ -220,6 +221,14 @@ pub const TARGETS: &[Target] = &[
         seeds: transactions::seeds,
         memory_bytes: 8 * KIB,
         memory_per_byte: 64,
+    },
+    Target {
+        name: "pattern",
+        run: pattern::run,
+        seeds: pattern::seeds,
+        // The limit of a compiled pattern, in each of its forms.
+        memory_bytes: 4 * MIB,
+        memory_per_byte: 4 * KIB,
     },
     Target {
         name: "certificate",

@@ -29,7 +29,7 @@ mod tests;
 mod topics;
 mod turn;
 
-pub use consumer::{ListedTopic, TopicList, reencode_member};
+pub use consumer::{ListedTopic, TopicList, compile_pattern, reencode_member};
 pub use restored::{Correction, correction};
 pub use topics::{Topics, TopicsVersion};
 pub use turn::Options;

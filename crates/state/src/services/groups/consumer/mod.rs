@@ -15,6 +15,7 @@ mod assignors;
 mod describe;
 mod heartbeat;
 mod member;
+mod pattern;
 mod permission;
 mod reconcile;
 mod serve;
@@ -22,6 +23,7 @@ mod stored;
 mod subscription;
 mod topic_list;
 
+pub use pattern::compile_pattern;
 pub use stored::reencode_member;
 pub use topic_list::{ListedTopic, TopicList};
 

@@ -2,19 +2,18 @@
 
 use super::Consumers;
 use super::member::Member;
+use super::pattern::compile_pattern;
 use super::topic_list::TopicList;
 use crate::api::groups::Permissions;
 use crate::api::groups::assigned::{
-    ConsumerError, Heartbeat, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
+    ConsumerError, Heartbeat, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
 };
 use crate::services::groups::turn::Turn;
 use duramen_model::{TopicId, TopicName};
-use regex::bytes::{Regex, RegexBuilder};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The memory of a compiled pattern, which also bounds the time of a match (unit: bytes).
-const COMPILED_BYTES_MAX: usize = 256 << 10;
 /// How often a member's topics are compared with its permissions.
 const PERMISSIONS_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -110,7 +109,7 @@ impl Consumers {
         {
             return Ok(known.topics.clone());
         }
-        let regex = compile(pattern)?;
+        let regex = compile_pattern(pattern)?;
         if self.matches.len() > self.members.len() {
             let members = &self.members;
             self.matches
@@ -126,25 +125,4 @@ impl Consumers {
         known.tried_up_to = list.newest();
         Ok(known.topics.clone())
     }
-}
-
-/// A pattern matches whole names. These are ASCII, so classes need no tables of Unicode.
-fn compile(pattern: &str) -> Result<Regex, ConsumerError> {
-    if pattern.len() > PATTERN_BYTES_MAX {
-        let why = format!("it has more than {PATTERN_BYTES_MAX} bytes");
-        return Err(ConsumerError::InvalidPattern(why));
-    }
-    let build = |pattern: &str| {
-        let mut builder = RegexBuilder::new(pattern);
-        let built = builder.unicode(false).size_limit(COMPILED_BYTES_MAX).build();
-        built.map_err(|error| {
-            // The lines before the last one repeat the pattern.
-            let text = error.to_string();
-            let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
-            ConsumerError::InvalidPattern(why.to_owned())
-        })
-    };
-    // Alone first: `a)|(b` would be valid between the parentheses.
-    build(pattern)?;
-    build(&format!("^(?:{pattern})$"))
 }
