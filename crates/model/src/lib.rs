@@ -47,6 +47,8 @@ pub const USERS_SINCE: u32 = 9;
 pub const TRANSACTIONS_SINCE: u32 = 10;
 /// The first protocol with topics whose old records move to an object store.
 pub const TIERING_SINCE: u32 = 11;
+/// The first protocol in which a group stores the epoch in which a member was given each partition.
+pub const ASSIGNMENT_EPOCHS_SINCE: u32 = 12;
 /// The oldest that it still speaks.
 pub const PROTOCOL_MIN: u32 = 1;
 

@@ -12,7 +12,10 @@ use crate::api::groups::{
 };
 use crate::api::topics::TopicsApi;
 use crate::cluster::{Catalogue, INTERNAL_SINCE, Topic};
-use crate::model::{Clock, GroupId, NodeId, Term, TopicId, TopicName, USERS_SINCE, with_causes};
+use crate::model::{
+    ASSIGNMENT_EPOCHS_SINCE, Clock, GroupId, NodeId, Term, TopicId, TopicName, USERS_SINCE,
+    with_causes,
+};
 use crate::node::metrics::groups::GroupMetrics;
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::task;
@@ -420,6 +423,7 @@ impl Topics for NodeTopics {
             newest: TopicId(catalogue.last_topic),
             deleted: (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len()),
             stores_numbers: catalogue.protocol >= NUMBERED_SINCE,
+            stores_epochs: catalogue.protocol >= ASSIGNMENT_EPOCHS_SINCE,
         }
     }
 }

@@ -107,7 +107,9 @@ fn a_partition_goes_to_a_new_member_after_the_old_one_has_released_it() {
     let mut by_id = metadata("");
     by_id.topics.as_mut().unwrap()[0].topic_id = b.owned[0].topic_id;
     assert_eq!(block_on(client.ask(12, &by_id)).topics[0].name, Some(topic("news")));
-    assert_eq!(commit_and_fetch(client, revoking), [Code::StaleMemberEpoch.code(); 2]);
+    let stale = Code::StaleMemberEpoch.code();
+    assert_eq!(commit_and_fetch(client, revoking), [0, stale], "it has kept this partition");
+    assert_eq!(commit_and_fetch(client, a.epoch + 1), [stale; 2]);
     assert_eq!(commit_and_fetch(client, a.epoch), [0, 0]);
 }
 

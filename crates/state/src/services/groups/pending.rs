@@ -255,7 +255,7 @@ impl Groups {
         }
         // A producer that names no member is fenced by its transactional id alone.
         if commit.by.is_some() {
-            match group.check_committer(commit.by.as_ref(), turn) {
+            match group.check_committer(&commit, turn) {
                 // Its generation is current. The next reader waits for the marker.
                 Ok(()) | Err(GroupError::RebalanceInProgress) => {}
                 Err(error) => return Err(error),

@@ -5,8 +5,8 @@ use super::stored;
 use super::turn::Turn;
 use crate::api::groups::assigned::ConsumerError;
 use crate::api::groups::{
-    COMMIT_BYTES_MAX, CommitPositions, GroupAnswer, GroupError, Membership,
-    POSITION_TEXT_BYTES_MAX, POSITIONS_MAX, Position, TopicPartition, consumer,
+    COMMIT_BYTES_MAX, CommitPositions, GroupAnswer, GroupError, POSITION_TEXT_BYTES_MAX,
+    POSITIONS_MAX, Position, TopicPartition, consumer,
 };
 use duramen_model::{Timestamp, TopicId, TopicName};
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ impl Group {
         commit: CommitPositions,
         turn: &mut Turn,
     ) -> Result<GroupAnswer, GroupError> {
-        self.check_committer(commit.by.as_ref(), turn)?;
+        self.check_committer(&commit, turn)?;
         let has_members = self.has_members();
         self.check_room(&commit.positions)?;
         let stores_topic = turn.topics.version().stores_numbers;
@@ -69,17 +69,17 @@ impl Group {
         Ok(())
     }
 
-    /// Checks that this member may commit, in a group of either type. `None` may while the group has no members.
+    /// Checks the member that commits, in a group of either type. A commit without one needs a group without members.
     pub fn check_committer(
         &mut self,
-        by: Option<&Membership>,
+        commit: &CommitPositions,
         turn: &Turn,
     ) -> Result<(), GroupError> {
-        let Some(by) = by else {
+        let Some(by) = &commit.by else {
             return if self.has_members() { Err(GroupError::UnknownMember) } else { Ok(()) };
         };
         if let Some(consumers) = &self.consumers {
-            return consumers.check_epoch(by).map_err(|error| match error {
+            return consumers.check_commit(by, &commit.positions).map_err(|error| match error {
                 ConsumerError::Group(error) => error,
                 _ => GroupError::IllegalGeneration,
             });

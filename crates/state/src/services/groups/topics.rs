@@ -30,6 +30,8 @@ pub struct TopicsVersion {
     pub deleted: usize,
     /// Whether all nodes can read positions with the number of their topic.
     pub stores_numbers: bool,
+    /// Whether all nodes can read members with the epoch of each partition.
+    pub stores_epochs: bool,
 }
 
 impl Group {

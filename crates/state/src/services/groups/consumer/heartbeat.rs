@@ -92,6 +92,7 @@ impl Consumers {
             changed = changed.max(self.reconcile(&mut member, beat.owned.as_ref(), turn));
         }
         if changed >= Changed::Assignment {
+            member.stores_epochs = turn.topics.version().stores_epochs;
             member.advance(self.generation, changed == Changed::Released);
         }
         let answer = self.answer(id.clone(), &member, beat, turn);
@@ -150,6 +151,7 @@ impl Consumers {
             self.is_record_due = true;
         }
         self.release(&mut member);
+        member.assigned_in.clear();
         (member.client, member.host) = (beat.client.clone(), beat.host.clone());
         (member.is_paused, member.owner) = (false, None);
         (member.heard_at, member.unconfirmed_until) = (now, now + CONFIRMATION_WAIT);
@@ -169,9 +171,12 @@ impl Consumers {
         let kept = member.assignor.filter(|_| beat.epoch != JOINS);
         let assignor = beat.assignor.as_deref().and_then(Assignor::named).or(kept);
         let is_resolved = subscription.is_some();
+        // Its target may have a new topic that it turns out not to be permitted.
+        let has_other_topics = subscription.as_ref().is_some_and(|new| {
+            new.topics != member.subscription.topics
+                || !member.target.iter().all(|at| new.has(at.0))
+        });
         let subscription = subscription.filter(|new| *new != member.subscription);
-        let has_other_topics =
-            subscription.as_ref().is_some_and(|new| new.topics != member.subscription.topics);
         let mut is_changed = assignor != member.assignor || subscription.is_some();
         if has_other_topics || assignor != member.assignor {
             let what = if beat.epoch == JOINS { "joined" } else { "changed its subscription" };
@@ -181,12 +186,15 @@ impl Consumers {
         member.assignor = assignor;
         if is_resolved {
             member.resolved = Some((self.list.stamp, turn.now.monotonic));
+            member.newest_topic = self.list.newest();
         }
         if let Some(new) = subscription {
             self.newest_topic = self.newest_topic.max(new.topics.last().map_or(0, |id| id.0));
-            // New targets may take a moment.
-            member.target.retain(|at| new.topics.binary_search(&at.0).is_ok());
             member.subscription = new;
+        }
+        if is_resolved {
+            // New targets may take a moment.
+            member.target.retain(|at| member.subscription.has(at.0));
         }
         if let Some(timeout) = beat.rebalance_timeout.map(|time| time.max(SESSION_TIMEOUT_MIN)) {
             is_changed |= std::mem::replace(&mut member.rebalance_timeout, timeout) != timeout;

@@ -30,7 +30,7 @@ pub use topic_list::{ListedTopic, TopicList};
 use super::stored::member_key;
 use super::turn::Turn;
 use crate::api::groups::assigned::{ConsumerError, Partitions};
-use crate::api::groups::{GroupError, GroupState, Membership};
+use crate::api::groups::{GroupError, GroupState, Membership, Position, TopicPartition};
 use assignors::Assignor;
 use duramen_model::TopicId;
 use member::Member;
@@ -86,6 +86,22 @@ impl Consumers {
         let member = member.ok_or(GroupError::UnknownMember)?;
         let is_valid = (member.commits_from..=member.epoch).contains(&by.generation);
         if is_valid { Ok(()) } else { Err(ConsumerError::StaleEpoch) }
+    }
+
+    /// As [`Consumers::check_epoch`], but an older epoch is valid for partitions that the member has held since then.
+    pub fn check_commit(
+        &self,
+        by: &Membership,
+        positions: &[(TopicPartition, Position)],
+    ) -> Result<(), ConsumerError> {
+        let is_kept = |(at, _): &(TopicPartition, Position)| {
+            let known = self.members.get(&by.member).zip(self.list.number(&at.topic));
+            known.is_some_and(|(member, id)| member.holds_since((id, at.partition), by.generation))
+        };
+        match self.check_epoch(by) {
+            Err(ConsumerError::StaleEpoch) if positions.iter().all(is_kept) => Ok(()),
+            checked => checked,
+        }
     }
 
     pub fn state(&self) -> GroupState {

@@ -68,16 +68,15 @@ impl Consumers {
                 *count = (*count).max(partition.saturating_add(1));
             }
         }
-        let mut members: Vec<&mut Member> = self.members.values_mut().collect();
+        let expected = self.expected_topics();
+        let mut members: Vec<_> = self.members.values_mut().zip(&expected).collect();
         // A member with an instance id keeps its range when it comes back with another member id.
-        members.sort_by(|a, b| a.instance.cmp(&b.instance));
-        let readers = members.iter().map(|member| Reader {
-            topics: &member.subscription.topics,
-            assigned: &member.assigned,
-        });
+        members.sort_by(|(a, _), (b, _)| a.instance.cmp(&b.instance));
+        let readers =
+            members.iter().map(|(member, topics)| Reader { topics, assigned: &member.assigned });
         let targets = self.assignor.assign(&readers.collect::<Vec<_>>(), &counts);
         let mut is_changed = false;
-        for (member, target) in members.into_iter().zip(targets) {
+        for ((member, _), target) in members.into_iter().zip(targets) {
             is_changed |= member.target != target;
             member.target = target;
         }

@@ -176,6 +176,7 @@ impl Group {
             all.members.insert(id.clone(), member);
         }
         all.newest_topic = all.newest_topic.max(all.held.last().map_or(0, |(topic, _)| topic.0));
+        all.members.values_mut().for_each(|member| member.newest_topic = all.newest_topic);
         (all.group, all.cause.1) = (Arc::clone(&self.id), now);
         (all.is_outdated, all.checks_at) = (all.has_members(), all.has_members().then_some(now));
         (self.generation, self.stored_at) = (all.generation, stored_at);

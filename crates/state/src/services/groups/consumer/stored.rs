@@ -14,6 +14,8 @@ use std::time::Duration;
 /// The version of a group's record that makes it one of this type.
 pub(super) const GROUP_VERSION: u8 = 2;
 const MEMBER_VERSION: u8 = 1;
+/// The version of a member's record that ends with the epoch of each partition.
+const MEMBER_VERSION_WITH_EPOCHS: u8 = 2;
 
 pub(super) fn group(consumers: &Consumers, at: Timestamp) -> Bytes {
     let mut value = vec![GROUP_VERSION];
@@ -33,7 +35,8 @@ pub(super) fn read_group(value: Bytes) -> Result<(Consumers, Timestamp), Unreada
 
 pub(super) fn member(member: &Member) -> Bytes {
     let Subscription { names, pattern, topics, .. } = &member.subscription;
-    let mut value = vec![MEMBER_VERSION];
+    let mut value =
+        vec![if member.stores_epochs { MEMBER_VERSION_WITH_EPOCHS } else { MEMBER_VERSION }];
     for epoch in [member.epoch, member.previous_epoch, member.commits_from] {
         value.put_i32(epoch);
     }
@@ -57,12 +60,18 @@ pub(super) fn member(member: &Member) -> Bytes {
             value.put_u32(*partition);
         }
     }
+    for at in member.assigned.union(&member.revoking).filter(|_| member.stores_epochs) {
+        value.put_i32(member.assigned_in.get(at).copied().unwrap_or(member.commits_from));
+    }
     value.into()
 }
 
 pub(super) fn read_member(value: Bytes) -> Result<Member, Unreadable> {
-    let mut reader = Reader::new(value, MEMBER_VERSION)?;
+    let stores_epochs = value.first() == Some(&MEMBER_VERSION_WITH_EPOCHS);
+    let version = if stores_epochs { MEMBER_VERSION_WITH_EPOCHS } else { MEMBER_VERSION };
+    let mut reader = Reader::new(value, version)?;
     let mut member = Member {
+        stores_epochs,
         epoch: reader.0.try_get_i32()?,
         previous_epoch: reader.0.try_get_i32()?,
         commits_from: reader.0.try_get_i32()?,
@@ -87,6 +96,10 @@ pub(super) fn read_member(value: Bytes) -> Result<Member, Unreadable> {
     }
     member.subscription = Subscription::new(names, pattern, Arc::new(topics));
     (member.assigned, member.revoking) = (partitions(&mut reader)?, partitions(&mut reader)?);
+    for at in member.assigned.union(&member.revoking) {
+        let epoch = if stores_epochs { reader.0.try_get_i32()? } else { member.commits_from };
+        member.assigned_in.insert(*at, epoch);
+    }
     reader.end(member)
 }
 

@@ -43,6 +43,10 @@ impl Subscription {
         Self { bytes: named + pattern.len() + 4 * topics.len(), names, pattern, topics }
     }
 
+    pub fn has(&self, topic: TopicId) -> bool {
+        self.topics.binary_search(&topic).is_ok()
+    }
+
     /// The names of `topics`, without those that were deleted.
     pub fn found<'l>(&self, list: &'l TopicList) -> Vec<&'l TopicName> {
         self.topics.iter().filter_map(|id| Some(&list.get(*id)?.name)).collect()
@@ -98,6 +102,34 @@ impl Consumers {
             return Err(ConsumerError::Full);
         }
         Ok(Some(new))
+    }
+
+    /// The topics of each member, with the new ones that another member has found, and that it will find with its next
+    /// heartbeat. Else the first to find a topic would get all of it, and then have to give most of it up.
+    pub(super) fn expected_topics(&mut self) -> Vec<Arc<Vec<TopicId>>> {
+        let list = &*Arc::clone(&self.list);
+        let newest = self.counts.0.last_key_value().map_or(0, |(topic, _)| topic.0);
+        let is_behind = |member: &Member| !member.is_paused && member.newest_topic < newest;
+        let behind = self.members.values().filter(|member| is_behind(member));
+        let patterns: BTreeSet<_> = behind.map(|it| it.subscription.pattern.clone()).collect();
+        let matched = patterns.into_iter().map(|pattern| {
+            let topics = self.matching(&pattern, list).unwrap_or_default();
+            (pattern, topics)
+        });
+        let matched: BTreeMap<_, _> = matched.collect();
+        let expected = self.members.values().map(|member| {
+            let Subscription { names, pattern, topics, .. } = &member.subscription;
+            let Some(matched) = matched.get(pattern).filter(|_| is_behind(member)) else {
+                return Arc::clone(topics);
+            };
+            let new = list.after(member.newest_topic).filter(|topic| {
+                self.counts.0.contains_key(&topic.id)
+                    && (names.binary_search(&topic.name).is_ok()
+                        || matched.binary_search(&topic.id).is_ok())
+            });
+            Arc::new(topics.iter().copied().chain(new.map(|topic| topic.id)).collect())
+        });
+        expected.collect()
     }
 
     /// The topics that a pattern matches; some may have been deleted.

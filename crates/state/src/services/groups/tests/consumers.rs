@@ -58,12 +58,69 @@ fn members_that_are_silent_or_do_not_release_are_removed() {
 }
 
 #[test]
-fn a_commit_is_stale_once_its_member_has_released_partitions() {
+fn a_commit_is_judged_by_the_epoch_in_which_each_partition_was_assigned() {
+    let commit_all = |world: &mut World, by: &Option<Membership>, partitions: &[u32]| {
+        let position = Position { offset: 1, leader_epoch: 0, text: String::new() };
+        let positions = partitions.iter().map(|at| (partition("t", *at), position.clone()));
+        let commit = CommitPositions { by: by.clone(), positions: positions.collect() };
+        world.ask(GroupRequest::Commit(commit)).is_ok()
+    };
+    for stores_epochs in [true, false] {
+        let (mut world, mut a, mut b) = (World::new(1), Consumer::new("a"), Consumer::new("b"));
+        world.catalogue.lock().stores_epochs = stores_epochs;
+        world.settle([&mut a]);
+        let first = a.membership();
+        world.settle([&mut a, &mut b]);
+        let [kept, lost] = [&a, &b].map(|member| member.owned.first().unwrap().1);
+        assert!(commit_all(&mut world, &first, &[kept]));
+        assert!(!commit_all(&mut world, &first, &[kept, lost]));
+        b.stop(LEAVES, &mut world).unwrap();
+        assert_eq!(world.settle([&mut a]), [4]);
+        assert!(!commit_all(&mut world, &first, &[lost]), "another member had it meanwhile");
+        let mut members = world.log.iter().filter(|it| it.key[0] == 4).flat_map(|it| &it.value);
+        assert!(members.all(|record| record[0] == 1 + u8::from(stores_epochs)));
+        world.change_coordinator();
+        assert_eq!(commit_all(&mut world, &first, &[kept]), stores_epochs);
+        assert!(!commit_all(&mut world, &first, &[lost]));
+        let second = a.membership();
+        a.stop(JOINS, &mut world).unwrap();
+        assert!(!commit_all(&mut world, &second, &[kept]), "it has joined again");
+    }
+}
+
+#[test]
+fn a_new_topic_is_shared_from_the_start_among_the_members_that_may_consume_it() {
+    let mut world = World::new(1);
+    let by_pattern = |id| Consumer::with(id, |join| join.pattern = Some(r"new[\w-.]*".into()));
+    let (mut a, mut b) = (by_pattern("a"), by_pattern("b"));
+    let mut c = Consumer::with("c", |join| join.names = names(&["t", "news"]));
+    let mut d = by_pattern("d");
+    assert_eq!(world.settle([&mut a, &mut b, &mut c, &mut d]), [1; 4]);
+    world.catalogue.lock().create("news");
+    for member in [&mut a, &mut b, &mut c, &mut d] {
+        let before = member.owned.clone();
+        member.beat(&mut world).unwrap();
+        assert!(member.owned.len() == 2 && member.owned.is_superset(&before), "{member:?}");
+        world.pass(seconds(1));
+    }
+    world.catalogue.lock().create("newer");
+    a.beat(&mut world).unwrap();
+    d.by = Some(Arc::new(Only("t")));
+    d.beat(&mut world).unwrap();
+    assert!(d.owned.iter().all(|at| at.0 != TopicId(4)));
+    world.settle([&mut a, &mut b, &mut c, &mut d]);
+    assert_eq!(world.settle([&mut a, &mut b, &mut c, &mut d]).iter().sum::<usize>(), 12);
+}
+
+#[test]
+fn a_commit_is_stale_once_its_member_has_released_its_partition() {
     let (mut world, mut a, mut b) = revoking();
     let (before_release, before_gain) = (a.membership(), b.membership());
     world.settle([&mut a, &mut b]);
     assert_eq!(world.ask(commit(before_gain, "t", 1)), Ok(GroupAnswer::Done));
-    assert_eq!(world.ask(commit(before_release, "t", 0)), Err(GroupError::IllegalGeneration));
+    let GroupRequest::Commit(mut late) = commit(before_release, "t", 0) else { panic!() };
+    late.positions[0].0.partition = b.owned.first().unwrap().1;
+    assert_eq!(world.ask(GroupRequest::Commit(late)), Err(GroupError::IllegalGeneration));
     assert_eq!(world.ask(commit(None, "t", 0)), Err(GroupError::UnknownMember));
     let earlier_life = a.membership();
     a.stop(LEAVES, &mut world).unwrap();

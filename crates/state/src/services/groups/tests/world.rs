@@ -33,6 +33,7 @@ pub struct Catalogue {
     /// Topics that are not listed here have four partitions.
     pub partitions: BTreeMap<TopicId, u32>,
     pub stores_numbers: bool,
+    pub stores_epochs: bool,
 }
 
 impl Catalogue {
@@ -52,9 +53,14 @@ impl Topics for Mutex<Catalogue> {
     }
 
     fn version(&self) -> TopicsVersion {
-        let Catalogue { numbers, newest, stores_numbers, .. } = &*self.lock();
+        let Catalogue { numbers, newest, stores_numbers, stores_epochs, .. } = &*self.lock();
         let (deleted, stores_numbers) = (*newest as usize - numbers.len(), *stores_numbers);
-        TopicsVersion { newest: TopicId(*newest), deleted, stores_numbers }
+        TopicsVersion {
+            newest: TopicId(*newest),
+            deleted,
+            stores_numbers,
+            stores_epochs: *stores_epochs,
+        }
     }
 
     fn list(&self, _: &TopicList) -> Option<TopicList> {
@@ -92,7 +98,8 @@ pub fn seconds(seconds: u64) -> Duration {
 impl World {
     pub fn new(seed: u64) -> Self {
         let (numbers, partitions) = Default::default();
-        let mut catalogue = Catalogue { numbers, partitions, newest: 0, stores_numbers: true };
+        let mut catalogue =
+            Catalogue { numbers, partitions, newest: 0, stores_numbers: true, stores_epochs: true };
         catalogue.create("t");
         catalogue.create("u");
         let catalogue = Arc::new(Mutex::new(catalogue));
