@@ -159,7 +159,7 @@ impl Stage {
                 replicas.is_some_and(|all| all.iter().filter(is_member).count() == wanted)
             };
             let topics = status["topics"].as_array();
-            is_well(&status)
+            status["healthy"] == true
                 && stage.members(&status) == count
                 && topics.into_iter().flatten().all(|topic| {
                     let partitions = topic["partitions"].as_array();
@@ -243,13 +243,4 @@ impl Stage {
         let wrong = checker::check(&ledger, &copies);
         (ledger, wrong)
     }
-}
-
-/// Whether the cluster is healthy, apart from an upgrade in progress.
-fn is_well(status: &Value) -> bool {
-    let is_mixed = |trouble: &Value| {
-        trouble.as_str().is_some_and(|text| text.contains("the nodes run different versions"))
-    };
-    status["healthy"] == true
-        || status["troubles"].as_array().is_some_and(|troubles| troubles.iter().all(is_mixed))
 }

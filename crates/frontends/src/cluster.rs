@@ -1,6 +1,7 @@
 //! Describes the cluster (topics, nodes and problems), and changes its catalogue on behalf of a client.
 
 use crate::net::authenticator::AuthContext;
+use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, NodeId, TopicName};
 use duramen_state::access::Gate;
@@ -196,7 +197,7 @@ impl ClusterView {
             self.node(&catalogue, *id, node, leads)
         });
         let troubles = self.troubles(&catalogue);
-        pb::ClusterStatus {
+        let mut status = pb::ClusterStatus {
             cluster_id: catalogue.cluster_id.clone(),
             node: self.control.node().map_or(0, |node| node.0),
             controller_leader: controller_leader.map_or(0, |node| node.0),
@@ -207,7 +208,10 @@ impl ClusterView {
             healthy: troubles.is_empty(),
             troubles,
             protocol_available: catalogue.protocol_to_raise().unwrap_or(catalogue.protocol),
-        }
+            notes: Vec::new(),
+        };
+        add_notes(&mut status);
+        status
     }
 
     /// As [`ClusterView::status`], with the replicas that are out of service here. Other nodes do not know of them.
@@ -294,13 +298,11 @@ impl ClusterView {
         troubles
     }
 
-    /// Members that are not there, and those of different versions.
+    /// Members that are not there.
     fn troubles_of_nodes(&self, catalogue: &Catalogue, troubles: &mut Vec<String>) {
         let gossips = self.gossips();
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
-        let mut versions = BTreeSet::new();
-        for (id, Node { name, rpc_addr, version, .. }) in members {
-            versions.insert(version.as_str());
+        for (id, Node { name, rpc_addr, .. }) in members {
             let seen = match self.seen(*id) {
                 Some(Seen::Alive) => None,
                 Some(seen) => Some(seen_name(seen)),
@@ -312,10 +314,6 @@ impl ClusterView {
                 None => continue,
             };
             troubles.push(format!("node {id} ({name}, {rpc_addr}) is not there: {sign}"));
-        }
-        if versions.len() > 1 {
-            let mix: Vec<_> = versions.into_iter().take(NAMED_MAX).collect();
-            troubles.push(format!("the nodes run different versions: {}", mix.join(", ")));
         }
     }
 

@@ -1,10 +1,12 @@
 //! `duramen cluster`: the state of a cluster, once or whenever it changes.
 
 use super::topic::{as_table as topics_table, compact_note};
-use super::{About, Class, Failure, align, block_on, node_name, stdout};
+use super::{About, Class, Failure, align, block_on, failed, node_name, stdout};
 use crate::cli::shape::json_line;
 use clap::{Args, Subcommand};
+use duramen::model::PROTOCOL;
 use duramen::model::escape::one_line;
+use duramen::wire::notes::add_notes;
 use duramen::wire::pb::duramen::v1::{
     ClusterStatus, ClusterStatusRequest, FinishUpgradeRequest, ListTopicsRequest,
     ListTopicsResponse, NodeStatus,
@@ -14,11 +16,14 @@ use serde_json::json;
 use std::fmt::Write;
 use std::time::Duration;
 use tokio::time::timeout;
+use tonic::Code;
 
 /// How often a watched cluster is asked.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
-/// How long `health` waits for each further member.
+/// How long a command waits for each further member.
 const MEMBER_ANSWER_MAX: Duration = Duration::from_secs(2);
+/// With this many voters, the controller survives the loss of one.
+const VOTERS_ENOUGH: usize = 3;
 
 /// Arguments of `duramen cluster`.
 #[derive(Debug, Args)]
@@ -54,6 +59,9 @@ struct Health {
     /// Wait until the cluster is healthy.
     #[arg(long)]
     exit_when_healthy: bool,
+    /// The cluster is healthy only with at least this many nodes.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    nodes: Option<u16>,
     #[command(flatten)]
     about: About,
 }
@@ -61,15 +69,14 @@ struct Health {
 /// Runs the subcommand.
 pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     match args.action {
-        Act::Status(Status { about }) => {
-            let request = ClusterStatusRequest {};
-            let status = about.ask(async |admin| admin.cluster_status(request).await)?;
-            about.shape.print(&status, as_text)
-        }
+        Act::Status(Status { about }) => about.shape.print(&block_on(status_of(&about))?, as_text),
         Act::Health(health) => block_on(health.run()),
         Act::FinishUpgrade(Status { about }) => {
             let request = FinishUpgradeRequest {};
             let done = about.ask(async |admin| admin.finish_upgrade(request).await)?;
+            if done.protocol < PROTOCOL {
+                block_on(check_none_is_newer(&about))?;
+            }
             about.shape.print(&done, |done| {
                 format!("the cluster now uses protocol {}\n", done.protocol)
             })?;
@@ -82,38 +89,84 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     }
 }
 
+/// The status from any node.
+async fn status_of(about: &About) -> Result<ClusterStatus, Failure> {
+    let request = ClusterStatusRequest {};
+    let mut status = about.asked(async |admin| admin.cluster_status(request).await).await?;
+    add_notes(&mut status);
+    Ok(status)
+}
+
+/// An older node calls the upgrade finished although it holds it back itself. A newer member names such nodes.
+async fn check_none_is_newer(about: &About) -> Result<(), Failure> {
+    // The first answer stands if the members cannot be listed.
+    let Ok(status) = status_of(about).await else { return Ok(()) };
+    let objection = async |node: &NodeStatus| {
+        let mut admin = about.cluster.connect_to(&node.rpc_addr).await.ok()?.admin();
+        let there = admin.cluster_status(ClusterStatusRequest {}).await.ok()?;
+        if there.cluster_id != status.cluster_id {
+            return None;
+        }
+        let error = admin.finish_upgrade(FinishUpgradeRequest {}).await.err()?;
+        (error.code() == Some(Code::FailedPrecondition)).then_some(error)
+    };
+    let members = status.nodes.iter().filter(|node| node.state != "removed");
+    let answers = join_all(members.map(|node| timeout(MEMBER_ANSWER_MAX, objection(node)))).await;
+    answers.into_iter().find_map(|answer| answer.ok()?).map_or(Ok(()), |error| Err(failed(error)))
+}
+
+/// Why a cluster does not have `wanted` nodes yet.
+fn lack_of_nodes(status: &ClusterStatus, wanted: usize) -> Option<String> {
+    let active = || status.nodes.iter().filter(|node| node.state == "active");
+    let (nodes, voters) = (active().count(), active().filter(|it| it.controller_voter).count());
+    if nodes < wanted {
+        return Some(format!(
+            "the cluster has {nodes} of the {wanted} nodes that --nodes asks for"
+        ));
+    }
+    (wanted > 1 && voters < wanted.min(VOTERS_ENOUGH))
+        .then(|| format!("only {voters} of {nodes} nodes vote in the controller's group yet"))
+}
+
 /// The health of a cluster, as it is printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Verdict {
     is_healthy: bool,
     troubles: Vec<String>,
+    notes: Vec<String>,
 }
 
 impl Verdict {
     fn of(asked: Result<ClusterStatus, Failure>) -> Self {
         match asked {
-            Ok(status) => Self { is_healthy: status.healthy, troubles: status.troubles },
+            Ok(ClusterStatus { healthy, troubles, notes, .. }) => {
+                Self { is_healthy: healthy, troubles, notes }
+            }
             Err(failure) => {
                 let cause = failure.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
-                Self { is_healthy: false, troubles: vec![format!("{}{cause}", failure.error)] }
+                Self {
+                    is_healthy: false,
+                    troubles: vec![format!("{}{cause}", failure.error)],
+                    notes: Vec::new(),
+                }
             }
         }
     }
 
     fn print(&self, is_json: bool) -> Result<(), Failure> {
         if is_json {
-            let object = json!({"healthy": self.is_healthy, "troubles": self.troubles});
+            let object =
+                json!({"healthy": self.is_healthy, "troubles": self.troubles, "notes": self.notes});
             return stdout::write(json_line(&object).as_bytes());
         }
         stdout::write_text(&self.as_text())
     }
 
     fn as_text(&self) -> String {
-        if self.is_healthy {
-            return "healthy\n".into();
-        }
+        let verdict = if self.is_healthy { "healthy" } else { "not healthy" };
         let troubles = self.troubles.iter().map(|trouble| format!("  {}\n", one_line(trouble)));
-        format!("not healthy\n{}", troubles.collect::<String>())
+        let notes = self.notes.iter().map(|note| format!("  note: {}\n", one_line(note)));
+        format!("{verdict}\n{}", troubles.chain(notes).collect::<String>())
     }
 }
 
@@ -121,9 +174,11 @@ impl Health {
     /// The status from any node. If that finds nothing wrong, the other members are asked: each knows only the
     /// state of its own replicas.
     async fn status(&self) -> Result<ClusterStatus, Failure> {
-        let request = ClusterStatusRequest {};
-        let mut status =
-            self.about.asked(async |admin| admin.cluster_status(request).await).await?;
+        let mut status = status_of(&self.about).await?;
+        if let Some(lack) = self.nodes.and_then(|nodes| lack_of_nodes(&status, nodes.into())) {
+            status.healthy = false;
+            status.troubles.push(lack);
+        }
         if !status.healthy {
             return Ok(status);
         }
@@ -140,7 +195,8 @@ impl Health {
 
     async fn troubles_at(&self, node: &NodeStatus, cluster_id: &str) -> Option<Vec<String>> {
         let client = self.about.cluster.connect_to(&node.rpc_addr).await.ok()?;
-        let status = client.admin().cluster_status(ClusterStatusRequest {}).await.ok()?;
+        let mut status = client.admin().cluster_status(ClusterStatusRequest {}).await.ok()?;
+        add_notes(&mut status);
         let reported = |trouble| format!("{} ({}) reports: {trouble}", node.name, node.rpc_addr);
         (status.cluster_id == cluster_id).then(|| status.troubles.iter().map(reported).collect())
     }
@@ -198,8 +254,8 @@ pub(super) fn as_text(status: &ClusterStatus) -> String {
         )
         .expect("a string accepts any text");
     }
-    let troubles = status.troubles.clone();
-    let verdict = Verdict { is_healthy: status.healthy, troubles };
+    let (troubles, notes) = (status.troubles.clone(), status.notes.clone());
+    let verdict = Verdict { is_healthy: status.healthy, troubles, notes };
     write!(text, "\n{}", verdict.as_text()).expect("a string accepts any text");
     text
 }

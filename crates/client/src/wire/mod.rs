@@ -8,6 +8,8 @@ pub mod convert;
 #[doc(hidden)]
 pub mod dial;
 #[doc(hidden)]
+pub mod notes;
+#[doc(hidden)]
 pub mod peer;
 #[doc(hidden)]
 pub mod plugin;

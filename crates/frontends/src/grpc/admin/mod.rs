@@ -31,7 +31,7 @@ use duramen_state::api::coordinator::TransactionsApi;
 use duramen_state::api::directory::DirectoryApi;
 use duramen_state::api::replicas::ReplicaControl;
 use duramen_state::api::topics::LocalReplicas;
-use duramen_state::cluster::{AccessChange, Command, Outcome, PROTOCOL, ReplicaState};
+use duramen_state::cluster::{AccessChange, Command, Outcome, ReplicaState};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Streaming};
@@ -384,14 +384,7 @@ impl pb::admin_server::Admin for AdminService {
             self.change(&by, Command::RaiseProtocol { protocol }).await?;
             return Ok(Response::new(pb::FinishUpgradeResponse { protocol }));
         }
-        if let Some((id, node)) = catalogue.node_behind(PROTOCOL) {
-            return Err(Refusal::not_now(format!(
-                "node {id} ({}) runs version {}, which speaks no newer protocol than {}: upgrade it \
-                 first",
-                node.name, node.version, node.protocol_max
-            ))
-            .into());
-        }
+        nodes::check_all_upgraded(&catalogue)?;
         Ok(Response::new(pb::FinishUpgradeResponse { protocol: catalogue.protocol }))
     }
 

@@ -6,7 +6,7 @@ use crate::cluster::named;
 use crate::grpc::observe::checked;
 use crate::refusal::Refusal;
 use duramen_model::{GroupId, NodeId, NodeNotFound, ReplicaId};
-use duramen_state::cluster::{Catalogue, Command, NodeState, ReplicaState, lost_without};
+use duramen_state::cluster::{Catalogue, Command, NodeState, PROTOCOL, ReplicaState, lost_without};
 
 impl AdminService {
     /// Finds the node that a client names; `empty` is the one to take if the client names none.
@@ -90,4 +90,25 @@ impl AdminService {
             ))
         })
     }
+}
+
+/// Names the members that speak an older protocol than another member, or than this program.
+pub(super) fn check_all_upgraded(catalogue: &Catalogue) -> Result<(), Refusal> {
+    let members = || catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
+    let newest = members().map(|(_, node)| node.protocol_max).fold(PROTOCOL, u32::max);
+    let behind = members().filter(|(_, node)| node.protocol_max < newest).map(|(id, node)| {
+        format!(
+            "node {id} ({}, version {}, protocol {})",
+            node.name, node.version, node.protocol_max
+        )
+    });
+    let behind: Vec<_> = behind.collect();
+    if behind.is_empty() {
+        return Ok(());
+    }
+    let them = if behind.len() == 1 { "it" } else { "them" };
+    Err(Refusal::not_now(format!(
+        "the upgrade to protocol {newest} is held back by {}: upgrade {them} first",
+        behind.join(", ")
+    )))
 }

@@ -12,6 +12,7 @@ use duramen_state::api::control::{
 };
 use duramen_state::api::leadership::Leadership;
 use duramen_state::api::presence::{Connections, Presence, PresenceBoard, Present, Seen};
+use duramen_state::cluster::PROTOCOL;
 use duramen_state::cluster::{Catalogue, NodeReport, NodeState, OnBehalf};
 use parking_lot::Mutex;
 use slog::{Logger, o};
@@ -206,7 +207,9 @@ async fn an_upgrade_is_finished_when_asked_and_once_all_nodes_run_the_new_versio
     let cluster = all_alive();
     let finish = || Request::new(pb::FinishUpgradeRequest {});
     let early = cluster.service.finish_upgrade(finish()).await.unwrap_err();
-    assert!(early.message().contains("upgrade it first"), "{}", early.message());
+    for part in ["node 1 (name-1", "node 2 (name-2", "node 3 (name-3", "upgrade them first"] {
+        assert!(early.message().contains(part), "{}", early.message());
+    }
     for number in 1..=3 {
         let upgraded = NodeReport { protocol_max: PROTOCOL, ..node_self(number) };
         cluster.control.apply(&Command::Register(upgraded)).unwrap();
@@ -373,12 +376,14 @@ fn a_status_lists_the_problems() {
         "node 2 (name-2, 127.0.0.1:2) is not there: gossip sees it as suspect",
         "node 3 (name-3, 127.0.0.1:3) is not there: gossip sees it as dead",
         "node 4 (name-4, 127.0.0.1:4) is not there: gossip sees it as unknown",
-        "different versions: 1.0.0, 2.0.0",
         "partition log/0 has no leader",
         "partition log/0 has 2 of 3 replicas",
     ] {
         assert!(troubles.contains(part), "{part}\nis not in\n{troubles}");
     }
+    let mixed = "the nodes run different versions: 1.0.0 (name-1, name-3, name-4), 2.0.0 (name-2)";
+    assert_eq!(status.notes, [mixed]);
+    assert!(!troubles.contains("versions"), "{troubles}");
     assert_eq!(status.nodes[2].state, "leaving");
     assert_eq!(status.nodes[2].progress, "1 replicas to hand over: log/0");
 }

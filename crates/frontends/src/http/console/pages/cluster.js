@@ -91,6 +91,7 @@ export const cluster = () => async () => {
         badge(status.healthy ? "healthy" : "needs attention"),
       ),
       warnings(status.troubles),
+      status.notes.map((note) => h("p.notice", {}, note)),
       h(
         "div.charts",
         {},

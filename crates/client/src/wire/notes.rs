@@ -1,0 +1,40 @@
+//! What an operator should know of a cluster, although it is healthy. Notes follow from the rest of a status, so the
+//! command line can add them to that of an older node.
+
+use super::pb::duramen::v1 as pb;
+use std::collections::BTreeMap;
+
+/// How the note on versions begins. Nodes up to protocol 11 report it as a trouble.
+const MIXED_VERSIONS: &str = "the nodes run different versions: ";
+
+/// Gives a status its notes, unless it has some. Mixed versions no longer count as a trouble in it.
+pub fn add_notes(status: &mut pb::ClusterStatus) {
+    let troubles = status.troubles.len();
+    status.troubles.retain(|trouble| !trouble.starts_with(MIXED_VERSIONS));
+    status.healthy |= troubles > 0 && status.troubles.is_empty();
+    if status.notes.is_empty() {
+        status.notes = mixed_versions(status).into_iter().chain(too_few_nodes(status)).collect();
+    }
+}
+
+fn mixed_versions(status: &pb::ClusterStatus) -> Option<String> {
+    let mut versions: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for node in status.nodes.iter().filter(|node| node.state != "removed") {
+        versions.entry(&node.version).or_default().push(&node.name);
+    }
+    let mix = versions.iter().map(|(version, nodes)| format!("{version} ({})", nodes.join(", ")));
+    let mix: Vec<_> = mix.collect();
+    (mix.len() > 1).then(|| format!("{MIXED_VERSIONS}{}", mix.join(", ")))
+}
+
+fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
+    let nodes = status.nodes.iter().filter(|node| node.state == "active").count();
+    let wanted = status.topics.iter().map(|topic| topic.replication_factor as usize).max()?;
+    (nodes < wanted).then(|| {
+        format!(
+            "partitions have only {nodes} of {wanted} replicas, because the cluster has no more \
+             nodes: start others with --join; `duramen cluster health --exit-when-healthy --nodes \
+             {wanted}` waits for them"
+        )
+    })
+}
