@@ -48,5 +48,6 @@ pub fn to_pb(status: CompactionStatus) -> pb::Compaction {
         done_bytes: status.done_bytes,
         total_bytes: status.total_bytes,
         requested: status.is_requested,
+        tombstones_due_before: None,
     }
 }

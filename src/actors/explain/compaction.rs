@@ -24,6 +24,11 @@ pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {
         State::OpenSegment | State::DirtyRatio => {
             (Reason::Housekeeping, "a pass runs when more was appended", compact)
         }
+        State::Tombstones => (
+            Reason::Housekeeping,
+            "they expire delete.retention.ms after every replica has removed the older records",
+            format!("with all nodes up and upgraded, {compact}"),
+        ),
         _ => (Reason::Housekeeping, "compaction continues by itself", String::new()),
     };
     let sentence = format!("compaction: {}", status.reason);

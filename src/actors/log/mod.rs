@@ -19,7 +19,9 @@ mod timers;
 mod transactions;
 mod worker;
 
-pub(crate) use cold::{ColdPeers, ColdPlan, ColdSource, ColdState, Compactor, RecordsHold};
+pub(crate) use cold::{
+    ColdPeers, ColdPlan, ColdSource, ColdState, Compactor, ExpiryLimit, RecordsHold,
+};
 pub use jobs::{Report, RetentionDone};
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;

@@ -65,6 +65,11 @@ impl SharedLogState {
     pub(crate) fn new(cold: ColdPlan, journal_key: Option<LogKey>) -> Self {
         Self { cold, journal_key, ..Self::default() }
     }
+
+    /// How long tombstones stay.
+    pub(crate) fn tombstone_retention(&self) -> Duration {
+        self.cold.rules.tombstone_retention
+    }
 }
 
 /// Counts something, such as an open log, until it is dropped.

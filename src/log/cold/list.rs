@@ -167,6 +167,25 @@ impl ColdList {
         old.last().map_or(self.expired, |(offset, _)| *offset)
     }
 
+    /// The offset below which this replica lets all replicas remove tombstones: it has been without the records
+    /// that they delete for `retention`.
+    pub(crate) fn tombstones_due_before(&self, retention: Duration, now: Timestamp) -> Offset {
+        let is_all = self.tombstone_times.iter().all(|(_, at)| is_older(*at, retention, now));
+        if is_all { self.compacted } else { self.expiring(retention, now) }
+    }
+
+    /// The offset below which the oldest tombstones lie, if they have been kept for `retention`.
+    pub(crate) fn oldest_due(&self, retention: Duration, now: Timestamp) -> Option<Offset> {
+        let (offset, at) = self.tombstone_times.first()?;
+        is_older(*at, retention, now).then_some(*offset)
+    }
+
+    /// This list for a replica that takes it `now`. Until then that replica may have served deleted keys.
+    pub(crate) fn taken_at(&self, now: Timestamp) -> Self {
+        let times = self.tombstone_times.iter().map(|(offset, at)| (*offset, now.max(*at)));
+        Self { tombstone_times: times.collect(), ..self.clone() }
+    }
+
     /// Notes that the tombstones below `offset` were removed.
     pub(in crate::log) fn expire_before(&mut self, offset: Offset) {
         self.expired = self.expired.max(offset);

@@ -35,11 +35,12 @@ enum Fate {
 
 impl Round {
     /// Maps the keys from the compacted offset on, up to `until` or until the map is full.
+    /// No tombstone from `kept_from` on expires.
     pub fn begin(
         source: &mut Source<'_>,
         list: &ColdList,
         rules: &Rules,
-        until: Offset,
+        (until, kept_from): (Offset, Offset),
         now: Timestamp,
     ) -> Result<Self, Stop> {
         let (from, is_aborted) = (list.compacted, source.is_aborted);
@@ -56,7 +57,8 @@ impl Round {
             let mapped = unpacked.and_then(|batch| map.insert(&batch));
             mapped.map(|()| true).map_err(undecodable(header.base_offset))
         })?;
-        let expiring = list.expiring(rules.tombstone_retention, now);
+        let expiring =
+            list.expiring(rules.tombstone_retention, now).min(kept_from.max(list.expired));
         Ok(Self { map, dirty: from..upto, expiring, end: upto.max(list.end), done: list.start })
     }
 

@@ -18,6 +18,8 @@ pub struct Pass {
     cold: Arc<ColdStore>,
     rules: Rules,
     until: Offset,
+    /// No tombstone from this offset on expires.
+    kept_from: Offset,
     /// The generation and the list that the next step must find.
     expected: Option<(u64, ColdList)>,
     round: Option<Round>,
@@ -62,7 +64,24 @@ impl Pass {
     /// A pass up to `until`, which is [`super::Backlog::until`]: sealed and stable. Does not touch the disk.
     pub fn new(log: Arc<LogView>, cold: Arc<ColdStore>, rules: Rules, until: Offset) -> Self {
         let progress = Progress::default();
-        Self { log, cold, rules, until, expected: None, round: None, rounds: 0, progress }
+        let kept_from = Offset(u64::MAX);
+        Self {
+            log,
+            cold,
+            rules,
+            until,
+            kept_from,
+            expected: None,
+            round: None,
+            rounds: 0,
+            progress,
+        }
+    }
+
+    /// Keeps the tombstones from `offset` on, however old they are: another replica may have what they delete.
+    #[must_use]
+    pub fn keeping_tombstones_from(self, offset: Offset) -> Self {
+        Self { kept_from: offset, ..self }
     }
 
     /// Writes the next file. Blocks. After any result but [`Step::Switch`] the pass is over, and
@@ -165,7 +184,8 @@ impl Pass {
                 None => {
                     let to_read = list.size_bytes() + 2 * source.log_bytes(list.end..self.until);
                     source.progress.total_bytes = source.progress.done_bytes + to_read;
-                    let round = Round::begin(source, &list, &self.rules, self.until, now)?;
+                    let bounds = (self.until, self.kept_from);
+                    let round = Round::begin(source, &list, &self.rules, bounds, now)?;
                     if round.is_idle() {
                         self.until = list.compacted;
                     }

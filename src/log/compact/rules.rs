@@ -28,7 +28,7 @@ pub struct Rules {
     pub lag_min: Duration,
     /// Kafka's `max.compaction.lag.ms`. Default: none.
     pub lag_max: Option<Duration>,
-    /// Kafka's `delete.retention.ms`, counted from the pass that first kept a tombstone. Default: a day.
+    /// Kafka's `delete.retention.ms`, counted from the pass that first kept a tombstone here. Default: a day.
     pub tombstone_retention: Duration,
     /// A pass by key first removes the batches at the start that are older. Default: none.
     pub retention_age_max: Option<Duration>,

@@ -1,7 +1,7 @@
 //! Compaction between nodes: requests for passes and their status, and the copying of cold files.
 
 use super::topics::NodeTopics;
-use super::{LocalReplica, ReplicaSlot};
+use super::{LocalReplica, ReplicaSlot, tombstones};
 use crate::actors::log::{ColdPeers, ColdSource, RunRetention};
 use crate::api::partition::PartitionState;
 use crate::api::topics::TopicsApi;
@@ -84,7 +84,9 @@ fn report(local: &LocalReplica, start: bool) -> Result<Option<pb::Compaction>, S
         // A log that is down finds the request at its first housekeeping.
         let _ = started.log.tell(RunRetention);
     }
-    Ok(started.handle.compaction().map(to_pb))
+    let tombstones_due_before = Some(tombstones::due_before(started).0);
+    let status = started.handle.compaction().map(to_pb);
+    Ok(status.map(|status| pb::Compaction { tombstones_due_before, ..status }))
 }
 
 impl CompactionApi for NodeCompaction {

@@ -16,6 +16,7 @@ pub(super) mod reconcile;
 mod registry;
 mod slots;
 pub(super) mod tiering;
+pub(super) mod tombstones;
 pub(super) mod topic_settings;
 pub(super) mod topics;
 

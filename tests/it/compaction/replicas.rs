@@ -1,6 +1,7 @@
 //! Replicas that the leader's log no longer reaches.
 
 use super::*;
+use crate::harness::binary::run;
 use duramen::log::disk::SimDisk;
 use duramen::testing::Cluster;
 use std::sync::Arc;
@@ -42,10 +43,18 @@ fn a_key_stays_deleted_when_a_follower_that_missed_its_tombstone_leads() {
 
     cluster.crash(away);
     cluster.node(leader).peers().cut(away_id, false);
-    cluster.until("no replica that runs has the tombstone", |cluster| {
-        compact(cluster.node(leader));
-        cluster.nodes().all(|(_, node)| offsets(node) == [3])
+    let mut passes = 0;
+    cluster.until("the replicas that run keep the tombstone for the absent one", |cluster| {
+        let replicas = compact(cluster.node(leader));
+        passes += usize::from(replicas.iter().all(|one| one.state == "tombstones"));
+        passes == 2
     });
+    assert!(cluster.nodes().all(|(_, node)| offsets(node) == [2, 3]));
+    let address = cluster.node(leader).rpc_addr().to_string();
+    let explained = run(&["explain", "partition", "t/0", "--addr", &address], b"").stdout;
+    let explained = String::from_utf8(explained).unwrap();
+    let named = format!("tombstones stay because node {away_id} (n{away}");
+    assert!(explained.contains(&named), "{explained}");
 
     cluster.restart(away);
     until_level(&cluster, leader);
@@ -55,6 +64,10 @@ fn a_key_stays_deleted_when_a_follower_that_missed_its_tombstone_leads() {
     cluster.until("it leads", |cluster| cluster.leader_of(TOPIC, 0) == away);
     let expected = BTreeMap::from([("kept".to_owned(), "2".to_owned())]);
     assert_eq!(folded(cluster.node(away)), expected);
+    cluster.until("the tombstone expires, now that no replica has the key", |cluster| {
+        compact(cluster.node(leader));
+        cluster.nodes().all(|(_, node)| offsets(node) == [3])
+    });
     cluster.crash(away);
     cluster.restart(away);
     until_level(&cluster, leader);

@@ -138,6 +138,7 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
             "rounds",
             "planter",
             "members",
+            "tombstones",
             "check",
             "access",
             "alerts",

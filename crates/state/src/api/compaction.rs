@@ -34,6 +34,8 @@ pub enum CompactionState {
     Damaged,
     /// The last pass or copy failed for another reason.
     Failed,
+    /// Tombstones are old enough to expire, but wait for another replica.
+    Tombstones,
 }
 
 impl CompactionState {
@@ -53,6 +55,7 @@ impl CompactionState {
             Self::DiskFull => "disk_full",
             Self::Damaged => "damaged",
             Self::Failed => "failed",
+            Self::Tombstones => "tombstones",
         }
     }
 

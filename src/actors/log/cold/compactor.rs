@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::{fmt, io};
+use tokio::sync::Notify;
 
 /// How much lower the thread's priority is than that of the threads that serve clients.
 #[cfg(target_os = "linux")]
@@ -38,6 +39,8 @@ pub(crate) struct Compactor {
     is_allowed: AtomicBool,
     /// How many backups hold the records of the node.
     pub(super) holds: AtomicUsize,
+    /// Notified when a replica asks which of its tombstones may expire.
+    pub expiry_asked: Notify,
 }
 
 #[derive(Default)]

@@ -100,7 +100,7 @@ impl OpenLog {
             let source = std::io::Error::other("the snapshot's cold files are not all here");
             return Err(LogError::ReadFailed { file, position_bytes: 0, source });
         }
-        store.save_ahead(list)?;
+        store.save_ahead(&list.taken_at(self.plan.clock.wall()))?;
         state.set_installing(true);
         // If anything but a full disk fails from here on, recovery publishes the list.
         self.log.reset(start).inspect_err(|error| state.set_installing(!error.is_disk_full()))?;

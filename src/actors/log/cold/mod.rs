@@ -6,6 +6,7 @@
 
 mod compactor;
 mod copy;
+mod expiry;
 mod hold;
 mod list;
 mod pass;
@@ -16,6 +17,7 @@ mod tier;
 
 pub(crate) use compactor::{ColdPeers, Compactor};
 pub(crate) use copy::ColdSource;
+pub(crate) use expiry::ExpiryLimit;
 pub(crate) use hold::RecordsHold;
 pub(super) use pass::SwitchAnswer;
 pub(super) use session::Session;

@@ -29,6 +29,8 @@ pub(super) struct PassTask {
     pub log: Arc<LogView>,
     /// It reads the log up to here. No transaction before this offset is open.
     pub until: Offset,
+    /// No tombstone from this offset on expires.
+    pub kept_from: Offset,
     pub aborted: Aborted,
     /// Whether it is the pass that a client asked for.
     pub is_requested: bool,
@@ -91,7 +93,8 @@ impl PassTask {
         session.state().notes().enter(CompactionState::Running, "a pass runs".into());
         let (log, store) = (Arc::clone(&self.log), Arc::clone(&session.store));
         let aborted = self.aborted.within(log.start()..self.until);
-        let mut pass = Pass::new(log, store, session.plan().rules.clone(), self.until);
+        let pass = Pass::new(log, store, session.plan().rules.clone(), self.until);
+        let mut pass = pass.keeping_tombstones_from(self.kept_from);
         let mut go_on = |progress| {
             session.state().progressed(progress);
             self.is_wanted()

@@ -1,12 +1,13 @@
 //! Decides at each housekeeping whether a replica needs a pass, and notes why it gets none.
 
+use super::expiry::ExpiryLimit;
 use super::pass::PassTask;
 use super::session::Turn;
 use super::state::Request;
 use crate::actors::log::open_log::OpenLog;
 use crate::api::compaction::CompactionState as State;
 use crate::log::LogError;
-use crate::log::compact::{Backlog, Verdict, Wait};
+use crate::log::compact::{Backlog, Mode, Verdict, Wait};
 use crate::model::{NodeId, Offset};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,14 +36,20 @@ impl OpenLog {
         if is_busy || !self.take_request()? && session.now() < retry_at {
             return Ok(());
         }
+        let Some((kept_from, held)) = self.tombstones_kept() else {
+            // The answer starts another housekeeping.
+            state.remind_each_round(true);
+            return Ok(());
+        };
         // Taken before the log is read: it then knows how all transactions below its stable offset ended.
         let settled = self.plan.published.settled();
-        let decided = self.decide(settled.stable, settled.high_watermark);
+        let decided = self.decide(settled.stable, settled.high_watermark, kept_from);
         let (until, is_requested) = match decided {
             Ok(Decision::Pass(until, is_requested)) => (until, is_requested),
             Ok(Decision::Wait(waits, reason)) => {
                 let is_soon = matches!(waits, State::Follower | State::Transaction | State::Queued);
                 state.remind_each_round(is_soon || self.has_short_times());
+                let (waits, reason) = with_held_tombstones(waits, reason, held);
                 state.notes().enter(waits, reason);
                 self.end_request();
                 return Ok(());
@@ -59,13 +66,38 @@ impl OpenLog {
         state.notes().enter(State::Queued, "a pass waits for those of other partitions".into());
         self.end_request();
         let (log, aborted) = (self.log.view(), settled.aborted.clone());
-        let task = PassTask { session: Arc::clone(&session), log, until, aborted, is_requested };
+        let task = PassTask {
+            session: Arc::clone(&session),
+            log,
+            until,
+            kept_from,
+            aborted,
+            is_requested,
+        };
         if let Err(source) = session.plan().compactor.submit(task) {
             session.work.lock().pass = Turn::None;
             let file = self.plan.directory.display().to_string();
             self.give_up(&LogError::WriteFailed { action: "start of a thread", file, source });
         }
         Ok(())
+    }
+
+    /// The offset from which on tombstones stay, and the reason if that holds back all that are old enough here.
+    /// `None` while the other replicas are asked.
+    fn tombstones_kept(&self) -> Option<(Offset, Option<String>)> {
+        let (plan, view) = (self.cold.plan(), self.cold.store.view());
+        let retention = plan.rules.tombstone_retention;
+        let due = view.list().oldest_due(retention, self.plan.clock.wall());
+        let Some(due) = due.filter(|_| plan.rules.mode == Mode::ByKey) else {
+            return Some((Offset(0), None));
+        };
+        let mut expiry = self.cold.state().expiry();
+        let limit = expiry.take(retention, self.cold.now());
+        if expiry.is_asked() {
+            plan.compactor.expiry_asked.notify_one();
+        }
+        let ExpiryLimit { kept_from, reason } = limit?;
+        Some((kept_from, (kept_from < due).then_some(reason)))
     }
 
     /// Closes the open segment for a new request. Returns whether a request waits for its pass.
@@ -85,6 +117,7 @@ impl OpenLog {
         }
         notes.request = Request::Upto(self.log.next_offset());
         drop(notes);
+        session.state().expiry().forget_answer();
         match self.log.close_segment() {
             Ok(()) => Ok(true),
             Err(error) if error.is_disk_full() => {
@@ -108,7 +141,12 @@ impl OpenLog {
         self.cold.state().notes().request = Request::None;
     }
 
-    fn decide(&mut self, stable: Offset, committed: Offset) -> Result<Decision, LogError> {
+    fn decide(
+        &mut self,
+        stable: Offset,
+        committed: Offset,
+        kept_from: Offset,
+    ) -> Result<Decision, LogError> {
         let session = Arc::clone(&self.cold);
         let (plan, log, now) = (session.plan(), self.log.view(), self.plan.clock.wall());
         // Aborted transactions are counted until the log has released their records.
@@ -126,12 +164,19 @@ impl OpenLog {
         // What a follower lacks stays in the log. While it copies the cold files, they stay too.
         let needed = follower.map_or(committed, |(_, end)| end.unwrap_or(Offset(0)));
         let (cold, bound) = (session.store.view(), stable.min(needed).max(log.start()));
-        let mut backlog = Backlog::measure(&log, &cold, &plan.rules, bound, now)?;
+        let due = cold.list().oldest_due(plan.rules.tombstone_retention, now);
+        let measure = || {
+            let backlog = Backlog::measure(&log, &cold, &plan.rules, bound, now)?;
+            let may_expire = due.is_some_and(|due| due <= kept_from);
+            let tombstones_since = backlog.tombstones_since.filter(|_| may_expire);
+            Ok::<_, LogError>(Backlog { tombstones_since, ..backlog })
+        };
+        let mut backlog = measure()?;
         let verdict = backlog.verdict(&plan.rules, now);
         let is_open = matches!(verdict, Verdict::Wait(Wait::OpenSegment { .. }));
         if verdict == Verdict::CloseSegment || is_open && !plan.has_passes() {
             self.log.close_segment()?;
-            backlog = Backlog::measure(&log, &cold, &plan.rules, bound, now)?;
+            backlog = measure()?;
         }
         let mut notes = session.state().notes();
         notes.status.dirty_bytes =
@@ -171,6 +216,17 @@ impl OpenLog {
         let (tombstones, segments) = (rules.tombstone_retention, self.plan.options.segment_age_max);
         let times = [lag_min, rules.lag_max, Some(tombstones), segments, rules.retention_age_max];
         plan.has_passes() && times.into_iter().flatten().any(|time| time < SHORT)
+    }
+}
+
+/// Adds to why there is no pass why tombstones stay, if other replicas hold them back.
+fn with_held_tombstones(waits: State, reason: String, held: Option<String>) -> (State, String) {
+    match (waits, held) {
+        (_, None) => (waits, reason),
+        (State::Clean, Some(held)) => {
+            (State::Tombstones, format!("tombstones stay because {held}"))
+        }
+        (_, Some(held)) => (waits, format!("{reason}; tombstones stay because {held}")),
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a replica publishes about its cold files. It outlives restarts of the replica's actors.
 
+use super::expiry::Expiry;
 use crate::api::compaction::{CompactionState, CompactionStatus};
 use crate::api::partition::ReplicaProgress;
 use crate::log::LogView;
@@ -23,6 +24,7 @@ pub(crate) struct ColdState {
     is_installing: AtomicBool,
     wants_reminder: AtomicBool,
     notes: Mutex<Notes>,
+    expiry: Mutex<Expiry>,
 }
 
 /// What the open log, passes, copies and the raft actor note for each other, and for the status.
@@ -191,6 +193,11 @@ impl ColdState {
             last_pass: status.last_pass.or(list.compacted_at),
             ..status
         })
+    }
+
+    /// What the other replicas say of its tombstones.
+    pub fn expiry(&self) -> MutexGuard<'_, Expiry> {
+        self.expiry.lock()
     }
 
     pub(super) fn notes(&self) -> MutexGuard<'_, Notes> {

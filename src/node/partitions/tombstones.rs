@@ -1,0 +1,151 @@
+//! The task that tells replicas which of their tombstones the other replicas let expire.
+
+use super::partition::Partition;
+use super::topics::NodeTopics;
+use crate::actors::log::{Compactor, ExpiryLimit, RunRetention};
+use crate::api::topics::TopicsApi;
+use crate::cluster::{Catalogue, Topic};
+use crate::frontends::compaction::CompactionApi;
+use crate::model::{NodeId, Offset, TopicName};
+use crate::node::cluster::group_health::name_of;
+use crate::node::task;
+use crate::supervision::Supervisor;
+use crate::wire::pb::duramen::v1 as pb;
+use futures_util::StreamExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long questions are collected, so that one call to each node serves all partitions of a topic.
+const GATHER: Duration = Duration::from_millis(20);
+/// How often to check whether the node has caught up with its cluster's catalogue.
+const CURRENT_LOOK: Duration = Duration::from_secs(1);
+/// Topics that are asked about at a time.
+const TOPICS_MAX: usize = 8;
+
+/// Puts the task below `root`.
+pub(crate) fn spawn(
+    root: &Supervisor,
+    topics: NodeTopics,
+    compaction: Arc<dyn CompactionApi>,
+    compactor: Arc<Compactor>,
+) {
+    task::spawn(root, "tombstones", move || {
+        run(topics.clone(), Arc::clone(&compaction), Arc::clone(&compactor))
+    });
+}
+
+/// What a replica reports to the others: below this offset it needs no replica to keep a tombstone.
+pub(super) fn due_before(replica: &Partition) -> Offset {
+    let (retention, now) = (replica.plan.shared.tombstone_retention(), replica.plan.clock.wall());
+    let store = replica.handle.published().cold().store();
+    store.map_or(Offset(0), |store| store.view().list().tombstones_due_before(retention, now))
+}
+
+async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, compactor: Arc<Compactor>) {
+    let mut catalogues = topics.control().watch();
+    loop {
+        // Before the catalogue is taken, which may become current at any moment.
+        let is_current = topics.is_current();
+        let catalogue = catalogues.borrow_and_update().clone();
+        let compacted = catalogue.topics.iter().filter(|(_, it)| it.settings.asks_compaction());
+        futures_util::stream::iter(compacted.filter(|_| is_current))
+            .for_each_concurrent(TOPICS_MAX, |topic| {
+                answer(&topics, &*compaction, &catalogue, topic)
+            })
+            .await;
+        tokio::select! {
+            changed = catalogues.changed() => if changed.is_err() { return },
+            () = compactor.expiry_asked.notified() => {}
+            () = tokio::time::sleep(CURRENT_LOOK), if !is_current => {}
+        }
+        tokio::time::sleep(GATHER).await;
+    }
+}
+
+/// Answers the replicas of a topic that have asked.
+async fn answer(
+    topics: &NodeTopics,
+    compaction: &dyn CompactionApi,
+    catalogue: &Catalogue,
+    (name, topic): (&TopicName, &Topic),
+) {
+    let mut asking = Vec::new();
+    for (number, local) in topics.partitions.of_topic(name.as_str()) {
+        let placement = topic.partitions.get(number as usize);
+        let (Some(placement), Some(started)) = (placement, local.started()) else { continue };
+        let replicas: Vec<_> = placement.replicas.iter().map(|replica| replica.id).collect();
+        // Else it belongs to an earlier topic of this name, or has left.
+        if replicas.contains(&local.plan.me) {
+            let mut expiry = started.handle.published().cold().expiry();
+            expiry.replicas_are(replicas, started.plan.clock.monotonic());
+            asking.extend(expiry.is_asked().then(|| (number, started.clone())));
+        }
+    }
+    if asking.is_empty() {
+        return;
+    }
+    let reports = compaction.everywhere(name, topic, false).await;
+    for (number, replica) in asking {
+        let first = reports.partition_point(|one| one.partition < number);
+        let same = reports[first..].iter().take_while(|one| one.partition == number);
+        let limit = limit(catalogue, same.filter(|one| one.node != replica.plan.me.node().0));
+        replica.handle.published().cold().expiry().answer(limit, replica.plan.clock.monotonic());
+        // A log that is down asks again.
+        let _ = replica.log.tell(RunRetention);
+    }
+}
+
+/// What the strictest of the other replicas allows. One that does not say allows nothing.
+fn limit<'r>(
+    catalogue: &Catalogue,
+    others: impl Iterator<Item = &'r pb::ReplicaCompaction>,
+) -> ExpiryLimit {
+    let limits = others.map(|other| {
+        let node = name_of(catalogue, NodeId(other.node));
+        match other.compaction.as_ref().map(|status| status.tombstones_due_before) {
+            Some(Some(offset)) => ExpiryLimit {
+                kept_from: Offset(offset),
+                reason: format!(
+                    "the replica on {node} still has the older records, or had them less than \
+                     delete.retention.ms ago"
+                ),
+            },
+            Some(None) => ExpiryLimit::not_yet(format!(
+                "{node} runs an older version, which does not report what it has removed"
+            )),
+            None if other.error.is_empty() => {
+                ExpiryLimit::not_yet(format!("the replica on {node} does not compact yet"))
+            }
+            None => ExpiryLimit::not_yet(format!("{node} is absent or not ready: {}", other.error)),
+        }
+    });
+    let strictest = limits.min_by_key(|limit| limit.kept_from);
+    strictest.unwrap_or(ExpiryLimit { kept_from: Offset(u64::MAX), reason: String::new() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_strictest_replica_decides_and_an_absent_or_old_one_allows_nothing() {
+        let report = |node, status: Option<Option<u64>>, error: &str| pb::ReplicaCompaction {
+            partition: 0,
+            node,
+            compaction: status
+                .map(|due| pb::Compaction { tombstones_due_before: due, ..Default::default() }),
+            error: error.into(),
+        };
+        assert_eq!(limit(&Catalogue::default(), [].iter()).kept_from, Offset(u64::MAX));
+        for (other, kept_from, words) in [
+            (report(3, Some(Some(7)), ""), 7, "node 3 still has the older records"),
+            (report(3, Some(None), ""), 0, "node 3 runs an older version"),
+            (report(3, None, ""), 0, "node 3 does not compact yet"),
+            (report(3, None, "no answer"), 0, "node 3 is absent or not ready: no answer"),
+        ] {
+            let found = limit(&Catalogue::default(), [report(2, Some(Some(9)), ""), other].iter());
+            assert_eq!(found.kept_from, Offset(kept_from));
+            assert!(found.reason.contains(words), "{}", found.reason);
+        }
+    }
+}
