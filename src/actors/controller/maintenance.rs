@@ -5,8 +5,8 @@ use super::change::Control;
 use crate::api::control::{ControlApi, ControlError};
 use crate::api::presence::Seen;
 use crate::cluster::{
-    Catalogue, Command, GroupReport, Liveness, Placement, Replica, ReplicaState, controller_group,
-    plan,
+    Balance, Balancer, Catalogue, Command, GroupReport, Liveness, Placement, Replica, ReplicaState,
+    Scope, controller_group, plan_with,
 };
 use crate::model::{Clock, GroupId, NodeId, ReplicaId, Term};
 use crate::raft::Membership;
@@ -50,6 +50,10 @@ const STEPS_MAX: usize = 64;
 const REPORTS_MAX: usize = 512;
 /// How long to wait for the outcome of one proposal of steps.
 const STEPS_WAIT: Duration = Duration::from_secs(10);
+/// How long to wait for the usage of the partitions. Without it, balancing only chooses less well.
+const USAGE_WAIT: Duration = Duration::from_secs(3);
+/// For how long that usage is relied on.
+const USAGE_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Runs for as long as its actor.
 pub(super) async fn run(
@@ -64,8 +68,17 @@ pub(super) async fn run(
     let mut presence = control.parts().presence.watch();
     let mut catalogue = control.watch();
     let (silent, upgrade) = (BTreeMap::new(), UpgradeWait::default());
-    let mut maintenance =
-        Maintenance { control, logger, silent, upgrade, desired: None, settled: None };
+    let mut maintenance = Maintenance {
+        control,
+        logger,
+        silent,
+        upgrade,
+        desired: None,
+        settled: None,
+        balancer: Balancer::default(),
+        balance: Balance::default(),
+        measured_at: None,
+    };
     loop {
         leaders.mark_unchanged();
         presence.mark_unchanged();
@@ -91,6 +104,10 @@ struct Maintenance {
     desired: Option<(Term, Vec<ReplicaId>)>,
     /// The state for which the last plan had no steps. While it stays the same, there is nothing to plan.
     settled: Option<(Arc<Catalogue>, Liveness)>,
+    balancer: Balancer,
+    balance: Balance,
+    /// When the usage in `balance` was asked for.
+    measured_at: Option<Duration>,
 }
 
 impl Maintenance {
@@ -103,7 +120,8 @@ impl Maintenance {
         if !self.control.leads() {
             self.silent.clear();
             self.upgrade = UpgradeWait::default();
-            self.desired = None;
+            (self.desired, self.settled) = (None, None);
+            self.balancer = Balancer::default();
             return;
         }
         let sight = self.sight(&catalogue, now, options);
@@ -111,13 +129,15 @@ impl Maintenance {
         let raised =
             self.upgrade.due(catalogue.protocol_to_raise(), now, options.finish_upgrade_after);
         if raised.is_none()
+            && !self.balancer.is_due(now)
             && let Some((known, seen)) = &self.settled
             && Arc::ptr_eq(known, &catalogue)
             && *seen == sight
         {
             return;
         }
-        let mut steps = plan(&catalogue, &sight, STEPS_MAX);
+        self.balance.scope = self.balancer.update(&catalogue, &sight, now);
+        let mut steps = self.steps(&catalogue, &sight, now).await;
         steps.extend(raised.map(|protocol| Command::RaiseProtocol { protocol }));
         if steps.is_empty() {
             self.settled = Some((catalogue, sight));
@@ -138,6 +158,31 @@ impl Maintenance {
             Ok(Err(error)) => self.not_done("placement", &error),
             Err(_) => warn!(self.logger, "placement was not acknowledged in time"),
         }
+    }
+
+    /// Repairs come first, and never wait for other nodes to report their usage.
+    async fn steps(
+        &mut self,
+        catalogue: &Catalogue,
+        sight: &Liveness,
+        now: Duration,
+    ) -> Vec<Command> {
+        let repairs = plan_with(catalogue, sight, &Scope::Nothing.into(), STEPS_MAX);
+        if !repairs.is_empty() || self.balance.scope == Scope::Nothing {
+            return repairs;
+        }
+        let moves = plan_with(catalogue, sight, &self.balance, STEPS_MAX);
+        let is_recent = self.measured_at.is_some_and(|at| now.saturating_sub(at) < USAGE_AGE_MAX);
+        if moves.is_empty() || is_recent {
+            return moves;
+        }
+        self.measured_at = Some(now);
+        let usage = self.control.parts().acts.usage();
+        if let Ok(Ok(usage)) = tokio::time::timeout(USAGE_WAIT, usage).await {
+            self.balance.usage = usage;
+        }
+        // The catalogue may have changed meanwhile.
+        plan_with(&self.control.catalogue(), sight, &self.balance, STEPS_MAX)
     }
 
     fn not_done(&self, what: &'static str, error: &ControlError) {

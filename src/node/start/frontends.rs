@@ -11,12 +11,13 @@ use crate::frontends::route::Route;
 use crate::net::quota::Quotas;
 use crate::node::cluster::Cluster;
 use crate::node::cluster::membership::advertised_rpc;
+use crate::node::cluster::usage::UsageMeter;
 use crate::node::integrity::NodeIntegrity;
 use crate::node::metrics::NodeMetrics;
 use crate::node::partitions::compaction::NodeCompaction;
 use crate::node::partitions::ends::NodeEnds;
-use crate::node::partitions::topic_settings;
 use crate::node::partitions::topics::NodeTopics;
+use crate::node::partitions::{tombstones, topic_settings};
 use crate::node::ports::{FrontendContext, Sockets};
 use crate::node::services::transactions::NodeTransactions;
 use crate::node::{ClusterView, supervisor};
@@ -32,8 +33,16 @@ impl Base {
         Route { topics: topics.clone(), forwarder, quotas: Quotas::default() }
     }
 
-    pub(super) fn ends(&self, topics: &NodeTopics) -> Arc<dyn EndsApi> {
-        Arc::new(NodeEnds::new(topics.clone(), self.links.clone()))
+    /// The controller uses them too, to find out which partitions are cheap to move.
+    pub(super) fn ends(&self, cluster: &Cluster, topics: &NodeTopics) -> Arc<dyn EndsApi> {
+        let ends: Arc<dyn EndsApi> = Arc::new(NodeEnds::new(topics.clone(), self.links.clone()));
+        cluster.meter.get_or_init(|| UsageMeter {
+            control: Arc::downgrade(&cluster.control),
+            ends: Arc::downgrade(&ends),
+            partitions: topics.partitions.clone(),
+            clock: Arc::clone(&self.clock),
+        });
+        ends
     }
 
     /// What compacts and checks the files of replicas. Passes and copies of cold files start only after this, and
@@ -44,7 +53,9 @@ impl Base {
         metrics: &NodeMetrics,
     ) -> (Arc<dyn CompactionApi>, Arc<dyn IntegrityApi>) {
         let compaction = Arc::new(NodeCompaction::new(topics.clone(), self.links.clone()));
-        self.partition_context.compactor.connect(Arc::downgrade(&compaction) as _);
+        let compactor = Arc::clone(&self.partition_context.compactor);
+        compactor.connect(Arc::downgrade(&compaction) as _);
+        tombstones::spawn(&self.root, topics.clone(), Arc::clone(&compaction) as _, compactor);
         let checker = Arc::clone(&metrics.checker);
         (compaction, Arc::new(NodeIntegrity::new(checker, topics.clone(), self.links.clone())))
     }

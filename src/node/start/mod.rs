@@ -111,7 +111,7 @@ impl Node {
         let topics = NodeTopics { partitions: registry.clone(), groups: groups.clone(), read_only };
         base.copy_audit(&audit, &topics, &access);
         let observer = base.observer(registry, groups, &invalid_requests, &metrics);
-        let (ends, files) = (base.ends(&topics), base.files(&topics, &metrics));
+        let (ends, files) = (base.ends(&cluster, &topics), base.files(&topics, &metrics));
         let groups = base.consumer_groups(&topics, Arc::clone(&ends), &metrics);
         let transactions = base.transactions(&topics, &groups, &metrics);
         let context = FrontendContext {

@@ -1,6 +1,9 @@
 //! The replicas on this node: messages of other nodes for them, and requests to them.
 
+use super::control::Answering;
+use crate::cluster::Usage;
 use duramen_model::{GroupId, PeerMessage, ReplicaId};
+use std::collections::BTreeMap;
 use std::fmt;
 
 // The name in earlier releases.
@@ -41,4 +44,9 @@ pub trait ReplicaControl: Send + Sync + fmt::Debug {
     /// # Errors
     /// Why the request was refused.
     fn transfer(&self, group: GroupId, to: Option<ReplicaId>) -> Result<(), String>;
+
+    /// How large and how busy the partitions of the cluster are, as far as that can be found out.
+    fn usage(&self) -> Answering<BTreeMap<GroupId, Usage>> {
+        Box::pin(std::future::ready(Ok(BTreeMap::new())))
+    }
 }

@@ -3,6 +3,7 @@
 
 mod access;
 mod apply;
+mod balance;
 mod catalogue;
 mod check;
 mod command;
@@ -17,6 +18,7 @@ mod topic_settings;
 mod users;
 
 pub use access::{Access, AccessChange, NOT_HELD, OnBehalf};
+pub use balance::{BALANCE_AFTER, Balance, Balancer, Scope, Usage};
 pub use catalogue::{
     Catalogue, GroupMembers, Hosted, INTERNAL, INTERNAL_SINCE, Node, NodeState, Placement, Replica,
     ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,
@@ -28,7 +30,7 @@ pub use check::{
 pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
 pub use damage::{DAMAGED_LABEL, damaged_label};
-pub use placement::{Liveness, controller_group, lost_without, next_step, plan};
+pub use placement::{Liveness, controller_group, lost_without, next_step, plan, plan_with};
 pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
 pub use replay::{Folded, Replay, ReplayError};
 pub use shards::{SHARDS_SINCE, Shards};

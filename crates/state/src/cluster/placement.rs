@@ -1,14 +1,14 @@
 //! Plans where replicas should be, one step at a time. Each step is safe by itself, and so is the state
 //! after it. This module changes nothing: the controller's leader proposes the steps as commands.
 
+use super::balance::{Balance, Scope};
 use super::catalogue::{
     Catalogue, Node, NodeState, Placement, Replica, ReplicaState, SLOW_DISK_LABEL, Topic,
 };
 use super::command::Command;
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::borrow::Cow;
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Voters in the controller's group. More make it slower, not safer.
 const CONTROLLER_VOTERS_MAX: usize = 7;
@@ -28,21 +28,27 @@ pub struct Liveness {
     pub given_up: BTreeSet<NodeId>,
 }
 
-/// The next step towards the intended placement; `None` if it is reached, or no step is possible now.
+/// The next step towards an even placement; `None` if it is reached, or no step is possible now.
 pub fn next_step(catalogue: &Catalogue, liveness: &Liveness) -> Option<Command> {
-    let plan = Plan { catalogue, liveness, loads: Loads::of(catalogue) };
-    plan.take_out()
-        .or_else(|| plan.mend_all())
-        .or_else(|| plan.balance_leaders())
-        .or_else(|| plan.balance_replicas())
+    Plan::new(catalogue, liveness).next_step(&Balance::from(Scope::All))
 }
 
-/// The steps that can be taken now, one after the other, at most `steps_max`.
+/// The steps towards an even placement that can be taken now, one after the other, at most `steps_max`.
 pub fn plan(catalogue: &Catalogue, liveness: &Liveness, steps_max: usize) -> Vec<Command> {
+    plan_with(catalogue, liveness, &Balance::from(Scope::All), steps_max)
+}
+
+/// As [`plan`], with all repairs, but only as much balancing as `balance` allows.
+pub fn plan_with(
+    catalogue: &Catalogue,
+    liveness: &Liveness,
+    balance: &Balance,
+    steps_max: usize,
+) -> Vec<Command> {
     let mut ahead = Cow::Borrowed(catalogue);
     let mut steps = Vec::new();
     while steps.len() < steps_max {
-        let Some(step) = next_step(&ahead, liveness) else { break };
+        let Some(step) = Plan::new(&ahead, liveness).next_step(balance) else { break };
         // A step that the catalogue rejects is not proposed: it would be planned again for ever.
         if ahead.to_mut().apply(&step).is_err() {
             break;
@@ -87,6 +93,7 @@ fn voters(placement: &Placement) -> Vec<ReplicaId> {
     votes.map(|replica| replica.id).collect()
 }
 
+/// [`Catalogue::apply`] places new partitions with this at every start, so its answers must never change.
 pub(super) struct Loads {
     replicas: BTreeMap<NodeId, usize>,
     leaders: BTreeMap<NodeId, usize>,
@@ -113,11 +120,11 @@ impl Loads {
         *self.leaders.entry(node).or_default() += usize::from(is_first);
     }
 
-    fn replicas(&self, node: NodeId) -> usize {
+    pub fn replicas(&self, node: NodeId) -> usize {
         self.replicas.get(&node).copied().unwrap_or_default()
     }
 
-    fn leaders(&self, node: NodeId) -> usize {
+    pub fn leaders(&self, node: NodeId) -> usize {
         self.leaders.get(&node).copied().unwrap_or_default()
     }
 
@@ -143,7 +150,7 @@ fn rack(node: Option<&Node>) -> Option<&String> {
 
 /// How many staying replicas on other nodes, except `besides`, share the rack of
 /// `node`. A node without the label shares none, and leaving nodes do not count.
-fn rack_mates(
+pub(super) fn rack_mates(
     catalogue: &Catalogue,
     placement: &Placement,
     node: NodeId,
@@ -157,14 +164,22 @@ fn rack_mates(
     others.filter(|other| rack(Some(other)) == Some(own)).count()
 }
 
-struct Plan<'a> {
-    catalogue: &'a Catalogue,
+pub(super) struct Plan<'a> {
+    pub catalogue: &'a Catalogue,
     liveness: &'a Liveness,
-    loads: Loads,
+    pub loads: Loads,
 }
 
-impl Plan<'_> {
-    fn is_alive(&self, node: NodeId) -> bool {
+impl<'a> Plan<'a> {
+    pub fn new(catalogue: &'a Catalogue, liveness: &'a Liveness) -> Self {
+        Self { catalogue, liveness, loads: Loads::of(catalogue) }
+    }
+
+    pub fn next_step(&self, balance: &Balance) -> Option<Command> {
+        self.take_out().or_else(|| self.mend_all()).or_else(|| self.balance(balance))
+    }
+
+    pub fn is_alive(&self, node: NodeId) -> bool {
         self.liveness.alive.contains(&node)
     }
 
@@ -182,7 +197,7 @@ impl Plan<'_> {
     }
 
     /// Nodes that can be given a replica now.
-    fn takers(&self) -> BTreeSet<NodeId> {
+    pub fn takers(&self) -> BTreeSet<NodeId> {
         let active = self.catalogue.active_nodes().map(|(id, _)| id);
         active.filter(|id| self.is_alive(*id)).collect()
     }
@@ -285,12 +300,12 @@ impl Plan<'_> {
         replica.state == ReplicaState::Member && self.is_active(replica.id.node())
     }
 
-    fn can_lead(&self, replica: &Replica) -> bool {
+    pub fn can_lead(&self, replica: &Replica) -> bool {
         self.may_lead(replica) && self.is_alive(replica.id.node())
     }
 
     /// How badly a replica would lead; 0 if nothing is wrong with it. Damage is worse than a slow disk.
-    fn handicap(&self, group: GroupId, replica: ReplicaId) -> u8 {
+    pub fn handicap(&self, group: GroupId, replica: ReplicaId) -> u8 {
         let node = self.catalogue.nodes.get(&replica.node());
         let is_slow = node.is_some_and(|node| node.labels.contains_key(SLOW_DISK_LABEL));
         2 * u8::from(self.catalogue.is_damaged(group, replica)) + u8::from(is_slow)
@@ -328,82 +343,5 @@ impl Plan<'_> {
             let mates = rack_mates(self.catalogue, placement, node, None);
             (!self.is_alive(node), mates, self.loads.replicas(node), node)
         })
-    }
-
-    /// Moves one leadership if a node leads at least two partitions more than
-    /// another one that can take over from it, directly or through other nodes.
-    fn balance_leaders(&self) -> Option<Command> {
-        let mut ways: BTreeMap<NodeId, BTreeMap<NodeId, Command>> = BTreeMap::new();
-        for (group, _, _, placement) in self.catalogue.partitions() {
-            let Some(first) = placement.staying().next().filter(|r| self.can_lead(r)) else {
-                continue;
-            };
-            for other in placement
-                .staying()
-                .skip(1)
-                .filter(|r| self.can_lead(r) && self.handicap(group, r.id) == 0)
-            {
-                let step = Command::PreferLeader { group: group.raw(), replica: other.id };
-                ways.entry(first.id.node()).or_default().entry(other.id.node()).or_insert(step);
-            }
-        }
-        let mut from: Vec<NodeId> = ways.keys().copied().collect();
-        from.sort_by_key(|node| Reverse(self.loads.leaders(*node)));
-        from.into_iter().find_map(|node| self.hand_over(node, &ways))
-    }
-
-    /// The last step of the shortest chain of transfers from `start` to a node that
-    /// leads two partitions less. The rest of the chain does not become longer.
-    fn hand_over(
-        &self,
-        start: NodeId,
-        ways: &BTreeMap<NodeId, BTreeMap<NodeId, Command>>,
-    ) -> Option<Command> {
-        let most = self.loads.leaders(start);
-        let (mut seen, mut queue) = (BTreeSet::from([start]), VecDeque::from([start]));
-        while let Some(node) = queue.pop_front() {
-            for (next, step) in ways.get(&node).into_iter().flatten() {
-                if self.loads.leaders(*next) + 2 <= most {
-                    return Some(step.clone());
-                }
-                if seen.insert(*next) {
-                    queue.push_back(*next);
-                }
-            }
-        }
-        None
-    }
-
-    /// Starts to move one replica from a node to one that has at least two less; [`Plan::mend`]
-    /// then removes the surplus one. One at a time, because this copies data without making it safer.
-    fn balance_replicas(&self) -> Option<Command> {
-        let is_quiet = |placement: &Placement| {
-            placement.replicas.iter().all(|replica| replica.state == ReplicaState::Member)
-        };
-        if !self.catalogue.partitions().all(|(.., placement)| is_quiet(placement)) {
-            return None;
-        }
-        let load = |node: NodeId| self.loads.replicas(node);
-        let mut by_load: Vec<NodeId> = self.takers().into_iter().collect();
-        by_load.sort_by_key(|node| load(*node));
-        // A node that is alone in its rack may be the most loaded one, and unable to give anything away.
-        by_load.iter().rev().find_map(|most| {
-            let mut lighter = by_load.iter().take_while(|least| load(**least) + 2 <= load(*most));
-            lighter.find_map(|least| self.move_replica(*most, *least))
-        })
-    }
-
-    /// The first step of a move that puts no more replicas of a partition into one rack.
-    fn move_replica(&self, most: NodeId, least: NodeId) -> Option<Command> {
-        let group = self.catalogue.partitions().find_map(|(group, _, topic, placement)| {
-            let is_movable = placement.on(most).is_some()
-                && placement.on(least).is_none()
-                && placement.replicas.len() <= topic.replication_factor as usize
-                && placement.replicas.iter().all(|replica| self.is_alive(replica.id.node()))
-                && rack_mates(self.catalogue, placement, least, Some(most))
-                    <= rack_mates(self.catalogue, placement, most, None);
-            is_movable.then_some(group)
-        })?;
-        Some(Command::AddReplica { group: group.raw(), node: least })
     }
 }

@@ -1,6 +1,7 @@
 //! A simulated cluster: the catalogue, the nodes that are alive,
 //! and groups whose leaders do at once what the catalogue wants.
 
+mod balance;
 mod catalogue;
 mod judged;
 mod named;

@@ -1,0 +1,293 @@
+//! Evens out the numbers of leaders and replicas of the nodes: when that is worth the disturbance ([`Balancer`]), and
+//! which partition moves. Time is an argument.
+
+use super::catalogue::{Catalogue, Placement, ReplicaState, SLOW_DISK_LABEL, Topic};
+use super::command::Command;
+use super::damage::DAMAGED_LABEL;
+use super::placement::{Liveness, Plan, rack_mates};
+use duramen_model::{GroupId, NodeId};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// How long a difference beyond the margin must last before it is evened out.
+pub const BALANCE_AFTER: Duration = Duration::from_secs(5 * 60);
+/// Two nodes may differ by this many leaders or replicas …
+const MARGIN_MIN: usize = 2;
+/// … or by this share of the larger number.
+const MARGIN_PERCENT: usize = 10;
+/// The services whose leaders are the coordinators of clients.
+const COORDINATORS: [&str; 2] = ["groups", "transactions"];
+
+/// What is evened out now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Scope {
+    /// Only repairs are planned.
+    #[default]
+    Nothing,
+    /// Leaders, which copies no records.
+    Leaders,
+    /// Leaders and replicas.
+    All,
+}
+
+/// What a move of a partition would disturb.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Usage {
+    /// About the size of a replica.
+    pub bytes: u64,
+    /// Whether no record was appended lately.
+    pub is_idle: bool,
+}
+
+/// How a plan balances.
+#[derive(Debug, Clone, Default)]
+pub struct Balance {
+    pub scope: Scope,
+    /// A partition that is missing here counts as busy.
+    pub usage: BTreeMap<GroupId, Usage>,
+}
+
+impl From<Scope> for Balance {
+    fn from(scope: Scope) -> Self {
+        Self { scope, usage: BTreeMap::new() }
+    }
+}
+
+/// Decides when to balance. A node that joins gets its share at once, and one that can lead again its leaders.
+/// Other differences, as from topics that come and go, must exceed a margin for [`BALANCE_AFTER`].
+/// Once begun, balancing goes on until the numbers are even. Each leader of the controller has a new one.
+#[derive(Debug, Default)]
+pub struct Balancer {
+    scope: Scope,
+    /// `None` before the first update.
+    nodes: Option<Nodes>,
+    /// Since when each scope has had a difference beyond the margin.
+    uneven_since: BTreeMap<Scope, Duration>,
+}
+
+#[derive(Debug)]
+struct Nodes {
+    /// Those that were alive at some time, and so were offered their share.
+    known: BTreeSet<NodeId>,
+    /// Those that could lead at the last update.
+    fit: BTreeSet<NodeId>,
+}
+
+impl Balancer {
+    /// Whether time alone would make [`Balancer::update`] begin to balance.
+    pub fn is_due(&self, now: Duration) -> bool {
+        self.due(now) > self.scope
+    }
+
+    /// What to even out now. Call it after each change of the arguments, and when it [is due](Self::is_due).
+    pub fn update(&mut self, catalogue: &Catalogue, liveness: &Liveness, now: Duration) -> Scope {
+        let plan = Plan::new(catalogue, liveness);
+        let blind = Balance::default();
+        for (scope, step) in [
+            (Scope::Leaders, plan.balance_leaders(&blind, margin)),
+            (Scope::All, plan.balance_replicas(&blind, margin)),
+        ] {
+            if step.is_some() {
+                self.uneven_since.entry(scope).or_insert(now);
+            } else {
+                self.uneven_since.remove(&scope);
+            }
+        }
+        let for_nodes = self.note_nodes(&plan, liveness);
+        self.scope = self.scope.max(for_nodes).max(self.due(now));
+        let is_over = |scope: Scope| {
+            (scope < Scope::All || plan.is_quiet()) && plan.next_step(&scope.into()).is_none()
+        };
+        if self.scope > Scope::Nothing && is_over(self.scope) {
+            self.scope = Scope::Nothing;
+        }
+        self.scope
+    }
+
+    fn due(&self, now: Duration) -> Scope {
+        let has_waited = |since: Duration| now.saturating_sub(since) >= BALANCE_AFTER;
+        let due = self.uneven_since.iter().filter(|(_, since)| has_waited(**since));
+        due.map(|(scope, _)| *scope).max().unwrap_or_default()
+    }
+
+    /// What the changes of the nodes since the last update call for.
+    fn note_nodes(&mut self, plan: &Plan<'_>, liveness: &Liveness) -> Scope {
+        let fit = plan.catalogue.active_nodes().filter(|(id, node)| {
+            (plan.is_alive(*id) || liveness.doubtful.contains(id))
+                && !node.labels.contains_key(SLOW_DISK_LABEL)
+                && !node.labels.contains_key(DAMAGED_LABEL)
+        });
+        let (fit, takers): (BTreeSet<_>, _) = (fit.map(|(id, _)| id).collect(), plan.takers());
+        let before = self.nodes.take().unwrap_or_else(|| {
+            // The last leader of the controller may have stopped in the middle of its work.
+            let (all, is_quiet) = (plan.catalogue.nodes.keys().copied(), plan.is_quiet());
+            let known = all.filter(|node| is_quiet && plan.loads.replicas(*node) > 0);
+            Nodes { known: known.collect(), fit: BTreeSet::new() }
+        });
+        let scope = match (takers.is_subset(&before.known), fit.is_subset(&before.fit)) {
+            (false, _) => Scope::All,
+            (true, false) => Scope::Leaders,
+            (true, true) => Scope::Nothing,
+        };
+        self.nodes = Some(Nodes { known: &before.known | &takers, fit });
+        scope
+    }
+}
+
+/// By how much other nodes may be below one with this number.
+type Tolerance = fn(usize) -> usize;
+
+fn margin(most: usize) -> usize {
+    MARGIN_MIN.max(most * MARGIN_PERCENT / 100)
+}
+
+fn even(_: usize) -> usize {
+    1
+}
+
+/// The order in which partitions move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Class {
+    Idle,
+    Busy,
+    Coordinator,
+    /// A busy partition, to a node that leads no fewer busy ones. Else a returning node would get all the load.
+    Crowding,
+}
+
+impl Balance {
+    /// The class of a partition, and its size.
+    fn cost(&self, group: GroupId, topic: &Topic) -> (Class, u64) {
+        let usage = self.usage.get(&group);
+        let class = match topic.internal() {
+            Some(service) if COORDINATORS.contains(&service) => Class::Coordinator,
+            _ if usage.is_some_and(|usage| usage.is_idle) => Class::Idle,
+            _ => Class::Busy,
+        };
+        (class, usage.map_or(u64::MAX, |usage| usage.bytes))
+    }
+}
+
+/// For each two nodes, the cheapest transfer of a leadership from the first to the second.
+type Ways = BTreeMap<NodeId, BTreeMap<NodeId, ((Class, u64), Command)>>;
+
+impl Plan<'_> {
+    pub(super) fn balance(&self, balance: &Balance) -> Option<Command> {
+        let leaders = || self.balance_leaders(balance, even);
+        match balance.scope {
+            Scope::Nothing => None,
+            Scope::Leaders => leaders(),
+            Scope::All => leaders().or_else(|| self.balance_replicas(balance, even)),
+        }
+    }
+
+    /// Whether no replica joins or leaves.
+    fn is_quiet(&self) -> bool {
+        let mut replicas = self.catalogue.partitions().flat_map(|(.., it)| &it.replicas);
+        replicas.all(|replica| replica.state == ReplicaState::Member)
+    }
+
+    /// Moves one leadership if a node leads too many more partitions than
+    /// another one that can take over from it, directly or through other nodes.
+    fn balance_leaders(&self, balance: &Balance, tolerance: Tolerance) -> Option<Command> {
+        let (ways, load) = (self.ways(balance), |node: &NodeId| self.loads.leaders(*node));
+        let direct = ways.iter().flat_map(|(from, ways)| {
+            ways.iter().filter_map(move |(to, ((class, bytes), step))| {
+                let gap = load(from).saturating_sub(load(to));
+                (gap > tolerance(load(from))).then_some(((*class, Reverse(gap), *bytes), step))
+            })
+        });
+        if let Some((_, step)) = direct.min_by_key(|(order, _)| *order) {
+            return Some(step.clone());
+        }
+        let mut from: Vec<NodeId> = ways.keys().copied().collect();
+        from.sort_by_key(|node| Reverse(load(node)));
+        from.into_iter().find_map(|node| self.hand_over(node, &ways, tolerance))
+    }
+
+    fn ways(&self, balance: &Balance) -> Ways {
+        let led = self.catalogue.partitions().filter_map(|(group, _, topic, placement)| {
+            let first = placement.staying().next().filter(|first| self.can_lead(first))?;
+            Some((group, placement, first.id.node(), balance.cost(group, topic)))
+        });
+        let led: Vec<_> = led.collect();
+        let mut busy: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for (_, _, node, (class, _)) in &led {
+            *busy.entry(*node).or_default() += usize::from(*class == Class::Busy);
+        }
+        let busy = |node: NodeId| busy.get(&node).copied().unwrap_or_default();
+        let mut ways = Ways::new();
+        for (group, placement, from, (class, bytes)) in led {
+            let others = placement.staying().skip(1);
+            for other in others.filter(|r| self.can_lead(r) && self.handicap(group, r.id) == 0) {
+                let to = other.id.node();
+                let crowds = class == Class::Busy && busy(to) >= busy(from);
+                let cost = (if crowds { Class::Crowding } else { class }, bytes);
+                let known = ways.entry(from).or_default();
+                if known.get(&to).is_none_or(|(least, _)| cost < *least) {
+                    let step = Command::PreferLeader { group: group.raw(), replica: other.id };
+                    known.insert(to, (cost, step));
+                }
+            }
+        }
+        ways
+    }
+
+    /// The last step of the shortest chain of transfers from `start` to a node that
+    /// leads too few partitions. The rest of the chain does not become longer.
+    fn hand_over(&self, start: NodeId, ways: &Ways, tolerance: Tolerance) -> Option<Command> {
+        let most = self.loads.leaders(start);
+        let (mut seen, mut queue) = (BTreeSet::from([start]), VecDeque::from([start]));
+        while let Some(node) = queue.pop_front() {
+            for (next, (_, step)) in ways.get(&node).into_iter().flatten() {
+                if self.loads.leaders(*next) + tolerance(most) < most {
+                    return Some(step.clone());
+                }
+                if seen.insert(*next) {
+                    queue.push_back(*next);
+                }
+            }
+        }
+        None
+    }
+
+    /// Starts to move one replica from a node to one that has too few; a repair then
+    /// removes the surplus one. One at a time, because this copies data without making it safer.
+    fn balance_replicas(&self, balance: &Balance, tolerance: Tolerance) -> Option<Command> {
+        if !self.is_quiet() {
+            return None;
+        }
+        let load = |node: &NodeId| self.loads.replicas(*node);
+        let mut by_load: Vec<NodeId> = self.takers().into_iter().collect();
+        by_load.sort_by_key(load);
+        // A node that is alone in its rack may be the most loaded one, and unable to give anything away.
+        let moves = by_load.iter().rev().filter_map(|most| {
+            let is_lighter = |least: &&NodeId| load(least) + tolerance(load(most)) < load(most);
+            let mut lighter = by_load.iter().take_while(is_lighter);
+            lighter.find_map(|least| self.move_replica(balance, *most, *least))
+        });
+        moves.min_by_key(|(class, _)| *class).map(|(_, step)| step)
+    }
+
+    /// The first step of the cheapest move that puts no more replicas of a partition into one rack.
+    fn move_replica(
+        &self,
+        balance: &Balance,
+        most: NodeId,
+        least: NodeId,
+    ) -> Option<(Class, Command)> {
+        let is_movable = |topic: &Topic, placement: &Placement| {
+            placement.on(most).is_some()
+                && placement.on(least).is_none()
+                && placement.replicas.len() <= topic.replication_factor as usize
+                && placement.replicas.iter().all(|replica| self.is_alive(replica.id.node()))
+                && rack_mates(self.catalogue, placement, least, Some(most))
+                    <= rack_mates(self.catalogue, placement, most, None)
+        };
+        let movable = self.catalogue.partitions().filter(|(_, _, topic, it)| is_movable(topic, it));
+        let costs = movable.map(|(group, _, topic, _)| (balance.cost(group, topic), group));
+        let ((class, _), group) = costs.min_by_key(|(cost, _)| *cost)?;
+        Some((class, Command::AddReplica { group: group.raw(), node: least }))
+    }
+}

@@ -1,0 +1,58 @@
+//! How large and how busy the partitions of the cluster are, so that balancing moves those that disturb least.
+
+use crate::api::control::ControlApi;
+use crate::api::ends::{EndsApi, Extent};
+use crate::api::groups::TopicPartition;
+use crate::api::partition::PartitionApi;
+use crate::cluster::Usage;
+use crate::model::{Clock, GroupId, Offset};
+use crate::node::partitions::Registry;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+/// A partition whose newest record is older is idle (unit: milliseconds).
+const IDLE_AFTER_MS: i64 = 60_000;
+/// What a record is taken to need in a partition without a replica on this node.
+const RECORD_BYTES: u64 = 1024;
+
+/// Its references are weak, because the controller holds it.
+#[derive(Debug, Clone)]
+pub(in crate::node) struct UsageMeter {
+    pub control: Weak<dyn ControlApi>,
+    pub ends: Weak<dyn EndsApi>,
+    pub partitions: Registry,
+    pub clock: Arc<dyn Clock>,
+}
+
+impl UsageMeter {
+    /// Asks the leaders for their ends, and then for the times of their newest records. `None` while the node stops.
+    pub async fn measure(&self) -> Option<BTreeMap<GroupId, Usage>> {
+        let (catalogue, ends) = (self.control.upgrade()?.catalogue(), self.ends.upgrade()?);
+        let places = catalogue.partitions().filter_map(|(group, topic, ..)| {
+            Some((group, TopicPartition { topic: topic.clone(), partition: group.partition()?.1 }))
+        });
+        let places: Vec<_> = places.collect();
+        let extents = ends.extents(places.iter().map(|(_, at)| (at.clone(), None)).collect()).await;
+        let newest = places.iter().zip(&extents).map(|((_, at), extent)| {
+            let filled = extent.filter(|extent| records(extent) > 0);
+            (at.clone(), filled.map(|extent| Offset(extent.end.0 - 1)))
+        });
+        let newest: Vec<_> = newest.collect();
+        let timed = ends.extents(newest).await;
+        let idle_before = self.clock.wall().0.saturating_sub(IDLE_AFTER_MS);
+        let all = places.iter().zip(extents).zip(timed);
+        let usage = all.filter_map(|(((group, at), extent), timed)| {
+            let records = records(&extent?);
+            let is_old = timed.and_then(|it| it.time).is_some_and(|time| time.0 < idle_before);
+            let here = self.partitions.get(at.topic.as_str(), at.partition);
+            let bytes = here.map(|replica| replica.describe().size_bytes);
+            let bytes = bytes.unwrap_or(records.saturating_mul(RECORD_BYTES));
+            Some((*group, Usage { bytes, is_idle: records == 0 || is_old }))
+        });
+        Some(usage.collect())
+    }
+}
+
+fn records(extent: &Extent) -> u64 {
+    extent.end.0.saturating_sub(extent.start.map_or(0, |start| start.0))
+}
