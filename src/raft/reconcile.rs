@@ -43,7 +43,10 @@ pub fn reconcile(
     let is_active = |replica: ReplicaId| replica == me || of(replica).is_some_and(|p| p.is_active);
     let caught_up = |replica: ReplicaId| {
         let near = |p: &ReplicaProgress| p.matched.0.saturating_add(LAG_MAX) >= last.0;
-        is_active(replica) && of(replica).is_some_and(|p| !p.needs_snapshot && near(p))
+        // The engine calls a new member active before it has answered, and a short log is near to nothing.
+        let has_answered = |p: &ReplicaProgress| p.matched > RaftIndex(0);
+        is_active(replica)
+            && of(replica).is_some_and(|p| has_answered(p) && !p.needs_snapshot && near(p))
     };
     let is_safe = |change: &MembershipChange| {
         membership.after(change).is_ok_and(|after| {

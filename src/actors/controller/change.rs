@@ -12,7 +12,7 @@ use crate::cluster::{
     Answer, Catalogue, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, Rejection, Replay,
     UserChange, Users,
 };
-use crate::model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
+use crate::model::{Clock, GroupId, NodeId, Offset, Record, ReplicaId, with_causes};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use slog::{Logger, debug, warn};
@@ -287,7 +287,7 @@ impl Control {
             .collect()
     }
 
-    /// Members that are dead or have left, as gossip sees them.
+    /// Members that are dead or have left, as gossip sees them, and those that cannot be reached since they joined.
     fn absent(&self) -> Vec<NodeId> {
         let presence = self.0.parts.presence.now();
         let gone = presence.values().filter(|p| matches!(p.seen, Seen::Dead | Seen::Left));
@@ -297,7 +297,21 @@ impl Control {
             .filter_map(|present| present.node)
             .collect();
         let gone = gone.filter_map(|present| present.node);
-        gone.filter(|node| !there.contains(node)).take(UNDER_WAY_MAX).collect()
+        let gone = gone.filter(|node| !there.contains(node));
+        gone.chain(self.never_answered()).take(UNDER_WAY_MAX).collect()
+    }
+
+    /// The nodes whose learner in group 0 has stored nothing. Gossip may well see them, as with a wrong `--peer-addr`.
+    fn never_answered(&self) -> Vec<NodeId> {
+        let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
+        let members = known.and_then(|known| known.led_here).filter(|it| !it.learners.is_empty());
+        let Some(members) = members else { return Vec::new() };
+        let progress = self.status().map(|status| status.replicas).unwrap_or_default();
+        let has_answered = |learner: ReplicaId| {
+            progress.iter().any(|one| one.replica == learner && one.matched.0 > 0)
+        };
+        let silent = members.learners.iter().filter(|learner| !has_answered(**learner));
+        silent.map(|learner| learner.node()).collect()
     }
 
     pub(super) async fn applied_to(&self, end: Offset) -> Result<(), ControlError> {

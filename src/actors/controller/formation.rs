@@ -180,8 +180,8 @@ impl FormationTask {
         Ok(())
     }
 
-    /// Starts the replica of group 0 before the membership is saved. So if a
-    /// directory names a cluster and has no such replica, its files were deleted.
+    /// The membership is saved last, and the replica of group 0 hears no peer before that.
+    /// So after a kill the node asks again, and gets the same number.
     async fn join(&mut self) -> Result<(), FormationError> {
         let Some(Joined { cluster_id, node, members }) = self.be_joined().await else {
             return self.found().await;

@@ -7,7 +7,9 @@ pub(super) mod group_health;
 pub(super) mod handover;
 pub(super) mod membership;
 pub mod peers;
+pub(super) mod usage;
 
+use super::offline::CONTROLLER;
 use super::partitions::partition::{Partition, PartitionContext, PartitionPlan};
 use super::{supervisor, task};
 use crate::actors::controller::{
@@ -22,7 +24,7 @@ use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptio
 use crate::api::addresses::{Addresses, LocalIdentity, NodeLocation};
 use crate::api::control::{Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest};
 use crate::api::presence::PresenceBoard;
-use crate::cluster::{NodeReport, PROTOCOL_MIN, Rejection, RejectionKind, TopicSettings};
+use crate::cluster::{NodeReport, PROTOCOL_MIN, Rejection, RejectionKind, TopicSettings, Usage};
 use crate::guards::tls::ClientTls;
 use crate::model::{GroupId, NodeId, ReplicaId, with_causes};
 use crate::ops::data_dir::{Cluster as ClusterRecord, DataDir};
@@ -35,9 +37,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use peers::{KnownMembers, TellReplicas, follow_members, spawn_replicators};
 use slog::{o, warn};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use usage::UsageMeter;
 
 /// How long a call to another node may take, its connection included.
 const CALL_MAX: Duration = Duration::from_secs(5);
@@ -53,6 +57,8 @@ pub(super) struct Cluster {
     /// This node's identity, set once it is a member.
     pub identity: Arc<OnceLock<LocalIdentity>>,
     pub acts: Arc<dyn ReplicaControl>,
+    /// Answers [`ReplicaControl::usage`], once it is set.
+    pub meter: Arc<OnceLock<UsageMeter>>,
     /// `None` for a mirror.
     pub home: Option<Arc<ClusterHome>>,
     /// This node's replica of the controller's group, set once it has started.
@@ -70,7 +76,8 @@ impl Cluster {
     ) -> Self {
         let PartitionContext { settings, clock, logger, groups, leadership, .. } = context;
         let presence = PresenceBoard::default();
-        let acts: Arc<dyn ReplicaControl> = Arc::new(Acts(Arc::clone(groups)));
+        let meter = Arc::<OnceLock<UsageMeter>>::default();
+        let acts: Arc<dyn ReplicaControl> = Arc::new(Acts(Arc::clone(groups), Arc::clone(&meter)));
         let control = Control::new(ControlParts {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),
@@ -124,16 +131,17 @@ impl Cluster {
             control.watch(),
         );
         let control = Arc::new(control);
-        Self { control, presence, addresses, identity, acts, home: Some(home), controller }
+        Self { control, presence, addresses, identity, acts, meter, home: Some(home), controller }
     }
 
     /// For a node outside any cluster, whose catalogue comes from `control`.
     pub fn none(context: &PartitionContext, control: Arc<dyn ControlApi>) -> Self {
         let presence = PresenceBoard::default();
         let addresses = Arc::new(Addresses::new(Arc::clone(&control), presence.clone()));
-        let acts: Arc<dyn ReplicaControl> = Arc::new(Acts(Arc::clone(&context.groups)));
-        let (identity, controller) = Default::default();
-        Self { control, presence, addresses, identity, acts, home: None, controller }
+        let acts: Arc<dyn ReplicaControl> =
+            Arc::new(Acts(Arc::clone(&context.groups), Arc::default()));
+        let (identity, meter, controller) = Default::default();
+        Self { control, presence, addresses, identity, acts, meter, home: None, controller }
     }
 }
 
@@ -196,6 +204,14 @@ impl ClusterHome {
         self.group.lock().clone()
     }
 
+    /// Writes what a member needs for its next start, before the file `CLUSTER` says that it is one. Blocks.
+    fn prepare_membership(&self) -> std::io::Result<()> {
+        // Its log creates it too, but on another thread.
+        self.context.disk.create_dir_all(&self.data_dir.path().join(CONTROLLER))?;
+        // Without them it would reject the nodes from which it is to get the catalogue.
+        self.replicators.known.save(&self.replicators.addresses.members())
+    }
+
     /// Sets the node's identity and starts its replicators: once, and not before the node is a member.
     fn introduce(&self) {
         let Some(ClusterRecord { cluster_id, node }) = self.data_dir.cluster().cloned() else {
@@ -211,7 +227,7 @@ impl ClusterHome {
         let Replicators { peers, root, parent, addresses, known } = &self.replicators;
         let logger = logger.new(o!("actor" => parent.path().to_string()));
         match known.load() {
-            // Nothing saved yet: if the node has just joined, `meet` has named the members.
+            // A restored node has no such file.
             Ok(members) if members.is_empty() => {}
             Ok(members) => addresses.set_listed(members),
             Err(error) => warn!(logger, "the members of the last run are not known";
@@ -248,6 +264,7 @@ impl FormationHost for ClusterHome {
     }
 
     fn set_cluster(&self, cluster_id: &str, node: NodeId) -> Result<(), String> {
+        self.prepare_membership().map_err(|error| with_causes(&error))?;
         let record = ClusterRecord { cluster_id: cluster_id.into(), node };
         self.data_dir.set_cluster(&record).map_err(|error| with_causes(&error))?;
         self.introduce();
@@ -291,7 +308,7 @@ impl FormationHost for ClusterHome {
 
 /// Acts on groups through their Raft actors on this node.
 #[derive(Debug)]
-struct Acts(Arc<Groups>);
+struct Acts(Arc<Groups>, Arc<OnceLock<UsageMeter>>);
 
 impl Acts {
     fn of(&self, group: GroupId) -> Result<crate::actors::groups::LocalReplica, String> {
@@ -307,6 +324,14 @@ impl ReplicaControl for Acts {
 
     fn transfer(&self, group: GroupId, to: Option<ReplicaId>) -> Result<(), String> {
         self.of(group)?.raft.tell(Transfer { to }).map_err(|refused| refused.to_string())
+    }
+
+    fn usage(&self) -> Answering<BTreeMap<GroupId, Usage>> {
+        let meter = self.1.get().cloned();
+        Box::pin(async move {
+            let Some(meter) = meter else { return Ok(BTreeMap::new()) };
+            Ok(meter.measure().await.unwrap_or_default())
+        })
     }
 }
 

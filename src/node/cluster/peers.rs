@@ -5,18 +5,21 @@ use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
 use crate::api::addresses::{Addresses, NodeLocation};
 use crate::model::NodeId;
+use crate::ops::data_dir::write_whole;
 use crate::supervision::{
     ActorThread, Exhausted, Intensity, Order, Strategy, Supervisor, SupervisorSpec, TreeError,
 };
 use slog::{Logger, debug, warn};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 #[doc(hidden)]
 pub use spawn_replicators as replicators_below;
+
+const MEMBERS: &str = "members.json";
 
 /// Informs every replica of this node that a peer cannot be reached, or can be reached again.
 pub struct TellReplicas(pub Arc<Groups>);
@@ -38,7 +41,7 @@ impl PeerEvents for TellReplicas {
 }
 
 /// The cluster's members as this node last knew them, saved in its data directory. With them it finds a
-/// leader when all nodes start at once. Only a hint: the file may be old or missing.
+/// leader when all nodes start at once. It may be old, and is first written before `CLUSTER`.
 #[derive(Debug, Clone)]
 pub struct KnownMembers(PathBuf);
 
@@ -47,7 +50,7 @@ type Members = BTreeMap<NodeId, NodeLocation>;
 impl KnownMembers {
     /// Kept in this data directory.
     pub fn of(data_dir: &Path) -> Self {
-        Self(data_dir.join("members.json"))
+        Self(data_dir.join(MEMBERS))
     }
 
     /// The saved members; none if there is no file.
@@ -63,17 +66,13 @@ impl KnownMembers {
         }
     }
 
-    /// Replaces the file atomically.
+    /// Replaces the file atomically. Durable when it returns.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn save(&self, members: &Members) -> io::Result<()> {
         let directory = self.0.parent().unwrap_or(Path::new("."));
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(&serde_json::to_vec_pretty(members)?)?;
-        file.as_file().sync_all()?;
-        file.persist(&self.0).map_err(|error| error.error)?;
-        Ok(())
+        write_whole(directory, MEMBERS, &serde_json::to_vec_pretty(members)?)
     }
 }
 

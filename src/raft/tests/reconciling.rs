@@ -91,6 +91,26 @@ fn a_replica_is_replaced_in_one_change_once_the_new_one_has_caught_up() {
 }
 
 #[test]
+fn a_learner_that_never_answered_gets_no_vote_however_short_the_log_is() {
+    let wanted = [replica(1), replica(2)];
+    let mut membership = Membership::lone(replica(1));
+    membership.learners.insert(replica(2));
+    let next = |matched: u64| {
+        let progress = [(1, 5), (2, matched)].map(|(node, matched)| ReplicaProgress {
+            replica: replica(node),
+            is_learner: node == 2,
+            matched: RaftIndex(matched),
+            is_active: true,
+            needs_snapshot: false,
+        });
+        reconcile(replica(1), &membership, &progress, RaftIndex(5), &wanted)
+    };
+    assert_eq!(next(0), None);
+    let steps = vec![MemberStep::AddVoter(replica(2))];
+    assert_eq!(next(5), Some(Step::Change(MembershipChange { steps })));
+}
+
+#[test]
 fn leadership_goes_back_only_to_one_that_has_everything_and_away_from_one_that_leaves_before() {
     let (me, other) = (replica(1), replica(2));
     let voters = [me, other, replica(3)].into();

@@ -1,10 +1,13 @@
 // Several nodes as one: what a cluster promises to clients and operators.
 
+mod balance;
 mod deposed;
 mod failover;
 mod formation;
 mod groups;
+mod health;
 mod identity;
+mod interrupted;
 mod minority;
 mod orchestrated;
 mod order;

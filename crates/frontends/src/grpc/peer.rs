@@ -366,6 +366,8 @@ impl Peer for Serving {
         let extensions = request.extensions().clone();
         let asked = join_asked(request.into_inner())?;
         check_name(&extensions, Some(&asked.node.name))?;
+        // A founder that is killed before it has saved its membership must not leave members behind.
+        self.service.me()?;
         let answer = self.service.parts.control.join_here(asked).await.map_err(Refusal::from)?;
         Ok(Response::new(match answer {
             Answered::AskAt(ask_addr) => pb::JoinResponse { ask_addr, ..Default::default() },

@@ -5,7 +5,7 @@
 //! LOCK           locked while a node runs (flock); holds `pid host` of the last one; never removed
 //! VERSION        the format version, in decimal; written after NODE; raised before CLUSTER, and by an upgrade
 //! NODE           the node's id, written once
-//! CLUSTER        the node's cluster and its number there, written once
+//! CLUSTER        the node's cluster and its number there; written once, after all that a member needs
 //! MIRROR         what a mirror copies, written once; a mirror has no CLUSTER
 //! ACCESS         exists while access control is on (node/access/)
 //! replicas.json  the replicas assigned to the node, each written before its first data
@@ -373,7 +373,7 @@ fn read_small(file: &Path) -> io::Result<Option<String>> {
 
 /// Writes a file atomically: after a power cut, either the old or the new one is there.
 #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
-fn write_whole(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub fn write_whole(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new = directory.join(format!("{name}.new"));
     let mut file = File::create(&new)?;
     file.write_all(bytes)?;
