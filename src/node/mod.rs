@@ -24,6 +24,7 @@
 //! ├─ access                    vital: applies the catalogue's policy        (control thread)
 //! ├─ queues                    the work queue                               (shard 0)
 //! ├─ planter                   vital: starts and stops partitions           (control thread)
+//! ├─ tombstones                asks other replicas which ones may expire    (control thread)
 //! ├─ housekeeping              retention and checkpoints                    (control thread)
 //! ├─ membership                one-for-one: gossip                          (control thread)
 //! └─ frontends                 one-for-one: grpc (vital), kafka, dns on shard 0; http (control thread)

@@ -1,6 +1,7 @@
 //! Kills a node between two of its files, with `strace`.
 
 use super::binary::{EXE, serve};
+use super::skip::skip;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -11,7 +12,7 @@ pub fn can_kill(test: &str) -> bool {
     let tried = Command::new("strace").args(["-o", "/dev/null", "true"]).output();
     let works = tried.is_ok_and(|output| output.status.success());
     if !works {
-        eprintln!("{test}: skipped: there is no strace here, or it cannot be used");
+        skip(test, "there is no strace here, or it cannot be used");
     }
     works
 }
