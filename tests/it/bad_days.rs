@@ -258,9 +258,10 @@ fn a_rotten_byte_in_the_log_quarantines_it_and_changes_no_file() {
     std::fs::write(&store, &bytes).unwrap();
     let before = contents(&partition);
 
-    let mut node = Binary::start(&data_dir);
+    let mut node = Binary::start_unsettled(&data_dir);
+    until("it is ready", || node.http("GET", "/readyz", "").0 == 200);
+    until("it is quarantined", || node.describe()["state"] == "quarantined");
     let status = node.describe();
-    assert_eq!(status["state"], "quarantined", "{status}");
     assert!(status["reason"].as_str().unwrap().contains("corrupt"), "{status}");
     let refused = run(&["produce", "log", "--rpc-addr", &node.rpc], b"more\n");
     assert!(!refused.status.success());

@@ -18,8 +18,7 @@ enum Pending {
 
 /// Waits until the nodes at these gRPC addresses, which are a whole cluster, are settled: all are members, the
 /// catalogue has their version, every partition has its replicas and a leader, and queue shards, group coordinators
-/// and the directory of services answer. Nothing is expected of a node that has a quarantined replica, or that
-/// demands credentials.
+/// and the directory of services answer. Nothing is expected of a node that demands credentials.
 pub fn until_settled(addresses: &[&str]) {
     let wait = || {
         // The connections are closed with this runtime, before the test counts the node's connections.
@@ -64,9 +63,6 @@ fn is_denial(error: &ClientError) -> bool {
 async fn check(address: &str, nodes: usize) -> Result<(), Pending> {
     let client = Client::connect(address, ClientOptions::default()).await?;
     let status = client.admin().cluster_status(pb::ClusterStatusRequest {}).await?;
-    if status.troubles.iter().any(|trouble| trouble.contains("has quarantined replicas")) {
-        return Ok(());
-    }
     let active = || status.nodes.iter().filter(|node| node.state == "active");
     let voters = active().filter(|node| node.controller_voter).count();
     let is_formed = active().count() == nodes && (nodes == 1 || voters >= nodes.min(3));

@@ -319,7 +319,7 @@ fn a_link_in_place_of_a_segment_is_not_written_through() {
     std::fs::write(&precious, &bytes).unwrap();
     std::os::unix::fs::symlink(&precious, &store).unwrap();
     let log = std::fs::File::create(outer.path().join("log")).unwrap();
-    let node = Binary::start_logging_to(&data, &[], log);
+    let node = Binary::start_unsettled_as(&data, serve(&data, &[]).stderr(log));
     let text = || std::fs::read_to_string(outer.path().join("log")).unwrap();
     until("its log is not recovered", || text().contains("Too many levels of symbolic links"));
     assert!(!run(&["produce", "log", "--rpc-addr", &node.rpc], b"x\n").status.success());
