@@ -163,6 +163,18 @@ fn tombstone_times_stay_few_and_never_expire_a_tombstone_early() {
 }
 
 #[test]
+fn a_replica_lets_tombstones_expire_only_a_while_after_it_has_compacted_or_copied_them() {
+    let mut list = ColdList { end: Offset(30), ..ColdList::default() };
+    list.compact_to(Offset(10), Some(hours(0)));
+    list.compact_to(Offset(20), Some(hours(1)));
+    list.compact_to(Offset(30), None);
+    let due = |list: &ColdList, hour| list.tombstones_due_before(HOUR, hours(hour)).0;
+    assert_eq!([0, 1, 2].map(|hour| due(&list, hour)), [0, 10, 30]);
+    let copied = list.taken_at(hours(5));
+    assert_eq!([5, 6].map(|hour| due(&copied, hour)), [0, 30]);
+}
+
+#[test]
 fn a_changed_list_is_rejected_or_reads_back_as_it_was_written() {
     let (bytes, mut dice) = (compacted(2).cold.view().list().encode(), Chance::new(1));
     let mut accepted = 0;
