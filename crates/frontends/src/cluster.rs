@@ -12,7 +12,7 @@ use duramen_state::api::topics::CATALOGUE_RETRY_AFTER;
 use duramen_state::api::topics::LocalReplicas;
 use duramen_state::cluster::{
     Catalogue, Command, Node, NodeState, Outcome, Placement, RejectionKind, Replica, ReplicaState,
-    Topic, controller_group, renamed,
+    Topic, controller_group, is_hidden_setting, renamed,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -175,7 +175,7 @@ impl ClusterView {
             settings: Some(pb::TopicSettings {
                 // Kafka's second names only serve to give its clients their own numbers back.
                 values: (topic.settings.0.clone().into_iter())
-                    .filter(|(key, _)| renamed(key).is_none())
+                    .filter(|(key, _)| renamed(key).is_none() && !is_hidden_setting(key))
                     .collect(),
             }),
             partitions: partitions.collect(),

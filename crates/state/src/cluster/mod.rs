@@ -9,6 +9,7 @@ mod check;
 mod command;
 mod compaction;
 mod damage;
+mod hidden_settings;
 mod placement;
 mod record;
 mod replay;
@@ -30,6 +31,7 @@ pub use check::{
 pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
 pub use damage::{DAMAGED_LABEL, damaged_label};
+pub use hidden_settings::{STORE_MARKER_SINCE, is_hidden_setting};
 pub use placement::{Liveness, controller_group, lost_without, next_step, plan, plan_with};
 pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
 pub use replay::{Folded, Replay, ReplayError};

@@ -4,6 +4,7 @@
 use super::catalogue::TopicSettings;
 use super::check::{Kind, UNLIMITED};
 use super::compaction::{MAY_COMPACT, RECORD_BYTES};
+use super::hidden_settings;
 use super::tiering::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES};
 use duramen_model::{COLD_FILES_SINCE, TIERING_SINCE};
 
@@ -140,6 +141,7 @@ pub(super) fn kind_of(name: &str, protocol: u32) -> Option<(Kind, u32)> {
         LOCAL_RETENTION_BYTES => return Some((Kind::Size, TIERING_SINCE)),
         CLEANUP if protocol < COLD_FILES_SINCE => Kind::OneOf(&CLEANUPS[..FIRST_CLEANUPS]),
         CLEANUP => Kind::OneOf(CLEANUPS),
+        _ if hidden_settings::is_hidden_setting(name) => return hidden_settings::kind_of(name),
         _ if renamed(name).is_some() => Kind::Integer,
         _ => KAFKA.iter().find(|(known, ..)| *known == name)?.1,
     };
@@ -199,6 +201,7 @@ impl TopicSettings {
         if protocol >= CLEANUP_SINCE && after.looks_compacted() && !self.looks_compacted() {
             after.0.insert(CLEANUP.into(), CLEANUP_DELETE.into());
         }
+        after.update_hidden(self, changes, protocol);
         after
     }
 }

@@ -8,7 +8,7 @@ use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::TopicName;
 use duramen_state::access::{ANYONE, Action, Denied, Evaluator, Named, Policy, PolicyError};
-use duramen_state::cluster::{Catalogue, INTERNAL, Topic, TopicSettings};
+use duramen_state::cluster::{Catalogue, INTERNAL, Topic, TopicSettings, is_hidden_setting};
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 
@@ -26,6 +26,9 @@ pub(super) fn settings(
     let values = settings.unwrap_or_default().values;
     if values.contains_key(INTERNAL) {
         return Err(Refusal::invalid("only the node itself makes a topic internal"));
+    }
+    if let Some(key) = values.keys().find(|key| is_hidden_setting(key)) {
+        return Err(Refusal::invalid(format!("only the nodes themselves set {key}: leave it out")));
     }
     if values.len() > SETTINGS_MAX {
         return Err(Refusal::invalid(format!("at most {SETTINGS_MAX} settings are accepted")));

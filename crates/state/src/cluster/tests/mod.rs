@@ -3,6 +3,7 @@
 
 mod balance;
 mod catalogue;
+mod hidden_settings;
 mod judged;
 mod named;
 mod placement;

@@ -1,0 +1,80 @@
+//! What the nodes keep among a topic's settings for themselves. Clients neither see nor set these keys.
+//!
+//! They are no fields or commands of their own, because the library has released the catalogue's types.
+
+use super::catalogue::{Catalogue, TopicSettings};
+use super::check::Kind;
+use super::command::Command;
+use duramen_model::{FIRST_TOPIC, TopicName};
+
+/// The first protocol in which the object store has a marker.
+pub const STORE_MARKER_SINCE: u32 = 12;
+/// The first protocol in which `retention_bytes` makes segments smaller.
+const EARLY_ROLL_SINCE: u32 = 12;
+
+/// The id of the store's marker. The first topic has it, because that one is never deleted.
+pub(super) const STORE_MARKER: &str = "store_marker";
+/// The topic's `retention_bytes` was set from [`EARLY_ROLL_SINCE`] on. With smaller segments an older limit would
+/// remove records that it has kept so far, and an upgrade must delete nothing.
+const EARLY_ROLL: &str = "early_roll";
+const RETENTION_BYTES: &str = "retention_bytes";
+
+/// Whether this is one of the keys of this module.
+pub fn is_hidden_setting(name: &str) -> bool {
+    kind_of(name).is_some()
+}
+
+/// The type of a key, and the first protocol that accepts it.
+pub(super) fn kind_of(name: &str) -> Option<(Kind, u32)> {
+    match name {
+        STORE_MARKER => Some((Kind::Service, STORE_MARKER_SINCE)),
+        EARLY_ROLL => Some((Kind::OneOf(&["true"]), EARLY_ROLL_SINCE)),
+        _ => None,
+    }
+}
+
+impl TopicSettings {
+    /// Whether new segments are closed at a share of the topic's `retention_bytes`.
+    pub fn rolls_early(&self) -> bool {
+        self.0.contains_key(EARLY_ROLL)
+    }
+
+    /// Sets the hidden keys of these settings, which `changes` have made from `before`.
+    pub(super) fn update_hidden(&mut self, before: &Self, changes: &Self, protocol: u32) {
+        // Several nodes may mark the store at once. The first marker counts.
+        if let Some(id) = before.0.get(STORE_MARKER) {
+            self.0.insert(STORE_MARKER.into(), id.clone());
+        }
+        if !self.0.contains_key(RETENTION_BYTES) {
+            self.0.remove(EARLY_ROLL);
+        } else if protocol >= EARLY_ROLL_SINCE && changes.0.contains_key(RETENTION_BYTES) {
+            self.0.insert(EARLY_ROLL.into(), "true".into());
+        }
+    }
+}
+
+impl Catalogue {
+    /// The id of the marker that the cluster's object store has; `None` until a node has stored one.
+    pub fn store_marker(&self) -> Option<&str> {
+        self.topics.get(FIRST_TOPIC)?.settings.0.get(STORE_MARKER).map(String::as_str)
+    }
+
+    /// For the catalogue of a new cluster that is made from this one.
+    pub fn forget_store_marker(&mut self) {
+        if let Some(first) = self.topics.get_mut(FIRST_TOPIC) {
+            first.settings.0.remove(STORE_MARKER);
+        }
+    }
+}
+
+impl Command {
+    /// Records the id of the store's marker, unless the catalogue has one.
+    pub fn keep_store_marker(id: &str) -> Self {
+        Self::AlterTopic {
+            name: TopicName::new(FIRST_TOPIC).expect("a valid name"),
+            partitions: None,
+            replication_factor: None,
+            settings: TopicSettings([(STORE_MARKER.into(), id.into())].into()),
+        }
+    }
+}

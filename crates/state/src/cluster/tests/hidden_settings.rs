@@ -1,0 +1,44 @@
+//! The keys that nodes keep among a topic's settings count only from their protocol on.
+
+use super::*;
+
+fn at_protocol_11() -> Catalogue {
+    Catalogue { protocol: 11, ..founded() }
+}
+
+fn raise(catalogue: &mut Catalogue) {
+    catalogue.apply(&Command::RaiseProtocol { protocol: PROTOCOL }).unwrap();
+}
+
+/// Changes a setting of the first topic. Returns whether its segments then roll early.
+fn alter(catalogue: &mut Catalogue, key: &str, value: &str) -> bool {
+    let (name, settings) = (topic("log"), TopicSettings([(key.into(), value.into())].into()));
+    let (partitions, replication_factor) = (None, None);
+    let command = Command::AlterTopic { name, partitions, replication_factor, settings };
+    catalogue.apply(&command).unwrap();
+    catalogue.topics["log"].settings.rolls_early()
+}
+
+#[test]
+fn only_a_size_limit_that_is_set_after_the_upgrade_makes_segments_smaller() {
+    let mut catalogue = at_protocol_11();
+    assert!(!alter(&mut catalogue, "retention_bytes", "1MiB"));
+    raise(&mut catalogue);
+    assert!(!alter(&mut catalogue, "retention_age", "1d"));
+    assert!(alter(&mut catalogue, "retention_bytes", "1MiB"));
+    assert!(alter(&mut catalogue, "retention_age", ""));
+    assert!(!alter(&mut catalogue, "retention_bytes", ""));
+    assert_eq!(catalogue.topics["log"].settings, TopicSettings::default());
+}
+
+#[test]
+fn the_first_marker_of_the_store_stays_and_restarts_no_replica() {
+    let mut catalogue = at_protocol_11();
+    catalogue.apply(&Command::keep_store_marker("early")).unwrap_err();
+    raise(&mut catalogue);
+    for id in ["first", "second", ""] {
+        catalogue.apply(&Command::keep_store_marker(id)).unwrap();
+        assert_eq!(catalogue.store_marker(), Some("first"));
+    }
+    assert_eq!(catalogue.topics["log"].settings.for_replica(PROTOCOL), TopicSettings::default());
+}
