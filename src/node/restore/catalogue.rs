@@ -40,6 +40,7 @@ pub(super) fn renewed(
 ) -> Result<Catalogue, RestoreError> {
     let mut new = old.clone();
     new.cluster_id = cluster_id.to_owned();
+    new.forget_store_marker();
     new.nodes = BTreeMap::from([(NODE, unstarted_node(node_uuid))]);
     let voters = vec![ReplicaId::new(NODE, 1)];
     new.controller = GroupMembers { term, voters, learners: Vec::new() };

@@ -22,7 +22,7 @@ use crate::node::offline::{CONTROLLER, PARTITIONS};
 use crate::node::partitions::files::Mark;
 use crate::node::services::coordinator;
 use crate::ops::data_dir;
-use duramen_store::Store;
+use duramen_store::{Store, StoreError};
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
@@ -132,8 +132,21 @@ impl<'s> Survivor<'s> {
         let (findings, path, highest_term) = (Findings::default(), path.to_owned(), term.into());
         let mut survivor =
             Self { findings, path, tier, journal, replicas, catalogue, users, highest_term, _lock };
+        survivor.check_store()?;
         survivor.findings = survivor.examine(node)?;
         Ok(survivor)
+    }
+
+    /// Another store would list nothing, and the new cluster would lack all tiered records.
+    fn check_store(&self) -> Result<(), RestoreError> {
+        let is_needed = self.catalogue.topics.values().any(|topic| topic.settings.is_tiered());
+        let marked = self.tier.zip(self.catalogue.store_marker()).filter(|_| is_needed);
+        let Some(((store, runtime), id)) = marked else { return Ok(()) };
+        let marker = tier::Marker::new(&self.catalogue.cluster_id, id);
+        match runtime.block_on(marker.is_in(store))? {
+            true => Ok(()),
+            false => Err(StoreError::invalid("--store", marker.missing_from(store)).into()),
+        }
     }
 
     /// Checks that the new directory is not part of this one.
@@ -269,7 +282,7 @@ impl<'s> Survivor<'s> {
                 self.catalogue.topics[&found.topic].partitions[found.partition as usize].start;
             if Some(tiered_end.max(start).0) < found.tiered_end {
                 let objects = store.name(&crate::log::tier::partition_prefix(old, found.group));
-                return Err(duramen_store::StoreError::unlisted(objects).into());
+                return Err(StoreError::unlisted(objects).into());
             }
             replica.expect_tiered_records()?;
         }

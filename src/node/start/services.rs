@@ -21,7 +21,7 @@ use crate::node::services::queues::NodeQueues;
 use crate::node::services::transactions::NodeTransactions;
 use crate::ops::settings::Settings;
 use crate::services::groups::Options;
-use duramen_store::Store;
+use duramen_store::{Location, Store};
 use std::sync::Arc;
 
 /// The store of `store.url`. Makes no request.
@@ -43,6 +43,8 @@ impl Base {
         let Some((store, cache)) = store.zip(objects.clone()) else { return };
         let tiering = Tiering {
             store,
+            is_directory: self.settings.store.url.as_ref().is_some_and(Location::is_directory),
+            candidate: Arc::default(),
             cache,
             partitions: partitions.clone(),
             control: Arc::clone(control),

@@ -93,7 +93,7 @@ fn a_tiered_topic_keeps_its_old_records_and_continues_after_the_newest_object() 
         move |settings: &mut Settings| settings.store.url = Some(url.parse().unwrap())
     };
     let node = TestNode::builder().settings(with_store(url.clone())).start();
-    let settings = "--set segment_bytes_max=64KiB --set local_retention_bytes=1KiB";
+    let settings = "--set segment_bytes_max=64KiB --set local_retention_bytes=48KiB";
     ask(&node, &format!("topic create old {settings}"));
     (0..4).for_each(|_| drop(ask(&node, &format!("produce old {}", "x".repeat(40_000)))));
     let (before, first) = (records(&node, "old"), "partitions/old/0/00000000000000000000.store");
@@ -112,4 +112,40 @@ fn a_tiered_topic_keeps_its_old_records_and_continues_after_the_newest_object() 
         ask(&new, "produce old next");
         assert_eq!(ask(&new, "consume old -o -1 --format %o%v"), format!("{kept}next"));
     }
+}
+
+/// A recovered cluster has objects and no marker, like one that an earlier version has tiered.
+#[test]
+fn an_empty_directory_is_not_taken_for_the_store_by_recover_or_by_a_cluster_without_a_marker() {
+    let scratch = tempfile::tempdir().unwrap();
+    let [point, disk, unused] = ["point", "disk", "unused"].map(|name| scratch.path().join(name));
+    std::fs::create_dir(&point).unwrap();
+    let builder = || {
+        let url = point.to_str().unwrap().parse().unwrap();
+        TestNode::builder().settings(|settings| settings.store.url = Some(url))
+    };
+    let (node, empty) = (builder().start(), builder().start().stop());
+    ask(&node, "topic create old --set local_retention_bytes=1KiB");
+    ask(&node, &format!("produce old {}", "x".repeat(4000)));
+    let tiering = |node: &TestNode| node.partitions().get("old", 0)?.tiering();
+    node.until("the record has left", |node| tiering(node).is_some_and(|it| it.local_start.0 == 1));
+    let (before, stopped) = (records(&node, "old"), node.stop());
+    std::fs::remove_dir_all(empty.data_dir()).unwrap();
+    let flags = format!("--yes --store {}", point.display());
+    assert_eq!(recover(stopped.data_dir(), empty.data_dir(), &flags).0, 0);
+
+    std::fs::rename(&point, &disk).unwrap();
+    std::fs::create_dir(&point).unwrap();
+    let (code, text) = recover(stopped.data_dir(), &unused, &flags);
+    assert!(code != 0 && text.contains("mount its disk"), "{text}");
+    let new = empty.start();
+    let marker = |node: &TestNode| node.cluster().control.catalogue().store_marker().is_some();
+    new.until("the objects are missed", |node| {
+        tiering(node).is_some_and(|it| it.reason.contains("has no object of old/0"))
+    });
+    assert!(!marker(&new));
+    std::fs::remove_dir(&point).expect("nothing was written there");
+    std::fs::rename(&disk, &point).unwrap();
+    new.until("the store is marked", marker);
+    assert_eq!(records(&new, "old"), before);
 }

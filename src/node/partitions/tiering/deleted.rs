@@ -26,7 +26,11 @@ impl Tiering {
                 continue;
             }
             due = Instant::now() + SEARCH_INTERVAL;
-            match sweep(&self.store, cluster, &self.control.catalogue(), self.clock.wall()).await {
+            let swept = async {
+                self.check_store(cluster).await?;
+                sweep(&self.store, cluster, &self.control.catalogue(), self.clock.wall()).await
+            };
+            match swept.await {
                 Ok(0) => {}
                 Ok(topics) => {
                     info!(self.logger, "removed the objects of deleted topics"; "topics" => topics);

@@ -3,6 +3,7 @@
 
 mod deleted;
 mod loads;
+mod marker;
 mod steps;
 
 use super::Registry;
@@ -62,6 +63,8 @@ pub(super) fn prepare(
 #[derive(Debug, Clone)]
 pub(crate) struct Tiering {
     pub store: Store,
+    pub is_directory: bool,
+    pub candidate: Arc<marker::Candidate>,
     pub cache: Arc<Cache>,
     pub partitions: Registry,
     pub control: Arc<dyn ControlApi>,
@@ -80,7 +83,9 @@ impl Tiering {
         let mut catalogues = self.control.watch();
         let founded = catalogues.wait_for(|catalogue| catalogue.is_founded()).await;
         let Ok(cluster) = founded.map(|catalogue| catalogue.cluster_id.clone()) else { return };
+        self.until_marker_is_known().await;
         tokio::join!(
+            self.try_store(&cluster),
             self.tend(&cluster, false, UPKEEP_MAX),
             self.tend(&cluster, true, UPLOADS_MAX),
             self.serve_loads(&cluster),

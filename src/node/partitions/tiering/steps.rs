@@ -64,6 +64,7 @@ impl<'w> Work<'w> {
     }
 
     async fn upkeep(&self, lists: bool) -> Result<(), String> {
+        self.node.check_store(self.cluster).await?;
         if lists {
             self.list().await?;
         }
@@ -92,6 +93,8 @@ impl<'w> Work<'w> {
         let from = self.tier.begin_listing(before.0, before.1);
         let listed = list_again(&self.node.store, self.cluster, self.plan.group, &known, from);
         let listing = request(LONG_REQUEST_MAX, Box::pin(listed)).await?;
+        // Again, because records leave the node on this listing's word.
+        self.node.check_store(self.cluster).await?;
         // SeaweedFS lists nothing while it shuts down. Taken for damage, that would end consumers.
         let deleted = self.published.deleted_before();
         if listing == Listing::default() && self.tier.expects_objects(before.0, deleted) {

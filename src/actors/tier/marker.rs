@@ -1,0 +1,42 @@
+//! The object by which a cluster tells its store from an empty one, such as the mount point of a missing disk.
+
+use bytes::Bytes;
+use duramen_store::{Store, StoreError};
+
+/// A marker. It is empty: its name says everything.
+#[derive(Debug)]
+pub(crate) struct Marker {
+    key: String,
+}
+
+impl Marker {
+    pub fn new(cluster_id: &str, id: &str) -> Self {
+        Self { key: format!("{cluster_id}/marker-{id}") }
+    }
+
+    /// Whether the store has it. It is read, which a process of another user may be unable to do.
+    pub async fn is_in(&self, store: &Store) -> Result<bool, StoreError> {
+        match store.get(&self.key).await {
+            Err(error) if error.is_not_found() => Ok(false),
+            read => read.map(|_| true),
+        }
+    }
+
+    pub async fn write(&self, store: &Store) -> Result<(), StoreError> {
+        store.put(&self.key, Bytes::new()).await
+    }
+
+    pub async fn delete(&self, store: &Store) -> Result<(), StoreError> {
+        store.delete(&self.key).await
+    }
+
+    /// What it means that the store lacks it, and what to do.
+    pub fn missing_from(&self, store: &Store) -> String {
+        format!(
+            "the marker {} is missing, so this is not the cluster's store: mount its disk, or \
+             correct its URL; only if the store is meant to be a new one, create an empty file of \
+             that name",
+            store.name(&self.key)
+        )
+    }
+}
