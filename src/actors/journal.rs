@@ -1,13 +1,21 @@
-//! The journal actor. It tells logs to sync their segments before the journal needs their files again, and logs
-//! changes of the journal's state. The rounds themselves run on the logs' pool, and are recorded as `journal/rounds`.
+//! The journal actor. It tells logs to sync their segments before the journal needs their files again, has old
+//! files erased, and logs changes of the journal's state. The rounds themselves run on the logs' pool, and are
+//! recorded as `journal/rounds`.
 
 use super::log::{IoPool, JournalHost, LogActor, SyncSegment};
+use crate::log::LogError;
 use crate::log::journal::{JournalTrouble, LogKey};
+use crate::model::with_causes;
 use crate::supervision::{ActorEnv, ActorRef, ChildSpec, ExitReason, Restart, receives};
 use actix::prelude::*;
 use slog::{debug, warn};
 use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The files' ages are looked at so often within their limit, and at least every [`LOOK_INTERVAL_MAX`].
+const LOOKS_PER_AGE: u32 = 10;
+const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 /// Restart policy: always. A log that is not told syncs at its next checkpoint.
 pub fn spec() -> ChildSpec {
@@ -38,6 +46,10 @@ pub struct JournalActor {
     find: FindLogs,
     /// The kind of trouble that was logged last.
     logged: Option<Discriminant<JournalTrouble>>,
+    /// For how long a file may hold copies.
+    age_max: Duration,
+    is_erasing: bool,
+    has_erasing_failed: bool,
 }
 
 impl std::fmt::Debug for JournalActor {
@@ -52,11 +64,63 @@ impl JournalActor {
         env: ActorEnv<Self>,
         io_pool: Arc<IoPool>,
         find: FindLogs,
+        age_max: Duration,
     ) -> Self {
         let (actor, recorder) = (env.addr(context), env.recorder().below("rounds"));
         let host = Arc::new(JournalHost { actor, recorder });
         io_pool.set_journal_host(&host);
-        Self { env, io_pool, host, find, logged: None }
+        Self {
+            env,
+            io_pool,
+            host,
+            find,
+            logged: None,
+            age_max,
+            is_erasing: false,
+            has_erasing_failed: false,
+        }
+    }
+
+    fn look_interval(&self) -> Duration {
+        (self.age_max / LOOKS_PER_AGE).min(LOOK_INTERVAL_MAX)
+    }
+
+    /// Touches neither a disk nor a log until a file is old.
+    fn look_at_ages(&mut self, context: &mut Context<Self>) {
+        let Some(journal) = self.io_pool.journal().cloned() else { return };
+        // A file is first seen up to one look late, and is erased one look after its logs were told.
+        let age = self.age_max.saturating_sub(2 * self.look_interval());
+        if !journal.expire(self.env.clock().monotonic(), age) || self.is_erasing {
+            return;
+        }
+        self.is_erasing = true;
+        let erasing = tokio::task::spawn_blocking(move || {
+            (journal.erase_expired(), journal.holders_of_expired())
+        });
+        context.spawn(erasing.into_actor(self).map(|ended, actor, _| match ended {
+            Ok((outcome, holders)) => actor.erased(outcome, holders),
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => {} // the node stops
+        }));
+    }
+
+    fn erased(&mut self, outcome: Result<(), LogError>, holders: Vec<LogKey>) {
+        self.is_erasing = false;
+        let had_failed = std::mem::replace(&mut self.has_erasing_failed, outcome.is_err());
+        if let (Err(error), false) = (outcome, had_failed) {
+            warn!(self.env.logger(), "old files of the journal are not erased; trying again";
+                "error" => with_causes(&error));
+        }
+        self.tell_to_sync(holders);
+    }
+
+    fn tell_to_sync(&self, mut logs: Vec<LogKey>) {
+        logs.sort_unstable();
+        for log in (self.find)(&logs) {
+            if let Err(refused) = log.tell(SyncSegment) {
+                debug!(self.env.logger(), "a log was not told to sync"; "refused" => %refused);
+            }
+        }
     }
 
     fn log_trouble(&mut self) {
@@ -72,6 +136,10 @@ impl JournalActor {
 
 impl Actor for JournalActor {
     type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Self::Context) {
+        context.run_interval(self.look_interval(), Self::look_at_ages);
+    }
 }
 
 impl Drop for JournalActor {
@@ -95,14 +163,9 @@ impl std::fmt::Debug for SyncsDue {
 impl Handler<SyncsDue> for JournalActor {
     type Result = ();
 
-    fn handle(&mut self, SyncsDue { mut logs }: SyncsDue, _: &mut Self::Context) {
+    fn handle(&mut self, SyncsDue { logs }: SyncsDue, _: &mut Self::Context) {
         self.log_trouble();
-        logs.sort_unstable();
-        for log in (self.find)(&logs) {
-            if let Err(refused) = log.tell(SyncSegment) {
-                debug!(self.env.logger(), "a log was not told to sync"; "refused" => %refused);
-            }
-        }
+        self.tell_to_sync(logs);
     }
 }
 

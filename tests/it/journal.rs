@@ -1,23 +1,29 @@
 //! The journal and the pool of threads in a node: shared syncs, power cuts, failures, and a log that hangs.
 
-use crate::harness::binary::{http, run};
+use crate::harness::binary::{Binary, http, run, serve};
 use duramen::api::partition::{PartitionApi, PartitionState};
-use duramen::log::disk::SimDisk;
 use duramen::log::disk::sim::{CrashMode, DiskCall, Fault};
+use duramen::log::disk::{Disk, RealDisk, SimDisk};
+use duramen::log::journal::JournalFiles;
 use duramen::model::{Offset, Record, Timestamp};
 use duramen::ops::settings::ByteSize;
 use duramen::supervision::State;
-use duramen::testing::{TestNode, block_on};
+use duramen::testing::{TestNode, block_on, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
 use futures_util::future::join_all;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
+use std::time::Duration;
 
 const PARTITIONS: u32 = 12;
 
 fn node_with_topic(disk: &SimDisk) -> TestNode {
     let builder = TestNode::builder().sim_disk(disk);
-    let node = builder.settings(|it| it.log.journal_bytes = ByteSize(1 << 20)).start();
+    with_topic(builder.settings(|it| it.log.journal_bytes = ByteSize(1 << 20)).start())
+}
+
+fn with_topic(node: TestNode) -> TestNode {
     let (name, partitions) = ("busy".into(), PARTITIONS);
     let asked = pb::CreateTopicRequest { name, partitions, replication_factor: 1, settings: None };
     let url = format!("http://{}", node.rpc_addr());
@@ -144,7 +150,7 @@ fn a_log_that_hangs_holds_up_only_itself() {
     let held = node.log().propose_records(record(0)).unwrap();
     has_entered.recv().unwrap();
     // This one sleeps without having said that it may block.
-    let delay = duramen::observe::MessageFault::Delay(std::time::Duration::from_secs(3));
+    let delay = duramen::observe::MessageFault::Delay(Duration::from_secs(3));
     node.on_message("busy/0/log/flush", "Write", 1, delay);
     let late = node.partition("busy", 0).propose_records(record(0)).unwrap();
     node.await_message("busy/0/log/flush", "Write", duramen::observe::Outcome::Handling);
@@ -178,4 +184,54 @@ fn panics_in_the_journal_are_reported_and_take_only_the_journal_out_of_service()
     let is_used = || metric(&node, "duramen_journal_syncs_total") > before;
     let rounds = append_until(&node, rounds + 1, "the journal is used again", is_used);
     assert_all_have(&node.power_cut(CrashMode::Lost).start(), rounds);
+}
+
+#[test]
+fn a_quiet_node_erases_its_journal_and_loses_nothing_in_a_power_cut() {
+    let builder = TestNode::builder().sim_disk(&SimDisk::new()).settings(|it| {
+        (it.log.journal_bytes, it.log.journal_age_max) =
+            (ByteSize(1 << 20), Duration::from_secs(1));
+    });
+    let (node, mut rounds) = (with_topic(builder.start()), 0);
+    for _ in 0..2 {
+        let before = metric(&node, "duramen_journal_appends_total");
+        let is_used = || metric(&node, "duramen_journal_appends_total") > before;
+        rounds = append_until(&node, rounds, "the journal is used", is_used);
+        node.until("its files are erased", |node| {
+            node.sim_disk().list(&node.data_dir().join("journal")).unwrap().is_empty()
+        });
+    }
+    assert_all_have(&node.power_cut(CrashMode::Lost).start(), rounds);
+}
+
+#[test]
+fn a_file_stays_for_a_partition_that_is_out_of_service_and_explain_says_so() {
+    let builder = TestNode::builder().settings(|it| it.log.journal_bytes = ByteSize(16 << 20));
+    let node = with_topic(builder.start());
+    append_until(&node, 0, "each partition has a copy", || {
+        let files = JournalFiles::read(&RealDisk, node.data_dir());
+        files.is_ok_and(|files| files.logs().count() >= PARTITIONS as usize)
+    });
+    let stopped = node.crash();
+    let home = stopped.data_dir();
+    std::fs::write(home.join("partitions/busy/3/cuts"), "damaged").unwrap();
+    let mut command = serve(home, &[]);
+    command.env("DURAMEN_LOG_JOURNAL_AGE_MAX", "1s").stderr(Stdio::null());
+    let node = Binary::start_unsettled_as(home, &mut command);
+    let ask = |words: &[&str]| {
+        String::from_utf8(run(&[words, &["--addr", &node.rpc]].concat(), b"").stdout).unwrap()
+    };
+    for subject in [&["explain", "node"][..], &["explain", "partition", "busy/3"]] {
+        until_ok("explain names the partition", || {
+            let text = ask(subject);
+            if text.contains("journal_age_max, because busy/3") { Ok(()) } else { Err(text) }
+        });
+    }
+    let files = || std::fs::read_dir(home.join("journal")).unwrap().count();
+    assert!(files() > 0);
+    until_ok("the topic is deleted", || {
+        let output = run(&["topic", "delete", "busy", "--yes", "--addr", &node.rpc], b"");
+        if output.status.success() { Ok(()) } else { Err(output) }
+    });
+    until_ok("the file is erased", || if files() == 0 { Ok(()) } else { Err("it is there") });
 }

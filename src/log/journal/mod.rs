@@ -5,6 +5,8 @@
 //! ([`super::Log::stage`]). [`Journal::sync`] writes the round and syncs it. The copy stays until the log has synced
 //! its segment. After a crash the log appends the copies that follow its last entry ([`super::Log::join`]).
 
+mod ages;
+mod erase;
 mod files;
 mod list;
 mod member;

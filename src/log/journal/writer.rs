@@ -1,5 +1,6 @@
 //! The journal, open for writing. Any thread stages copies; one at a time writes and syncs them as a round.
 
+use super::ages::Ages;
 use super::files::{JournalFiles, OpenFile};
 use super::list::{List, Listed};
 use super::pins::Pins;
@@ -76,11 +77,12 @@ struct Staged {
 
 /// What is never locked during a disk call.
 #[derive(Debug, Default)]
-struct State {
+pub(super) struct State {
     staged: Staged,
-    pins: Pins,
+    pub pins: Pins,
+    pub ages: Ages,
     /// The listed files, the current one up to its last synced round; and the places of logs that are not open yet.
-    held: JournalFiles,
+    pub held: JournalFiles,
     /// Appends that are still refused.
     paused_for: u32,
     status: JournalStatus,
@@ -88,16 +90,16 @@ struct State {
 
 /// The file that takes the next round. It is the last listed one.
 #[derive(Debug)]
-struct Current {
-    open: OpenFile,
+pub(super) struct Current {
+    pub open: OpenFile,
     end_bytes: u64,
     len_bytes: u64,
 }
 
 /// What only the thread of a round uses.
 #[derive(Debug, Default)]
-struct Writing {
-    current: Option<Current>,
+pub(super) struct Writing {
+    pub current: Option<Current>,
     /// The buffer of the round before.
     spare: Vec<u8>,
 }
@@ -105,13 +107,13 @@ struct Writing {
 /// A node's journal.
 #[derive(Debug)]
 pub struct Journal {
-    disk: Arc<dyn Disk>,
-    data_dir: PathBuf,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) data_dir: PathBuf,
     options: JournalOptions,
     is_allowed: AtomicBool,
     /// Taken before `state`.
-    writing: Mutex<Writing>,
-    state: Mutex<State>,
+    pub(super) writing: Mutex<Writing>,
+    pub(super) state: Mutex<State>,
 }
 
 impl Journal {
@@ -127,6 +129,9 @@ impl Journal {
         exists: impl Fn(LogKey) -> bool,
     ) -> Result<Self, LogError> {
         let mut state = State { held: JournalFiles::read(&*disk, data_dir)?, ..State::default() };
+        let is_there = |slot: &usize| disk.exists(&file_path(data_dir, *slot)).unwrap_or(true);
+        let found = (0..FILES_MAX).filter(|slot| state.held.salt.is_some() && is_there(slot));
+        state.ages = Ages::found(found.fold(0, |slots, slot| slots | 1 << slot));
         state.held.places.retain(|key, _| exists(*key));
         for (key, places) in &state.held.places {
             let slots = places.iter().fold(0, |slots, place| slots | 1 << place.slot);
@@ -146,6 +151,10 @@ impl Journal {
     /// Lets it take copies. Call it once the data directory has a format that programs without a journal reject.
     pub fn allow(&self) {
         self.is_allowed.store(self.options.bytes_max > 0, Ordering::SeqCst);
+    }
+
+    pub(super) fn forbid(&self) {
+        self.is_allowed.store(false, Ordering::SeqCst);
     }
 
     /// Whether it may hold copies, now or after a round that is under way.
@@ -224,7 +233,7 @@ impl Journal {
         let (bytes, file_bytes) = (round::round_bytes(body.len()), self.options.file_bytes());
         let current = match writing.current.take() {
             Some(current) if current.end_bytes + bytes <= file_bytes => current,
-            _ => self.next_file()?,
+            _ => self.next_file(writing)?,
         };
         let Current { open, end_bytes, len_bytes } = writing.current.insert(current);
         let OpenFile { listed, path, file } = open;
@@ -254,7 +263,7 @@ impl Journal {
     }
 
     /// Lists the files that logs still need, and one more for the next rounds.
-    fn next_file(&self) -> Result<Current, JournalTrouble> {
+    fn next_file(&self, writing: &mut Writing) -> Result<Current, JournalTrouble> {
         let (mut files, last_salt) = self.needed();
         let is_free = |slot: &usize| files.iter().all(|file| file.listed.slot != *slot);
         let Some(slot) = (0..FILES_MAX).find(is_free) else {
@@ -263,6 +272,9 @@ impl Journal {
                 self.state.lock().pins.holding(oldest).collect(),
             ));
         };
+        // Or a busy journal might use an expired file again and again.
+        let expired = self.state.lock().ages.expired();
+        self.erase(writing, expired & 1 << slot).map_err(trouble_of)?;
         let (disk, path) = (&*self.disk, file_path(&self.data_dir, slot));
         let failed = |source| trouble_of(write_failed("creation", &path, source));
         let is_reused = disk.exists(&path).map_err(failed)?;
@@ -284,6 +296,7 @@ impl Journal {
         let salt = next_salt(last_salt.unwrap_or(0), self.options.seed);
         let open = OpenFile { listed: Listed { slot, salt, end_bytes: None }, path, file };
         files.push(open.clone());
+        self.state.lock().ages.write(slot);
         self.write_list(&files, salt).map_err(trouble_of)?;
         if let Some(last) = files.last_mut() {
             last.listed.end_bytes = Some(0);
@@ -312,7 +325,7 @@ impl Journal {
         (files.cloned().collect(), state.held.salt)
     }
 
-    fn write_list(&self, files: &[OpenFile], salt: u64) -> Result<(), LogError> {
+    pub(super) fn write_list(&self, files: &[OpenFile], salt: u64) -> Result<(), LogError> {
         let files = files.iter().map(|file| file.listed).collect();
         List { salt, files }.write(&*self.disk, &self.data_dir)
     }
@@ -346,26 +359,6 @@ impl Journal {
 
     pub(super) fn count_replayed(&self, entries: u64) {
         self.state.lock().status.replayed_entries += entries;
-    }
-
-    /// Takes the files that no log needs off the list, so that the next start does not read them, and closes all.
-    /// Call it after the logs were closed. Blocks.
-    ///
-    /// # Errors
-    /// The list cannot be written; then the old one counts.
-    pub fn close(&self) -> Result<(), LogError> {
-        self.is_allowed.store(false, Ordering::SeqCst);
-        let mut writing = self.writing.lock();
-        *writing = Writing::default();
-        let (files, salt) = self.needed();
-        let state = self.state.lock();
-        let is_shorter = files.len() < state.held.files.len() && !state.has_failed();
-        drop(state);
-        if let (true, Some(salt)) = (is_shorter, salt) {
-            self.write_list(&files, salt)?;
-            self.state.lock().held.files = files;
-        }
-        Ok(())
     }
 }
 

@@ -10,10 +10,12 @@ use crate::model::{Offset, RaftIndex, Term};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 const DATA_DIR: &str = "/data";
 /// Files of 2 KiB: a few rounds each.
 const OPTIONS: JournalOptions = JournalOptions { bytes_max: 8192, reserve_free_bytes: 0, seed: 7 };
+const AGE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy)]
 enum Step {
@@ -30,6 +32,8 @@ enum Step {
     Delete(u64),
     /// The log is dropped without being closed, and opened again.
     Restart(u64),
+    /// At this second, files expire that were seen [`AGE_MAX`] ago. Their logs then sync, if they are open.
+    Look(u64),
 }
 
 /// Log 3 is new in the middle, log 2 is deleted, and log 1 is never told to sync before its truncation.
@@ -41,6 +45,9 @@ fn script() -> Vec<Step> {
     steps.extend([Restart(0), all, Truncate(0), Alone(0), Delete(2)]);
     steps.extend([Round(&[0, 1, 3]); 7]);
     steps.extend([Round(&[0]); 12]);
+    // Old files go while a new one is written, and later all of them.
+    let two = Round(&[0, 1]);
+    steps.extend([two, Look(0), Look(5), two, Look(6), two, two, Look(11), Look(12), two]);
     steps
 }
 
@@ -158,6 +165,13 @@ impl Machine {
                 self.journal.release(key(number));
             }
             Step::Restart(number) => drop(self.logs.remove(&number)),
+            Step::Look(second) if self.journal.expire(Duration::from_secs(second), AGE_MAX) => {
+                let _tried_again = self.journal.erase_expired();
+                let holders = self.journal.holders_of_expired();
+                let mut told = self.logs.iter_mut().filter(|it| holders.contains(&key(*it.0)));
+                told.try_for_each(|(_, log)| log.release_copies())?;
+            }
+            Step::Look(_) => {}
         }
         Ok(())
     }
@@ -360,7 +374,52 @@ fn an_orderly_stop_leaves_nothing_to_read() {
     std::mem::take(&mut machine.logs).into_values().for_each(|log| log.close().unwrap());
     machine.journal.close().unwrap();
     let next = machine.after_crash(0, CrashMode::Lost).unwrap();
-    assert_eq!(next.journal.status().files, 0);
+    assert_eq!((next.journal.status().files, files(&next)), (0, vec![]));
+}
+
+fn files(machine: &Machine) -> Vec<String> {
+    machine.disk.list(&Path::new(DATA_DIR).join("journal")).unwrap()
+}
+
+/// Whether a file of the journal has the value of this number.
+fn has_copy(machine: &Machine, number: u64) -> bool {
+    files(machine).iter().any(|name| {
+        let file = machine.disk.open(&Path::new(DATA_DIR).join("journal").join(name)).unwrap();
+        let mut bytes = vec![0; file.len().unwrap() as usize];
+        file.read_at(&mut bytes, 0).unwrap();
+        bytes.windows(180).any(|window| window == value(number, 180))
+    })
+}
+
+#[test]
+fn a_file_is_erased_at_its_age_unless_a_log_that_is_not_open_needs_it() {
+    let mut machine = new_machine();
+    for step in [Step::Round(&[0, 1]), Step::Restart(1), Step::Look(0), Step::Look(4)] {
+        machine.take(step).unwrap();
+    }
+    assert_eq!(machine.journal.holders_of_expired(), []);
+    (5..8).for_each(|second| machine.take(Step::Look(second)).unwrap());
+    assert_eq!((machine.journal.holders_of_expired(), has_copy(&machine, 1)), (vec![key(1)], true));
+
+    // A start does not know how old the files are.
+    let mut machine = machine.after_crash(0, CrashMode::Lost).unwrap();
+    machine.take(Step::Look(0)).unwrap();
+    assert!(files(&machine).is_empty());
+    assert!(!machine.journal.expire(Duration::MAX, AGE_MAX), "nothing is left to do");
+    machine.after_crash(0, CrashMode::Lost).unwrap();
+}
+
+#[test]
+fn a_busy_journal_erases_its_files_too() {
+    let mut machine = new_machine();
+    for second in 0..40 {
+        machine.take(Step::Round(&[0])).unwrap();
+        assert!(has_copy(&machine, machine.values));
+        machine.take(Step::Look(second)).unwrap();
+        // Each second has one value.
+        let old = machine.values.saturating_sub(AGE_MAX.as_secs() + 1);
+        assert!(!has_copy(&machine, old), "at {second} s");
+    }
 }
 
 #[test]

@@ -38,6 +38,7 @@ pub(crate) fn open(
 
 /// Puts the journal's actor below `root`.
 pub(crate) fn spawn(root: &Supervisor, partitions: &Partitions) {
+    let age_max = partitions.0.context.settings.log.journal_age_max;
     let (io_pool, partitions) =
         (Arc::clone(&partitions.0.context.io_pool), partitions.registry().clone());
     let find: FindLogs = Arc::new(move |sorted| {
@@ -48,14 +49,14 @@ pub(crate) fn spawn(root: &Supervisor, partitions: &Partitions) {
         named.filter_map(|(_, _, local)| Some(local.started()?.log.clone())).collect()
     });
     let _ = root.child(journal::spec(), ActorThread::Control, move |context, env| {
-        JournalActor::new(context, env, Arc::clone(&io_pool), Arc::clone(&find))
+        JournalActor::new(context, env, Arc::clone(&io_pool), Arc::clone(&find), age_max)
     });
 }
 
-/// Spares the next start the files that no log needs.
+/// Erases the files that no log needs.
 pub(crate) async fn close(partitions: &Partitions, logger: &Logger) {
     let io_pool = &partitions.0.context.io_pool;
-    let Some(journal) = io_pool.journal().filter(|it| it.status().files > 0).cloned() else {
+    let Some(journal) = io_pool.journal().filter(|it| it.has_files()).cloned() else {
         return;
     };
     if let Err(error) = blocking(move || journal.close()).await {

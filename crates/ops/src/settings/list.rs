@@ -209,6 +209,8 @@ settings! {
         reserve_free_bytes: ByteSize = mib(16), in ByteSize(0)..=gib(1 << 20);
         /// The most disk space for the journal, in which one sync serves many partitions; 0: each syncs by itself.
         journal_bytes: ByteSize = mib(256), in ByteSize(0)..=gib(8);
+        /// The journal erases its copies of records at this age, so that deleted records do not stay readable there.
+        journal_age_max: Duration = secs(600), in secs(1)..=days(365);
         /// Before a small flush the node waits for this share of the usual number of requests, so that one flush
         /// serves more of them; 0: it never waits.
         gather_fraction: f64 = 0.9, in 0.0..=1.0;

@@ -1,0 +1,84 @@
+//! Erases old files of the journal, so that records which their logs have removed do not stay readable here.
+//!
+//! A file goes only when no log needs it, and after the list has stopped naming it.
+
+use super::ages::slots_in;
+use super::writer::{Journal, Writing};
+use super::{FOLDER, LogKey, file_path};
+use crate::log::LogError;
+use crate::log::commit_log::{sync_failed, write_failed};
+use std::time::Duration;
+
+impl Journal {
+    /// Lets the files expire that have held copies for `age_max`, counted from the first call that saw them. Returns
+    /// whether [`Journal::erase_expired`] has work. Does not block.
+    pub fn expire(&self, now: Duration, age_max: Duration) -> bool {
+        let mut state = self.state.lock();
+        state.ages.look(now, age_max);
+        state.ages.expired() != 0
+    }
+
+    /// Ends the use of expired files, and erases those that no log needs. Blocks.
+    ///
+    /// # Errors
+    /// The list cannot be written, or a file not removed. The next call tries again.
+    pub fn erase_expired(&self) -> Result<(), LogError> {
+        let mut writing = self.writing.lock();
+        let expired = self.state.lock().ages.expired();
+        self.erase(&mut writing, expired)
+    }
+
+    /// The logs that must sync their segments before all expired files can go.
+    pub fn holders_of_expired(&self) -> Vec<LogKey> {
+        let state = self.state.lock();
+        state.pins.holding(state.ages.expired()).collect()
+    }
+
+    /// Whether any file may hold copies.
+    pub fn has_files(&self) -> bool {
+        self.state.lock().ages.written() != 0
+    }
+
+    /// Erases all files that no log needs, and closes the others. Call it after the logs were closed. Blocks.
+    ///
+    /// # Errors
+    /// The list cannot be written, and the old one counts; or a file cannot be removed.
+    pub fn close(&self) -> Result<(), LogError> {
+        self.forbid();
+        let mut writing = self.writing.lock();
+        *writing = Writing::default();
+        let written = self.state.lock().ages.written();
+        self.erase(&mut writing, written)
+    }
+
+    /// Writes no more rounds to these files, and erases those of them that no log needs. Without a round, which
+    /// `writing` excludes, no log begins to need a file.
+    pub(super) fn erase(&self, writing: &mut Writing, slots: u8) -> Result<(), LogError> {
+        writing.current.take_if(|current| slots & 1 << current.open.listed.slot != 0);
+        let state = self.state.lock();
+        let going = slots & !state.pins.slots();
+        let (mut kept, salt) = (state.held.files.clone(), state.held.salt.unwrap_or(0));
+        drop(state);
+        if going == 0 {
+            return Ok(());
+        }
+        kept.retain(|file| going & 1 << file.listed.slot == 0);
+        let mut listed = kept.clone();
+        if let Some(current) = listed.last_mut().filter(|_| writing.current.is_some()) {
+            current.listed.end_bytes = None;
+        }
+        // Also if none of them is known to be listed: an earlier write of the list may have failed half-way.
+        self.write_list(&listed, salt)?;
+        self.state.lock().held.files = kept;
+        for path in slots_in(going).map(|slot| file_path(&self.data_dir, slot)) {
+            let failed = |source| write_failed("removal", &path, source);
+            if self.disk.exists(&path).map_err(failed)? {
+                self.disk.remove(&path).map_err(failed)?;
+            }
+        }
+        let folder = self.data_dir.join(FOLDER);
+        self.disk.sync_dir(&folder).map_err(|source| sync_failed(&folder, source))?;
+        self.state.lock().ages.erased(going);
+        Ok(())
+    }
+}
