@@ -31,13 +31,15 @@ pub struct WatchedPartition {
     pub handle: PartitionHandle,
     /// Whether its records expire by age, so that it has work without new writes.
     pub has_age_limit: bool,
+    /// Whether it is beyond its limit on size, and could free space without new writes.
+    pub has_excess: bool,
 }
 
 /// Lists the partitions of this node.
 pub type ListPartitions = Arc<dyn Fn() -> Vec<WatchedPartition> + Send + Sync>;
 
 /// A partition without new writes is reminded once in this many rounds, if its records
-/// expire by age. The partitions take turns, so that not all are reminded in the same round.
+/// expire by age or exceed its size. The partitions take turns, so that not all are reminded in the same round.
 const AGE_ROUNDS: u64 = 12;
 /// A log that has grown by this much is reminded in the next round. This bounds what a start after a crash reads.
 const GROWN_BYTES: u64 = 2 << 20;
@@ -82,7 +84,7 @@ impl HousekeepingActor {
         let known = std::mem::take(&mut self.reminded);
         let mut changed = Vec::new();
         for (round, partition) in (self.round..).zip(partitions) {
-            let WatchedPartition { log, handle, has_age_limit } = partition;
+            let WatchedPartition { log, handle, has_age_limit, has_excess } = partition;
             let published = handle.published();
             let (view, cold) = (published.view(), published.cold());
             let now = Reminded {
@@ -95,7 +97,7 @@ impl HousekeepingActor {
             self.reminded.insert(log.path().clone(), before);
             let has_records =
                 view.as_ref().is_some_and(|it| !it.is_empty()) || cold.view().is_some();
-            let is_turn = *has_age_limit && round.is_multiple_of(AGE_ROUNDS);
+            let is_turn = (*has_age_limit || *has_excess) && round.is_multiple_of(AGE_ROUNDS);
             let is_due = (is_turn || cold.wants_reminder()) && has_records
                 || published.transactions().needs_housekeeping();
             let is_changed = before.flushes != now.flushes;

@@ -332,8 +332,11 @@ impl Log {
     fn is_full_for(&self, entry: &Entry, extent: Extent) -> bool {
         let (frame_bytes, records) = frame::measure(entry);
         let relative_end = extent.next.0 + records - self.active.segment.base.0;
+        // Only records close a segment early, or an election could leave the log without any.
+        let bytes_max =
+            if records > 0 { self.active_bytes_max() } else { self.options.segment_bytes_max };
         extent.next > self.active.segment.base
-            && (extent.bytes + frame_bytes > self.options.segment_bytes_max
+            && (extent.bytes + frame_bytes > bytes_max
                 || extent.entries >= u64::from(self.options.segment_entries_max)
                 || relative_end > u64::from(u32::MAX))
     }
@@ -444,7 +447,7 @@ impl Log {
         let step = self.active.zero_step_bytes.min(self.options.zero_ahead_bytes);
         // Up to a multiple of the step: a hardly used partition takes one block.
         let ahead = end.checked_next_multiple_of(step).map_or(0, |whole| whole - end);
-        ahead.min(self.options.segment_bytes_max.saturating_sub(end))
+        ahead.min(self.active_bytes_max().saturating_sub(end))
     }
 
     /// Syncs the active store and moves the durable mark.

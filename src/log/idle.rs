@@ -50,12 +50,12 @@ impl Log {
         let step = self.options.zero_ahead_bytes;
         let ahead = self.active.zeroed_bytes.saturating_sub(bytes);
         // No zeros ahead at all: appends are large, and gain nothing from zeros.
-        ahead > 0 && ahead < step / 2 && self.active.zeroed_bytes < self.options.segment_bytes_max
+        ahead > 0 && ahead < step / 2 && self.active.zeroed_bytes < self.active_bytes_max()
     }
 
     fn zero_active(&mut self, budget: u64) -> Result<bool, LogError> {
         let segment = self.active.segment.clone();
-        let room = self.options.segment_bytes_max - self.active.zeroed_bytes;
+        let room = self.active_bytes_max() - self.active.zeroed_bytes;
         let step = budget.min(self.options.zero_ahead_bytes).min(room);
         zeros::write_after(&*segment.store, &[], step, self.active.zeroed_bytes)
             .map_err(|source| self.failed("write", &segment.path, source))?;
@@ -66,7 +66,7 @@ impl Log {
     }
 
     fn wants_spare(&self, bytes: u64) -> bool {
-        let segment_bytes = self.options.segment_bytes_max;
+        let segment_bytes = self.next_bytes_max();
         segment_bytes >= SPARE_FROM_BYTES
             && bytes > segment_bytes / 4
             && self.spare.as_ref().is_none_or(|spare| !spare.is_ready())
@@ -80,7 +80,7 @@ impl Log {
 
     fn extend_spare(&mut self, budget: u64) -> Result<bool, LogError> {
         let path = self.directory.join(spare::NAME);
-        let target = self.options.segment_bytes_max;
+        let target = self.next_bytes_max();
         let taken = self.spare.take();
         let step = || {
             let mut spare = match taken {

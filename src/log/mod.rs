@@ -55,6 +55,7 @@ mod checkpoint;
 mod chunk;
 mod commit_log;
 pub(crate) mod control;
+mod early_roll;
 mod entries;
 mod entry;
 mod error;

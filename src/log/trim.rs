@@ -116,8 +116,21 @@ impl Log {
         self.poison_unless_full(outcome)
     }
 
-    fn roll_if_room(&mut self) -> Result<(), LogError> {
-        match self.roll() {
+    /// Closes the active segment if it holds records and the disk has room. Blocks.
+    pub(crate) fn roll_if_room(&mut self) -> Result<(), LogError> {
+        self.check_alive()?;
+        if self.active.segment.base == self.next_offset() {
+            return Ok(());
+        }
+        // A segment beyond the limit is closed to be removed, which is what the reserve is kept for.
+        let (bytes, reserve) =
+            (self.active.segment.extent().bytes, self.options.reserve_free_bytes);
+        let is_beyond = self.options.retention_bytes_max.is_some_and(|max| bytes > max);
+        self.options.reserve_free_bytes = if is_beyond { 0 } else { reserve };
+        let rolled = self.roll();
+        self.options.reserve_free_bytes = reserve;
+        self.space.forget();
+        match rolled {
             // The segments removed next make room for another try.
             Err(error) if error.is_disk_full() => Ok(()),
             outcome => self.poison_unless_full(outcome),

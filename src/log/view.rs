@@ -7,6 +7,7 @@ use super::batch::BatchLimits;
 use super::buffer::Buffer;
 use super::chunk::{Extracted, Wanted, extract_batches, shortened};
 use super::disk::Disk;
+use super::early_roll::EarlyRoll;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
 use super::frame_part;
@@ -15,8 +16,8 @@ use super::segment::Segment;
 use crate::model::{Offset, RaftIndex};
 use arc_swap::ArcSwap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// The readers' side of a [`super::Log`]. May outlive the log; then it shows the log's last state.
 #[derive(Debug)]
@@ -25,6 +26,7 @@ pub struct LogView {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) directory: PathBuf,
     pub(super) limits: BatchLimits,
+    pub(super) early_roll: OnceLock<EarlyRoll>,
     start: AtomicU64,
     damage: DamageSink,
 }
@@ -52,7 +54,7 @@ impl LogView {
     ) -> Self {
         let segments = ArcSwap::from_pointee(segments);
         let (start, damage) = (AtomicU64::new(start.0), DamageSink::default());
-        Self { segments, disk, directory, limits, start, damage }
+        Self { segments, disk, directory, limits, early_roll: OnceLock::new(), start, damage }
     }
 
     pub(super) fn set_start(&self, start: Offset) {

@@ -64,6 +64,10 @@ pub struct ClusterFacts {
     pub transactions: TransactionNames,
     /// The replicas on this node that are damaged.
     pub damage: Vec<DamageFacts>,
+    /// Those that are beyond their limit on size, by the partition's name.
+    pub excess: BTreeMap<String, crate::actors::log::Excess>,
+    /// The partitions that are out of service, and keep a file of the journal from being erased.
+    pub journal_holders: Vec<String>,
 }
 
 /// By producer id, the transactional id and the client of transactions that stay open in partitions here.

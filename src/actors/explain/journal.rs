@@ -1,5 +1,6 @@
-//! Explains the journal: why logs sync their own segments, or what it does.
+//! Explains the journal: why logs sync their own segments, why an old file stays, or what it does.
 
+use super::rules::ALSO_MAX;
 use super::wording::{blank, plural};
 use super::{Explanation, Facts, Reason};
 use crate::log::journal::JournalTrouble;
@@ -54,5 +55,26 @@ pub(super) fn with_journal(mut actor: Explanation, facts: &Facts) -> Explanation
         plural(status.appends as usize, "append"),
         if status.logs == 1 { "1 log has".into() } else { format!("{} logs have", status.logs) },
     );
-    trouble(facts).unwrap_or(actor)
+    kept(facts).next().or_else(|| trouble(facts)).unwrap_or(actor)
+}
+
+/// That an old file of the journal stays for this partition, if it does.
+pub(super) fn kept_for(partition: &str, facts: &Facts) -> Option<Explanation> {
+    facts.cluster.journal_holders.iter().any(|holder| holder == partition).then(|| Explanation {
+        sentence: format!(
+            "a file of the journal stays beyond log.journal_age_max, because {partition} is out of \
+             service and may need it; it can hold deleted records of any topic"
+        ),
+        next: "it is erased once that partition has started again, or its replica is gone".into(),
+        advice: format!(
+            "bring it back, repair it, or delete its topic: duramen explain partition {partition}"
+        ),
+        ..blank(&path(facts), Reason::ServiceFailing)
+    })
+}
+
+/// The same for the first few of all partitions.
+pub(super) fn kept(facts: &Facts) -> impl Iterator<Item = Explanation> {
+    let holders = facts.cluster.journal_holders.iter().take(ALSO_MAX);
+    holders.filter_map(|holder| kept_for(holder, facts))
 }

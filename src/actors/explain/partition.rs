@@ -17,6 +17,8 @@ const DISK_JOBS: [(&str, &str); 3] =
     [("Write", "a write"), ("Sync", "a flush"), ("Tend", "housekeeping (retention, a checkpoint)")];
 /// A client that accepts nothing for longer is reported.
 pub const CLIENT_STUCK: Duration = Duration::from_secs(5);
+const FULL_DISK_ADVICE: &str = "free some space, or lower log.reserve_free_bytes; or set a topic's \
+                                retention_bytes, which deletes the oldest records, read or not";
 
 pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
     let path = known.path();
@@ -53,6 +55,8 @@ pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
     let mut transaction = super::transactions::holds_back(known, facts);
     found.extend(transaction.take_if(|finding| !finding.reason.is_well()));
     found.extend(super::retention::held_back(known));
+    found.extend(super::journal::kept_for(known.name(), facts));
+    let too_large = super::retention::too_large(known, facts);
     let mut tiering = super::tiering::tiering(known);
     found.extend(tiering.take_if(|finding| !finding.reason.is_well()));
     let mut compaction = super::compaction::compaction(known);
@@ -60,9 +64,11 @@ pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
     found.extend(compaction.take_if(|one| has_trouble || !one.reason.is_well()));
     if found.is_empty() {
         let mut working = working(known, facts);
-        if let Some(Explanation { sentence, advice, .. }) = compaction {
+        for Explanation { sentence, advice, .. } in compaction.into_iter().chain(too_large) {
             working.sentence += &format!("; {sentence}");
-            working.advice = advice;
+            if !advice.is_empty() {
+                working.advice = advice;
+            }
         }
         if let Some(lag) = known.status.lag() {
             let lacks = plural(lag as usize, "record");
@@ -73,7 +79,7 @@ pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
         }
         return working;
     }
-    found.extend(transaction);
+    found.extend(transaction.into_iter().chain(too_large));
     let first = found.remove(0);
     Explanation { also: found, ..first }
 }
@@ -116,10 +122,7 @@ pub(super) fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation>
             sentence: format!("the disk is full, so writes are refused: {}", known.status.reason),
             since: matches!(wait, Wait::Space { .. }).then_some(waited),
             next: format!("it looks for free space by itself four times a second.{needs}"),
-            advice:
-                "free some space, or lower log.reserve_free_bytes; or set retention_bytes, which \
-                     deletes the oldest records, read or not"
-                    .into(),
+            advice: FULL_DISK_ADVICE.into(),
             ..blank(path, Reason::DiskFull)
         });
     }

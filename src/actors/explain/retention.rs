@@ -1,7 +1,7 @@
-//! Explains why a partition keeps records for longer than its retention says.
+//! Explains why a partition keeps older or more records than its retention says.
 
-use super::wording::blank;
-use super::{Explanation, PartitionFacts, Reason};
+use super::wording::{blank, size};
+use super::{Explanation, Facts, PartitionFacts, Reason};
 
 /// A client's timestamp in the future keeps its segment, and so all later ones.
 pub(super) fn held_back(known: &PartitionFacts) -> Option<Explanation> {
@@ -20,4 +20,38 @@ pub(super) fn held_back(known: &PartitionFacts) -> Option<Explanation> {
         ),
         ..blank(known.path(), Reason::BadClient)
     })
+}
+
+/// When a replica that is beyond its limit on size will free space, and how to get it sooner.
+pub(super) fn too_large(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+    let excess = facts.cluster.excess.get(known.name())?;
+    let topic = known.name().split('/').next().unwrap_or_default();
+    let setting = if excess.is_local_limit { "local_retention_bytes" } else { "retention_bytes" };
+    let (open, closes_at) = (size(excess.open_bytes), size(excess.open_bytes_max));
+    let mut advice = String::new();
+    let next = if excess.open_bytes > excess.limit_bytes && !excess.closes_for_store {
+        advice = format!(
+            "to remove all records of that segment now: duramen topic alter {topic} --set \
+             segment_age_max=1s, and once they are gone, --set segment_age_max="
+        );
+        if !excess.rolls_early {
+            advice += "; for smaller segments from then on, set retention_bytes for the topic anew";
+        }
+        match excess.open_bytes < excess.open_bytes_max {
+            true => format!(
+                "the open segment has {open}, and its space comes free when it is closed, at \
+                 {closes_at} or by its age"
+            ),
+            false => format!("the open segment has {open}, and goes after the next append"),
+        }
+    } else if known.tiering.is_some() {
+        "space comes free as soon as the oldest segments are in the store".into()
+    } else {
+        "the oldest segments go within a minute, unless a backup, a transaction, compaction or a \
+         follower needs them"
+            .into()
+    };
+    let (has, limit) = (size(excess.size_bytes), size(excess.limit_bytes));
+    let sentence = format!("it has {has}, more than {setting} ({limit}): {next}");
+    Some(Explanation { sentence, next, advice, ..blank(known.path(), Reason::Housekeeping) })
 }

@@ -22,7 +22,9 @@ pub fn explain(subject: &Subject, facts: &Facts) -> Option<Explanation> {
             let here = facts.partitions.iter().find(|known| known.name() == name);
             let unstarted = || {
                 let path = format!("{}/partitions/{name}", facts.tree.path);
-                Some(damage::explained(damage::of(name, facts)?, &path))
+                let mut damage = damage::explained(damage::of(name, facts)?, &path);
+                damage.also.extend(journal::kept_for(name, facts));
+                Some(damage)
             };
             here.map(|known| partition(known, facts)).or_else(unstarted).or_else(|| {
                 let there = facts.cluster.elsewhere.iter().find(|known| known.name == *name)?;
@@ -55,7 +57,9 @@ fn node(facts: &Facts) -> Explanation {
         }
     });
     found.extend(of_cluster(facts));
-    found.extend(journal::trouble(facts));
+    // What single partitions say of the journal is listed once, also for those that were not started.
+    found.retain(|one| one.subject != journal::path(facts) || one.reason != Reason::ServiceFailing);
+    found.extend(journal::trouble(facts).into_iter().chain(journal::kept(facts)));
     found.extend(silent_shards(facts));
     found.extend(
         facts.invalid_requests.iter().filter_map(|known| complaint(known, facts)).take(ALSO_MAX),

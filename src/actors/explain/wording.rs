@@ -33,3 +33,12 @@ pub(super) fn time(time: Duration) -> String {
         ms => format!("{} min", ms / 60_000),
     }
 }
+
+/// A size, for people.
+pub(super) fn size(bytes: u64) -> String {
+    match bytes {
+        0..0x10_0000 => format!("{:.1} KiB", bytes as f64 / 1024.0),
+        0x10_0000..0x4000_0000 => format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20)),
+        _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
+    }
+}

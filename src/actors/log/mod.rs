@@ -4,6 +4,7 @@
 
 mod append;
 mod cold;
+mod excess;
 mod idle;
 mod jobs;
 mod measured;
@@ -22,6 +23,7 @@ mod worker;
 pub(crate) use cold::{
     ColdPeers, ColdPlan, ColdSource, ColdState, Compactor, ExpiryLimit, RecordsHold,
 };
+pub use excess::Excess;
 pub use jobs::{Report, RetentionDone};
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;

@@ -155,6 +155,9 @@ impl OpenLog {
             Some((journal, key)) => log.join(journal, key, &mut recovered)?,
             None => 0,
         };
+        if let Some(bytes) = plan.shared.early_roll_bytes {
+            log.roll_early(bytes);
+        }
         let cold = Session::open(&worker, &pass, log.view().start())?;
         let hard_state = read_hard_state(&plan)?;
         let producers = find_producers(&plan, &log.view(), &recovered)?;

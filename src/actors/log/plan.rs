@@ -59,11 +59,17 @@ pub struct SharedLogState {
     pub(super) journal_key: Option<LogKey>,
     /// How it makes cold files.
     pub(super) cold: ColdPlan,
+    /// The size at which new segments are closed for the sake of `retention_bytes`.
+    pub(super) early_roll_bytes: Option<u64>,
 }
 
 impl SharedLogState {
-    pub(crate) fn new(cold: ColdPlan, journal_key: Option<LogKey>) -> Self {
-        Self { cold, journal_key, ..Self::default() }
+    pub(crate) fn new(
+        cold: ColdPlan,
+        journal_key: Option<LogKey>,
+        early_roll_bytes: Option<u64>,
+    ) -> Self {
+        Self { cold, journal_key, early_roll_bytes, ..Self::default() }
     }
 
     /// How long tombstones stay.

@@ -149,6 +149,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
         Act::Describe(one) => describe(one),
         Act::Alter(Alter { name, partitions, replication_factor, settings, about }) => {
             let ends_compact = would_end_compact(&about, &name, &settings);
+            let keys: Vec<_> = settings.iter().map(|(key, _)| key.clone()).collect();
             let request = AlterTopicRequest {
                 name,
                 partitions: partitions.unwrap_or(0),
@@ -162,6 +163,9 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
                      records; to keep them: duramen topic alter {0} --set cleanup=compact",
                     topic.name
                 );
+            }
+            for note in keys.iter().filter_map(|key| space_note(&topic, key)) {
+                eprintln!("note: {note}");
             }
             about.shape.print(&topic, as_text)
         }
@@ -292,6 +296,31 @@ fn would_end_compact(about: &About, name: &str, changes: &[(String, String)]) ->
     let request = DescribeTopicRequest { name: name.into() };
     let before = about.ask(async |admin| admin.describe_topic(request).await);
     before.is_ok_and(|topic| settings_of(&topic).looks_compacted())
+}
+
+/// When space comes free after a limit on size was set, and how to get it sooner.
+fn space_note(topic: &TopicDescription, key: &str) -> Option<String> {
+    let (name, settings) = (&topic.name, settings_of(topic));
+    let value = settings.0.get(key)?;
+    if cluster::UNLIMITED.iter().any(|(_, unlimited)| unlimited == value) {
+        return None;
+    }
+    let when = match key {
+        cluster::LOCAL_RETENTION_BYTES => {
+            "records beyond this limit leave the nodes as soon as they are in the store".into()
+        }
+        "retention_bytes" if !settings.has_retention() => {
+            return Some(format!("{key} frees no space while the topic's cleanup lacks delete"));
+        }
+        "retention_bytes" => format!(
+            "closed segments beyond this limit go within a minute. An open segment that is larger \
+             stays until it is full (segment_bytes_max), and then goes with all its records. To \
+             remove it now: duramen topic alter {name} --set segment_age_max=1s, and once it is \
+             gone, --set segment_age_max="
+        ),
+        _ => return None,
+    };
+    Some(format!("{when}\n      `duramen explain partition {name}/0` shows what is left to free"))
 }
 
 /// A line about a topic of which it is not known whether it was meant to be compacted.

@@ -10,6 +10,7 @@ mod cold;
 mod copy_on_write;
 mod crash;
 mod damage;
+mod early_roll;
 mod faults;
 mod format;
 mod harness;

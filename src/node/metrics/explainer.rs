@@ -6,11 +6,13 @@ use super::transactions::TransactionMetrics;
 use crate::actors::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, PartitionFacts, PortFacts, Subject, explain,
 };
+use crate::actors::log::Excess;
 use crate::api::observe::{Explainer, LogLevelControl, ShardsReport};
+use crate::api::partition::PartitionState;
 use crate::cluster::{INTERNAL, NodeState};
 use crate::frontends::cluster::progress;
 use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL};
-use crate::log::journal::Journal;
+use crate::log::journal::{Journal, LogKey};
 use crate::model::GroupId;
 use crate::node::cluster::advertise::is_loopback;
 use crate::node::cluster::group_health::{GroupHealth, name_of};
@@ -23,6 +25,7 @@ use crate::observe::{Hub, InvalidRequestLog};
 use crate::ops::logger::{LevelSpec, LogControl};
 use crate::ops::settings::Settings;
 use crate::supervision::TreeHandle;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Control of the node's own log levels.
@@ -80,6 +83,22 @@ impl NodeExplainer {
         facts.collect()
     }
 
+    fn excess(&self) -> BTreeMap<String, Excess> {
+        let all = self.partitions.all().into_iter();
+        all.filter_map(|(_, _, local)| Some((local.plan.name(), local.started()?.plan.excess()?)))
+            .collect()
+    }
+
+    fn journal_holders(&self) -> Vec<String> {
+        let holders = self.journal.as_ref().map(|it| it.holders_of_expired()).unwrap_or_default();
+        let all = self.partitions.all().into_iter().map(|(_, _, local)| local);
+        let down = all.filter(|local| {
+            holders.contains(&LogKey::new(local.plan.group, local.plan.me))
+                && !matches!(local.state().0, PartitionState::Serving | PartitionState::Recovering)
+        });
+        down.map(|local| local.plan.name()).collect()
+    }
+
     fn cluster(&self) -> ClusterFacts {
         let view = &self.groups.view;
         let (catalogue, me) = (view.control.catalogue(), view.control.node());
@@ -112,6 +131,8 @@ impl NodeExplainer {
             elsewhere: elsewhere.collect(),
             results: self.results.list(),
             damage: self.checker.facts(),
+            excess: self.excess(),
+            journal_holders: self.journal_holders(),
             markers: self.transactions.failures.lock().values().cloned().collect(),
             transactions: self.transactions.names.lock().clone(),
         }

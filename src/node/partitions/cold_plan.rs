@@ -1,4 +1,4 @@
-//! How a replica makes cold files, by the settings of its topic.
+//! How a replica makes cold files, and how large its files get, by the settings of its topic.
 
 use crate::actors::log::{ColdPlan, Compactor};
 use crate::actors::published::Published;
@@ -14,11 +14,20 @@ const SEGMENT_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 const SPARE_BYTES: u64 = 48 << 20;
 /// Retention by size removes whole files, so it needs at least this many.
 const FILES_PER_RETENTION: u64 = 4;
+/// No segment is closed for it below this size, the lowest `log.segment_bytes_max`.
+const EARLY_ROLL_BYTES_MIN: u64 = 64 << 10;
+
+/// The size at which new segments are closed for the sake of the topic's `retention_bytes`, if they are.
+pub(super) fn early_roll_bytes(topic: &TopicSettings, options: &LogOptions) -> Option<u64> {
+    let limit = options.retention_bytes_max.filter(|_| topic.rolls_early())?;
+    Some((limit / FILES_PER_RETENTION).max(EARLY_ROLL_BYTES_MIN).min(options.segment_bytes_max))
+}
 
 /// If all segments become cold files, this also gives them a maximum age, and publishes that.
 pub(super) fn cold_plan(
     topic: &TopicSettings,
     options: &mut LogOptions,
+    early_roll_bytes: Option<u64>,
     compactor: &Arc<Compactor>,
     published: &Published,
 ) -> ColdPlan {
@@ -39,7 +48,8 @@ pub(super) fn cold_plan(
     rules.retention_age_max = options.retention_age_max;
     rules.reserve_free_bytes = options.reserve_free_bytes.saturating_add(SPARE_BYTES);
     if let Some(bytes) = options.retention_bytes_max {
-        let share = (bytes / FILES_PER_RETENTION).max(options.segment_bytes_max);
+        let segment_bytes = early_roll_bytes.unwrap_or(options.segment_bytes_max);
+        let share = (bytes / FILES_PER_RETENTION).max(segment_bytes);
         rules.file_bytes_max = rules.file_bytes_max.min(share);
     }
     let plan = ColdPlan { rules, compactor: Arc::clone(compactor) };

@@ -22,6 +22,9 @@ pub(crate) fn spawn(root: &Supervisor, partitions: Registry, home: Option<Arc<Cl
                 let options = &partition.plan.options;
                 options.retention_age_max.is_some() || options.segment_age_max.is_some()
             },
+            has_excess: partition.plan.excess().is_some_and(|excess| {
+                excess.closes_for_store || excess.size_bytes > excess.open_bytes
+            }),
         });
         watched.collect()
     });

@@ -1,7 +1,7 @@
 //! One replica of a Raft group on this node: its place in the tree, its directory and its settings. The group
 //! is a partition's or the controller's, which differ only in name and settings.
 
-use super::cold_plan::cold_plan;
+use super::cold_plan::{cold_plan, early_roll_bytes};
 use super::files::{self, Mark};
 use super::plugins;
 use super::topic_settings::overridden;
@@ -170,8 +170,9 @@ impl Partition {
         let log_settings = wanted.log_settings(settings, &partition_logger);
         let mut options = log_options(&log_settings);
         let (limits, published) = (options.batch, Arc::new(Published::default()));
+        let roll = early_roll_bytes(&wanted.settings, &options);
         super::tiering::prepare(wanted, &mut options, context, &published);
-        let cold = cold_plan(&wanted.settings, &mut options, &context.compactor, &published);
+        let cold = cold_plan(&wanted.settings, &mut options, roll, &context.compactor, &published);
         published.damage().connect(&context.suspects);
         let metrics = Arc::new(LogMetrics::default());
         let plan = Arc::new(LogPlan {
@@ -188,7 +189,7 @@ impl Partition {
             metrics: Arc::clone(&metrics),
             io_pool: Arc::clone(&context.io_pool),
             is_urgent: wanted.place.is_none(),
-            shared: SharedLogState::new(cold, wanted.journal_key()),
+            shared: SharedLogState::new(cold, wanted.journal_key(), roll),
         });
         let log = spawn_log(&supervisor, context, &plan, shards.of_replica(wanted))?;
         let (members, shard) = (Wanted::default(), shards.of_replica(wanted));

@@ -2,6 +2,8 @@
 //! or damaged for records that are gone.
 
 mod alone;
+mod limits;
+mod marker;
 mod replicas;
 
 use crate::frontends::kafka::{Client as Kafka, fetch, fetched};

@@ -15,6 +15,9 @@ impl OpenLog {
         committed: Offset,
     ) -> Result<Removed, LogError> {
         let Some(tier) = self.plan.published.tier() else { return self.log.retain(committed) };
+        if self.plan.excess().is_some_and(|excess| excess.closes_for_store) {
+            self.log.roll_if_room()?;
+        }
         let removed = self.log.retain(committed.min(tier.granted()))?;
         tier.want(self.log.expired_end(committed));
         Ok(removed)

@@ -1,0 +1,43 @@
+//! How far a replica is beyond its limit on size, and what its open segment has to do with that.
+
+use super::plan::LogPlan;
+
+/// A replica that is larger than `retention_bytes` or `local_retention_bytes` allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Excess {
+    /// Its segments and cold files.
+    pub size_bytes: u64,
+    /// The lower of the two limits.
+    pub limit_bytes: u64,
+    /// Whether that is `local_retention_bytes`.
+    pub is_local_limit: bool,
+    pub open_bytes: u64,
+    /// The size at which the open segment is closed.
+    pub open_bytes_max: u64,
+    /// Whether it is closed at once instead, to leave for the store.
+    pub closes_for_store: bool,
+    /// Whether new segments are closed at a share of `retention_bytes`.
+    pub rolls_early: bool,
+}
+
+impl LogPlan {
+    /// `None` while the replica is within its limits, or not recovered.
+    pub(crate) fn excess(&self) -> Option<Excess> {
+        let (limit_bytes, log) = (self.options.retention_bytes_max?, self.published.view()?);
+        let cold = self.published.cold().view();
+        let size_bytes = log.size_bytes() + cold.map_or(0, |cold| cold.size_bytes());
+        let (open_bytes, open_bytes_max) = log.open_segment(self.options.segment_bytes_max);
+        let total = self.published.tier().map_or(Some(limit_bytes), |it| it.retention.bytes_max);
+        let total_bytes = total.unwrap_or(u64::MAX);
+        (size_bytes > limit_bytes).then_some(Excess {
+            size_bytes,
+            limit_bytes,
+            is_local_limit: limit_bytes < total_bytes,
+            open_bytes,
+            open_bytes_max,
+            // Beyond `retention_bytes`, the store would lose all its records at once.
+            closes_for_store: limit_bytes < open_bytes && open_bytes <= total_bytes,
+            rolls_early: self.shared.early_roll_bytes.is_some(),
+        })
+    }
+}

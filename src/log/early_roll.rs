@@ -1,0 +1,62 @@
+//! Closes segments before `segment_bytes_max`, so that a small limit on the log's size has whole segments to remove.
+//!
+//! A segment that is larger already is not closed early: retention would remove all its records at once.
+
+use super::commit_log::Log;
+use super::view::LogView;
+use crate::model::Offset;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct EarlyRoll {
+    bytes: u64,
+    /// The base of the segment that had outgrown `bytes` before.
+    except: Option<Offset>,
+}
+
+impl Log {
+    /// Makes new segments end at `bytes`. A larger entry gets a segment of its own. Call it once, after the log is
+    /// opened.
+    pub(crate) fn roll_early(&mut self, bytes: u64) {
+        let except = self.has_outgrown(bytes).then_some(self.active.segment.base);
+        self.view.early_roll.get_or_init(|| EarlyRoll { bytes, except });
+    }
+
+    /// The size at which the active segment is closed.
+    pub(super) fn active_bytes_max(&self) -> u64 {
+        self.view.bytes_max_of(self.active.segment.base, self.options.segment_bytes_max)
+    }
+
+    /// The same for the next segment.
+    pub(super) fn next_bytes_max(&self) -> u64 {
+        let early = self.view.early_roll.get().map_or(u64::MAX, |early| early.bytes);
+        self.options.segment_bytes_max.min(early)
+    }
+
+    /// Whether the records of the active segment have grown beyond `bytes` without that limit. One large entry does
+    /// so also with the limit; it counts only in the first segment, where it is all that the log ever had.
+    fn has_outgrown(&self, bytes: u64) -> bool {
+        let (segment, extent) = (&self.active.segment, self.active.segment.extent());
+        let (records, mut end_bytes) = (extent.next.0 - segment.base.0, extent.bytes);
+        for place in (0..extent.entries).rev().map(|number| segment.place(number)) {
+            if u64::from(place.relative) < records {
+                return end_bytes > bytes && (place.relative > 0 || segment.base == Offset(0));
+            }
+            end_bytes = place.position_bytes;
+        }
+        false
+    }
+}
+
+impl LogView {
+    /// The size of the open segment, and the size at which it is closed.
+    pub(crate) fn open_segment(&self, segment_bytes_max: u64) -> (u64, u64) {
+        self.segments.load().last().map_or((0, segment_bytes_max), |open| {
+            (open.extent().bytes, self.bytes_max_of(open.base, segment_bytes_max))
+        })
+    }
+
+    fn bytes_max_of(&self, base: Offset, segment_bytes_max: u64) -> u64 {
+        let early = self.early_roll.get().filter(|early| early.except != Some(base));
+        early.map_or(segment_bytes_max, |early| early.bytes.min(segment_bytes_max))
+    }
+}

@@ -1,0 +1,62 @@
+//! Limits on size that are far below the size of a segment.
+
+use super::*;
+use crate::harness::binary::run;
+
+/// Standard output and standard error.
+fn typed(node: &TestNode, line: &str) -> String {
+    let line = format!("{line} --addr {}", node.rpc_addr());
+    let output = run(&line.split_whitespace().collect::<Vec<_>>(), b"");
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+fn until_explained(node: &TestNode, text: &str) {
+    node.until(text, |node| typed(node, "explain partition t/0").contains(text));
+}
+
+fn segments(node: &TestNode) -> usize {
+    replica(node).published().view().unwrap().segments()
+}
+
+#[test]
+fn an_open_segment_beyond_the_local_limit_leaves_for_the_store() {
+    let (_store, faults) = Store::in_memory();
+    let node = TestNode::builder().settings(with_store(&faults)).start();
+    set(&node, "").unwrap();
+    append(&node, 0..12);
+    let said = typed(&node, "topic alter t --set local_retention_bytes=128KiB");
+    assert!(said.contains("as soon as they are in the store"), "{said}");
+    until_local_from(&node, 12);
+    assert_eq!(numbers(&node), Vec::from_iter(0..12));
+}
+
+#[test]
+fn new_segments_end_at_a_quarter_of_retention_bytes() {
+    let node = TestNode::start();
+    set(&node, "retention_bytes=400KiB").unwrap();
+    append(&node, 0..32);
+    // Five records fill a segment.
+    node.until("the oldest segments are gone", |node| replica(node).start_offset().0 == 15);
+    assert_eq!(numbers(&node), Vec::from_iter(15..32));
+    assert!(!typed(&node, "topic describe t").contains("early_roll"));
+    assert!(set(&node, "early_roll=").unwrap_err().contains("only the nodes"));
+}
+
+#[test]
+fn an_open_segment_beyond_retention_bytes_stays_and_the_commands_say_how_to_free_it() {
+    let (_store, faults) = Store::in_memory();
+    let node = TestNode::builder().settings(with_store(&faults)).start();
+    set(&node, "").unwrap();
+    append(&node, 0..12);
+    let limits = "--set retention_bytes=128KiB --set local_retention_bytes=64KiB";
+    let (said, advice) =
+        (typed(&node, &format!("topic alter t {limits}")), "t --set segment_age_max=1s");
+    assert!(said.contains("stays until it is full") && said.contains(advice), "{said}");
+    until_explained(&node, "comes free when it is closed, at 256.0 MiB");
+    until_explained(&node, advice);
+    append(&node, 12..14);
+    node.await_message("t/0/log/flush", "Tend", duramen::observe::Outcome::Done);
+    assert_eq!((segments(&node), numbers(&node)), (1, Vec::from_iter(0..14)));
+    typed(&node, &format!("topic alter {advice}"));
+    until_local_from(&node, 14);
+}

@@ -1,0 +1,47 @@
+//! A store that is not the cluster's, such as the mount point of a disk that is not mounted.
+
+use super::*;
+use crate::harness::binary::{Binary, serve};
+use std::fs;
+
+#[test]
+fn nothing_goes_below_the_mount_point_of_a_missing_disk() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (point, disk) = (scratch.path().join("point"), scratch.path().join("disk"));
+    fs::create_dir(&point).unwrap();
+    let url = point.to_str().unwrap().parse().unwrap();
+    let node = TestNode::builder().settings(|settings| settings.store.url = Some(url)).start();
+    let marker =
+        |node: &TestNode| node.cluster().control.catalogue().store_marker().map(String::from);
+    let id = node.until_some("the store is marked", marker);
+    let stopped = node.stop();
+    fs::rename(&point, &disk).unwrap();
+    fs::create_dir(&point).unwrap();
+
+    let node = stopped.start();
+    set(&node, TIERED).unwrap();
+    append(&node, 0..15);
+    let missing = format!("marker-{id} is missing");
+    node.until("the marker is missed", |node| status(node).reason.contains(&missing));
+    assert_eq!((status(&node).state, status(&node).local_start.0), (TieringState::Failing, 0));
+    fs::remove_dir(&point).expect("nothing was written there");
+    fs::rename(&disk, &point).unwrap();
+    until_local_from(&node, 9);
+    assert_eq!((numbers(&node), marker(&node)), (Vec::from_iter(0..15), Some(id)));
+    assert!(set(&node, "store_marker=other").unwrap_err().contains("only the nodes"));
+}
+
+#[test]
+fn the_start_says_why_a_directory_cannot_be_written() {
+    let scratch = tempfile::tempdir().unwrap();
+    let [home, store, log] = ["node", "store", "log"].map(|name| scratch.path().join(name));
+    // Permissions would not stop root.
+    fs::create_dir(&store).unwrap();
+    fs::write(store.join(".uploads"), "").unwrap();
+    let mut command = serve(&home, &["--log-format", "json"]);
+    command.env("DURAMEN_STORE_URL", &store).stderr(fs::File::create(&log).unwrap());
+    let mut node = Binary::start_as(&home, &mut command);
+    let line =
+        node.until_logged(&log, "the object store cannot be used; no record moves there meanwhile");
+    assert!(line.to_string().contains(&format!("ReadWritePaths={}", store.display())), "{line}");
+}
