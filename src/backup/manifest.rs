@@ -188,7 +188,7 @@ impl fmt::Debug for Manifest {
     }
 }
 
-pub(super) fn snapshot_in(record: &[u8]) -> Result<(Catalogue, Users), String> {
+pub fn snapshot_in(record: &[u8]) -> Result<(Catalogue, Users), String> {
     match CatalogueRecord::decode(record).map_err(|error| error.to_string())? {
         CatalogueRecord::Snapshot { catalogue, users, .. } => Ok((catalogue, users)),
         _ => Err("the catalogue is no snapshot".into()),

@@ -78,6 +78,10 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
         if args.backup.is_none() {
             runtime.block_on(note_other_clusters(&store, &manifest));
         }
+        // `restore` reports a catalogue that cannot be read.
+        let access = manifest.snapshot().ok();
+        let access =
+            access.map(|(old, users)| RestoredAccess::of(&old, &users, manifest.settings_access));
         if args.no_retention {
             end_retention(&mut manifest)?;
         }
@@ -87,7 +91,7 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
         let restored = restore((&store, runtime), manifest, &args.topic, &args.data_dir, &show);
         progress.end();
         let restored = restored?;
-        note_access(restored.access);
+        access.into_iter().for_each(note_access);
         if args.json {
             return print_json(&json!({"backup": name, "taken": taken, "restored": restored}));
         }
@@ -124,7 +128,7 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         let restored = survivor.recover(&args.data_dir, &show);
         progress.end();
         let restored = restored?;
-        note_access(restored.access);
+        note_access(survivor.access()?);
         match args.json {
             true => print_json(&json!({"found": found, "restored": restored})),
             false => stdout::write_text(&outcome_text(&restored, &args.data_dir)),

@@ -8,7 +8,7 @@ use super::parallel::{WAITING_THREADS, in_parallel};
 use super::positions::{Corrections, Ends};
 use super::replica::NewReplica;
 use super::target::{LOCK, at};
-use super::{LoweredPosition, OnProgress, RestoreError, Restored};
+use super::{LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess};
 use crate::actors::tier;
 use crate::backup::SettingsAccess;
 use crate::cluster::{Catalogue, Replay, ReplicaState, Topic, Users};
@@ -137,6 +137,20 @@ impl<'s> Survivor<'s> {
         Ok(survivor)
     }
 
+    /// The survivor has the mark also if only its settings turned access control on.
+    fn settings_access(&self) -> Result<SettingsAccess, RestoreError> {
+        let is_marked = self.path.join(MARK).try_exists().map_err(at(&self.path))?;
+        Ok(if is_marked { SettingsAccess::Enabled } else { SettingsAccess::Off })
+    }
+
+    /// Access control in the cluster that [`Survivor::recover`] makes.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn access(&self) -> Result<RestoredAccess, RestoreError> {
+        Ok(RestoredAccess::of(&self.catalogue, &self.users, Some(self.settings_access()?)))
+    }
+
     /// Another store would list nothing, and the new cluster would lack all tiered records.
     fn check_store(&self) -> Result<(), RestoreError> {
         let is_needed = self.catalogue.topics.values().any(|topic| topic.settings.is_tiered());
@@ -172,10 +186,7 @@ impl<'s> Survivor<'s> {
         Self::check_apart(&self.path, path)?;
         let (Self { catalogue, users, .. }, found) = (self, &self.findings.partitions);
         let (term, bytes) = (*self.highest_term.lock(), found.iter().map(|it| it.bytes).sum());
-        // The survivor has the mark also if only its settings turned access control on.
-        let is_marked = self.path.join(MARK).try_exists().map_err(at(&self.path))?;
-        let settings_access =
-            Some(if is_marked { SettingsAccess::Enabled } else { SettingsAccess::Off });
+        let settings_access = Some(self.settings_access()?);
         let origin = Origin { catalogue, users, chosen: &[], term, bytes, settings_access };
         let node = NewNode::begin(path, origin, progress)?;
         in_parallel(COPIED_AT_ONCE, found.len(), &|number| self.copy(&found[number], &node))?;

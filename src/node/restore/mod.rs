@@ -3,6 +3,7 @@
 //!
 //! A source gives the old catalogue, and cold files for each partition. `node.rs` does the rest.
 
+mod access;
 mod catalogue;
 mod error;
 mod from_backup;
@@ -15,6 +16,7 @@ mod positions;
 mod replica;
 mod target;
 
+pub use access::RestoredAccess;
 #[doc(hidden)]
 pub use catalogue::TERM_STEP;
 pub use error::RestoreError;
@@ -43,22 +45,6 @@ pub struct Restored {
     pub omitted_topics: Vec<TopicName>,
     /// Positions of groups that lay beyond their partition's end.
     pub lowered_positions: Vec<LoweredPosition>,
-    /// Whether clients need a permission.
-    #[serde(skip)]
-    pub access: RestoredAccess,
-}
-
-/// Access control in the new cluster, compared with the old one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RestoredAccess {
-    /// On or off, as it was.
-    Same,
-    /// It is on, because an old node had it on by its settings.
-    TurnedOn,
-    /// It is off, and an old node had policy files.
-    LacksFiles,
-    /// It is off. There are users or rules, and the source does not say whether settings had turned it on.
-    Doubtful,
 }
 
 /// A partition of the new node.

@@ -8,7 +8,6 @@ use super::target::{Target, at};
 use super::{
     LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, RestoredPartition,
 };
-use crate::access::Policy;
 use crate::backup::SettingsAccess;
 use crate::cluster::{Catalogue, CatalogueRecord, INTERNAL, Users};
 use crate::model::{Clock, GroupId, Offset, Record, ReplicaId, SystemClock, Term, TopicName};
@@ -38,20 +37,6 @@ pub(super) struct Origin<'o> {
     pub settings_access: Option<SettingsAccess>,
 }
 
-impl Origin<'_> {
-    fn access(&self) -> RestoredAccess {
-        let old = &self.catalogue.access;
-        let is_used = !self.users.by_name.is_empty() || old.policy != Policy::default();
-        match self.settings_access {
-            _ if old.is_on => RestoredAccess::Same,
-            Some(SettingsAccess::Enabled) => RestoredAccess::TurnedOn,
-            Some(SettingsAccess::Files) => RestoredAccess::LacksFiles,
-            None if is_used => RestoredAccess::Doubtful,
-            Some(SettingsAccess::Off) | None => RestoredAccess::Same,
-        }
-    }
-}
-
 /// A data directory that is being built.
 pub(super) struct NewNode<'n> {
     origin: Origin<'n>,
@@ -77,7 +62,8 @@ impl<'n> NewNode<'n> {
             (uuid::Uuid::new_v4().to_string(), first_term(origin.catalogue, origin.term));
         let ids = (&*cluster_id, data_dir.node_id());
         let mut catalogue = renewed(origin.catalogue, origin.chosen, ids, term)?;
-        catalogue.access.is_on |= origin.access() == RestoredAccess::TurnedOn;
+        let access = RestoredAccess::of(origin.catalogue, origin.users, origin.settings_access);
+        catalogue.access.is_on |= access == RestoredAccess::TurnedOn;
         let all: Vec<_> = catalogue.hosted_by(NODE).zip(catalogue.partitions()).collect();
         let replicas = Mutex::new(BTreeMap::new());
         in_parallel(WAITING_THREADS, all.len(), &|number| {
@@ -139,7 +125,6 @@ impl<'n> NewNode<'n> {
             partitions: partitions.collect(),
             omitted_topics: omitted.cloned().collect(),
             lowered_positions,
-            access: self.origin.access(),
         };
         drop(self.data_dir);
         self.target.publish(&|| (self.on_progress)(restored.bytes, restored.bytes))?;

@@ -52,7 +52,7 @@ pub(super) fn run(bytes: &[u8]) {
         match format {
             // It has nulls and CRs, which other files cannot have.
             Format::Csv if options.escapes == Some(Escapes::Mysql) => {
-                drop(serde_json::from_slice::<IgnoredAny>(value).expect("JSON"));
+                serde_json::from_slice::<IgnoredAny>(value).expect("JSON");
             }
             Format::Csv => written_and_read_again(value),
             Format::Jsonl => drop(serde_json::from_slice::<IgnoredAny>(value).expect("JSON")),

@@ -52,10 +52,24 @@ fn a_backup_is_restored_inside_the_program() {
 
 #[test]
 fn waits_and_the_options_of_a_producer_have_their_forms() {
-    let ProducerOptions { idempotent, outstanding_max, deadline, answer_max, follow_leader } =
-        ProducerOptions::default();
-    let options =
-        ProducerOptions { idempotent, outstanding_max, deadline, answer_max, follow_leader };
+    let ProducerOptions {
+        idempotent,
+        outstanding_max,
+        deadline,
+        answer_max,
+        follow_leader,
+        stop_at_failure,
+        limiter,
+    } = ProducerOptions::default();
+    let options = ProducerOptions {
+        idempotent,
+        outstanding_max,
+        deadline,
+        answer_max,
+        follow_leader,
+        stop_at_failure,
+        limiter,
+    };
     assert_eq!(eventually(PATIENCE, || Some(options.idempotent)), Some(true));
     assert_eq!(until_ok("it is there", || "7".parse::<u32>()), 7);
 }

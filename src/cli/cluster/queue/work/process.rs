@@ -14,8 +14,8 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 use tempfile::{NamedTempFile, TempPath};
-use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::unix::pipe;
 use tokio::process::{ChildStderr, ChildStdin};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -208,10 +208,10 @@ async fn pass_on(stderr: Option<ChildStderr>, mut has_ended: watch::Receiver<boo
 pub async fn is_output_closed() -> bool {
     let output = io::stdout().as_fd().try_clone_to_owned();
     // Files cannot be watched, and have no reader to lose.
-    let watched = output.and_then(|output| AsyncFd::with_interest(output, Interest::WRITABLE));
+    let watched = output.and_then(pipe::Sender::from_owned_fd_unchecked);
     let Ok(output) = watched else { return false };
-    let state = timeout(OUTPUT_CHECK_MAX, output.writable()).await;
-    matches!(state, Ok(Ok(state)) if state.ready().is_write_closed())
+    let state = timeout(OUTPUT_CHECK_MAX, output.ready(Interest::WRITABLE)).await;
+    matches!(state, Ok(Ok(state)) if state.is_write_closed())
 }
 
 /// Writes on another thread, so that leases are extended and signals handled while the reader is slow.
