@@ -90,7 +90,7 @@ impl Group {
                 let mut new =
                     Box::new(Consumers { group, list, generation, ..Consumers::default() });
                 if beat.epoch == JOINS && !self.members.is_empty() {
-                    client.map_or(Ok(()), |client| client.check_consume(None))?;
+                    client.map_or(Ok(()), |client| new.authorize_heartbeat(beat, client))?;
                     return Err(ConsumerError::Classic);
                 }
                 let answer = new.heartbeat(beat, client, turn)?;
