@@ -7,7 +7,7 @@ use crate::refusal::Refusal;
 use crate::transactions::{described_to_pb, enlisted_to_pb, participant_from_pb, phase_named};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::batch::Marker;
-use duramen_state::access::Action;
+use duramen_state::access::{ANYONE, Action};
 use duramen_state::api::control::ControlApi;
 use duramen_state::api::coordinator::{
     Enlist, Filter, Producer, Requester, Scope, TransactionError, TransactionRequest,
@@ -60,7 +60,10 @@ impl pb::transactions_server::Transactions for TransactionsService {
         let auth = AuthContext::of(request.extensions());
         let pb::ListTransactionsRequest { id, states, producer_ids, coordinator } =
             request.into_inner();
-        let scope = scope(&auth, coordinator.is_some(), Action::Describe)?;
+        // An abort begins by looking up its transaction.
+        let may_abort = id.is_some() && auth.may(Action::Admin, ANYONE);
+        let action = if may_abort { Action::Admin } else { Action::Describe };
+        let scope = scope(&auth, coordinator.is_some(), action)?;
         let phases = states.iter().map(|name| phase_named(name)).collect::<Option<_>>();
         let phases = phases.ok_or_else(|| {
             Refusal::invalid("the states are empty, open, committing, aborting, committed, aborted")
