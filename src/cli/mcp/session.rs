@@ -57,6 +57,7 @@ struct Session {
 
 impl Session {
     /// Begins the reply to a message, if it gets one.
+    #[allow(clippy::disallowed_methods, reason = "one answer, which the session awaits")]
     fn take(&mut self, message: Message) -> Option<JoinHandle<Value>> {
         match message {
             Message::Request { id, method, params } => {

@@ -28,6 +28,7 @@ pub struct Child {
 
 impl Children {
     /// Waits for children from now on, in a task of its own.
+    #[allow(clippy::disallowed_methods, reason = "ends with the command")]
     pub fn watch() -> io::Result<Self> {
         let (children, mut ends) = (Self::default(), signal(SignalKind::child())?);
         let watched = children.clone();
