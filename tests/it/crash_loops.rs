@@ -8,7 +8,7 @@ use duramen_store::Store;
 use futures_util::FutureExt;
 
 /// The parts that end the node.
-const VITAL: [&str; 3] = ["node/access", "node/planter", "node/frontends/grpc"];
+const VITAL: [&str; 4] = ["node/access", "node/certificates", "node/planter", "node/frontends/grpc"];
 /// The part that is restarted for ever.
 const GOSSIP: &str = "node/membership/gossip";
 /// The last actor that a new node gets.
@@ -99,8 +99,15 @@ fn a_task_that_is_out_of_service_is_shown_and_can_be_released() {
 
 #[test]
 fn a_crash_loop_of_a_vital_part_ends_the_node() {
+    let pki = Pki::new();
+    let certificates = pki.node("n1");
     for actor in VITAL {
-        let node = TestNode::start();
+        let tls = (actor == "node/certificates").then(|| certificates.clone());
+        let builder = TestNode::builder().settings(move |settings| {
+            settings.node.name = Some("n1".into());
+            settings.tls.dir.clone_from(&tls);
+        });
+        let node = builder.start();
         node.ready();
         let (tree, path) = (node.tree(), node.path(actor));
         let outcome = node.until_some("the node ends", |_| {

@@ -149,7 +149,7 @@ impl Certificates {
 
     /// Adds the task that reads changed files again below `root`.
     pub fn spawn(self: Arc<Self>, root: &Supervisor) {
-        task::spawn(root, "certificates", move || Arc::clone(&self).watch());
+        task::spawn(&root.vital(), "certificates", move || Arc::clone(&self).watch());
     }
 
     async fn watch(self: Arc<Self>) {
