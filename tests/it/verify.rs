@@ -19,7 +19,8 @@ pub fn assert_whole(data_dir: &Path) {
     let listed = String::from_utf8(verified.stdout).unwrap();
     assert!(listed.contains("controller/") && listed.contains("partitions/"), "{listed}");
     let is_whole = |line: &str| line.contains(".store whole: ") || line.contains(".cold whole: ");
-    assert!(listed.lines().all(is_whole), "{listed}");
+    let is_well = |line: &str| is_whole(line) || line.starts_with("journal ok: ");
+    assert!(listed.lines().all(is_well), "{listed}");
 }
 
 /// A node whose log of `orders` has three segments with a record each.
