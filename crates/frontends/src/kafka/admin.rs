@@ -18,8 +18,9 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub const NAMED_TWICE: &str = "the request names the topic more than once";
-/// Changes of one request that are in progress at once. A node admits 1,000 of all clients.
-const TOGETHER_MAX: usize = 100;
+/// Changes of one request that are in progress at once. At a node that does not lead the controller, each has a
+/// connection of its own to the leader.
+const TOGETHER_MAX: usize = 8;
 
 /// When a request has to be answered.
 #[derive(Clone, Copy)]

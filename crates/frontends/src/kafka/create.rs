@@ -105,6 +105,11 @@ fn if_choice(nodes: Option<Vec<Vec<NodeId>>>, catalogue: &Catalogue) -> Option<V
 }
 
 impl<T: TopicsApi> Session<T> {
+    async fn until_current_within(&self, deadline: Deadline) -> Result<(), Refusal> {
+        let late = |_| (Code::RequestTimedOut, "this node does not know all topics yet".to_owned());
+        tokio::time::timeout(deadline.left(), self.until_current()).await.map_err(late)?
+    }
+
     async fn create_one(
         &self,
         asked: &CreatableTopic,
@@ -112,7 +117,7 @@ impl<T: TopicsApi> Session<T> {
         deadline: Deadline,
     ) -> Result<Created, Refusal> {
         let name = self.may_change(Action::Create, &asked.name)?;
-        self.until_current().await?;
+        self.until_current_within(deadline).await?;
         let (catalogue, limits) = (self.app.control.catalogue(), &self.app.limits);
         if catalogue.topics.contains_key(&name) {
             return Err((Code::TopicAlreadyExists, format!("the topic {name} exists already")));
@@ -148,7 +153,7 @@ impl<T: TopicsApi> Session<T> {
         deadline: Deadline,
     ) -> Result<(), Refusal> {
         let name = self.may_change(Action::Alter, &asked.name)?;
-        self.until_current().await?;
+        self.until_current_within(deadline).await?;
         let catalogue = self.app.control.catalogue();
         let unknown = (Code::UnknownTopicOrPartition, format!("there is no topic {name}"));
         let topic = catalogue.topics.get(&name).ok_or(unknown)?;

@@ -81,7 +81,10 @@ impl<T: TopicsApi> Session<T> {
     fn resources(&self, kind: i8) -> Result<Vec<String>, Code> {
         match kind {
             TOPIC => {
-                let topics = self.all_topics().map_err(|_| Code::ClusterAuthorizationFailed)?;
+                let topics = self.all_topics().map_err(|denied| match denied {
+                    Denied::NotKnownYet { .. } => of_denied(&denied),
+                    _ => Code::ClusterAuthorizationFailed,
+                })?;
                 Ok(topics.into_iter().map(|topic| topic.name).collect())
             }
             NODE => Ok(self.brokers().iter().map(|broker| broker.id.to_string()).collect()),
