@@ -10,6 +10,7 @@ use super::wait::{PATIENCE, until_or};
 use crate::api::partition::{PartitionApi, PartitionState};
 use crate::log::disk::{Disk, RealDisk, SimDisk};
 use crate::node::{NodeError, Surroundings};
+use crate::ops::logger::LogControl;
 use crate::ops::settings::{KafkaAddr, Settings};
 use slog::{Logger, o};
 use std::io::ErrorKind;
@@ -24,6 +25,7 @@ pub struct TestNodeBuilder {
     settings: Settings,
     sim_disk: Option<SimDisk>,
     logger: Logger,
+    log_control: Option<LogControl>,
     seed: u64,
     patience: Duration,
     settles: bool,
@@ -42,6 +44,7 @@ impl TestNodeBuilder {
             settings,
             sim_disk: None,
             logger: Logger::root(slog::Discard, o!()),
+            log_control: None,
             seed: seed(),
             patience: PATIENCE,
             settles: true,
@@ -65,6 +68,12 @@ impl TestNodeBuilder {
     #[must_use]
     pub fn logger(self, logger: Logger) -> Self {
         Self { logger, ..self }
+    }
+
+    /// Lets `duramen log` show and set these levels; by default the node rejects that.
+    #[must_use]
+    pub fn log_control(self, control: LogControl) -> Self {
+        Self { log_control: Some(control), ..self }
     }
 
     /// Sets the seed of random decisions; the default is [`seed`].
@@ -99,7 +108,7 @@ impl TestNodeBuilder {
     /// # Errors
     /// Why the node does not start.
     pub fn try_start(self) -> Result<TestNode, NodeError> {
-        let Self { mut settings, sim_disk, logger, seed, patience, settles } = self;
+        let Self { mut settings, sim_disk, logger, log_control, seed, patience, settles } = self;
         let directory = TempDir::with_prefix("duramen-test-")
             .expect("a test needs a directory for temporary files");
         settings.data_dir = directory.path().join("data");
@@ -110,6 +119,7 @@ impl TestNodeBuilder {
             settings,
             sim_disk,
             logger,
+            log_control,
             seed,
             patience,
             story,
@@ -126,6 +136,7 @@ pub(super) struct Installation {
     pub(super) settings: Settings,
     pub(super) sim_disk: Option<SimDisk>,
     pub(super) logger: Logger,
+    log_control: Option<LogControl>,
     pub(super) seed: u64,
     pub(super) patience: Duration,
     pub(super) story: Arc<Story>,
@@ -143,6 +154,7 @@ impl Installation {
         let surroundings = || Surroundings {
             disk: Arc::new(machine.clone()),
             seed: Some(self.seed),
+            log_control: self.log_control.clone(),
             ..Surroundings::of(self.logger.clone())
         };
         let (thread, handles) = loop {

@@ -7,7 +7,9 @@ use crate::frontends::kafka_transactions::Producer;
 use crate::plugins::{DOCUMENTED, marker};
 use crate::tls::{Pki, issued, now, options};
 use duramen::guards::tls::CertificateOwner;
-use duramen::ops::settings::{ClientCertificates, Settings, Value};
+use duramen::model::SystemClock;
+use duramen::ops::logger;
+use duramen::ops::settings::{ClientCertificates, LogFormat, Settings, Value};
 use duramen::testing::{Cluster, TestNode, block_on, until_ok};
 use duramen::wire::client::Client;
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
@@ -17,6 +19,7 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 
@@ -27,6 +30,7 @@ pub struct Production {
     cluster: Cluster,
     spares: BTreeMap<String, TestNode>,
     pki: Rc<Pki>,
+    _logs: logger::LoggerHandle,
 }
 
 fn secure(pki: &Pki, settings: &mut Settings) {
@@ -57,7 +61,15 @@ impl Production {
     pub fn start(users: &BTreeMap<String, String>) -> Self {
         let pki = Rc::new(Pki::new());
         let of_nodes = Rc::clone(&pki);
-        let cluster = Cluster::start_with(3, move |settings| secure(&of_nodes, settings));
+        let mut cluster = Cluster::start_with(0, move |settings| secure(&of_nodes, settings));
+        let (levels, clock) = ("info".parse().unwrap(), Arc::new(SystemClock::new()));
+        let (_, logs) = logger::start_on(std::io::sink(), LogFormat::Json, levels, clock);
+        for _ in 0..3 {
+            let node = cluster.builder().log_control(logs.control()).start();
+            cluster.admit(node);
+        }
+        cluster.until_healthy();
+        cluster.until_settled();
         let (root, address) = (pki.client("root"), cluster.node(1).rpc_addr().to_string());
         let mut admin = block_on(Client::connect(&address, options(&root))).unwrap().admin();
         users.values().for_each(|user| set_user(&mut admin, user, PASSWORD));
@@ -67,7 +79,7 @@ impl Production {
         let hosts = vec!["127.0.0.1".parse().unwrap()];
         let mirror = CertificateOwner::Node { name: "mirror".into(), hosts, also_client: true };
         pki.put("mirror", "node", &pki.authority.issue(&mirror, now(), 30).unwrap());
-        Self { cluster, spares: BTreeMap::new(), pki }
+        Self { cluster, spares: BTreeMap::new(), pki, _logs: logs }
     }
 
     /// Holds the file `policy`, and the directories `root` and `mirror` with certificates.
