@@ -322,7 +322,11 @@ fn under_load(rung: &Rung, directory: &Path, is_gate: bool, is_wide: bool) -> St
     }
     let (count, replicas) = (partitions.to_string(), rung.nodes.to_string());
     let numbers = ["--partitions", &count, "--replication-factor", &replicas];
-    stage.admin(&[&["topic", "create", TOPIC][..], &numbers].concat());
+    let create = [&["topic", "create", TOPIC][..], &numbers].concat();
+    // An attempt that has timed out may have created it.
+    stage.until("the topic exists", |stage| {
+        stage.ask(&create).is_ok() || stage.ask(&["topic", "describe", TOPIC]).is_ok()
+    });
     stage.until_whole();
     println!(
         "  formed, with a topic of {partitions} x {replicas} replicas, in {:?}",
