@@ -2,7 +2,7 @@
 // interface, with a check of the files that a node has open.
 
 use crate::harness::binary::{Binary, EXE, run, serve};
-use duramen::testing::{TestNode, block_on, until};
+use duramen::testing::{TestNode, block_on, until, until_async};
 use duramen::wire::client::{Client, ClientError, ClientOptions, Target};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::peer::{PROTOCOL_MAX, PeerClient};
@@ -330,7 +330,6 @@ fn a_link_in_place_of_a_segment_is_not_written_through() {
 #[test]
 fn a_node_with_such_a_name_becomes_no_member() {
     let node = TestNode::start();
-    node.until("it has a cluster", |node| node.cluster().control.catalogue().nodes.len() == 1);
     let asked = |name: &str| pb::JoinRequest {
         uuid: "0b0e7c0a-0000-4000-8000-000000000000".into(),
         name: name.into(),
@@ -345,6 +344,11 @@ fn a_node_with_such_a_name_becomes_no_member() {
     block_on(async {
         let long = duramen::testing::PATIENCE;
         let mut client = PeerClient::connect(&address, long, None).await.unwrap();
+        // A founder is in its catalogue a moment before it has saved its membership, and admits nobody until then.
+        until_async("it judges joins", async || {
+            code(client.join(asked("")).await) != Some(Code::Unavailable)
+        })
+        .await;
         for name in no_names().into_iter().filter(|name| name.len() != 250) {
             let refused = code(client.join(asked(&name)).await);
             assert_eq!(refused, Some(Code::InvalidArgument), "{}", shown(&name));
