@@ -1,12 +1,16 @@
-"""A real node for tests, as a process on free ports of this machine."""
+"""Real nodes for tests, as processes on free ports of this machine."""
 
 import json
 import os
-import shutil
 import subprocess
 import time
 from collections.abc import Sequence
 from pathlib import Path
+
+from ._program import find_program, neutral_environment
+from ._temporary import Cluster, ClusterNode, Fault
+
+__all__ = ["Cluster", "ClusterNode", "Fault", "Node"]
 
 START_SECONDS_MAX = 60
 LOG_CHARS_SHOWN = 2_000
@@ -27,10 +31,7 @@ class Node:
     def __init__(
         self, directory: str | os.PathLike[str], *, binary: str = "duramen", flags: Sequence[str] = ()
     ) -> None:
-        program = shutil.which(binary)
-        if program is None:
-            raise FileNotFoundError(f"there is no program {binary!r}: put it in PATH, or give pytest --duramen=PATH")
-        self.binary = os.path.abspath(program)
+        self.binary = find_program(binary)
         self.directory = Path(directory).absolute()
         self.directory.mkdir(parents=True, exist_ok=True)
         self.log = self.directory / "node.log"
@@ -39,7 +40,7 @@ class Node:
         ports.unlink(missing_ok=True)
         command = [self.binary, "serve", f"--data-dir={ports.parent}"]
         command += [f"--{port}-addr=127.0.0.1:0" for port in ("rpc", "http", "kafka", "gossip")]
-        variables = {name: value for name, value in os.environ.items() if not name.startswith("DURAMEN_")}
+        variables = neutral_environment()
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 [*command, *flags], cwd=self.directory, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log
