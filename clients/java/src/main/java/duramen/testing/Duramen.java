@@ -9,6 +9,7 @@ import java.net.Proxy;
 import java.net.URI;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
@@ -30,12 +31,13 @@ public final class Duramen implements AutoCloseable {
     private List<Node> nodes;
     private boolean hasFaults;
 
-    /** A node as it was when {@link Duramen#nodes} was called. Its number, from 1, is Kafka's broker id. */
-    public record Node(int number, boolean running, String kafka, String rpc, String http, Path log) {}
+    /** A node as it was when {@link Duramen#nodes} was called. Its id, from 1, is Kafka's broker id. */
+    public record Node(int id, boolean running, String kafka, String rpc, String http, Path dataDir, Path log) {}
 
     /** What to start: by default one node without topics. */
     public static final class Builder {
         private final List<String> arguments = new ArrayList<>();
+        private final Map<String, String> variables = new HashMap<>();
         private int nodes = 1;
 
         private Builder() {}
@@ -60,11 +62,23 @@ public final class Duramen implements AutoCloseable {
             return this;
         }
 
+        /** Adds variables, each {@code NAME=VALUE}. Those of the JVM that begin with DURAMEN_ reach no node. */
+        public Builder env(String... assignments) {
+            for (String assignment : assignments) {
+                String[] parts = assignment.split("=", 2);
+                if (parts.length != 2) {
+                    throw new IllegalArgumentException(assignment + " has no value: write NAME=VALUE");
+                }
+                variables.put(parts[0], parts[1]);
+            }
+            return this;
+        }
+
         /** Returns when all nodes serve and the topics have leaders. */
         public Duramen start() {
             var command = new ArrayList<>(List.of(Program.path(), "serve", "--temporary", "--nodes=" + nodes));
             command.addAll(arguments);
-            var supervisor = new Supervisor(command);
+            var supervisor = new Supervisor(command, variables);
             try {
                 return new Duramen(supervisor);
             } catch (RuntimeException e) {
@@ -91,7 +105,7 @@ public final class Duramen implements AutoCloseable {
         return bootstrapServers;
     }
 
-    /** All nodes, in the order of their numbers. */
+    /** All nodes, in the order of their ids. */
     public synchronized List<Node> nodes() {
         return nodes;
     }
@@ -117,21 +131,23 @@ public final class Duramen implements AutoCloseable {
         if (running.isEmpty()) {
             throw new DuramenException("no node is running: start one before you add a fault");
         }
-        running.forEach(node -> addFault(node.number(), fault));
+        running.forEach(node -> addFault(node.id(), fault));
     }
 
     /** Adds a fault to one node. */
     public synchronized void addFault(int node, Fault fault) {
-        Node found = running().stream().filter(each -> each.number() == node).findFirst()
-            .orElseThrow(() -> new DuramenException("node " + node + " is not running: faults need a running node"));
-        call(found, "POST", fault.body());
+        call(running(node), "POST", fault.body());
         hasFaults = true;
     }
 
     /** The faults of all running nodes, node by node, including those that are spent. */
     public synchronized List<Fault> faults() {
-        return running().stream().flatMap(node -> Json.objects(call(node, "GET", null).get("faults")).stream())
-            .map(Fault::new).toList();
+        return running().stream().flatMap(node -> faults(node.id()).stream()).toList();
+    }
+
+    /** The faults of one node. */
+    public synchronized List<Fault> faults(int node) {
+        return Json.objects(call(running(node), "GET", null).get("faults")).stream().map(Fault::new).toList();
     }
 
     /** Removes the faults of all nodes. */
@@ -154,7 +170,7 @@ public final class Duramen implements AutoCloseable {
         if (hasFaults) {
             clearFaults();
         }
-        nodes.stream().filter(node -> !node.running()).forEach(node -> start(node.number()));
+        nodes.stream().filter(node -> !node.running()).forEach(node -> start(node.id()));
     }
 
     private List<Node> running() {
@@ -164,11 +180,17 @@ public final class Duramen implements AutoCloseable {
         return nodes.stream().filter(Node::running).toList();
     }
 
+    private Node running(int id) {
+        return running().stream().filter(node -> node.id() == id).findFirst()
+            .orElseThrow(() -> new DuramenException("node " + id + " is not running: faults need a running node"));
+    }
+
     private static List<Node> nodesOf(Map<String, Object> state) {
         var nodes = new ArrayList<Node>();
         for (Map<String, Object> node : Json.objects(state.get("nodes"))) {
             nodes.add(new Node(nodes.size() + 1, node.get("pid") != null, (String) node.get("kafka"),
-                (String) node.get("rpc"), (String) node.get("http"), Path.of((String) node.get("log"))));
+                (String) node.get("rpc"), (String) node.get("http"),
+                Path.of((String) node.get("data_dir")), Path.of((String) node.get("log"))));
         }
         return List.copyOf(nodes);
     }
@@ -190,12 +212,12 @@ public final class Duramen implements AutoCloseable {
             try (InputStream stream = status == 200 ? connection.getInputStream() : connection.getErrorStream()) {
                 String answer = stream == null ? "" : new String(stream.readAllBytes(), UTF_8);
                 if (status != 200) {
-                    throw new DuramenException("node " + node.number() + " answered " + status + ": " + answer);
+                    throw new DuramenException("node " + node.id() + " answered " + status + ": " + answer);
                 }
                 return Json.read(answer);
             }
         } catch (IOException e) {
-            throw new DuramenException("cannot reach node " + node.number() + " (" + e + "): see " + node.log(), e);
+            throw new DuramenException("cannot reach node " + node.id() + " (" + e + "): see " + node.log(), e);
         }
     }
 }

@@ -20,7 +20,8 @@ final class DuramenExtension implements ParameterResolver, BeforeEachCallback, A
     private record InUse(Duramen duramen) {}
 
     static Duramen start(EmbeddedDuramen wanted) {
-        return Duramen.builder().nodes(wanted.nodes()).topics(wanted.topics()).flags(wanted.flags()).start();
+        return Duramen.builder().nodes(wanted.nodes()).topics(wanted.topics()).flags(wanted.flags())
+            .env(wanted.env()).start();
     }
 
     @Override

@@ -30,4 +30,7 @@ public @interface EmbeddedDuramen {
 
     /** Further flags of {@code duramen serve}, for each node. */
     String[] flags() default {};
+
+    /** Settings as variables, such as {@code DURAMEN_KAFKA_NUM_PARTITIONS=3}. */
+    String[] env() default {};
 }

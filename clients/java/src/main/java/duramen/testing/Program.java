@@ -44,12 +44,12 @@ final class Program {
         String first = system.equals("Linux") ? "linux" : system.startsWith("Mac") ? "macos" : null;
         String second = switch (processor) {
             case "amd64", "x86_64" -> "x86_64";
-            case "aarch64", "arm64" -> "aarch64";
+            case "aarch64", "arm64" -> "arm64";
             default -> null;
         };
         if (first == null || second == null) {
             throw new DuramenException("duramen has no package for " + system + " on " + processor
-                + ", only for linux-x86_64, linux-aarch64, macos-x86_64 and macos-aarch64: use one, or " + OVERRIDE);
+                + ", only for linux-x86_64, linux-arm64, macos-x86_64 and macos-arm64: use one, or " + OVERRIDE);
         }
         return first + "-" + second;
     }

@@ -26,9 +26,12 @@ final class Supervisor {
     private final Future<String> errors;
     private boolean closed;
 
-    Supervisor(List<String> command) {
+    Supervisor(List<String> command, Map<String, String> variables) {
+        ProcessBuilder builder = Program.detached(command);
+        builder.environment().keySet().removeIf(name -> name.startsWith("DURAMEN_"));
+        builder.environment().putAll(variables);
         try {
-            process = Program.detached(command).start();
+            process = builder.start();
         } catch (IOException e) {
             throw new DuramenException("cannot run " + command.get(0) + ": " + e.getMessage(), e);
         }
