@@ -119,6 +119,21 @@ def check_access() -> None:
         assert curl("shop", "-d", service, "-w", "%{http_code}", url).endswith("403")
 
 
+def check_listeners() -> None:
+    """Kafka's clients get the names that belong to the port by which they came, and records pass between the two."""
+    inside, outside = f"{SERVICE}:9092", "duramen-0.log.example:9094"
+    run(DURAMEN, "topic", "create", "both", "--partitions=3")
+    for address, suffix in {inside: f"duramen-nodes.{DOMAIN}:9092", outside: "log.example:9094"}.items():
+        brokers = json.loads(run("kcat", "-LJ", "-b", address, *KCAT_TLS.split()))["brokers"]
+        assert {broker["name"] for broker in brokers} == {f"{pod}.{suffix}" for pod in pods()}, brokers
+        for partition in range(3):
+            run(*f"kcat -P -b {address} -t both -p {partition} {KCAT_TLS}".split(), stdin=f"{address}\n")
+    for address in [inside, outside]:
+        read = run(*f"kcat -C -e -b {address} -t both {KCAT_TLS}".split())
+        assert sorted(read.split()) == sorted([inside, outside] * 3), read
+    print("Kafka's clients inside and outside each get their own names", flush=True)
+
+
 def check_mishaps(load: Load) -> None:
     def is_whole() -> bool:
         if not succeeds(DURAMEN, "cluster", "health"):
@@ -156,6 +171,7 @@ def main() -> None:
         roll_out("1", 3, f"--values={values}")
         assert {node["labels"]["rack"] for node in members()} == {"zone-a", "zone-b", "zone-c"}, members()
         check_access()
+        check_listeners()
     else:
         roll_out("1", 3)
     run("kubectl", "wait", "pdb/duramen", "--for=jsonpath={.status.disruptionsAllowed}=1")

@@ -8,7 +8,7 @@ tls:
   issuerRef: {name: ca, kind: Issuer}
 access:
   policy: ["p, shop, orders, produce"]
-external: {enabled: true, domain: log.example, sourceRanges: [10.0.0.0/8]}
+external: {enabled: true, domain: log.example, kafkaPort: 9094, sourceRanges: [10.0.0.0/8]}
 serviceMonitor: {enabled: true, labels: {release: prometheus}}
 podAnnotations: {note: "a: \"b\"\n{{ c }}"}
 tolerations: [{key: storage, operator: Exists}]

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Installs the tools of .ci/deploy, .ci/kubernetes and .ci/dns, as root of a Debian with micromamba. They source it in
-# the root of the repository.
+# Installs the tools of .ci/deploy, .ci/kubernetes, .ci/dns, .ci/listeners and .ci/testcontainers, as root of a Debian
+# with micromamba. They source it in the root of the repository.
 tools=$PWD/target/tools/deploy
 export CHECKPOINT_DISABLE=1 PYTHONDONTWRITEBYTECODE=1
 
@@ -24,11 +24,17 @@ recipe_tools() {
   conda recipes kubernetes-helm=4.2.0 actionlint=1.7.12 shellcheck=0.11.0 terraform=1.15.5 \
     terraform-provider-aws=6.46.0 terraform-provider-tls=4.3.0 terraform-provider-random=3.9.0
   export TERRAFORM_PLUGINS=$tools/recipes/plugins
+  python_tools
+}
+
+python_tools() {
   [ -x "$tools/python/bin/pip" ] || python3 -m venv "$tools/python" ||
     { debian python3-venv && python3 -m venv "$tools/python"; }
   PATH=$tools/python/bin:$PATH
   pip install -q --no-compile --disable-pip-version-check -r tests/deploy/requirements.txt
 }
+
+compose_tool() { conda compose docker-compose=5.5.1; }
 
 # Runs a command with a network, mounts and processes of its own: it reaches nothing, and leaves nothing behind.
 isolated() {

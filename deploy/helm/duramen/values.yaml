@@ -49,6 +49,9 @@ access:
 external:
   enabled: false
   domain: "" # POD.DOMAIN must resolve to the address of the pod's service
+  # With another port, such as 9094, Kafka's clients outside get a listener of their own, and those inside keep the
+  # names inside Kubernetes. With 9092 all of them are sent to POD.DOMAIN.
+  kafkaPort: 9092
   annotations: {}
   sourceRanges: []
 

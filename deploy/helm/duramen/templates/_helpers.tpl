@@ -32,10 +32,17 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
 {{- end }}
 
+{{/* Takes Kafka's port. */}}
 {{- define "duramen.clientPorts" -}}
 - {name: grpc, port: 8400}
 - {name: http, port: 8080}
-- {name: kafka, port: 9092}
+- {name: kafka, port: {{ . }}}
+{{- end }}
+
+{{/* The port of the listener for Kafka's clients outside of Kubernetes. Empty if they have none of their own. */}}
+{{- define "duramen.outsidePort" -}}
+{{- $port := .Values.external.kafkaPort | default 9092 | int -}}
+{{- if and .Values.external.enabled (ne $port 9092) }}{{ $port }}{{ end -}}
 {{- end }}
 
 {{/* What all pods share. They meet the Pod Security Standard "restricted". */}}

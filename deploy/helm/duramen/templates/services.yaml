@@ -7,7 +7,7 @@ metadata:
   labels: {{- include "duramen.labels" . | nindent 4 }}
 spec:
   selector: {{- include "duramen.selector" . | nindent 4 }}
-  ports: {{- include "duramen.clientPorts" . | nindent 4 }}
+  ports: {{- include "duramen.clientPorts" 9092 | nindent 4 }}
 ---
 # A stable name for each pod. Nodes need these names to become ready.
 apiVersion: v1
@@ -22,7 +22,7 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "duramen.selector" . | nindent 4 }}
   ports:
-    {{- include "duramen.clientPorts" . | nindent 4 }}
+    {{- include "duramen.clientPorts" 9092 | nindent 4 }}
     - {name: gossip-tcp, port: 8401}
     - {name: gossip-udp, port: 8401, protocol: UDP}
 {{- if .Values.external.enabled }}
@@ -45,6 +45,6 @@ spec:
   loadBalancerSourceRanges: {{ toJson $.Values.external.sourceRanges }}
   selector:
     statefulset.kubernetes.io/pod-name: {{ $name }}-{{ . }}
-  ports: {{- include "duramen.clientPorts" $ | nindent 4 }}
+  ports: {{- include "duramen.clientPorts" (include "duramen.outsidePort" $ | default 9092) | nindent 4 }}
 {{- end }}
 {{- end }}

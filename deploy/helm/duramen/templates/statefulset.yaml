@@ -1,5 +1,6 @@
 {{- $name := include "duramen.name" . }}
 {{- $domain := include "duramen.domain" . }}
+{{- $outside := include "duramen.outsidePort" . }}
 {{- $store := .Values.store | default dict }}
 {{- if not $store.url }}{{ include "duramen.noBucket" $store }}{{ end }}
 apiVersion: apps/v1
@@ -55,7 +56,14 @@ spec:
             - {name: DURAMEN_DATA_DIR, value: /data/node}
             - {name: DURAMEN_CLUSTER_ADVERTISE_RPC, value: "$(POD).{{ $domain }}:8400"}
             - name: DURAMEN_KAFKA_ADVERTISED_ADDR
-              value: $(POD).{{ ternary .Values.external.domain $domain .Values.external.enabled }}:9092
+              value: $(POD).{{ ternary .Values.external.domain $domain (and .Values.external.enabled (not $outside)) }}:9092
+            {{- if $outside }}
+            {{- if dig "kafka" "listeners" list (.Values.settings | default dict) }}
+            {{- fail "external.kafkaPort would replace settings.kafka.listeners: remove one of them" }}
+            {{- end }}
+            - name: DURAMEN_KAFKA_LISTENERS
+              value: outside=0.0.0.0:{{ $outside }}@$(POD).{{ .Values.external.domain }}:{{ $outside }}
+            {{- end }}
             - {name: DURAMEN_GOSSIP_ADVERTISE, value: "$(POD_IP):8401"}
             {{- if gt (int .Values.replicas) 1 }}
             - {name: DURAMEN_GOSSIP_JOIN, value: {{ include "duramen.seeds" (list . 8401) | quote }}}
@@ -85,6 +93,9 @@ spec:
             - {name: grpc, containerPort: 8400}
             - {name: http, containerPort: 8080}
             - {name: kafka, containerPort: 9092}
+            {{- if $outside }}
+            - {name: kafka-outside, containerPort: {{ $outside }}}
+            {{- end }}
             - {name: gossip-tcp, containerPort: 8401}
             - {name: gossip-udp, containerPort: 8401, protocol: UDP}
           livenessProbe:
