@@ -1,4 +1,6 @@
-# Three nodes, for clients on the same network: podman compose -f deploy/container/compose-cluster.yaml up
+# Three nodes: podman compose -f deploy/container/compose-cluster.yaml up
+# Kafka's clients connect to localhost:19091, 19092 or 19093 on the host, and to n1:9092, n2:9092 or n3:9092 in other
+# containers. Each node has a second listener for the host. After the @ is the address at which its port is published.
 x-node: &node
   image: duramen
   read_only: true
@@ -8,14 +10,20 @@ services:
   n1:
     <<: *node
     command: ["--node-name=n1"]
+    environment: {DURAMEN_KAFKA_LISTENERS: "host=0.0.0.0:9094@localhost:19091"}
+    ports: ["127.0.0.1:19091:9094"]
     volumes: ["n1:/data"]
   n2:
     <<: *node
     command: ["--node-name=n2", "--join=n1:8401"]
+    environment: {DURAMEN_KAFKA_LISTENERS: "host=0.0.0.0:9094@localhost:19092"}
+    ports: ["127.0.0.1:19092:9094"]
     volumes: ["n2:/data"]
   n3:
     <<: *node
     command: ["--node-name=n3", "--join=n1:8401"]
+    environment: {DURAMEN_KAFKA_LISTENERS: "host=0.0.0.0:9094@localhost:19093"}
+    ports: ["127.0.0.1:19093:9094"]
     volumes: ["n3:/data"]
 volumes:
   n1:

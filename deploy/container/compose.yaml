@@ -1,4 +1,5 @@
 # One node: podman compose -f deploy/container/compose.yaml up
+# Kafka's clients connect to localhost:9092 on the host, and to duramen:9092 in other containers.
 services:
   duramen:
     image: duramen
@@ -9,9 +10,9 @@ services:
     # An image in podman's default format has none of its own.
     healthcheck: {test: [CMD, /duramen, health], interval: 5s, timeout: 3s, start_period: 30s}
     environment:
-      # The address by which clients outside of the container reach the published port.
-      DURAMEN_KAFKA_ADVERTISED_ADDR: localhost:9092
-    ports: ["127.0.0.1:9092:9092", "127.0.0.1:8400:8400", "127.0.0.1:8080:8080"]
+      # A second listener for the host. After the @ is the address at which its port is published.
+      DURAMEN_KAFKA_LISTENERS: host=0.0.0.0:9094@localhost:9092
+    ports: ["127.0.0.1:9092:9094", "127.0.0.1:8400:8400", "127.0.0.1:8080:8080"]
     volumes: ["data:/data"]
 volumes:
   data:
