@@ -13,9 +13,9 @@ jobs:
       matrix:
         include:
           - { platform: linux-x86_64, runner: ubuntu-24.04 }
-          - { platform: linux-aarch64, runner: ubuntu-24.04-arm }
+          - { platform: linux-arm64, runner: ubuntu-24.04-arm }
           - { platform: macos-x86_64, runner: macos-15-intel }
-          - { platform: macos-aarch64, runner: macos-15 }
+          - { platform: macos-arm64, runner: macos-15 }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
@@ -54,7 +54,7 @@ jobs:
           SKIPS_FAIL: "1"
         run: |
           programs=()
-          for platform in {linux,macos}-{x86_64,aarch64}; do
+          for platform in {linux,macos}-{x86_64,arm64}; do
             programs+=("$platform=target/programs/program-$platform/duramen")
           done
           deploy/packages/all target/packages "${programs[@]}"

@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import NoReturn
 
 ROOT = Path(__file__).resolve().parents[2]
-PLATFORMS = ("linux-x86_64", "linux-aarch64", "macos-x86_64", "macos-aarch64")
+PLATFORMS = ("linux-x86_64", "linux-arm64", "macos-x86_64", "macos-arm64")
 
 ELF_64_LITTLE_ENDIAN = b"\x7fELF\x02\x01"
-ELF_MACHINES = {62: "linux-x86_64", 183: "linux-aarch64"}
+ELF_MACHINES = {62: "linux-x86_64", 183: "linux-arm64"}
 ELF_INTERPRETER = 3
 MACH_O_64 = b"\xcf\xfa\xed\xfe"
-MACH_O_PROCESSORS = {0x0100_0007: "macos-x86_64", 0x0100_000C: "macos-aarch64"}
+MACH_O_PROCESSORS = {0x0100_0007: "macos-x86_64", 0x0100_000C: "macos-arm64"}
 HEADER_BYTES = 64
 
 

@@ -22,13 +22,22 @@ async function callFaults(node, method, fault) {
   const body = await text(answer);
   if (answer.statusCode !== 200) {
     throw new Error(
-      `node ${node.id} rejected the request for faults with status ${answer.statusCode}: ${body}`,
+      `node ${node.id} rejected the request for faults with status ${answer.statusCode}: ${reason(body)}`,
     );
   }
   return JSON.parse(body).faults.map((/** @type {object} */ listed) => ({
     ...renamed(listed, camelCase),
     node: node.id,
   }));
+}
+
+/** @param {string} body */
+function reason(body) {
+  try {
+    return JSON.parse(body).error.message;
+  } catch {
+    return body;
+  }
 }
 
 /**

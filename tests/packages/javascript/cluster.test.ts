@@ -104,7 +104,7 @@ test("faults reach the client, and are listed", async () => {
 
 test("mistakes are explained, and leave the cluster usable", async () => {
   const cluster = await start();
-  await expect(cluster.addFault("fetch", { error: "NO_SUCH" })).rejects.toThrow("NO_SUCH");
+  await expect(cluster.addFault("fetch", { error: "NO_SUCH" })).rejects.toThrow("no such error");
   // @ts-expect-error: two effects
   await expect(cluster.addFault("fetch", { delayMs: 1, disconnect: true })).rejects.toThrow("400");
   // @ts-expect-error: no node

@@ -6,9 +6,9 @@ import { directory, output } from "./support.js";
 const { PYTHON = "", NPM_SCRIPT = "" } = process.env;
 const HEADERS = {
   "linux-x86_64": `7f454c460201${"00".repeat(12)}3e`,
-  "linux-aarch64": `7f454c460201${"00".repeat(12)}b7`,
+  "linux-arm64": `7f454c460201${"00".repeat(12)}b7`,
   "macos-x86_64": "cffaedfe07000001",
-  "macos-aarch64": "cffaedfe0c000001",
+  "macos-arm64": "cffaedfe0c000001",
 };
 
 /** Builds packages for these platforms, and installs `duramen` in a new project. */

@@ -89,7 +89,7 @@ def test_faults_reach_the_client_and_are_listed(duramen_cluster: Cluster) -> Non
 
 
 def test_mistakes_are_explained_and_leave_the_cluster_usable(duramen_cluster: Cluster) -> None:
-    with pytest.raises(ValueError, match="NO_SUCH_ERROR"):
+    with pytest.raises(ValueError, match="400: Kafka has no such error"):
         duramen_cluster.add_fault("produce", error="NO_SUCH_ERROR")
     with pytest.raises(ValueError, match="there is no node 0: the ids are 1 to 1"):
         duramen_cluster.kill(0)

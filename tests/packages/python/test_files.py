@@ -33,9 +33,9 @@ def own_wheel() -> Path:
     [
         ("linux-x86_64", elf(62, 1), "manylinux_2_17_x86_64.musllinux_1_1_x86_64"),
         ("linux-x86_64", elf(62, 3), "linux_x86_64"),
-        ("linux-aarch64", elf(183, 1), "manylinux_2_17_aarch64.musllinux_1_1_aarch64"),
+        ("linux-arm64", elf(183, 1), "manylinux_2_17_aarch64.musllinux_1_1_aarch64"),
         ("macos-x86_64", mach_o(0x0100_0007), "macosx_11_0_x86_64"),
-        ("macos-aarch64", mach_o(0x0100_000C), "macosx_11_0_arm64"),
+        ("macos-arm64", mach_o(0x0100_000C), "macosx_11_0_arm64"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
@@ -47,7 +47,7 @@ def test_the_tag_says_where_the_program_runs(platform: str, program: bytes, tag:
 
 def test_a_wrong_platform_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "program").write_bytes(elf(62, 1))
-    for platform, reason in [("windows-x86_64", "linux-aarch64, macos-x86_64"), ("macos-x86_64", "one for linux")]:
+    for platform, reason in [("windows-x86_64", "linux-arm64, macos-x86_64"), ("macos-x86_64", "one for linux")]:
         assert reason in output(sys.executable, WHEEL, tmp_path / "program", platform, tmp_path / "out", code=1)
     assert not (tmp_path / "out").exists()
 

@@ -221,6 +221,8 @@ def _call_node(node: ClusterNode, method: str, body: str | None) -> Any:
         answer = connection.getresponse()
         text = answer.read().decode(errors="replace")
     if answer.status != 200:
+        with contextlib.suppress(ValueError, KeyError, TypeError):
+            text = json.loads(text)["error"]["message"]
         kind = ValueError if answer.status == 400 else RuntimeError
         raise kind(f"node {node.id} rejected the request for faults with status {answer.status}: {text}")
     return json.loads(text)["faults"]
