@@ -6,9 +6,7 @@
 use sd_notify::NotifyState;
 use slog::{Logger, debug, warn};
 use std::io;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 /// Sends notices to the service manager, if there is one.
@@ -92,10 +90,18 @@ impl Notifier {
 
 /// Sends to an abstract socket, which service managers other than
 /// systemd may name with `@`. The crate supports only paths.
+#[cfg(target_os = "linux")]
 fn send_to_abstract(name: &[u8], notices: &[NotifyState<'_>]) -> io::Result<()> {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
     let manager = SocketAddr::from_abstract_name(name)?;
     let text: String = notices.iter().map(|notice| format!("{notice}\n")).collect();
     UnixDatagram::unbound()?.send_to_addr(text.as_bytes(), &manager).map(|_| ())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn send_to_abstract(_: &[u8], _: &[NotifyState<'_>]) -> io::Result<()> {
+    Err(io::Error::other("only Linux has abstract sockets"))
 }
 
 #[cfg(test)]
@@ -103,7 +109,10 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn a_service_manager_on_an_abstract_socket_hears_the_notices() {
+        use std::os::linux::net::SocketAddrExt;
+        use std::os::unix::net::{SocketAddr, UnixDatagram};
         let name = format!("duramen-test-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).unwrap();
         let manager = UnixDatagram::bind_addr(&address).unwrap();

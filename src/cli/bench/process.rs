@@ -2,6 +2,7 @@
 
 use super::BenchError;
 use duramen::guards::tls::ClientTls;
+use duramen::log::disk::{Disk, RealDisk};
 use duramen::model::{Clock, SystemClock};
 use duramen::wire::client::{Bearer, with_large_windows};
 use duramen::wire::dial;
@@ -330,16 +331,15 @@ fn read_rpc_addr(ports: &Path) -> Option<String> {
     Some(ports.get("rpc")?.as_str()?.to_owned())
 }
 
-#[allow(clippy::disallowed_methods, reason = "a benchmark's own files, not the log's")]
 fn evict_below(directory: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(directory)?.flatten() {
         if entry.file_type()?.is_dir() {
             evict_below(&entry.path())?;
         // The node may have removed the file meanwhile.
-        } else if let Ok(file) = std::fs::File::open(entry.path()) {
+        } else if let Ok(file) = RealDisk.open(&entry.path()) {
             // Only pages that are on the disk can be dropped.
             file.sync_data()?;
-            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
+            file.drop_cache()?;
         }
     }
     Ok(())

@@ -9,7 +9,9 @@
 //!
 //! One conformance suite, in `tests`, checks both implementations.
 
+#[cfg(target_os = "linux")]
 mod direct;
+mod page_cache;
 mod patient;
 mod real;
 pub mod sim;

@@ -1,11 +1,12 @@
-//! The machine's file system. Linux calls, each for a reason: see the functions.
+//! The machine's file system. Syncs use the standard library's calls, which on macOS are `F_FULLFSYNC`: a plain `fsync`
+//! leaves the data in the drive's cache there.
 
-use super::{Disk, DiskFile, Map};
+use super::{Disk, DiskFile, Map, page_cache};
 use crate::model::offers_no_directory_sync;
 use rustix::fs::{FallocateFlags, OFlags};
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -114,8 +115,7 @@ impl DiskFile for RealFile {
 
     fn read_cached_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<bool> {
         match read_cached(buffer, position_bytes, |rest, position| {
-            let rest = &mut [IoSliceMut::new(rest)];
-            rustix::io::preadv2(&self.file, rest, position, ReadWriteFlags::NOWAIT)
+            page_cache::read_cached(&self.file, rest, position)
         }) {
             // The file system or kernel does not know the flag (some FUSE and network
             // file systems). Read anyway: always answering "cold" would be slower.
@@ -127,7 +127,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_direct_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
-        super::direct::read_at(&self.file, buffer, position_bytes)
+        page_cache::read_direct(&self.file, buffer, position_bytes)
     }
 
     fn write_at(&self, parts: &[&[u8]], position_bytes: u64) -> io::Result<()> {
@@ -141,7 +141,7 @@ impl DiskFile for RealFile {
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        Ok(rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed)?)
+        page_cache::evict(&self.file)
     }
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
@@ -151,6 +151,10 @@ impl DiskFile for RealFile {
     fn allocate(&self, len_bytes: u64) -> io::Result<()> {
         if len_bytes == 0 {
             return Ok(()); // The kernel refuses an empty range.
+        }
+        // Elsewhere the call also shortens a file that is longer.
+        if !cfg!(target_os = "linux") {
+            return self.allocate_by_writing(len_bytes);
         }
         loop {
             match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len_bytes) {

@@ -169,7 +169,12 @@ impl FileCheck {
 /// The file and what is wrong with it, if the error shows damage.
 fn damage_in(error: &LogError) -> Option<(&str, String)> {
     // File systems with checksums of their own report a mismatch by one of these.
-    const OF_MEDIUM: [Errno; 3] = [Errno::IO, Errno::BADMSG, Errno::UCLEAN];
+    const OF_MEDIUM: &[Errno] = &[
+        Errno::IO,
+        Errno::BADMSG,
+        #[cfg(target_os = "linux")]
+        Errno::UCLEAN,
+    ];
     match error {
         LogError::Corrupt { file, position_bytes, reason } => {
             Some((file, format!("{reason} at byte {position_bytes}")))

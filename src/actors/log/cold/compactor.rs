@@ -84,8 +84,9 @@ impl Compactor {
 
     fn work(&self) {
         // Only on Linux does this leave the other threads as they are. A pass works at any priority.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::process::nice(NICENESS);
+        if cfg!(target_os = "linux") {
+            let _ = rustix::process::nice(NICENESS);
+        }
         while let Some(task) = self.next() {
             task.run();
         }

@@ -1,0 +1,37 @@
+//! Calls that steer the page cache. Only Linux has them; elsewhere every read goes through the cache, and may wait.
+
+use rustix::io::Errno;
+use std::fs::File;
+use std::io;
+
+/// Reads what is in the cache, and fails with `AGAIN` instead of waiting for the device. `OPNOTSUPP` or `NOSYS`: the
+/// system cannot tell.
+#[cfg(target_os = "linux")]
+pub(super) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> Result<usize, Errno> {
+    let buffer = &mut [io::IoSliceMut::new(buffer)];
+    rustix::io::preadv2(file, buffer, position, rustix::io::ReadWriteFlags::NOWAIT)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn read_cached(_: &File, _: &mut [u8], _: u64) -> Result<usize, Errno> {
+    Err(Errno::OPNOTSUPP)
+}
+
+/// Lets the next reads of a file come from the device.
+#[cfg(target_os = "linux")]
+pub(super) fn evict(file: &File) -> io::Result<()> {
+    Ok(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn evict(_: &File) -> io::Result<()> {
+    Ok(())
+}
+
+#[cfg(target_os = "linux")]
+pub(super) use super::direct::read_at as read_direct;
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn read_direct(file: &File, buffer: &mut [u8], position: u64) -> io::Result<()> {
+    std::os::unix::fs::FileExt::read_exact_at(file, buffer, position)
+}
