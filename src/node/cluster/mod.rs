@@ -2,6 +2,7 @@
 //! a cluster to its data directory and its tree.
 
 pub(super) mod advertise;
+mod calls;
 pub mod controller;
 pub(super) mod group_health;
 pub(super) mod handover;
@@ -14,7 +15,7 @@ use super::partitions::partition::{Partition, PartitionContext, PartitionPlan};
 use super::{supervisor, task};
 use crate::actors::controller::{
     Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
-    PeerCalls, ReplicaControl,
+    ReplicaControl,
 };
 use crate::actors::groups::Groups;
 use crate::actors::handle::PartitionHandle;
@@ -22,31 +23,22 @@ use crate::actors::membership::Me;
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
 use crate::api::addresses::{Addresses, LocalIdentity, NodeLocation};
-use crate::api::control::{Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest};
+use crate::api::control::{Answering, ControlApi};
 use crate::api::presence::PresenceBoard;
-use crate::cluster::{NodeReport, PROTOCOL_MIN, Rejection, RejectionKind, TopicSettings, Usage};
-use crate::guards::tls::ClientTls;
+use crate::cluster::{NodeReport, PROTOCOL_MIN, TopicSettings, Usage};
 use crate::model::{GroupId, NodeId, ReplicaId, with_causes};
 use crate::ops::data_dir::{Cluster as ClusterRecord, DataDir};
 use crate::ops::settings::Settings;
 use crate::supervision::{Exhausted, Strategy, Supervisor};
-use crate::wire::client::ClientError;
-use crate::wire::pb::duramen::v1 as pb;
-use crate::wire::peer::{Denial, PeerClient, PeerProof};
-use bytes::Bytes;
+use crate::wire::peer::PeerProof;
+use calls::Calls;
 use parking_lot::Mutex;
 use peers::{KnownMembers, TellReplicas, follow_members, spawn_replicators};
 use slog::{o, warn};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 use usage::UsageMeter;
-
-/// How long a call to another node may take, its connection included.
-const CALL_MAX: Duration = Duration::from_secs(5);
-/// Pause before a node that could not be reached is asked again.
-const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// The parts of a node that deal with its cluster.
 #[derive(Clone)]
@@ -81,7 +73,7 @@ impl Cluster {
         let control = Control::new(ControlParts {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),
-            calls: Arc::new(Calls { tls: context.tls.clone(), proof: peer_proof(settings) }),
+            calls: Arc::new(Calls::new(context.tls.clone(), peer_proof(settings))),
             acts: Arc::clone(&acts),
             clock: Arc::clone(clock),
             logger: logger.new(o!("actor" => "node/controller")),
@@ -332,96 +324,5 @@ impl ReplicaControl for Acts {
             let Some(meter) = meter else { return Ok(BTreeMap::new()) };
             Ok(meter.measure().await.unwrap_or_default())
         })
-    }
-}
-
-/// Calls to other nodes. Each makes its own connection, because calls are rare.
-#[derive(Debug, Clone)]
-struct Calls {
-    tls: Option<ClientTls>,
-    proof: PeerProof,
-}
-
-impl Calls {
-    async fn connect(&self, addr: &str) -> Result<PeerClient, ControlError> {
-        let client = PeerClient::connect(addr, CALL_MAX, self.tls.as_ref()).await;
-        Ok(client.map_err(not_sent)?.proving(&self.proof))
-    }
-}
-
-impl PeerCalls for Calls {
-    fn change(
-        &self,
-        addr: String,
-        cluster_id: String,
-        from: NodeId,
-        command: Bytes,
-    ) -> Answering<Answered<Bytes>> {
-        let calls = self.clone();
-        Box::pin(async move {
-            let mut client = calls.connect(&addr).await?;
-            let asked = pb::ChangeRequest { cluster_id, from: from.0, command };
-            let answer = client.change(asked).await.map_err(denied)?;
-            Ok(match answer.ask_addr.is_empty() {
-                true => Answered::Here(answer.outcome),
-                false => Answered::AskAt(answer.ask_addr),
-            })
-        })
-    }
-
-    fn join(&self, addr: String, asked: NodeJoinRequest) -> Answering<Answered<Joined>> {
-        let calls = self.clone();
-        Box::pin(async move {
-            let mut client = calls.connect(&addr).await?;
-            let NodeJoinRequest { node, cluster_id } = asked;
-            let NodeReport { uuid, name, rpc_addr, gossip_addr, version, .. } = node;
-            let answer = client.join(pb::JoinRequest {
-                uuid,
-                name,
-                rpc_addr,
-                gossip_addr,
-                version,
-                protocol_min: node.protocol_min,
-                protocol_max: node.protocol_max,
-                labels: node.labels.into_iter().collect(),
-                cluster_id,
-            });
-            let answer = answer.await.map_err(denied)?;
-            if !answer.ask_addr.is_empty() {
-                return Ok(Answered::AskAt(answer.ask_addr));
-            }
-            if answer.node == 0 || answer.cluster_id.is_empty() {
-                let message = format!("{addr} accepted this node without giving it a number");
-                return Err(ControlError::Unknown { message });
-            }
-            let members = answer.members.into_iter();
-            Ok(Answered::Here(Joined {
-                cluster_id: answer.cluster_id,
-                node: NodeId(answer.node),
-                members: members.map(|m| (NodeId(m.node), m.uuid, m.rpc_addr)).collect(),
-            }))
-        })
-    }
-}
-
-/// The request was not sent, so nothing was changed.
-fn not_sent(error: ClientError) -> ControlError {
-    ControlError::Unavailable { message: with_causes(&error), retry_after: RETRY_AFTER }
-}
-
-fn denied(error: ClientError) -> ControlError {
-    let ClientError::Refused(refusal) = &error else {
-        return ControlError::Unknown { message: with_causes(&error) };
-    };
-    let message = refusal.message.clone();
-    let rejected = |kind| ControlError::Rejected(Rejection { kind, message: message.clone() });
-    match Denial::of(refusal) {
-        Denial::Exists => rejected(RejectionKind::Exists),
-        Denial::NotFound => rejected(RejectionKind::NotFound),
-        Denial::NotNow => rejected(RejectionKind::NotNow),
-        Denial::Foreign => rejected(RejectionKind::Foreign),
-        Denial::Invalid => ControlError::Invalid { message },
-        Denial::Unavailable => ControlError::Unavailable { message, retry_after: RETRY_AFTER },
-        Denial::Unknown => ControlError::Unknown { message },
     }
 }

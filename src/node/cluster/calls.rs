@@ -1,0 +1,154 @@
+//! The controller's calls to other nodes: joins, and changes of the catalogue at its leader.
+
+use crate::actors::controller::PeerCalls;
+use crate::api::control::{Answered, Answering, ControlError, Joined, NodeJoinRequest};
+use crate::cluster::{NodeReport, Rejection, RejectionKind};
+use crate::guards::tls::ClientTls;
+use crate::model::{NodeId, with_causes};
+use crate::wire::client::ClientError;
+use crate::wire::pb::duramen::v1 as pb;
+use crate::wire::peer::{Denial, PeerClient, PeerProof};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::OnceCell;
+
+/// How long connecting to another node may take, and then a call.
+const CALL_MAX: Duration = Duration::from_secs(5);
+/// Pause before a node that could not be reached is asked again.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+/// Calls that share a connection: fewer than the default of `rpc.streams_max`.
+const CALLS_PER_CONNECTION_MAX: usize = 50;
+
+/// The outcome of connecting, for all calls that share the connection.
+type Connection = OnceCell<Result<PeerClient, ControlError>>;
+
+/// Calls are rare, so no connection outlives its calls, and none is stale. Calls that are open together share one: a
+/// request may create hundreds of topics, and a TLS handshake for each would exceed its time.
+#[derive(Debug, Clone)]
+pub(super) struct Calls {
+    tls: Option<ClientTls>,
+    proof: PeerProof,
+    newest: Arc<Mutex<(String, Weak<Connection>)>>,
+}
+
+impl Calls {
+    pub fn new(tls: Option<ClientTls>, proof: PeerProof) -> Self {
+        Self { tls, proof, newest: Arc::default() }
+    }
+
+    /// Other calls share the connection for as long as the first value is held.
+    async fn connect(&self, addr: &str) -> Result<(Arc<Connection>, PeerClient), ControlError> {
+        let connection = self.connection_with_room(addr);
+        let connected = connection.get_or_init(|| async {
+            let client = PeerClient::connect(addr, CALL_MAX, self.tls.as_ref()).await;
+            Ok(client.map_err(not_sent)?.proving(&self.proof))
+        });
+        let client = connected.await.clone()?;
+        Ok((connection, client))
+    }
+
+    fn connection_with_room(&self, addr: &str) -> Arc<Connection> {
+        let mut newest = self.newest.lock();
+        let has_room = newest.0 == addr && newest.1.strong_count() < CALLS_PER_CONNECTION_MAX;
+        newest.1.upgrade().filter(|_| has_room).unwrap_or_else(|| {
+            let connection = Arc::default();
+            *newest = (addr.to_owned(), Arc::downgrade(&connection));
+            connection
+        })
+    }
+}
+
+impl PeerCalls for Calls {
+    fn change(
+        &self,
+        addr: String,
+        cluster_id: String,
+        from: NodeId,
+        command: Bytes,
+    ) -> Answering<Answered<Bytes>> {
+        let calls = self.clone();
+        Box::pin(async move {
+            let (_shared, mut client) = calls.connect(&addr).await?;
+            let asked = pb::ChangeRequest { cluster_id, from: from.0, command };
+            let answer = client.change(asked).await.map_err(denied)?;
+            Ok(match answer.ask_addr.is_empty() {
+                true => Answered::Here(answer.outcome),
+                false => Answered::AskAt(answer.ask_addr),
+            })
+        })
+    }
+
+    fn join(&self, addr: String, asked: NodeJoinRequest) -> Answering<Answered<Joined>> {
+        let calls = self.clone();
+        Box::pin(async move {
+            let (_shared, mut client) = calls.connect(&addr).await?;
+            let NodeJoinRequest { node, cluster_id } = asked;
+            let NodeReport { uuid, name, rpc_addr, gossip_addr, version, .. } = node;
+            let answer = client.join(pb::JoinRequest {
+                uuid,
+                name,
+                rpc_addr,
+                gossip_addr,
+                version,
+                protocol_min: node.protocol_min,
+                protocol_max: node.protocol_max,
+                labels: node.labels.into_iter().collect(),
+                cluster_id,
+            });
+            let answer = answer.await.map_err(denied)?;
+            if !answer.ask_addr.is_empty() {
+                return Ok(Answered::AskAt(answer.ask_addr));
+            }
+            if answer.node == 0 || answer.cluster_id.is_empty() {
+                let message = format!("{addr} accepted this node without giving it a number");
+                return Err(ControlError::Unknown { message });
+            }
+            let members = answer.members.into_iter();
+            Ok(Answered::Here(Joined {
+                cluster_id: answer.cluster_id,
+                node: NodeId(answer.node),
+                members: members.map(|m| (NodeId(m.node), m.uuid, m.rpc_addr)).collect(),
+            }))
+        })
+    }
+}
+
+/// The request was not sent, so nothing was changed.
+fn not_sent(error: ClientError) -> ControlError {
+    ControlError::Unavailable { message: with_causes(&error), retry_after: RETRY_AFTER }
+}
+
+fn denied(error: ClientError) -> ControlError {
+    let ClientError::Refused(refusal) = &error else {
+        return ControlError::Unknown { message: with_causes(&error) };
+    };
+    let message = refusal.message.clone();
+    let rejected = |kind| ControlError::Rejected(Rejection { kind, message: message.clone() });
+    match Denial::of(refusal) {
+        Denial::Exists => rejected(RejectionKind::Exists),
+        Denial::NotFound => rejected(RejectionKind::NotFound),
+        Denial::NotNow => rejected(RejectionKind::NotNow),
+        Denial::Foreign => rejected(RejectionKind::Foreign),
+        Denial::Invalid => ControlError::Invalid { message },
+        Denial::Unavailable => ControlError::Unavailable { message, retry_after: RETRY_AFTER },
+        Denial::Unknown => ControlError::Unknown { message },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_that_are_open_together_share_connections_which_end_with_them() {
+        let calls = Calls::new(None, PeerProof::default());
+        let mut open: Vec<_> = (0..120).map(|_| calls.connection_with_room("a:1")).collect();
+        open.push(calls.connection_with_room("b:1"));
+        let shared = open.chunk_by(Arc::ptr_eq).map(<[_]>::len);
+        assert_eq!(shared.collect::<Vec<_>>(), [50, 50, 20, 1]);
+        drop(open);
+        assert_eq!(calls.newest.lock().1.strong_count(), 0);
+    }
+}
