@@ -37,6 +37,8 @@ const SHOWN_AS_JSON: &[&str] = &[
     "ServiceRegistrations",
     "ServiceRegistration",
     "DnsFault",
+    "KafkaFault",
+    "KafkaFaults",
     "ClusterStatus",
     "NodeStatus",
     "TopicDescription",
@@ -103,6 +105,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     for message in SHOWN_AS_JSON {
         let path = format!(".duramen.v1.{message}");
         builder = builder.message_attribute(path, "#[derive(serde::Serialize)]");
+    }
+    for field in ["error", "delay_ms", "lose_answer", "disconnect", "topic", "client_id"] {
+        let path = format!(".duramen.v1.KafkaFault.{field}");
+        builder =
+            builder.field_attribute(path, r#"#[serde(skip_serializing_if = "Option::is_none")]"#);
     }
     // It has a password; `bearer.rs` has its `Debug`.
     builder.skip_debug([".duramen.v1.SetUserRequest"]).compile_fds(rest)?;

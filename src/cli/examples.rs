@@ -20,7 +20,8 @@ const EXAMPLES: &[(&str, &str)] = &[
                                                         a second one on the same machine joins it
   duramen serve --tls-dir ./duramen-tls --rpc-addr 0.0.0.0:8400
                                                         reachable from other machines, after
-                                                        `duramen tls init --host NAME`",
+                                                        `duramen tls init --host NAME`
+  duramen serve --temporary --topic orders:12           for a test; prints its addresses",
     ),
     (
         "mirror",
@@ -142,6 +143,15 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen service register web 10.0.0.7:8080            web.service.duramen.; repeat it to stay
   duramen service list
   duramen service deregister web 10.0.0.7:8080          before its time ends",
+    ),
+    (
+        "fault",
+        "\
+  duramen fault add produce --error NOT_LEADER_OR_FOLLOWER --times 3
+  duramen fault add end-txn --lose-answer               the commit's outcome is unknown
+  duramen fault add fetch --delay 2s --topic orders
+  duramen fault list
+  duramen fault clear",
     ),
     (
         "dns",

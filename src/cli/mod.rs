@@ -132,6 +132,8 @@ enum Command {
     Queue(cluster::queue::QueueArgs),
     /// Register, list and deregister services for DNS clients.
     Service(cluster::service::ServiceArgs),
+    /// Inject faults into Kafka's requests, to test clients.
+    Fault(observe::fault::FaultArgs),
     /// Inject faults into DNS answers, to test clients.
     Dns(observe::dns::DnsArgs),
     /// List and call the plugins of a running node.
@@ -234,6 +236,7 @@ pub fn run() -> ExitCode {
         Some(Command::Transaction(args)) => cluster::transaction::run(args),
         Some(Command::Queue(args)) => cluster::queue::run(args),
         Some(Command::Service(args)) => cluster::service::run(args),
+        Some(Command::Fault(args)) => observe::fault::run(args),
         Some(Command::Dns(args)) => observe::dns::run(args),
         Some(Command::Cluster(args)) => cluster::status::run(args),
         Some(Command::Acl(args)) => cluster::acl::run(args),

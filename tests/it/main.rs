@@ -58,6 +58,7 @@ mod restore;
 mod services;
 mod shards;
 mod telemetry;
+mod temporary;
 mod tidy;
 mod tiering;
 mod tls;

@@ -139,6 +139,38 @@ impl Observer {
         self.client.read(answered)
     }
 
+    /// The faults for requests of Kafka's clients, spent ones too.
+    ///
+    /// # Errors
+    /// The node accepts no faults, or cannot be reached.
+    pub async fn kafka_faults(&mut self) -> Result<pb::KafkaFaults, ClientError> {
+        let request = self.client.request(pb::ListKafkaFaultsRequest {});
+        let answered = self.grpc.list_kafka_faults(request).await;
+        self.client.read(answered)
+    }
+
+    /// Adds a fault, and returns all.
+    ///
+    /// # Errors
+    /// The fault is invalid, the node accepts none, or it cannot be reached.
+    pub async fn add_kafka_fault(
+        &mut self,
+        fault: pb::KafkaFault,
+    ) -> Result<pb::KafkaFaults, ClientError> {
+        let answered = self.grpc.add_kafka_fault(self.client.request(fault)).await;
+        self.client.read(answered)
+    }
+
+    /// Removes all faults.
+    ///
+    /// # Errors
+    /// The node accepts no faults, or cannot be reached.
+    pub async fn clear_kafka_faults(&mut self) -> Result<pb::KafkaFaults, ClientError> {
+        let request = self.client.request(pb::ClearKafkaFaultsRequest {});
+        let answered = self.grpc.clear_kafka_faults(request).await;
+        self.client.read(answered)
+    }
+
     /// The node's alerts.
     ///
     /// # Errors

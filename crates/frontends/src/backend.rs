@@ -1,6 +1,7 @@
 //! The node as its front ends see it: what each protocol is served from.
 
 use super::forward::Forwarder;
+use super::kafka::KafkaFaults;
 use super::links::NodeLinks;
 use super::queue::QueueRoute;
 use super::route::Route;
@@ -48,6 +49,8 @@ pub struct Backend<T> {
     pub tls: Option<Arc<Tls>>,
     /// Makes calls to other nodes.
     pub links: NodeLinks,
+    /// The faults that tests have requested for Kafka's clients.
+    pub kafka_faults: KafkaFaults,
     /// Where diagnostics are written.
     pub logger: Logger,
 }
@@ -85,7 +88,7 @@ impl<T: TopicsApi> Backend<T> {
         let (counters, clock) = (Arc::clone(&self.counters), Arc::clone(&self.clock));
         let (logger, drain) = (self.logger.clone(), drain.clone());
         Listener {
-            socket,
+            sockets: vec![socket],
             connections_max,
             kept: 0,
             grace,

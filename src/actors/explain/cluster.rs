@@ -56,6 +56,12 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
         advice: "set kafka.addr to an address that they reach, or to none".into(),
         ..blank(&path("/frontends/kafka"), Reason::Serving)
     }));
+    found.extend(cluster.missing_listeners.iter().map(|(name, nodes)| Explanation {
+        sentence: format!("the listener {name} is missing on {}", nodes.join(", ")),
+        next: "its clients cannot use the partitions and groups that those nodes lead".into(),
+        advice: "give every node the same names in kafka.listeners, and restart it".into(),
+        ..blank(&path("/frontends/kafka"), Reason::Serving)
+    }));
     found.extend(cluster.duplicates.iter().map(|duplicate| Explanation {
         sentence: duplicate.to_string(),
         next: "both can vote as the same node, so acknowledged records can be lost".into(),

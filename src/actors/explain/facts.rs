@@ -53,6 +53,8 @@ pub struct ClusterFacts {
     pub policy: Option<String>,
     /// Where Kafka's clients reach this node, if only those on its own machine do and others reach its gRPC port.
     pub hidden_kafka: Option<String>,
+    /// The listeners for Kafka's clients that only some members have, each with the names of the others.
+    pub missing_listeners: BTreeMap<String, Vec<String>>,
     /// The nodes that run twice.
     pub duplicates: Vec<Duplicate>,
     /// Partitions that this node has no replica of.

@@ -6,6 +6,7 @@ pub mod actor;
 pub mod alerts;
 pub mod dns;
 pub mod explain;
+pub mod fault;
 pub mod levels;
 mod many;
 mod merge;

@@ -12,7 +12,8 @@ pub fn print(node: &Node, settings: &Settings) {
         let program = std::env::args().next().unwrap_or_else(|| "duramen".into());
         let (rpc, http) = (node.rpc_addr(), node.http_addr());
         let all = node.ports().listening().map(|(port, addr)| (port.title, addr));
-        let others: Vec<_> = all.filter(|(_, addr)| ![rpc, http].contains(addr)).collect();
+        let others = all.filter(|(_, addr)| ![rpc, http].contains(addr));
+        let others: Vec<_> = others.chain(node.ports().listeners()).collect();
         // A terminal that has gone away needs no greeting.
         let _ = output.write_all(text(&program, rpc, http, &others, settings).as_bytes());
     }
@@ -40,7 +41,7 @@ fn text(
             && settings.kafka.addr == KafkaAddr::Auto
             && addr != KafkaAddr::DEFAULT;
         let note = if is_moved { " (port 9092 is taken)" } else { "" };
-        format!("  {title:12}{}{note}\n", local(addr))
+        format!("  {title:11} {}{note}\n", local(addr))
     };
     let others: String = others.iter().map(other).collect();
     let at =

@@ -5,6 +5,7 @@ mod greeting;
 mod joining;
 mod reload;
 mod running;
+mod temporary;
 
 use super::path::path;
 use super::{Class, Failure};
@@ -20,8 +21,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 use std::sync::Arc;
+use temporary::{Input, Startup, TemporaryArgs};
 
-/// Arguments of `duramen serve`. Each is also a setting: see `duramen config sample`.
+/// Arguments of `duramen serve`. Most are also a setting: see `duramen config sample`.
 #[derive(Debug, Default, Args)]
 pub struct ServeArgs {
     /// The directory for all data of the node [default: ./duramen-data].
@@ -37,6 +39,10 @@ pub struct ServeArgs {
     /// if that one is taken].
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) kafka_addr: Option<String>,
+    /// A further address for Kafka's clients, for example outside=0.0.0.0:9094@localhost:19092; can be
+    /// repeated.
+    #[arg(long, value_name = "NAME=HOST:PORT[@ADVERTISED]")]
+    pub(super) kafka_listener: Vec<String>,
     /// Answer DNS queries at this address, by UDP and TCP; port 0 chooses a free one [default: none].
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) dns_addr: Option<String>,
@@ -127,17 +133,32 @@ pub struct ServeArgs {
     /// exit. Changes nothing and opens no port.
     #[arg(long)]
     pub(super) dry_run: bool,
+    /// Accept `duramen fault add`, which makes requests of Kafka's clients fail.
+    #[arg(long, help_heading = "For tests")]
+    pub(super) allow_faults: bool,
+    #[command(flatten)]
+    pub(super) temporary: TemporaryArgs,
 }
 
 /// Serves until a signal or a failure that the node cannot contain. Blocks.
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
-    run_as(args, None)
+    match args.temporary.children() {
+        Some(count) => temporary::cluster::run(&args, count),
+        None => run_as(args, None),
+    }
 }
 
 /// As [`run`], or as a mirror if `mirror` is given. Blocks.
 pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), Failure> {
-    let flags = args.flags()?;
-    let loaded = Sources::gather(flags.clone(), args.config.as_deref())?.layer()?;
+    let mut sources = Sources::gather(args.flags()?, args.config.as_deref())?;
+    let startup = args.temporary.is_on.then(|| Startup::of(&args.temporary));
+    // The directory is removed at the end of this function, when the node's threads have ended.
+    let ((_directory, ignored), input) = match args.temporary.is_on {
+        true => (temporary::isolate(&args, &mut sources)?, Input::watch()?),
+        false => ((None, Vec::new()), Input::IGNORED),
+    };
+    let mut loaded = sources.layer()?;
+    loaded.warnings.extend(ignored);
     if args.dry_run {
         return dry_run(&loaded);
     }
@@ -146,8 +167,9 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
     handle.control().install_for_libraries(logger.clone());
     first_lines(&logger, &loaded);
     raise_open_files(&logger);
-    let reloader = Reloader::new(flags, args.config, loaded);
-    let outcome = actix_rt::System::new().block_on(serve(reloader, mirror, &logger, &handle));
+    let reloader = Reloader::new(sources.flags, args.config, loaded);
+    let served = serve(reloader, mirror, (startup, input), &logger, &handle);
+    let outcome = actix_rt::System::new().block_on(served);
     if let Err(failure) = &outcome {
         error!(logger, "duramen ends"; "error" => &failure.error, "cause" => &failure.cause);
     }

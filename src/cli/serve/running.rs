@@ -1,6 +1,7 @@
 //! Runs a node: starts it, announces that it is ready, handles signals, and stops it.
 
 use super::reload::Reloader;
+use super::temporary::{Input, Startup};
 use super::{greeting, joining};
 use crate::cli::{Class, Failure, allocator};
 use duramen::api::partition::PartitionState;
@@ -16,10 +17,11 @@ use std::time::Duration;
 /// How often the progress of recovery is reported to the service manager.
 const RECOVERY_NOTICE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Runs a node from its start to its end. Needs an actix system.
+/// Runs a node from its start to its end. Needs an actix system. Only a temporary node has a [`Startup`].
 pub(super) async fn serve(
     reloader: Reloader,
     mirror: Option<MirrorPlan>,
+    (startup, mut input): (Option<Startup>, Input),
     logger: &Logger,
     handle: &LoggerHandle,
 ) -> Result<(), Failure> {
@@ -34,7 +36,13 @@ pub(super) async fn serve(
     let node = Node::start_with(&settings, surroundings)?;
     node.show_settings(reloader.loaded());
     let mut running = RunningNode { node: &node, settings, reloader, notifier, logger, handle };
-    let ended = running.handle_signals(&mut signals).await;
+    let ended = tokio::select! {
+        ended = running.handle_signals(&mut signals, startup) => ended,
+        () = input.closed() => {
+            info!(logger, "draining"; "reason" => "standard input has closed");
+            Ok(())
+        }
+    };
     running.notifier.stopping();
     node.data_dir().remove_ports();
     tokio::select! {
@@ -71,10 +79,23 @@ struct RunningNode<'n> {
 
 impl RunningNode<'_> {
     /// Handles signals until one asks to stop (`Ok`) or the node fails.
-    async fn handle_signals(&mut self, signals: &mut Signals) -> Result<(), Failure> {
+    async fn handle_signals(
+        &mut self,
+        signals: &mut Signals,
+        startup: Option<Startup>,
+    ) -> Result<(), Failure> {
         let (node, notifier) = (self.node, self.notifier.clone());
-        let mut announced =
-            pin!(announce(node, self.settings.clone(), notifier.clone(), self.logger.clone()));
+        let (settings, logger) = (self.settings.clone(), self.logger);
+        // The controller runs on this thread, and has not had a turn yet.
+        let is_restart = node.data_dir().cluster().is_some();
+        let mut announced = pin!(async {
+            announce(node, &notifier, logger).await;
+            match startup {
+                Some(startup) => return Box::pin(startup.run(node, &settings, is_restart)).await,
+                None => greeting::print(node, &settings),
+            }
+            Ok(())
+        });
         let mut failed = pin!(node.failed());
         let mut watched = pin!(notifier.feed_watchdog(async || !node.tree().status().is_empty()));
         let mut given_back = pin!(allocator::give_back());
@@ -99,7 +120,10 @@ impl RunningNode<'_> {
                         .advice("the log lines above show the cause; a restart recovers from disk"));
                 }
                 failure = &mut no_node_to_join => return Err(failure),
-                () = &mut announced, if !is_announced => is_announced = true,
+                outcome = &mut announced, if !is_announced => {
+                    outcome?;
+                    is_announced = true;
+                }
                 () = &mut watched, if is_watched => is_watched = false,
                 never = &mut given_back => match never {},
             }
@@ -131,7 +155,7 @@ impl RunningNode<'_> {
 }
 
 /// Reports the progress of recovery, then announces that the node is ready.
-async fn announce(node: &Node, settings: Settings, notifier: Notifier, logger: Logger) {
+async fn announce(node: &Node, notifier: &Notifier, logger: &Logger) {
     let mut ready = pin!(node.ready());
     let mut recovering = tokio::time::interval(RECOVERY_NOTICE_INTERVAL);
     let state = loop {
@@ -152,8 +176,7 @@ async fn announce(node: &Node, settings: Settings, notifier: Notifier, logger: L
             }
         }
     };
-    let addresses = node.ports().listening().map(|(port, addr)| (port.section, addr));
-    if let Err(error) = node.data_dir().write_addresses(addresses.collect()) {
+    if let Err(error) = node.data_dir().write_addresses(node.ports().addresses()) {
         // The disk may be full. The node serves all the same, and its addresses are logged below.
         warn!(logger, "cannot write ports.json to the data directory"; "error" => %error);
     }
@@ -166,5 +189,7 @@ async fn announce(node: &Node, settings: Settings, notifier: Notifier, logger: L
     }
     notifier.ready(state.name());
     info!(logger, "ready"; "state" => state.name(), "node_id" => node.node_id(), node.ports());
-    greeting::print(node, &settings);
+    for (listener, addr) in node.ports().listeners() {
+        info!(logger, "a further listener is open"; "listener" => listener, "addr" => %addr);
+    }
 }

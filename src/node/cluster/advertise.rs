@@ -2,10 +2,11 @@
 //! or `[::]`. It is taken from the machine's routes; nothing is sent to find out.
 
 use super::membership::advertised_rpc;
-use crate::frontends::kafka::{self, KAFKA_ADVERTISED_LABEL, KAFKA_LABEL};
+use crate::frontends::kafka::{self, KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
 use crate::ops::settings::{HostPort, Settings};
 use slog::{Logger, info, warn};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// What the machine knows of its own addresses.
@@ -18,11 +19,12 @@ trait Routes {
 }
 
 /// The settings with `cluster.advertise_rpc` and `gossip.advertise` filled in, if the node listens on all addresses
-/// and they are not set; and with the label that announces this node's address for Kafka's clients.
+/// and they are not set; and with the labels that announce this node's addresses for Kafka's clients. `ports` is as
+/// in `ports.json`.
 pub(crate) fn settled(
     settings: &Settings,
     rpc_addr: SocketAddr,
-    kafka_addr: Option<SocketAddr>,
+    ports: &BTreeMap<&str, SocketAddr>,
     logger: &Logger,
 ) -> Settings {
     let settled = filled(settings, rpc_addr, &Machine);
@@ -40,7 +42,14 @@ pub(crate) fn settled(
         }
     }
     let mut settled = settled.into_owned();
-    if let Some(listens) = kafka_addr {
+    for listener in &settings.kafka.listeners {
+        let label = listener_label(&listener.name);
+        let Some(&listens) = ports.get(label.as_str()) else { continue };
+        let advertised = listener.advertised.as_ref().map(HostPort::to_string);
+        let address = advertised.unwrap_or_else(|| unadvertised(settings, listens, &Machine));
+        settled.node.labels.0.insert(label, address);
+    }
+    if let Some(&listens) = ports.get("kafka") {
         let kafka = kafka_address(&settled, listens, &Machine);
         if settled.kafka.advertised_addr.is_some() && kafka::is_loopback(&kafka) {
             settled.node.labels.0.insert(KAFKA_ADVERTISED_LABEL.into(), "true".into());
@@ -55,9 +64,12 @@ pub(crate) fn settled(
 
 /// Where other nodes send Kafka's clients that want this one.
 fn kafka_address(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -> String {
-    if let Some(advertised) = &settings.kafka.advertised_addr {
-        return advertised.to_string();
-    }
+    let advertised = settings.kafka.advertised_addr.as_ref().map(HostPort::to_string);
+    advertised.unwrap_or_else(|| unadvertised(settings, listens, routes))
+}
+
+/// The same for a socket without an advertised address.
+fn unadvertised(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -> String {
     let ip = match listens.ip() {
         any if any.is_unspecified() => reachable(any, &seeds(settings), routes),
         ip => ip,
@@ -149,6 +161,7 @@ impl Routes for Machine {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::settings::Value;
 
     /// A machine with these addresses, the last of which leads to 10.1.0.0/16.
     struct Has(&'static [&'static str]);
@@ -225,5 +238,25 @@ mod tests {
         let towards = Machine.towards(other.local_addr().unwrap());
         assert_eq!(towards, Some(Ipv4Addr::LOCALHOST.into()));
         assert!(Machine.own().contains(&Ipv4Addr::LOCALHOST.into()));
+    }
+
+    /// The longest list of such items that a setting accepts.
+    fn most<V: Value>(item: fn(usize) -> String) -> V {
+        let list = |count| (0..count).map(item).collect::<Vec<_>>().join(",");
+        (1..100).map_while(|count| V::read(&list(count))).last().unwrap()
+    }
+
+    #[test]
+    fn the_most_labels_and_listeners_leave_room_for_the_labels_of_a_slow_and_a_damaged_disk() {
+        let (mut settings, addr) = (Settings::default(), "127.0.0.1:1".parse().unwrap());
+        settings.node.labels = most(|at| format!("l{at}=a"));
+        settings.kafka.listeners = most(|at| format!("l{at}=127.0.0.1:1"));
+        settings.kafka.advertised_addr = HostPort::read("localhost:1");
+        let keys: Vec<_> =
+            settings.kafka.listeners.iter().map(|it| listener_label(&it.name)).collect();
+        let ports = keys.iter().map(String::as_str).chain(["kafka"]).map(|key| (key, addr));
+        let logger = Logger::root(slog::Discard, slog::o!());
+        let labels = settled(&settings, addr, &ports.collect(), &logger).node.labels.0;
+        assert_eq!(labels.len() + 2, crate::cluster::LABELS_MAX);
     }
 }

@@ -9,9 +9,9 @@ use crate::actors::explain::{
 use crate::actors::log::Excess;
 use crate::api::observe::{Explainer, LogLevelControl, ShardsReport};
 use crate::api::partition::PartitionState;
-use crate::cluster::{INTERNAL, NodeState};
+use crate::cluster::{Catalogue, INTERNAL, NodeState};
 use crate::frontends::cluster::progress;
-use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL};
+use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
 use crate::log::journal::{Journal, LogKey};
 use crate::model::GroupId;
 use crate::node::cluster::advertise::is_loopback;
@@ -127,6 +127,7 @@ impl NodeExplainer {
             leaving: leaves.map(|me| progress(&catalogue, me)),
             policy: view.gate.rejects_all(),
             hidden_kafka: kafka,
+            missing_listeners: missing_listeners(&catalogue),
             duplicates: view.presence.duplicates(),
             elsewhere: elsewhere.collect(),
             results: self.results.list(),
@@ -137,6 +138,22 @@ impl NodeExplainer {
             transactions: self.transactions.names.lock().clone(),
         }
     }
+}
+
+/// The listeners for Kafka's clients that only some members have, each with the names of the others.
+fn missing_listeners(catalogue: &Catalogue) -> BTreeMap<String, Vec<String>> {
+    let prefix = listener_label("");
+    let members = || catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
+    // Users' own labels have no colon.
+    let labels = members().flat_map(|node| &node.labels).filter(|(_, value)| value.contains(':'));
+    let listeners: BTreeMap<&str, &String> =
+        labels.filter_map(|(label, _)| Some((label.strip_prefix(&prefix)?, label))).collect();
+    let missing = listeners.into_iter().filter_map(|(name, label)| {
+        let without = members().filter(|node| !node.labels.contains_key(label));
+        let without: Vec<_> = without.map(|node| node.name.clone()).collect();
+        (!without.is_empty()).then(|| (name.to_owned(), without))
+    });
+    missing.collect()
 }
 
 impl Explainer for NodeExplainer {

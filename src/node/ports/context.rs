@@ -8,6 +8,7 @@ use crate::api::readiness::NodeInfo;
 use crate::frontends::backend::Backend;
 use crate::frontends::dns::DnsFaults;
 use crate::frontends::grpc::{AdminService, GroupParts, PeerService};
+use crate::frontends::kafka::KafkaFaults;
 use crate::frontends::links::NodeLinks;
 use crate::guards::tls::Tls;
 use crate::model::Clock;
@@ -40,14 +41,19 @@ pub struct FrontendContext {
     pub(in crate::node) instruments: Instruments,
     pub(in crate::node) metrics: Arc<NodeMetrics>,
     pub(in crate::node) limits: SharedLimits,
-    /// The rules for answers of the DNS port, which the gRPC port changes.
-    pub(in crate::node) dns_faults: DnsFaults,
+    pub(in crate::node) faults: RequestedFaults,
     pub(in crate::node) tls: Option<Arc<Tls>>,
     pub(in crate::node) links: NodeLinks,
     /// The address that Kafka's clients get for the node; `None`: the one that they used.
     pub(in crate::node) kafka_advertised: Arc<ArcSwapOption<String>>,
     /// The settings with their origin, once they are known.
     pub(in crate::node) loaded: Arc<ArcSwapOption<Loaded>>,
+}
+
+/// The faults that tests have requested. One port injects them, and others change them.
+pub(in crate::node) struct RequestedFaults {
+    pub dns: DnsFaults,
+    pub kafka: KafkaFaults,
 }
 
 impl FrontendContext {
@@ -84,6 +90,7 @@ impl FrontendContext {
             instruments: self.instruments.clone(),
             tls: self.tls.clone(),
             links: self.links.clone(),
+            kafka_faults: self.faults.kafka.clone(),
             logger: self.logger.new(o!("actor" => format!("node/frontends/{name}"))),
         }
     }

@@ -66,7 +66,7 @@ fn frontend(
         records,
         upstream: dns.upstream,
         open_recursion: dns.open_recursion,
-        faults: context.dns_faults.clone(),
+        faults: context.faults.dns.clone(),
         limits,
     }
 }

@@ -30,6 +30,6 @@ pub(super) fn frontend(
     let (peer, admin) = (Some(context.peer.clone()), Some(context.admin.clone()));
     let groups = Some(context.groups.clone());
     let queue = context.queue.clone();
-    let dns_faults = context.settings.dns.addr.map(|_| context.dns_faults.clone());
+    let dns_faults = context.settings.dns.addr.map(|_| context.faults.dns.clone());
     GrpcFrontend { backend, limits, peer, admin, groups, queue, dns_faults }
 }

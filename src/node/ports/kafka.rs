@@ -1,8 +1,10 @@
 //! The port for Kafka's clients.
 
 use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, port_limits};
-use crate::frontends::kafka::{KafkaFrontend, KafkaLimits, PROTOCOL};
-use crate::ops::settings::{KafkaAddr, Settings};
+use crate::frontends::kafka::{
+    KafkaFrontend, KafkaLimits, NamedListener, PROTOCOL, listener_label,
+};
+use crate::ops::settings::{KafkaAddr, KafkaListener, Settings};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -16,6 +18,9 @@ pub(super) static PORT: Port = Port {
 };
 
 fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
+    // These first: `auto` takes another port if one of them has 9092.
+    let listeners: Vec<_> =
+        settings.kafka.listeners.iter().map(listen).collect::<Result<_, _>>()?;
     let socket = match settings.kafka.addr {
         KafkaAddr::Off => return Ok(None),
         KafkaAddr::At(addr) => PORT.listen(addr)?,
@@ -24,10 +29,23 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
             .listen(KafkaAddr::DEFAULT)
             .or_else(|_| PORT.listen((Ipv4Addr::LOCALHOST, 0).into()))?,
     };
-    Ok(Some(Socket::new(socket, frontend, KafkaFrontend::serve)))
+    let addresses = listeners.iter().map(|named| (named.label.clone(), named.addr)).collect();
+    let build = |context: &FrontendContext, backend| frontend(context, backend, listeners);
+    Ok(Some(Socket { listeners: addresses, ..Socket::new(socket, build, KafkaFrontend::serve) }))
 }
 
-fn frontend(context: &FrontendContext, backend: NodeBackend) -> KafkaFrontend<NodeTopics> {
+fn listen(wanted: &KafkaListener) -> Result<Arc<NamedListener>, NodeError> {
+    let socket = PORT.listen(wanted.addr)?;
+    let addr = socket.local_addr().map_err(|source| PORT.cannot_listen(wanted.addr, source))?;
+    let advertised = wanted.advertised.as_ref().map(ToString::to_string);
+    Ok(Arc::new(NamedListener { socket, addr, label: listener_label(&wanted.name), advertised }))
+}
+
+fn frontend(
+    context: &FrontendContext,
+    backend: NodeBackend,
+    listeners: Vec<Arc<NamedListener>>,
+) -> KafkaFrontend<NodeTopics> {
     let limits = KafkaLimits {
         request_budget: context.limits.request_budget.clone(),
         advertised: Arc::clone(&context.kafka_advertised),
@@ -36,5 +54,5 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> KafkaFrontend<No
     let control = Arc::clone(&context.admin.view.control);
     let groups = Arc::clone(&context.groups.groups);
     let transactions = context.admin.transactions.clone();
-    KafkaFrontend { backend, control, groups, transactions, limits }
+    KafkaFrontend { backend, control, groups, transactions, limits, listeners }
 }

@@ -13,6 +13,7 @@ pub(super) mod readiness;
 mod reports;
 
 pub use context::FrontendContext;
+pub(super) use context::RequestedFaults;
 
 use super::partitions::topics::NodeTopics;
 use super::shards::Shards;
@@ -25,6 +26,7 @@ use crate::net::listener::{self, ConnectionCounters};
 use crate::observe::metrics::Protocol;
 use crate::ops::settings::Settings;
 use crate::supervision::{ActorThread, Supervisor};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -69,6 +71,8 @@ pub type NodeBackend = Backend<NodeTopics>;
 /// A listening socket that nothing serves yet.
 pub struct Socket {
     addr: Option<SocketAddr>,
+    /// The port's further listeners, by their keys in `ports.json`.
+    listeners: Vec<(String, SocketAddr)>,
     build: Box<Build>,
 }
 
@@ -94,7 +98,7 @@ impl Socket {
                 serve_until(draining, socket.try_clone(), serve)
             })
         };
-        Self { addr, build: Box::new(build) }
+        Self { addr, listeners: Vec::new(), build: Box::new(build) }
     }
 }
 
@@ -104,6 +108,7 @@ pub(super) struct PortState {
     pub port: &'static Port,
     /// `None`: the port is turned off. It still has its metrics.
     pub addr: Option<SocketAddr>,
+    listeners: Vec<(String, SocketAddr)>,
     pub counters: Arc<ConnectionCounters>,
 }
 
@@ -125,7 +130,8 @@ impl Ports {
             let socket = (port.open)(settings)?;
             let addr = socket.as_ref().and_then(|socket| socket.addr);
             let counters = Arc::new(ConnectionCounters::sharing(files, port.serves_probes));
-            Ok((PortState { port, addr, counters }, socket))
+            let listeners = socket.iter().flat_map(|socket| socket.listeners.clone()).collect();
+            Ok((PortState { port, addr, listeners, counters }, socket))
         };
         let opened: Result<_, NodeError> = PORTS.iter().chain(more).map(open).collect();
         opened.map(|(ports, sockets)| (Self(ports), Sockets(sockets)))
@@ -134,6 +140,17 @@ impl Ports {
     /// The ports that are on, with their addresses.
     pub fn listening(&self) -> impl Iterator<Item = (&'static Port, SocketAddr)> {
         self.0.iter().filter_map(|state| Some((state.port, state.addr?)))
+    }
+
+    /// The further listeners of all ports, by their keys in `ports.json`.
+    pub fn listeners(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
+        let all = self.0.iter().flat_map(|state| &state.listeners);
+        all.map(|(key, addr)| (key.as_str(), *addr))
+    }
+
+    /// All addresses, by their keys in `ports.json`.
+    pub fn addresses(&self) -> BTreeMap<&str, SocketAddr> {
+        self.listening().map(|(port, addr)| (port.section, addr)).chain(self.listeners()).collect()
     }
 
     /// The address of the port with this section; `None` if it is off.

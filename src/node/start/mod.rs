@@ -25,7 +25,7 @@ use super::partitions::partition::{PartitionContext, log_options};
 use super::partitions::topics::NodeTopics;
 use super::partitions::{Partitions, Registry, housekeeping, journal, plugins, reconcile};
 use super::ports::limits::SharedLimits;
-use super::ports::{FrontendContext, Port, Ports, Sockets};
+use super::ports::{FrontendContext, Port, Ports, RequestedFaults, Sockets};
 use super::shards::Shards;
 use super::{ClusterView, MirrorPlan, Node, NodeError, Surroundings, mirror, supervisor};
 use crate::actors::groups::Groups;
@@ -37,6 +37,7 @@ use crate::api::control::ControlApi;
 use crate::api::leadership::Leadership;
 use crate::api::observe::{LogLevelControl, ObserveApi};
 use crate::frontends::dns::DnsFaults;
+use crate::frontends::kafka::KafkaFaults;
 use crate::frontends::links::NodeLinks;
 use crate::guards::tls::{ExpectedServer, Tls};
 use crate::guards::{OpenFiles, chance_of_machine};
@@ -131,7 +132,7 @@ impl Node {
             instruments: base.instruments.clone(),
             metrics: Arc::clone(&metrics),
             limits: base.limits.clone(),
-            dns_faults: DnsFaults::new(chance_of_machine().next_u64()),
+            faults: base.requested_faults(),
             tls: base.tls().cloned(),
             links: base.links.clone(),
             kafka_advertised: Arc::clone(&base.kafka_advertised),
@@ -194,7 +195,7 @@ impl Base {
         let Surroundings { disk, clock, logger, log_control, seed, mirror: _ } = surroundings;
         let own = logger.new(o!("actor" => "node"));
         let rpc_addr = ports.addr("rpc").unwrap_or(settings.rpc.addr);
-        let settings = Arc::new(advertise::settled(settings, rpc_addr, ports.addr("kafka"), &own));
+        let settings = Arc::new(advertise::settled(settings, rpc_addr, &ports.addresses(), &own));
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
         let hub = new_hub(&settings, &logger, log_control.clone());
         let crashes = CrashStore::new(&settings, logger.clone());
@@ -256,6 +257,14 @@ impl Base {
 
     fn named(&self, actor: &'static str) -> Logger {
         self.logger.new(o!("actor" => actor))
+    }
+
+    fn requested_faults(&self) -> RequestedFaults {
+        let kafka = match self.settings.kafka.allow_faults {
+            true => KafkaFaults::allowed(self.named("node/frontends/kafka")),
+            false => KafkaFaults::default(),
+        };
+        RequestedFaults { dns: DnsFaults::new(chance_of_machine().next_u64()), kafka }
     }
 
     fn tls(&self) -> Option<&Arc<Tls>> {

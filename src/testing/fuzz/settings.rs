@@ -76,7 +76,7 @@ fn duration(text: &str) {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let texts: [(u8, &str); 19] = [
+    let texts: [(u8, &str); 20] = [
         (0, "data_dir = \"/x\"\n[log]\nbatch_bytes_max = \"1MiB\"\nretention_age = \"7d\"\n"),
         (0, "[log]\nbatch_byte_max = 3\n[nothing]\nx = 1\n"),
         (0, "node.labels = [\"rack=a\", \"zone=b\"]\nrpc.addr = \"localhost:0\"\n"),
@@ -96,6 +96,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         (2, "store.endpoint=https://[::1]:9000/s3"),
         (3, "1h30m"),
         (3, "1.5s"),
+        (2, "kafka.listeners=inside=127.0.0.1:9093,outside=[::1]:0@n1.example.net:19092"),
     ];
     texts.map(|(kind, text)| super::of_kind(kind, text)).to_vec()
 }

@@ -78,6 +78,7 @@ fn lacking(path: &str) -> String {
         },
         ("duramen.v1.Observe", "Command" | "SetLogLevels" | "CallPlugin") => of("admin", "*"),
         ("duramen.v1.Observe", "AddDnsFault" | "ClearDnsFaults") => of("admin", "*"),
+        ("duramen.v1.Observe", method) if method.contains("KafkaFault") => of("admin", "*"),
         ("duramen.v1.Observe", _) => of("observe", "*"),
         _ => "only nodes may call this, and the certificate is that of canary, no node's: it has to say \
               duramen://peer/NAME (duramen tls node NAME)"

@@ -39,6 +39,7 @@ fn secure(pki: &Pki, settings: &mut Settings) {
     settings.gossip.key = Value::read(&"5a".repeat(32)).unwrap();
     settings.access.enabled = true;
     settings.access.admins = vec!["root".into()];
+    settings.kafka.allow_faults = true;
     settings.dns.addr = Some("127.0.0.1:0".parse().unwrap());
     settings.plugins.servers = Value::read(&format!("marker={}", marker(DOCUMENTED))).unwrap();
 }

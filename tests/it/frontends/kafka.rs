@@ -27,19 +27,21 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, FetchRequest, FetchResponse,
-    InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse,
-    OffsetForLeaderEpochRequest, ProduceRequest, ProduceResponse, RequestHeader, ResponseHeader,
-    TopicName,
+    FindCoordinatorRequest, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest,
+    MetadataResponse, OffsetForLeaderEpochRequest, ProduceRequest, ProduceResponse, RequestHeader,
+    ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-#[derive(Debug)]
-struct NoGroups;
+/// No groups. Their coordinator is elected after it was asked for a few times.
+#[derive(Debug, Default)]
+struct NoGroups(AtomicU32);
 
 impl GroupsApi for NoGroups {
     fn ask(&self, _: &str, _: GroupRequest, _: CallerPermissions) -> Answering<GroupAnswer> {
@@ -51,7 +53,7 @@ impl GroupsApi for NoGroups {
     }
 
     fn coordinator(&self, _: &str) -> Option<NodeId> {
-        None
+        (self.0.fetch_add(1, Ordering::Relaxed) >= 2).then_some(N1)
     }
 }
 
@@ -82,9 +84,10 @@ impl Server {
         let frontend = KafkaFrontend {
             backend: Backend { quotas, ..backend },
             control: Arc::new(Controller::of_nodes(&[N1])),
-            groups: Arc::new(NoGroups),
+            groups: Arc::new(NoGroups::default()),
             transactions: None,
             limits: KafkaLimits { request_bytes_max: 10_000, ..limits },
+            listeners: Vec::new(),
         };
         let (switch, drain) = Drain::channel();
         tokio::spawn(frontend.serve(socket, drain));
@@ -240,6 +243,14 @@ async fn every_version_that_is_offered_is_answered_in_full() {
         let found = &client.ask(version, &request).await.topics[0].partitions[0];
         assert_eq!((found.error_code, found.offset), (0, end));
     }
+}
+
+/// After "no coordinator", librdkafka may never send the offsets of its transaction.
+#[tokio::test]
+async fn the_search_for_a_groups_coordinator_waits_for_its_election() {
+    let (server, request) = (Server::start(), FindCoordinatorRequest::default());
+    let found = server.client().await.ask(3, &request.with_key("g".into())).await;
+    assert_eq!((found.error_code, found.node_id.0), (0, 1));
 }
 
 #[tokio::test]

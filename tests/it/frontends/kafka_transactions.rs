@@ -116,7 +116,7 @@ impl Producer {
         outcome(answer.topics[0].partitions[0].error_code)
     }
 
-    fn ending(self, is_commit: bool) -> EndTxnRequest {
+    pub fn ending(self, is_commit: bool) -> EndTxnRequest {
         EndTxnRequest::default()
             .with_transactional_id(self.transactional_id())
             .with_producer_id(self.id.into())
@@ -146,7 +146,7 @@ fn position(client: &mut Client) -> Result<i64, Code> {
 }
 
 /// The committed values of a partition, if no transaction is open in it.
-fn settled(cluster: &Cluster, name: &str) -> Option<Vec<String>> {
+pub fn settled(cluster: &Cluster, name: &str) -> Option<Vec<String>> {
     let partition = cluster.node(cluster.leader_of(name, 0)).partition(name, 0);
     let (mut values, mut next, end) = (Vec::new(), Offset(0), partition.high_watermark());
     while next < partition.stable_offset() {

@@ -116,6 +116,7 @@ pub fn backend(partition: &MemoryPartition, address: SocketAddr) -> Backend<Memo
         instruments: Instruments::default(),
         tls: None,
         links: NodeLinks::new(None, PeerProof::default(), rpc_limits().streams_max),
+        kafka_faults: Default::default(),
         logger,
     }
 }

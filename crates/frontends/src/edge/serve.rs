@@ -30,7 +30,7 @@ impl Edge {
     /// The socket cannot be used.
     pub async fn serve(self: Arc<Self>, socket: TcpListener, drain: Drain) -> io::Result<()> {
         let listener = Listener {
-            socket,
+            sockets: vec![socket],
             connections_max: CONNECTIONS_MAX,
             kept: 0,
             grace: GRACE,

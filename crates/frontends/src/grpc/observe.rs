@@ -6,6 +6,7 @@
 use super::dispatch::Client;
 use super::{Answer, Answers, deadline};
 use crate::dns::DnsFaults;
+use crate::kafka::KafkaFaults;
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::observe as words;
@@ -45,6 +46,7 @@ pub struct ObserveService {
     pub drain: Drain,
     /// The rules for answers of the DNS port; `None`: there is no such port.
     pub dns_faults: Option<DnsFaults>,
+    pub kafka_faults: KafkaFaults,
 }
 
 impl ObserveService {
@@ -236,6 +238,25 @@ impl pb::observe_server::Observe for ObserveService {
         faults.clear();
         AuthContext::of(request.extensions()).acted("no DNS faults".into(), "done".into());
         Ok(Response::new(words::dns_faults(faults)))
+    }
+
+    async fn list_kafka_faults(
+        &self,
+        _: Request<pb::ListKafkaFaultsRequest>,
+    ) -> Answer<pb::KafkaFaults> {
+        Ok(Response::new(self.kafka_faults.list()?))
+    }
+
+    async fn add_kafka_fault(&self, request: Request<pb::KafkaFault>) -> Answer<pb::KafkaFaults> {
+        let auth = AuthContext::of(request.extensions());
+        Ok(Response::new(self.kafka_faults.add(request.into_inner(), &auth)?))
+    }
+
+    async fn clear_kafka_faults(
+        &self,
+        request: Request<pb::ClearKafkaFaultsRequest>,
+    ) -> Answer<pb::KafkaFaults> {
+        Ok(Response::new(self.kafka_faults.clear(&AuthContext::of(request.extensions()))?))
     }
 }
 

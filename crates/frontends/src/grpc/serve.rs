@@ -262,6 +262,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
             wait_max: limits.request_deadline,
             drain: drain.clone(),
             dns_faults: self.dns_faults.clone(),
+            kafka_faults: backend.kafka_faults.clone(),
         });
         let groups = self.groups.as_ref().map(|parts| GroupsService {
             parts: parts.clone(),
@@ -362,7 +363,14 @@ fn keep_alive(tcp: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(tcp, true)?;
     sockopt::set_tcp_keepidle(tcp, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(tcp, KEEPALIVE_PROBE_INTERVAL)?;
-    Ok(sockopt::set_tcp_user_timeout(tcp, KEEPALIVE_TIMEOUT.as_millis() as u32)?)
+    #[cfg(target_os = "linux")]
+    sockopt::set_tcp_user_timeout(tcp, KEEPALIVE_TIMEOUT.as_millis() as u32)?;
+    #[cfg(not(target_os = "linux"))]
+    sockopt::set_tcp_keepcnt(tcp, {
+        let probing = KEEPALIVE_TIMEOUT.saturating_sub(KEEPALIVE_IDLE);
+        (probing.div_duration_f32(KEEPALIVE_PROBE_INTERVAL) as u32).max(1)
+    })?;
+    Ok(())
 }
 
 /// Waits for the client's first bytes. False: the connection is over, as the client speaks another protocol

@@ -7,6 +7,7 @@ mod console;
 mod crowding;
 mod directory;
 mod error;
+mod faults;
 mod fields;
 #[cfg(any(debug_assertions, fuzzing))]
 pub mod fuzz;

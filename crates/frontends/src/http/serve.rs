@@ -6,7 +6,9 @@ use super::measured::PROTOCOL;
 use super::origin::HostNames;
 use super::queue::{enqueue, inspect, namespaces, work};
 use super::reports::{self, Reports};
-use super::{admit, directory, error, health, log_v1, measured, observe, openapi, origin, records};
+use super::{
+    admit, directory, error, faults, health, log_v1, measured, observe, openapi, origin, records,
+};
 use crate::backend::Backend;
 use crate::calls::Calls;
 use crate::grpc::{Client, GrpcFrontend, GrpcWeb};
@@ -192,6 +194,7 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
         .route("/readyz", get(health::readyz::<T>))
         .route("/openapi.json", get(openapi::serve))
         .route("/v1/services", post(directory::register::<T>).delete(directory::deregister::<T>))
+        .route(faults::PATH, get(faults::list::<T>).post(faults::add).delete(faults::clear))
         .route("/ns", get(namespaces::list).post(namespaces::create))
         .route("/ns/resize", post(namespaces::resize))
         .route("/ns/delete", post(namespaces::delete))

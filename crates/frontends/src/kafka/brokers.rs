@@ -3,7 +3,7 @@
 use super::session::Session;
 use duramen_model::NodeId;
 use duramen_state::api::topics::{NodeAt, TopicsApi};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 /// The label with which nodes announce where they serve Kafka's clients.
@@ -23,6 +23,32 @@ pub struct Broker {
     pub host: String,
     pub port: i32,
     pub rack: Option<String>,
+}
+
+/// One of `kafka.listeners`. Its clients get the addresses of all nodes' listeners with the same name.
+#[derive(Debug)]
+pub struct NamedListener {
+    pub socket: TcpListener,
+    /// Where the socket listens.
+    pub addr: SocketAddr,
+    /// See [`listener_label`].
+    pub label: String,
+    /// The address that its clients get for this node; `None`: the one that they used.
+    pub advertised: Option<String>,
+}
+
+impl NamedListener {
+    /// Whether a connection to this address is one of its own.
+    pub(super) fn accepts_at(&self, local: SocketAddr) -> bool {
+        let (own, used) = (self.addr.ip().to_canonical(), local.ip().to_canonical());
+        let is_any = own.is_unspecified() && (own.is_ipv6() || used.is_ipv4());
+        self.addr.port() == local.port() && (is_any || own == used)
+    }
+}
+
+/// The label with which nodes announce the address of their listener with this name.
+pub fn listener_label(name: &str) -> String {
+    format!("{KAFKA_LABEL}.{name}")
 }
 
 /// A node's number, as Kafka's clients know it.
@@ -55,11 +81,12 @@ impl<T: TopicsApi> Session<T> {
         let catalogue = self.app.control.catalogue();
         let me = self.app.control.node();
         let brokers = nodes.into_iter().filter_map(|node| {
-            let label = |name| Some(catalogue.nodes.get(&node.id)?.labels.get(name)?.clone());
-            let address = match Some(node.id) == me {
-                true => Some(self.own_address()),
-                false if label(KAFKA_ADVERTISED_LABEL).is_some() => label(KAFKA_LABEL),
-                false => label(KAFKA_LABEL).filter(|address| self.reaches(address, &node)),
+            let label = |name: &str| catalogue.nodes.get(&node.id)?.labels.get(name).cloned();
+            let address = match &self.listener {
+                _ if Some(node.id) == me => Some(self.own_address()),
+                Some(listener) => label(&listener.label),
+                None if label(KAFKA_ADVERTISED_LABEL).is_some() => label(KAFKA_LABEL),
+                None => label(KAFKA_LABEL).filter(|address| self.reaches(address, &node)),
             };
             let (host, port) = split(&address?)?;
             Some(Broker { id: broker_id(node.id), host, port, rack: label(RACK_LABEL) })
@@ -68,8 +95,11 @@ impl<T: TopicsApi> Session<T> {
     }
 
     pub(super) fn own_address(&self) -> String {
-        let advertised = self.app.limits.advertised.load();
-        advertised.as_ref().map_or_else(|| self.local.to_string(), ToString::to_string)
+        let advertised = match &self.listener {
+            Some(listener) => listener.advertised.clone(),
+            None => self.app.limits.advertised.load().as_deref().cloned(),
+        };
+        advertised.unwrap_or_else(|| self.local.to_string())
     }
 
     /// Whether the address on which another node listens leads there. A loopback address does so only on that node's machine.

@@ -51,6 +51,8 @@ pub async fn converse<T: TopicsApi>(
         fetches: FetchCache::new(Arc::default()),
         quotas,
         limits,
+        listeners: Vec::new(),
+        faults: super::KafkaFaults::default(),
         calls,
         drain,
     });

@@ -4,6 +4,7 @@
 //! serve.rs        a connection: requests in, answers out in their order
 //! ├─ frame.rs     length and header of requests and answers
 //! ├─ memory.rs    when a large request may be read
+//! ├─ faults/      errors, delays and lost answers that tests have requested
 //! ├─ table.rs     one row for each request that is answered
 //! └─ produce.rs, fetch/, metadata.rs, …   one module for each of them
 //! ```
@@ -18,6 +19,7 @@ mod create;
 mod delete_records;
 mod describe;
 mod errors;
+mod faults;
 mod features;
 mod fetch;
 mod fields;
@@ -48,8 +50,11 @@ mod transactions;
 mod users;
 mod versions;
 
-pub use brokers::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, is_loopback};
+pub use brokers::{
+    KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, NamedListener, is_loopback, listener_label,
+};
 pub use configs::TopicDefaults;
+pub use faults::KafkaFaults;
 pub use serve::KafkaFrontend;
 pub use session::KafkaLimits;
 pub use table::PROTOCOL;

@@ -6,6 +6,7 @@
 //! batches for the other partitions of the request do not wait for it.
 
 use super::errors::{Code, OK, of_denied, of_topic};
+use super::faults::{Injected, RequestKind};
 use super::fields::{Unanswerable, Writer};
 use super::frame::{Answer, Request};
 use super::memory::UNRESERVED_BYTES_MAX;
@@ -96,6 +97,14 @@ async fn propose_all<T: TopicsApi>(
             Ok(asked) => asked,
             Err(error) => return Box::pin(ready(Err(error))),
         };
+    let injected = match session.app.faults.is_armed() {
+        true => Box::pin(inject(session, &request, &asked)).await,
+        false => Ok(Injected::default()),
+    };
+    let injected = match injected {
+        Ok(injected) => injected,
+        Err(error) => return Box::pin(ready(Err(error))),
+    };
     let until = Instant::now() + time;
     let all = asked.iter().flat_map(|(_, partitions)| partitions);
     let bytes: usize = all.map(|(_, batches)| batches.len()).sum();
@@ -104,7 +113,11 @@ async fn propose_all<T: TopicsApi>(
     for (topic, partitions) in asked {
         let parts =
             partitions.into_iter().map(|(index, batches)| session.part(&topic, index, batches));
-        let parts: Vec<Part> = parts.collect();
+        let mut parts: Vec<Part> = parts.collect();
+        if let Some(code) = injected.error_for(topic.name().ok()) {
+            let refusal = Refusal::new(code, "a requested fault; see `duramen fault list`".into());
+            parts.iter_mut().for_each(|part| part.refuse(refusal.clone()));
+        }
         topics.push((topic, parts));
     }
     if !(ACKS_ALL..=ACKS_LEADER).contains(&acks) {
@@ -125,10 +138,27 @@ async fn propose_all<T: TopicsApi>(
     {
         tokio::time::sleep(pause).await;
     }
-    match acks {
+    let answering: Answering<'static> = match acks {
         ACKS_NONE => Box::pin(no_answer(topics, bytes > UNRESERVED_BYTES_MAX, until)),
         _ => Box::pin(answer(request, is_flexible, topics, until, throttle_ms)),
+    };
+    match injected.loses_answer {
+        true => Box::pin(async move { injected.deliver(answering.await?) }),
+        false => answering,
     }
+}
+
+/// Applies a requested fault. If it ends the connection, no later request is read: its answer would be lost too.
+async fn inject<T: TopicsApi>(
+    session: &mut Session<T>,
+    request: &Request,
+    asked: &[(Topic, Vec<(i32, Bytes)>)],
+) -> Result<Injected, Unanswerable> {
+    session.client = request.client()?;
+    let names = |name: &str| asked.iter().any(|(topic, _)| topic.name() == Ok(name));
+    let injected = session.inject(RequestKind::Produce, names).await;
+    session.is_ending |= !injected.as_ref().is_ok_and(|injected| !injected.loses_answer);
+    injected
 }
 
 fn read<T: TopicsApi>(

@@ -1,5 +1,6 @@
 //! Serves the Kafka port. The answers on a connection leave in the order of its requests.
 
+use super::brokers::NamedListener;
 use super::fetch::FetchCache;
 use super::fields::Unanswerable;
 use super::frame::{Answer, Frame, FrameError, Frames, Request};
@@ -54,6 +55,8 @@ pub struct KafkaFrontend<T> {
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     /// The limits for clients.
     pub limits: KafkaLimits,
+    /// Further listeners, beside the socket that is served.
+    pub listeners: Vec<Arc<NamedListener>>,
 }
 
 impl<T: TopicsApi> KafkaFrontend<T> {
@@ -63,10 +66,13 @@ impl<T: TopicsApi> KafkaFrontend<T> {
     /// # Errors
     /// When the socket cannot be used with the runtime.
     pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
-        let Self { backend, control, groups, transactions, limits } = self;
+        let Self { backend, control, groups, transactions, limits, listeners } = self;
         let secured = backend.secured("", HANDSHAKE_MAX, limits.rotation_grace);
-        let listener =
+        let mut listener =
             backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
+        for named in &listeners {
+            listener.sockets.push(named.socket.try_clone()?);
+        }
         let Backend {
             topics,
             authenticator,
@@ -75,6 +81,7 @@ impl<T: TopicsApi> KafkaFrontend<T> {
             instruments,
             logger,
             clock,
+            kafka_faults: faults,
             ..
         } = backend;
         let metrics = instruments.metrics.protocol(&PROTOCOL);
@@ -91,6 +98,8 @@ impl<T: TopicsApi> KafkaFrontend<T> {
             fetches,
             quotas,
             limits,
+            listeners,
+            faults,
             calls,
             drain,
         });

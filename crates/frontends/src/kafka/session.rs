@@ -1,8 +1,9 @@
 //! A connection's client, and what the requests on all connections share.
 
-use super::brokers::broker_id;
+use super::brokers::{NamedListener, broker_id};
 use super::configs::TopicDefaults;
 use super::errors::Code;
+use super::faults::KafkaFaults;
 use super::fetch::{FetchCache, KeptFetch};
 use super::fields::Unanswerable;
 use super::groups::Connection;
@@ -91,6 +92,8 @@ pub struct App<T> {
     /// Limits what each client appends and reads.
     pub quotas: Quotas,
     pub limits: KafkaLimits,
+    pub listeners: Vec<Arc<NamedListener>>,
+    pub faults: KafkaFaults,
     /// Counts and traces requests.
     pub calls: Arc<Calls>,
     pub drain: Drain,
@@ -103,6 +106,8 @@ pub struct Session<T> {
     pub peer: SocketAddr,
     /// The address by which it reached this node.
     pub local: SocketAddr,
+    /// The listener with that address; `None`: it is that of `kafka.addr`.
+    pub listener: Option<Arc<NamedListener>>,
     /// The client as its connection alone proves it.
     pub connection: AuthContext,
     /// How far its sign-in is.
@@ -134,6 +139,7 @@ pub struct Session<T> {
 impl<T> Session<T> {
     pub fn new(app: Arc<App<T>>, peer: SocketAddr, local: SocketAddr, auth: AuthContext) -> Self {
         Self {
+            listener: app.listeners.iter().find(|named| named.accepts_at(local)).cloned(),
             app,
             peer,
             local,

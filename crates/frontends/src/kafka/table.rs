@@ -4,8 +4,8 @@ use super::fields::Unanswerable;
 use super::frame::{Answer, Request};
 use super::session::Session;
 use super::{
-    acls, admin, create, delete_records, describe, features, fetch, groups, metadata, offsets,
-    operators, produce, producer_id, sasl, shape, transactions, users, versions,
+    acls, admin, create, delete_records, describe, faults, features, fetch, groups, metadata,
+    offsets, operators, produce, producer_id, sasl, shape, transactions, users, versions,
 };
 use crate::net::authenticator::Needed;
 use bytes::BytesMut;
@@ -129,7 +129,7 @@ apis! {
         => typed!("s 8 2 s", transactions::add_group);
     TxnOffsetCommit "txn_offset_commit" (0, 5), 3, Known
         => typed!("s s 8 2 3+:4 3+:s 3+:s [ s [ 4 8 2+:4 s ] ]", transactions::commit_positions);
-    EndTxn "end_txn" (0, 5), 3, Known => typed!("s 8 2 1", transactions::end);
+    EndTxn "end_txn" (0, 5), 3, Known => typed!(try "s 8 2 1", faults::end);
     ListTransactions "list_transactions" (0, 1), 0, Known
         => typed!("*s *8 1+:8", transactions::list_transactions);
     DescribeTransactions "describe_transactions" (0, 0), 0, Known
@@ -140,15 +140,15 @@ apis! {
         => typed!("s 4 1+:4 s 5+:s s [ s b ] 8+:s", groups::join);
     SyncGroup "sync_group" (0, 5), 4, Known
         => typed!("s 4 s 3+:s 5+:s 5+:s [ s b ]", groups::sync);
-    Heartbeat "heartbeat" (0, 4), 4, Known => typed!("s 4 s 3+:s", groups::heartbeat);
+    Heartbeat "heartbeat" (0, 4), 4, Known => typed!(try "s 4 s 3+:s", faults::heartbeat);
     LeaveGroup "leave_group" (0, 5), 4, Known
         => typed!("s -2:s 3+:[ s s 5+:s ]", groups::leave);
     ConsumerGroupHeartbeat "consumer_group_heartbeat" (0, 1), 0, Known
-        => typed!("s s 4 s s 4 *s 1+:s s [ 16 *4 ]", groups::consumer_heartbeat);
+        => typed!(try "s s 4 s s 4 *s 1+:s s [ 16 *4 ]", faults::consumer_heartbeat);
     ConsumerGroupDescribe "consumer_group_describe" (0, 1), 0, Known
         => typed!("*s 1", groups::consumer_describe);
     OffsetCommit "offset_commit" (2, 9), 8, Known
-        => typed!("s 4 s 7+:s 2-4:8 [ s [ 4 8 6+:4 s ] ]", groups::commit);
+        => typed!(try "s 4 s 7+:s 2-4:8 [ s [ 4 8 6+:4 s ] ]", faults::commit);
     OffsetFetch "offset_fetch" (1, 9), 6, Known
         => typed!("-7:s -7:[ s *4 ] 8+:[ s 9+:s 9+:4 [ s *4 ] ] 7+:1", groups::fetch);
     ListGroups "list_groups" (0, 5), 3, Known => typed!("4+:*s 5+:*s", groups::list_groups);

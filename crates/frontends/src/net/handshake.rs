@@ -5,6 +5,7 @@
 //! At the limit a new handshake aborts the oldest one. A client that is alive finishes
 //! in milliseconds, so it gets in however many others keep their handshakes open.
 
+use super::acceptor::Acceptor;
 use super::certificate_watch::ClientChain;
 use super::listener::{ConnectionCounters, accepted};
 use super::stream::Stream;
@@ -23,7 +24,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio_rustls::TlsAcceptor;
@@ -130,12 +131,12 @@ pub(super) struct TlsListener {
 }
 
 impl TlsListener {
-    /// Accepts connections at this socket, which must be non-blocking.
+    /// Accepts connections at these sockets, which must be non-blocking.
     ///
     /// # Errors
     /// When the thread or its runtime cannot be started.
     pub fn open(
-        socket: std::net::TcpListener,
+        sockets: Vec<std::net::TcpListener>,
         secured: Arc<Secured>,
         counters: Arc<ConnectionCounters>,
         logger: Logger,
@@ -146,7 +147,7 @@ impl TlsListener {
         let handshakes = Handshakes::new(secured, counters, logger);
         let thread = std::thread::Builder::new().name("duramen-shake".into());
         thread.spawn(move || {
-            runtime.block_on(handshakes.run(socket, sender));
+            runtime.block_on(handshakes.run(sockets, sender));
             drop((runtime, held));
         })?;
         Ok(Self { let_in, gone })
@@ -196,10 +197,10 @@ impl Handshakes {
     /// Accepts connections until the receiver of `let_in` is dropped.
     async fn run(
         mut self,
-        socket: std::net::TcpListener,
+        sockets: Vec<std::net::TcpListener>,
         let_in: mpsc::Sender<Box<DetachedClient>>,
     ) {
-        let listener = match TcpListener::from_std(socket) {
+        let mut listener = match Acceptor::new(sockets) {
             Ok(listener) => listener,
             Err(error) => {
                 warn!(self.log.logger, "cannot accept connections"; "error" => %error);

@@ -1,5 +1,6 @@
 //! Accepts connections for a front end, up to a limit. During a drain they get a grace time to finish.
 
+use super::acceptor::Acceptor;
 use super::certificate_watch::CertificateWatch;
 use super::connections::{ConnectionClass, ConnectionSlot, ConnectionTable};
 use super::drain::Drain;
@@ -19,7 +20,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
@@ -171,8 +172,8 @@ pub struct Admitted {
 /// Accepts connections until the drain begins.
 #[derive(Debug)]
 pub struct Listener {
-    /// The bound socket.
-    pub socket: std::net::TcpListener,
+    /// The bound sockets. Their connections share one table.
+    pub sockets: Vec<std::net::TcpListener>,
     /// How many connections may be open; see [`super::connections`].
     pub connections_max: usize,
     /// How many more may be open, for other nodes and probes only. The first call identifies them.
@@ -197,18 +198,18 @@ impl Listener {
     ///
     /// # Errors
     /// When the socket cannot be used with the runtime, or the handshake thread ends.
-    pub async fn run<S, F>(self, serve: S) -> io::Result<()>
+    pub async fn run<S, F>(mut self, serve: S) -> io::Result<()>
     where
         S: Fn(Admitted) -> F,
         F: Future<Output = ()> + Send + 'static,
     {
-        self.socket.set_nonblocking(true)?;
-        let socket = self.socket.try_clone()?;
+        let sockets = std::mem::take(&mut self.sockets);
+        sockets.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
         let mut entry = match &self.secured {
-            None => Entry::Open(TcpListener::from_std(socket)?),
+            None => Entry::Open(Acceptor::new(sockets)?),
             Some(secured) => {
                 let (counters, logger) = (Arc::clone(&self.counters), self.logger.clone());
-                Entry::Tls(TlsListener::open(socket, Arc::clone(secured), counters, logger)?)
+                Entry::Tls(TlsListener::open(sockets, Arc::clone(secured), counters, logger)?)
             }
         };
         let mut open = Open {
@@ -408,9 +409,9 @@ async fn place(client: Client, shards: &ShardPool) -> (Client, Placed) {
     (client, shards.place().await)
 }
 
-/// Where connections come from: the socket itself, or the handshakes of a TLS port.
+/// Where connections come from: the sockets themselves, or the handshakes of a TLS port.
 enum Entry {
-    Open(TcpListener),
+    Open(Acceptor),
     Tls(TlsListener),
 }
 

@@ -1,6 +1,7 @@
 //! What all front ends share: listeners, the TLS handshake, the connection
 //! table, authentication, the memory budget of requests, and draining.
 
+mod acceptor;
 pub mod authenticator;
 pub(crate) mod browser;
 pub mod call_limit;

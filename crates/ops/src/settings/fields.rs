@@ -95,10 +95,11 @@ pub fn is_secret(key: &str) -> bool {
     SECRET_ENDINGS.iter().any(|ending| key.ends_with(ending))
 }
 
-/// The settings `SECTION.addr` with their addresses; `none` and `auto` name no address.
+/// The settings `SECTION.addr` and `kafka.listeners` with their addresses; `none` and `auto` name no address.
 pub fn addresses(settings: &Settings) -> impl Iterator<Item = (&'static str, SocketAddr)> {
     let fields = FIELDS.iter().filter(|field| field.key.ends_with(".addr"));
-    fields.filter_map(|field| Some((field.key, (field.show)(settings).parse().ok()?)))
+    let ports = fields.filter_map(|field| Some((field.key, (field.show)(settings).parse().ok()?)));
+    ports.chain(settings.kafka.listeners.iter().map(|listener| ("kafka.listeners", listener.addr)))
 }
 
 /// The field with this key.

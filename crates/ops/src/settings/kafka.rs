@@ -1,8 +1,25 @@
 //! The settings of the port for Kafka's clients.
 
-use super::KafkaSettings;
-use super::value::Value;
+use super::value::{TomlKind, Value};
+use super::{HostPort, KafkaSettings, cluster};
 use std::net::{Ipv4Addr, SocketAddr};
+
+/// Most listeners beside `kafka.addr`. Each takes one of the labels that the catalogue allows a node.
+const LISTENERS_MAX: usize = 4;
+/// The longest name of a listener, and its longest advertised address: both are parts of its label.
+const NAME_BYTES_MAX: usize = 26;
+const ADVERTISED_BYTES_MAX: usize = 255;
+
+/// A further address for Kafka's clients.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KafkaListener {
+    /// The same on all nodes.
+    pub name: String,
+    /// Where it listens; port 0 takes a free one.
+    pub addr: SocketAddr,
+    /// Where its clients reach it; `None`: where it listens.
+    pub advertised: Option<HostPort>,
+}
 
 /// Where the Kafka front end listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +50,10 @@ impl KafkaAddr {
 impl KafkaSettings {
     /// Whether a topic is created when a producer first asks for it.
     pub fn creates_topics(&self) -> bool {
-        let is_local = || self.addr.wanted().is_some_and(|addr| addr.ip().is_loopback());
+        let is_local = || {
+            self.addr.wanted().is_some_and(|addr| addr.ip().is_loopback())
+                && self.listeners.iter().all(|listener| listener.addr.ip().is_loopback())
+        };
         self.auto_create_topics.unwrap_or_else(is_local)
     }
 }
@@ -59,6 +79,66 @@ impl Value for KafkaAddr {
     }
 }
 
+impl KafkaListener {
+    fn read(text: &str) -> Option<Self> {
+        let (name, addresses) = text.split_once('=')?;
+        let (addr, advertised) = match addresses.split_once('@') {
+            Some((_, advertised)) if advertised.len() > ADVERTISED_BYTES_MAX => return None,
+            Some((addr, advertised)) => (addr, Some(HostPort::read(advertised)?)),
+            None => (addresses, None),
+        };
+        let is_of_name = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
+        let is_name = (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_of_name);
+        is_name.then_some(Self { name: name.into(), addr: SocketAddr::read(addr)?, advertised })
+    }
+
+    fn show(&self) -> String {
+        let Self { name, addr, advertised } = self;
+        advertised.as_ref().map_or(format!("{name}={addr}"), |at| format!("{name}={addr}@{at}"))
+    }
+}
+
+impl Value for Vec<KafkaListener> {
+    const TOML: TomlKind = TomlKind::List;
+    const EXPECTED: &'static str = "at most 4 listeners, each as NAME=ADDRESS or \
+        NAME=ADDRESS@ADVERTISED with a name of up to 26 lower-case letters, digits, '-' and '_', such \
+        as [\"inside=0.0.0.0:9093\", \"outside=0.0.0.0:9094@localhost:19092\"]";
+
+    fn read(text: &str) -> Option<Self> {
+        let all: Self = cluster::parts(text).map(KafkaListener::read).collect::<Option<_>>()?;
+        (all.len() <= LISTENERS_MAX).then_some(all)
+    }
+
+    fn show(&self) -> String {
+        self.iter().map(KafkaListener::show).collect::<Vec<_>>().join(",")
+    }
+}
+
+/// Adds the rules that `kafka.listeners` breaks. Those for all addresses are in `rules.rs`.
+pub(super) fn listeners_fit(settings: &super::Settings, broken: &mut Vec<(&'static str, String)>) {
+    let KafkaSettings { addr, listeners, .. } = &settings.kafka;
+    let mut needs = |needed: String| broken.push(("kafka.listeners", needed));
+    if *addr == KafkaAddr::Off && !listeners.is_empty() {
+        needs("kafka.addr is none, which turns all listeners off: give it an address".into());
+    }
+    for (at, KafkaListener { name, advertised, .. }) in listeners.iter().enumerate() {
+        if listeners[..at].iter().any(|earlier| earlier.name == *name) {
+            needs(format!("two listeners have the name {name}: rename one"));
+        }
+        if settings.node.labels.0.contains_key(&format!("kafka.{name}")) {
+            needs(format!(
+                "the label kafka.{name} announces this listener: remove it from node.labels"
+            ));
+        }
+        let advertised = advertised.as_ref().and_then(|at| at.as_str().parse::<SocketAddr>().ok());
+        if advertised.is_some_and(|advertised| advertised.ip().is_unspecified()) {
+            needs(format!(
+                "no client can connect to what {name} advertises: name a host after the @"
+            ));
+        }
+    }
+}
+
 impl Value for Option<bool> {
     const EXPECTED: &'static str = "auto, true or false";
 
@@ -73,13 +153,42 @@ impl Value for Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use crate::settings::Sources;
+    use crate::settings::{Loaded, SettingsError, Sources};
+
+    fn read(text: &str) -> Result<Loaded, SettingsError> {
+        Sources { file: Some(("node.toml".into(), text.into())), ..Sources::default() }.layer()
+    }
+
+    #[test]
+    fn listeners_are_read_and_shown_alike_and_turn_off_creation_on_use_if_others_reach_them() {
+        let listed = ["a=127.0.0.1:9093", "b-2=[::]:0@n1.example.net:19092"];
+        let loaded = read(&format!("insecure_listen = true\nkafka.listeners = {listed:?}"));
+        let kafka = loaded.unwrap().settings.kafka;
+        assert_eq!(super::Value::show(&kafka.listeners), listed.join(","));
+        assert!(!kafka.creates_topics());
+    }
+
+    #[test]
+    fn listeners_that_could_not_work_or_would_be_open_are_rejected() {
+        let five: Vec<_> = (1..=5).map(|at| format!("l{at}=127.0.0.1:{at}")).collect();
+        for (listeners, more, reason) in [
+            (&*five.join("\", \""), "", "at most 4"),
+            ("OUTSIDE=127.0.0.1:1", "", "lower-case"),
+            ("a=127.0.0.1:1@host", "", "NAME=ADDRESS@ADVERTISED"),
+            ("a=127.0.0.1:1\", \"a=127.0.0.1:2", "", "two listeners"),
+            ("a=127.0.0.1:1@0.0.0.0:1", "", "no client can connect"),
+            ("a=127.0.0.1:8400", "", "rpc.addr is the same"),
+            ("a=0.0.0.0:1", "", "insecure"),
+            ("a=127.0.0.1:1", "kafka.addr = \"none\"", "turns all listeners off"),
+            ("a=127.0.0.1:1", "node.labels = [\"kafka.a=b\"]", "node.labels"),
+        ] {
+            let error = read(&format!("kafka.listeners = [\"{listeners}\"]\n{more}")).unwrap_err();
+            assert!(error.to_string().contains(reason), "{listeners}: {error}");
+        }
+    }
 
     #[test]
     fn a_switch_with_auto_takes_a_boolean_in_a_file() {
-        let read = |text: &str| {
-            Sources { file: Some(("node.toml".into(), text.into())), ..Sources::default() }.layer()
-        };
         let loaded = read("kafka.auto_create_topics = false").unwrap();
         assert_eq!(loaded.settings.kafka.auto_create_topics, Some(false));
         assert!(read("node.name = false").is_err());

@@ -2,8 +2,8 @@
 //! of topics if `cluster/check.rs` accepts its name there.
 
 use super::{
-    ByteSize, ClientCertificates, CommandLine, GossipKey, HostPort, KafkaAddr, Labels, LogFormat,
-    Named, StoreEndpoint, Url, Value, WhenUnavailable,
+    ByteSize, ClientCertificates, CommandLine, GossipKey, HostPort, KafkaAddr, KafkaListener,
+    Labels, LogFormat, Named, StoreEndpoint, Url, Value, WhenUnavailable,
 };
 use crate::logger::LevelSpec;
 use duramen_model::Durability;
@@ -84,10 +84,14 @@ settings! {
         addr: KafkaAddr = KafkaAddr::Auto;
         /// The address at which Kafka's clients reach this node; none: the one that each client used.
         advertised_addr: Option<HostPort> = None, applies OnSighup;
+        /// Up to four further addresses for Kafka's clients, each as NAME=ADDRESS or NAME=ADDRESS@ADVERTISED, such as
+        /// `outside=0.0.0.0:9094@localhost:19092`. A client gets the address of each node's listener with that name.
+        listeners: Vec<KafkaListener> = Vec::new();
         /// Connections of Kafka's clients that may be open at once. At the limit a new one closes an idle one; if none
         /// is idle, the new one is refused.
         connections_max: u32 = 1024, in 1..=65_536;
-        /// Creates a topic when a Kafka client first produces to it. auto: only if kafka.addr is a loopback address.
+        /// Creates a topic when a Kafka client first produces to it. auto: only if kafka.addr and all listeners are
+        /// loopback addresses.
         auto_create_topics: Option<bool> = None;
         /// Partitions of a topic that a Kafka client creates by using it, or without saying how many. Kafka's
         /// num.partitions.
@@ -104,6 +108,9 @@ settings! {
         /// Largest request of a Kafka client. All requests together take at most twice as much memory, or 64MiB;
         /// further ones wait. While this has its default, a larger rpc.message_bytes_max raises it.
         request_bytes_max: ByteSize = mib(100), in kib(64)..=gib(1);
+        /// Lets `duramen fault add` make requests of Kafka's clients fail, for tests. Without access control, everyone
+        /// who reaches the node can then do so.
+        allow_faults: bool = false;
     }
 
     /// The DNS front end.

@@ -28,7 +28,7 @@ mod tests;
 
 pub use cluster::{GossipKey, HostPort, Labels};
 pub use error::{Fault, SettingsError};
-pub use kafka::KafkaAddr;
+pub use kafka::{KafkaAddr, KafkaListener};
 pub use layers::{CLIENTS_VARIABLE, Flag, Loaded, Origin, SERVERS_VARIABLE, Sources};
 pub use list::*;
 pub use plugins::{CommandLine, Named, WhenUnavailable};

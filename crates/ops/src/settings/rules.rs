@@ -20,6 +20,7 @@ pub fn broken(settings: &Settings) -> Vec<(&'static str, String)> {
         .collect();
     sizes_fit(settings, &mut broken);
     addresses_fit(settings, &mut broken);
+    super::kafka::listeners_fit(settings, &mut broken);
     plugins_fit(settings, &mut broken);
     cluster_fits(settings, &mut broken);
     certificates_fit(settings, &mut broken);
@@ -75,7 +76,7 @@ fn sizes_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     must_hold("replicator.queue_bytes_max", queue, batch.0, batch.1, MESSAGE_OVERHEAD);
 }
 
-/// Checks every setting `SECTION.addr`. Unless it has a rule of its own, other machines may reach it only with TLS.
+/// Checks every address on which the node listens. Unless it has a rule of its own, other machines may reach it only with TLS.
 fn addresses_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     let Settings { dns, gossip, tls, insecure_listen, .. } = settings;
     let mut taken = BTreeMap::new();

@@ -5,11 +5,12 @@ use http::header::CONTENT_TYPE;
 use serde_json::Value;
 use std::sync::LazyLock;
 
-const PARTS: [&str; 4] = [
+const PARTS: [&str; 5] = [
     include_str!("common.json"),
     include_str!("records.json"),
     include_str!("queue.json"),
     include_str!("node.json"),
+    include_str!("faults.json"),
 ];
 
 pub async fn serve() -> impl IntoResponse {
@@ -42,7 +43,7 @@ mod tests {
     use super::description;
     use crate::http::fields::fields_of;
     use crate::http::queue::{DELIVERY_FIELDS, enqueue, inspect, namespaces, work};
-    use crate::http::{directory, json, observe, records};
+    use crate::http::{directory, faults, json, observe, records};
     use std::collections::BTreeSet;
 
     fn set<'a>(names: &[&'a str]) -> BTreeSet<&'a str> {
@@ -58,6 +59,7 @@ mod tests {
             ("Header", fields_of::<json::JsonHeader>()),
             ("Registration", fields_of::<directory::Registration>()),
             ("Deregistration", fields_of::<directory::Deregistration>()),
+            ("NewFault", fields_of::<faults::NewFault>()),
             ("NewNamespace", fields_of::<namespaces::NewNamespace>()),
             ("Resize", fields_of::<namespaces::Resize>()),
             ("WhichNamespace", fields_of::<namespaces::WhichNamespace>()),

@@ -247,6 +247,23 @@ impl Listing {
         slots.dedup();
     }
 
+    /// The topics of all partitions, with repetitions.
+    pub fn topics(&self) -> impl Iterator<Item = &TopicKey> {
+        self.parts.iter().flatten().map(|part| &part.topic)
+    }
+
+    /// Replaces what was found in partitions by the error code that `code_of` has for their topic.
+    pub fn fail(&mut self, code_of: impl Fn(&TopicKey) -> Option<i16>) {
+        for (slot, part) in self.parts.iter_mut().enumerate() {
+            let Some(part) = part else { continue };
+            let Some(code) = code_of(&part.topic) else { continue };
+            part.found = Found { code, ..Found::nothing(part.wanted.offset) };
+            if !std::mem::replace(&mut part.is_answered, true) {
+                self.answered.push(slot as u32);
+            }
+        }
+    }
+
     /// The partition in a slot, with what its read needs of the listing.
     pub fn part(&mut self, slot: u32) -> Option<(&mut Part, &Terms, &Arc<ChangeSet>)> {
         Some((self.parts[slot as usize].as_mut()?, &self.terms, &self.changes))

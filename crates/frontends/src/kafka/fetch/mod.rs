@@ -23,6 +23,7 @@ mod tests;
 
 pub use sessions::{FetchCache, KeptFetch};
 
+use super::faults::{Injected, RequestKind};
 use super::fields::Unanswerable;
 use super::frame::{Answer, Request};
 use super::session::Session;
@@ -31,9 +32,10 @@ use duramen_state::api::partition::Isolation;
 use duramen_state::api::topics::TopicsApi;
 use listing::{Listing, Terms};
 use read::Progress;
-use request::FetchRequest;
+use request::{FetchRequest, TopicKey};
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -60,20 +62,48 @@ pub async fn answer<T: TopicsApi>(
             return Ok(Some(response::of_error(&request, is_flexible, code, throttle_ms)));
         }
     };
+    let (injected, now) = match session.app.faults.is_armed() {
+        true => (Box::pin(session.inject_fetch(&request, &fetch.listing)).await?, Instant::now()),
+        false => (Injected::default(), now),
+    };
     let is_near = asked.rack.is_some() && session.own_rack().as_deref() == asked.rack.as_deref();
     let terms = Terms { isolation: asked.isolation, rack: asked.rack, is_near };
     fetch.listing.begin(terms, now);
     let mut progress = Progress::new(asked.bytes_min, asked.bytes_max);
     let wait = asked.wait.min(session.app.limits.request_deadline);
+    let wait = if injected.has_error() { Duration::ZERO } else { wait };
     session.collect(&mut fetch.listing, &mut progress, now, wait).await;
+    if injected.has_error() {
+        let code_of = |topic: &_| injected.error_for(session.name_of(topic).as_deref());
+        fetch.listing.fail(|topic| code_of(topic).map(|code| code.code()));
+    }
     session.app.fetches.metrics().reads.add(progress.reads);
     let throttle_ms = session.throttle(|| progress.bytes);
     let answer = response::write(&request, is_flexible, &fetch, throttle_ms);
     session.fetch.end(&session.app.fetches, fetch);
-    Ok(Some(answer))
+    injected.deliver(Some(answer))
 }
 
 impl<T: TopicsApi> Session<T> {
+    /// Applies a requested fault. Within a fetch session, a request is also for the topics that it does not list again.
+    async fn inject_fetch(
+        &mut self,
+        request: &Request,
+        listing: &Listing,
+    ) -> Result<Injected, Unanswerable> {
+        self.client = request.client()?;
+        let names =
+            |name: &str| listing.topics().any(|topic| self.name_of(topic).as_deref() == Some(name));
+        self.inject(RequestKind::Fetch, names).await
+    }
+
+    fn name_of(&self, topic: &TopicKey) -> Option<Arc<str>> {
+        match topic {
+            TopicKey::Name(name) => Some(Arc::clone(name)),
+            TopicKey::Id(id) => self.app.name(*id),
+        }
+    }
+
     /// Reads and waits until the answer can be sent.
     async fn collect(
         &mut self,

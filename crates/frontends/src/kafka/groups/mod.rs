@@ -32,7 +32,7 @@ const OK: i16 = 0;
 /// Of a member that is in no generation.
 const NO_GENERATION: i32 = -1;
 /// Asks for the coordinator of a group; other kinds are for transactions.
-const KEY_OF_GROUP: i8 = 0;
+pub(super) const KEY_OF_GROUP: i8 = 0;
 /// From this version on, members without an id get one before they join.
 const JOIN_NEEDS_ID: i16 = 4;
 /// From this version on, a protocol can be null.

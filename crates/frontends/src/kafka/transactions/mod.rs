@@ -15,7 +15,7 @@ pub use positions::commit_positions;
 
 use super::errors::{Code, OK, of_topic};
 use super::groups::{self, Connection};
-use super::session::Session;
+use super::session::{App, Session};
 use duramen_state::access::{Action, Denied, Named};
 use duramen_state::api::coordinator::{
     End, EndGuard, Enlist, Granted, Participant, Producer, Requester, TransactionError,
@@ -31,7 +31,9 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse, FindCoordinatorRequest,
     FindCoordinatorResponse, InitProducerIdRequest, InitProducerIdResponse,
 };
+use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
+use std::slice::from_ref;
 use std::time::Duration;
 
 /// Asks for the coordinator of a transactional id.
@@ -43,6 +45,9 @@ const KNOWS_FENCED: i16 = 2;
 const END_RAISES_EPOCH: i16 = 5;
 /// Producers that a connection remembers. Beyond that it begins anew, which costs each of them one more request.
 const PRODUCERS_MAX: usize = 1024;
+/// How long `FindCoordinator` waits for the election of a group's coordinator, and how often it looks.
+const ELECTION_MAX: Duration = Duration::from_secs(2);
+const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const NO_PRODUCER: Producer = Producer { id: -1, epoch: -1 };
 
 /// The producers that a coordinator has accepted on one connection. For each, the number of the last transaction in
@@ -207,10 +212,14 @@ pub async fn find_coordinator<T: TopicsApi>(
     session: &mut Session<T>,
     asked: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
+    let has_keys = session.version >= groups::FIND_HAS_KEYS;
     if asked.key_type != KEY_OF_TRANSACTION {
+        if asked.key_type == groups::KEY_OF_GROUP {
+            let names = if has_keys { &asked.coordinator_keys[..] } else { from_ref(&asked.key) };
+            until_elected(session, names).await;
+        }
         return groups::find_coordinator(session, asked).await;
     }
-    let has_keys = session.version >= groups::FIND_HAS_KEYS;
     let ids = if has_keys { asked.coordinator_keys } else { vec![asked.key] };
     let unavailable = Code::CoordinatorNotAvailable;
     let (mut found, mut has_waited) = (Vec::with_capacity(ids.len()), false);
@@ -237,6 +246,23 @@ pub async fn find_coordinator<T: TopicsApi>(
         session.send_elsewhere();
     }
     groups::coordinators_response(found, has_keys)
+}
+
+/// Waits for an election of these groups' coordinators. librdkafka's `send_offsets_to_transaction` can hang for ever
+/// once it was told that there is none (librdkafka#5511).
+async fn until_elected<T: TopicsApi>(session: &Session<T>, groups: &[StrBytes]) {
+    let App { topics, groups: api, limits, .. } = &*session.app;
+    let mut missing = groups;
+    let elected = async {
+        while let Some(first) = missing.iter().position(|group| api.coordinator(group).is_none())
+            && !topics.is_cut_off()
+        {
+            missing = &missing[first..];
+            tokio::time::sleep(ELECTION_POLL_INTERVAL).await;
+        }
+    };
+    // After that time the answer says that there is no coordinator.
+    let _ = tokio::time::timeout(ELECTION_MAX.min(limits.request_deadline), elected).await;
 }
 
 /// `InitProducerId` with a transactional id.

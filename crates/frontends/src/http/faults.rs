@@ -1,0 +1,66 @@
+//! `/v1/faults`: lists, adds and removes faults for requests of Kafka's clients at this node.
+
+use super::body;
+use super::error::HttpError;
+use super::serve::App;
+use crate::net::authenticator::AuthContext;
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Extension, State};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_state::api::topics::TopicsApi;
+use serde::Deserialize;
+use std::sync::Arc;
+
+pub const PATH: &str = "/v1/faults";
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewFault {
+    request: String,
+    error: Option<String>,
+    delay_ms: Option<u64>,
+    lose_answer: Option<bool>,
+    disconnect: Option<bool>,
+    times: Option<u32>,
+    topic: Option<String>,
+    client_id: Option<String>,
+}
+
+/// `GET`.
+pub async fn list<T: TopicsApi>(
+    State(app): State<Arc<App<T>>>,
+) -> Result<Json<pb::KafkaFaults>, HttpError> {
+    Ok(Json(app.backend.kafka_faults.list()?))
+}
+
+/// `POST`.
+pub async fn add<T: TopicsApi>(
+    State(app): State<Arc<App<T>>>,
+    Extension(auth): Extension<AuthContext>,
+    body: Body,
+) -> Result<Json<pb::KafkaFaults>, HttpError> {
+    let body = body::read(body, &app.limits).await?;
+    let NewFault { request, error, delay_ms, lose_answer, disconnect, times, topic, client_id } =
+        serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
+    let fault = pb::KafkaFault {
+        request,
+        error,
+        delay_ms,
+        lose_answer,
+        disconnect,
+        times,
+        topic,
+        client_id,
+        fired: 0,
+    };
+    Ok(Json(app.backend.kafka_faults.add(fault, &auth)?))
+}
+
+/// `DELETE`.
+pub async fn clear<T: TopicsApi>(
+    State(app): State<Arc<App<T>>>,
+    Extension(auth): Extension<AuthContext>,
+) -> Result<Json<pb::KafkaFaults>, HttpError> {
+    Ok(Json(app.backend.kafka_faults.clear(&auth)?))
+}

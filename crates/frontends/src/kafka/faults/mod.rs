@@ -1,0 +1,167 @@
+//! Faults on request: the next requests of a kind fail, wait or lose their answer, so that people can test what their
+//! clients do then. `docs/faults.md` is the manual.
+//!
+//! ```text
+//! rule.rs     one fault, and how gRPC and HTTP spell it
+//! inject.rs   what it does to a request
+//! ```
+
+mod inject;
+mod rule;
+
+pub(super) use inject::{Injected, commit, consumer_heartbeat, end, heartbeat};
+pub(super) use rule::RequestKind;
+
+use crate::net::authenticator::AuthContext;
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use parking_lot::Mutex;
+use rule::Fault;
+use slog::{Logger, info};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// How many faults a node lists. A new one replaces the oldest that is spent.
+const FAULTS_MAX: usize = 64;
+
+/// The faults of a node. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct KafkaFaults(Option<Arc<Table>>);
+
+#[derive(Debug)]
+struct Table {
+    faults: Mutex<Vec<Fault>>,
+    /// Whether one of them is not spent. Otherwise requests take no lock.
+    is_armed: AtomicBool,
+    logger: Logger,
+}
+
+impl KafkaFaults {
+    /// For a node that accepts faults. The default rejects them.
+    pub fn allowed(logger: Logger) -> Self {
+        let (faults, is_armed) = Default::default();
+        Self(Some(Arc::new(Table { faults, is_armed, logger })))
+    }
+
+    /// All faults, in the order in which they were added.
+    pub(crate) fn list(&self) -> Result<pb::KafkaFaults, Refusal> {
+        self.change(|_| Ok(()))
+    }
+
+    /// Adds a fault, and returns all.
+    pub(crate) fn add(
+        &self,
+        asked: pb::KafkaFault,
+        by: &AuthContext,
+    ) -> Result<pb::KafkaFaults, Refusal> {
+        let what = format!("fault for Kafka's {} requests", asked.request);
+        let all = self.change(|faults| {
+            let fault = Fault::read(asked).map_err(Refusal::invalid)?;
+            if faults.len() >= FAULTS_MAX {
+                let full = format!(
+                    "{FAULTS_MAX} faults are waiting for requests: remove them with `duramen fault clear`"
+                );
+                let spent = faults.iter().position(Fault::is_spent);
+                faults.remove(spent.ok_or_else(|| Refusal::not_now(full))?);
+            }
+            faults.push(fault);
+            Ok(())
+        })?;
+        by.acted(what, "done".into());
+        Ok(all)
+    }
+
+    /// Removes all faults.
+    pub(crate) fn clear(&self, by: &AuthContext) -> Result<pb::KafkaFaults, Refusal> {
+        let none = self.change(|faults| {
+            faults.clear();
+            Ok(())
+        })?;
+        by.acted("no faults for Kafka's requests".into(), "done".into());
+        Ok(none)
+    }
+
+    fn change(
+        &self,
+        change: impl FnOnce(&mut Vec<Fault>) -> Result<(), Refusal>,
+    ) -> Result<pb::KafkaFaults, Refusal> {
+        let table = self.0.as_ref().ok_or_else(|| {
+            Refusal::not_now(
+                "this node accepts no faults: they are for tests, and need a node that was started \
+                 with --temporary or --allow-faults",
+            )
+        })?;
+        let mut faults = table.faults.lock();
+        change(&mut faults)?;
+        table.arm(&faults);
+        Ok(pb::KafkaFaults { faults: faults.iter().map(Fault::to_pb).collect() })
+    }
+
+    /// Whether a request may meet a fault.
+    pub(super) fn is_armed(&self) -> bool {
+        self.0.as_ref().is_some_and(|table| table.is_armed.load(Ordering::Acquire))
+    }
+
+    /// Counts the first fault that applies to a request, and returns it. `names` says whether the request has a topic.
+    fn fire(&self, kind: RequestKind, client: &str, names: impl Fn(&str) -> bool) -> Option<Fault> {
+        let table = self.0.as_ref().filter(|_| self.is_armed())?;
+        let mut faults = table.faults.lock();
+        let fault = faults.iter_mut().find(|fault| fault.applies_to(kind, client, &names))?;
+        fault.fired += 1;
+        let fault = fault.clone();
+        table.arm(&faults);
+        info!(table.logger, "a requested fault is injected"; "request" => kind.name(),
+            "fault" => ?fault.effect, "client_id" => client, "fired" => fault.fired);
+        Some(fault)
+    }
+}
+
+impl Table {
+    fn arm(&self, faults: &[Fault]) {
+        self.is_armed.store(!faults.iter().all(Fault::is_spent), Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fault(request: &str) -> pb::KafkaFault {
+        pb::KafkaFault { request: request.into(), disconnect: Some(true), ..Default::default() }
+    }
+
+    fn table() -> (KafkaFaults, AuthContext) {
+        let faults = KafkaFaults::allowed(Logger::root(slog::Discard, slog::o!()));
+        (faults, AuthContext::of(&http::Extensions::new()))
+    }
+
+    #[test]
+    fn a_fault_fires_as_often_as_asked_and_only_for_its_requests() {
+        let (faults, by) = table();
+        let (topic, client_id) = (Some("orders".into()), Some("shop".into()));
+        let asked = pb::KafkaFault { times: Some(2), topic, client_id, ..fault("produce") };
+        faults.add(asked, &by).unwrap();
+        let fires = |kind, client, topic| faults.fire(kind, client, |it| it == topic).is_some();
+        assert!(!fires(RequestKind::Fetch, "shop", "orders"));
+        assert!(!fires(RequestKind::Produce, "other", "orders"));
+        assert!(!fires(RequestKind::Produce, "shop", "other"));
+        let thrice = [(); 3].map(|()| fires(RequestKind::Produce, "shop", "orders"));
+        assert_eq!(thrice, [true, true, false]);
+        assert!(!faults.is_armed());
+        assert_eq!(faults.list().unwrap().faults[0].fired, 2);
+        assert!(faults.clear(&by).unwrap().faults.is_empty());
+    }
+
+    #[test]
+    fn at_the_limit_only_a_spent_fault_makes_room() {
+        let (faults, by) = table();
+        for _ in 0..FAULTS_MAX {
+            faults.add(fault("fetch"), &by).unwrap();
+        }
+        let full = faults.add(fault("end-txn"), &by).unwrap_err();
+        assert!(full.message().contains("fault clear"), "{full:?}");
+        faults.fire(RequestKind::Fetch, "", |_| true).unwrap();
+        let all = faults.add(fault("end-txn"), &by).unwrap().faults;
+        assert!(all.len() == FAULTS_MAX && all.iter().all(|fault| fault.fired == 0));
+    }
+}

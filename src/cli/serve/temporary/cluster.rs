@@ -1,0 +1,246 @@
+//! `--nodes`: runs each node as a child process, so that a test can kill it and start it again. This process owns the
+//! directory, and so can remove it even if the test runner is killed. Each child ends when its pipe from here closes.
+
+use super::input::{Command, Input};
+use super::{Member, directory};
+use crate::cli::serve::ServeArgs;
+use crate::cli::{Class, Failure, block_on, stdout};
+use clap::ValueEnum;
+use duramen::ops::signals::{Request, Signals};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use std::fs::{self, File};
+use std::io;
+use std::net::SocketAddr;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::net::TcpSocket;
+use tokio::process::{Child, ChildStdin};
+use tokio::sync::mpsc;
+
+/// The ports that a node keeps through a restart, by their keys in its line.
+const PORTS: [&str; 5] = ["rpc", "http", "kafka", "gossip", "dns"];
+/// How much of its log is shown if a node does not start (unit: bytes).
+const LOG_BYTES_SHOWN: u64 = 4000;
+
+struct Cluster {
+    directory: PathBuf,
+    nodes: Vec<ChildNode>,
+}
+
+struct ChildNode {
+    name: String,
+    data_dir: PathBuf,
+    log: PathBuf,
+    /// What it printed at its last start.
+    line: Value,
+    /// The pipe is held apart, because waiting for a child would close it.
+    process: Option<(Child, Option<ChildStdin>)>,
+    /// Keep other processes from getting its ports while it is down.
+    reserved: Vec<TcpSocket>,
+}
+
+/// Runs `count` nodes until standard input closes or a signal comes. Blocks.
+pub fn run(args: &ServeArgs, count: u8) -> Result<(), Failure> {
+    check(args, count)?;
+    block_on(async {
+        let mut signals =
+            Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
+        let (mut input, lines) = Input::with_lines()?;
+        let directory = directory()?;
+        let mut cluster = Cluster::new(directory.path(), count);
+        let outcome = tokio::select! {
+            failure = cluster.serve(lines) => failure,
+            () = input.closed() => Ok(()),
+            // SIGHUP too: the terminal is gone.
+            () = async {
+                while matches!(signals.next().await, Request::DumpTree | Request::ReopenFiles) {}
+            } => Ok(()),
+        };
+        for node in &mut cluster.nodes {
+            node.end(Signal::KILL).await;
+        }
+        let removed = directory.close();
+        outcome.and(removed.map_err(|error| Failure::io("cannot remove the directory", &error)))
+    })
+}
+
+/// Rejects flags that this process sets for each node, or that several nodes cannot share.
+fn check(args: &ServeArgs, count: u8) -> Result<(), Failure> {
+    let is_shared = |addr: &Option<String>| {
+        count > 1 && addr.as_ref().is_some_and(|addr| !addr.ends_with(":0"))
+    };
+    let flags = [
+        ("--data-dir", args.data_dir.is_some()),
+        ("--node-name", args.node_name.is_some()),
+        ("--join", !args.join.is_empty()),
+        ("--discover", args.discover),
+        ("--peer-addr", args.peer_addr.is_some()),
+        ("--kafka-listener", !args.kafka_listener.is_empty()),
+        ("--rpc-addr", is_shared(&args.rpc_addr)),
+        ("--http-addr", is_shared(&args.http_addr)),
+        ("--kafka-addr", is_shared(&args.kafka_addr)),
+        ("--gossip-addr", is_shared(&args.gossip_addr)),
+        ("--dns-addr", is_shared(&args.dns_addr)),
+    ];
+    let Some((flag, _)) = flags.iter().find(|(_, is_given)| *is_given) else { return Ok(()) };
+    Err(Failure::new(Class::Config, format!("{flag} does not go with --nodes {count}"))
+        .cause("each node gets a name, a directory and free ports of its own")
+        .advice(format!(
+            "leave {flag} out, or start each node with --temporary and without --nodes"
+        )))
+}
+
+impl Cluster {
+    fn new(directory: &Path, count: u8) -> Self {
+        let node = |number| ChildNode {
+            name: format!("n{number}"),
+            data_dir: directory.join(format!("n{number}")),
+            log: directory.join(format!("n{number}.log")),
+            line: json!({}),
+            process: None,
+            reserved: Vec::new(),
+        };
+        Self { directory: directory.to_owned(), nodes: (1..=count).map(node).collect() }
+    }
+
+    /// Starts all nodes, then answers commands. Returns only with a failure.
+    async fn serve(&mut self, mut lines: mpsc::Receiver<String>) -> Result<(), Failure> {
+        let count = self.nodes.len();
+        // One after another: nodes get their numbers in the order in which they join.
+        for at in 0..count {
+            self.start(at, if at + 1 == count { Member::Last } else { Member::Joined }).await?;
+        }
+        let mut answer = self.describe();
+        loop {
+            stdout::write(format!("{answer}\n").as_bytes())?;
+            let Some(line) = lines.recv().await else { return std::future::pending().await };
+            let done = match Command::read(&line, count) {
+                Ok(command) => self.obey(command).await.map_err(|failure| failure.to_string()),
+                Err(expected) => Err(expected),
+            };
+            answer = done.map_or_else(|error| json!({ "error": error }), |()| self.describe());
+        }
+    }
+
+    async fn obey(&mut self, command: Command) -> Result<(), Failure> {
+        match command {
+            Command::Kill(number) => self.nodes[number - 1].end(Signal::KILL).await,
+            Command::Stop(number) => self.nodes[number - 1].end(Signal::TERM).await,
+            Command::Start(number) if self.nodes[number - 1].pid().is_some() => {
+                let running = Failure::new(Class::BadInput, format!("node {number} is running"));
+                return Err(running.advice("kill or stop it first"));
+            }
+            Command::Start(number) => {
+                let others = self.nodes.iter_mut().filter_map(ChildNode::pid).count();
+                let is_whole = others + 1 == self.nodes.len();
+                self.start(number - 1, if is_whole { Member::Joined } else { Member::Recovered })
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn start(&mut self, at: usize, member: Member) -> Result<(), Failure> {
+        let others = self.nodes.iter().enumerate().filter(|(other, _)| *other != at);
+        let seeds = others.filter_map(|(_, node)| node.line["gossip"].as_str());
+        let seeds: Vec<_> = seeds.map(|addr| format!("--join={addr}")).collect();
+        let node = &mut self.nodes[at];
+        let logged = fs::metadata(&node.log).map_or(0, |log| log.len());
+        let Err(error) = node.start(member, seeds).await else { return Ok(()) };
+        node.end(Signal::KILL).await;
+        let log = node.log_from(logged).unwrap_or_else(|error| error.to_string());
+        Err(Failure::new(Class::Runtime, format!("node {} did not start: {error}", node.name))
+            .cause(format!("its log ends with:\n{}", log.trim_end())))
+    }
+
+    fn describe(&mut self) -> Value {
+        let nodes: Vec<Value> = self.nodes.iter_mut().map(ChildNode::describe).collect();
+        let all = |port| nodes.iter().filter_map(|node| node[port].as_str()).collect::<Vec<_>>();
+        json!({
+            "pid": std::process::id(),
+            "dir": self.directory.to_string_lossy(),
+            "kafka": all("kafka").join(","),
+            "rpc": all("rpc").join(","),
+            "nodes": nodes,
+        })
+    }
+}
+
+impl ChildNode {
+    /// Starts the program with this process's arguments, and waits for its line. Later flags override earlier ones.
+    #[allow(clippy::disallowed_methods, reason = "the edge where a child's log is opened")]
+    async fn start(&mut self, member: Member, seeds: Vec<String>) -> io::Result<()> {
+        let mut command = tokio::process::Command::new(std::env::current_exe()?);
+        command.args(std::env::args_os().skip(1)).args(seeds).arg("--member");
+        command.args(member.to_possible_value().iter().map(|value| value.get_name()));
+        command.arg("--node-name").arg(&self.name).arg("--data-dir").arg(&self.data_dir);
+        command.args(self.addresses().map(|(port, addr)| format!("--{port}-addr={addr}")));
+        let log = File::options().create(true).append(true).open(&self.log)?;
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).kill_on_drop(true);
+        let mut child = command.spawn()?;
+        let (input, output) = (child.stdin.take(), child.stdout.take());
+        let (child, _) = self.process.insert((child, input));
+        let mut output = BufReader::new(output.ok_or(io::ErrorKind::BrokenPipe)?).lines();
+        let Some(line) = output.next_line().await? else {
+            return Err(io::Error::other(child.wait().await?.to_string()));
+        };
+        self.line = serde_json::from_str(&line)?;
+        self.reserved.clear();
+        Ok(())
+    }
+
+    /// Sends a signal if it runs, and waits for its end.
+    async fn end(&mut self, signal: Signal) {
+        let pid = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+        if let (Some(pid), Some((child, _))) = (pid, &mut self.process) {
+            // Either fails only if it has ended.
+            let _ = kill_process(pid, signal);
+            let _ = child.wait().await;
+        }
+        self.process = None;
+        // Elsewhere such a socket would leave clients without an answer, and keep the node from binding.
+        if cfg!(target_os = "linux") && self.reserved.is_empty() {
+            self.reserved = self.addresses().filter_map(|(_, addr)| reserve(addr).ok()).collect();
+        }
+    }
+
+    /// `None` if it has ended.
+    fn pid(&mut self) -> Option<u32> {
+        let (child, _) = self.process.as_mut()?;
+        child.try_wait().is_ok_and(|status| status.is_none()).then(|| child.id())?
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+        PORTS.into_iter().filter_map(|port| Some((port, self.line[port].as_str()?.parse().ok()?)))
+    }
+
+    fn describe(&mut self) -> Value {
+        let mut shown = self.line.clone();
+        shown["name"] = self.name.as_str().into();
+        shown["pid"] = self.pid().into();
+        shown["log"] = self.log.to_string_lossy().into();
+        shown
+    }
+
+    /// The end of what it has logged since the log had so many bytes.
+    #[allow(clippy::disallowed_methods, reason = "the edge where a child's log is read")]
+    fn log_from(&self, start: u64) -> io::Result<String> {
+        let log = File::open(&self.log)?;
+        let end = log.metadata()?.len();
+        let start = start.clamp(end.saturating_sub(LOG_BYTES_SHOWN), end);
+        let mut text = vec![0; (end - start) as usize];
+        log.read_exact_at(&mut text, start)?;
+        Ok(String::from_utf8_lossy(&text).into_owned())
+    }
+}
+
+/// Binds without listening: clients are refused, the system gives the port to nobody, and the node can listen on it.
+fn reserve(addr: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(addr)?;
+    Ok(socket)
+}

@@ -1,0 +1,129 @@
+//! Standard input of a temporary node. A test runner holds the other end of the pipe, which closes however it ends.
+
+use crate::cli::Failure;
+use rustix::fs::{FileType, fstat};
+use std::io::{self, BufRead, Read};
+use tokio::sync::{mpsc, watch};
+
+/// The longest line that is kept of a command (unit: bytes).
+const LINE_BYTES_MAX: u64 = 256;
+/// Commands that may wait for an earlier one. Beyond that, standard input is not read.
+const COMMANDS_MAX: usize = 1024;
+
+/// Tells when standard input has closed.
+#[derive(Debug)]
+pub struct Input(Option<watch::Receiver<()>>);
+
+/// What a line asks of the node with this number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Command {
+    Kill(usize),
+    Stop(usize),
+    Start(usize),
+}
+
+impl Input {
+    /// For a node that standard input does not end.
+    pub const IGNORED: Self = Self(None);
+
+    /// Discards what arrives. A terminal or a file is not read.
+    pub fn watch() -> Result<Self, Failure> {
+        match is_pipe() {
+            true => Self::read(|| drop(io::copy(&mut io::stdin(), &mut io::sink()))),
+            false => Ok(Self::IGNORED),
+        }
+    }
+
+    /// Passes on the lines that arrive.
+    pub(super) fn with_lines() -> Result<(Self, mpsc::Receiver<String>), Failure> {
+        let (sender, lines) = mpsc::channel(COMMANDS_MAX);
+        let input = Self::read(move || {
+            let mut input = io::stdin().lock();
+            while let Ok(Some(line)) = next_line(&mut input)
+                && sender.blocking_send(line).is_ok()
+            {}
+        })?;
+        Ok((if is_pipe() { input } else { Self::IGNORED }, lines))
+    }
+
+    fn read(until_closed: impl FnOnce() + Send + 'static) -> Result<Self, Failure> {
+        let (open, closed) = watch::channel(());
+        let thread = std::thread::Builder::new().name("duramen-stdin".into()).spawn(move || {
+            until_closed();
+            drop(open);
+        });
+        thread.map_err(|error| Failure::io("cannot read standard input", &error))?;
+        Ok(Self(Some(closed)))
+    }
+
+    /// Resolves once the pipe has closed; never if it is none.
+    pub async fn closed(&mut self) {
+        match &mut self.0 {
+            // Nothing is ever sent: the error is the signal.
+            Some(closed) => drop(closed.changed().await),
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Node.js gives its children sockets for pipes.
+fn is_pipe() -> bool {
+    let kind = fstat(io::stdin()).map(|status| FileType::from_raw_mode(status.st_mode));
+    matches!(kind, Ok(FileType::Fifo | FileType::Socket))
+}
+
+/// The beginning of the next line; `None` at the end of the input.
+fn next_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
+    let mut line = Vec::new();
+    if input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? == 0 {
+        return Ok(None);
+    }
+    if !line.ends_with(b"\n") {
+        input.skip_until(b'\n')?;
+    }
+    Ok(Some(String::from_utf8_lossy(&line).into_owned()))
+}
+
+impl Command {
+    /// Reads `kill 2` or `kill n2`, in a cluster of so many nodes.
+    pub fn read(line: &str, nodes: usize) -> Result<Self, String> {
+        let expected =
+            || format!("expected `kill N`, `stop N` or `start N`, with N from 1 to {nodes}");
+        let [verb, node] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+            return Err(expected());
+        };
+        let number = node.strip_prefix('n').unwrap_or(node).parse().ok();
+        match (verb, number.filter(|number| (1..=nodes).contains(number))) {
+            ("kill", Some(number)) => Ok(Self::Kill(number)),
+            ("stop", Some(number)) => Ok(Self::Stop(number)),
+            ("start", Some(number)) => Ok(Self::Start(number)),
+            _ => Err(expected()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn each_line_is_one_command_however_long_it_is() {
+        let text = format!("kill 1\r\n{}\n start  n3", "x".repeat(9000));
+        let mut input = text.as_bytes();
+        let lines = std::iter::from_fn(|| next_line(&mut input).unwrap());
+        let commands: Vec<_> = lines.map(|line| Command::read(&line, 3).ok()).collect();
+        assert_eq!(commands, [Some(Command::Kill(1)), None, Some(Command::Start(3))]);
+    }
+
+    proptest! {
+        #[test]
+        fn no_command_names_a_node_that_is_not_there(line in "(kill|stop|start|.) ?n?-?[0-9]{0,21}") {
+            if let Ok(Command::Kill(node) | Command::Stop(node) | Command::Start(node)) =
+                Command::read(&line, 3)
+            {
+                prop_assert!((1..=3).contains(&node));
+            }
+        }
+    }
+}

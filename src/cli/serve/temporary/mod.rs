@@ -1,0 +1,172 @@
+//! `duramen serve --temporary`: a node for a test, which takes free ports, prints them, and leaves nothing behind.
+//!
+//! ```text
+//! startup.rs   what the node waits for and creates before it prints its line
+//! input.rs     standard input: its end, and the commands of --nodes
+//! cluster.rs   --nodes: runs each node as a child process, which a command can kill
+//! ```
+
+pub(super) mod cluster;
+mod input;
+mod startup;
+
+pub(super) use input::Input;
+pub(super) use startup::Startup;
+
+use super::ServeArgs;
+use crate::cli::{Class, Failure};
+use clap::{Args, ValueEnum};
+use duramen::model::TopicName;
+use duramen::ops::settings::{Flag, Origin, Sources};
+use tempfile::TempDir;
+
+/// A free port of this machine.
+const FREE_PORT: &str = "127.0.0.1:0";
+
+/// What `--temporary` sets unless a flag does. A file or variable that is meant for a real node must not lead a test to
+/// that node's data, store, ports or cluster.
+const ISOLATED: [(&str, &str); 13] = [
+    ("rpc.addr", FREE_PORT),
+    ("http.addr", FREE_PORT),
+    ("kafka.addr", FREE_PORT),
+    ("gossip.addr", FREE_PORT),
+    ("kafka.listeners", ""),
+    ("dns.addr", "none"),
+    ("store.url", "none"),
+    ("gossip.join", ""),
+    ("gossip.multicast", "none"),
+    ("gossip.multicast_rounds", "none"),
+    ("gossip.advertise", "none"),
+    ("cluster.advertise_rpc", "none"),
+    ("cluster.founders", ""),
+];
+
+/// The flags of `duramen serve` for tests.
+#[derive(Debug, Default, Args)]
+#[command(next_help_heading = "For tests")]
+pub struct TemporaryArgs {
+    /// Take free ports and a temporary directory, allow faults, and print the addresses as one line
+    /// of JSON. If standard input is a pipe, end when it closes. A --data-dir is not removed.
+    #[arg(long = "temporary", conflicts_with = "dry_run")]
+    pub is_on: bool,
+    /// Create this topic before that line; can be repeated.
+    #[arg(long = "topic", value_name = "NAME[:PARTITIONS]", requires = "is_on")]
+    #[arg(value_parser = NewTopic::read)]
+    topics: Vec<NewTopic>,
+    /// Run a cluster of so many nodes, and read the commands `kill N`, `stop N` and `start N` from
+    /// standard input.
+    #[arg(long, value_name = "N", requires = "is_on")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=7))]
+    nodes: Option<u8>,
+    /// This process is one of those nodes.
+    #[arg(long, hide = true, requires = "nodes")]
+    member: Option<Member>,
+}
+
+/// A topic of `--topic`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct NewTopic {
+    name: TopicName,
+    /// `None`: as `kafka.num_partitions` says.
+    partitions: Option<u32>,
+}
+
+/// What a node waits for before it prints its line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Member {
+    /// To be a member with the whole catalogue.
+    Joined,
+    /// Also for all other nodes, and for the topics, which it creates.
+    Last,
+    /// Only for its recovery: too few others run.
+    Recovered,
+}
+
+impl NewTopic {
+    fn read(text: &str) -> Result<Self, String> {
+        let (name, count) = text.split_once(':').map_or((text, None), |(a, b)| (a, Some(b)));
+        let partitions = count.map(|count| {
+            let partitions = count.parse().ok().filter(|partitions| *partitions > 0);
+            partitions.ok_or("expected 1 or more partitions after the colon, as in orders:12")
+        });
+        let name = TopicName::new(name).map_err(|error| error.to_string())?;
+        Ok(Self { name, partitions: partitions.transpose()? })
+    }
+}
+
+impl TemporaryArgs {
+    /// How many nodes this process is to run as its children.
+    pub fn children(&self) -> Option<u8> {
+        self.nodes.filter(|_| self.member.is_none())
+    }
+}
+
+/// A new directory, which is removed when the value is dropped.
+fn directory() -> Result<TempDir, Failure> {
+    tempfile::Builder::new().prefix("duramen-").tempdir().map_err(|error| {
+        Failure::new(Class::CannotCreate, "cannot create a temporary directory")
+            .cause(error.to_string())
+            .advice("set TMPDIR to a directory that you can write")
+    })
+}
+
+/// Adds the flags that `--temporary` stands for. Returns the data directory if it has made one, and a warning for each
+/// setting of a file or variable that does not apply.
+pub(super) fn isolate(
+    args: &ServeArgs,
+    sources: &mut Sources,
+) -> Result<(Option<TempDir>, Vec<String>), Failure> {
+    let directory = args.data_dir.is_none().then(directory).transpose()?;
+    let path = directory.as_ref().map(|directory| directory.path().to_string_lossy());
+    let data_dir = path.as_deref().map(|path| ("data_dir", path));
+    // It has no flag, and a container needs it beside --kafka-addr.
+    let advertised = args.kafka_addr.is_none().then_some(("kafka.advertised_addr", "none"));
+    let (before, mut warnings) = (sources.layer().ok(), Vec::new());
+    for (key, value) in ISOLATED.into_iter().chain(data_dir).chain(advertised) {
+        if sources.flags.iter().any(|flag| flag.key == key) {
+            continue;
+        }
+        let origin = before.as_ref().map(|before| before.origin(key));
+        if let Some(origin) = origin.filter(|origin| *origin != Origin::Default) {
+            warnings.push(format!("--temporary does not take {key} from {origin}"));
+        }
+        sources.flags.push(Flag { name: "--temporary", key, value: value.into() });
+    }
+    Ok((directory, warnings))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn nothing_that_leads_to_a_real_node_comes_from_a_file_or_a_variable() {
+        let file = "data_dir = \"/var/lib/duramen\"\nkafka.num_partitions = 3\n\
+                    store.url = \"/mnt/store\"\ngossip.join = [\"10.0.0.7:8401\"]\n";
+        let mut sources = Sources {
+            file: Some(("node.toml".into(), file.into())),
+            environment: vec![("DURAMEN_RPC_ADDR".into(), "127.0.0.1:8400".into())],
+            flags: vec![Flag { name: "--http-addr", key: "http.addr", value: "[::1]:81".into() }],
+            home: None,
+        };
+        let (directory, warnings) = isolate(&ServeArgs::default(), &mut sources).unwrap();
+        let settings = sources.layer().unwrap().settings;
+        assert_eq!(settings.data_dir, directory.unwrap().path());
+        assert!(settings.store.url.is_none() && settings.gossip.join.is_empty());
+        assert_eq!((settings.rpc.addr.port(), settings.http.addr.port()), (0, 81));
+        assert_eq!(settings.kafka.num_partitions, 3);
+        assert_eq!(warnings.len(), 4, "{warnings:?}");
+    }
+
+    proptest! {
+        #[test]
+        fn a_topic_is_read_as_it_is_written_or_rejected(text in "[a-z:.0-9 -]{0,12}") {
+            if let Ok(NewTopic { name, partitions }) = NewTopic::read(&text) {
+                let count = text.strip_prefix(name.as_str()).unwrap().strip_prefix(':');
+                prop_assert_eq!(count.map(|count| count.parse().unwrap()), partitions);
+                prop_assert_ne!(partitions, Some(0));
+            }
+        }
+    }
+}

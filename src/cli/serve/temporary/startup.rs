@@ -1,0 +1,161 @@
+//! What a temporary node waits for and creates before it prints its addresses. After that line a test can produce at
+//! once, and kill any one node of three.
+
+use super::{Member, NewTopic, TemporaryArgs};
+use crate::cli::{Class, Failure, stdout};
+use duramen::api::control::ControlError;
+use duramen::api::partition::PartitionApi;
+use duramen::cluster::{Command, RejectionKind, ReplicaState, TopicSettings};
+use duramen::node::Node;
+use duramen::ops::settings::Settings;
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long the node waits for anything while nothing moves on.
+const STANDSTILL_MAX: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// A controller with so many voters survives the loss of one.
+const VOTERS_NEEDED: usize = 3;
+
+/// What is to be done between a node's start and its line.
+#[derive(Debug)]
+pub struct Startup {
+    topics: Vec<NewTopic>,
+    member: Option<Member>,
+    /// How many members the cluster is to have.
+    nodes: usize,
+}
+
+impl Startup {
+    pub fn of(args: &TemporaryArgs) -> Self {
+        let (topics, nodes) = match args.member {
+            None | Some(Member::Last) => (args.topics.clone(), args.nodes.map_or(1, usize::from)),
+            Some(Member::Joined | Member::Recovered) => (Vec::new(), 1),
+        };
+        Self { topics, member: args.member, nodes }
+    }
+
+    /// Prints the line once the node is ready for a test. `is_restart`: it was a member before this start.
+    pub async fn run(
+        &self,
+        node: &Node,
+        settings: &Settings,
+        is_restart: bool,
+    ) -> Result<(), Failure> {
+        // The caller may start the others of a cluster only after this node's line.
+        let lacks_others = is_restart && !node.cluster().control.is_current();
+        let member = self.member.unwrap_or(match lacks_others && self.topics.is_empty() {
+            true => Member::Recovered,
+            false => Member::Last,
+        });
+        if member != Member::Recovered {
+            until(|| is_member(node, self.nodes)).await?;
+            let topics = self.topics.iter().map(|topic| create(node, settings, topic));
+            futures_util::future::try_join_all(topics).await?;
+        }
+        if member == Member::Last {
+            until(|| partitions_serve(node, self.nodes)).await?;
+        }
+        let mut line = json!(node.ports().addresses());
+        line["gossip"] = until(|| gossip_addr(node)).await?.into();
+        line["pid"] = std::process::id().into();
+        line["node_id"] = node.node_id().into();
+        let data_dir = std::path::absolute(&settings.data_dir);
+        line["data_dir"] = data_dir.as_ref().unwrap_or(&settings.data_dir).to_string_lossy().into();
+        stdout::write(format!("{line}\n").as_bytes())
+    }
+}
+
+/// Waits until `check` succeeds. Its error says what is missing.
+async fn until<T>(check: impl Fn() -> Result<T, String>) -> Result<T, Failure> {
+    let (mut last, mut since) = (String::new(), Instant::now());
+    loop {
+        match check() {
+            Ok(found) => return Ok(found),
+            Err(missing) if missing != last => (last, since) = (missing, Instant::now()),
+            Err(missing) if since.elapsed() > STANDSTILL_MAX => {
+                let error = format!("the node was not ready within {STANDSTILL_MAX:?}");
+                let advice = "the lines of its log may show why";
+                return Err(Failure::new(Class::Temporary, error).cause(missing).advice(advice));
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn gossip_addr(node: &Node) -> Result<String, String> {
+    let own = node.presence().now().get(node.node_id()).map(|own| own.gossip_addr.clone());
+    own.ok_or_else(|| "its gossip has not started".into())
+}
+
+fn is_member(node: &Node, nodes: usize) -> Result<(), String> {
+    let control = &node.cluster().control;
+    let (is_current, catalogue) = (control.is_current(), control.catalogue());
+    let is_listed = control.node().is_some_and(|me| catalogue.nodes.contains_key(&me));
+    if !is_current || !is_listed {
+        return Err("it is no member of a cluster with a majority".into());
+    }
+    if nodes >= VOTERS_NEEDED && catalogue.controller.voters.len() < VOTERS_NEEDED {
+        return Err("the controller has too few voters".into());
+    }
+    Ok(())
+}
+
+fn partitions_serve(node: &Node, nodes: usize) -> Result<(), String> {
+    let (view, me) = (node.cluster(), node.cluster().control.node());
+    for (group, name, topic, placement) in view.control.catalogue().partitions() {
+        let number = group.partition().map_or(0, |(_, number)| number);
+        let voters = placement.replicas.iter().filter(|one| one.state == ReplicaState::Member);
+        let is_readable = || {
+            let replica = node.partitions().get(name.as_str(), number);
+            replica.is_some_and(|replica| replica.readable().is_ok())
+        };
+        let missing = match view.leader(group).0 {
+            _ if voters.count() < nodes.min(topic.replication_factor as usize) => {
+                "too few replicas"
+            }
+            None => "no leader",
+            leader if leader == me && !is_readable() => "a leader that does not serve",
+            _ => continue,
+        };
+        return Err(format!("partition {name}/{number} has {missing}"));
+    }
+    Ok(())
+}
+
+/// Creates a topic, unless it exists as it is wanted.
+async fn create(node: &Node, settings: &Settings, wanted: &NewTopic) -> Result<(), Failure> {
+    let (control, name) = (&node.cluster().control, &wanted.name);
+    let failure = |class| Failure::new(class, format!("cannot create the topic {name}"));
+    let (partitions, began) = (wanted.partitions, Instant::now());
+    let command = || Command::CreateTopic {
+        name: name.clone(),
+        partitions: partitions.unwrap_or(settings.kafka.num_partitions),
+        replication_factor: settings.cluster.replication_factor,
+        settings: TopicSettings::default(),
+    };
+    loop {
+        if let Some(topic) = control.catalogue().topics.get(name) {
+            let has = topic.partitions.len();
+            return match partitions.is_none_or(|partitions| partitions as usize == has) {
+                true => Ok(()),
+                false => Err(failure(Class::BadInput)
+                    .cause(format!("it exists, and its number of partitions is {has}"))
+                    .advice(format!("give --topic {name}:{has}, or another name"))),
+            };
+        }
+        match control.change(command()).await {
+            Err(ControlError::Rejected(no)) if no.kind != RejectionKind::Exists => {
+                return Err(failure(Class::BadInput).cause(no.to_string()));
+            }
+            Err(error) if began.elapsed() > STANDSTILL_MAX => {
+                return Err(failure(Class::Temporary).cause(error.to_string()));
+            }
+            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+            Ok(_) => {}
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! `duramen serve --temporary`: one line when it is ready, and nothing left when its standard input closes.
+
+use crate::harness::binary::{http, run};
+use crate::harness::process::{EXE, Process};
+use duramen::testing::{until, until_ok};
+use serde_json::Value;
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{ChildStdin, ChildStdout, Command, Output, Stdio};
+use tempfile::TempDir;
+
+/// The program with a `TMPDIR` of its own.
+struct Temporary {
+    process: Process,
+    input: Option<ChildStdin>,
+    output: BufReader<ChildStdout>,
+    line: Value,
+    tmp: TempDir,
+}
+
+fn command(flags: &[&str], tmp: &Path) -> Command {
+    let mut command = Command::new(EXE);
+    command.args(["serve", "--temporary", "--log=warn"]).args(flags).env("TMPDIR", tmp);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    command
+}
+
+fn is_empty(directory: &Path) -> bool {
+    std::fs::read_dir(directory).unwrap().next().is_none()
+}
+
+/// Runs a start that must fail, with its standard input open. Returns the exit code and the message.
+fn failure(flags: &[&str]) -> (Option<i32>, String) {
+    let tmp = tempfile::tempdir().unwrap();
+    let mut process = Process::spawn(command(flags, tmp.path()).stderr(Stdio::piped()));
+    let _open = process.stdin();
+    let Output { status, stdout, stderr } = process.output();
+    assert!(stdout.is_empty() && is_empty(tmp.path()), "{flags:?}");
+    (status.code(), String::from_utf8(stderr).unwrap())
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_else(|| panic!("{value} is no text"))
+}
+
+fn partitions(rpc: &Value, topic: &str) -> Vec<Value> {
+    let described = run(&["topic", "describe", topic, "--json", "--addr", text(rpc)], b"");
+    assert!(described.status.success(), "{described:?}");
+    let described: Value = serde_json::from_slice(&described.stdout).unwrap();
+    described["partitions"].as_array().unwrap().clone()
+}
+
+fn append(node: &Value) -> (u16, String) {
+    http(text(&node["http"]), "POST", "/v1/topics/log/records", r#"{"records":[{"value":"kept"}]}"#)
+}
+
+fn until_kept(node: &Value) {
+    until_ok("the record is read", || {
+        let (_, read) = http(text(&node["http"]), "GET", "/v1/topics/log/records", "");
+        if read.contains("kept") { Ok(()) } else { Err(read) }
+    });
+}
+
+impl Temporary {
+    fn start(flags: &[&str]) -> Self {
+        let tmp = tempfile::tempdir().unwrap();
+        let mut command = command(flags, tmp.path());
+        Self::start_as(&mut command, tmp)
+    }
+
+    fn start_as(command: &mut Command, tmp: TempDir) -> Self {
+        let mut process = Process::spawn(command);
+        let (input, output) = (Some(process.stdin()), BufReader::new(process.stdout()));
+        let mut started = Self { process, input, output, line: Value::Null, tmp };
+        started.line = started.next_line();
+        started
+    }
+
+    fn next_line(&mut self) -> Value {
+        let mut line = String::new();
+        self.output.read_line(&mut line).unwrap();
+        serde_json::from_str(&line).unwrap_or_else(|error| panic!("{line:?}: {error}"))
+    }
+
+    fn ask(&mut self, command: &str) -> Value {
+        writeln!(self.input.as_ref().unwrap(), "{command}").unwrap();
+        self.next_line()
+    }
+
+    fn close(mut self) {
+        self.input = None;
+        assert!(self.process.wait().success());
+        assert!(is_empty(self.tmp.path()));
+    }
+}
+
+#[test]
+fn a_node_prints_its_addresses_when_its_topics_exist_and_leaves_nothing() {
+    let flags = ["--topic=orders:12", "--topic=plain", "--kafka-listener=a=127.0.0.1:0"];
+    let node = Temporary::start(&flags);
+    let line = &node.line;
+    assert_eq!(line["pid"], node.process.pid());
+    assert!(Path::new(text(&line["data_dir"])).starts_with(node.tmp.path()));
+    assert_ne!(text(&line["kafka"]), text(&line["kafka.a"]));
+    assert_eq!(["orders", "plain"].map(|name| partitions(&line["rpc"], name).len()), [12, 1]);
+    assert_eq!(http(text(&line["http"]), "GET", "/v1/faults", "").0, 200);
+    node.close();
+}
+
+#[test]
+fn a_directory_of_the_caller_stays_and_one_of_a_variable_is_not_used() {
+    let own = tempfile::tempdir().unwrap();
+    let data_dir = format!("--data-dir={}", own.path().display());
+    let node = Temporary::start(&[&data_dir, "--topic=orders:2"]);
+    assert_eq!(append(&node.line).0, 200);
+    node.close();
+
+    let tmp = tempfile::tempdir().unwrap();
+    let mut with_variable = command(&[], tmp.path());
+    let other = Temporary::start_as(with_variable.env("DURAMEN_DATA_DIR", own.path()), tmp);
+    let (_, read) = http(text(&other.line["http"]), "GET", "/v1/topics/log/records", "");
+    assert!(read.contains(r#""records":[]"#), "{read}");
+    other.close();
+
+    let (code, said) = failure(&[&data_dir, "--topic=orders:3"]);
+    assert!(code == Some(64) && said.contains("--topic orders:2"), "{said}");
+    let node = Temporary::start(&[&data_dir, "--topic=orders:2"]);
+    until_kept(&node.line);
+    node.close();
+}
+
+#[test]
+fn without_a_pipe_a_signal_ends_it_and_nothing_is_left() {
+    for flags in [&[][..], &["--nodes=1"]] {
+        let tmp = tempfile::tempdir().unwrap();
+        let mut process = Process::spawn(command(flags, tmp.path()).stdin(Stdio::null()));
+        let mut line = String::new();
+        BufReader::new(process.stdout()).read_line(&mut line).unwrap();
+        partitions(&serde_json::from_str::<Value>(&line).unwrap()["rpc"], "log");
+        assert!(process.stop("TERM").success() && is_empty(tmp.path()), "{flags:?}");
+    }
+}
+
+#[test]
+fn three_nodes_survive_a_kill_at_once_and_come_back_at_their_addresses() {
+    let mut cluster = Temporary::start(&["--nodes=3", "--topic=orders:3"]);
+    let (line, nodes) = (cluster.line.clone(), cluster.line["nodes"].as_array().unwrap().clone());
+    assert_eq!(text(&line["kafka"]).split(',').count(), 3);
+    assert_eq!(cluster.ask("kill 1")["nodes"][0]["pid"], Value::Null);
+    until("the others store a record", || append(&nodes[1]).0 == 200);
+    let replicas = |partition: &Value| partition["replicas"].as_array().unwrap().len();
+    assert_eq!(partitions(&nodes[2]["rpc"], "orders").iter().map(replicas).sum::<usize>(), 9);
+
+    for (command, reason) in [("start 2", "is running"), ("kill 4", "from 1 to 3"), ("", "kill N")]
+    {
+        assert!(text(&cluster.ask(command)["error"]).contains(reason), "{command}");
+    }
+    for command in ["stop 2", "kill 3", "start 1", "start 2", "start 3"] {
+        let answer = cluster.ask(command);
+        assert!(answer["kafka"] == line["kafka"] && answer["rpc"] == line["rpc"], "{answer}");
+    }
+    until_kept(&nodes[0]);
+    cluster.close();
+    for node in &nodes {
+        assert!(std::net::TcpStream::connect(text(&node["kafka"])).is_err(), "{node}");
+    }
+}
+
+#[test]
+fn nodes_end_when_the_process_that_runs_them_is_killed() {
+    let Temporary { process, line, tmp: _tmp, .. } = Temporary::start(&["--nodes=1"]);
+    let ports = Path::new(text(&line["nodes"][0]["data_dir"])).join("ports.json");
+    assert!(ports.exists());
+    process.kill();
+    until("the node has stopped", || !ports.exists());
+}
+
+#[test]
+fn a_start_that_fails_says_why_and_leaves_nothing() {
+    for (flags, code, reason) in [
+        (&["--topic=a:0"][..], 2, "1 or more partitions"),
+        (&["--topic=a:99999"], 64, "cannot create the topic a"),
+        (&["--durability=never"], 78, "log.durability"),
+        (&["--nodes=3", "--durability=never"], 1, "log.durability"),
+        (&["--nodes=3", "--kafka-addr=127.0.0.1:9092"], 78, "--kafka-addr does not go with"),
+    ] {
+        let (found, said) = failure(flags);
+        assert!(found == Some(code) && said.contains(reason), "{flags:?}: {found:?}, {said}");
+    }
+}
