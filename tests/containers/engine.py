@@ -158,7 +158,8 @@ class Api(BaseHTTPRequestHandler):
             self.send_header(name, str(content))
         self.send_header("Api-Version", "1.44")
         self.end_headers()
-        self.wfile.write(text)
+        if text:  # otherwise the client may have left already
+            self.wfile.write(text)
 
     def stream(self, code: int, *headers: tuple[str, str]) -> None:
         self.send_response(code)

@@ -39,7 +39,8 @@ def run(*command: str) -> str:
 
 def http(node: Node, method: str, fault: dict[str, object] | None = None) -> tuple[int, Any]:
     connection = HTTPConnection(node["http"], timeout=30)
-    connection.request(method, "/v1/faults", fault and json.dumps(fault), {"Content-Type": "application/json"})
+    body = json.dumps(fault) if fault else None
+    connection.request(method, "/v1/faults", body, {"Content-Type": "application/json"})
     with connection.getresponse() as answer:
         return answer.status, json.load(answer)
 
@@ -98,7 +99,7 @@ def check_permission() -> None:
         done = attempt(DURAMEN, "fault", "add", "produce", "--lose-answer", f"--addr={node['rpc']}")
         assert done.returncode != 0 and "--allow-faults" in done.stderr, done
         status, error = http(node, "POST", fault)
-        assert status in (403, 409) and "--allow-faults" in str(error), (status, error)
+        assert status == 409 and "--allow-faults" in str(error), (status, error)
         assert copies([node], "librdkafka", "orders", "plain") == 1, "a rejected fault has happened"
     with ordinary("--allow-faults") as node:
         assert http(node, "POST", fault)[0] == 200
@@ -112,7 +113,7 @@ def check_limits() -> None:
         assert http(node, "POST", {"request": "fetch", "delay_ms": 600_001})[0] == 400
         for _ in range(64):
             assert http(node, "POST", {"request": "fetch", "delay_ms": 600_000})[0] == 200
-        assert 400 <= http(node, "POST", {"request": "fetch", "delay_ms": 1})[0] < 500
+        assert http(node, "POST", {"request": "fetch", "delay_ms": 1})[0] == 409
     print("a node takes 64 faults, and delays of up to 10 minutes", flush=True)
 
 
