@@ -149,6 +149,9 @@ func TestAFailedStartShowsTheReason(t *testing.T) {
 	failsWith(t, "--no-such-flag", func(t testing.TB) {
 		duramentest.Start(t, duramentest.Options{Flags: []string{"--no-such-flag"}})
 	})
+	failsWith(t, `kafka.num_partitions is "x"`, func(t testing.TB) {
+		duramentest.Start(t, duramentest.Options{Env: []string{"DURAMEN_KAFKA_NUM_PARTITIONS=x"}})
+	})
 	cluster := duramentest.Start(t, duramentest.Options{})
 	cluster.Kill(t, 1)
 	taken, err := net.Listen("tcp", cluster.Brokers()[0])
