@@ -57,6 +57,7 @@ mod real_input;
 mod restore;
 mod services;
 mod shards;
+mod skips;
 mod telemetry;
 mod temporary;
 mod tidy;
