@@ -5,6 +5,7 @@ import java.util.Map;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ParameterContext;
 import org.springframework.beans.factory.support.DefaultSingletonBeanRegistry;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.test.context.ContextConfigurationAttributes;
@@ -22,15 +23,18 @@ final class SpringSupport implements ContextCustomizerFactory {
     private record Customizer(EmbeddedDuramen wanted) implements ContextCustomizer {
         @Override
         public void customizeContext(ConfigurableApplicationContext context, MergedContextConfiguration configuration) {
-            var beans = (DefaultSingletonBeanRegistry) context.getBeanFactory();
             // The contexts of a hierarchy share the nodes of the topmost.
-            if (context.getParent() != null && context.getParent().containsBean(BEAN)) {
-                return;
+            ApplicationContext parent = context.getParent();
+            Duramen duramen;
+            if (parent != null && parent.containsBean(BEAN)) {
+                duramen = parent.getBean(BEAN, Duramen.class);
+            } else {
+                var beans = (DefaultSingletonBeanRegistry) context.getBeanFactory();
+                duramen = DuramenExtension.start(wanted);
+                beans.registerSingleton(BEAN, duramen);
+                // The first bean is destroyed last, after the clients.
+                beans.registerDisposableBean(BEAN, duramen::close);
             }
-            Duramen duramen = DuramenExtension.start(wanted);
-            beans.registerSingleton(BEAN, duramen);
-            // The first bean is destroyed last, after the clients.
-            beans.registerDisposableBean(BEAN, duramen::close);
             Map<String, Object> properties = Map.of("spring.kafka.bootstrap-servers", duramen.bootstrapServers());
             context.getEnvironment().getPropertySources().addFirst(new MapPropertySource(BEAN, properties));
         }

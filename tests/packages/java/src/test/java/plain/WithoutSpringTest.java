@@ -92,6 +92,7 @@ class WithoutSpringTest {
     @Test
     void aFailedStartShowsTheReason(Duramen duramen) throws Exception {
         failsWith("--no-such-flag", () -> Duramen.builder().flags("--no-such-flag").start());
+        failsWith("num_partitions is \"x\"", () -> Duramen.builder().env("DURAMEN_KAFKA_NUM_PARTITIONS=x").start());
         duramen.kill(1);
         int port = Integer.parseInt(duramen.bootstrapServers().split(":")[1]);
         try (var taken = new ServerSocket(port, 1, InetAddress.getLoopbackAddress())) {
