@@ -1,20 +1,33 @@
 // An incremental backup shares files only while the partition has their records.
 
 use super::{append, create, values};
+use duramen::api::partition::PartitionApi;
 use duramen::backup;
-use duramen::testing::{Cluster, block_on};
+use duramen::model::{Record, Timestamp};
+use duramen::testing::{Cluster, block_on, until_ok};
 use duramen_store::Store;
 use std::path::Path;
 use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 fn replace(from: &Path, to: &Path) {
     let _ = std::fs::remove_dir_all(to);
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
+/// With [`append`] the node chooses the time, so no two records are the same.
+fn append_at(cluster: &Cluster, time: Timestamp, value: &str) {
+    let record = Record::of_value(value.as_bytes().to_vec(), time);
+    until_ok("the record is stored", || {
+        let partition = cluster.node(cluster.leader_of("log", 0)).partition("log", 0);
+        partition.propose_records(vec![record.clone()]).and_then(block_on)
+    });
+}
+
 #[test]
 fn a_partition_that_was_rolled_back_and_has_the_same_last_record_is_stored_anew() {
     let (mut cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    let time = Timestamp(UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
     let root = tempfile::tempdir().unwrap();
     let (data, copy) = (cluster.node(1).data_dir().to_owned(), root.path().join("copy"));
     cluster.stop_node(1);
@@ -22,13 +35,13 @@ fn a_partition_that_was_rolled_back_and_has_the_same_last_record_is_stored_anew(
     for first in ["wrong", "right"] {
         replace(&copy, &data);
         cluster.restart(1);
-        append(&cluster, "log", &[first]);
-        append(&cluster, "log", &["same"]);
+        append_at(&cluster, time, first);
+        append_at(&cluster, time, "same");
         if first == "wrong" {
             // So the difference does not lie in the last file.
             create(&store, &cluster);
         }
-        append(&cluster, "log", &["last"]);
+        append_at(&cluster, time, "last");
         assert_eq!(values(&store, &create(&store, &cluster), "log"), [first, "same", "last"]);
         cluster.stop_node(1);
     }
@@ -38,7 +51,7 @@ fn a_partition_that_was_rolled_back_and_has_the_same_last_record_is_stored_anew(
     replace(&copy, &data);
     std::fs::write(data.join("backup-cuts"), noted).unwrap();
     cluster.restart(1);
-    ["third", "same", "last"].into_iter().for_each(|value| _ = append(&cluster, "log", &[value]));
+    ["third", "same", "last"].into_iter().for_each(|value| append_at(&cluster, time, value));
     assert_eq!(values(&store, &create(&store, &cluster), "log"), ["third", "same", "last"]);
 }
 
