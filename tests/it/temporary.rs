@@ -167,6 +167,26 @@ fn three_nodes_survive_a_kill_at_once_and_come_back_at_their_addresses() {
 }
 
 #[test]
+fn each_node_of_a_cluster_with_tls_has_its_own_certificate() {
+    let tls = tempfile::tempdir().unwrap();
+    let dir = tls.path().join("tls").display().to_string();
+    let make =
+        |words: &[&str]| assert!(run(&[words, &["--dir", &dir]].concat(), b"").status.success());
+    make(&["tls", "init", "--node-name", "n1"]);
+    make(&["tls", "node", "n2"]);
+    let flags = ["--nodes=3", "--topic=orders", "--tls-dir", &dir];
+    let (code, said) = failure(&flags);
+    assert!(code == Some(78) && said.contains("n3 has no certificate"), "{said}");
+    make(&["tls", "node", "n3"]);
+    let cluster = Temporary::start(&flags);
+    let produce =
+        ["produce", "orders", "x", "--tls-dir", &dir, "--addr", text(&cluster.line["rpc"])];
+    let produced = run(&produce, b"");
+    assert!(produced.status.success(), "{produced:?}");
+    cluster.close();
+}
+
+#[test]
 fn nodes_end_when_the_process_that_runs_them_is_killed() {
     let Temporary { process, line, tmp: _tmp, .. } = Temporary::start(&["--nodes=1"]);
     let ports = Path::new(text(&line["nodes"][0]["data_dir"])).join("ports.json");

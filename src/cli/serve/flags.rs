@@ -11,7 +11,7 @@ const MULTICAST_GROUP: &str = "239.255.84.0:8402";
 impl ServeArgs {
     pub(super) fn flags(&self) -> Result<Vec<Flag>, Failure> {
         let insecure = self.insecure_listen.then(|| "true".to_owned());
-        let faults = (self.allow_faults || self.temporary.is_on).then(|| "true".to_owned());
+        let faults = self.allow_faults.then(|| "true".to_owned());
         let debug_dir = self.debug.then(|| std::env::temp_dir().display().to_string());
         let debug_ratio = self.debug.then(|| "1".to_owned());
         let list = |parts: &[String]| (!parts.is_empty()).then(|| parts.join(","));

@@ -126,13 +126,25 @@ fn a_fetch_session_gets_the_error_for_a_topic_that_it_does_not_list_again_and_th
 }
 
 #[test]
+fn a_fetch_that_is_waiting_meets_a_new_fault() {
+    let cluster = start();
+    let node = cluster.node(1);
+    let mut consumer = Consumer::new(connect(node), "log");
+    let answer = consumer.ask_during(node, "log", || {
+        add(node, &json!({"request": "fetch", "error": "KAFKA_STORAGE_ERROR"}));
+        node.append("x").unwrap();
+    });
+    assert_eq!(answer, [(0, Code::KafkaStorageError.code(), 1, false)]);
+}
+
+#[test]
 fn commits_and_heartbeats_of_both_protocols_get_their_errors() {
     let cluster = start();
     let (node, error) = (cluster.node(1), Code::RebalanceInProgress.code());
     let client = &mut connect(node);
     let joined = member(client, "g", "log");
     add(node, &json!({"request": "offset-commit", "error": "REBALANCE_IN_PROGRESS"}));
-    add(node, &json!({"request": "heartbeat", "error": error.to_string(), "times": 2}));
+    add(node, &json!({"request": "heartbeat", "error": error, "times": 2}));
     assert_eq!(commit(client, "g", Some(&joined), ("log", 0)), error);
     assert_eq!(position(client, "g", "log"), Ok(-1));
     assert_eq!(commit(client, "g", Some(&joined), ("log", 0)), 0);
@@ -151,6 +163,8 @@ fn a_transaction_stays_open_after_an_error_and_is_committed_after_a_lost_answer(
     let node = cluster.node(1);
     let (producer, client) = (Producer::start(node.kafka_addr(), "a", 600_000), &mut connect(node));
     producer.send(client, "log", 0, "paid").unwrap();
+    add(node, &json!({"request": "offset-commit", "error": "ILLEGAL_GENERATION"}));
+    assert_eq!(producer.set_position(client, 0), Err(Code::IllegalGeneration));
     add(node, &json!({"request": "end-txn", "error": "NOT_COORDINATOR"}));
     add(node, &json!({"request": "end-txn", "lose_answer": true}));
     assert_eq!(producer.end(client, true).err(), Some(Code::NotCoordinator));

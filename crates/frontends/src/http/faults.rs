@@ -10,6 +10,7 @@ use axum::extract::{Extension, State};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_state::api::topics::TopicsApi;
 use serde::Deserialize;
+use serde_json::Value;
 use std::sync::Arc;
 
 pub const PATH: &str = "/v1/faults";
@@ -18,7 +19,8 @@ pub const PATH: &str = "/v1/faults";
 #[serde(deny_unknown_fields)]
 pub struct NewFault {
     request: String,
-    error: Option<String>,
+    /// A name or a number.
+    error: Option<Value>,
     delay_ms: Option<u64>,
     lose_answer: Option<bool>,
     disconnect: Option<bool>,
@@ -45,7 +47,7 @@ pub async fn add<T: TopicsApi>(
         serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
     let fault = pb::KafkaFault {
         request,
-        error,
+        error: error.map(|error| error.as_str().map_or_else(|| error.to_string(), str::to_owned)),
         delay_ms,
         lose_answer,
         disconnect,

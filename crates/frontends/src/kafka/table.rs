@@ -128,7 +128,7 @@ apis! {
     AddOffsetsToTxn "add_offsets_to_txn" (0, 4), 3, Known
         => typed!("s 8 2 s", transactions::add_group);
     TxnOffsetCommit "txn_offset_commit" (0, 5), 3, Known
-        => typed!("s s 8 2 3+:4 3+:s 3+:s [ s [ 4 8 2+:4 s ] ]", transactions::commit_positions);
+        => typed!(try "s s 8 2 3+:4 3+:s 3+:s [ s [ 4 8 2+:4 s ] ]", faults::commit_in_transaction);
     EndTxn "end_txn" (0, 5), 3, Known => typed!(try "s 8 2 1", faults::end);
     ListTransactions "list_transactions" (0, 1), 0, Known
         => typed!("*s *8 1+:8", transactions::list_transactions);

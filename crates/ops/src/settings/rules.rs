@@ -89,6 +89,7 @@ fn addresses_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) 
         };
         broken.extend(exposed.map(|needed| (key, needed)));
         if let Some(other) = taken.insert(addr, key).filter(|_| addr.port() != 0) {
+            let other = if other == key { "the address of two listeners" } else { other };
             broken.push((key, format!("{other} is the same; each needs a port of its own")));
         }
     }

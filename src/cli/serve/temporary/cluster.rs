@@ -6,6 +6,7 @@ use super::{Member, directory};
 use crate::cli::serve::ServeArgs;
 use crate::cli::{Class, Failure, block_on, stdout};
 use clap::ValueEnum;
+use duramen::ops::settings::Sources;
 use duramen::ops::signals::{Request, Signals};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -34,6 +35,7 @@ struct ChildNode {
     name: String,
     data_dir: PathBuf,
     log: PathBuf,
+    tls_dir: Option<PathBuf>,
     /// What it printed at its last start.
     line: Value,
     /// The pipe is held apart, because waiting for a child would close it.
@@ -45,12 +47,13 @@ struct ChildNode {
 /// Runs `count` nodes until standard input closes or a signal comes. Blocks.
 pub fn run(args: &ServeArgs, count: u8) -> Result<(), Failure> {
     check(args, count)?;
+    let tls_dirs = tls_dirs(args, count)?;
     block_on(async {
         let mut signals =
             Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
         let (mut input, lines) = Input::with_lines()?;
         let directory = directory()?;
-        let mut cluster = Cluster::new(directory.path(), count);
+        let mut cluster = Cluster::new(directory.path(), tls_dirs);
         let outcome = tokio::select! {
             failure = cluster.serve(lines) => failure,
             () = input.closed() => Ok(()),
@@ -70,7 +73,7 @@ pub fn run(args: &ServeArgs, count: u8) -> Result<(), Failure> {
 /// Rejects flags that this process sets for each node, or that several nodes cannot share.
 fn check(args: &ServeArgs, count: u8) -> Result<(), Failure> {
     let is_shared = |addr: &Option<String>| {
-        count > 1 && addr.as_ref().is_some_and(|addr| !addr.ends_with(":0"))
+        count > 1 && addr.as_ref().is_some_and(|addr| !addr.ends_with(":0") && addr != "none")
     };
     let flags = [
         ("--data-dir", args.data_dir.is_some()),
@@ -93,9 +96,33 @@ fn check(args: &ServeArgs, count: u8) -> Result<(), Failure> {
         )))
 }
 
+/// Each node's own `--tls-dir`, if it needs one: a certificate proves one node's name. `duramen tls init` writes the
+/// first node's files to the directory itself, and `duramen tls node` those of the others below it.
+fn tls_dirs(args: &ServeArgs, count: u8) -> Result<Vec<Option<PathBuf>>, Failure> {
+    // A node reports invalid settings itself.
+    let tls = Sources::gather(args.flags()?, args.config.as_deref())?.layer().ok();
+    let Some(tls) = tls.map(|loaded| loaded.settings.tls).filter(|tls| tls.is_on() && count > 1)
+    else {
+        return Ok(vec![None; count.into()]);
+    };
+    let dir = tls.dir.filter(|_| tls.cert_file.is_none() && tls.peer_cert_file.is_none());
+    let of_node = |number| match dir.as_ref().map(|dir| dir.join(format!("nodes/n{number}"))) {
+        Some(own) if own.is_dir() => Ok(Some(own)),
+        Some(_) if number == 1 => Ok(None),
+        _ => Err(Failure::new(
+            Class::Config,
+            format!("node n{number} has no certificate of its own"),
+        )
+        .cause(format!("with --nodes {count}, it is looked for in nodes/n{number} below --tls-dir"))
+        .advice("run `duramen tls init --node-name n1`, then `duramen tls node n2` and so on")),
+    };
+    (1..=count).map(of_node).collect()
+}
+
 impl Cluster {
-    fn new(directory: &Path, count: u8) -> Self {
-        let node = |number| ChildNode {
+    fn new(directory: &Path, tls_dirs: Vec<Option<PathBuf>>) -> Self {
+        let node = |(tls_dir, number): (_, u8)| ChildNode {
+            tls_dir,
             name: format!("n{number}"),
             data_dir: directory.join(format!("n{number}")),
             log: directory.join(format!("n{number}.log")),
@@ -103,7 +130,10 @@ impl Cluster {
             process: None,
             reserved: Vec::new(),
         };
-        Self { directory: directory.to_owned(), nodes: (1..=count).map(node).collect() }
+        Self {
+            directory: directory.to_owned(),
+            nodes: tls_dirs.into_iter().zip(1..).map(node).collect(),
+        }
     }
 
     /// Starts all nodes, then answers commands. Returns only with a failure.
@@ -178,6 +208,9 @@ impl ChildNode {
         command.args(member.to_possible_value().iter().map(|value| value.get_name()));
         command.arg("--node-name").arg(&self.name).arg("--data-dir").arg(&self.data_dir);
         command.args(self.addresses().map(|(port, addr)| format!("--{port}-addr={addr}")));
+        if let Some(dir) = &self.tls_dir {
+            command.arg("--tls-dir").arg(dir);
+        }
         let log = File::options().create(true).append(true).open(&self.log)?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).kill_on_drop(true);
         let mut child = command.spawn()?;

@@ -25,12 +25,13 @@ const FREE_PORT: &str = "127.0.0.1:0";
 
 /// What `--temporary` sets unless a flag does. A file or variable that is meant for a real node must not lead a test to
 /// that node's data, store, ports or cluster.
-const ISOLATED: [(&str, &str); 13] = [
+const ISOLATED: [(&str, &str); 14] = [
     ("rpc.addr", FREE_PORT),
     ("http.addr", FREE_PORT),
     ("kafka.addr", FREE_PORT),
     ("gossip.addr", FREE_PORT),
     ("kafka.listeners", ""),
+    ("kafka.advertised_addr", "none"),
     ("dns.addr", "none"),
     ("store.url", "none"),
     ("gossip.join", ""),
@@ -119,10 +120,8 @@ pub(super) fn isolate(
     let directory = args.data_dir.is_none().then(directory).transpose()?;
     let path = directory.as_ref().map(|directory| directory.path().to_string_lossy());
     let data_dir = path.as_deref().map(|path| ("data_dir", path));
-    // It has no flag, and a container needs it beside --kafka-addr.
-    let advertised = args.kafka_addr.is_none().then_some(("kafka.advertised_addr", "none"));
     let (before, mut warnings) = (sources.layer().ok(), Vec::new());
-    for (key, value) in ISOLATED.into_iter().chain(data_dir).chain(advertised) {
+    for (key, value) in ISOLATED.into_iter().chain(data_dir) {
         if sources.flags.iter().any(|flag| flag.key == key) {
             continue;
         }
@@ -131,6 +130,10 @@ pub(super) fn isolate(
             warnings.push(format!("--temporary does not take {key} from {origin}"));
         }
         sources.flags.push(Flag { name: "--temporary", key, value: value.into() });
+    }
+    let key = "kafka.allow_faults";
+    if before.is_none_or(|before| before.origin(key) == Origin::Default) {
+        sources.flags.push(Flag { name: "--temporary", key, value: "true".into() });
     }
     Ok((directory, warnings))
 }
@@ -143,6 +146,7 @@ mod tests {
     #[test]
     fn nothing_that_leads_to_a_real_node_comes_from_a_file_or_a_variable() {
         let file = "data_dir = \"/var/lib/duramen\"\nkafka.num_partitions = 3\n\
+                    kafka.advertised_addr = \"real:9092\"\nkafka.allow_faults = false\n\
                     store.url = \"/mnt/store\"\ngossip.join = [\"10.0.0.7:8401\"]\n";
         let mut sources = Sources {
             file: Some(("node.toml".into(), file.into())),
@@ -156,7 +160,8 @@ mod tests {
         assert!(settings.store.url.is_none() && settings.gossip.join.is_empty());
         assert_eq!((settings.rpc.addr.port(), settings.http.addr.port()), (0, 81));
         assert_eq!(settings.kafka.num_partitions, 3);
-        assert_eq!(warnings.len(), 4, "{warnings:?}");
+        assert!(settings.kafka.advertised_addr.is_none() && !settings.kafka.allow_faults);
+        assert_eq!(warnings.len(), 5, "{warnings:?}");
     }
 
     proptest! {

@@ -12,11 +12,13 @@ use kafka_protocol::messages::offset_commit_response::{
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, EndTxnRequest, EndTxnResponse,
     HeartbeatRequest, HeartbeatResponse, OffsetCommitRequest, OffsetCommitResponse,
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 
 /// What is left to do for the handler of a request. The default: nothing.
 #[derive(Debug, Default)]
 pub struct Injected {
+    pub has_fired: bool,
     error: Option<Code>,
     /// The error is for this topic alone.
     topic: Option<String>,
@@ -57,14 +59,13 @@ impl<T: TopicsApi> Session<T> {
             return Ok(Injected::default());
         };
         let disconnect = || Unanswerable::NotNow("a requested fault closes the connection".into());
+        let fired = Injected { has_fired: true, ..Injected::default() };
         match fault.effect {
-            Effect::Error(code) => {
-                Ok(Injected { error: Some(code), topic: fault.topic, loses_answer: false })
-            }
-            Effect::LoseAnswer => Ok(Injected { loses_answer: true, ..Injected::default() }),
+            Effect::Error(code) => Ok(Injected { error: Some(code), topic: fault.topic, ..fired }),
+            Effect::LoseAnswer => Ok(Injected { loses_answer: true, ..fired }),
             Effect::Disconnect => Err(disconnect()),
             Effect::Delay(delay) => tokio::select! {
-                () = tokio::time::sleep(delay) => Ok(Injected::default()),
+                () = tokio::time::sleep(delay) => Ok(fired),
                 () = self.app.drain.clone().begun() => Err(disconnect()),
             },
         }
@@ -94,6 +95,16 @@ pub async fn commit<T: TopicsApi>(
     };
     answer.topics.extend(failed);
     injected.deliver(answer)
+}
+
+pub async fn commit_in_transaction<T: TopicsApi>(
+    session: &mut Session<T>,
+    asked: TxnOffsetCommitRequest,
+) -> Result<TxnOffsetCommitResponse, Unanswerable> {
+    let names = |name: &str| asked.topics.iter().any(|topic| topic.name.as_str() == name);
+    let injected = session.inject(RequestKind::OffsetCommit, names).await?;
+    let error_for = |topic: &str| injected.error_for(Some(topic));
+    injected.deliver(transactions::commit_positions(session, asked, error_for).await)
 }
 
 pub async fn heartbeat<T: TopicsApi>(

@@ -9,7 +9,9 @@
 mod inject;
 mod rule;
 
-pub(super) use inject::{Injected, commit, consumer_heartbeat, end, heartbeat};
+pub(super) use inject::{
+    Injected, commit, commit_in_transaction, consumer_heartbeat, end, heartbeat,
+};
 pub(super) use rule::RequestKind;
 
 use crate::net::authenticator::AuthContext;
@@ -54,7 +56,6 @@ impl KafkaFaults {
         asked: pb::KafkaFault,
         by: &AuthContext,
     ) -> Result<pb::KafkaFaults, Refusal> {
-        let what = format!("fault for Kafka's {} requests", asked.request);
         let all = self.change(|faults| {
             let fault = Fault::read(asked).map_err(Refusal::invalid)?;
             if faults.len() >= FAULTS_MAX {
@@ -67,7 +68,7 @@ impl KafkaFaults {
             faults.push(fault);
             Ok(())
         })?;
-        by.acted(what, "done".into());
+        by.acted(format!("fault {}", serde_json::json!(all.faults.last())), "done".into());
         Ok(all)
     }
 

@@ -17,6 +17,7 @@ const CODES_END: i16 = 256;
 pub enum RequestKind {
     Produce,
     Fetch,
+    /// Also within a transaction.
     OffsetCommit,
     /// Of both group protocols.
     Heartbeat,

@@ -62,7 +62,7 @@ pub async fn answer<T: TopicsApi>(
             return Ok(Some(response::of_error(&request, is_flexible, code, throttle_ms)));
         }
     };
-    let (injected, now) = match session.app.faults.is_armed() {
+    let (mut injected, now) = match session.app.faults.is_armed() {
         true => (Box::pin(session.inject_fetch(&request, &fetch.listing)).await?, Instant::now()),
         false => (Injected::default(), now),
     };
@@ -73,6 +73,10 @@ pub async fn answer<T: TopicsApi>(
     let wait = asked.wait.min(session.app.limits.request_deadline);
     let wait = if injected.has_error() { Duration::ZERO } else { wait };
     session.collect(&mut fetch.listing, &mut progress, now, wait).await;
+    // An idle consumer's request was waiting when the fault was added.
+    if session.app.faults.is_armed() && !injected.has_fired {
+        injected = Box::pin(session.inject_fetch(&request, &fetch.listing)).await?;
+    }
     if injected.has_error() {
         let code_of = |topic: &_| injected.error_for(session.name_of(topic).as_deref());
         fetch.listing.fail(|topic| code_of(topic).map(|code| code.code()));

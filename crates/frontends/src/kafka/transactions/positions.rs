@@ -15,14 +15,17 @@ use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 /// From this version on, the request adds its group to the transaction.
 const ADDS_GROUP: i16 = 5;
 
-/// Positions that the client may not store get an error each, the others are stored.
+/// Positions that the client may not store get an error each, the others are stored. So do those of topics
+/// for which `injected` has an error.
 pub async fn commit_positions<T: TopicsApi>(
     session: &mut Session<T>,
     asked: TxnOffsetCommitRequest,
+    injected: impl Fn(&str) -> Option<Code>,
 ) -> TxnOffsetCommitResponse {
     let may_use = session.requester(&asked.transactional_id).map(drop);
     let (mut positions, mut topics) = (Vec::new(), Vec::with_capacity(asked.topics.len()));
     for topic in &asked.topics {
+        let may_use = injected(&topic.name).map_or(may_use, Err);
         let partitions = topic.partitions.iter().map(|sent| {
             let plain = OffsetCommitRequestPartition::default()
                 .with_partition_index(sent.partition_index)
