@@ -12,7 +12,6 @@ use std::{fmt, io};
 use tokio::sync::Notify;
 
 /// How much lower the thread's priority is than that of the threads that serve clients.
-#[cfg(target_os = "linux")]
 const NICENESS: i32 = 5;
 
 /// What cold files need of the node's cluster.
