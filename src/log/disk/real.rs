@@ -27,16 +27,25 @@ pub struct RealDisk;
 impl Disk for RealDisk {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let sync_name = || self.sync_dir(parent.unwrap_or(Path::new(".")));
         if path.is_dir() {
-            return Ok(());
+            // Nothing is put into a directory before its name is synced. So an empty one may be from a process that was
+            // killed before that sync. Below a parent that cannot be opened, somebody else has made it.
+            let is_empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
+            return match is_empty.then(sync_name) {
+                Some(Err(error)) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),
+                _ => Ok(()),
+            };
         }
         if let Some(parent) = parent {
             self.create_dir_all(parent)?;
         }
         match fs::create_dir(path) {
-            Ok(()) => self.sync_dir(parent.unwrap_or(Path::new("."))),
-            // Another thread or process was faster.
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
+            Ok(()) => sync_name(),
+            // Another thread or process was faster, and may not have synced yet.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {
+                sync_name()
+            }
             Err(error) => Err(error),
         }
     }

@@ -280,19 +280,22 @@ const PARENT_MODE: u32 = 0o777;
 /// Creates the directory and missing parents, and syncs their names so
 /// that they survive a power cut. An existing directory is not changed.
 fn create_with_parents(path: &Path, mode: u32) -> Result<(), DataDirError> {
+    let parent = path.parent().unwrap_or(Path::new(""));
+    let sync_name = || sync_directory(&Path::new(".").join(parent));
     if path.as_os_str().is_empty() || path.exists() {
+        // An empty one may be from a node that was killed before it synced the name. If somebody else has made it, the
+        // parent may be unreadable.
+        if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()) {
+            let _ = sync_name();
+        }
         return Ok(());
     }
     let failed = |source| DataDirError::at(path.to_owned(), source);
-    let parent = path.parent().unwrap_or(Path::new(""));
     create_with_parents(parent, PARENT_MODE)?;
     match fs::DirBuilder::new().mode(mode).create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         Err(source) => Err(failed(source)),
-        Ok(()) => {
-            let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
-            sync_directory(parent).map_err(failed)
-        }
+        Ok(()) => sync_name().map_err(failed),
     }
 }
 
