@@ -173,14 +173,30 @@ fn functions_fit_on_a_screen() {
 }
 
 #[test]
-fn unsafe_code_is_kept_to_the_disk_the_allocator_and_the_resolver() {
+fn only_tests_depend_on_the_simulated_kernel() {
+    let crates = fs::read_dir(root().join("crates")).unwrap().map(|entry| entry.unwrap().path());
+    for folder in crates.chain([root().to_owned()]) {
+        let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
+        for table in manifest.split("\n[").filter(|table| table.contains("\nduramen-sim")) {
+            assert!(table.starts_with("dev-dependencies]"), "{}", folder.display());
+        }
+    }
+}
+
+#[test]
+fn unsafe_code_is_kept_to_its_few_files() {
     for source in sources() {
         let has_unsafe = source.text.lines().any(|line| {
             let code = line.split("//").next().unwrap_or_default();
             code.contains("unsafe {") || code.contains("unsafe impl") || code.contains("unsafe fn")
         });
         if has_unsafe {
-            let places = ["src/log/disk", "src/cli/allocator.rs", "src/cli/resolver.rs"];
+            let places = [
+                "src/log/disk",
+                "src/cli/allocator.rs",
+                "src/cli/resolver.rs",
+                "crates/sim/src/boundary",
+            ];
             let is_allowed = places.iter().any(|place| source.path.starts_with(place));
             assert!(is_allowed, "{}", source.path.display());
             assert!(source.text.contains("// SAFETY:"), "{}", source.path.display());

@@ -1,0 +1,174 @@
+//! Calls on files. The real kernel makes them, as the page cache; [`crate::kernel::files`] learns of each change.
+
+use super::decode::{gather, slice, slice_mut};
+use super::syscall::{Arguments, real};
+use crate::kernel::files::{self, Change, Name, metadata};
+use crate::kernel::{self, error};
+use libc::{AT_FDCWD, c_int};
+use std::ffi::{CStr, OsStr};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+/// Answers the call, unless it is unknown.
+///
+/// # Safety
+/// The arguments must be valid for that call.
+pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
+    let (number, mut arguments) = modern_form(number, arguments);
+    for &at in path_arguments(number) {
+        // SAFETY: this argument is a path.
+        match unsafe { real_path(arguments[at]) } {
+            Some(path) => arguments[at] = path,
+            None => return Some(error(libc::ENOENT)),
+        }
+    }
+    let [a, b, c, d, _, flags] = arguments;
+    match number {
+        libc::SYS_fsync | libc::SYS_fdatasync => return Some(files::sync(a as c_int)),
+        // SAFETY: the program has passed a buffer of this length.
+        libc::SYS_getcwd => return Some(metadata::working_directory(unsafe { slice_mut(a, b) })),
+        // Callers fall back to reads and writes.
+        libc::SYS_copy_file_range | libc::SYS_sendfile => return Some(error(libc::ENOSYS)),
+        libc::SYS_fadvise64 => return Some(0),
+        libc::SYS_fallocate if b as c_int == 0 => {
+            // SAFETY: no pointers but to the local `stat`, for which zeros are valid.
+            return unsafe {
+                let mut status: libc::stat = std::mem::zeroed();
+                real(libc::SYS_fstat, [a, (&raw mut status) as i64, 0, 0, 0, 0]);
+                serve(libc::SYS_ftruncate, [a, status.st_size.max(c + d), 0, 0, 0, 0])
+            };
+        }
+        libc::SYS_preadv2 if flags as c_int != 0 && files::is_cache_miss() => {
+            return Some(error(libc::EAGAIN));
+        }
+        // What the real cache holds, and whether it can be bypassed, differs between runs and machines.
+        libc::SYS_preadv2 => arguments[5] = 0,
+        libc::SYS_fcntl if b as c_int == libc::F_SETFL => {
+            arguments[2] &= !i64::from(libc::O_DIRECT)
+        }
+        // A real wait would stop the lock's holder too.
+        libc::SYS_flock if b as c_int & (libc::LOCK_NB | libc::LOCK_UN) == 0 => return None,
+        libc::SYS_renameat2 => files::before_rename(),
+        _ if path_arguments(number).is_empty() && !ON_DESCRIPTORS.contains(&number) => return None,
+        _ => {}
+    }
+    // SAFETY: the program's own call, with paths that are as valid as its own.
+    let result = unsafe { real(number, arguments) };
+    if result >= 0 {
+        // SAFETY: the call has succeeded with these arguments.
+        unsafe {
+            fix_metadata(number, arguments, result);
+            if let Some(change) = change(number, arguments, result) {
+                kernel::with(|kernel| kernel.record(change));
+            }
+        }
+    }
+    Some(result)
+}
+
+const ON_DESCRIPTORS: [i64; 19] = [
+    libc::SYS_close,
+    libc::SYS_read,
+    libc::SYS_readv,
+    libc::SYS_pread64,
+    libc::SYS_write,
+    libc::SYS_writev,
+    libc::SYS_pwrite64,
+    libc::SYS_pwritev,
+    libc::SYS_ftruncate,
+    libc::SYS_lseek,
+    libc::SYS_fstat,
+    libc::SYS_fstatfs,
+    libc::SYS_getdents64,
+    libc::SYS_flock,
+    libc::SYS_fcntl,
+    libc::SYS_ioctl,
+    libc::SYS_fchmod,
+    libc::SYS_getuid,
+    libc::SYS_geteuid,
+];
+
+/// The equivalent call that takes a directory's descriptor with each path.
+fn modern_form(number: i64, arguments: Arguments) -> (i64, Arguments) {
+    let ([a, b, c, d, ..], here) = (arguments, AT_FDCWD.into());
+    match number {
+        libc::SYS_open => (libc::SYS_openat, [here, a, b, c, 0, 0]),
+        libc::SYS_mkdir => (libc::SYS_mkdirat, [here, a, b, 0, 0, 0]),
+        libc::SYS_unlink => (libc::SYS_unlinkat, [here, a, 0, 0, 0, 0]),
+        libc::SYS_rmdir => (libc::SYS_unlinkat, [here, a, libc::AT_REMOVEDIR.into(), 0, 0, 0]),
+        libc::SYS_rename => (libc::SYS_renameat2, [here, a, here, b, 0, 0]),
+        libc::SYS_renameat => (libc::SYS_renameat2, [a, b, c, d, 0, 0]),
+        libc::SYS_readlink => (libc::SYS_readlinkat, [here, a, b, c, 0, 0]),
+        _ => (number, arguments),
+    }
+}
+
+fn path_arguments(number: i64) -> &'static [usize] {
+    match number {
+        libc::SYS_statfs | libc::SYS_chmod | libc::SYS_access => &[0],
+        libc::SYS_openat | libc::SYS_mkdirat | libc::SYS_unlinkat | libc::SYS_readlinkat => &[1],
+        libc::SYS_statx | libc::SYS_newfstatat => &[1],
+        libc::SYS_renameat2 | libc::SYS_linkat => &[1, 3],
+        _ => &[],
+    }
+}
+
+/// The path for the real kernel; none if it is hidden.
+unsafe fn real_path(pointer: i64) -> Option<i64> {
+    // The standard library probes `statx` with null.
+    if pointer == 0 {
+        return Some(0);
+    }
+    // SAFETY: the caller passes a path.
+    let path = unsafe { CStr::from_ptr(pointer as _) };
+    Some(metadata::real_path(path)?.as_ptr() as i64)
+}
+
+unsafe fn name<'a>(directory: i64, path: i64) -> Name<'a> {
+    // SAFETY: the caller passes a path.
+    let path = unsafe { CStr::from_ptr(path as _) };
+    Name { directory: directory as c_int, path: Path::new(OsStr::from_bytes(path.to_bytes())) }
+}
+
+unsafe fn change<'a>(number: i64, [a, b, c, d, ..]: Arguments, result: i64) -> Option<Change<'a>> {
+    let descriptor = a as c_int;
+    // SAFETY: each pointer is used with the type and length that the call's manual page gives it.
+    unsafe {
+        let position = || real(libc::SYS_lseek, [a, 0, libc::SEEK_CUR.into(), 0, 0, 0]) - result;
+        let wrote = |mut bytes: Vec<u8>, at: i64| {
+            bytes.truncate(result as usize);
+            Change::Wrote { descriptor, at: at as usize, bytes }
+        };
+        Some(match number {
+            libc::SYS_openat => {
+                Change::Opened { descriptor: result as c_int, name: name(a, b), flags: c as c_int }
+            }
+            libc::SYS_fcntl if matches!(b as c_int, libc::F_DUPFD | libc::F_DUPFD_CLOEXEC) => {
+                Change::Duplicated { descriptor, copy: result as c_int }
+            }
+            libc::SYS_close => Change::Closed { descriptor },
+            libc::SYS_write => wrote(slice(b, c).to_vec(), position()),
+            libc::SYS_writev => wrote(gather(b, i64::from(c as c_int)), position()),
+            libc::SYS_pwrite64 => wrote(slice(b, c).to_vec(), d),
+            libc::SYS_pwritev => wrote(gather(b, i64::from(c as c_int)), d),
+            libc::SYS_ftruncate => Change::Resized { descriptor, length: b as usize },
+            libc::SYS_mkdirat => Change::MadeDirectory(name(a, b)),
+            libc::SYS_unlinkat => Change::Removed(name(a, b)),
+            libc::SYS_renameat2 => Change::Renamed { from: name(a, b), to: name(c, d) },
+            libc::SYS_linkat => Change::Linked { from: name(a, b), to: name(c, d) },
+            _ => return None,
+        })
+    }
+}
+
+unsafe fn fix_metadata(number: i64, [_, b, _, _, e, _]: Arguments, result: i64) {
+    // SAFETY: the real kernel has just filled these buffers.
+    unsafe {
+        match number {
+            libc::SYS_statx => metadata::fix_status(&mut *(e as *mut _)),
+            libc::SYS_statfs | libc::SYS_fstatfs => metadata::fix_space(&mut *(b as *mut _)),
+            libc::SYS_getdents64 => metadata::sort_entries(slice_mut(b, result)),
+            _ => {}
+        }
+    }
+}

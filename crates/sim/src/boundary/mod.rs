@@ -1,0 +1,50 @@
+//! The border between a program and the simulated kernel. It holds all `unsafe` code of this crate.
+//!
+//! A thread is in one of three states:
+//!
+//! | state | its system calls |
+//! |---|---|
+//! | not simulated: the process is an ordinary one, or the thread is older than the simulation | are real |
+//! | simulated | are answered by [`crate::kernel`] |
+//! | [`unobserved`]: it runs the simulated kernel itself, or a test's logging | are real |
+
+mod decode;
+mod files;
+mod process;
+mod symbols;
+mod syscall;
+mod trap;
+
+pub(crate) use process::{exit, prepare_child};
+pub(crate) use symbols::{RealThread, reap};
+pub(crate) use syscall::{Gate, close};
+
+use crate::kernel::{self, Kernel};
+use std::cell::Cell;
+
+thread_local! {
+    // Without destructors, so that they can be used until a thread's last instruction.
+    static IS_SIMULATED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `work` on the real kernel: it draws no chance, takes no simulated time, and leaves no trace.
+///
+/// Its clocks are real. It must not wait for another thread, nor use a simulated socket.
+pub fn unobserved<T>(work: impl FnOnce() -> T) -> T {
+    struct Restore(bool);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            IS_SIMULATED.set(self.0);
+        }
+    }
+    let _restore = Restore(IS_SIMULATED.replace(false));
+    work()
+}
+
+/// Simulates the calling thread, and all that it starts.
+pub(crate) fn take_over(kernel: Kernel) {
+    kernel::install(kernel);
+    process::confine();
+    trap::install();
+    IS_SIMULATED.set(true);
+}

@@ -1,0 +1,50 @@
+//! The real process around a simulation: its addresses, its processor and its limits.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+/// A loop without system calls never gives up its turn. Processor time ends it, and does not depend on other load.
+const PROCESSOR_SECONDS_MAX: u64 = 600;
+/// Ends a process that really waits for ever.
+const REAL_SECONDS_MAX: u32 = 3600;
+
+/// Gives the child the same addresses in each run, where the system allows that. Some hash tables depend on them.
+pub(crate) fn prepare_child(command: &mut Command) {
+    let prepare = || {
+        // SAFETY: neither call has a pointer.
+        unsafe {
+            libc::personality(libc::ADDR_NO_RANDOMIZE as libc::c_ulong);
+            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong);
+        }
+        Ok(())
+    };
+    // SAFETY: the closure makes only system calls, which are allowed between `fork` and `exec`.
+    unsafe { command.pre_exec(prepare) };
+}
+
+/// Sets the limits, and keeps the threads on one processor, where they hand over the turn faster. The simulation is
+/// correct without any of these, so failures are ignored.
+pub(super) fn confine() {
+    let limit = |value| libc::rlimit { rlim_cur: value, rlim_max: value };
+    // SAFETY: all pointers are to locals of the expected types, and zeros are an empty set of processors.
+    unsafe {
+        libc::alarm(REAL_SECONDS_MAX);
+        libc::setrlimit(libc::RLIMIT_CPU, &limit(PROCESSOR_SECONDS_MAX));
+        libc::setrlimit(libc::RLIMIT_CORE, &limit(0));
+        let mut files = limit(0);
+        if libc::getrlimit(libc::RLIMIT_NOFILE, &mut files) == 0 {
+            libc::setrlimit(libc::RLIMIT_NOFILE, &limit(files.rlim_max));
+        }
+        if let Ok(processor @ ..1024) = usize::try_from(libc::sched_getcpu()) {
+            let mut processors: libc::cpu_set_t = std::mem::zeroed();
+            libc::CPU_SET(processor, &mut processors);
+            libc::sched_setaffinity(0, size_of_val(&processors), &processors);
+        }
+    }
+}
+
+/// Ends the process without destructors, which might wait for threads that get no more turns.
+pub(crate) fn exit(status: i32) -> ! {
+    // SAFETY: the call has no pointer, and does not return.
+    unsafe { libc::_exit(status) }
+}

@@ -1,0 +1,162 @@
+//! Functions of libc that a test program defines itself: those that need no system call, and those for threads.
+//!
+//! The linker prefers these definitions for the whole program. Outside a simulation each calls libc's own.
+
+use super::{IS_SIMULATED, unobserved};
+use crate::kernel::threads::{self, ThreadId};
+use crate::kernel::{self, fatal};
+use libc::{c_int, c_uint, c_void, pthread_attr_t, pthread_t};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicPtr, Ordering};
+
+/// Glibc runs the destructors of a thread's keys in at most this many rounds.
+const DESTRUCTOR_ROUNDS: usize = 4;
+
+type Body = extern "C" fn(*mut c_void) -> *mut c_void;
+
+/// Calls libc's own definition. It takes no lock, since the caller may be the child of a `fork`.
+macro_rules! original {
+    ($name:literal, fn($($argument:ident),*) -> $result:ty) => {{
+        static FOUND: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
+        if FOUND.load(Ordering::Relaxed).is_null() {
+            FOUND.store(libc::dlsym(libc::RTLD_NEXT, $name.as_ptr()), Ordering::Relaxed);
+        }
+        let function = std::mem::transmute::<*mut c_void, unsafe extern "C" fn($(original!(@type $argument)),*) -> $result>(
+            FOUND.load(Ordering::Relaxed),
+        );
+        function($($argument),*)
+    }};
+    (@type $argument:ident) => { _ };
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut libc::timespec) -> c_int {
+    if !IS_SIMULATED.get() {
+        // SAFETY: the same signature, and the caller's arguments.
+        return unsafe { original!(c"clock_gettime", fn(clock, out) -> c_int) };
+    }
+    let is_wall = matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE);
+    let time = kernel::with(|kernel| kernel.read_clock(is_wall));
+    let (tv_sec, tv_nsec) = (time.as_secs() as i64, time.subsec_nanos().into());
+    // SAFETY: the caller passes room for the time.
+    unsafe { out.write(libc::timespec { tv_sec, tv_nsec }) };
+    0
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn getrandom(out: *mut c_void, length: usize, flags: c_uint) -> isize {
+    if !IS_SIMULATED.get() {
+        // SAFETY: the same signature, and the caller's arguments.
+        return unsafe { original!(c"getrandom", fn(out, length, flags) -> isize) };
+    }
+    // SAFETY: the caller passes a buffer of this length.
+    let buffer = unsafe { super::decode::slice_mut(out as i64, length as i64) };
+    kernel::with(|kernel| kernel.entropy.fill(buffer));
+    length as isize
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn getpid() -> libc::pid_t {
+    // SAFETY: the call has no arguments.
+    if IS_SIMULATED.get() { 4242 } else { unsafe { libc::syscall(libc::SYS_getpid) as _ } }
+}
+
+/// A thread as libc knows it. The program gets a [`ThreadId`] instead, which is never reused.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RealThread(pthread_t);
+
+#[derive(Clone, Copy)]
+struct Start {
+    gate: &'static super::Gate,
+    body: Body,
+    argument: *mut c_void,
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pthread_create(
+    out: *mut pthread_t,
+    attributes: *const pthread_attr_t,
+    body: Body,
+    argument: *mut c_void,
+) -> c_int {
+    // SAFETY: the same signature. Both uses pass a body with the argument that it expects.
+    let create = |out: *mut pthread_t, body: Body, argument: *mut c_void| unsafe {
+        original!(c"pthread_create", fn(out, attributes, body, argument) -> c_int)
+    };
+    if !IS_SIMULATED.get() {
+        return create(out, body, argument);
+    }
+    unobserved(|| {
+        let (id, gate) = kernel::with(|kernel| kernel.threads.add_child());
+        let start = Box::into_raw(Box::new(Start { gate, body, argument }));
+        if create(out, begin, start.cast()) != 0 {
+            fatal("the real kernel starts no more threads");
+        }
+        // SAFETY: the caller passes room for a thread's handle.
+        unsafe { out.write(id.0 as pthread_t) };
+        0
+    })
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pthread_join(thread: pthread_t, result: *mut *mut c_void) -> c_int {
+    if !IS_SIMULATED.get() {
+        // SAFETY: the same signature, and the caller's arguments.
+        return unsafe { original!(c"pthread_join", fn(thread, result) -> c_int) };
+    }
+    unobserved(|| {
+        if !result.is_null() {
+            fatal("the results of threads are not simulated");
+        }
+        threads::join(ThreadId(thread as usize));
+    });
+    0
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pthread_detach(thread: pthread_t) -> c_int {
+    // SAFETY: the same signature, and the caller's argument. Every simulated thread is joined by `reap`.
+    if IS_SIMULATED.get() {
+        0
+    } else {
+        unsafe { original!(c"pthread_detach", fn(thread) -> c_int) }
+    }
+}
+
+/// Waits until a thread that has given up its last turn is really gone, and frees its stack.
+pub(crate) fn reap(thread: RealThread) {
+    // SAFETY: the thread was never detached, and the scheduler hands it out once. The caller is unobserved.
+    unsafe { pthread_join(thread.0, std::ptr::null_mut()) };
+}
+
+/// The key whose destructor ends a thread's turn. Thread-local destructors run before those of keys.
+static END_KEY: LazyLock<libc::pthread_key_t> = LazyLock::new(|| {
+    let mut key = 0;
+    // SAFETY: `end` accepts every value.
+    assert_eq!(unsafe { libc::pthread_key_create(&mut key, Some(end)) }, 0);
+    key
+});
+
+extern "C" fn begin(start: *mut c_void) -> *mut c_void {
+    // SAFETY: `pthread_create` has made this box for this thread alone. It is freed only during the thread's turn, so
+    // that the heap's layout depends on the seed alone.
+    let start = unsafe {
+        threads::await_turn((*start.cast::<Start>()).gate);
+        libc::pthread_setspecific(*END_KEY, std::ptr::without_provenance(1));
+        *Box::from_raw(start.cast::<Start>())
+    };
+    IS_SIMULATED.set(true);
+    (start.body)(start.argument)
+}
+
+/// Sets its key again until the last round, since the destructors of other keys still need the turn.
+extern "C" fn end(round: *mut c_void) {
+    if round.addr() < DESTRUCTOR_ROUNDS {
+        // SAFETY: the key exists, and its value is only a number.
+        unsafe { libc::pthread_setspecific(*END_KEY, round.wrapping_byte_add(1)) };
+        return;
+    }
+    IS_SIMULATED.set(false);
+    // SAFETY: the call has no arguments.
+    threads::exit(RealThread(unsafe { libc::pthread_self() }));
+}

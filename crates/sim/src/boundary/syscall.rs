@@ -1,0 +1,75 @@
+//! The one instruction from which the filter lets every system call pass to the real kernel.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// The arguments of a system call.
+pub(super) type Arguments = [i64; 6];
+
+std::arch::global_asm!(
+    ".globl duramen_sim_syscall",
+    ".globl duramen_sim_syscall_return",
+    ".hidden duramen_sim_syscall",
+    ".hidden duramen_sim_syscall_return",
+    "duramen_sim_syscall:",
+    "mov rax, rdi",
+    "mov r11, rsi",
+    "mov rdi, [r11]",
+    "mov rsi, [r11 + 8]",
+    "mov rdx, [r11 + 16]",
+    "mov r10, [r11 + 24]",
+    "mov r8, [r11 + 32]",
+    "mov r9, [r11 + 40]",
+    "syscall",
+    "duramen_sim_syscall_return:",
+    "ret",
+);
+
+// SAFETY: the code above follows the C calling convention: it changes only registers that the caller saves.
+unsafe extern "C" {
+    fn duramen_sim_syscall(number: i64, arguments: &Arguments) -> i64;
+    fn duramen_sim_syscall_return();
+}
+
+/// Makes a real system call. An error is returned as its negative number.
+///
+/// # Safety
+/// The arguments must be valid for that call.
+pub(super) unsafe fn real(number: i64, arguments: Arguments) -> i64 {
+    // SAFETY: the caller's promise.
+    unsafe { duramen_sim_syscall(number, &arguments) }
+}
+
+/// The instruction pointer that the filter sees during [`real`].
+pub(super) fn real_call_address() -> u64 {
+    duramen_sim_syscall_return as *const () as u64
+}
+
+/// Closes a real descriptor whose owner has been killed.
+pub(crate) fn close(descriptor: i32) {
+    // SAFETY: the call has no pointers, and the owner never runs again.
+    unsafe { real(libc::SYS_close, [descriptor.into(), 0, 0, 0, 0, 0]) };
+}
+
+/// Where a thread really waits for its turn.
+#[derive(Debug, Default)]
+pub(crate) struct Gate(AtomicU32);
+
+impl Gate {
+    pub(crate) fn open(&self) {
+        self.0.store(1, Ordering::Release);
+        self.futex(libc::FUTEX_WAKE, 1);
+    }
+
+    /// Waits until it is open, and closes it again.
+    pub(crate) fn pass(&self) {
+        while self.0.swap(0, Ordering::Acquire) == 0 {
+            self.futex(libc::FUTEX_WAIT, 0);
+        }
+    }
+
+    fn futex(&self, operation: i32, value: i64) {
+        let operation = (operation | libc::FUTEX_PRIVATE_FLAG).into();
+        // SAFETY: the word lives as long as `self`, and there is no timeout to read.
+        unsafe { real(libc::SYS_futex, [self.0.as_ptr() as i64, operation, value, 0, 0, 0]) };
+    }
+}

@@ -1,0 +1,67 @@
+//! The system calls that the simulated kernel answers by itself, with references in place of pointers.
+
+use std::net::SocketAddrV4;
+use std::sync::atomic::AtomicU32;
+use std::time::Duration;
+
+pub(crate) enum Call<'a> {
+    FutexWait { word: &'a AtomicU32, expected: u32, deadline: Deadline },
+    FutexWake { address: usize, count: u32 },
+    Yield,
+    Sleep(Deadline),
+    Random(&'a mut [u8]),
+    Processors(&'a mut [u8]),
+    Names(&'a mut libc::utsname),
+    Limit(u32, Option<&'a mut libc::rlimit>),
+    Constant(i64),
+    Socket { family: i32, flags: i32 },
+    SocketPair { flags: i32, out: &'a mut [i32; 2] },
+    Epoll,
+    Counter { value: u64, flags: i32 },
+    Poll(&'a mut [libc::pollfd], Deadline),
+    On(i32, SocketCall<'a>),
+}
+
+/// A call on the descriptor of a socket, an epoll instance or an eventfd.
+pub(crate) enum SocketCall<'a> {
+    Receive { buffer: &'a mut [u8], flags: i32, from: Option<AddressOut<'a>> },
+    Send { bytes: Vec<u8>, to: Option<SocketAddrV4> },
+    Bind(SocketAddrV4),
+    Listen,
+    Accept { from: Option<AddressOut<'a>>, flags: i32 },
+    Connect(SocketAddrV4),
+    Shutdown(i32),
+    LocalAddress(AddressOut<'a>),
+    PeerAddress(AddressOut<'a>),
+    SetOption { level: i32, name: i32, value: &'a [u8] },
+    GetOption { level: i32, name: i32, out: &'a mut i32 },
+    SetNonblocking(bool),
+    GetFlags,
+    CloseOnExec,
+    Duplicate,
+    Close,
+    Watch(i32, Option<libc::epoll_event>),
+    AwaitEvents(&'a mut [libc::epoll_event], Deadline),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Deadline {
+    Never,
+    After(Duration),
+    Monotonic(Duration),
+}
+
+/// Where a call returns an address and its length.
+pub(crate) struct AddressOut<'a>(pub(crate) &'a mut libc::sockaddr_in, pub(crate) &'a mut u32);
+
+impl AddressOut<'_> {
+    pub(crate) fn set(&mut self, address: SocketAddrV4) {
+        *self.0 = libc::sockaddr_in {
+            sin_family: libc::AF_INET as u16,
+            sin_port: address.port().to_be(),
+            sin_addr: libc::in_addr { s_addr: u32::from_ne_bytes(address.ip().octets()) },
+            sin_zero: [0; 8],
+        };
+        *self.1 = size_of::<libc::sockaddr_in>() as u32;
+    }
+}

@@ -1,0 +1,66 @@
+//! The bytes of a file: those on the medium, and the changes that no sync has covered yet.
+
+use crate::kernel::chance::Chance;
+
+/// The unit that the medium writes atomically.
+const SECTOR_BYTES: usize = 512;
+
+#[derive(Debug)]
+pub(super) enum Edit {
+    Write { at: usize, bytes: Vec<u8> },
+    Resize(usize),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Content {
+    /// The medium holds these bytes, and then zeros up to `length`.
+    pub(super) bytes: Vec<u8>,
+    pub(super) length: usize,
+    pub(super) unsynced: Vec<Edit>,
+}
+
+impl Content {
+    pub(super) fn sync(&mut self) {
+        for edit in std::mem::take(&mut self.unsynced) {
+            match edit {
+                Edit::Write { at, bytes } => self.write(at, &bytes),
+                Edit::Resize(length) => self.resize(length),
+            }
+        }
+    }
+
+    /// Each unsynced sector and length reaches the medium or not.
+    pub(super) fn tear(&mut self, chance: &mut Chance) {
+        for edit in std::mem::take(&mut self.unsynced) {
+            match edit {
+                Edit::Write { mut at, bytes } => {
+                    let (head, rest) =
+                        bytes.split_at(bytes.len().min(SECTOR_BYTES - at % SECTOR_BYTES));
+                    for sector in std::iter::once(head).chain(rest.chunks(SECTOR_BYTES)) {
+                        if chance.one_in(2) {
+                            self.write(at, sector);
+                        }
+                        at += sector.len();
+                    }
+                    if chance.one_in(2) {
+                        self.length = self.length.max(at);
+                    }
+                }
+                Edit::Resize(length) if chance.one_in(2) => self.resize(length),
+                Edit::Resize(_) => {}
+            }
+        }
+    }
+
+    fn write(&mut self, at: usize, bytes: &[u8]) {
+        let end = at + bytes.len();
+        self.bytes.resize(self.bytes.len().max(end), 0);
+        self.bytes[at..end].copy_from_slice(bytes);
+        self.length = self.length.max(end);
+    }
+
+    fn resize(&mut self, length: usize) {
+        self.bytes.truncate(length);
+        self.length = length;
+    }
+}

@@ -1,0 +1,144 @@
+//! What a machine's disk would hold after a power cut.
+//!
+//! It keeps only what POSIX promises. Bytes are durable after a sync of their file. A created, renamed or removed name,
+//! also that of a directory, is durable after a sync of the directory that holds it. A rename is atomic.
+
+use super::PowerCut;
+use super::content::{Content, Edit};
+use crate::kernel::chance::Chance;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::path::Path;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Inode(usize);
+
+/// A name in a directory.
+pub(super) type Entry = (Inode, OsString);
+
+#[derive(Debug)]
+struct NameChange {
+    inode: Inode,
+    removed: Option<Entry>,
+    added: Option<Entry>,
+}
+
+#[derive(Debug)]
+pub(super) struct Disk {
+    /// By inode; none for a directory.
+    contents: Vec<Option<Content>>,
+    names: BTreeMap<Entry, Inode>,
+    durable_names: BTreeMap<Entry, Inode>,
+    unsynced_names: Vec<NameChange>,
+}
+
+impl NameChange {
+    fn apply(&self, names: &mut BTreeMap<Entry, Inode>) {
+        if let Some(entry) = &self.removed {
+            names.remove(entry);
+        }
+        if let Some(entry) = &self.added {
+            names.insert(entry.clone(), self.inode);
+        }
+    }
+
+    fn directories(&self) -> impl Iterator<Item = Inode> {
+        self.removed.iter().chain(&self.added).map(|(directory, _)| *directory)
+    }
+}
+
+impl Disk {
+    pub(super) const TOP: Inode = Inode(0);
+
+    pub(super) fn new() -> Self {
+        let (names, durable_names) = Default::default();
+        Self { contents: vec![None], names, durable_names, unsynced_names: Vec::new() }
+    }
+
+    pub(super) fn find(&self, entry: &Entry) -> Option<Inode> {
+        self.names.get(entry).copied()
+    }
+
+    pub(super) fn create(&mut self, entry: Entry, is_directory: bool) -> Inode {
+        let inode = Inode(self.contents.len());
+        self.contents.push((!is_directory).then(Content::default));
+        self.change_name(inode, None, Some(entry));
+        inode
+    }
+
+    pub(super) fn change_name(
+        &mut self,
+        inode: Inode,
+        removed: Option<Entry>,
+        added: Option<Entry>,
+    ) {
+        let change = NameChange { inode, removed, added };
+        change.apply(&mut self.names);
+        self.unsynced_names.push(change);
+    }
+
+    pub(super) fn edit(&mut self, inode: Inode, edit: Edit) {
+        if let Some(content) = &mut self.contents[inode.0] {
+            content.unsynced.push(edit);
+        }
+    }
+
+    pub(super) fn sync(&mut self, inode: Inode) {
+        if let Some(content) = &mut self.contents[inode.0] {
+            return content.sync();
+        }
+        // A rename from another directory becomes durable in both, and so must what preceded it there.
+        let (mut directories, mut covered) = (vec![inode], Vec::new());
+        for at in (0..self.unsynced_names.len()).rev() {
+            if self.unsynced_names[at].directories().any(|it| directories.contains(&it)) {
+                directories.extend(self.unsynced_names[at].directories());
+                covered.push(self.unsynced_names.remove(at));
+            }
+        }
+        covered.iter().rev().for_each(|change| change.apply(&mut self.durable_names));
+    }
+
+    pub(super) fn cut_power(&mut self, cut: PowerCut, chance: &mut Chance) {
+        for change in std::mem::take(&mut self.unsynced_names) {
+            if cut == PowerCut::Torn && chance.one_in(2) {
+                change.apply(&mut self.durable_names);
+            }
+        }
+        for content in self.contents.iter_mut().flatten() {
+            match cut {
+                PowerCut::Torn => content.tear(chance),
+                PowerCut::Lost => content.unsynced.clear(),
+            }
+        }
+    }
+
+    /// Writes what has survived below `directory` as real files, and makes that the disk's state.
+    #[allow(clippy::disallowed_methods, reason = "real files are the page cache")]
+    pub(super) fn restore(
+        &self,
+        directory: Inode,
+        path: &Path,
+        to: (&mut Self, Inode),
+    ) -> io::Result<()> {
+        let (new, new_directory) = to;
+        std::fs::create_dir(path)?;
+        let entries = self.durable_names.range((directory, OsString::new())..);
+        for ((_, name), inode) in entries.take_while(|((parent, _), _)| *parent == directory) {
+            let content = &self.contents[inode.0];
+            let copy = new.create((new_directory, name.clone()), content.is_none());
+            if let Some(Content { bytes, length, .. }) = content {
+                let mut file = std::fs::File::create(path.join(name))?;
+                file.write_all(bytes)?;
+                file.set_len(*length as u64)?;
+                new.edit(copy, Edit::Write { at: 0, bytes: bytes.clone() });
+                new.edit(copy, Edit::Resize(*length));
+                new.sync(copy);
+            } else {
+                self.restore(*inode, &path.join(name), (new, copy))?;
+            }
+        }
+        new.sync(new_directory);
+        Ok(())
+    }
+}

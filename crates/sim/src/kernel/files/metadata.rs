@@ -1,0 +1,65 @@
+//! Replaces what the real file system says differently from run to run, or from machine to machine.
+
+use super::ROOT;
+use crate::kernel::error;
+use crate::kernel::time::WALL_START;
+use std::ffi::CStr;
+
+const HIDDEN: [&str; 2] = ["/proc", "/sys"];
+const BLOCK_BYTES: i64 = 4096;
+const BLOCKS: u64 = 1 << 26;
+
+/// The path for the real kernel, whose working directory is [`ROOT`]; none if the path is hidden.
+pub(crate) fn real_path(path: &CStr) -> Option<&CStr> {
+    let is_below = |top: &str| {
+        path.to_bytes()
+            .strip_prefix(top.as_bytes())
+            .is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
+    };
+    if !is_below(ROOT) {
+        return (!HIDDEN.into_iter().any(is_below)).then_some(path);
+    }
+    Some(if path.count_bytes() > ROOT.len() + 1 { &path[ROOT.len() + 1..] } else { c"." })
+}
+
+pub(crate) fn working_directory(out: &mut [u8]) -> i64 {
+    let Some(out) = out.get_mut(..=ROOT.len()) else { return error(libc::ERANGE) };
+    out.copy_from_slice(&[ROOT.as_bytes(), &[0]].concat());
+    out.len() as i64
+}
+
+/// All files are as old as the simulation, and have no holes.
+pub(crate) fn fix_status(status: &mut libc::statx) {
+    let libc::statx { stx_atime, stx_btime, stx_ctime, stx_mtime, .. } = status;
+    for time in [stx_atime, stx_btime, stx_ctime, stx_mtime] {
+        (time.tv_sec, time.tv_nsec) = (WALL_START.as_secs() as i64, 0);
+    }
+    if u32::from(status.stx_mode) & libc::S_IFMT == libc::S_IFDIR {
+        status.stx_size = BLOCK_BYTES as u64;
+    }
+    status.stx_blocks = status.stx_size.div_ceil(512);
+}
+
+/// Every disk is a half-empty ext4.
+pub(crate) fn fix_space(space: &mut libc::statfs) {
+    (space.f_type, space.f_bsize, space.f_frsize) =
+        (libc::EXT4_SUPER_MAGIC, BLOCK_BYTES, BLOCK_BYTES);
+    (space.f_blocks, space.f_bfree, space.f_bavail) = (BLOCKS, BLOCKS / 2, BLOCKS / 2);
+    (space.f_files, space.f_ffree) = (BLOCKS, BLOCKS / 2);
+}
+
+/// Sorts the result of one `getdents64` by name. It holds the whole of a directory with up to 500 short names.
+pub(crate) fn sort_entries(buffer: &mut [u8]) {
+    const LENGTH_AT: usize = 16;
+    const NAME_AT: usize = 19;
+    let (mut entries, mut rest) = (Vec::new(), &*buffer);
+    while !rest.is_empty() {
+        let length = u16::from_ne_bytes([rest[LENGTH_AT], rest[LENGTH_AT + 1]]);
+        let (entry, later) = rest.split_at(length.into());
+        entries.push(entry);
+        rest = later;
+    }
+    entries.sort_by_key(|entry| &entry[NAME_AT..]);
+    let sorted = entries.concat();
+    buffer.copy_from_slice(&sorted);
+}

@@ -1,0 +1,225 @@
+//! Files. Real ones in the working directory are the page cache, and are never really synced. Each change below a
+//! machine's directory is repeated on its [`Disk`], which knows what survives a power cut.
+//!
+//! Stores through a mapping are not seen, so `msync` is an unknown call.
+
+mod content;
+mod disk;
+pub(crate) mod metadata;
+
+use super::call::Deadline;
+use super::chance::Chance;
+use super::{Kernel, fatal, threads, with};
+use crate::{Machine, boundary};
+use content::Edit;
+use disk::{Disk, Entry, Inode};
+use std::collections::BTreeMap;
+use std::path::{Component, Path};
+
+/// The name of the working directory inside a simulation. Its real name differs from run to run.
+pub(crate) const ROOT: &str = "/simulation";
+const CACHE_MISS_ONE_IN: u32 = 10;
+
+/// What a power cut does to the changes that were not synced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PowerCut {
+    /// None survives.
+    Lost,
+    /// Each sector, length and name survives or not.
+    Torn,
+}
+
+/// A path, relative to the descriptor of a directory or to `AT_FDCWD`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Name<'a> {
+    pub(crate) directory: i32,
+    pub(crate) path: &'a Path,
+}
+
+/// What a successful call has done to the real files.
+pub(crate) enum Change<'a> {
+    Opened { descriptor: i32, name: Name<'a>, flags: i32 },
+    Duplicated { descriptor: i32, copy: i32 },
+    Closed { descriptor: i32 },
+    Wrote { descriptor: i32, at: usize, bytes: Vec<u8> },
+    Resized { descriptor: i32, length: usize },
+    MadeDirectory(Name<'a>),
+    Removed(Name<'a>),
+    Renamed { from: Name<'a>, to: Name<'a> },
+    Linked { from: Name<'a>, to: Name<'a> },
+}
+
+#[derive(Debug, Clone, Copy)]
+struct OpenFile {
+    /// The machine whose death closes it.
+    owner: Machine,
+    /// None if it is on no machine's disk.
+    location: Option<(Machine, Inode)>,
+}
+
+#[derive(Default)]
+pub(crate) struct Files {
+    disks: BTreeMap<Machine, Disk>,
+    open: BTreeMap<i32, OpenFile>,
+}
+
+impl Files {
+    /// Gives the machine an empty disk, unless it has one.
+    pub(crate) fn mount(&mut self, machine: Machine) {
+        self.disks.entry(machine).or_insert_with(|| {
+            checked(std::fs::create_dir(machine.directory_name()));
+            Disk::new()
+        });
+    }
+
+    pub(crate) fn wipe(&mut self, machine: Machine) {
+        self.unmount(machine);
+        self.mount(machine);
+    }
+
+    /// Replaces the machine's real files by those that survive.
+    pub(crate) fn cut_power(&mut self, machine: Machine, cut: PowerCut, chance: &mut Chance) {
+        let Some(mut old) = self.unmount(machine) else { return };
+        old.cut_power(cut, chance);
+        let mut new = Disk::new();
+        checked(old.restore(Disk::TOP, machine.directory_name().as_ref(), (&mut new, Disk::TOP)));
+        self.disks.insert(machine, new);
+    }
+
+    fn unmount(&mut self, machine: Machine) -> Option<Disk> {
+        let disk = self.disks.remove(&machine)?;
+        checked(std::fs::remove_dir_all(machine.directory_name()));
+        for file in self.open.values_mut() {
+            file.location.take_if(|(on, _)| *on == machine);
+        }
+        Some(disk)
+    }
+
+    pub(super) fn close_all(&mut self, machine: Machine) {
+        for (descriptor, _) in self.open.extract_if(.., |_, file| file.owner == machine) {
+            boundary::close(descriptor);
+        }
+    }
+
+    /// The file or directory, if it is on a machine's disk.
+    fn locate(&self, name: Name<'_>) -> Option<(Machine, Inode)> {
+        let mut parts = name.path.components().filter(|part| *part != Component::CurDir);
+        let (machine, top) = match name.directory {
+            libc::AT_FDCWD => {
+                let first = parts.next()?.as_os_str();
+                (*self.disks.keys().find(|it| first == it.directory_name().as_str())?, Disk::TOP)
+            }
+            descriptor => self.open.get(&descriptor)?.location?,
+        };
+        let step = |inode, part| match part {
+            Component::Normal(name) => self.disks[&machine].find(&(inode, name.to_owned())),
+            _ => fatal(&format!("the path {} is not simulated", name.path.display())),
+        };
+        Some((machine, parts.try_fold(top, step)?))
+    }
+
+    /// The name in its directory, if that is on a machine's disk.
+    fn entry(&self, name: Name<'_>) -> Option<(Machine, Entry)> {
+        let (machine, parent) = self.locate(Name { path: name.path.parent()?, ..name })?;
+        Some((machine, (parent, name.path.file_name()?.to_owned())))
+    }
+
+    fn create(&mut self, name: Name<'_>, is_directory: bool) -> Option<(Machine, Inode)> {
+        let (machine, entry) = self.entry(name)?;
+        Some((machine, self.disks.get_mut(&machine)?.create(entry, is_directory)))
+    }
+
+    fn change_name(&mut self, from: Name<'_>, is_removed: bool, to: Option<Name<'_>>) {
+        let (source, added) = (self.locate(from), to.and_then(|to| self.entry(to)));
+        if to.is_some() && source.map(|it| it.0) != added.as_ref().map(|it| it.0) {
+            fatal(&format!("moving {} to another disk is not simulated", from.path.display()));
+        }
+        let removed = self.entry(from).filter(|_| is_removed);
+        if let Some((machine, inode)) = source
+            && let Some(disk) = self.disks.get_mut(&machine)
+        {
+            disk.change_name(inode, removed.map(|it| it.1), added.map(|it| it.1));
+        }
+    }
+
+    fn on_disk(&mut self, descriptor: i32, work: impl FnOnce(&mut Disk, Inode)) {
+        if let Some((machine, inode)) = self.open.get(&descriptor).and_then(|file| file.location)
+            && let Some(disk) = self.disks.get_mut(&machine)
+        {
+            work(disk, inode);
+        }
+    }
+
+    fn edit(&mut self, descriptor: i32, edit: Edit) {
+        self.on_disk(descriptor, |disk, inode| disk.edit(inode, edit));
+    }
+}
+
+impl Kernel {
+    pub(crate) fn record(&mut self, change: Change<'_>) {
+        let (files, owner) = (&mut self.files, self.threads.machine());
+        match change {
+            Change::Opened { descriptor, name, flags } => {
+                let location = match flags & libc::O_TMPFILE {
+                    libc::O_TMPFILE => None,
+                    _ => files.locate(name).or_else(|| files.create(name, false)),
+                };
+                files.open.insert(descriptor, OpenFile { owner, location });
+                if flags & libc::O_TRUNC != 0 {
+                    files.edit(descriptor, Edit::Resize(0));
+                }
+            }
+            Change::Duplicated { descriptor, copy } => {
+                let location = files.open.get(&descriptor).and_then(|file| file.location);
+                files.open.insert(copy, OpenFile { owner, location });
+            }
+            Change::Closed { descriptor } => drop(files.open.remove(&descriptor)),
+            Change::Wrote { bytes, .. } if bytes.is_empty() => {}
+            Change::Wrote { descriptor, at, bytes } => {
+                self.trace.bytes(&bytes);
+                files.edit(descriptor, Edit::Write { at, bytes });
+            }
+            Change::Resized { descriptor, length } => files.edit(descriptor, Edit::Resize(length)),
+            Change::MadeDirectory(name) => drop(files.create(name, true)),
+            Change::Removed(name) => files.change_name(name, true, None),
+            Change::Renamed { from, to } => files.change_name(from, true, Some(to)),
+            Change::Linked { from, to } => files.change_name(from, false, Some(to)),
+        }
+    }
+
+    /// Counts a sync or rename of the running thread, and returns whether its machine is paused now.
+    fn count_disk_step(&mut self) -> bool {
+        let machine = self.machine(self.threads.machine());
+        machine.is_paused |= machine.disk_steps_until_pause == 1;
+        machine.disk_steps_until_pause = machine.disk_steps_until_pause.saturating_sub(1);
+        machine.is_paused
+    }
+}
+
+/// Time passes before and after the changes become durable, so that the power can fail on either side.
+pub(crate) fn sync(descriptor: i32) -> i64 {
+    let (before, after) = with(|kernel| {
+        kernel.count_disk_step();
+        let max = kernel.timing.sync_max + kernel.machine(kernel.threads.machine()).disk_delay_max;
+        (kernel.chance.up_to(max * 3 / 4), kernel.chance.up_to(max / 4))
+    });
+    threads::sleep(Deadline::After(before));
+    with(|kernel| kernel.files.on_disk(descriptor, Disk::sync));
+    threads::sleep(Deadline::After(after));
+    0
+}
+
+pub(crate) fn before_rename() {
+    if with(Kernel::count_disk_step) {
+        threads::yield_turn();
+    }
+}
+
+/// Whether a read that must not wait finds its page missing.
+pub(crate) fn is_cache_miss() -> bool {
+    with(|kernel| kernel.chance.one_in(CACHE_MISS_ONE_IN))
+}
+
+fn checked(outcome: std::io::Result<()>) {
+    outcome.unwrap_or_else(|error| fatal(&format!("cannot change a machine's files: {error}")));
+}

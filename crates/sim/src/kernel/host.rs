@@ -1,0 +1,34 @@
+//! Facts about the host, which must be the same wherever a seed runs.
+
+const OPEN_FILES_MAX: u64 = 65_536;
+
+/// Two processors.
+pub(super) fn processors(mask: &mut [u8]) -> i64 {
+    mask.fill(0);
+    mask[0] = 0b11;
+    mask.len() as i64
+}
+
+pub(super) fn names(names: &mut libc::utsname) -> i64 {
+    for (field, text) in [
+        (&mut names.sysname, "Linux"),
+        (&mut names.nodename, "simulated"),
+        (&mut names.release, "6.1.0"),
+        (&mut names.version, "1"),
+        (&mut names.machine, "x86_64"),
+        (&mut names.domainname, ""),
+    ] {
+        field.fill(0);
+        field.iter_mut().zip(text.bytes()).for_each(|(target, byte)| *target = byte as i8);
+    }
+    0
+}
+
+/// Limits cannot be changed.
+pub(super) fn limit(resource: u32, out: Option<&mut libc::rlimit>) -> i64 {
+    let value = if resource == libc::RLIMIT_NOFILE { OPEN_FILES_MAX } else { libc::RLIM_INFINITY };
+    if let Some(out) = out {
+        *out = libc::rlimit { rlim_cur: value, rlim_max: value };
+    }
+    0
+}

@@ -1,0 +1,157 @@
+//! The simulated kernel: its state, and the way of a system call through it.
+//!
+//! Only the thread that has the turn runs, so the lock around the state is never contended. No thread holds it while it
+//! waits: a call that blocks is a loop of [`with`] and [`threads::block`].
+
+pub(crate) mod call;
+mod chance;
+pub(crate) mod files;
+mod futex;
+mod host;
+pub(crate) mod net;
+pub(crate) mod threads;
+mod time;
+mod trace;
+
+pub use time::{Timing, elapsed, set_timing};
+
+use crate::{Machine, boundary};
+use call::Call;
+use chance::Chance;
+use std::path::Path;
+use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
+
+/// The exit status after [`fatal`].
+const FATAL_STATUS: i32 = 70;
+
+static KERNEL: OnceLock<Mutex<Kernel>> = OnceLock::new();
+
+pub(crate) struct Kernel {
+    /// Decides what the kernel does.
+    pub(crate) chance: Chance,
+    /// Provides the program's random bytes.
+    pub(crate) entropy: Chance,
+    pub(crate) threads: threads::Threads,
+    pub(crate) files: files::Files,
+    pub(crate) trace: trace::Trace,
+    timing: Timing,
+    timeline: time::Timeline,
+    futexes: futex::Futexes,
+    net: net::Network,
+    machines: [MachineState; Machine::COUNT],
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct MachineState {
+    pub(crate) is_off: bool,
+    pub(crate) is_paused: bool,
+    /// Zero if no pause is planned.
+    pub(crate) disk_steps_until_pause: u32,
+    pub(crate) disk_delay_max: Duration,
+    pub(crate) clock_offset_ns: i64,
+    /// The machines that its packets do not reach.
+    pub(crate) is_cut_from: [bool; Machine::COUNT],
+}
+
+impl MachineState {
+    pub(crate) fn resume(&mut self) {
+        (self.is_paused, self.disk_steps_until_pause) = (false, 0);
+    }
+}
+
+impl Kernel {
+    pub(crate) fn new(seed: u64, trace: Option<&Path>) -> Self {
+        let mut chance = Chance::new(seed);
+        Self {
+            entropy: Chance::new(chance.next()),
+            chance,
+            threads: threads::Threads::new(),
+            files: files::Files::default(),
+            trace: trace::Trace::new(trace),
+            timing: Timing::default(),
+            timeline: time::Timeline::default(),
+            futexes: futex::Futexes::default(),
+            net: net::Network::default(),
+            machines: Default::default(),
+        }
+    }
+
+    pub(crate) fn machine(&mut self, machine: Machine) -> &mut MachineState {
+        &mut self.machines[machine.number()]
+    }
+
+    pub(crate) fn kill(&mut self, machine: Machine) {
+        assert!(machine != self.threads.machine(), "a thread cannot kill its own machine");
+        self.end_threads(machine);
+        self.machine(machine).resume();
+        self.close_sockets(machine);
+        self.files.close_all(machine);
+    }
+}
+
+pub(crate) fn install(kernel: Kernel) {
+    assert!(KERNEL.set(Mutex::new(kernel)).is_ok(), "a process has one simulation");
+}
+
+pub(crate) fn with<T>(work: impl FnOnce(&mut Kernel) -> T) -> T {
+    let kernel = KERNEL.get().expect("this process is not simulated; use `simulate`");
+    let mut kernel =
+        kernel.try_lock().unwrap_or_else(|_| fatal("the kernel is in use or has failed"));
+    work(&mut kernel)
+}
+
+/// Ends the run, with a backtrace of the calling thread.
+pub(crate) fn fatal(reason: &str) -> ! {
+    boundary::unobserved(|| {
+        eprintln!("simulation failed: {reason}\n{}", std::backtrace::Backtrace::force_capture());
+        boundary::exit(FATAL_STATUS)
+    })
+}
+
+/// The result of a system call that fails.
+pub(crate) fn error(errno: i32) -> i64 {
+    -i64::from(errno)
+}
+
+/// What every call passes. `answer` returns none if the call is unknown.
+pub(crate) fn system_call(number: i64, answer: impl FnOnce() -> Option<i64>) -> i64 {
+    threads::maybe_interrupt();
+    let result =
+        answer().unwrap_or_else(|| fatal(&format!("system call {number} is not simulated")));
+    // The numbers of real descriptors depend on those that the process has inherited.
+    let is_descriptor = matches!(number, libc::SYS_open | libc::SYS_openat | libc::SYS_fcntl);
+    let traced = if is_descriptor { result.min(0) } else { result };
+    with(|kernel| kernel.trace.call(kernel.timeline.now, kernel.threads.running(), number, traced));
+    result
+}
+
+/// Answers a call that does not concern files.
+pub(crate) fn serve(call: Call<'_>) -> i64 {
+    match call {
+        Call::FutexWait { word, expected, deadline } => futex::wait(word, expected, deadline),
+        Call::FutexWake { address, count } => with(|kernel| kernel.wake_futex(address, count)),
+        Call::Yield => {
+            threads::yield_turn();
+            0
+        }
+        Call::Sleep(deadline) => {
+            threads::sleep(deadline);
+            0
+        }
+        Call::Random(buffer) => {
+            with(|kernel| kernel.entropy.fill(buffer));
+            buffer.len() as i64
+        }
+        Call::Processors(mask) => host::processors(mask),
+        Call::Names(names) => host::names(names),
+        Call::Limit(resource, out) => host::limit(resource, out),
+        Call::Constant(result) => result,
+        Call::Socket { family, flags } => with(|kernel| kernel.create_socket(family, flags)),
+        Call::SocketPair { flags, out } => with(|kernel| kernel.create_pair(flags, out)),
+        Call::Epoll => with(Kernel::create_epoll),
+        Call::Counter { value, flags } => with(|kernel| kernel.create_counter(value, flags)),
+        Call::Poll(entries, deadline) => net::poll(entries, deadline),
+        Call::On(descriptor, call) => net::serve(descriptor, call),
+    }
+}

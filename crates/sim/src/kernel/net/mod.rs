@@ -1,0 +1,256 @@
+//! TCP and UDP over IPv4, epoll and eventfd, all in memory. No call on a socket reaches the real kernel.
+
+mod calls;
+mod datagram;
+mod readiness;
+mod stream;
+
+pub(super) use calls::serve;
+pub(super) use readiness::poll;
+
+use super::threads::ThreadId;
+use super::time::Event;
+use super::{Kernel, error};
+use crate::Machine;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::ops::{Index, IndexMut, Range};
+use std::time::Duration;
+
+/// Simulated descriptors lie above all real ones, and are never reused.
+const FIRST_DESCRIPTOR: i32 = 1 << 24;
+const EPHEMERAL_PORTS: Range<u16> = 33_000..61_000;
+const LATENCY_MIN: Duration = Duration::from_micros(20);
+const UNBOUND: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0);
+
+pub(crate) fn is_simulated(descriptor: i32) -> bool {
+    descriptor >= FIRST_DESCRIPTOR
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct SocketId(usize);
+
+pub(super) enum NetworkEvent {
+    /// The first packet that a stream has sent is due.
+    Deliver(SocketId),
+    /// A stream sends a keep-alive probe, after so many unanswered ones.
+    Probe(SocketId, i32),
+    Datagram(datagram::Datagram),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Stream,
+    Datagram,
+    Epoll,
+    Counter,
+}
+
+/// What a simulated descriptor refers to. Each kind leaves the fields of the others empty.
+pub(super) struct Socket {
+    kind: Kind,
+    machine: Machine,
+    /// Its descriptors. A connection that has not been accepted yet counts one.
+    references: u32,
+    is_nonblocking: bool,
+    local: SocketAddrV4,
+    remote: SocketAddrV4,
+    /// Integer options by level and name; timeouts in microseconds.
+    options: BTreeMap<(i32, i32), i64>,
+    waiters: Vec<ThreadId>,
+    watches: Vec<readiness::Watch>,
+    stream: stream::Stream,
+    datagrams: VecDeque<datagram::Datagram>,
+    /// Of an epoll instance: the sockets that have changed since it last reported them.
+    changed: VecDeque<SocketId>,
+    counter: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Network {
+    sockets: Vec<Socket>,
+    /// Each with the machine whose death closes it.
+    descriptors: BTreeMap<i32, (SocketId, Machine)>,
+    descriptors_opened: i32,
+    bound: BTreeMap<(Machine, Kind, u16, Ipv4Addr), SocketId>,
+    ports_given: usize,
+}
+
+impl Index<SocketId> for Network {
+    type Output = Socket;
+
+    fn index(&self, id: SocketId) -> &Socket {
+        &self.sockets[id.0]
+    }
+}
+
+impl IndexMut<SocketId> for Network {
+    fn index_mut(&mut self, id: SocketId) -> &mut Socket {
+        &mut self.sockets[id.0]
+    }
+}
+
+impl Network {
+    fn add(&mut self, kind: Kind, machine: Machine) -> SocketId {
+        self.sockets.push(Socket {
+            kind,
+            machine,
+            references: 0,
+            is_nonblocking: false,
+            local: UNBOUND,
+            remote: UNBOUND,
+            options: BTreeMap::new(),
+            waiters: Vec::new(),
+            watches: Vec::new(),
+            stream: stream::Stream::default(),
+            datagrams: VecDeque::new(),
+            changed: VecDeque::new(),
+            counter: 0,
+        });
+        SocketId(self.sockets.len() - 1)
+    }
+
+    fn open(&mut self, id: SocketId, flags: i32, owner: Machine) -> i32 {
+        let descriptor = FIRST_DESCRIPTOR + self.descriptors_opened;
+        self.descriptors_opened += 1;
+        self.descriptors.insert(descriptor, (id, owner));
+        self[id].references += 1;
+        self[id].is_nonblocking |= flags & libc::O_NONBLOCK != 0;
+        descriptor
+    }
+
+    fn socket_of(&self, descriptor: i32) -> Option<SocketId> {
+        self.descriptors.get(&descriptor).map(|(id, _)| *id)
+    }
+
+    /// The socket that gets what is sent to this address.
+    fn bound_at(&self, machine: Machine, kind: Kind, address: SocketAddrV4) -> Option<SocketId> {
+        let at = |host| self.bound.get(&(machine, kind, address.port(), host)).copied();
+        at(*address.ip()).or_else(|| at(Ipv4Addr::UNSPECIFIED))
+    }
+
+    fn bind(&mut self, id: SocketId, mut address: SocketAddrV4) -> i64 {
+        let (machine, kind, host) = (self[id].machine, self[id].kind, *address.ip());
+        if destination(machine, address) != Some(machine) {
+            return error(libc::EADDRNOTAVAIL);
+        }
+        let is_taken = |network: &Self, port| {
+            let key = |host| (machine, kind, port, host);
+            let mut holders =
+                network.bound.range(key(Ipv4Addr::UNSPECIFIED)..=key(Ipv4Addr::BROADCAST));
+            holders.any(|((.., held), _)| {
+                *held == host || held.is_unspecified() || host.is_unspecified()
+            })
+        };
+        while address.port() == 0 {
+            let port = self.ephemeral_port();
+            address.set_port(if is_taken(self, port) { 0 } else { port });
+        }
+        if is_taken(self, address.port()) {
+            return error(libc::EADDRINUSE);
+        }
+        self.bound.insert((machine, kind, address.port(), host), id);
+        self[id].local = address;
+        0
+    }
+
+    fn ephemeral_port(&mut self) -> u16 {
+        self.ports_given += 1;
+        EPHEMERAL_PORTS.start + (self.ports_given % EPHEMERAL_PORTS.len()) as u16
+    }
+
+    /// The address from which a socket's packets to `to` come.
+    fn source(&self, id: SocketId, to: SocketAddrV4) -> SocketAddrV4 {
+        let Socket { local, machine, .. } = self[id];
+        let host = match Machine::at(*to.ip()) {
+            _ if !local.ip().is_unspecified() => *local.ip(),
+            Some(_) => machine.address(),
+            None => Ipv4Addr::LOCALHOST,
+        };
+        SocketAddrV4::new(host, local.port())
+    }
+}
+
+/// The machine that has this address, as seen from another; none if there is no route.
+fn destination(from: Machine, to: SocketAddrV4) -> Option<Machine> {
+    let is_local = to.ip().is_loopback() || to.ip().is_unspecified();
+    Machine::at(*to.ip()).or(is_local.then_some(from))
+}
+
+impl Kernel {
+    pub(super) fn create_socket(&mut self, family: i32, flags: i32) -> i64 {
+        match (family, flags & !(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC)) {
+            (libc::AF_INET, libc::SOCK_STREAM) => self.create(Kind::Stream, flags).1,
+            (libc::AF_INET, libc::SOCK_DGRAM) => self.create(Kind::Datagram, flags).1,
+            _ => error(libc::EAFNOSUPPORT),
+        }
+    }
+
+    pub(super) fn create_epoll(&mut self) -> i64 {
+        self.create(Kind::Epoll, 0).1
+    }
+
+    pub(super) fn create_counter(&mut self, value: u64, flags: i32) -> i64 {
+        let (id, descriptor) = self.create(Kind::Counter, flags);
+        self.net[id].counter = value;
+        descriptor
+    }
+
+    /// Tokio keeps one pair for all runtimes of a process, so a pair outlives the machine that creates it.
+    pub(super) fn create_pair(&mut self, flags: i32, out: &mut [i32; 2]) -> i64 {
+        let ends = [(); 2].map(|()| self.net.add(Kind::Stream, Machine::TEST));
+        self.net.link(ends[0], ends[1]);
+        *out = ends.map(|id| self.net.open(id, flags, Machine::TEST));
+        0
+    }
+
+    fn create(&mut self, kind: Kind, flags: i32) -> (SocketId, i64) {
+        let machine = self.threads.machine();
+        let id = self.net.add(kind, machine);
+        (id, self.net.open(id, flags, machine).into())
+    }
+
+    pub(super) fn close_sockets(&mut self, machine: Machine) {
+        let owned = self.net.descriptors.iter().filter(|(_, (_, owner))| *owner == machine);
+        for descriptor in owned.map(|(descriptor, _)| *descriptor).collect::<Vec<_>>() {
+            self.close(descriptor);
+        }
+    }
+
+    fn close(&mut self, descriptor: i32) {
+        if let Some((id, _)) = self.net.descriptors.remove(&descriptor) {
+            self.release(id);
+        }
+    }
+
+    fn release(&mut self, id: SocketId) {
+        let socket = &mut self.net[id];
+        socket.references -= 1;
+        if socket.references == 0 {
+            socket.watches.clear();
+            socket.datagrams.clear();
+            self.net.bound.retain(|_, holder| *holder != id);
+            self.close_stream(id);
+        }
+    }
+
+    pub(super) fn on_network_event(&mut self, event: NetworkEvent) {
+        match event {
+            NetworkEvent::Deliver(id) => self.deliver(id),
+            NetworkEvent::Probe(id, unanswered) => self.probe(id, unanswered),
+            NetworkEvent::Datagram(datagram) => self.deliver_datagram(datagram),
+        }
+    }
+
+    fn plan_network(&mut self, at: Duration, event: NetworkEvent) {
+        self.timeline.plan(at, Event::Network(event));
+    }
+
+    fn arrival_time(&mut self) -> Duration {
+        self.timeline.now + LATENCY_MIN + self.chance.up_to(self.timing.latency_max)
+    }
+
+    fn reaches(&self, from: Machine, to: Machine) -> bool {
+        !self.machines[from.number()].is_cut_from[to.number()] && !self.machines[to.number()].is_off
+    }
+}

@@ -1,0 +1,139 @@
+//! Waiting for sockets: in a blocking call, by `poll`, or by edge-triggered epoll.
+
+use super::{Kind, Socket, SocketId, is_simulated};
+use crate::kernel::call::Deadline;
+use crate::kernel::{Kernel, error, fatal, threads, with};
+use std::time::Duration;
+
+const ALWAYS_REPORTED: i32 = libc::EPOLLERR | libc::EPOLLHUP;
+
+/// An epoll instance's interest in a socket.
+#[derive(Clone, Copy)]
+pub(super) struct Watch {
+    epoll: SocketId,
+    descriptor: i32,
+    events: i32,
+    token: u64,
+}
+
+impl Socket {
+    fn events(&self) -> i32 {
+        let readable_if = |holds| if holds { libc::EPOLLIN } else { 0 };
+        match self.kind {
+            Kind::Stream => self.stream.events(),
+            Kind::Datagram => readable_if(!self.datagrams.is_empty()) | libc::EPOLLOUT,
+            Kind::Counter => readable_if(self.counter > 0) | libc::EPOLLOUT,
+            Kind::Epoll => readable_if(!self.changed.is_empty()),
+        }
+    }
+}
+
+impl Kernel {
+    /// Wakes the threads that wait for a socket.
+    pub(super) fn notify(&mut self, id: SocketId) {
+        while let Some(thread) = self.net[id].waiters.pop() {
+            self.wake(thread);
+        }
+        for at in 0..self.net[id].watches.len() {
+            let epoll = self.net[id].watches[at].epoll;
+            if !self.net[epoll].changed.contains(&id) {
+                self.net[epoll].changed.push_back(id);
+            }
+            self.notify(epoll);
+        }
+    }
+
+    /// Adds, changes or removes a watch.
+    pub(super) fn watch(
+        &mut self,
+        epoll: SocketId,
+        descriptor: i32,
+        event: Option<libc::epoll_event>,
+    ) -> i64 {
+        let Some(id) = self.net.socket_of(descriptor) else { return error(libc::EPERM) };
+        self.net[id].watches.retain(|watch| (watch.epoll, watch.descriptor) != (epoll, descriptor));
+        if let Some(event) = event {
+            let events = event.events as i32;
+            if events & (libc::EPOLLET | libc::EPOLLONESHOT) != libc::EPOLLET {
+                fatal("only edge-triggered epoll is simulated");
+            }
+            self.net[id].watches.push(Watch { epoll, descriptor, events, token: event.u64 });
+            self.notify(id);
+        }
+        0
+    }
+
+    fn take_events(&mut self, epoll: SocketId, out: &mut [libc::epoll_event]) -> usize {
+        let mut count = 0;
+        while count < out.len()
+            && let Some(id) = self.net[epoll].changed.pop_front()
+        {
+            let socket = &self.net[id];
+            let Some(watch) = socket.watches.iter().find(|watch| watch.epoll == epoll) else {
+                continue;
+            };
+            let events = socket.events() & (watch.events | ALWAYS_REPORTED);
+            if events != 0 {
+                out[count] = libc::epoll_event { events: events as u32, u64: watch.token };
+                count += 1;
+            }
+        }
+        count
+    }
+}
+
+/// Repeats `attempt` whenever one of the sockets has changed, until it has a result or the deadline has passed.
+pub(super) fn retry(
+    sockets: &[SocketId],
+    deadline: Deadline,
+    mut attempt: impl FnMut(&mut Kernel) -> Option<i64>,
+) -> Option<i64> {
+    let (thread, until) =
+        with(|kernel| (kernel.threads.running(), kernel.timeline.resolve(deadline)));
+    loop {
+        let result = with(&mut attempt);
+        if result.is_some() || deadline == Deadline::After(Duration::ZERO) {
+            return result;
+        }
+        with(|kernel| sockets.iter().for_each(|id| kernel.net[*id].waiters.push(thread)));
+        let is_woken = threads::block(until);
+        with(|kernel| {
+            sockets.iter().for_each(|id| kernel.net[*id].waiters.retain(|it| *it != thread))
+        });
+        if !is_woken {
+            return None;
+        }
+    }
+}
+
+pub(super) fn await_events(
+    epoll: SocketId,
+    out: &mut [libc::epoll_event],
+    deadline: Deadline,
+) -> i64 {
+    // A busy runtime only ever asks without waiting. Packets arrive between turns.
+    if deadline == Deadline::After(Duration::ZERO) {
+        threads::yield_turn();
+    }
+    let attempt =
+        |kernel: &mut Kernel| Some(kernel.take_events(epoll, out) as i64).filter(|n| *n > 0);
+    retry(&[epoll], deadline, attempt).unwrap_or(0)
+}
+
+pub(in crate::kernel) fn poll(entries: &mut [libc::pollfd], deadline: Deadline) -> i64 {
+    if !entries.iter().all(|entry| is_simulated(entry.fd)) {
+        fatal("`poll` of files is not simulated");
+    }
+    let sockets: Option<Vec<SocketId>> =
+        with(|kernel| entries.iter().map(|entry| kernel.net.socket_of(entry.fd)).collect());
+    let Some(sockets) = sockets else { return error(libc::EBADF) };
+    // The flags of `poll` have the values of epoll's.
+    let attempt = |kernel: &mut Kernel| {
+        for (entry, id) in entries.iter_mut().zip(&sockets) {
+            entry.revents =
+                kernel.net[*id].events() as i16 & (entry.events | ALWAYS_REPORTED as i16);
+        }
+        Some(entries.iter().filter(|entry| entry.revents != 0).count() as i64).filter(|n| *n > 0)
+    };
+    retry(&sockets, deadline, attempt).unwrap_or(0)
+}

@@ -1,0 +1,267 @@
+//! TCP. It loses no bytes: a cut delays them, a kill closes the connection, and a power cut is silent.
+
+use super::{Kind, Network, NetworkEvent, SocketId, destination};
+use crate::Machine;
+use crate::kernel::{Kernel, error};
+use std::collections::VecDeque;
+use std::io::Read;
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+/// The most that is sent and not yet read.
+const WINDOW_BYTES: usize = 256 << 10;
+const RETRANSMISSION: Duration = Duration::from_millis(200);
+
+enum Packet {
+    Connect,
+    Data(Vec<u8>),
+    End,
+    Reset,
+}
+
+#[derive(Default)]
+pub(super) struct Stream {
+    /// Of a listener: the connections that have not been accepted.
+    pub(super) backlog: Option<VecDeque<SocketId>>,
+    pub(super) peer: Option<SocketId>,
+    /// The error that the next call reports, or zero.
+    pub(super) error: i32,
+    inbox: VecDeque<u8>,
+    /// Packets on their way, in order, each with its earliest arrival.
+    outbox: VecDeque<(Duration, Packet)>,
+    /// What it has sent, and the peer has not read.
+    unread_bytes: usize,
+    has_received_end: bool,
+    has_sent_end: bool,
+    is_broken: bool,
+    is_probing: bool,
+}
+
+impl Stream {
+    pub(super) fn events(&self) -> i32 {
+        let has_input =
+            !self.inbox.is_empty() || self.backlog.as_ref().is_some_and(|it| !it.is_empty());
+        let has_room = self.peer.is_some() && self.unread_bytes < WINDOW_BYTES;
+        let is_closed = self.is_broken || self.has_received_end && self.has_sent_end;
+        let conditions = [
+            (has_input, libc::EPOLLIN),
+            (has_room, libc::EPOLLOUT),
+            (self.has_received_end, libc::EPOLLIN | libc::EPOLLRDHUP),
+            (is_closed, libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLRDHUP | libc::EPOLLHUP),
+            (self.error != 0, libc::EPOLLERR),
+        ];
+        conditions.iter().filter(|(holds, _)| *holds).fold(0, |all, (_, events)| all | events)
+    }
+
+    fn take_error(&mut self) -> Option<i64> {
+        (self.error != 0).then(|| error(std::mem::take(&mut self.error)))
+    }
+
+    /// The result of a blocking `connect`.
+    pub(super) fn connect_result(&mut self) -> i64 {
+        if self.peer.is_some() { 0 } else { self.take_error().unwrap_or(error(libc::EAGAIN)) }
+    }
+}
+
+impl Network {
+    pub(super) fn link(&mut self, one: SocketId, other: SocketId) {
+        (self[one].stream.peer, self[other].stream.peer) = (Some(other), Some(one));
+    }
+}
+
+impl Kernel {
+    pub(super) fn connect(&mut self, id: SocketId, to: SocketAddrV4) -> i64 {
+        if destination(self.net[id].machine, to).is_none() {
+            return error(libc::ENETUNREACH);
+        }
+        let mut local = self.net.source(id, to);
+        if local.port() == 0 {
+            local.set_port(self.net.ephemeral_port());
+        }
+        (self.net[id].local, self.net[id].remote) = (local, to);
+        self.post(id, Packet::Connect);
+        error(libc::EINPROGRESS)
+    }
+
+    pub(super) fn send_stream(&mut self, id: SocketId, bytes: &[u8]) -> i64 {
+        let stream = &mut self.net[id].stream;
+        if stream.is_broken || stream.has_sent_end {
+            return stream.take_error().unwrap_or(error(libc::EPIPE));
+        }
+        if stream.peer.is_none() || stream.unread_bytes == WINDOW_BYTES {
+            return error(libc::EAGAIN);
+        }
+        let bytes = &bytes[..bytes.len().min(WINDOW_BYTES - stream.unread_bytes)];
+        stream.unread_bytes += bytes.len();
+        self.trace.bytes(bytes);
+        let is_split = bytes.len() > 1 && self.chance.one_in(self.timing.split_one_in);
+        let (first, second) =
+            bytes.split_at(if is_split { self.chance.below(bytes.len()) } else { 0 });
+        for part in [first, second].into_iter().filter(|part| !part.is_empty()) {
+            self.post(id, Packet::Data(part.to_vec()));
+        }
+        bytes.len() as i64
+    }
+
+    pub(super) fn receive_stream(&mut self, id: SocketId, buffer: &mut [u8], is_peek: bool) -> i64 {
+        let stream = &mut self.net[id].stream;
+        if stream.inbox.is_empty() {
+            let otherwise = if stream.is_broken { 0 } else { error(libc::EAGAIN) };
+            return if stream.has_received_end {
+                0
+            } else {
+                stream.take_error().unwrap_or(otherwise)
+            };
+        }
+        let count = (&*stream.inbox.make_contiguous()).read(buffer).unwrap_or_default();
+        if let Some(peer) = stream.peer.filter(|_| !is_peek) {
+            stream.inbox.drain(..count);
+            let was_full = self.net[peer].stream.unread_bytes == WINDOW_BYTES;
+            self.net[peer].stream.unread_bytes -= count;
+            if was_full {
+                self.notify(peer);
+            }
+        }
+        count as i64
+    }
+
+    pub(super) fn shut_down(&mut self, id: SocketId, how: i32) -> i64 {
+        let stream = &mut self.net[id].stream;
+        if stream.peer.is_none() || stream.is_broken {
+            return error(libc::ENOTCONN);
+        }
+        stream.has_received_end |= how != libc::SHUT_WR;
+        if how != libc::SHUT_RD && !std::mem::replace(&mut stream.has_sent_end, true) {
+            self.post(id, Packet::End);
+        }
+        self.notify(id);
+        0
+    }
+
+    pub(super) fn close_stream(&mut self, id: SocketId) {
+        for waiting in self.net[id].stream.backlog.take().unwrap_or_default() {
+            self.release(waiting);
+        }
+        let is_off = self.machines[self.net[id].machine.number()].is_off;
+        let stream = &mut self.net[id].stream;
+        let unread = std::mem::take(&mut stream.inbox);
+        if is_off || stream.peer.is_none() {
+            stream.outbox.clear();
+        } else if !stream.is_broken {
+            self.post(id, if unread.is_empty() { Packet::End } else { Packet::Reset });
+        }
+    }
+
+    pub(crate) fn reset_connections(&mut self, machine: Machine) {
+        for id in (0..self.net.sockets.len()).map(SocketId) {
+            if let Some(peer) = self.net[id].stream.peer
+                && self.net[id].machine == machine
+                && self.net[peer].machine != machine
+            {
+                self.break_stream(id, libc::ECONNRESET);
+                self.break_stream(peer, libc::ECONNRESET);
+            }
+        }
+    }
+
+    fn break_stream(&mut self, id: SocketId, errno: i32) {
+        let stream = &mut self.net[id].stream;
+        if !stream.is_broken {
+            (stream.is_broken, stream.error) = (true, errno);
+            stream.outbox.clear();
+            self.notify(id);
+        }
+    }
+
+    fn post(&mut self, id: SocketId, packet: Packet) {
+        let at = self.arrival_time();
+        if self.net[id].stream.outbox.is_empty() {
+            self.plan_network(at, NetworkEvent::Deliver(id));
+        }
+        self.net[id].stream.outbox.push_back((at, packet));
+    }
+
+    /// Delivers the packets that are due, in order.
+    pub(super) fn deliver(&mut self, id: SocketId) {
+        let (near, peer) = (self.net[id].machine, self.net[id].stream.peer);
+        let far = destination(near, self.net[id].remote).unwrap_or(near);
+        let far = peer.map_or(far, |peer| self.net[peer].machine);
+        // A handshake needs both directions.
+        let is_open = self.reaches(near, far) && (peer.is_some() || self.reaches(far, near));
+        while let Some(&(at, _)) = self.net[id].stream.outbox.front() {
+            if at > self.timeline.now || !is_open {
+                let at = if is_open { at } else { self.timeline.now + RETRANSMISSION };
+                return self.plan_network(at, NetworkEvent::Deliver(id));
+            }
+            match (self.net[id].stream.outbox.pop_front(), peer) {
+                (Some((_, packet)), Some(peer)) => self.arrive(peer, packet),
+                _ => return self.answer_connect(id, far),
+            }
+        }
+    }
+
+    fn arrive(&mut self, id: SocketId, packet: Packet) {
+        let is_gone = self.net[id].references == 0 || self.net[id].stream.is_broken;
+        match packet {
+            Packet::Data(_) if is_gone => return self.post(id, Packet::Reset),
+            Packet::Data(bytes) => self.net[id].stream.inbox.extend(&bytes),
+            Packet::End => self.net[id].stream.has_received_end = true,
+            Packet::Reset | Packet::Connect => self.break_stream(id, libc::ECONNRESET),
+        }
+        self.notify(id);
+    }
+
+    fn answer_connect(&mut self, id: SocketId, far: Machine) {
+        let (local, remote) = (self.net[id].local, self.net[id].remote);
+        let listener = self.net.bound_at(far, Kind::Stream, remote);
+        let Some(listener) = listener.filter(|it| self.net[*it].stream.backlog.is_some()) else {
+            return self.break_stream(id, libc::ECONNREFUSED);
+        };
+        let accepted = self.net.add(Kind::Stream, far);
+        let options = self.net[listener].options.clone();
+        let socket = &mut self.net[accepted];
+        (socket.local, socket.remote, socket.references, socket.options) =
+            (remote, local, 1, options);
+        self.net.link(id, accepted);
+        self.net[listener].stream.backlog.get_or_insert_default().push_back(accepted);
+        for changed in [listener, id, accepted] {
+            self.start_probing(changed);
+            self.notify(changed);
+        }
+    }
+
+    /// Begins keep-alive, if the socket is connected and has that option.
+    pub(super) fn start_probing(&mut self, id: SocketId) {
+        let socket = &mut self.net[id];
+        let is_wanted = socket.options.get(&(libc::SOL_SOCKET, libc::SO_KEEPALIVE)) == Some(&1);
+        if is_wanted && socket.stream.peer.is_some() && !socket.stream.is_probing {
+            socket.stream.is_probing = true;
+            // The program sets the idle time in a later call.
+            let at = self.timeline.now + Duration::from_secs(1);
+            self.plan_network(at, NetworkEvent::Probe(id, 0));
+        }
+    }
+
+    pub(super) fn probe(&mut self, id: SocketId, unanswered: i32) {
+        let socket = &self.net[id];
+        let is_open = socket.references > 0 && !socket.stream.is_broken;
+        let Some(peer) = socket.stream.peer.filter(|_| is_open) else { return };
+        let option =
+            |name, default| *socket.options.get(&(libc::IPPROTO_TCP, name)).unwrap_or(&default);
+        let (near, far) = (socket.machine, self.net[peer].machine);
+        let (seconds, unanswered) = if self.reaches(near, far) && self.reaches(far, near) {
+            let has_forgotten =
+                self.net[peer].references == 0 && self.net[peer].stream.outbox.is_empty();
+            if has_forgotten && !socket.stream.has_received_end {
+                return self.break_stream(id, libc::ECONNRESET);
+            }
+            (option(libc::TCP_KEEPIDLE, 7200), 0)
+        } else if i64::from(unanswered) < option(libc::TCP_KEEPCNT, 9) {
+            (option(libc::TCP_KEEPINTVL, 75), unanswered + 1)
+        } else {
+            return self.break_stream(id, libc::ETIMEDOUT);
+        };
+        let at = self.timeline.now + Duration::from_secs(seconds as u64);
+        self.plan_network(at, NetworkEvent::Probe(id, unanswered));
+    }
+}

@@ -1,0 +1,214 @@
+//! The scheduler. One thread has the turn; all others really wait, each at its own gate.
+
+use super::call::Deadline;
+use super::time::{Event, EventKey};
+use super::{Kernel, with};
+use crate::Machine;
+use crate::boundary::{self, Gate, RealThread};
+use std::time::Duration;
+
+/// A loop that only makes calls must see time pass.
+const CALL: Duration = Duration::from_micros(2);
+/// A timer fires up to this late, as with Linux's default slack.
+const TIMER_SLACK: Duration = Duration::from_micros(50);
+
+/// Threads are numbered in the order of their creation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ThreadId(pub(crate) usize);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Runnable,
+    Blocked,
+    Ended,
+}
+
+struct Thread {
+    gate: &'static Gate,
+    machine: Machine,
+    state: State,
+    timeout: Option<EventKey>,
+    has_timed_out: bool,
+    joiner: Option<ThreadId>,
+}
+
+pub(crate) struct Threads {
+    all: Vec<Thread>,
+    running: ThreadId,
+    /// The runnable threads, without the running one.
+    ready: Vec<ThreadId>,
+    /// A thread that has given up its last turn, but may still be using the heap.
+    exiting: Option<RealThread>,
+}
+
+impl Threads {
+    pub(super) fn new() -> Self {
+        let mut threads =
+            Self { all: Vec::new(), running: ThreadId(0), ready: Vec::new(), exiting: None };
+        threads.add(Machine::TEST);
+        threads
+    }
+
+    pub(super) fn running(&self) -> ThreadId {
+        self.running
+    }
+
+    /// The machine of the running thread.
+    pub(super) fn machine(&self) -> Machine {
+        self.all[self.running.0].machine
+    }
+
+    /// Returns the machine to which the thread belonged before.
+    pub(crate) fn move_running_to(&mut self, machine: Machine) -> Machine {
+        std::mem::replace(&mut self.all[self.running.0].machine, machine)
+    }
+
+    pub(crate) fn add_child(&mut self) -> (ThreadId, &'static Gate) {
+        let id = self.add(self.machine());
+        self.ready.push(id);
+        (id, self.all[id.0].gate)
+    }
+
+    fn add(&mut self, machine: Machine) -> ThreadId {
+        // A killed thread waits at its gate until the process ends.
+        let gate = Box::leak(Box::default());
+        let state = State::Runnable;
+        self.all.push(Thread {
+            gate,
+            machine,
+            state,
+            timeout: None,
+            has_timed_out: false,
+            joiner: None,
+        });
+        ThreadId(self.all.len() - 1)
+    }
+}
+
+impl Kernel {
+    /// Whether the thread was blocked.
+    pub(super) fn wake(&mut self, id: ThreadId) -> bool {
+        let thread = &mut self.threads.all[id.0];
+        if thread.state != State::Blocked {
+            return false;
+        }
+        thread.state = State::Runnable;
+        if let Some(key) = thread.timeout.take() {
+            self.timeline.cancel(key);
+        }
+        self.threads.ready.push(id);
+        true
+    }
+
+    pub(super) fn end_threads(&mut self, machine: Machine) {
+        for id in (0..self.threads.all.len()).map(ThreadId) {
+            let thread = &mut self.threads.all[id.0];
+            if thread.machine == machine {
+                thread.state = State::Ended;
+                if let Some(key) = thread.timeout.take() {
+                    self.timeline.cancel(key);
+                }
+                self.threads.ready.retain(|ready| *ready != id);
+            }
+        }
+    }
+
+    /// Chooses the thread that runs next, and lets time pass until there is one. Returns its gate.
+    fn choose(&mut self) -> &'static Gate {
+        loop {
+            while let Some(event) = self.timeline.take_due() {
+                match event {
+                    Event::Timeout(id) => self.threads.all[id.0].has_timed_out = self.wake(id),
+                    Event::Network(event) => self.on_network_event(event),
+                }
+            }
+            let Threads { all, ready, running, .. } = &mut self.threads;
+            let first = if ready.len() > 1 { self.chance.below(ready.len()) } else { 0 };
+            let may_run = |at: &usize| !self.machines[all[ready[*at].0].machine.number()].is_paused;
+            if let Some(at) = (first..ready.len()).chain(0..first).find(may_run) {
+                *running = ready.swap_remove(at);
+                return all[running.0].gate;
+            }
+            self.timeline.jump_to_next_event();
+        }
+    }
+}
+
+/// Waits until another thread wakes this one (true), or until the time since the start (false).
+pub(super) fn block(until: Option<Duration>) -> bool {
+    pass_turn(|kernel, id| {
+        let late = kernel.chance.up_to(TIMER_SLACK);
+        let timeout =
+            until.map(|at| kernel.timeline.plan(at.saturating_add(late), Event::Timeout(id)));
+        let thread = &mut kernel.threads.all[id.0];
+        (thread.state, thread.timeout, thread.has_timed_out) = (State::Blocked, timeout, false);
+    });
+    with(|kernel| !kernel.threads.all[kernel.threads.running.0].has_timed_out)
+}
+
+pub(super) fn sleep(deadline: Deadline) {
+    let until = with(|kernel| kernel.timeline.resolve(deadline));
+    while block(until) {}
+}
+
+pub(super) fn yield_turn() {
+    pass_turn(|kernel, id| kernel.threads.ready.push(id));
+}
+
+/// Accounts for the time of a call, before which the thread may stall or lose its turn.
+pub(super) fn maybe_interrupt() {
+    let (stall, switches) = with(|Kernel { timeline, chance, timing, .. }| {
+        timeline.now += CALL;
+        let stall = chance.one_in(timing.stall_one_in).then(|| chance.up_to(timing.stall_max));
+        (stall, chance.one_in(timing.switch_one_in))
+    });
+    match stall {
+        Some(duration) => sleep(Deadline::After(duration)),
+        None if switches => yield_turn(),
+        None => {}
+    }
+}
+
+pub(crate) fn join(id: ThreadId) {
+    let is_alive = |kernel: &mut Kernel| {
+        kernel.threads.all[id.0].joiner = Some(kernel.threads.running);
+        kernel.threads.all[id.0].state != State::Ended
+    };
+    while with(is_alive) {
+        block(None);
+    }
+}
+
+/// Gives up the running thread's last turn.
+pub(crate) fn exit(real: RealThread) {
+    let next = with(|kernel| {
+        kernel.threads.exiting = Some(real);
+        let thread = &mut kernel.threads.all[kernel.threads.running.0];
+        thread.state = State::Ended;
+        if let Some(joiner) = thread.joiner {
+            kernel.wake(joiner);
+        }
+        kernel.choose()
+    });
+    next.open();
+}
+
+pub(crate) fn await_turn(gate: &Gate) {
+    gate.pass();
+    if let Some(thread) = with(|kernel| kernel.threads.exiting.take()) {
+        boundary::reap(thread);
+    }
+}
+
+/// `park` records how the running thread gets a turn again.
+fn pass_turn(park: impl FnOnce(&mut Kernel, ThreadId)) {
+    let (own, next) = with(|kernel| {
+        let id = kernel.threads.running;
+        park(kernel, id);
+        (kernel.threads.all[id.0].gate, kernel.choose())
+    });
+    if !std::ptr::eq(own, next) {
+        next.open();
+        await_turn(own);
+    }
+}

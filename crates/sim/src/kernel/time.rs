@@ -1,0 +1,122 @@
+//! Simulated time: the clocks, and the events that lie ahead.
+
+use super::call::Deadline;
+use super::net::NetworkEvent;
+use super::threads::ThreadId;
+use super::{Kernel, fatal, with};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// What the monotonic clock shows at the start. Programs subtract from it.
+const MONOTONIC_START: Duration = Duration::from_secs(1_000_000);
+/// What the wall clock shows at the start: a day in September 2026.
+pub(super) const WALL_START: Duration = Duration::from_secs(1_790_000_000);
+/// A loop that only reads the clock must see it move.
+const CLOCK_READING: Duration = Duration::from_nanos(50);
+/// Ends a run in which timers keep firing although its test is stuck.
+const ELAPSED_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// How long things take, and how often a thread loses its turn. A frequency of zero means never.
+#[derive(Debug, Clone, Copy)]
+pub struct Timing {
+    /// The longest way of a packet.
+    pub latency_max: Duration,
+    /// The longest sync of a file.
+    pub sync_max: Duration,
+    /// At one in so many calls, another thread may run first.
+    pub switch_one_in: u32,
+    /// At one in so many calls, the thread stalls.
+    pub stall_one_in: u32,
+    /// The longest stall.
+    pub stall_max: Duration,
+    /// One in so many datagrams is lost.
+    pub datagram_loss_one_in: u32,
+    /// One in so many writes to a connection arrives in two parts.
+    pub split_one_in: u32,
+}
+
+impl Default for Timing {
+    /// A healthy machine with little load.
+    fn default() -> Self {
+        Self {
+            latency_max: Duration::from_micros(200),
+            sync_max: Duration::from_millis(2),
+            switch_one_in: 20,
+            stall_one_in: 0,
+            stall_max: Duration::from_millis(30),
+            datagram_loss_one_in: 0,
+            split_one_in: 0,
+        }
+    }
+}
+
+/// Changes the timing of all machines from now on.
+pub fn set_timing(timing: Timing) {
+    with(|kernel| kernel.timing = timing);
+}
+
+/// The simulated time since the start. Unlike a clock, reading it takes no time.
+pub fn elapsed() -> Duration {
+    with(|kernel| kernel.timeline.now)
+}
+
+pub(super) enum Event {
+    Timeout(ThreadId),
+    Network(NetworkEvent),
+}
+
+/// An event's time, and its number, which orders events of the same time.
+pub(super) type EventKey = (Duration, u64);
+
+#[derive(Default)]
+pub(super) struct Timeline {
+    pub(super) now: Duration,
+    events: BTreeMap<EventKey, Event>,
+    planned: u64,
+}
+
+impl Timeline {
+    pub(super) fn plan(&mut self, at: Duration, event: Event) -> EventKey {
+        self.planned += 1;
+        self.events.insert((at, self.planned), event);
+        (at, self.planned)
+    }
+
+    pub(super) fn cancel(&mut self, key: EventKey) {
+        self.events.remove(&key);
+    }
+
+    pub(super) fn take_due(&mut self) -> Option<Event> {
+        let first = self.events.first_entry().filter(|first| first.key().0 <= self.now)?;
+        Some(first.remove())
+    }
+
+    pub(super) fn jump_to_next_event(&mut self) {
+        match self.events.first_key_value() {
+            Some(((at, _), _)) if *at <= ELAPSED_MAX => self.now = *at,
+            Some(_) => fatal("the test has not ended after a simulated day"),
+            None => fatal("all threads wait for ever"),
+        }
+    }
+
+    /// The deadline as time since the start.
+    pub(super) fn resolve(&self, deadline: Deadline) -> Option<Duration> {
+        match deadline {
+            Deadline::Never => None,
+            Deadline::After(duration) => self.now.checked_add(duration),
+            Deadline::Monotonic(time) => Some(time.saturating_sub(MONOTONIC_START)),
+        }
+    }
+}
+
+impl Kernel {
+    pub(crate) fn read_clock(&mut self, is_wall: bool) -> Duration {
+        self.timeline.now += CLOCK_READING;
+        if !is_wall {
+            return MONOTONIC_START + self.timeline.now;
+        }
+        let true_ns = (WALL_START + self.timeline.now).as_nanos() as u64;
+        let offset_ns = self.machine(self.threads.machine()).clock_offset_ns;
+        Duration::from_nanos(true_ns.saturating_add_signed(offset_ns))
+    }
+}

@@ -1,0 +1,53 @@
+//! A hash of everything that a run did: each call's time, thread, result and written bytes.
+
+use super::fatal;
+use super::threads::ThreadId;
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::path::Path;
+use std::time::Duration;
+
+pub(crate) struct Trace {
+    hash: u64,
+    calls: u64,
+    file: Option<BufWriter<File>>,
+}
+
+impl Trace {
+    #[allow(clippy::disallowed_methods, reason = "the trace is a real file")]
+    pub(super) fn new(path: Option<&Path>) -> Self {
+        let file = path.map(|path| BufWriter::new(written(File::create(path))));
+        Self { hash: 0, calls: 0, file }
+    }
+
+    pub(super) fn call(&mut self, now: Duration, thread: ThreadId, number: i64, result: i64) {
+        self.calls += 1;
+        for value in [now.as_nanos() as u64, thread.0 as u64, number as u64, result as u64] {
+            self.mix(value);
+        }
+        if let Some(file) = &mut self.file {
+            let (thread, hash) = (thread.0, self.hash);
+            written(writeln!(file, "{now:?} thread {thread} call {number} = {result} {hash:016x}"));
+        }
+    }
+
+    pub(super) fn bytes(&mut self, bytes: &[u8]) {
+        self.mix(crc32c::crc32c(bytes).into());
+    }
+
+    /// The hash, and the number of calls.
+    pub(crate) fn finish(&mut self) -> (u64, u64) {
+        if let Some(file) = &mut self.file {
+            written(file.flush());
+        }
+        (self.hash, self.calls)
+    }
+
+    fn mix(&mut self, value: u64) {
+        self.hash = (self.hash ^ value).wrapping_mul(0x100_0000_01B3).rotate_left(23);
+    }
+}
+
+fn written<T>(outcome: std::io::Result<T>) -> T {
+    outcome.unwrap_or_else(|error| fatal(&format!("cannot write the trace: {error}")))
+}

@@ -1,0 +1,155 @@
+//! A simulation takes over its process for good. So each seed gets a new process of the same test program.
+
+use crate::boundary;
+use crate::kernel::{self, Kernel};
+use std::ffi::OsStr;
+use std::io;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+use tempfile::TempDir;
+
+/// Tells [`simulate`] which seeds to run: `7` or `1-10`. With `off`, tests run on the real kernel.
+pub const SEEDS_VARIABLE: &str = "DURAMEN_SIM_SEEDS";
+/// The seed of a launched process.
+const SEED_VARIABLE: &str = "DURAMEN_SIM_PROCESS_SEED";
+/// The file to which a launched process writes a line for each call.
+const TRACE_VARIABLE: &str = "DURAMEN_SIM_PROCESS_TRACE";
+/// Begins the last line that a launched process prints.
+const SUMMARY: &str = "simulation: ";
+
+/// Runs the calling test in a simulation, once for each seed of [`SEEDS_VARIABLE`]; by default for seed 1.
+///
+/// Call it as the only statement of a `#[test]`. The test must start no other program.
+///
+/// # Panics
+/// If the test fails with a seed.
+pub fn simulate(test: impl FnOnce() + Send + 'static) {
+    if let Some(seed) = launched_seed() {
+        enter(seed, || {
+            test();
+            true
+        });
+    }
+    let seeds = std::env::var(SEEDS_VARIABLE).unwrap_or_else(|_| "1".into());
+    if seeds == "off" {
+        return test();
+    }
+    let seeds = parse_seeds(&seeds)
+        .unwrap_or_else(|| panic!("{SEEDS_VARIABLE}=\"{seeds}\" names no seeds; try 7 or 1-10"));
+    for seed in seeds {
+        let run = Launch::this_test(seed).run().expect("the test program starts again");
+        assert!(
+            run.status.success() && run.hash.is_some(),
+            "{}\nseed {seed} failed ({}); repeat it with {SEEDS_VARIABLE}={seed}",
+            run.output,
+            run.status
+        );
+    }
+}
+
+/// Reads `7` or `1-10`.
+pub fn parse_seeds(text: &str) -> Option<RangeInclusive<u64>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    Some(first.parse().ok()?..=last.parse().ok()?).filter(|seeds| !seeds.is_empty())
+}
+
+/// The seed of this process, if a [`Launch`] has started it.
+pub fn launched_seed() -> Option<u64> {
+    std::env::var(SEED_VARIABLE).ok()?.parse().ok()
+}
+
+/// Simulates this process from here on, runs `test`, and exits: with status 0 if it returns true.
+///
+/// Only for a process that a [`Launch`] has started. Threads that exist already must do nothing from now on.
+pub fn enter(seed: u64, test: impl FnOnce() -> bool + Send + 'static) -> ! {
+    let trace = std::env::var_os(TRACE_VARIABLE).map(PathBuf::from);
+    boundary::take_over(Kernel::new(seed, trace.as_deref()));
+    // The addresses on a new thread's stack do not depend on the length of arguments and environment.
+    let thread = std::thread::Builder::new().name("test".into()).stack_size(8 << 20).spawn(test);
+    let has_passed = thread.is_ok_and(|thread| thread.join().unwrap_or(false));
+    boundary::unobserved(|| {
+        let (hash, calls) = kernel::with(|kernel| kernel.trace.finish());
+        let seconds = kernel::elapsed().as_secs_f64();
+        println!("\n{SUMMARY}hash {hash:016x}, {seconds:.3} s, {calls} calls");
+        boundary::exit(i32::from(!has_passed))
+    })
+}
+
+/// A process of this test program that is about to run one seed.
+#[derive(Debug)]
+pub struct Launch {
+    command: Command,
+}
+
+/// A simulated process that has ended.
+#[derive(Debug)]
+pub struct Run {
+    /// How it ended.
+    pub status: ExitStatus,
+    /// Its standard output, followed by its standard error.
+    pub output: String,
+    /// The hash of all its calls; none if it ended before its test did.
+    pub hash: Option<u64>,
+    /// The simulated time that its test took.
+    pub simulated_seconds: f64,
+    /// Its working directory, which is removed when this is dropped.
+    pub directory: TempDir,
+}
+
+impl Launch {
+    /// This program with these arguments. It must call [`enter`] if there is a [`launched_seed`].
+    pub fn new(seed: u64, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {
+        // This link stays valid when a build replaces the program's file.
+        let mut command = Command::new("/proc/self/exe");
+        command.args(arguments).env_clear().stdin(Stdio::null());
+        command.env(SEED_VARIABLE, seed.to_string()).env("TZ", "UTC0");
+        command.env("TMPDIR", Path::new(kernel::files::ROOT).join("tmp"));
+        // Further arenas read files in /proc while they hold the allocator's lock.
+        command.env("MALLOC_ARENA_MAX", "1");
+        boundary::prepare_child(&mut command);
+        Self { command }
+    }
+
+    /// The `#[test]` that calls this.
+    ///
+    /// # Panics
+    /// On a thread without a name. The test harness names each thread after its test.
+    pub fn this_test(seed: u64) -> Self {
+        let thread = std::thread::current();
+        let name = thread.name().expect("called on the thread of a test");
+        Self::new(seed, [name, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
+    }
+
+    /// Sets an environment variable. The process inherits none.
+    #[must_use]
+    pub fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
+        self.command.env(name, value);
+        self
+    }
+
+    /// Has it write a line for each call to this file, to find where two runs part.
+    #[must_use]
+    pub fn trace(self, absolute_path: &Path) -> Self {
+        self.env(TRACE_VARIABLE, absolute_path)
+    }
+
+    /// Runs it to its end, in a new directory.
+    ///
+    /// # Errors
+    /// If the directory or the process cannot be created.
+    pub fn run(mut self) -> io::Result<Run> {
+        let directory = TempDir::with_prefix("duramen-sim-")?;
+        std::fs::create_dir(directory.path().join("tmp"))?;
+        let ended = self.command.current_dir(directory.path()).output()?;
+        let output = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+        let (hash, simulated_seconds) = output.lines().find_map(parse_summary).unzip();
+        let simulated_seconds = simulated_seconds.unwrap_or_default();
+        Ok(Run { status: ended.status, output, hash, simulated_seconds, directory })
+    }
+}
+
+fn parse_summary(line: &str) -> Option<(u64, f64)> {
+    let (hash, rest) = line.strip_prefix(SUMMARY)?.strip_prefix("hash ")?.split_once(", ")?;
+    Some((u64::from_str_radix(hash, 16).ok()?, rest.split_once(' ')?.0.parse().ok()?))
+}

@@ -1,0 +1,38 @@
+//! A simulated kernel below unchanged programs, for tests only.
+//!
+//! Threads are real, but only one runs at a time, and a seed chooses which. Every system call comes to one function,
+//! which provides time, chance, a network and disks. When all threads wait, time jumps. So a seed repeats a run exactly,
+//! however busy the real machine is.
+//!
+//! ```text
+//! launch     starts the test program again, for one seed
+//! machine    what a test does to the simulated machines
+//! boundary/  takes over system calls and some functions of libc; all `unsafe` code is here
+//! kernel/    answers the calls
+//! ```
+//!
+//! It needs Linux on x86-64 with glibc. Elsewhere only [`simulate`] exists, and runs its test on the real kernel.
+
+#[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
+mod boundary;
+#[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
+mod kernel;
+#[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
+mod launch;
+#[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
+mod machine;
+
+#[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
+pub use {
+    boundary::unobserved,
+    kernel::files::PowerCut,
+    kernel::{Timing, elapsed, set_timing},
+    launch::{Launch, Run, SEEDS_VARIABLE, enter, launched_seed, parse_seeds, simulate},
+    machine::Machine,
+};
+
+/// Runs a test on the real kernel, since this platform has no simulated one.
+#[cfg(not(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu")))]
+pub fn simulate(test: impl FnOnce() + Send + 'static) {
+    test();
+}
