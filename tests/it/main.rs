@@ -34,6 +34,7 @@ mod holes;
 mod hostile;
 mod http_api;
 mod journal;
+mod kill_then_power_cut;
 mod log_lines;
 mod mcp;
 mod mirror;
