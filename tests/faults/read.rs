@@ -15,7 +15,7 @@ pub fn replica_of(address: &str, topic: &str, partition: u32) -> Option<Copy> {
     })
 }
 
-async fn read(address: &str, topic: &str, partition: u32) -> Option<Copy> {
+pub async fn read(address: &str, topic: &str, partition: u32) -> Option<Copy> {
     let mut client = Client::connect(address, client_options()).await.ok()?;
     let target = Target { topic: topic.into(), partition };
     let options = FetchOptions {

@@ -16,7 +16,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// About 6 MiB, where retention keeps 1 MiB.
 const LEFT_BEHIND_RECORDS_MAX: u64 = 20_000;
-pub const TOPIC: &str = "storm";
+pub const TOPIC: &str = crate::clients::RECORDS;
 
 pub struct Stage {
     pub cluster: Cluster,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The topic of the producers and consumers, the topic of the jobs' results, and the namespace of the jobs.
-pub const RECORDS: &str = crate::stage::TOPIC;
+pub const RECORDS: &str = "storm";
 pub const RESULTS: &str = "results";
 pub const NAMESPACE: &str = "jobs";
 /// A queue that only grows until the end of the run.

@@ -12,6 +12,7 @@ mod queue;
 mod roles;
 mod scene;
 
+pub use history::RECORDS;
 pub use proof::prove;
 
 use crate::cluster::{Cluster, Net};

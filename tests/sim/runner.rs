@@ -1,0 +1,172 @@
+//! Starts a process for each seed, and reports what they found.
+
+use crate::options::Options;
+use crate::plan::Plan;
+use crate::story::{BROKEN, COUNTED};
+use crate::{checker, scenario, workloads};
+use duramen_sim::{Launch, Run};
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::sync::Mutex;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+const TWICE_ONE_IN: u64 = 10;
+
+#[derive(Default)]
+struct Totals {
+    seeds: u64,
+    repeated: u64,
+    failed: Vec<u64>,
+    simulated_seconds: f64,
+    counters: BTreeMap<String, u64>,
+}
+
+pub fn run(options: &Options) -> ExitCode {
+    checker::prove();
+    let has_passed = match (options.seed, options.seeds.clone(), options.minutes) {
+        (Some(seed), ..) => tell(seed, options),
+        (None, Some(seeds), _) => search(seeds, options).failed.is_empty(),
+        (None, None, Some(minutes)) => search_for(Duration::from_secs(minutes * 60), options),
+        (None, None, None) => {
+            println!("no seed was run; try: cargo test --test sim -- --seeds 1-10");
+            true
+        }
+    };
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn launch(seed: u64, options: &Options) -> Launch {
+    let launch = Launch::new(seed, options.of_process());
+    match &options.bug {
+        Some(bug) => launch.env(duramen_state::injected::VARIABLE, bug),
+        None => launch,
+    }
+}
+
+fn finish(launch: Launch) -> Run {
+    launch.run().expect("this program starts again")
+}
+
+/// Why a run failed, as `RULE: DETAIL`.
+fn failure(run: &Run) -> Option<String> {
+    if run.status.success() && run.hash.is_some() {
+        return None;
+    }
+    let mut lines = run.output.lines();
+    let broken = lines.clone().find_map(|line| line.split_once(BROKEN)).map(|(_, rest)| rest);
+    let reason = broken.or_else(|| lines.find(|line| line.starts_with("simulation failed")));
+    Some(reason.map_or_else(|| format!("the process ended: {}", run.status), String::from))
+}
+
+fn command(seed: u64, options: &Options) -> String {
+    let profile = if cfg!(debug_assertions) { "" } else { " --release" };
+    let command =
+        format!("cargo test{profile} --test sim -- --seed {seed} {}", options.of_plan().join(" "));
+    command.trim_end().to_owned()
+}
+
+/// Runs one seed, and prints its story.
+fn tell(seed: u64, options: &Options) -> bool {
+    let (mut run, mut options) = (finish(launch(seed, options)), options.clone());
+    if options.shrink {
+        run = shrink(seed, &mut options, run);
+    }
+    print!("{}", run.output);
+    let difference = options.twice.then(|| difference(seed, &options, &run)).flatten();
+    let failure = difference.or_else(|| failure(&run));
+    if options.keep {
+        println!("the machines' directories are in {}", run.directory.keep().display());
+    }
+    if let Some(failure) = &failure {
+        println!("seed {seed}: {failure}\n  {}", command(seed, &options));
+    }
+    failure.is_none()
+}
+
+/// Adds to `options.without` whatever the failure does not need, and returns the last run that failed.
+fn shrink(seed: u64, options: &mut Options, mut failed: Run) -> Run {
+    let rule = |run: &Run| Some(failure(run)?.split(':').next()?.to_owned());
+    let Some(broken) = rule(&failed) else { return failed };
+    let plan = Plan::draw(seed, options);
+    let faults = plan.faults.iter().rev().map(|fault| fault.number.to_string());
+    for part in faults.chain(plan.workloads.iter().map(|(kind, _)| kind.name.to_owned())) {
+        options.without.push(part);
+        let run = finish(launch(seed, options));
+        if rule(&run).as_ref() == Some(&broken) {
+            println!("it also breaks without {}", options.without.join(","));
+            failed = run;
+        } else {
+            options.without.pop();
+        }
+    }
+    failed
+}
+
+/// Runs a seed again, with logging. If the hash differs, looks for the first call that does.
+fn difference(seed: u64, options: &Options, first: &Run) -> Option<String> {
+    let logging = Options { log: Some(slog::Level::Debug), ..options.clone() };
+    if finish(launch(seed, &logging)).hash == first.hash {
+        return None;
+    }
+    let [one, other] = [options, &logging].map(|options| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        finish(launch(seed, options).trace(file.path()));
+        std::fs::read_to_string(file).unwrap()
+    });
+    let calls = one.lines().zip(other.lines()).find(|(one, other)| one != other);
+    Some(format!("two runs differ: first at {calls:?}"))
+}
+
+fn search_for(time: Duration, options: &Options) -> bool {
+    let (start, first) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap().as_secs() * 1000);
+    let totals = search((first..).take_while(|_| start.elapsed() < time), options);
+    let of_workloads = workloads::ALL.iter().flat_map(|kind| kind.counters.iter().copied());
+    let due = of_workloads.chain(scenario::METRICS);
+    let missing: Vec<_> =
+        due.filter(|name| totals.counters.get(*name).is_none_or(|it| *it == 0)).collect();
+    if !missing.is_empty() {
+        println!("in no seed: {missing:?}");
+    }
+    totals.failed.is_empty() && missing.is_empty()
+}
+
+fn search(seeds: impl Iterator<Item = u64> + Send, options: &Options) -> Totals {
+    let (start, seeds, totals) = (Instant::now(), Mutex::new(seeds), Mutex::new(Totals::default()));
+    let next = || seeds.lock().unwrap().next();
+    let work = || {
+        while let Some(seed) = next() {
+            let run = finish(launch(seed, options));
+            let is_repeated = options.twice || seed % TWICE_ONE_IN == 0;
+            let difference = is_repeated.then(|| difference(seed, options, &run)).flatten();
+            let failure = difference.or_else(|| failure(&run));
+            if let Some(failure) = &failure {
+                println!("seed {seed}: {failure:.600}\n  {}", command(seed, options));
+            }
+            totals.lock().unwrap().add(&run, is_repeated, failure.map(|_| seed));
+        }
+    };
+    let jobs =
+        options.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
+    std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
+    let totals = totals.into_inner().unwrap();
+    let Totals { seeds, repeated, failed, simulated_seconds, counters } = &totals;
+    counters.iter().for_each(|(name, count)| println!("{count:>10} {name}"));
+    println!(
+        "{seeds} seeds, {repeated} of them twice: {simulated_seconds:.0} simulated seconds in {:.0?}; failed: {failed:?}",
+        start.elapsed()
+    );
+    totals
+}
+
+impl Totals {
+    fn add(&mut self, run: &Run, is_repeated: bool, failed: Option<u64>) {
+        self.seeds += 1;
+        self.repeated += u64::from(is_repeated);
+        self.failed.extend(failed);
+        self.simulated_seconds += run.simulated_seconds;
+        for line in run.output.lines().filter_map(|line| line.strip_prefix(COUNTED)) {
+            let (count, name) = line.split_once(' ').unwrap();
+            *self.counters.entry(name.into()).or_default() += count.parse::<u64>().unwrap();
+        }
+    }
+}

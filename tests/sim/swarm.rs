@@ -1,0 +1,36 @@
+//! The program, on platforms that have the simulated kernel.
+
+#[path = "../harness/arguments.rs"]
+pub mod arguments;
+pub mod cluster;
+pub mod faults;
+pub mod node;
+pub mod options;
+pub mod plan;
+pub mod rights;
+pub mod runner;
+pub mod scenario;
+pub mod story;
+pub mod workloads;
+
+// Shared with the tests of real processes.
+#[path = "../faults/checker.rs"]
+#[allow(dead_code, reason = "the other user needs more")]
+pub mod checker;
+#[path = "../faults/read.rs"]
+#[allow(dead_code, reason = "the other user needs more")]
+pub mod read;
+
+pub fn main() -> std::process::ExitCode {
+    let options = match options::Options::parse(arguments::own()) {
+        Ok(options) => options,
+        Err(error) => {
+            eprintln!("{error}\n{}", options::USAGE);
+            return std::process::ExitCode::from(2);
+        }
+    };
+    if let Some(seed) = duramen_sim::launched_seed() {
+        duramen_sim::enter(seed, move || scenario::play(seed, &options));
+    }
+    runner::run(&options)
+}

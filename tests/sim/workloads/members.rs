@@ -1,0 +1,166 @@
+//! An operator who follows the manual. Founding, joining, leaving and replacing survive a crash at any point, and a
+//! node that fails to join stops nobody.
+
+use super::{Kind, MEMBERS, Step, Workload};
+use crate::cluster::{self, Cluster};
+use crate::node::Port;
+use crate::plan::{pick, up_to};
+use crate::story;
+use duramen::testing::Chance;
+use duramen::wire::client::{Admin, ClientError};
+use duramen::wire::pb::duramen::v1 as pb;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+pub const KIND: Kind = Kind {
+    name: MEMBERS,
+    fits: |_| true,
+    needs_fixed_members: false,
+    counters: &[JOINS, FAILED_JOINS, LEAVES, REPLACEMENTS],
+    create: |cluster, mut chance| {
+        Box::new(Members { cluster, seed: chance.next_u64(), is_done: Cell::new(false) })
+    },
+};
+
+const JOINS: &str = "nodes joined";
+const FAILED_JOINS: &str = "nodes failed to join";
+const LEAVES: &str = "nodes left";
+const REPLACEMENTS: &str = "nodes replaced";
+const CHANGES: usize = 2;
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+struct Members {
+    cluster: Rc<Cluster>,
+    seed: u64,
+    is_done: Cell<bool>,
+}
+
+impl Workload for Members {
+    fn prepare(&self) -> Step<'_> {
+        Box::pin(async {})
+    }
+
+    fn load(&self) -> Step<'_> {
+        Box::pin(async {
+            let chance = &mut Chance::new(self.seed);
+            for _ in 0..CHANGES {
+                tokio::time::sleep(up_to(chance, PAUSE_MAX)).await;
+                let nodes = self.cluster.nodes();
+                let node = pick(chance, &nodes);
+                match chance.below(4) {
+                    0 if nodes.len() >= 2 => self.leave(node).await,
+                    1 if nodes.len() >= 3 => self.replace(node).await,
+                    2 => self.fail_to_join().await,
+                    _ => self.join().await,
+                }
+            }
+            self.is_done.set(true);
+        })
+    }
+
+    fn progress(&self) -> Step<'_> {
+        let attempt = async || self.is_done.get().then_some(()).ok_or("not yet".into());
+        Box::pin(self.cluster.retry("the operator is done", attempt))
+    }
+
+    /// Each node has said by now that the cluster is whole. They must mean the same one.
+    fn check(&self) -> Step<'_> {
+        Box::pin(async {
+            let mut views = Vec::new();
+            for node in self.cluster.nodes() {
+                let status =
+                    self.cluster.retry("a status", async || cluster::status(node).await).await;
+                let active = status.nodes.into_iter().filter(|node| node.state == "active");
+                views.push((
+                    status.cluster_id,
+                    active.map(|it| (it.id, it.uuid)).collect::<Vec<_>>(),
+                ));
+            }
+            if views.iter().any(|view| *view != views[0]) {
+                story::broken("all nodes agree on the members", format!("{views:?}"));
+            }
+        })
+    }
+}
+
+impl Members {
+    async fn join(&self) {
+        let node = self.cluster.add(|_| {});
+        self.until_state(node, "active").await;
+        story::count(JOINS, 1);
+    }
+
+    /// The others cannot reach the new node. They must go on, and be able to remove it.
+    async fn fail_to_join(&self) {
+        story::say("the next node has a wrong address");
+        let node = self.cluster.add(|settings| {
+            let mut wrong = settings.rpc.addr;
+            wrong.set_port(Port::Closed as u16);
+            settings.cluster.advertise_rpc = Some(wrong.into());
+        });
+        self.until_state(node, "active").await;
+        self.cluster.create_topic(&format!("beside-n{node}"), 1, &[]).await;
+        self.cluster.retire(node);
+        let request = pb::RemoveNodeRequest { node: format!("n{node}"), force: false };
+        self.take_out(node, async |mut admin| admin.remove_node(request.clone()).await).await;
+        story::count(FAILED_JOINS, 1);
+    }
+
+    async fn leave(&self, node: usize) {
+        self.cluster.until_whole().await;
+        story::say(format!("n{node} is asked to leave"));
+        self.cluster.beginnings.send_replace(node);
+        let request = pb::LeaveNodeRequest { node: format!("n{node}") };
+        self.take_out(node, async |mut admin| admin.leave_node(request.clone()).await).await;
+        self.cluster.retire(node);
+        story::count(LEAVES, 1);
+    }
+
+    /// A disk is lost only while each group has three voters: the cluster promises to survive no more.
+    async fn replace(&self, node: usize) {
+        self.cluster.until_whole().await;
+        self.cluster.retire(node);
+        self.join().await;
+        let request =
+            pb::ReplaceNodeRequest { dead: format!("n{node}"), replacement: String::new() };
+        self.take_out(node, async |mut admin| admin.replace_node(request.clone()).await).await;
+        story::count(REPLACEMENTS, 1);
+    }
+
+    /// Repeats a command until the node is no longer active, and waits until it is removed.
+    async fn take_out<T>(
+        &self,
+        node: usize,
+        command: impl AsyncFn(Admin) -> Result<T, ClientError>,
+    ) {
+        let attempt = async |mut admin: Admin| {
+            let status = admin.cluster_status(pb::ClusterStatusRequest {}).await?;
+            match state_of(&status, node) {
+                Some("leaving" | "removed") => Ok(()),
+                _ => command(admin).await.map(drop),
+            }
+        };
+        self.cluster.administer(&format!("n{node} is taken out"), attempt).await;
+        self.until_state(node, "removed").await;
+    }
+
+    async fn until_state(&self, node: usize, wanted: &str) {
+        let attempt = async || {
+            let status = cluster::status(self.cluster.next_node()).await?;
+            let state = state_of(&status, node);
+            if state == Some(wanted) {
+                Ok(())
+            } else {
+                Err(format!("{state:?}; {:?}", status.troubles))
+            }
+        };
+        let what = format!("n{node} is {wanted}");
+        self.cluster.retry(&what, attempt).await;
+        story::say(what);
+    }
+}
+
+fn state_of(status: &pb::ClusterStatus, node: usize) -> Option<&str> {
+    status.nodes.iter().find(|it| it.name == format!("n{node}")).map(|it| it.state.as_str())
+}

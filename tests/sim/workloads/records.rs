@@ -1,0 +1,278 @@
+//! Records by gRPC. Acknowledged ones stay at their offsets, once and in order; rejected ones are absent; no
+//! linearizable read is stale; replicas are equal.
+
+use super::{Kind, Step, Workload, pause};
+use crate::checker::{self, Acked, Copy, Event, Ledger};
+use crate::cluster::{ANSWER_MAX, Cluster, connect, rpc_address};
+use crate::plan::pick;
+use crate::rights::client_options;
+use crate::{read, story};
+use bytes::Bytes;
+use duramen::log::batch::BatchBuilder;
+use duramen::model::{Record, Timestamp};
+use duramen::testing::Chance;
+use duramen::wire::client::{
+    Client, ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target,
+};
+use duramen::wire::pb::duramen::v1 as pb;
+use futures_util::future::join_all;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+pub const KIND: Kind = Kind {
+    name: "records",
+    fits: |_| true,
+    needs_fixed_members: false,
+    counters: &[ACKNOWLEDGED, REJECTED, READS],
+    create: |cluster, mut chance| {
+        let (partitions, padding_max) =
+            (pick(&mut chance, &[1, 2, 4]), pick(&mut chance, &[100, 4000, 16_000]));
+        let (has_retention, seed) = (chance.below(3) == 0, chance.next_u64());
+        let (ledger, rejected) = Default::default();
+        Box::new(Records {
+            cluster,
+            partitions,
+            padding_max,
+            has_retention,
+            seed,
+            ledger,
+            rejected,
+        })
+    },
+};
+
+const ACKNOWLEDGED: &str = "records acknowledged";
+const REJECTED: &str = "records rejected";
+const READS: &str = "linearizable reads";
+const TOPIC: &str = "records";
+const BATCH_RECORDS: u64 = 3;
+const RETENTION: [(&str, &str); 2] =
+    [("segment_bytes_max", "64KiB"), ("retention_bytes", "128KiB")];
+/// Longer than all faults and the time for progress together, so an idempotent producer never gives up.
+const DEADLINE: Duration = Duration::from_secs(600);
+
+struct Records {
+    cluster: Rc<Cluster>,
+    partitions: u32,
+    padding_max: u64,
+    has_retention: bool,
+    seed: u64,
+    ledger: RefCell<Ledger>,
+    /// By producer and number.
+    rejected: RefCell<BTreeSet<(u32, u64)>>,
+}
+
+/// A batch that has been sent.
+#[derive(Clone, Copy)]
+struct Sent {
+    producer: u32,
+    first: u64,
+    partition: u32,
+}
+
+impl Workload for Records {
+    fn prepare(&self) -> Step<'_> {
+        let settings: &[_] = if self.has_retention { &RETENTION } else { &[] };
+        Box::pin(self.cluster.create_topic(TOPIC, self.partitions, settings))
+    }
+
+    fn load(&self) -> Step<'_> {
+        let mut seeds = Chance::new(self.seed);
+        let mut chance = || Chance::new(seeds.next_u64());
+        let mut clients: Vec<Step<'_>> = Vec::new();
+        for partition in 0..self.partitions {
+            clients.push(Box::pin(self.produce_idempotently(partition, chance())));
+        }
+        for place in 0..self.cluster.shape.nodes {
+            clients.push(Box::pin(self.stay_with_node(place, chance())));
+        }
+        Box::pin(async move { drop(join_all(clients).await) })
+    }
+
+    /// The idempotent producers have the numbers of their partitions.
+    fn progress(&self) -> Step<'_> {
+        Box::pin(async {
+            let sent = self.ledger.borrow().sent.clone();
+            let is_served = |producer: &u32| {
+                let (first, ledger) =
+                    (sent.get(producer).copied().unwrap_or(0), self.ledger.borrow());
+                ledger.acked.iter().rev().any(|it| it.producer == *producer && it.number >= first)
+            };
+            let attempt = async || match (0..self.partitions).find(|producer| !is_served(producer))
+            {
+                Some(partition) => Err(format!("partition {partition} acknowledges nothing")),
+                None => Ok(()),
+            };
+            self.cluster.retry("each producer is served", attempt).await;
+        })
+    }
+
+    fn check(&self) -> Step<'_> {
+        Box::pin(async {
+            let mut copies = BTreeMap::new();
+            for partition in 0..self.partitions {
+                let what = format!("all replicas of {TOPIC}/{partition} reach its end");
+                copies.insert(
+                    partition,
+                    self.cluster.retry(&what, async || self.replicas(partition).await).await,
+                );
+            }
+            if let Some(wrong) = checker::check(&self.ledger.borrow(), &copies).first() {
+                story::broken("records are kept", wrong);
+            }
+            let stored = copies.values().flat_map(|copies| &copies[0].values);
+            let mut stored = stored.filter_map(|value| checker::read(value));
+            if let Some((_, producer, number)) =
+                stored.find(|it| self.rejected.borrow().contains(&(it.1, it.2)))
+            {
+                story::broken(
+                    "rejected records are absent",
+                    format!("{producer}/{number} is stored"),
+                );
+            }
+        })
+    }
+}
+
+impl Records {
+    fn next_batch(&self, producer: u32, partition: u32, chance: &mut Chance) -> (Sent, Bytes) {
+        let mut ledger = self.ledger.borrow_mut();
+        let first = ledger.sent.get(&producer).copied().unwrap_or(0);
+        ledger.sent.insert(producer, first + BATCH_RECORDS);
+        let mut builder = BatchBuilder::new();
+        for number in first..first + BATCH_RECORDS {
+            let value = checker::value(
+                ledger.run,
+                producer,
+                number,
+                chance.below(self.padding_max) as usize,
+            );
+            builder.push(&Record::of_value(value, Timestamp(1))).unwrap();
+        }
+        (Sent { producer, first, partition }, builder.finish().unwrap().into_bytes())
+    }
+
+    fn note_acknowledged(&self, Sent { producer, first, partition }: Sent, offset: u64) {
+        let mut ledger = self.ledger.borrow_mut();
+        let acked = |at| Acked { producer, number: first + at, partition, offset: offset + at };
+        ledger.acked.extend((0..BATCH_RECORDS).map(acked));
+        ledger.history.push(Event::Acked { partition, end: offset + BATCH_RECORDS });
+        story::count(ACKNOWLEDGED, BATCH_RECORDS);
+    }
+
+    /// A number that no producer has had.
+    fn new_producer(&self) -> u32 {
+        let sent = &mut self.ledger.borrow_mut().sent;
+        let producer = sent.keys().last().map_or(0, |last| last + 1).max(self.partitions);
+        sent.insert(producer, 0);
+        producer
+    }
+
+    /// The client library finds the leader, and sends each batch until it is acknowledged.
+    async fn produce_idempotently(&self, partition: u32, mut chance: Chance) {
+        let connect = async || {
+            let addresses: Vec<_> = self.cluster.nodes().into_iter().map(rpc_address).collect();
+            let options = ClusterOptions { client: client_options(), ..ClusterOptions::default() };
+            let client = ClusterClient::connect(&addresses, options, None).await;
+            let client = client.map_err(|error| error.to_string())?;
+            client.describe(TOPIC).await.map_err(|error| error.to_string())?;
+            Ok(client)
+        };
+        loop {
+            let members = self.cluster.nodes();
+            let client = self.cluster.retry("a producer connects", connect).await;
+            let options = ProducerOptions {
+                deadline: DEADLINE,
+                answer_max: ANSWER_MAX,
+                ..Default::default()
+            };
+            let mut producer = client.producer(TOPIC, options);
+            // A client that knows only nodes that have left would find no other.
+            while self.cluster.nodes() == members {
+                let (sent, batch) = self.next_batch(partition, partition, &mut chance);
+                let stored =
+                    async { producer.send(Partitioning::Partition(partition), batch).await?.await };
+                match stored.await {
+                    Ok(stored) => self.note_acknowledged(sent, stored.ack.base_offset.0),
+                    Err(error) => return story::broken("an idempotent producer is served", error),
+                }
+                pause(&mut chance).await;
+            }
+        }
+    }
+
+    /// Writes and reads at one node, whatever has become of it, and repeats nothing.
+    async fn stay_with_node(&self, place: usize, mut chance: Chance) {
+        let (mut producer, mut connection) = (self.new_producer(), None);
+        loop {
+            pause(&mut chance).await;
+            let nodes = self.cluster.nodes();
+            let mut client = match connection.take() {
+                Some(client) => client,
+                None => match connect(nodes[place % nodes.len()], client_options()).await {
+                    Ok(client) => client,
+                    Err(_) => continue,
+                },
+            };
+            let partition = chance.below(self.partitions.into()) as u32;
+            if chance.coin() {
+                connection = self.read_end(&mut client, partition).await.map(|()| client);
+                continue;
+            }
+            let (sent, batch) = self.next_batch(producer, partition, &mut chance);
+            let target = Target { topic: TOPIC.into(), partition };
+            match timeout(ANSWER_MAX, client.produce_once(&target, batch)).await {
+                Ok(Ok(ack)) => self.note_acknowledged(sent, ack.base_offset.0),
+                Ok(Err(error)) if error.is_definite() => {
+                    self.rejected.borrow_mut().insert((producer, sent.first));
+                    story::count(REJECTED, BATCH_RECORDS);
+                }
+                // The batch may be stored at any later time, also behind its successors.
+                _ => {
+                    producer = self.new_producer();
+                    continue;
+                }
+            }
+            connection = Some(client);
+        }
+    }
+
+    async fn read_end(&self, client: &mut Client, partition: u32) -> Option<()> {
+        let read = self.ledger.borrow().history.len() as u64;
+        self.ledger.borrow_mut().history.push(Event::ReadBegan { read, partition });
+        let end =
+            timeout(ANSWER_MAX, read::linearizable_end(client, TOPIC, partition)).await.ok()??;
+        self.ledger.borrow_mut().history.push(Event::ReadSaw {
+            read,
+            end,
+            node: client.address().into(),
+        });
+        story::count(READS, 1);
+        Some(())
+    }
+
+    /// All replicas of a partition, if each has reached its end.
+    async fn replicas(&self, partition: u32) -> Result<Vec<Copy>, String> {
+        let mut client = connect(self.cluster.next_node(), client_options()).await?;
+        let end = read::linearizable_end(&mut client, TOPIC, partition).await.ok_or("no end")?;
+        let status = client.admin().cluster_status(pb::ClusterStatusRequest {}).await;
+        let status = status.map_err(|error| error.to_string())?;
+        let topic = status.topics.iter().find(|topic| topic.name == TOPIC).ok_or("no topic")?;
+        let mut copies = Vec::new();
+        for replica in &topic.partitions[partition as usize].replicas {
+            let node = status.nodes.iter().find(|node| node.id == replica.node).ok_or("no node")?;
+            let copy = read::read(&node.rpc_addr, TOPIC, partition).await;
+            let copy =
+                Copy { node: node.name.clone(), ..copy.ok_or(format!("{} refuses", node.name))? };
+            let reached = copy.start + copy.values.len() as u64;
+            if reached != end {
+                return Err(format!("{} is at {reached}, and the end at {end}", node.name));
+            }
+            copies.push(copy);
+        }
+        Ok(copies)
+    }
+}
