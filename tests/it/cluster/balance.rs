@@ -3,6 +3,7 @@
 use super::*;
 use duramen::cluster::Replay;
 use duramen::model::NodeId;
+use duramen_sim::simulate;
 use serde_json::{Value, json};
 
 /// `tests/fixtures/make-controller-log` has made both files.
@@ -26,21 +27,23 @@ fn a_controllers_log_of_765f2046_gives_the_same_replicas() {
 
 #[test]
 fn a_new_node_gets_the_empty_partitions_and_not_those_with_records() {
-    let mut cluster = Cluster::start(1);
-    for topic in ["a", "b", "y", "z"] {
-        cluster.create_topic(topic, 1, 1);
-    }
-    for topic in ["a", "b"] {
-        let record = Record::of_value(vec![0; 10_000], Timestamp(0));
-        let partition = cluster.node(1).partition(topic, 0);
-        block_on(partition.propose_records(vec![record]).unwrap()).unwrap();
-    }
-    cluster.add();
-    cluster.until("each node has three replicas", |cluster| {
+    simulate(|| {
+        let mut cluster = Cluster::start(1);
+        for topic in ["a", "b", "y", "z"] {
+            cluster.create_topic(topic, 1, 1);
+        }
+        for topic in ["a", "b"] {
+            let record = Record::of_value(vec![0; 10_000], Timestamp(0));
+            let partition = cluster.node(1).partition(topic, 0);
+            block_on(partition.propose_records(vec![record]).unwrap()).unwrap();
+        }
+        cluster.add();
+        cluster.until("each node has three replicas", |cluster| {
+            let catalogue = cluster.node(1).cluster().control.catalogue();
+            [1, 2].map(|node| catalogue.hosted_by(NodeId(node)).count()) == [3, 3]
+        });
         let catalogue = cluster.node(1).cluster().control.catalogue();
-        [1, 2].map(|node| catalogue.hosted_by(NodeId(node)).count()) == [3, 3]
+        let moved: Vec<_> = catalogue.hosted_by(NodeId(2)).map(|it| it.topic.as_str()).collect();
+        assert_eq!(moved, ["log", "y", "z"]);
     });
-    let catalogue = cluster.node(1).cluster().control.catalogue();
-    let moved: Vec<_> = catalogue.hosted_by(NodeId(2)).map(|it| it.topic.as_str()).collect();
-    assert_eq!(moved, ["log", "y", "z"]);
 }

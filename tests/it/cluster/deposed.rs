@@ -8,6 +8,7 @@ use duramen::log::batch::BatchBuilder;
 use duramen::model::{GroupId, Offset, Record, Timestamp};
 use duramen::services::host::NotServed;
 use duramen::testing::{Cluster, block_on};
+use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -54,80 +55,96 @@ fn fetch_code(address: SocketAddr, offset: i64, epoch: i32) -> i16 {
 
 #[test]
 fn an_idle_leader_that_loses_its_peers_steps_down() {
-    let mut cluster = cluster();
-    let leader = quiet_leader(&cluster);
-    (1..=3).filter(|number| *number != leader).for_each(|number| cluster.crash(number));
-    cluster.until("it steps down", |cluster| cluster.node(leader).log().leads().is_none());
+    simulate(|| {
+        let mut cluster = cluster();
+        let leader = quiet_leader(&cluster);
+        (1..=3).filter(|number| *number != leader).for_each(|number| cluster.crash(number));
+        cluster.until("it steps down", |cluster| cluster.node(leader).log().leads().is_none());
+    });
 }
 
 #[test]
 fn a_deposed_leader_does_not_call_a_valid_offset_out_of_range() {
-    let cluster = cluster();
-    append(&cluster, "before");
-    let old = depose(&cluster);
-    (0..3).for_each(|_| _ = append(&cluster, "after"));
-    let code = fetch_code(cluster.node(old).kafka_addr(), 3, -1);
-    assert_eq!(code, Code::NotLeaderOrFollower.code());
-    let stale = cluster.node(old).log();
-    let beyond = block_on(stale.read_records(Offset(3), 1, 1));
-    assert!(matches!(beyond, Err(ReadError::Unavailable { .. })), "{beyond:?}");
-    assert_eq!(block_on(stale.read_records(Offset(0), 1, 1)).unwrap().len(), 1, "it is committed");
+    simulate(|| {
+        let cluster = cluster();
+        append(&cluster, "before");
+        let old = depose(&cluster);
+        (0..3).for_each(|_| _ = append(&cluster, "after"));
+        let code = fetch_code(cluster.node(old).kafka_addr(), 3, -1);
+        assert_eq!(code, Code::NotLeaderOrFollower.code());
+        let stale = cluster.node(old).log();
+        let beyond = block_on(stale.read_records(Offset(3), 1, 1));
+        assert!(matches!(beyond, Err(ReadError::Unavailable { .. })), "{beyond:?}");
+        assert_eq!(
+            block_on(stale.read_records(Offset(0), 1, 1)).unwrap().len(),
+            1,
+            "it is committed"
+        );
+    });
 }
 
 #[test]
 fn a_deposed_leader_does_not_call_a_batch_out_of_sequence() {
-    let cluster = cluster();
-    let send = |node: usize, sequence: i32| {
-        let mut builder = BatchBuilder::new();
-        builder.push(&Record::of_value("x", Timestamp(1))).unwrap();
-        let mut batch = builder.finish().unwrap().bytes().to_vec();
-        batch[43..51].copy_from_slice(&7_i64.to_be_bytes());
-        batch[51..53].copy_from_slice(&0_i16.to_be_bytes());
-        batch[53..57].copy_from_slice(&sequence.to_be_bytes());
-        let checksum = crc32c::crc32c(&batch[21..]);
-        batch[17..21].copy_from_slice(&checksum.to_be_bytes());
-        block_on(async { cluster.node(node).log().propose_batches(batch.into())?.await })
-    };
-    let at_leader = |sequence| send(cluster.leader_of("log", 0), sequence);
-    cluster.until("the first is stored", |_| at_leader(0).is_ok());
-    cluster.until("a leader finds a gap", |_| {
-        matches!(at_leader(5), Err(ProduceError::Sequence { .. }))
+    simulate(|| {
+        let cluster = cluster();
+        let send = |node: usize, sequence: i32| {
+            let mut builder = BatchBuilder::new();
+            builder.push(&Record::of_value("x", Timestamp(1))).unwrap();
+            let mut batch = builder.finish().unwrap().bytes().to_vec();
+            batch[43..51].copy_from_slice(&7_i64.to_be_bytes());
+            batch[51..53].copy_from_slice(&0_i16.to_be_bytes());
+            batch[53..57].copy_from_slice(&sequence.to_be_bytes());
+            let checksum = crc32c::crc32c(&batch[21..]);
+            batch[17..21].copy_from_slice(&checksum.to_be_bytes());
+            block_on(async { cluster.node(node).log().propose_batches(batch.into())?.await })
+        };
+        let at_leader = |sequence| send(cluster.leader_of("log", 0), sequence);
+        cluster.until("the first is stored", |_| at_leader(0).is_ok());
+        cluster.until("a leader finds a gap", |_| {
+            matches!(at_leader(5), Err(ProduceError::Sequence { .. }))
+        });
+        let old = depose(&cluster);
+        cluster.until("the second is stored", |_| at_leader(1).is_ok());
+        let third = send(old, 2);
+        assert!(matches!(third, Err(ProduceError::NotLeader { .. })), "{third:?}");
     });
-    let old = depose(&cluster);
-    cluster.until("the second is stored", |_| at_leader(1).is_ok());
-    let third = send(old, 2);
-    assert!(matches!(third, Err(ProduceError::NotLeader { .. })), "{third:?}");
 }
 
 #[test]
 fn a_service_does_not_answer_from_memory_without_a_majority() {
-    let cluster = cluster();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let _inside = runtime.enter();
-    let (leader, counters) = cluster.until_some("a leader has counted", |cluster| {
-        let leader = cluster.leader_now(GroupId::LOG)?;
-        let counters = serve(cluster.node(leader).log().clone());
-        runtime.block_on(counters.ask(Add { counter: "a", by: 1 })).ok()?;
-        runtime.block_on(counters.ask(Add { counter: "a", by: 0 })).ok()?;
-        Some((leader, counters))
+    simulate(|| {
+        let cluster = cluster();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let _inside = runtime.enter();
+        let (leader, counters) = cluster.until_some("a leader has counted", |cluster| {
+            let leader = cluster.leader_now(GroupId::LOG)?;
+            let counters = serve(cluster.node(leader).log().clone());
+            runtime.block_on(counters.ask(Add { counter: "a", by: 1 })).ok()?;
+            runtime.block_on(counters.ask(Add { counter: "a", by: 0 })).ok()?;
+            Some((leader, counters))
+        });
+        cluster.isolate(leader);
+        let asked = runtime.block_on(counters.ask(Add { counter: "a", by: 0 }));
+        assert_eq!(asked, Err(NotServed::NotLeader));
     });
-    cluster.isolate(leader);
-    let asked = runtime.block_on(counters.ask(Add { counter: "a", by: 0 }));
-    assert_eq!(asked, Err(NotServed::NotLeader));
 }
 
 #[test]
 fn a_request_for_metrics_does_not_wake_a_quiet_group() {
-    let cluster = cluster();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let _inside = runtime.enter();
-    let services: Vec<_> =
-        cluster.nodes().map(|(_, node)| (node.log().clone(), serve(node.log().clone()))).collect();
-    // A confirmation before each answer would keep the group awake.
-    cluster.until("the leader answers and is quiet", |_| {
-        services.iter().any(|(log, counters)| {
-            let asked = runtime.block_on(counters.ask_hint(Add { counter: "a", by: 0 }));
-            asked == Ok(0) && log.published().is_quiet()
-        })
+    simulate(|| {
+        let cluster = cluster();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let _inside = runtime.enter();
+        let services: Vec<_> = cluster
+            .nodes()
+            .map(|(_, node)| (node.log().clone(), serve(node.log().clone())))
+            .collect();
+        // A confirmation before each answer would keep the group awake.
+        cluster.until("the leader answers and is quiet", |_| {
+            services.iter().any(|(log, counters)| {
+                let asked = runtime.block_on(counters.ask_hint(Add { counter: "a", by: 0 }));
+                asked == Ok(0) && log.published().is_quiet()
+            })
+        });
     });
 }

@@ -7,6 +7,7 @@ use duramen::model::{FIRST_TOPIC, GroupId, NodeId, Offset};
 use duramen::ops::settings::ByteSize;
 use duramen::testing::{Cluster, LoadPlan, block_on};
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
 use std::time::Duration;
 
 #[test]
@@ -33,49 +34,63 @@ fn nothing_acknowledged_is_lost_when_the_leader_is_killed_under_load() {
 
 #[test]
 fn a_linearizable_read_sees_everything_at_a_follower_and_is_refused_at_an_isolated_old_leader() {
-    let cluster = Cluster::start(3);
-    let group = cluster.group(FIRST_TOPIC, 0);
-    let old = cluster.leader_of(FIRST_TOPIC, 0);
-    let first = append(&cluster, "before");
-    let follower = cluster.node(other_than(&cluster, old)).log();
-    assert_eq!(block_on(follower.read_index()), Ok(Offset(first.0 + 1)));
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        let group = cluster.group(FIRST_TOPIC, 0);
+        let old = cluster.leader_of(FIRST_TOPIC, 0);
+        let first = append(&cluster, "before");
+        let follower = cluster.node(other_than(&cluster, old)).log();
+        assert_eq!(block_on(follower.read_index()), Ok(Offset(first.0 + 1)));
 
-    cluster.isolate(old);
-    cluster.until("the majority has another leader", |cluster| {
-        cluster.leader_now(group).is_some_and(|leader| leader != old)
-    });
-    let second = append(&cluster, "after");
-    assert!(second > first);
-    let read = block_on(cluster.node(old).log().read_index());
-    let Err(ReadError::Unavailable { message, .. }) = read else { panic!("{read:?}") };
-    assert!(message.starts_with("no leader confirmed in time that it still leads"), "{message}");
-    assert_eq!(cluster.node(old).log().high_watermark(), second, "it cannot know of the second");
+        cluster.isolate(old);
+        cluster.until("the majority has another leader", |cluster| {
+            cluster.leader_now(group).is_some_and(|leader| leader != old)
+        });
+        let second = append(&cluster, "after");
+        assert!(second > first);
+        let read = block_on(cluster.node(old).log().read_index());
+        let Err(ReadError::Unavailable { message, .. }) = read else { panic!("{read:?}") };
+        assert!(
+            message.starts_with("no leader confirmed in time that it still leads"),
+            "{message}"
+        );
+        assert_eq!(
+            cluster.node(old).log().high_watermark(),
+            second,
+            "it cannot know of the second"
+        );
 
-    cluster.heal();
-    cluster.until("it follows and reads what is current", |cluster| {
-        block_on(cluster.node(old).log().read_index()).is_ok_and(|end| end.0 > second.0)
+        cluster.heal();
+        cluster.until("it follows and reads what is current", |cluster| {
+            block_on(cluster.node(old).log().read_index()).is_ok_and(|end| end.0 > second.0)
+        });
     });
 }
 
 #[test]
 fn a_record_at_an_isolated_leader_is_neither_acknowledged_nor_read() {
-    let cluster = Cluster::start(3);
-    let old = cluster.leader_of(FIRST_TOPIC, 0);
-    let kept = append(&cluster, "kept");
-    cluster.isolate(old);
-    let record = |value: &str| {
-        duramen::model::Record::of_value(value.as_bytes().to_vec(), duramen::model::Timestamp(0))
-    };
-    // The old leader refuses it at once, or accepts it if it still believes that it leads.
-    let lost = cluster.node(old).log().propose_records(vec![record("lost")]);
-    let lost = lost.map_err(|_| ()).and_then(|pending| block_on(pending).map_err(|_| ()));
-    assert_eq!(lost, Err(()), "no majority has it");
-    append(&cluster, "instead");
-    cluster.heal();
-    cluster.until("all have what the majority took, and only that", |cluster| {
-        let values = cluster.nodes().map(|(_, node)| node.values().unwrap());
-        let mut tails = values.map(|values| values[kept.0 as usize..].to_vec());
-        tails.all(|tail| tail == [b"kept".to_vec(), b"instead".to_vec()])
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        let old = cluster.leader_of(FIRST_TOPIC, 0);
+        let kept = append(&cluster, "kept");
+        cluster.isolate(old);
+        let record = |value: &str| {
+            duramen::model::Record::of_value(
+                value.as_bytes().to_vec(),
+                duramen::model::Timestamp(0),
+            )
+        };
+        // The old leader refuses it at once, or accepts it if it still believes that it leads.
+        let lost = cluster.node(old).log().propose_records(vec![record("lost")]);
+        let lost = lost.map_err(|_| ()).and_then(|pending| block_on(pending).map_err(|_| ()));
+        assert_eq!(lost, Err(()), "no majority has it");
+        append(&cluster, "instead");
+        cluster.heal();
+        cluster.until("all have what the majority took, and only that", |cluster| {
+            let values = cluster.nodes().map(|(_, node)| node.values().unwrap());
+            let mut tails = values.map(|values| values[kept.0 as usize..].to_vec());
+            tails.all(|tail| tail == [b"kept".to_vec(), b"instead".to_vec()])
+        });
     });
 }
 
@@ -158,45 +173,49 @@ fn a_group_does_not_become_quiet_before_its_preferred_replica_leads() {
 
 #[test]
 fn a_node_is_not_removed_where_that_would_leave_no_majority() {
-    let mut cluster = Cluster::start(3);
-    cluster.crash(3);
-    cluster.until("it is missed", |cluster| {
-        let status = status(&mut cluster.admin(1));
-        status.nodes.iter().any(|node| node.id == 3 && node.presence == "dead")
-    });
-    let asked = |force| pb::RemoveNodeRequest { node: "n2".into(), force };
-    let refused = block_on(cluster.admin(1).remove_node(asked(false))).unwrap_err().to_string();
-    assert!(
-        refused.contains(
-            "without node 2 (n2) these are left without a majority: controller, log/0; bring \
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.crash(3);
+        cluster.until("it is missed", |cluster| {
+            let status = status(&mut cluster.admin(1));
+            status.nodes.iter().any(|node| node.id == 3 && node.presence == "dead")
+        });
+        let asked = |force| pb::RemoveNodeRequest { node: "n2".into(), force };
+        let refused = block_on(cluster.admin(1).remove_node(asked(false))).unwrap_err().to_string();
+        assert!(
+            refused.contains(
+                "without node 2 (n2) these are left without a majority: controller, log/0; bring \
              other members back first, or `duramen node leave n2`; --force removes it all the same"
-        ),
-        "{refused}"
-    );
-    // The dead node may be removed: two of three are left.
-    let asked = pb::RemoveNodeRequest { node: "n3".into(), force: false };
-    let told = block_on(cluster.admin(1).remove_node(asked)).unwrap();
-    assert_eq!(told.warnings, Vec::<String>::new());
-    cluster.until("the two go on without it", |cluster| {
-        let catalogue = cluster.node(1).cluster().control.catalogue();
-        catalogue.controller.voters.len() == 2
+            ),
+            "{refused}"
+        );
+        // The dead node may be removed: two of three are left.
+        let asked = pb::RemoveNodeRequest { node: "n3".into(), force: false };
+        let told = block_on(cluster.admin(1).remove_node(asked)).unwrap();
+        assert_eq!(told.warnings, Vec::<String>::new());
+        cluster.until("the two go on without it", |cluster| {
+            let catalogue = cluster.node(1).cluster().control.catalogue();
+            catalogue.controller.voters.len() == 2
+        });
+        append(&cluster, "and take records");
     });
-    append(&cluster, "and take records");
 }
 
 #[test]
 fn the_peers_of_a_killed_node_report_it_as_soon_as_its_connection_ends() {
-    let mut cluster = Cluster::start(3);
-    cluster.crash(3);
-    for (_, node) in cluster.nodes() {
-        let killed = NodeId(3);
-        node.until("its connection has ended", |node| !node.peers().reaches(killed));
-        let told = node.cluster().status();
-        assert!(
-            !told.healthy && told.troubles.iter().any(|one| one.contains("node 3 (n3")),
-            "{told:?}"
-        );
-    }
-    cluster.restart(3);
-    cluster.until_healthy();
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.crash(3);
+        for (_, node) in cluster.nodes() {
+            let killed = NodeId(3);
+            node.until("its connection has ended", |node| !node.peers().reaches(killed));
+            let told = node.cluster().status();
+            assert!(
+                !told.healthy && told.troubles.iter().any(|one| one.contains("node 3 (n3")),
+                "{told:?}"
+            );
+        }
+        cluster.restart(3);
+        cluster.until_healthy();
+    });
 }

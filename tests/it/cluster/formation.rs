@@ -5,6 +5,7 @@ use duramen::model::{FIRST_TOPIC, NodeId};
 use duramen::testing::{Cluster, PATIENCE, block_on, until_async};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::log::v1::Server;
+use duramen_sim::simulate;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -19,40 +20,44 @@ fn three_nodes_form_a_cluster_from_one_address_and_take_records_at_each() {
 
 #[test]
 fn the_topic_of_a_node_that_began_alone_is_spread_with_the_records_it_had() {
-    let mut cluster = Cluster::start(1);
-    for number in 0..20 {
-        cluster.node(1).append(format!("alone {number}")).unwrap();
-    }
-    let before = cluster.node(1).values().unwrap();
-    cluster.add();
-    cluster.add();
-    cluster.until_healthy();
-    for number in [2, 3] {
-        let node = cluster.node(number);
-        node.until("the follower has them all", |node| {
-            node.partitions().get(FIRST_TOPIC, 0).is_some() && node.values().unwrap() == before
-        });
-    }
+    simulate(|| {
+        let mut cluster = Cluster::start(1);
+        for number in 0..20 {
+            cluster.node(1).append(format!("alone {number}")).unwrap();
+        }
+        let before = cluster.node(1).values().unwrap();
+        cluster.add();
+        cluster.add();
+        cluster.until_healthy();
+        for number in [2, 3] {
+            let node = cluster.node(number);
+            node.until("the follower has them all", |node| {
+                node.partitions().get(FIRST_TOPIC, 0).is_some() && node.values().unwrap() == before
+            });
+        }
+    });
 }
 
 #[test]
 fn any_server_lists_all_servers_and_one_leader() {
-    let cluster = Cluster::start(3);
-    for number in 1..=3 {
-        let client = cluster.client(number);
-        cluster.until("the list is as it should be", |cluster| {
-            let leader = cluster.leader_of(FIRST_TOPIC, 0);
-            let wanted: BTreeSet<(String, String, bool)> = cluster
-                .nodes()
-                .map(|(n, node)| (format!("n{n}"), node.rpc_addr().to_string(), n == leader))
-                .collect();
-            let told = block_on(client.servers()).unwrap();
-            let told = told
-                .into_iter()
-                .map(|Server { id, rpc_addr, is_leader }| (id, rpc_addr, is_leader));
-            told.collect::<BTreeSet<_>>() == wanted
-        });
-    }
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        for number in 1..=3 {
+            let client = cluster.client(number);
+            cluster.until("the list is as it should be", |cluster| {
+                let leader = cluster.leader_of(FIRST_TOPIC, 0);
+                let wanted: BTreeSet<(String, String, bool)> = cluster
+                    .nodes()
+                    .map(|(n, node)| (format!("n{n}"), node.rpc_addr().to_string(), n == leader))
+                    .collect();
+                let told = block_on(client.servers()).unwrap();
+                let told = told
+                    .into_iter()
+                    .map(|Server { id, rpc_addr, is_leader }| (id, rpc_addr, is_leader));
+                told.collect::<BTreeSet<_>>() == wanted
+            });
+        }
+    });
 }
 
 fn state_of(cluster: &Cluster, at: usize, node: u32) -> String {
@@ -83,24 +88,29 @@ fn a_node_that_leaves_hands_over_its_partitions_and_is_removed() {
 /// A removed node is never sent the record of its removal, so another node tells it.
 #[test]
 fn a_removed_node_learns_of_it_even_if_it_was_the_first_leader_or_down() {
-    let mut cluster = Cluster::start(4);
-    let asked = pb::LeaveNodeRequest { node: "n1".into() };
-    block_on(cluster.admin(2).leave_node(asked)).unwrap();
-    cluster.until("the first one knows that it is out", |cluster| {
-        let known = status(&mut cluster.admin(1));
-        state_of(cluster, 1, 1) == "removed"
-            && !known.healthy
-            && known.troubles.iter().any(|trouble| trouble.contains("was removed from its cluster"))
+    simulate(|| {
+        let mut cluster = Cluster::start(4);
+        let asked = pb::LeaveNodeRequest { node: "n1".into() };
+        block_on(cluster.admin(2).leave_node(asked)).unwrap();
+        cluster.until("the first one knows that it is out", |cluster| {
+            let known = status(&mut cluster.admin(1));
+            state_of(cluster, 1, 1) == "removed"
+                && !known.healthy
+                && known
+                    .troubles
+                    .iter()
+                    .any(|trouble| trouble.contains("was removed from its cluster"))
+        });
+        cluster.stop_node(4);
+        let asked = pb::RemoveNodeRequest { node: "n4".into(), force: true };
+        cluster.until("the one that is away is out", |cluster| {
+            block_on(cluster.admin(2).remove_node(asked.clone())).is_ok()
+                || state_of(cluster, 2, 4) == "removed"
+        });
+        cluster.restart(4);
+        cluster.until("it knows that it is", |cluster| state_of(cluster, 4, 4) == "removed");
+        assert!(status(&mut cluster.admin(2)).nodes.iter().any(|node| node.state == "active"));
     });
-    cluster.stop_node(4);
-    let asked = pb::RemoveNodeRequest { node: "n4".into(), force: true };
-    cluster.until("the one that is away is out", |cluster| {
-        block_on(cluster.admin(2).remove_node(asked.clone())).is_ok()
-            || state_of(cluster, 2, 4) == "removed"
-    });
-    cluster.restart(4);
-    cluster.until("it knows that it is", |cluster| state_of(cluster, 4, 4) == "removed");
-    assert!(status(&mut cluster.admin(2)).nodes.iter().any(|node| node.state == "active"));
 }
 
 #[test]
@@ -150,15 +160,21 @@ fn a_node_that_cannot_join_explains_why() {
 
 #[test]
 fn a_client_that_waits_for_a_new_topic_finds_each_partition_led() {
-    let cluster = Cluster::start(3);
-    let make = |name: &str, patience| {
-        let name = name.into();
-        let asked =
-            pb::CreateTopicRequest { name, partitions: 8, replication_factor: 3, settings: None };
-        block_on(cluster.admin(2).create_led_topic(asked, patience)).unwrap()
-    };
-    let made = make("orders", PATIENCE);
-    assert_eq!(made.partitions.len(), 8);
-    assert!(made.partitions.iter().all(|partition| partition.leader != 0), "{made:?}");
-    assert_eq!(make("hasty", Duration::ZERO).partitions.len(), 8, "made, whoever leads");
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        let make = |name: &str, patience| {
+            let name = name.into();
+            let asked = pb::CreateTopicRequest {
+                name,
+                partitions: 8,
+                replication_factor: 3,
+                settings: None,
+            };
+            block_on(cluster.admin(2).create_led_topic(asked, patience)).unwrap()
+        };
+        let made = make("orders", PATIENCE);
+        assert_eq!(made.partitions.len(), 8);
+        assert!(made.partitions.iter().all(|partition| partition.leader != 0), "{made:?}");
+        assert_eq!(make("hasty", Duration::ZERO).partitions.len(), 8, "made, whoever leads");
+    });
 }

@@ -9,6 +9,7 @@ use duramen::wire::pb::duramen::v1::member_request::{JoinAs, Request};
 use duramen::wire::pb::duramen::v1::{
     DeleteTopicRequest, GroupDescription, MemberRequest, PartitionPosition,
 };
+use duramen_sim::simulate;
 use std::time::Duration;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc;
@@ -74,104 +75,118 @@ async fn shown_by_all(addresses: &[String], member: &mut GroupMember) -> GroupDe
 
 #[test]
 fn every_node_shows_a_group_whose_members_outlive_its_coordinator() {
-    let mut cluster = Cluster::start(3);
-    // Each partition is on one node, so no node knows all their ends by itself.
-    cluster.create_topic("orders", PARTITIONS, 1);
-    let addresses: Vec<_> = cluster.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
-    let client = block_on(client_of(&addresses));
-    let mut member = client.member("billing", vec!["orders".into()], "test", PATIENCE);
-    let partitions = block_on(assigned(&mut member));
-    assert_eq!(partitions.len(), PARTITIONS as usize);
-    assert!(partitions.iter().all(|(_, position)| position.is_none()));
-    // The first member creates the topic of the groups, which needs all its replicas before a node is lost.
-    cluster.until_healthy();
-    block_on(commit_start(&mut member, &partitions));
-    until_ok("every node has listed its groups", || {
-        let listed = block_on(client.groups()).unwrap();
-        let counts = (listed.groups.len(), listed.missing.len());
-        if counts == (1, 0) { Ok(()) } else { Err(counts) }
-    });
-    let before = block_on(shown_by_all(&addresses, &mut member));
-    cluster.crash(before.coordinator as usize);
-    block_on(async {
-        let mut partitions = Vec::new();
-        let group = until_ok_async("the member has joined another coordinator", async || {
-            if let Ok(again) = timeout(Duration::ZERO, assigned(&mut member)).await {
-                partitions = again;
-            }
-            let group = described(&client).await;
-            let has_joined = !partitions.is_empty() && group.state == "Stable";
-            if has_joined { Ok(group) } else { Err(group) }
-        })
-        .await;
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        // Each partition is on one node, so no node knows all their ends by itself.
+        cluster.create_topic("orders", PARTITIONS, 1);
+        let addresses: Vec<_> =
+            cluster.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
+        let client = block_on(client_of(&addresses));
+        let mut member = client.member("billing", vec!["orders".into()], "test", PATIENCE);
+        let partitions = block_on(assigned(&mut member));
         assert_eq!(partitions.len(), PARTITIONS as usize);
-        assert!(partitions.iter().all(|(_, position)| *position == Some(Offset(0))));
-        assert_ne!(group.coordinator, before.coordinator);
-        assert_eq!(group.members[0].id, before.members[0].id, "it has kept its id");
-        member.leave().await;
-        until_async("it has left", async || described(&client).await.members.is_empty()).await;
+        assert!(partitions.iter().all(|(_, position)| position.is_none()));
+        // The first member creates the topic of the groups, which needs all its replicas before a node is lost.
+        cluster.until_healthy();
+        block_on(commit_start(&mut member, &partitions));
+        until_ok("every node has listed its groups", || {
+            let listed = block_on(client.groups()).unwrap();
+            let counts = (listed.groups.len(), listed.missing.len());
+            if counts == (1, 0) { Ok(()) } else { Err(counts) }
+        });
+        let before = block_on(shown_by_all(&addresses, &mut member));
+        cluster.crash(before.coordinator as usize);
+        block_on(async {
+            let mut partitions = Vec::new();
+            let group = until_ok_async("the member has joined another coordinator", async || {
+                if let Ok(again) = timeout(Duration::ZERO, assigned(&mut member)).await {
+                    partitions = again;
+                }
+                let group = described(&client).await;
+                let has_joined = !partitions.is_empty() && group.state == "Stable";
+                if has_joined { Ok(group) } else { Err(group) }
+            })
+            .await;
+            assert_eq!(partitions.len(), PARTITIONS as usize);
+            assert!(partitions.iter().all(|(_, position)| *position == Some(Offset(0))));
+            assert_ne!(group.coordinator, before.coordinator);
+            assert_eq!(group.members[0].id, before.members[0].id, "it has kept its id");
+            member.leave().await;
+            until_async("it has left", async || described(&client).await.members.is_empty()).await;
+        });
     });
 }
 
 #[test]
 fn a_member_joins_even_if_it_is_never_waited_for_long() {
-    let cluster = Cluster::start(1);
-    cluster.create_topic("orders", 1, 1);
-    let addresses: Vec<_> = cluster.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
-    Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let client = client_of(&addresses).await;
-        let mut member = client.member("billing", vec!["orders".into()], "test", PATIENCE);
-        let look = async || timeout(Duration::ZERO, member.next()).await;
-        let event = until_ok_async("it has joined", look).await.unwrap();
-        assert!(matches!(event, GroupEvent::Assigned(partitions) if partitions.len() == 1));
+    simulate(|| {
+        let cluster = Cluster::start(1);
+        cluster.create_topic("orders", 1, 1);
+        let addresses: Vec<_> =
+            cluster.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
+        Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+            let client = client_of(&addresses).await;
+            let mut member = client.member("billing", vec!["orders".into()], "test", PATIENCE);
+            let look = async || timeout(Duration::ZERO, member.next()).await;
+            let event = until_ok_async("it has joined", look).await.unwrap();
+            assert!(matches!(event, GroupEvent::Assigned(partitions) if partitions.len() == 1));
+        });
     });
 }
 
 #[test]
 fn a_deleted_topic_keeps_no_member_from_the_others() {
-    let cluster = Cluster::start(1);
-    cluster.create_topic("orders", 1, 1);
-    let addresses: Vec<_> = cluster.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
-    Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let client = client_of(&addresses).await;
-        let mut member = client.member("billing", vec!["orders".into()], "test", PATIENCE);
-        assert_eq!(assigned(&mut member).await.len(), 1);
-        let at = |topic: &str| (Target::topic(topic), Offset(0));
-        assert!(member.commit(vec![at("deleted"), at("orders")]).await);
-        let GroupEvent::Committed(Err(error)) = member.next().await.unwrap() else { panic!() };
-        assert!(error.contains("no topic \"deleted\""), "{error}");
-        assert_eq!(described(&client).await.partitions[0].position, Some(0));
-        member.leave().await;
-        let topics = vec!["deleted".into(), "orders".into()];
-        let (group, id) = ("billing".into(), "from an earlier connection".into());
-        let again = JoinAs { group, topics, id, ..JoinAs::default() };
-        let (requests, to_node) = mpsc::channel(1);
-        requests.send(MemberRequest { request: Some(Request::Member(again)) }).await.unwrap();
-        let mut groups = GroupsClient::connect(format!("http://{}", addresses[0])).await.unwrap();
-        let joined = groups.join(ReceiverStream::new(to_node)).await;
-        let mut events = joined.unwrap().into_inner();
-        let event = events.message().await.unwrap().unwrap().event;
-        let Some(Event::Assigned(assigned)) = event else { panic!("{event:?}") };
-        assert_eq!(assigned.partitions.len(), 1);
+    simulate(|| {
+        let cluster = Cluster::start(1);
+        cluster.create_topic("orders", 1, 1);
+        let addresses: Vec<_> =
+            cluster.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
+        Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+            let client = client_of(&addresses).await;
+            let mut member = client.member("billing", vec!["orders".into()], "test", PATIENCE);
+            assert_eq!(assigned(&mut member).await.len(), 1);
+            let at = |topic: &str| (Target::topic(topic), Offset(0));
+            assert!(member.commit(vec![at("deleted"), at("orders")]).await);
+            let GroupEvent::Committed(Err(error)) = member.next().await.unwrap() else { panic!() };
+            assert!(error.contains("no topic \"deleted\""), "{error}");
+            assert_eq!(described(&client).await.partitions[0].position, Some(0));
+            member.leave().await;
+            let topics = vec!["deleted".into(), "orders".into()];
+            let (group, id) = ("billing".into(), "from an earlier connection".into());
+            let again = JoinAs { group, topics, id, ..JoinAs::default() };
+            let (requests, to_node) = mpsc::channel(1);
+            requests.send(MemberRequest { request: Some(Request::Member(again)) }).await.unwrap();
+            let mut groups =
+                GroupsClient::connect(format!("http://{}", addresses[0])).await.unwrap();
+            let joined = groups.join(ReceiverStream::new(to_node)).await;
+            let mut events = joined.unwrap().into_inner();
+            let event = events.message().await.unwrap().unwrap().event;
+            let Some(Event::Assigned(assigned)) = event else { panic!("{event:?}") };
+            assert_eq!(assigned.partitions.len(), 1);
+        });
     });
 }
 
 #[test]
 fn positions_do_not_outlive_a_topic_that_was_created_anew_while_no_coordinator_ran() {
-    let mut cluster = Cluster::start(1);
-    cluster.create_topic("orders", 1, 1);
-    let at = |topic: &str| PartitionPosition { topic: topic.into(), partition: 0, offset: Some(5) };
-    cluster.until("the group has positions", |cluster| {
-        block_on(cluster.client(1).groups().commit("billing", vec![at("log"), at("orders")]))
-            .is_ok()
+    simulate(|| {
+        let mut cluster = Cluster::start(1);
+        cluster.create_topic("orders", 1, 1);
+        let at =
+            |topic: &str| PartitionPosition { topic: topic.into(), partition: 0, offset: Some(5) };
+        cluster.until("the group has positions", |cluster| {
+            block_on(cluster.client(1).groups().commit("billing", vec![at("log"), at("orders")]))
+                .is_ok()
+        });
+        block_on(cluster.node(1).tree().remove(&cluster.node(1).path("coordinator"))).unwrap();
+        block_on(cluster.admin(1).delete_topic(DeleteTopicRequest { name: "orders".into() }))
+            .unwrap();
+        cluster.create_topic("orders", 1, 1);
+        cluster.crash(1);
+        cluster.restart_unsettled(1);
+        let group = cluster.until_some("the group has a coordinator", |cluster| {
+            block_on(cluster.client(1).groups().describe("billing")).ok()
+        });
+        assert_eq!(group.partitions.iter().map(|at| &*at.topic).collect::<Vec<_>>(), ["log"]);
     });
-    block_on(cluster.node(1).tree().remove(&cluster.node(1).path("coordinator"))).unwrap();
-    block_on(cluster.admin(1).delete_topic(DeleteTopicRequest { name: "orders".into() })).unwrap();
-    cluster.create_topic("orders", 1, 1);
-    cluster.crash(1);
-    cluster.restart_unsettled(1);
-    let group = cluster.until_some("the group has a coordinator", |cluster| {
-        block_on(cluster.client(1).groups().describe("billing")).ok()
-    });
-    assert_eq!(group.partitions.iter().map(|at| &*at.topic).collect::<Vec<_>>(), ["log"]);
 }

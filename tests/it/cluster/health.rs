@@ -6,6 +6,7 @@ use duramen::model::NodeId;
 use duramen::testing::{Cluster, block_on};
 use duramen::wire::notes::add_notes;
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
 
 /// The exit code, and all that `duramen cluster` prints when it asks the first node.
 fn ask(cluster: &Cluster, arguments: &[&str]) -> (i32, String) {
@@ -32,23 +33,25 @@ fn too_few_nodes_are_a_note_and_can_be_waited_for() {
 
 #[test]
 fn mixed_versions_are_a_note_also_in_the_status_of_a_released_node() {
-    let node = |name: &str, version: &str| pb::NodeStatus {
-        name: name.into(),
-        version: version.into(),
-        state: "active".into(),
-        ..Default::default()
-    };
-    for other in [None, Some("node 3 is not there".to_owned())] {
-        let mixed = "the nodes run different versions: 1.0, 2.0".to_owned();
-        let mut status = pb::ClusterStatus {
-            nodes: vec![node("a", "1.0"), node("b", "2.0"), node("c", "1.0")],
-            troubles: other.iter().cloned().chain([mixed]).collect(),
+    simulate(|| {
+        let node = |name: &str, version: &str| pb::NodeStatus {
+            name: name.into(),
+            version: version.into(),
+            state: "active".into(),
             ..Default::default()
         };
-        add_notes(&mut status);
-        assert_eq!(status.notes, ["the nodes run different versions: 1.0 (a, c), 2.0 (b)"]);
-        assert_eq!((status.healthy, status.troubles), (other.is_none(), Vec::from_iter(other)));
-    }
+        for other in [None, Some("node 3 is not there".to_owned())] {
+            let mixed = "the nodes run different versions: 1.0, 2.0".to_owned();
+            let mut status = pb::ClusterStatus {
+                nodes: vec![node("a", "1.0"), node("b", "2.0"), node("c", "1.0")],
+                troubles: other.iter().cloned().chain([mixed]).collect(),
+                ..Default::default()
+            };
+            add_notes(&mut status);
+            assert_eq!(status.notes, ["the nodes run different versions: 1.0 (a, c), 2.0 (b)"]);
+            assert_eq!((status.healthy, status.troubles), (other.is_none(), Vec::from_iter(other)));
+        }
+    });
 }
 
 #[test]

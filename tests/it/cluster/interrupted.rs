@@ -7,6 +7,7 @@ use crate::harness::kill::{can_kill, killed_at};
 use crate::harness::process::Process;
 use crate::harness::settle::until_settled;
 use duramen::model::NodeId;
+use duramen_sim::simulate;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 
@@ -54,30 +55,32 @@ fn a_joining_node_can_be_killed_before_each_of_its_files_and_the_first_node_goes
 
 #[test]
 fn a_node_that_cannot_be_reached_gets_no_vote_and_no_part_in_new_topics() {
-    let cluster = Cluster::start(1);
-    let nowhere = free_addr().parse::<std::net::SocketAddr>().unwrap().into();
-    let second = cluster.builder().settings(|it| it.cluster.advertise_rpc = Some(nowhere));
-    let _second = second.unsettled().start();
-    let (first, control) = (cluster.node(1), &cluster.node(1).cluster().control);
-    first.until("both groups have taken the learner", |first| {
-        control.catalogue().controller.learners.len() == 1
-            && first.log().describe().replicas.len() == 2
+    simulate(|| {
+        let cluster = Cluster::start(1);
+        let nowhere = free_addr().parse::<std::net::SocketAddr>().unwrap().into();
+        let second = cluster.builder().settings(|it| it.cluster.advertise_rpc = Some(nowhere));
+        let _second = second.unsettled().start();
+        let (first, control) = (cluster.node(1), &cluster.node(1).cluster().control);
+        first.until("both groups have taken the learner", |first| {
+            control.catalogue().controller.learners.len() == 1
+                && first.log().describe().replicas.len() == 2
+        });
+        // The leader calls a new learner active until its next election timeout.
+        first.until("the leader misses it", |first| {
+            first.log().describe().replicas.iter().any(|replica| !replica.is_active)
+        });
+        let request = pb::CreateTopicRequest {
+            name: "orders".into(),
+            partitions: 2,
+            replication_factor: 2,
+            settings: None,
+        };
+        block_on(cluster.admin(1).create_topic(request)).unwrap();
+        append(&cluster, "it goes on");
+        let catalogue = control.catalogue();
+        assert_eq!(catalogue.controller.voters.len(), 1);
+        for (.., placement) in catalogue.partitions() {
+            assert!(placement.founders.iter().all(|founder| founder.node() == NodeId(1)));
+        }
     });
-    // The leader calls a new learner active until its next election timeout.
-    first.until("the leader misses it", |first| {
-        first.log().describe().replicas.iter().any(|replica| !replica.is_active)
-    });
-    let request = pb::CreateTopicRequest {
-        name: "orders".into(),
-        partitions: 2,
-        replication_factor: 2,
-        settings: None,
-    };
-    block_on(cluster.admin(1).create_topic(request)).unwrap();
-    append(&cluster, "it goes on");
-    let catalogue = control.catalogue();
-    assert_eq!(catalogue.controller.voters.len(), 1);
-    for (.., placement) in catalogue.partitions() {
-        assert!(placement.founders.iter().all(|founder| founder.node() == NodeId(1)));
-    }
 }

@@ -9,6 +9,7 @@ use duramen::wire::client::{
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::log::v1::GetServersRequest;
 use duramen::wire::pb::log::v1::log_client::LogClient;
+use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as KafkaCode;
 use kafka_protocol::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, ListGroupsRequest, MetadataRequest,
@@ -23,89 +24,95 @@ fn connect(cluster: &Cluster) -> Client {
 
 #[test]
 fn it_names_all_nodes_ends_connections_that_wait_for_a_leader_and_lists_no_part_of_the_groups() {
-    let mut cluster = Cluster::start(3);
-    let brokers = |cluster: &Cluster| {
-        let none = MetadataRequest::default().with_topics(Some(Vec::new()));
-        block_on(connect(cluster).ask(9, &none)).brokers.len()
-    };
-    cluster.until("groups have coordinators", |cluster| {
-        let find = FindCoordinatorRequest::default().with_key("g".into());
-        block_on(connect(cluster).ask(3, &find)).error_code == 0 && brokers(cluster) == 3
-    });
-    cluster.crash(3);
-    let described = |cluster: &Cluster| {
-        block_on(connect(cluster).ask(0, &DescribeClusterRequest::default())).brokers.len()
-    };
-    cluster.until("the majority leaves out a lost node", |cluster| described(cluster) == 2);
-    assert_eq!(brokers(&cluster), 3, "but not yet in Metadata: librdkafka would hang");
-    let log = block_on(connect(&cluster).ask(9, &kafka::metadata("log"))).topics.remove(0);
-    assert!(log.partitions.iter().all(|one| one.leader_id.0 != 3 && one.isr_nodes.len() < 3));
-    cluster.crash(2);
-    cluster.until("a minority names all", |cluster| described(cluster) == 3);
-    assert_eq!(brokers(&cluster), 3);
-    let servers = block_on(async {
-        let book = LogClient::connect(format!("http://{}", cluster.node(1).rpc_addr())).await;
-        book.unwrap().get_servers(GetServersRequest {}).await.unwrap().into_inner().servers
-    });
-    assert_eq!(servers.len(), 3);
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        let brokers = |cluster: &Cluster| {
+            let none = MetadataRequest::default().with_topics(Some(Vec::new()));
+            block_on(connect(cluster).ask(9, &none)).brokers.len()
+        };
+        cluster.until("groups have coordinators", |cluster| {
+            let find = FindCoordinatorRequest::default().with_key("g".into());
+            block_on(connect(cluster).ask(3, &find)).error_code == 0 && brokers(cluster) == 3
+        });
+        cluster.crash(3);
+        let described = |cluster: &Cluster| {
+            block_on(connect(cluster).ask(0, &DescribeClusterRequest::default())).brokers.len()
+        };
+        cluster.until("the majority leaves out a lost node", |cluster| described(cluster) == 2);
+        assert_eq!(brokers(&cluster), 3, "but not yet in Metadata: librdkafka would hang");
+        let log = block_on(connect(&cluster).ask(9, &kafka::metadata("log"))).topics.remove(0);
+        assert!(log.partitions.iter().all(|one| one.leader_id.0 != 3 && one.isr_nodes.len() < 3));
+        cluster.crash(2);
+        cluster.until("a minority names all", |cluster| described(cluster) == 3);
+        assert_eq!(brokers(&cluster), 3);
+        let servers = block_on(async {
+            let book = LogClient::connect(format!("http://{}", cluster.node(1).rpc_addr())).await;
+            book.unwrap().get_servers(GetServersRequest {}).await.unwrap().into_inner().servers
+        });
+        assert_eq!(servers.len(), 3);
 
-    let mut client = cluster.until_some("it knows no leader", |cluster| {
-        let mut client = connect(cluster);
-        let answer = block_on(client.ask(9, &kafka::metadata("log")));
-        (answer.topics[0].partitions[0].leader_id.0 == -1).then_some(client)
+        let mut client = cluster.until_some("it knows no leader", |cluster| {
+            let mut client = connect(cluster);
+            let answer = block_on(client.ask(9, &kafka::metadata("log")));
+            (answer.topics[0].partitions[0].leader_id.0 == -1).then_some(client)
+        });
+        assert_eq!(block_on(async { timeout(PATIENCE, client.is_closed()).await }), Ok(true));
+        let listed = block_on(connect(&cluster).ask(4, &ListGroupsRequest::default()));
+        assert_eq!(listed.error_code, KafkaCode::CoordinatorLoadInProgress.code());
+        let listed = block_on(cluster.client(1).groups().list());
+        assert_eq!(listed.unwrap_err().code(), Some(Code::Unavailable));
     });
-    assert_eq!(block_on(async { timeout(PATIENCE, client.is_closed()).await }), Ok(true));
-    let listed = block_on(connect(&cluster).ask(4, &ListGroupsRequest::default()));
-    assert_eq!(listed.error_code, KafkaCode::CoordinatorLoadInProgress.code());
-    let listed = block_on(cluster.client(1).groups().list());
-    assert_eq!(listed.unwrap_err().code(), Some(Code::Unavailable));
 }
 
 #[test]
 fn after_a_restart_it_does_not_say_that_a_topic_that_it_has_missed_does_not_exist() {
-    let mut cluster = Cluster::start(3);
-    cluster.crash(1);
-    let late = pb::CreateTopicRequest { name: "late".into(), partitions: 4, ..Default::default() };
-    cluster.until("the others have a new topic", |cluster| {
-        let created = block_on(cluster.admin(2).create_topic(late.clone()));
-        created.err().is_none_or(|error| error.code() == Some(Code::AlreadyExists))
-    });
-    cluster.crash(2);
-    cluster.crash(3);
-    cluster.restart(1);
-    let mut grpc = cluster.client(1);
-    let known = cluster.until_some("it has read its own catalogue", |_| {
-        block_on(grpc.metadata(vec!["log".into()])).ok()
-    });
-    assert!(known.incomplete);
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.crash(1);
+        let late =
+            pb::CreateTopicRequest { name: "late".into(), partitions: 4, ..Default::default() };
+        cluster.until("the others have a new topic", |cluster| {
+            let created = block_on(cluster.admin(2).create_topic(late.clone()));
+            created.err().is_none_or(|error| error.code() == Some(Code::AlreadyExists))
+        });
+        cluster.crash(2);
+        cluster.crash(3);
+        cluster.restart(1);
+        let mut grpc = cluster.client(1);
+        let known = cluster.until_some("it has read its own catalogue", |_| {
+            block_on(grpc.metadata(vec!["log".into()])).ok()
+        });
+        assert!(known.incomplete);
 
-    let (mut named, mut all) = (connect(&cluster), connect(&cluster));
-    let (named, is_closed) = block_on(async {
-        all.send(9, 1, &MetadataRequest::default().with_topics(None)).await;
-        (named.ask(9, &kafka::metadata("late")).await, all.is_closed().await)
-    });
-    assert_eq!(
-        (named.topics[0].error_code, is_closed),
-        (KafkaCode::LeaderNotAvailable.code(), true)
-    );
-    let code = kafka::commit(&mut connect(&cluster), "g", None, ("late", 0));
-    let http = cluster.node(1).http_addr().to_string();
-    let (status, explained) = crate::harness::binary::http(&http, "GET", "/observe/explain", "");
-    assert!(status == 200 && !explained.contains("bad_client"), "no mistake: {explained}");
-    let again = [KafkaCode::NotCoordinator, KafkaCode::CoordinatorLoadInProgress];
-    assert!(again.iter().any(|again| again.code() == code), "{code}");
+        let (mut named, mut all) = (connect(&cluster), connect(&cluster));
+        let (named, is_closed) = block_on(async {
+            all.send(9, 1, &MetadataRequest::default().with_topics(None)).await;
+            (named.ask(9, &kafka::metadata("late")).await, all.is_closed().await)
+        });
+        assert_eq!(
+            (named.topics[0].error_code, is_closed),
+            (KafkaCode::LeaderNotAvailable.code(), true)
+        );
+        let code = kafka::commit(&mut connect(&cluster), "g", None, ("late", 0));
+        let http = cluster.node(1).http_addr().to_string();
+        let (status, explained) =
+            crate::harness::binary::http(&http, "GET", "/observe/explain", "");
+        assert!(status == 200 && !explained.contains("bad_client"), "no mistake: {explained}");
+        let again = [KafkaCode::NotCoordinator, KafkaCode::CoordinatorLoadInProgress];
+        assert!(again.iter().any(|again| again.code() == code), "{code}");
 
-    let (mut admin, mut groups) = (grpc.admin(), grpc.groups());
-    let (topic, access, listed) = block_on(futures_util::future::join3(
-        grpc.metadata(vec!["late".into()]),
-        admin.get_access(pb::GetAccessRequest {}),
-        groups.list(),
-    ));
-    for error in [topic.unwrap_err(), access.unwrap_err(), listed.unwrap_err()] {
-        assert_eq!(error.code(), Some(Code::Unavailable), "{error}");
-    }
-    let error = block_on(send_with_key(&cluster)).to_string();
-    assert!(error.contains("how many partitions late has"), "{error}");
+        let (mut admin, mut groups) = (grpc.admin(), grpc.groups());
+        let (topic, access, listed) = block_on(futures_util::future::join3(
+            grpc.metadata(vec!["late".into()]),
+            admin.get_access(pb::GetAccessRequest {}),
+            groups.list(),
+        ));
+        for error in [topic.unwrap_err(), access.unwrap_err(), listed.unwrap_err()] {
+            assert_eq!(error.code(), Some(Code::Unavailable), "{error}");
+        }
+        let error = block_on(send_with_key(&cluster)).to_string();
+        assert!(error.contains("how many partitions late has"), "{error}");
+    });
 }
 
 /// Why a record with a key is not appended to `late`.

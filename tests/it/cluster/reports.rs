@@ -3,6 +3,7 @@
 use super::*;
 use crate::harness::binary::{http, run};
 use duramen::testing::TestNode;
+use duramen_sim::simulate;
 use serde_json::Value;
 
 /// What a command prints as JSON.
@@ -99,14 +100,16 @@ fn a_node_that_does_not_know_its_topics_yet_says_try_again_and_never_that_there_
 /// Method: one of three nodes is killed, and comes back.
 #[test]
 fn get_servers_lists_only_live_nodes() {
-    let mut cluster = Cluster::start(3);
-    let servers = |cluster: &Cluster| {
-        let servers = block_on(cluster.client(1).servers()).unwrap();
-        servers.into_iter().map(|server| server.id).collect::<Vec<_>>()
-    };
-    assert_eq!(servers(&cluster), ["n1", "n2", "n3"]);
-    cluster.crash(3);
-    cluster.until("the dead one is not listed", |cluster| servers(cluster) == ["n1", "n2"]);
-    cluster.restart(3);
-    cluster.until("it is listed again", |cluster| servers(cluster) == ["n1", "n2", "n3"]);
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        let servers = |cluster: &Cluster| {
+            let servers = block_on(cluster.client(1).servers()).unwrap();
+            servers.into_iter().map(|server| server.id).collect::<Vec<_>>()
+        };
+        assert_eq!(servers(&cluster), ["n1", "n2", "n3"]);
+        cluster.crash(3);
+        cluster.until("the dead one is not listed", |cluster| servers(cluster) == ["n1", "n2"]);
+        cluster.restart(3);
+        cluster.until("it is listed again", |cluster| servers(cluster) == ["n1", "n2", "n3"]);
+    });
 }

@@ -8,6 +8,7 @@ use duramen::testing::{Cluster, block_on};
 use duramen::wire::client::partition_of_key;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::log::v1 as book;
+use duramen_sim::simulate;
 use tonic::Code;
 
 async fn book_produce(cluster: &Cluster, number: usize) -> Result<u64, tonic::Status> {
@@ -32,26 +33,30 @@ async fn produce(cluster: &Cluster, number: usize) -> Result<u64, tonic::Status>
 
 #[test]
 fn records_that_are_produced_at_a_follower_reach_the_leader() {
-    let cluster = Cluster::start(3);
-    let leader = cluster.leader_of(FIRST_TOPIC, 0);
-    let follower = other_than(&cluster, leader);
-    assert_eq!(block_on(produce(&cluster, follower)).unwrap(), 0);
-    assert_eq!(block_on(book_produce(&cluster, follower)).unwrap(), 1);
-    assert_eq!(cluster.node(leader).values().unwrap(), [b"hello", b"hello"]);
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        let leader = cluster.leader_of(FIRST_TOPIC, 0);
+        let follower = other_than(&cluster, leader);
+        assert_eq!(block_on(produce(&cluster, follower)).unwrap(), 0);
+        assert_eq!(block_on(book_produce(&cluster, follower)).unwrap(), 1);
+        assert_eq!(cluster.node(leader).values().unwrap(), [b"hello", b"hello"]);
+    });
 }
 
 #[test]
 fn without_forwarding_a_follower_refuses_as_the_book_does_and_names_the_leader_to_others() {
-    let cluster = Cluster::start_with(3, |settings| settings.rpc.forward = false);
-    let leader = cluster.leader_of(FIRST_TOPIC, 0);
-    let follower = other_than(&cluster, leader);
-    let refused = block_on(book_produce(&cluster, follower)).unwrap_err();
-    assert_eq!((refused.code(), refused.message()), (Code::Unknown, "node is not the leader"));
-    let refused = block_on(produce(&cluster, follower)).unwrap_err();
-    assert_eq!(refused.code(), Code::Unavailable);
-    let leads = cluster.node(leader).rpc_addr().to_string();
-    assert!(refused.message().contains(&leads) || has_leader(&refused, &leads), "{refused:?}");
-    assert_eq!(block_on(book_produce(&cluster, leader)).unwrap(), 0);
+    simulate(|| {
+        let cluster = Cluster::start_with(3, |settings| settings.rpc.forward = false);
+        let leader = cluster.leader_of(FIRST_TOPIC, 0);
+        let follower = other_than(&cluster, leader);
+        let refused = block_on(book_produce(&cluster, follower)).unwrap_err();
+        assert_eq!((refused.code(), refused.message()), (Code::Unknown, "node is not the leader"));
+        let refused = block_on(produce(&cluster, follower)).unwrap_err();
+        assert_eq!(refused.code(), Code::Unavailable);
+        let leads = cluster.node(leader).rpc_addr().to_string();
+        assert!(refused.message().contains(&leads) || has_leader(&refused, &leads), "{refused:?}");
+        assert_eq!(block_on(book_produce(&cluster, leader)).unwrap(), 0);
+    });
 }
 
 fn has_leader(refused: &tonic::Status, address: &str) -> bool {
@@ -62,19 +67,22 @@ fn has_leader(refused: &tonic::Status, address: &str) -> bool {
 
 #[test]
 fn a_follower_shows_only_committed_records() {
-    let cluster = Cluster::start(3);
-    let leader = cluster.leader_of(FIRST_TOPIC, 0);
-    let first = append(&cluster, "committed");
-    // The leader reaches no other node, but still writes to its own log.
-    cluster.isolate(leader);
-    let record = duramen::model::Record::of_value(b"alone".to_vec(), duramen::model::Timestamp(0));
-    let pending = cluster.node(leader).log().propose_records(vec![record]);
-    for (_, node) in cluster.nodes() {
-        node.until("it shows the first", |node| node.log().high_watermark() > first);
-        assert_eq!(node.log().high_watermark(), Offset(first.0 + 1), "and nothing more");
-        assert_eq!(node.values().unwrap(), [b"committed"]);
-    }
-    drop(pending);
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        let leader = cluster.leader_of(FIRST_TOPIC, 0);
+        let first = append(&cluster, "committed");
+        // The leader reaches no other node, but still writes to its own log.
+        cluster.isolate(leader);
+        let record =
+            duramen::model::Record::of_value(b"alone".to_vec(), duramen::model::Timestamp(0));
+        let pending = cluster.node(leader).log().propose_records(vec![record]);
+        for (_, node) in cluster.nodes() {
+            node.until("it shows the first", |node| node.log().high_watermark() > first);
+            assert_eq!(node.log().high_watermark(), Offset(first.0 + 1), "and nothing more");
+            assert_eq!(node.values().unwrap(), [b"committed"]);
+        }
+        drop(pending);
+    });
 }
 
 #[test]
