@@ -2,7 +2,8 @@
 //! a row in [`ALL`].
 
 mod access;
-mod kafka;
+mod compaction;
+mod kafka_and_queue;
 mod members;
 mod records;
 
@@ -15,7 +16,8 @@ use std::time::Duration;
 
 pub const MEMBERS: &str = "members";
 
-pub static ALL: [Kind; 4] = [records::KIND, members::KIND, access::KIND, kafka::KIND];
+pub static ALL: [Kind; 5] =
+    [records::KIND, members::KIND, access::KIND, kafka_and_queue::KIND, compaction::KIND];
 
 #[derive(Clone, Copy)]
 pub struct Kind {

@@ -1,17 +1,17 @@
 //! The clients and checks of the fault tests K1 to K3: records by Kafka's protocol, groups' positions, and the queue.
 //! They speak no TLS, and know a fixed list of nodes.
 
-#[path = "../../../faults/clients/caller.rs"]
+#[path = "../../faults/clients/caller.rs"]
 mod caller;
-#[path = "../../../faults/clients/checks.rs"]
+#[path = "../../faults/clients/checks.rs"]
 mod checks;
-#[path = "../../../faults/clients/history.rs"]
+#[path = "../../faults/clients/history.rs"]
 mod history;
-#[path = "../../../faults/clients/kafka.rs"]
+#[path = "../../faults/clients/kafka.rs"]
 mod kafka;
-#[path = "../../../faults/clients/queue.rs"]
+#[path = "../../faults/clients/queue.rs"]
 mod queue;
-#[path = "../../../faults/clients/roles.rs"]
+#[path = "../../faults/clients/roles.rs"]
 #[allow(dead_code, reason = "the other user needs more")]
 mod roles;
 
