@@ -115,6 +115,13 @@ impl Recovery<'_> {
             scanned_bytes: survey.scanned_bytes,
             rebuilt_indexes: 0,
         };
+        // The process that created the first segment may have been killed before it synced the name. A frame or a
+        // checkpoint shows that it got further.
+        if survey.checkpoint.is_none() && last.extent.entries == 0 {
+            self.disk
+                .sync_dir(self.directory)
+                .map_err(|source| sync_failed(self.directory, source))?;
+        }
         if survey.torn {
             recovered.cut_bytes = self.cut(last)?;
         }

@@ -2,9 +2,13 @@
 
 #![cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
 
+use duramen::log::batch::BatchBuilder;
 use duramen::log::disk::{Disk, RealDisk};
+use duramen::log::{Entry, EntryPayload, Log, LogOptions};
+use duramen::model::{Record, SystemClock, Term, Timestamp};
 use duramen::ops::data_dir::DataDir;
 use duramen_sim::{Machine, PowerCut, simulate};
+use std::sync::Arc;
 
 #[test]
 fn the_directory_of_a_replica_survives_wherever_the_first_start_was_killed() {
@@ -29,6 +33,46 @@ fn the_directory_of_a_replica_survives_wherever_the_first_start_was_killed() {
             assert!(replica().is_dir(), "after a kill at step {step}");
             if !is_interrupted {
                 return assert!(step > 4, "each of the four directories needs a sync");
+            }
+        }
+    });
+}
+
+/// Opens the log and syncs one more entry. Returns that entry's index, and leaves the log open, as a kill does.
+fn append(machine: Machine) -> u64 {
+    let (disk, clock) = (Arc::new(RealDisk), Arc::new(SystemClock::new()));
+    let opened =
+        Log::open(disk, clock, &machine.directory(), LogOptions::default(), &mut |_, _| {});
+    let (mut log, mut batch) = (opened.unwrap().0, BatchBuilder::new());
+    batch.push(&Record::of_value("x", Timestamp(1))).unwrap();
+    let (index, payload) =
+        (log.last_index().next(), EntryPayload::Data(vec![batch.finish().unwrap()]));
+    log.append(&[Entry { term: Term(1), index, payload }]).unwrap();
+    let _synced = log.sync().unwrap();
+    std::mem::forget(log);
+    index.0
+}
+
+#[test]
+fn a_synced_entry_survives_wherever_the_creation_of_its_log_was_killed() {
+    simulate(|| {
+        let machine = Machine::new(1);
+        for step in 1.. {
+            machine.wipe();
+            machine.pause_at_disk_step(step);
+            let first = machine.spawn(move || append(machine));
+            duramen::testing::until("it pauses or ends", || {
+                machine.is_paused() || first.is_finished()
+            });
+            let is_interrupted = machine.is_paused();
+            machine.kill();
+            let synced = machine.spawn(move || append(machine)).join().unwrap();
+            machine.cut_power(PowerCut::Lost);
+            let next = machine.spawn(move || append(machine)).join().unwrap();
+            assert_eq!(next, synced + 1, "after a kill at step {step}");
+            machine.kill();
+            if !is_interrupted {
+                return assert!(step > 2, "the directory and the entry each need a sync");
             }
         }
     });
