@@ -429,6 +429,9 @@ fn http_requests(scene: &Scene, route: &str) -> Vec<(&'static str, String, Strin
             let end = ("DELETE", route.to_owned(), r#"{"name":"a"}"#.to_owned(), 403);
             vec![post(route, r#"{"name":"a","address":"127.0.0.1:1","ttl_ms":1000}"#), end]
         }
+        "/v1/faults" => {
+            vec![get(route, 403), post(route, r#"{"request":"produce","disconnect":true}"#)]
+        }
         "/ns" => vec![get(route, 200), post(route, r#"{"name":"new"}"#)],
         "/ns/resize" => vec![post(route, &format!(r#"{{"namespace":"{NAMESPACE}","shards":2}}"#))],
         "/ns/delete" | "/queue/stats" => {

@@ -19,7 +19,7 @@ pub(super) fn needed(path: &str) -> Needed {
     match path {
         "/livez" | "/readyz" => Needed::Nothing,
         METRICS => Needed::Whole(Action::Observe),
-        super::faults::PATH => Needed::Whole(Action::Admin),
+        "/v1/faults" => Needed::Whole(Action::Admin),
         path if path.starts_with("/observe/") => Needed::Whole(Action::Observe),
         // A topic, whose handler checks the permission, or an unknown path.
         _ => Needed::Known,

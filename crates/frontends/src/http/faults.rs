@@ -13,8 +13,6 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::sync::Arc;
 
-pub const PATH: &str = "/v1/faults";
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewFault {

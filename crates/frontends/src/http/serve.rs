@@ -194,7 +194,7 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
         .route("/readyz", get(health::readyz::<T>))
         .route("/openapi.json", get(openapi::serve))
         .route("/v1/services", post(directory::register::<T>).delete(directory::deregister::<T>))
-        .route(faults::PATH, get(faults::list::<T>).post(faults::add).delete(faults::clear))
+        .route("/v1/faults", get(faults::list::<T>).post(faults::add).delete(faults::clear))
         .route("/ns", get(namespaces::list).post(namespaces::create))
         .route("/ns/resize", post(namespaces::resize))
         .route("/ns/delete", post(namespaces::delete))
