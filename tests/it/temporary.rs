@@ -188,7 +188,7 @@ fn each_node_of_a_cluster_with_tls_has_its_own_certificate() {
 
 #[test]
 fn nodes_end_when_the_process_that_runs_them_is_killed() {
-    let Temporary { process, line, tmp: _tmp, .. } = Temporary::start(&["--nodes=1"]);
+    let Temporary { process, line, tmp: _tmp, input: _open, .. } = Temporary::start(&["--nodes=1"]);
     let ports = Path::new(text(&line["nodes"][0]["data_dir"])).join("ports.json");
     assert!(ports.exists());
     process.kill();
