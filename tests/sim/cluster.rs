@@ -94,8 +94,12 @@ impl Cluster {
 
     /// Each node in turn.
     pub fn next_node(&self) -> usize {
-        let nodes = self.nodes();
         self.turn.set(self.turn.get() + 1);
+        self.node_in_turn()
+    }
+
+    fn node_in_turn(&self) -> usize {
+        let nodes = self.nodes();
         nodes[self.turn.get() % nodes.len()]
     }
 
@@ -150,7 +154,7 @@ impl Cluster {
             settings,
         };
         let create = async |mut admin: Admin| {
-            self.beginnings.send_replace(self.next_node());
+            self.beginnings.send_replace(self.node_in_turn());
             unless_it_exists(admin.create_topic(request.clone()).await)
         };
         self.administer(&format!("topic {name} is created"), create).await;
