@@ -252,7 +252,7 @@ impl Listing {
         self.parts.iter().flatten().map(|part| &part.topic)
     }
 
-    /// Replaces what was found in partitions by the error code that `code_of` has for their topic.
+    /// Answers a partition with an error code instead of its records, if `code_of` has one for its topic.
     pub fn fail(&mut self, code_of: impl Fn(&TopicKey) -> Option<i16>) {
         for (slot, part) in self.parts.iter_mut().enumerate() {
             let Some(part) = part else { continue };

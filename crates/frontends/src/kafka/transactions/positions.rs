@@ -15,8 +15,8 @@ use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 /// From this version on, the request adds its group to the transaction.
 const ADDS_GROUP: i16 = 5;
 
-/// Positions that the client may not store get an error each, the others are stored. So do those of topics
-/// for which `injected` has an error.
+/// A position gets an error if the client may not store it, or if `injected` has one for its topic. The other positions
+/// are stored.
 pub async fn commit_positions<T: TopicsApi>(
     session: &mut Session<T>,
     asked: TxnOffsetCommitRequest,

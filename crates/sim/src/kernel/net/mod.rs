@@ -123,7 +123,7 @@ impl Network {
         self.descriptors.get(&descriptor).map(|(id, _)| *id)
     }
 
-    /// The socket that gets what is sent to this address.
+    /// The socket that receives connections or datagrams for this address.
     fn bound_at(&self, machine: Machine, kind: Kind, address: SocketAddrV4) -> Option<SocketId> {
         let at = |host| self.bound.get(&(machine, kind, address.port(), host)).copied();
         at(*address.ip()).or_else(|| at(Ipv4Addr::UNSPECIFIED))
