@@ -9,10 +9,15 @@ use arc_swap::ArcSwap;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 /// Shared; callable from any thread.
 #[derive(Debug, Default)]
-pub struct Groups(RwLock<BTreeMap<GroupId, LocalReplica>>);
+pub struct Groups {
+    replicas: RwLock<BTreeMap<GroupId, LocalReplica>>,
+    /// The newest incarnation in the catalogue from which the partitions' [`Wanted`] replicas come.
+    pub planned_incarnation: Arc<AtomicU32>,
+}
 
 /// A replica of this node.
 #[derive(Debug, Clone)]
@@ -45,20 +50,20 @@ impl LocalReplica {
 impl Groups {
     /// Adds a replica, or replaces the one of the same group.
     pub fn add(&self, group: GroupId, local: LocalReplica) {
-        self.0.write().insert(group, local);
+        self.replicas.write().insert(group, local);
     }
 
     pub fn remove(&self, group: GroupId) {
-        self.0.write().remove(&group);
+        self.replicas.write().remove(&group);
     }
 
     /// A group's replica on this node.
     pub fn get(&self, group: GroupId) -> Option<LocalReplica> {
-        self.0.read().get(&group).cloned()
+        self.replicas.read().get(&group).cloned()
     }
 
     pub fn all(&self) -> Vec<(GroupId, LocalReplica)> {
-        let table = self.0.read();
+        let table = self.replicas.read();
         table.iter().map(|(group, local)| (*group, local.clone())).collect()
     }
 

@@ -8,7 +8,7 @@ use crate::api::partition::{ReplicaProgress, ReplicaRole};
 use crate::api::readers::{Gone, Readers};
 use crate::log::LogView;
 use crate::log::scrub::DamageSink;
-use crate::model::{Offset, ReplicaId, Term};
+use crate::model::{Offset, RaftIndex, ReplicaId, Term};
 use crate::observe::WaitCell;
 use crate::raft::Membership;
 use arc_swap::ArcSwapOption;
@@ -34,9 +34,9 @@ pub enum Phase {
         /// What is missing.
         reason: String,
     },
-    /// Its log is not open yet: the process has too many files open.
-    ShortOfFiles {
-        /// The same, with advice.
+    /// Its log is not open yet: the process has too many files open, or the disk has no room for the recovery.
+    Unopened {
+        /// Which of these, with advice.
         reason: String,
     },
     /// Down for this reason. The supervisor decides what comes next.
@@ -65,6 +65,8 @@ pub struct Published {
     // ever ran at the same time, which is too slow here: leaders of a thousand groups replace theirs all the time.
     phase: RwLock<Arc<Phase>>,
     term: AtomicU64,
+    /// The newest entry that is known to be committed. Without a raft actor, all count as committed.
+    committed_index: AtomicU64,
     replica: RwLock<Arc<ReplicaView>>,
     is_quiet: AtomicBool,
     flushes: AtomicU64,
@@ -93,6 +95,7 @@ impl Default for Published {
             is_bounded: AtomicBool::new(false),
             phase: RwLock::new(Arc::new(Phase::Recovering { done_bytes: 0, total_bytes: 0 })),
             term: AtomicU64::new(0),
+            committed_index: AtomicU64::new(u64::MAX),
             replica: RwLock::default(),
             is_quiet: AtomicBool::new(false),
             flushes: AtomicU64::new(0),
@@ -137,9 +140,9 @@ impl Published {
         Arc::clone(&self.phase.read())
     }
 
-    /// Whether the log is not open yet because the process has too many files open.
-    pub fn is_short_of_files(&self) -> bool {
-        matches!(*self.phase(), Phase::ShortOfFiles { .. })
+    /// Whether the log is not open yet because the process has too many files open, or the disk is full.
+    pub fn is_unopened(&self) -> bool {
+        matches!(*self.phase(), Phase::Unopened { .. })
     }
 
     pub fn term(&self) -> Term {
@@ -270,6 +273,15 @@ impl Published {
         if (old.role, old_term) != (role, term.0) {
             self.readers.changed();
         }
+    }
+
+    /// Call it before [`Published::commit`].
+    pub(super) fn set_committed_index(&self, index: RaftIndex) {
+        self.committed_index.store(index.0, Ordering::Release);
+    }
+
+    pub(super) fn committed_index(&self) -> RaftIndex {
+        RaftIndex(self.committed_index.load(Ordering::Acquire))
     }
 
     /// Moves the high watermark. It never goes back: what was committed stays committed, also

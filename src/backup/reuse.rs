@@ -2,6 +2,7 @@
 
 use super::{Partition, StoredFile};
 use crate::wire::pb::duramen::v1 as pb;
+use duramen_state::injected::{InjectedBug, is_injected};
 
 /// A file is closed once it has this size. It is built in memory, because its header depends on all its bytes.
 pub(super) const FILE_BYTES: u64 = 16 << 20;
@@ -24,7 +25,7 @@ pub(super) fn reusable(earlier: &Partition, cut: &pb::PartitionCut) -> Vec<Store
     }
     // A pass may have removed a tombstone after them, whose key they still have. The topic's present settings do not
     // say whether one has run.
-    if cut.compacted > known_until.0 {
+    if cut.compacted > known_until.0 && !is_injected(InjectedBug::ShareCompactedFiles) {
         files.clear();
     }
     files

@@ -79,6 +79,8 @@ pub struct Log {
     pub(super) encoder: Encoder,
     /// Set if it has joined a journal.
     pub(super) member: Option<Member>,
+    /// No entry after this one is removed from the front.
+    pub(super) removable_index: RaftIndex,
     poison: Option<String>,
 }
 
@@ -136,6 +138,7 @@ impl Log {
             spare: None,
             encoder: Encoder::new(ready.identity),
             member: None,
+            removable_index: RaftIndex(u64::MAX),
             poison: None,
         };
         Ok((log, recovered))

@@ -33,10 +33,16 @@ pub(crate) enum InjectedBug {
 #[cfg(test)]
 pub(crate) use injected::{is_injected, with_injected};
 
-/// True while a test injects `bug` on this thread.
+/// Whether the simulation has injected `bug` into whole nodes.
 #[cfg(not(test))]
-pub(super) const fn is_injected(_: InjectedBug) -> bool {
-    false
+pub(super) fn is_injected(bug: InjectedBug) -> bool {
+    use duramen_state::injected::{InjectedBug as OfNodes, is_injected};
+    match bug {
+        InjectedBug::JournalNotSynced => is_injected(OfNodes::JournalNotSynced),
+        InjectedBug::ReuseNeededFiles => is_injected(OfNodes::ReuseNeededFiles),
+        InjectedBug::CutsNotCounted => is_injected(OfNodes::CutsNotCounted),
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -54,6 +60,7 @@ mod injected {
         outcome
     }
 
+    /// True while a test injects `bug` on this thread.
     pub fn is_injected(bug: InjectedBug) -> bool {
         INJECTED.get() == Some(bug)
     }

@@ -13,6 +13,7 @@ use super::roll::{self, BLOCK_BYTES, Start};
 use super::segment::{Part, Segment};
 use super::survey::{Facts, Survey, Surveyor};
 use crate::model::{Clock, Offset, RaftIndex, Term};
+use duramen_state::injected::{InjectedBug, is_injected};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -144,7 +145,8 @@ impl Recovery<'_> {
         let since = known.map_or_else(|| clock.wall(), |known| known.segment_since);
         let segment = segments.last().expect("at least the active one").clone();
         // The previous writer may have ended in the middle of a truncation.
-        let active = Active { may_have_remains: true, ..Active::new(segment, zeroed_bytes, since) };
+        let may_have_remains = !is_injected(InjectedBug::IgnoreRemains);
+        let active = Active { may_have_remains, ..Active::new(segment, zeroed_bytes, since) };
         let persisted = survey.checkpoint.unwrap_or_else(|| Checkpoint {
             log_start: recovered.log_start,
             ..Checkpoint::default()

@@ -6,6 +6,7 @@
 
 use super::disk::Disk;
 use super::error::{LogError, is_full};
+use duramen_state::injected::{InjectedBug, is_injected};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -104,6 +105,9 @@ pub fn write(
     // Syncing the directory opens it. If many logs held a file while they waited for another, all would wait in vain.
     drop(file);
     disk.rename(&temporary, path).map_err(failed("rename"))?;
+    if is_injected(InjectedBug::VoteNotSynced) && path.ends_with("vote") {
+        return Ok(());
+    }
     let directory = path.parent().unwrap_or(Path::new("."));
     disk.sync_dir(directory).map_err(sync_failed)
 }

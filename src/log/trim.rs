@@ -50,6 +50,16 @@ impl Log {
         Ok(())
     }
 
+    /// From now on, no segment with an entry after `index` is removed from the front. An offset cannot say that: Raft's
+    /// own entries take none.
+    pub(crate) fn keep_after(&mut self, index: RaftIndex) {
+        self.removable_index = index;
+    }
+
+    fn may_remove(&self, segment: &Segment, offset: Offset) -> bool {
+        segment.extent().next <= offset && segment.last_index() <= self.removable_index
+    }
+
     /// Removes whole segments whose records all lie below `offset`, never the active
     /// one. Readers that hold them can still read them. Blocks.
     ///
@@ -59,7 +69,7 @@ impl Log {
         self.check_alive()?;
         let segments = self.view.segments.load_full();
         let sealed = &segments[..segments.len() - 1];
-        let count = sealed.partition_point(|segment| segment.extent().next <= offset);
+        let count = sealed.partition_point(|segment| self.may_remove(segment, offset));
         let outcome = self.drop_front(count);
         self.poison_unless_full(outcome)
     }
@@ -144,7 +154,7 @@ impl Log {
         let (mut count, mut unread) = (0, Vec::new());
         for (place, segment) in segments[..segments.len() - 1].iter().enumerate() {
             let extent = segment.extent();
-            if extent.next > committed {
+            if !self.may_remove(segment, committed) {
                 break;
             }
             let too_large = self.options.retention_bytes_max.is_some_and(|max| size > max);

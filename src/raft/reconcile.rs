@@ -5,6 +5,7 @@ use super::effects::ReplicaProgress;
 use super::membership::RaftMembership;
 use super::membership::{MemberStep, Membership, MembershipChange};
 use crate::model::{RaftIndex, ReplicaId};
+use duramen_state::injected::{InjectedBug, is_injected};
 use std::collections::BTreeSet;
 
 /// Entries that a replica may be behind and still count as caught up.
@@ -44,7 +45,9 @@ pub fn reconcile(
     let caught_up = |replica: ReplicaId| {
         let near = |p: &ReplicaProgress| p.matched.0.saturating_add(LAG_MAX) >= last.0;
         // The engine calls a new member active before it has answered, and a short log is near to nothing.
-        let has_answered = |p: &ReplicaProgress| p.matched > RaftIndex(0);
+        let has_answered = |p: &ReplicaProgress| {
+            p.matched > RaftIndex(0) || is_injected(InjectedBug::PromoteSilentLearners)
+        };
         is_active(replica)
             && of(replica).is_some_and(|p| has_answered(p) && !p.needs_snapshot && near(p))
     };

@@ -115,7 +115,7 @@ fn check_partition(
     match replica.state().0 {
         PartitionState::Serving => {}
         PartitionState::Quarantined => return Ok(()),
-        _ if replica.published().is_short_of_files() => return Ok(()),
+        _ if replica.published().is_unopened() => return Ok(()),
         _ => return Err("a replica does not serve"),
     }
     if leader? == me && (replica.leads().is_none() || replica.readable().is_err()) {

@@ -2,7 +2,6 @@
 
 use crate::process::{EXE, Process};
 use duramen::testing::free_port;
-use duramen_state::injected::{self, InjectedBug};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -14,7 +13,7 @@ pub const RELEASED: &str = "DURAMEN_RELEASED";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Net {
     Loopback,
-    /// One namespace each, behind a bridge: links can be cut one way.
+    /// One namespace each, behind a bridge: links can be cut.
     Namespaces,
 }
 
@@ -22,13 +21,9 @@ pub struct Node {
     pub name: String,
     pub rpc: String,
     pub http: String,
-    pub kafka: String,
     pub gossip: String,
-    /// Where the other nodes reach it, if not at `rpc`.
-    pub proxy: Option<String>,
     directory: PathBuf,
     process: Option<Process>,
-    pub is_paused: bool,
 }
 
 pub struct Cluster {
@@ -37,12 +32,6 @@ pub struct Cluster {
     pub directory: PathBuf,
     /// The program that nodes are started with from now on.
     pub exe: String,
-    /// Whether nodes get their address for Kafka's clients. Not every released version has that flag.
-    pub serves_kafka: bool,
-    /// The bug that nodes are started with.
-    pub bug: Option<InjectedBug>,
-    /// The setting `node.shards`, if it is not the default.
-    pub shards: Option<u32>,
     flags: Vec<String>,
     /// The cluster exists: from now on every node with an empty directory joins it.
     is_founded: bool,
@@ -150,28 +139,15 @@ impl Cluster {
             nodes.push(Node {
                 rpc: format!("{host}:{}", port(8400)),
                 http: format!("{host}:{}", port(8080)),
-                kafka: format!("{host}:{}", port(9092)),
                 gossip: format!("{host}:{}", port(8401)),
-                proxy: None,
                 directory: directory.join(&name),
                 name,
                 process: None,
-                is_paused: false,
             });
         }
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let (directory, exe) = (directory.to_owned(), exe());
-        Self {
-            net,
-            nodes,
-            directory,
-            exe,
-            serves_kafka: false,
-            bug: None,
-            shards: None,
-            flags,
-            is_founded: false,
-        }
+        Self { net, nodes, directory, exe, flags, is_founded: false }
     }
 
     /// Starts them all: the first founds the cluster, the others join it.
@@ -201,12 +177,6 @@ impl Cluster {
         command.arg("--data-dir").arg(&node.directory);
         command.args(["--rpc-addr", &node.rpc, "--http-addr", &node.http]);
         command.args(["--gossip-addr", &node.gossip, "--insecure-listen"]);
-        if self.serves_kafka {
-            command.args(["--kafka-addr", &node.kafka]);
-        }
-        command.args(node.proxy.iter().flat_map(|proxy| ["--peer-addr", proxy]));
-        command.envs(self.bug.map(|bug| (injected::VARIABLE, bug.name())));
-        command.envs(self.shards.map(|shards| ("DURAMEN_NODE_SHARDS", shards.to_string())));
         // A node that was a member finds the others by its data directory.
         if (number > 0 || self.is_founded) && !node.directory.join("CLUSTER").exists() {
             command.args(["--join", &seed]);
@@ -218,11 +188,10 @@ impl Cluster {
         command.args(&self.flags);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         node.process = Some(Process::spawn(&mut command));
-        node.is_paused = false;
     }
 
     pub fn is_up(&self, number: usize) -> bool {
-        self.nodes[number].process.is_some() && !self.nodes[number].is_paused
+        self.nodes[number].process.is_some()
     }
 
     pub fn pid(&self, number: usize) -> u32 {
@@ -245,78 +214,23 @@ impl Cluster {
         }
     }
 
-    pub fn pause(&mut self, number: usize) {
-        self.signal(number, "STOP");
-        self.nodes[number].is_paused = true;
+    /// SIGSTOP.
+    pub fn pause(&self, number: usize) {
+        self.nodes[number].process.as_ref().expect("the node runs").signal("STOP");
     }
 
-    pub fn resume(&mut self, number: usize) {
-        self.signal(number, "CONT");
-        self.nodes[number].is_paused = false;
-    }
-
-    fn signal(&self, number: usize, signal: &str) {
-        if let Some(process) = &self.nodes[number].process {
-            process.signal(signal);
-        }
-    }
-
-    /// Deletes the node's directory, as if its disk were lost.
-    pub fn wipe(&mut self, number: usize) {
-        assert!(self.nodes[number].process.is_none(), "only the directory of a dead node is wiped");
-        let _ = std::fs::remove_dir_all(&self.nodes[number].directory);
-    }
-
-    pub fn data_dir(&self, number: usize) -> &Path {
-        &self.nodes[number].directory
-    }
-
-    /// Drops what one node sends to another. Both are counted from 0.
-    pub fn cut(&self, from: usize, to: usize) {
-        let (from, to) = (from + 1, to + 1);
-        self.rule(to, &format!("-s {}", address(from)));
-    }
-
-    /// As [`Cluster::cut`], for one port only.
-    pub fn cut_port(&self, from: usize, to: usize, protocol: &str, port: u16) {
-        let (from, to) = (from + 1, to + 1);
-        for side in ["dport", "sport"] {
-            self.rule(to, &format!("-s {} -p {protocol} --{side} {port}", address(from)));
-        }
-    }
-
-    /// Cuts a node off from the client, which is in the root namespace.
-    pub fn cut_from_client(&self, number: usize) {
-        self.rule(number + 1, &format!("-s {}", address(254)));
-    }
-
-    /// Makes node `at` (counted from 1) drop the packets that `what` selects.
-    fn rule(&self, at: usize, what: &str) {
-        let inside = format!("ip netns exec {} iptables", namespace(at));
-        assert!(run(&format!("{inside} -A INPUT {what} -j DROP")), "not cut: {what}");
-    }
-
+    /// Drops all packets between two nodes, which are counted from 0.
     pub fn cut_both(&self, one: usize, other: usize) {
-        self.cut(one, other);
-        self.cut(other, one);
+        for (from, to) in [(one + 1, other + 1), (other + 1, one + 1)] {
+            let (inside, source) = (namespace(to), address(from));
+            assert!(run(&format!("ip netns exec {inside} iptables -A INPUT -s {source} -j DROP")));
+        }
     }
 
     pub fn heal(&self) {
         if self.net == Net::Namespaces {
             for number in 1..=self.nodes.len() {
                 run(&format!("ip netns exec {} iptables -F", namespace(number)));
-            }
-        }
-    }
-
-    /// Ends every fault: all links work, and all nodes run.
-    pub fn restore(&mut self) {
-        self.heal();
-        for number in 0..self.nodes.len() {
-            if self.nodes[number].process.is_none() {
-                self.start_node(number);
-            } else if self.nodes[number].is_paused {
-                self.resume(number);
             }
         }
     }
@@ -333,9 +247,6 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for number in 0..self.nodes.len() {
-            if self.nodes[number].is_paused {
-                self.resume(number);
-            }
             self.kill(number);
         }
         if self.net == Net::Namespaces {

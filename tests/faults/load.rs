@@ -1,8 +1,8 @@
 //! Producers that keep sending through all faults, and record every acknowledgement.
 
 use crate::checker::{Acked, Event, Ledger, value};
+use crate::client_options;
 use crate::read::linearizable_end;
-use crate::rights::client_options;
 use bytes::Bytes;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Record, Timestamp};

@@ -1,10 +1,9 @@
-//! Clusters of real processes under load and under faults: rungs C1 to C16 of the ladder, K1 to K6, P1 and P2.
+//! Clusters of real processes under load and faults. They check that the simulated kernel of `tests/sim` hides nothing.
 //!
 //!     cargo test --test faults                       only the tests of the checkers
 //!     cargo test --test faults -- --gate             the subset that gates each change
 //!     cargo test --release --test faults -- --full   all rungs at their full counts
 //!     cargo test --test faults -- C4 --episodes 30 --seed 7
-//!     cargo test --test faults -- C6 --wide          with three shards and 50 busy partitions
 //!
 //! A failing run prints its seed and keeps the nodes' logs and directories.
 
@@ -13,51 +12,41 @@
 
 #[path = "../harness/arguments.rs"]
 mod arguments;
-mod canary;
 mod checker;
-mod clients;
 mod cluster;
 mod load;
 mod power;
 #[allow(dead_code, reason = "shared with other test programs")]
 #[path = "../harness/process.rs"]
 mod process;
-#[allow(dead_code, reason = "what needs certificates is not called here")]
-#[path = "../it/access/raw.rs"]
-mod raw;
 mod read;
-mod rights;
 mod rungs;
 mod show;
 #[path = "../harness/skip.rs"]
 mod skip;
 mod stage;
-mod transactions;
 
-use canary::Canary;
 use checker::percentile;
 use cluster::{Cluster, Net};
 use duramen::testing::Chance;
 use load::{Gap, Load};
-use rights::Rights;
-use rungs::{Needs, RUNGS, Rung};
+use rungs::{NODES, Needs, RUNGS, Rung};
 use stage::{Stage, TOPIC};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const PARTITIONS: u32 = 3;
 const PRODUCERS: u32 = 6;
-/// Shards of each node, and partitions with one producer each, in a wide run.
-const WIDE_SHARDS: u32 = 3;
-const WIDE_PARTITIONS: u32 = 50;
 const LOGS_ARE_WELL: &str = "lost 0, doubled 0, out of order 0, stale reads 0, replicas alike";
 const SHOW: &str = "S1";
 /// Kills of the show: two minutes in a full run, fewer in the subset that gates each change.
 const SHOW_FULL: u32 = 24;
 const SHOW_GATE: u32 = 4;
+const POWER: &str = "P1";
+const POWER_FULL: u32 = 100;
 
 #[derive(Debug, Default)]
 struct Wishes {
@@ -66,7 +55,6 @@ struct Wishes {
     seed: Option<u64>,
     gate: bool,
     full: bool,
-    wide: bool,
 }
 
 fn wishes() -> Result<Wishes, String> {
@@ -82,7 +70,6 @@ fn wishes() -> Result<Wishes, String> {
             "--seed" => wishes.seed = Some(number()?),
             "--gate" => wishes.gate = true,
             "--full" => wishes.full = true,
-            "--wide" => wishes.wide = true,
             name if known().contains(&name) => wishes.rungs.push(name.into()),
             other => {
                 let known = known();
@@ -90,22 +77,13 @@ fn wishes() -> Result<Wishes, String> {
             }
         }
     }
-    // A released version has no shards.
-    let can_be_wide =
-        |name: &String| RUNGS.iter().any(|rung| rung.name == name && rung.needs != Needs::Released);
-    if wishes.wide && (wishes.rungs.is_empty() || !wishes.rungs.iter().all(can_be_wide)) {
-        return Err("--wide needs the names of rungs from C1 to C15".into());
-    }
     Ok(wishes)
 }
 
-/// All rungs. The first one is the show, which is not in `RUNGS`.
+/// All rungs. The show and the power cuts are not in `RUNGS`.
 fn known() -> Vec<&'static str> {
     let rungs = RUNGS.iter().map(|rung| rung.name);
-    let rungs = rungs.chain(clients::RUNGS.iter().map(|rung| rung.name));
-    let rungs = rungs.chain(transactions::RUNGS.iter().map(|rung| rung.name));
-    let rungs = rungs.chain(power::RUNGS.iter().map(|rung| rung.name));
-    std::iter::once(SHOW).chain(rungs).collect()
+    std::iter::once(SHOW).chain(rungs).chain([POWER]).collect()
 }
 
 fn main() -> ExitCode {
@@ -118,8 +96,6 @@ fn main() -> ExitCode {
     };
     checker::prove();
     show::prove();
-    clients::prove();
-    transactions::prove();
     if arguments::own().next().is_none() {
         println!(
             "the checkers work; `-- --gate`, `-- --full` or the name of a rung injects faults"
@@ -150,14 +126,17 @@ fn main() -> ExitCode {
         let count = if wishes.full { rung.full } else { rung.gate };
         let count = wishes.episodes.unwrap_or(count);
         // On its own thread: a panic fails this rung only, and its nodes are killed.
-        let (is_gate, is_wide) = (!wishes.full, wishes.wide || rung.is_wide);
-        let played = std::thread::spawn(move || play(rung, count, seed, is_gate, is_wide)).join();
+        let played = std::thread::spawn(move || play(rung, count, seed)).join();
         if !played.unwrap_or(false) {
             failed.push(rung.name);
         }
     }
-    failed.extend(play_kafka(&wishes, seed));
-    failed.extend(play_power(&wishes, seed));
+    if is_named(POWER) || wishes.rungs.is_empty() {
+        let cuts = wishes.episodes.unwrap_or(if wishes.full { POWER_FULL } else { 1 });
+        if !std::thread::spawn(move || cut_power(cuts, seed)).join().unwrap_or(false) {
+            failed.push(POWER);
+        }
+    }
     println!("all of it in {:.0?}", begun.elapsed());
     if failed.is_empty() {
         return ExitCode::SUCCESS;
@@ -166,56 +145,21 @@ fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Runs the wanted rungs of Kafka's clients; returns those that failed.
-fn play_kafka(wishes: &Wishes, seed: u64) -> Vec<&'static str> {
-    let is_named = |name: &str| wishes.rungs.iter().any(|rung| rung == name);
-    let (mut failed, is_gate) = (Vec::new(), !wishes.full);
-    for rung in &clients::RUNGS {
-        let count = wishes.episodes.unwrap_or(if wishes.full { rung.full } else { rung.gate });
-        let play = move || play_clients(rung, count, seed, is_gate);
-        let is_wanted = is_named(rung.name) || wishes.rungs.is_empty();
-        if is_wanted && !std::thread::spawn(play).join().unwrap_or(false) {
-            failed.push(rung.name);
-        }
+fn cut_power(count: u32, seed: u64) -> bool {
+    if let Some(missing) = power::missing() {
+        skip::skip(POWER, &missing);
+        return true;
     }
-    for rung in &transactions::RUNGS {
-        // One that is not in the gate runs in full when it is named.
-        let is_full = wishes.full || rung.gate == 0 && is_named(rung.name);
-        let count = wishes.episodes.unwrap_or(if is_full { rung.full } else { rung.gate });
-        let play = move || play_transactions(rung, count, seed, is_gate);
-        let is_wanted = is_named(rung.name) || wishes.rungs.is_empty() && count > 0;
-        if is_wanted && !std::thread::spawn(play).join().unwrap_or(false) {
-            failed.push(rung.name);
-        }
-    }
-    failed
+    println!(
+        "{POWER}: power cuts of a node with 100 busy partitions ({count} episodes, seed {seed})"
+    );
+    let Some((directory, _lock)) = directory_of(POWER) else { return false };
+    verdict(&power::play(&directory, count, seed), &directory, "lost 0, doubled 0, out of order 0")
 }
 
-/// Runs the wanted rungs of power cuts; returns those that failed.
-fn play_power(wishes: &Wishes, seed: u64) -> Vec<&'static str> {
-    let mut failed = Vec::new();
-    for rung in &power::RUNGS {
-        let is_named = wishes.rungs.iter().any(|name| name == rung.name);
-        let is_full = wishes.full || rung.gate == 0 && is_named;
-        let count = wishes.episodes.unwrap_or(if is_full { rung.full } else { rung.gate });
-        if !(is_named || wishes.rungs.is_empty() && count > 0) {
-            continue;
-        }
-        let missing = rung.bug.and_then(|_| Needs::DebugBuild.missing()).or_else(power::missing);
-        if let Some(missing) = missing {
-            skip::skip(rung.name, &missing);
-            continue;
-        }
-        println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);
-        let play = move || {
-            let Some((directory, _lock)) = directory_of(rung.name) else { return false };
-            verdict(&power::play(rung, &directory, count, seed), &directory, rung.all_well)
-        };
-        if !std::thread::spawn(play).join().unwrap_or(false) {
-            failed.push(rung.name);
-        }
-    }
-    failed
+/// For `read`, which the simulation uses with certificates.
+fn client_options() -> duramen::wire::client::ClientOptions {
+    Default::default()
 }
 
 /// Whether each episode is reported.
@@ -263,64 +207,19 @@ fn show(kills: u32) -> bool {
     verdict(&wrong, &directory, LOGS_ARE_WELL)
 }
 
-/// Runs a rung of Kafka's clients and the queue's; true if all checks pass, or this machine does not allow it.
-fn play_clients(rung: &clients::Rung, count: u32, seed: u64, is_gate: bool) -> bool {
-    if let Some(missing) = rung.needs.missing() {
-        skip::skip(rung.name, &missing);
-        return true;
-    }
-    println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);
-    let Some((directory, _lock)) = directory_of(rung.name) else { return false };
-    let wrong = clients::play(rung, &directory, count, seed, is_gate);
-    verdict(&wrong, &directory, "lost 0, undone 0, stale answers 0, denied 0, stranded clients 0")
-}
-
-/// As [`play_clients`], for a rung of transactions.
-fn play_transactions(rung: &transactions::Rung, count: u32, seed: u64, is_gate: bool) -> bool {
-    if let Some(missing) = rung.needs.missing() {
-        skip::skip(rung.name, &missing);
-        return true;
-    }
-    println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);
-    let Some((directory, _lock)) = directory_of(rung.name) else { return false };
-    verdict(&transactions::play(rung, &directory, count, seed, is_gate), &directory, rung.all_well)
-}
-
 /// Starts a rung's cluster and its load.
-fn under_load(rung: &Rung, directory: &Path, is_gate: bool, is_wide: bool) -> Stage {
-    let retention = directory.join("retention.toml");
-    let small = "[log]\nsegment_bytes_max = \"256KiB\"\nretention_bytes = \"1MiB\"\n\
-        batch_bytes_max = \"128KiB\"\nrecord_bytes_max = \"64KiB\"\n";
-    std::fs::write(&retention, small).expect("a configuration file");
-    let retention = retention.display().to_string();
-    let flags: Vec<&str> = rung
-        .flags
-        .iter()
-        .map(|f| if *f == "{retention}" { retention.as_str() } else { f })
-        .collect();
-    let net = match rung.needs {
-        Needs::Namespaces => Net::Namespaces,
-        Needs::Nothing | Needs::Mounts | Needs::Released | Needs::DebugBuild => Net::Loopback,
-    };
-    rights::without_rights();
-    let rights = rung.is_guarded.then(|| Rights::new(directory));
-    let more = rights.as_ref().map_or_else(Vec::new, Rights::flags);
-    let flags: Vec<&str> = flags.into_iter().chain(more.iter().map(String::as_str)).collect();
-    let mut cluster = Cluster::new(directory, rung.nodes, net, &flags);
+fn under_load(rung: &Rung, directory: &Path) -> Stage {
+    let net = if rung.needs == Needs::Namespaces { Net::Namespaces } else { Net::Loopback };
+    let mut cluster = Cluster::new(directory, NODES, net, &[]);
     if rung.needs == Needs::Released {
         cluster.exe = cluster::released().expect("looked for already");
     }
-    cluster.shards = is_wide.then_some(WIDE_SHARDS);
-    let (partitions, producers) =
-        if is_wide { (WIDE_PARTITIONS, WIDE_PARTITIONS) } else { (PARTITIONS, PRODUCERS) };
+    let (partitions, producers) = (PARTITIONS, PRODUCERS);
     let begun = Instant::now();
     cluster.start();
-    let mut stage = Stage { cluster, load: None, canary: None, partitions, is_gate };
+    let mut stage = Stage { cluster, load: None, partitions };
     stage.until_whole();
-    if let Some(rights) = &rights {
-        rights.enforce(&mut stage);
-    }
-    let (count, replicas) = (partitions.to_string(), rung.nodes.to_string());
+    let (count, replicas) = (partitions.to_string(), NODES.to_string());
     let numbers = ["--partitions", &count, "--replication-factor", &replicas];
     let create = [&["topic", "create", TOPIC][..], &numbers].concat();
     // An attempt that has timed out may have created it.
@@ -334,16 +233,14 @@ fn under_load(rung: &Rung, directory: &Path, is_gate: bool, is_wide: bool) -> St
     );
     stage.load = Some(Load::start(&stage.cluster.addresses(), TOPIC, partitions, producers, true));
     stage.until_acknowledged("before the first fault");
-    stage.canary = rights.map(|rights| Canary::start(rights, &stage.cluster));
     stage
 }
 
 /// Runs a rung's episodes; true if all checks pass.
-fn play(rung: &Rung, count: u32, seed: u64, is_gate: bool, is_wide: bool) -> bool {
+fn play(rung: &Rung, count: u32, seed: u64) -> bool {
     println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);
     let Some((directory, _lock)) = directory_of(rung.name) else { return false };
-    let _small_disks = (rung.needs == Needs::Mounts).then(|| SmallDisks::mount(&directory));
-    let mut stage = under_load(rung, &directory, is_gate, is_wide);
+    let mut stage = under_load(rung, &directory);
     let mut chance = Chance::new(seed);
     let begun = Instant::now();
     let mut gaps: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
@@ -358,9 +255,7 @@ fn play(rung: &Rung, count: u32, seed: u64, is_gate: bool, is_wide: bool) -> boo
         stage.wait(Duration::from_millis(100 + chance.below(300)));
     }
     let lasted = begun.elapsed();
-    let canary = stage.canary.take().map(|canary| canary.finish(&mut stage));
     let (ledger, mut wrong) = stage.judge();
-    wrong.extend(canary.into_iter().flatten());
     let (acked, sent) = (ledger.acked.len(), ledger.sent.values().sum::<u64>());
     let reads = |event: &&checker::Event| matches!(event, checker::Event::ReadSaw { .. });
     let reads = ledger.history.iter().filter(reads).count();
@@ -398,33 +293,5 @@ fn tell_gaps(gaps: &mut BTreeMap<&str, Vec<u64>>) {
             "  longest gap in acknowledgements, {what} ({count}): p50 {p50} ms, p99 {p99} ms, \
              longest {longest} ms"
         );
-    }
-}
-
-/// A small file system of its own for each node.
-struct SmallDisks(Vec<PathBuf>);
-
-impl SmallDisks {
-    fn mount(directory: &Path) -> Self {
-        let mut mounted = Vec::new();
-        for number in 1..=3 {
-            let at = directory.join(format!("n{number}"));
-            std::fs::create_dir_all(&at).expect("a directory to mount on");
-            let status = Command::new("mount")
-                .args(["-t", "tmpfs", "-o", "size=256m", "tmpfs"])
-                .arg(&at)
-                .status();
-            assert!(status.is_ok_and(|status| status.success()), "cannot mount a small tmpfs");
-            mounted.push(at);
-        }
-        Self(mounted)
-    }
-}
-
-impl Drop for SmallDisks {
-    fn drop(&mut self) {
-        for at in &self.0 {
-            let _ = Command::new("umount").arg("-l").arg(at).status();
-        }
     }
 }

@@ -4,11 +4,9 @@
 use crate::cluster::{Cluster, Net, mounts_missing, run};
 use crate::load::Load;
 use crate::read::linearizable_end;
-use crate::rights;
 use crate::stage::{Stage, TOPIC};
 use duramen::testing::{Chance, block_on, until};
 use duramen::wire::client::Client;
-use duramen_state::injected::InjectedBug;
 use futures_util::future::join_all;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -31,36 +29,6 @@ const SHUT_DOWN: &str = "import fcntl, os, struct, sys
 if not os.path.ismount(sys.argv[1]): sys.exit('nothing is mounted there')
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
 
-/// One rung.
-pub struct Rung {
-    pub name: &'static str,
-    pub about: &'static str,
-    pub full: u32,
-    pub gate: u32,
-    /// With a bug the rung passes only if records are lost.
-    pub bug: Option<InjectedBug>,
-    pub all_well: &'static str,
-}
-
-pub const RUNGS: [Rung; 2] = [
-    Rung {
-        name: "P1",
-        about: "power cuts of a node with 100 busy partitions",
-        full: 100,
-        gate: 1,
-        bug: None,
-        all_well: "lost 0, doubled 0, out of order 0",
-    },
-    Rung {
-        name: "P2",
-        about: "as P1, with a journal that is never synced",
-        full: 10,
-        gate: 0,
-        bug: Some(InjectedBug::JournalNotSynced),
-        all_well: "the loss was found",
-    },
-];
-
 /// Why the power of a file system cannot be cut here; `None` where it can.
 pub fn missing() -> Option<String> {
     mounts_missing().or_else(|| {
@@ -70,34 +38,14 @@ pub fn missing() -> Option<String> {
 }
 
 /// Returns what is wrong.
-pub fn play(rung: &Rung, directory: &Path, count: u32, seed: u64) -> Vec<String> {
-    let wrong = cut_repeatedly(rung.bug, directory, count, seed);
-    match (rung.bug, wrong.iter().find(|text| text.starts_with("lost"))) {
-        (None, _) => wrong,
-        (Some(_), None) => [vec!["the bug lost no record".into()], wrong].concat(),
-        (Some(_), Some(lost)) => {
-            println!("  {lost}");
-            Vec::new()
-        }
-    }
-}
-
-fn cut_repeatedly(
-    bug: Option<InjectedBug>,
-    directory: &Path,
-    count: u32,
-    seed: u64,
-) -> Vec<String> {
+pub fn play(directory: &Path, count: u32, seed: u64) -> Vec<String> {
     let disk = Disk::create(directory);
     let settings = directory.join("settings.toml");
     std::fs::write(&settings, SETTINGS).expect("a configuration file");
-    rights::without_rights();
     let flags = ["--config", settings.to_str().expect("a path in UTF-8")];
     let mut cluster = Cluster::new(directory, 1, Net::Loopback, &flags);
-    cluster.bug = bug;
     cluster.start();
-    let mut stage =
-        Stage { cluster, load: None, canary: None, partitions: PARTITIONS, is_gate: false };
+    let mut stage = Stage { cluster, load: None, partitions: PARTITIONS };
     stage.until_whole();
     stage.admin(&["topic", "create", TOPIC, "--partitions", &PARTITIONS.to_string()]);
     stage.until_whole();
@@ -153,7 +101,7 @@ fn lost(stage: &mut Stage, acknowledged: &[u64]) -> Vec<String> {
     let is_refused = |stage: &Stage| stage.cluster.last_lines(0, 5).contains(".journal is damaged");
     stage.until("every partition can be read", |stage| {
         block_on(async {
-            let Ok(client) = Client::connect(&address, rights::client_options()).await else {
+            let Ok(client) = Client::connect(&address, crate::client_options()).await else {
                 return;
             };
             // All at once: each read waits behind the load.

@@ -1,11 +1,22 @@
 //! Reads a whole replica from the node that holds it.
 
 use crate::checker::Copy;
-use crate::rights::client_options;
+use crate::client_options;
 use duramen::log::batch::{self, BatchLimits};
 use duramen::wire::client::{Client, Consistency, FetchOptions, Position, Target};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// The options of a read of all that a node has committed.
+pub fn from_start() -> FetchOptions {
+    FetchOptions {
+        position: Position::Start,
+        chunk_bytes_max: 0,
+        records_max: None,
+        follow: false,
+        consistency: Consistency::Committed,
+    }
+}
 
 /// Reads all that a node has committed of a partition; `None` where it cannot be read now.
 pub fn replica_of(address: &str, topic: &str, partition: u32) -> Option<Copy> {
@@ -18,14 +29,7 @@ pub fn replica_of(address: &str, topic: &str, partition: u32) -> Option<Copy> {
 pub async fn read(address: &str, topic: &str, partition: u32) -> Option<Copy> {
     let mut client = Client::connect(address, client_options()).await.ok()?;
     let target = Target { topic: topic.into(), partition };
-    let options = FetchOptions {
-        position: Position::Start,
-        chunk_bytes_max: 0,
-        records_max: None,
-        follow: false,
-        consistency: Consistency::Committed,
-    };
-    let mut chunks = client.fetch(&target, options).await.ok()?;
+    let mut chunks = client.fetch(&target, from_start()).await.ok()?;
     let mut copy = Copy::default();
     let mut next = None;
     while let Some(chunk) = chunks.next().await.ok()? {
@@ -63,13 +67,8 @@ pub fn spans_of(address: &str, topic: &str) -> Option<BTreeMap<u32, (u64, u64)>>
 /// below it. `None`: the node refuses.
 pub async fn linearizable_end(client: &mut Client, topic: &str, partition: u32) -> Option<u64> {
     let target = Target { topic: topic.into(), partition };
-    let options = FetchOptions {
-        position: Position::BeforeEnd(1),
-        chunk_bytes_max: 0,
-        records_max: None,
-        follow: false,
-        consistency: Consistency::Linearizable,
-    };
+    let (position, consistency) = (Position::BeforeEnd(1), Consistency::Linearizable);
+    let options = FetchOptions { position, consistency, ..from_start() };
     let mut chunks = client.fetch(&target, options).await.ok()?;
     let mut end = 0;
     while let Some(chunk) = chunks.next().await.ok()? {

@@ -1,11 +1,9 @@
 //! A cluster under load, with what an episode needs to drive it.
 
-use crate::canary::Canary;
 use crate::checker::{self, Copy, Ledger};
 use crate::cluster::{Cluster, Node, exe};
 use crate::load::Load;
 use crate::read::{replica_of, spans_of};
-use crate::rights;
 use duramen::testing::eventually;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -14,16 +12,12 @@ use std::time::Duration;
 
 /// How long a condition may take to come true.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// About 6 MiB, where retention keeps 1 MiB.
-const LEFT_BEHIND_RECORDS_MAX: u64 = 20_000;
-pub const TOPIC: &str = crate::clients::RECORDS;
+pub const TOPIC: &str = "storm";
 
 pub struct Stage {
     pub cluster: Cluster,
     pub load: Option<Load>,
-    pub canary: Option<Canary>,
     pub partitions: u32,
-    pub is_gate: bool,
 }
 
 impl Stage {
@@ -59,7 +53,6 @@ impl Stage {
         let output = Command::new(exe())
             .args(arguments)
             .args(["--rpc-addr", &addresses.join(",")])
-            .envs(rights::token_of_root().map(|token| ("DURAMEN_TOKEN", token)))
             .output()
             .map_err(|error| error.to_string())?;
         if output.status.success() {
@@ -114,40 +107,6 @@ impl Stage {
         self.cluster.nodes.iter().position(|own| node["name"] == own.name)
     }
 
-    /// The number that the cluster gave a node.
-    pub fn node_number(&mut self, number: usize) -> String {
-        let name = self.cluster.nodes[number].name.clone();
-        let mut found = None;
-        self.until(&format!("{name} is a member"), |stage| {
-            found = stage.status().and_then(|status| {
-                let nodes = status["nodes"].as_array()?.clone();
-                let is_it = |n: &&Value| n["name"] == name && n["state"] != "removed";
-                nodes.iter().find(is_it)?["id"].as_u64()
-            });
-            found.is_some()
-        });
-        found.expect("waited for").to_string()
-    }
-
-    /// Waits until the node is no longer a member.
-    pub fn until_gone(&mut self, number: usize) {
-        let name = self.cluster.nodes[number].name.clone();
-        self.until(&format!("{name} has left"), |stage| {
-            let status = stage.status();
-            let nodes = status.as_ref().and_then(|status| status["nodes"].as_array());
-            nodes.is_some_and(|nodes| {
-                !nodes.iter().any(|node| node["name"] == name && node["state"] != "removed")
-            })
-        });
-    }
-
-    /// Waits until the node logs that the cluster refuses it.
-    pub fn until_refused(&mut self, number: usize) {
-        self.until("the node is refused, with a reason", |stage| {
-            stage.cluster.last_lines(number, 200).contains("belongs to")
-        });
-    }
-
     /// Waits until all nodes are members and alive, and all partitions have all their replicas.
     pub fn until_whole(&mut self) {
         self.until("the cluster is whole and healthy", |stage| {
@@ -174,38 +133,6 @@ impl Stage {
     pub fn members(&self, status: &Value) -> usize {
         let is_there = |node: &&Value| node["state"] == "active" && node["presence"] == "alive";
         status["nodes"].as_array().map_or(0, |nodes| nodes.iter().filter(is_there).count())
-    }
-
-    /// Waits until the leader of partition 0 has deleted records that a stopped follower lacks.
-    pub fn until_left_behind(&mut self) {
-        // The follower is down: it has at most what was acknowledged so far.
-        let end = self.load.as_ref().expect("under load").offsets()[0];
-        let mut now = end;
-        // The limit is in records, because a busy machine may need minutes for them.
-        while now < end + LEFT_BEHIND_RECORDS_MAX {
-            self.wait(Duration::from_millis(200));
-            self.until_acknowledged("while a follower is down");
-            let leader = self.leader();
-            let spans = spans_of(&self.cluster.nodes[leader].rpc, TOPIC).unwrap_or_default();
-            if spans.get(&0).is_some_and(|(start, _)| *start > end) {
-                return;
-            }
-            now = self.load.as_ref().expect("under load").offsets()[0];
-        }
-        panic!("retention keeps offset {end} of partition 0, which ends at {now}");
-    }
-
-    /// Fills a node's disk.
-    pub fn fill_disk(&self, number: usize) {
-        let file = self.cluster.data_dir(number).join("junk");
-        let status = Command::new("sh")
-            .args(["-c", &format!("cat /dev/zero > {} 2>/dev/null", file.display())])
-            .status();
-        assert!(status.is_ok_and(|status| !status.success()), "the disk did not fill up");
-    }
-
-    pub fn free_disk(&self, number: usize) {
-        std::fs::remove_file(self.cluster.data_dir(number).join("junk")).expect("it was there");
     }
 
     /// Ends the load, waits until all replicas have the same end, and reads them all.

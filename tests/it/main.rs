@@ -48,7 +48,6 @@ mod producers;
 mod queue;
 mod queue_answers;
 mod queue_dead_letters;
-mod queue_faults;
 mod queue_program;
 mod queue_shards;
 mod queue_workers;

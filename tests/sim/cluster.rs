@@ -1,15 +1,19 @@
 //! The nodes of a seed, as faults and workloads see them. All of these are tasks of one thread.
 
-use crate::node::{self, Port, Process};
-use crate::plan::Shape;
-use crate::rights::client_options;
-use crate::story::{self, LogFilter};
+use crate::node::{self, Excuse, Port, Process};
+use crate::plan::{Shape, pick, up_to};
+use crate::rights::{APPLICATION_RULE, STALE_AFTER, client_options};
+use crate::story::{self, LogFilter, Waiting};
+use crate::workloads::{Restored, Step};
 use duramen::ops::settings::Settings;
+use duramen::testing::Chance;
 use duramen::wire::client::{Admin, Client, ClientError, ClientOptions};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::Machine;
+use duramen_store::{Faults, Location, Store};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -18,7 +22,9 @@ use tokio::time::{sleep, timeout};
 pub const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The pause between attempts grows, since a run that is stuck should be cheap.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(4);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+const RESTART_INTERVAL: Duration = Duration::from_secs(1);
+const HURRIED_REQUESTS: u32 = 30;
 
 struct Member {
     settings: Settings,
@@ -32,26 +38,87 @@ pub struct Cluster {
     pub shape: Shape,
     /// The node at which something has just begun, for aimed faults.
     pub beginnings: watch::Sender<usize>,
+    /// Ends the pauses of all clients.
+    pub wake: watch::Sender<()>,
+    pub backups: (Store, Faults),
+    pub restored: RefCell<Vec<Restored>>,
+    /// The store of tiered topics.
+    tier: Faults,
     filter: LogFilter,
     /// The nodes that the operator wants to run, by number from 1.
     members: RefCell<BTreeMap<usize, Member>>,
     added: Cell<usize>,
     turn: Cell<usize>,
-    /// What is being retried, with its last error.
-    waiting: RefCell<BTreeMap<String, String>>,
+    excuses: RefCell<Vec<(usize, Weak<Excuse>)>>,
+    pauses_to_skip: Cell<u32>,
+    chance: RefCell<Chance>,
 }
 
 impl Cluster {
-    pub fn new(shape: Shape, filter: LogFilter) -> Self {
-        let (members, added, turn, waiting) = Default::default();
-        Self { shape, beginnings: watch::Sender::new(0), filter, members, added, turn, waiting }
+    pub fn new(shape: Shape, filter: LogFilter, chance: Chance) -> Self {
+        let (members, added, turn, excuses, pauses_to_skip, restored) = Default::default();
+        Self {
+            shape,
+            beginnings: watch::Sender::new(0),
+            wake: watch::Sender::new(()),
+            backups: Store::in_memory(),
+            tier: Store::in_memory().1,
+            restored,
+            filter,
+            members,
+            excuses,
+            added,
+            turn,
+            pauses_to_skip,
+            chance: RefCell::new(chance),
+        }
+    }
+
+    fn settings(&self, number: usize, others: &[usize]) -> Settings {
+        let mut settings = node::settings(number, self.shape.settings(), others);
+        settings.store.url =
+            self.shape.has_store.then(|| Location::parse(&self.tier.url()).unwrap());
+        settings
+    }
+
+    /// Starts a node that is no member, on the files that its machine has.
+    pub fn start_alone(&self, number: usize) {
+        Process::start(number, self.settings(number, &[]), self.filter, Excuse::Nothing);
+    }
+
+    pub fn set_stores_away(&self, is_away: bool) {
+        [&self.tier, &self.backups.1].iter().for_each(|store| store.set_away(is_away));
+    }
+
+    /// Excuses the node's present process for its life, and those that start before the result is dropped.
+    pub fn excuse(&self, node: usize, excuse: Excuse) -> Rc<Excuse> {
+        if let Some(process) = self.process(node) {
+            let mut state = process.state();
+            state.excuse = excuse.max(state.excuse);
+        }
+        let excuse = Rc::new(excuse);
+        self.excuses.borrow_mut().push((node, Rc::downgrade(&excuse)));
+        excuse
+    }
+
+    /// Restarts the nodes that need it, as a service manager or an operator does. Never returns.
+    pub async fn supervise(&self) {
+        loop {
+            sleep(RESTART_INTERVAL).await;
+            for node in self.nodes() {
+                if self.process(node).is_some_and(|process| process.state().needs_restart) {
+                    self.hold(node);
+                    self.release(node);
+                }
+            }
+        }
     }
 
     /// Starts a node on a new machine, and returns its number. The first founds the cluster, and the others join it.
     pub fn add(&self, change: impl FnOnce(&mut Settings)) -> usize {
         let number = self.added.get() + 1;
         self.added.set(number);
-        let mut settings = node::settings(number, self.shape.settings(), &self.nodes());
+        let mut settings = self.settings(number, &self.nodes());
         change(&mut settings);
         self.members.borrow_mut().insert(number, Member { settings, process: None, holds: 1 });
         self.release(number);
@@ -79,7 +146,12 @@ impl Cluster {
         member.holds -= 1;
         if member.holds == 0 {
             story::say(format!("n{node} starts"));
-            member.process = Some(Process::start(node, member.settings.clone(), self.filter));
+            let excuses = self.excuses.borrow();
+            let own =
+                excuses.iter().filter(|(of, _)| *of == node).filter_map(|(_, it)| it.upgrade());
+            let excuse = own.map(|excuse| *excuse).max().unwrap_or_default();
+            member.process =
+                Some(Process::start(node, member.settings.clone(), self.filter, excuse));
             self.beginnings.send_replace(node);
         }
     }
@@ -92,15 +164,24 @@ impl Cluster {
         self.members.borrow().keys().copied().collect()
     }
 
+    /// Whether a partition may have had only one replica.
+    pub fn may_lack_replicas(&self) -> bool {
+        self.shape.nodes == 1 || self.shape.changes_members
+    }
+
+    pub fn any_node(&self) -> usize {
+        pick(&mut self.chance.borrow_mut(), &self.nodes())
+    }
+
     /// Each node in turn.
     pub fn next_node(&self) -> usize {
         self.turn.set(self.turn.get() + 1);
-        self.node_in_turn()
+        self.node_at(self.turn.get())
     }
 
-    fn node_in_turn(&self) -> usize {
+    fn node_at(&self, turn: usize) -> usize {
         let nodes = self.nodes();
-        nodes[self.turn.get() % nodes.len()]
+        nodes[turn % nodes.len()]
     }
 
     /// Repeats an attempt until it succeeds. If it never does, its last error is part of the story.
@@ -109,25 +190,61 @@ impl Cluster {
         what: &str,
         mut attempt: impl AsyncFnMut() -> Result<T, String>,
     ) -> T {
-        struct Entry<'a>(&'a Cluster, &'a str);
-        impl Drop for Entry<'_> {
-            fn drop(&mut self) {
-                self.0.waiting.borrow_mut().remove(self.1);
-            }
-        }
-        let (_entry, mut pause) = (Entry(self, what), RETRY_PAUSE_MIN);
+        let (waiting, mut pause) = (Waiting::new(what.into()), RETRY_PAUSE_MIN);
         loop {
             match timeout(ANSWER_MAX * 2, attempt()).await.unwrap_or(Err("no answer".into())) {
                 Ok(found) => return found,
-                Err(error) => self.waiting.borrow_mut().insert(what.into(), error),
-            };
+                Err(error) => waiting.note(error),
+            }
             sleep(pause).await;
             pause = RETRY_PAUSE_MAX.min(pause * 5 / 4);
         }
     }
 
-    pub fn waiting(&self) -> String {
-        format!("{:?}", self.waiting.borrow())
+    /// Returns once `served_at` is later than the time of this call.
+    pub fn served_after_now<'a>(
+        &'a self,
+        what: &'a str,
+        served_at: &'a Cell<Duration>,
+    ) -> Step<'a> {
+        let since = duramen_sim::elapsed();
+        let attempt = async move || (served_at.get() > since).then_some(()).ok_or("not yet".into());
+        Box::pin(self.retry(what, attempt))
+    }
+
+    /// The pause between two requests of a client. Requests cost processor time and waiting does not, and some faults
+    /// need a quiet group. So clients send bursts.
+    pub async fn pause(&self, chance: &mut Chance) {
+        if let Some(left) = self.pauses_to_skip.get().checked_sub(1) {
+            self.pauses_to_skip.set(left);
+            return sleep(Duration::from_millis(1)).await;
+        }
+        let max_ms = if chance.below(4) == 0 { 2500 } else { 20 };
+        let time = up_to(chance, Duration::from_millis(max_ms));
+        let _ = timeout(time, self.wake.subscribe().changed()).await;
+    }
+
+    /// Has the clients send a burst now.
+    pub fn hurry(&self) {
+        self.pauses_to_skip.set(HURRIED_REQUESTS);
+        self.wake.send_replace(());
+    }
+
+    /// Gives the clients of Kafka's port and the queue their permissions, and waits until every node must know them.
+    pub async fn admit_application(&self) {
+        let add = async |mut admin: Admin| {
+            let change = Some(pb::change_access_request::Change::Add(APPLICATION_RULE.into()));
+            unless_it_exists(admin.change_access(pb::ChangeAccessRequest { change }).await)
+        };
+        if self.shape.is_secure {
+            self.administer("the application's rule is added", add).await;
+            sleep(STALE_AFTER).await;
+        }
+    }
+
+    /// Connects to the next node.
+    pub async fn admin(&self) -> Result<Admin, String> {
+        Ok(connect(self.next_node(), client_options()).await?.admin())
     }
 
     /// Repeats an administrative call at one node after the other, until it succeeds.
@@ -136,8 +253,10 @@ impl Cluster {
         what: &str,
         call: impl AsyncFn(Admin) -> Result<T, ClientError>,
     ) -> T {
+        let mut turn = self.turn.replace(self.turn.get() + 1);
         let attempt = async || {
-            let node = self.next_node();
+            turn += 1;
+            let node = self.node_at(turn);
             let admin = connect(node, client_options()).await?.admin();
             call(admin).await.map_err(|error| format!("n{node}: {error}"))
         };
@@ -154,7 +273,7 @@ impl Cluster {
             settings,
         };
         let create = async |mut admin: Admin| {
-            self.beginnings.send_replace(self.node_in_turn());
+            self.beginnings.send_replace(self.any_node());
             unless_it_exists(admin.create_topic(request.clone()).await)
         };
         self.administer(&format!("topic {name} is created"), create).await;

@@ -1,10 +1,13 @@
-//! The faults. They overlap freely: none destroys what was synced, so the cluster must survive all of them.
+//! The faults. They overlap freely: only one in a seed destroys what was synced, so the cluster must survive all.
 
 use crate::cluster::Cluster;
+use crate::node::Excuse;
 use crate::plan::{pick, up_to};
-use crate::story;
+use crate::{decay, story};
+use duramen::supervision;
 use duramen::testing::Chance;
-use duramen_sim::{Machine, PowerCut};
+use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::{DiskTrouble, Machine, PowerCut};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
@@ -14,6 +17,10 @@ const AIM_MAX: Duration = Duration::from_secs(2);
 /// A service manager kills a node that takes longer to stop.
 const STOP_MAX: Duration = Duration::from_secs(10);
 const CLOCK_JUMP_MS_MAX: i64 = 60_000;
+/// The text of a panic that was injected.
+pub const INJECTED: &str = "injected by the simulation";
+/// Hangs last so much longer than other faults, so that some exceed `supervision.hang_after`.
+const HANG_FACTOR: u32 = 4;
 const DISK_DELAY_MAX: Duration = Duration::from_millis(800);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,12 +35,23 @@ pub enum FaultKind {
     RandomCuts,
     Reset,
     SlowDisk,
+    FullDisk,
+    FailingDisk,
+    Decay,
     ClockJump,
+    /// Of one actor.
+    Panic,
+    /// Of one actor's thread.
+    Hang,
+    /// Those of tiering and of backups.
+    StoresAway,
+    /// Rejected commands fill the controller's log, so that a node that is behind needs a snapshot.
+    CatalogueSnapshot,
 }
 
 impl FaultKind {
     pub const CRASHES: [Self; 3] = [Self::Kill, Self::PowerCut, Self::PowerCutOfAll];
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 17] = [
         Self::Kill,
         Self::PowerCut,
         Self::PowerCutOfAll,
@@ -43,8 +61,23 @@ impl FaultKind {
         Self::RandomCuts,
         Self::Reset,
         Self::SlowDisk,
+        Self::FullDisk,
+        Self::FailingDisk,
+        Self::Decay,
         Self::ClockJump,
+        Self::Panic,
+        Self::Hang,
+        Self::StoresAway,
+        Self::CatalogueSnapshot,
     ];
+}
+
+/// Where a fault hits, counted from the moment at which something has begun at a node.
+#[derive(Debug, Clone, Copy)]
+pub enum Aim {
+    AtSyncOrRename(u32),
+    /// Renames complete the files that say what is done, and are few.
+    AfterRename(u32),
 }
 
 #[derive(Debug, Clone)]
@@ -52,8 +85,7 @@ pub struct Fault {
     pub number: u64,
     pub at: Duration,
     pub kind: FaultKind,
-    /// An aimed fault hits at this sync or rename after something has begun at a node.
-    pub disk_step: Option<u32>,
+    pub aim: Option<Aim>,
     pub lasts: Duration,
     pub seed: u64,
 }
@@ -83,10 +115,10 @@ fn set_cuts(links: &[(usize, usize)], is_cut: bool) {
     links.iter().for_each(|(from, to)| Machine::new(*from).set_cut(Machine::new(*to), is_cut));
 }
 
-async fn until(patience: Duration, holds: impl Fn() -> bool) -> bool {
+pub async fn until(patience: Duration, holds: impl Fn() -> bool) -> bool {
     let wait = async {
         while !holds() {
-            sleep(Duration::from_millis(10)).await;
+            sleep(Duration::from_millis(20)).await;
         }
     };
     timeout(patience, wait).await.is_ok()
@@ -98,7 +130,7 @@ impl Fault {
         if !self.at.is_zero() {
             sleep(self.at).await;
         }
-        let Some(step) = self.disk_step else {
+        let Some(aim) = self.aim else {
             return self.hit(cluster, pick(chance, &cluster.nodes()), chance).await;
         };
         let turn = aiming.lock().await;
@@ -108,9 +140,12 @@ impl Fault {
             Err(_) => pick(chance, &cluster.nodes()),
         };
         let machine = Machine::new(node);
-        machine.pause_at_disk_step(step);
+        match aim {
+            Aim::AtSyncOrRename(count) => machine.pause_at_disk_step(count),
+            Aim::AfterRename(count) => machine.pause_after_rename(count),
+        }
         if until(AIM_MAX, || machine.is_paused()).await {
-            story::say(format!("n{node} is in its sync or rename number {step}"));
+            story::say(format!("n{node} stands still {aim:?}"));
             story::count("faults that hit their step", 1);
         }
         drop(turn);
@@ -123,55 +158,111 @@ impl Fault {
         story::count("faults", 1);
         match kind {
             FaultKind::Kill => self.keep_down(cluster, &[node]).await,
-            FaultKind::PowerCut | FaultKind::PowerCutOfAll => {
-                let mut nodes =
-                    if *kind == FaultKind::PowerCut { Vec::new() } else { cluster.nodes() };
-                nodes.retain(|other| *other != node);
-                nodes.push(node);
-                let cut = pick(chance, &[PowerCut::Lost, PowerCut::Torn]);
-                story::say(format!("unsynced changes are {cut:?}"));
-                nodes.iter().for_each(|node| Machine::new(*node).cut_power(cut));
-                self.keep_down(cluster, &nodes).await;
+            FaultKind::PowerCut => self.cut_power(cluster, &[node], chance).await,
+            FaultKind::PowerCutOfAll => {
+                let others = cluster.nodes().into_iter().filter(|other| *other != node);
+                self.cut_power(cluster, &others.chain([node]).collect::<Vec<_>>(), chance).await;
             }
             FaultKind::Stop => {
                 let Some(process) = cluster.process(node) else { return };
-                process.ask_to_stop();
+                process.state().must_stop = true;
                 cluster.beginnings.send_replace(node);
-                until(STOP_MAX, || process.has_stopped()).await;
+                until(STOP_MAX, || process.state().has_stopped).await;
                 self.keep_down(cluster, &[node]).await;
             }
-            FaultKind::Pause => self.during(|| machine.pause(), || machine.resume()).await,
+            FaultKind::Pause => self.during(cluster, || machine.pause(), || machine.resume()).await,
             FaultKind::Isolation | FaultKind::RandomCuts => {
                 let cut: Vec<_> = match kind {
                     FaultKind::Isolation => links_of(cluster, node),
                     _ => links(cluster).filter(|_| chance.coin()).collect(),
                 };
                 story::say(format!("cut are {cut:?}"));
-                self.during(|| set_cuts(&cut, true), || set_cuts(&cut, false)).await;
+                self.during(cluster, || set_cuts(&cut, true), || set_cuts(&cut, false)).await;
             }
             FaultKind::Reset => machine.reset_connections(),
             FaultKind::SlowDisk => {
                 let set = |delay| move || machine.set_disk_delay(delay);
-                self.during(set(up_to(chance, DISK_DELAY_MAX)), set(Duration::ZERO)).await;
+                self.during(cluster, set(up_to(chance, DISK_DELAY_MAX)), set(Duration::ZERO)).await;
             }
+            FaultKind::FullDisk => self.trouble_disk(cluster, node, DiskTrouble::Full).await,
+            FaultKind::FailingDisk => {
+                let one_in = pick(chance, &[1, 5, 50]);
+                self.trouble_disk(cluster, node, DiskTrouble::Failing { one_in }).await;
+            }
+            FaultKind::Decay => decay::decay_and_repair(cluster, node, *lasts, chance).await,
+            FaultKind::Panic | FaultKind::Hang => self.hit_actor(cluster, node).await,
+            FaultKind::StoresAway => {
+                let set = |is_away| move || cluster.set_stores_away(is_away);
+                self.during(cluster, set(true), set(false)).await;
+            }
+            FaultKind::CatalogueSnapshot => drop(timeout(STOP_MAX, fill_catalogue(cluster)).await),
             FaultKind::ClockJump => {
                 let offset_ms =
                     chance.below(2 * CLOCK_JUMP_MS_MAX as u64) as i64 - CLOCK_JUMP_MS_MAX;
                 let set = |offset_ms| move || machine.set_clock_offset(offset_ms);
-                self.during(set(offset_ms), set(0)).await;
+                self.during(cluster, set(offset_ms), set(0)).await;
             }
         }
     }
 
-    async fn keep_down(&self, cluster: &Cluster, nodes: &[usize]) {
-        let hold = || nodes.iter().for_each(|node| cluster.hold(*node));
-        self.during(hold, || nodes.iter().for_each(|node| cluster.release(*node))).await;
+    async fn cut_power(&self, cluster: &Cluster, nodes: &[usize], chance: &mut Chance) {
+        let cut = pick(chance, &[PowerCut::Lost, PowerCut::Torn]);
+        story::say(format!("unsynced changes are {cut:?}"));
+        nodes.iter().for_each(|node| Machine::new(*node).cut_power(cut));
+        self.keep_down(cluster, nodes).await;
     }
 
-    async fn during(&self, begin: impl FnOnce(), end: impl FnOnce()) {
+    async fn keep_down(&self, cluster: &Cluster, nodes: &[usize]) {
+        let hold = || nodes.iter().for_each(|node| cluster.hold(*node));
+        self.during(cluster, hold, || nodes.iter().for_each(|node| cluster.release(*node))).await;
+    }
+
+    async fn trouble_disk(&self, cluster: &Cluster, node: usize, trouble: DiskTrouble) {
+        let excuse =
+            if trouble == DiskTrouble::Full { Excuse::Crashes } else { Excuse::Quarantines };
+        let _excused = cluster.excuse(node, excuse);
+        let set = |trouble| move || Machine::new(node).set_disk_trouble(trouble);
+        self.during(cluster, set(Some(trouble)), set(None)).await;
+    }
+
+    async fn hit_actor(&self, cluster: &Cluster, node: usize) {
+        let Some(process) = cluster.process(node) else { return };
+        let (fault, lasts) = match self.kind {
+            FaultKind::Hang => {
+                (supervision::Fault::Hang(self.lasts * HANG_FACTOR), self.lasts * HANG_FACTOR)
+            }
+            _ => (supervision::Fault::Panic(INJECTED.into()), Duration::ZERO),
+        };
+        let _excused = cluster.excuse(node, Excuse::Crashes);
+        process.state().has_hung |= self.kind == FaultKind::Hang;
+        process.state().fault = Some((fault, "", self.seed));
+        until(AIM_MAX, || process.state().fault.is_none()).await;
+        process.state().fault = None;
+        until(lasts, || cluster.process(node).is_none()).await;
+    }
+
+    /// Clients have requests under way at both ends.
+    async fn during(&self, cluster: &Cluster, begin: impl FnOnce(), end: impl FnOnce()) {
         begin();
+        cluster.wake.send_replace(());
         sleep(self.lasts).await;
         story::say(format!("fault {} ends", self.number));
         end();
+        cluster.wake.send_replace(());
     }
+}
+
+/// Sends commands that are rejected, but are in the controller's log all the same. They are so many and so long that
+/// the leader writes a new snapshot.
+async fn fill_catalogue(cluster: &Cluster) {
+    let Ok(admin) = cluster.admin().await else { return };
+    let send = async |number| {
+        let bytes = if number < 12 { 3_000 } else { 1 };
+        let values = (0..32).map(|key| (format!("unknown-{key}"), "9".repeat(bytes))).collect();
+        let settings = Some(pb::TopicSettings { values });
+        let request =
+            pb::CreateTopicRequest { name: "rejected".into(), settings, ..Default::default() };
+        admin.clone().create_topic(request).await
+    };
+    futures_util::future::join_all((0..110).map(send)).await;
 }

@@ -3,14 +3,15 @@
 use crate::story::{self, LogFilter};
 use duramen::node::Node;
 use duramen::ops::settings::{KafkaAddr, Settings};
+use duramen::supervision::{self, ActorPath, TreeStatus};
+use duramen::testing::Chance;
 use duramen_sim::Machine;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// A node looks this often for the request to stop. Waking it would touch its runtime, which may have been killed.
-const STOP_POLL: Duration = Duration::from_millis(250);
+/// A node looks this often for requests. Waking it would touch its runtime, which may have been killed.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy)]
 pub enum Port {
@@ -42,46 +43,101 @@ pub fn settings(number: usize, common: Settings, others: &[usize]) -> Settings {
     settings
 }
 
-/// One life of a node.
+/// How much of a node may fail, after what was done to it. A panic that was not injected is never excused.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Excuse {
+    #[default]
+    Nothing,
+    /// Actors may crash, and the process may end or fail to start.
+    Crashes,
+    /// Parts may also be taken out of service, until the operator restarts the node.
+    Quarantines,
+    /// Its files are damaged, so a restart does not end a quarantine.
+    Damage,
+}
+
+/// One life of a node. No thread makes a system call while it has the lock, so none is killed with it.
 #[derive(Debug, Clone, Default)]
-pub struct Process {
-    must_stop: Arc<AtomicBool>,
-    has_stopped: Arc<AtomicBool>,
+pub struct Process(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+pub struct State {
+    /// As SIGTERM.
+    pub must_stop: bool,
+    pub has_stopped: bool,
+    /// For an actor with this text in its path, which the seed chooses.
+    pub fault: Option<(supervision::Fault, &'static str, u64)>,
+    pub excuse: Excuse,
+    /// One of its threads was made to hang.
+    pub has_hung: bool,
+    /// For a reason that is excused.
+    pub needs_restart: bool,
 }
 
 impl Process {
-    pub fn start(number: usize, settings: Settings, filter: LogFilter) -> Self {
+    pub fn start(number: usize, settings: Settings, filter: LogFilter, excuse: Excuse) -> Self {
         let process = Self::default();
+        process.state().excuse = excuse;
         let own = process.clone();
         let serve = async move { own.serve(number, &settings, filter).await };
         Machine::new(number).spawn(move || actix_rt::System::new().block_on(serve));
         process
     }
 
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap()
+    }
+
     async fn serve(&self, number: usize, settings: &Settings, filter: LogFilter) {
-        let node = match Node::start(settings, story::logger(number, filter)) {
+        let node = match Node::start(settings, story::logger(number, filter, self.clone())) {
             Ok(node) => node,
-            Err(error) => return story::broken("every node starts", format!("n{number}: {error}")),
+            Err(error) => return self.end("every node starts", format!("n{number}: {error}")),
         };
-        let stop = async {
-            while !self.must_stop.load(Ordering::Relaxed) {
-                tokio::time::sleep(STOP_POLL).await;
+        let obey = async {
+            while !self.state().must_stop {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                let fault = self.state().fault.take();
+                if let Some((fault, text, seed)) = fault {
+                    inject(&node, number, (fault, text), &mut Chance::new(seed)).await;
+                }
             }
         };
         tokio::select! {
-            why = node.failed() => return story::broken("no node gives up", format!("n{number}: {why}")),
-            () = stop => {}
+            why = node.failed() => return self.end("no node gives up", format!("n{number}: {why}")),
+            () = obey => {}
         }
         node.shutdown(settings.shutdown.grace).await;
-        self.has_stopped.store(true, Ordering::Relaxed);
+        self.state().has_stopped = true;
     }
 
-    /// As SIGTERM.
-    pub fn ask_to_stop(&self) {
-        self.must_stop.store(true, Ordering::Relaxed);
+    fn end(&self, rule: &str, detail: String) {
+        if self.state().excuse == Excuse::Nothing {
+            return story::broken(rule, detail);
+        }
+        story::say(detail);
+        self.state().needs_restart = true;
     }
+}
 
-    pub fn has_stopped(&self) -> bool {
-        self.has_stopped.load(Ordering::Relaxed)
+async fn inject(
+    node: &Node,
+    number: usize,
+    (fault, text): (supervision::Fault, &str),
+    chance: &mut Chance,
+) {
+    fn add_actors(status: TreeStatus, paths: &mut Vec<ActorPath>) {
+        paths.extend((status.kind == supervision::Kind::Actor).then_some(status.path));
+        status.children.into_iter().for_each(|child| add_actors(child, paths));
     }
+    let mut paths = Vec::new();
+    add_actors(node.tree().status(), &mut paths);
+    paths.retain(|path| path.to_string().contains(text));
+    // Partitions have most of the actors.
+    if text.is_empty() && chance.coin() {
+        paths.retain(|path| !path.to_string().contains("partitions/"));
+    }
+    let path = crate::plan::pick(chance, &Vec::from_iter(&paths));
+    story::say(format!("n{number}: {fault:?} in {path}"));
+    // The actor may be between two instances.
+    let _ = node.tree().inject(path, fault).await;
 }

@@ -2,18 +2,22 @@
 
 use crate::workloads;
 use duramen_sim::parse_seeds;
+use duramen_state::injected::InjectedBug;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 pub const USAGE: &str = "\
 usage: cargo test --test sim -- [OPTIONS]
+Without options it runs the scripts of regressions.rs.
   --seed N          runs one seed, and tells its story
   --seeds A-B       runs many, and every tenth twice
   --minutes N       runs new seeds for so long; fails if a counter stays at zero
   --twice           runs every seed twice, and compares the traces
   --jobs N          processes at a time (default: all processors)
-  --workload NAME   gives every seed this workload
-  --bug NAME        injects a bug of crates/state/src/injected.rs (debug builds only)
+  --workload NAME   gives every seed this workload, or several: backups,groups
+  --regression NAME runs this script of regressions.rs instead of a drawn plan
+  --bug NAME        injects a bug of crates/state/src/injected.rs, and stops at the first seed that fails
+  --bugs            tries each bug with the seeds of --seeds; fails unless all that are due are found
 with --seed:
   --shrink          drops faults and workloads while the same rule breaks
   --without LIST    drops these, by number and name: 0,3,members
@@ -28,13 +32,19 @@ pub struct Options {
     pub minutes: Option<u64>,
     pub twice: bool,
     pub jobs: Option<usize>,
+    /// Which of the jobs this is.
+    pub job: Option<usize>,
     pub workload: Option<String>,
-    pub bug: Option<String>,
+    pub bug: Option<InjectedBug>,
+    pub regression: Option<String>,
+    pub all_bugs: bool,
     pub shrink: bool,
     pub without: Vec<String>,
     pub log: Option<slog::Level>,
     pub from_seconds: u64,
     pub keep: bool,
+    /// Only the scripts with this in their names are run.
+    pub filter: String,
 }
 
 impl Options {
@@ -53,7 +63,9 @@ impl Options {
                     options.jobs = Some(parse::<std::num::NonZero<usize>>(&value()?)?.get())
                 }
                 "--workload" => options.workload = Some(workload(value()?)?),
-                "--bug" => options.bug = Some(value()?),
+                "--bug" => options.bug = Some(bug(&value()?)?),
+                "--regression" => options.regression = Some(regression(value()?)?),
+                "--bugs" => options.all_bugs = true,
                 "--shrink" => options.shrink = true,
                 "--without" => options.without = value()?.split(',').map(String::from).collect(),
                 "--log" => options.log = Some(parse(&value()?)?),
@@ -61,7 +73,7 @@ impl Options {
                 "--keep" => options.keep = true,
                 // `cargo test NAME` passes its filter and these to every test program.
                 "--exact" | "--ignored" | "--include-ignored" => {}
-                _ if !flag.starts_with('-') => {}
+                _ if !flag.starts_with('-') => options.filter = flag,
                 _ => return Err(format!("unknown option {flag}")),
             }
         }
@@ -71,19 +83,22 @@ impl Options {
     /// The options that, with a seed, decide what happens.
     pub fn of_plan(&self) -> Vec<String> {
         let without = (!self.without.is_empty()).then(|| self.without.join(","));
-        let all = [("--workload", &self.workload), ("--bug", &self.bug), ("--without", &without)];
+        let bug = self.bug.map(|bug| bug.name().to_owned());
+        let all = [
+            ("--workload", &self.workload),
+            ("--regression", &self.regression),
+            ("--bug", &bug),
+            ("--without", &without),
+        ];
         let given = all.into_iter().filter_map(|(flag, value)| Some([flag.into(), value.clone()?]));
         given.flatten().collect()
     }
 
-    /// The arguments of a seed's process.
+    /// The arguments of a seed's process. Their number does not depend on the logging, which would change the heap.
     pub fn of_process(&self) -> Vec<String> {
-        let mut arguments = self.of_plan();
-        if let Some(level) = self.log {
-            let from = self.from_seconds.to_string();
-            arguments.extend(["--log".into(), level.as_str().into(), "--from".into(), from]);
-        }
-        arguments
+        let level = self.log.unwrap_or(slog::Level::Warning).as_str().into();
+        let logging = ["--log".into(), level, "--from".into(), self.from_seconds.to_string()];
+        self.of_plan().into_iter().chain(logging).collect()
     }
 }
 
@@ -91,10 +106,24 @@ fn parse<T: FromStr>(text: &str) -> Result<T, String> {
     text.parse().map_err(|_| format!("\"{text}\" is no valid value"))
 }
 
-fn workload(name: String) -> Result<String, String> {
-    let names = workloads::ALL.map(|kind| kind.name);
-    if names.contains(&name.as_str()) {
-        Ok(name)
+fn regression(name: String) -> Result<String, String> {
+    let names: Vec<_> = crate::regressions::ALL.iter().map(|it| it.name).collect();
+    if names.contains(&&*name) { Ok(name) } else { Err(format!("the scripts are {names:?}")) }
+}
+
+fn bug(name: &str) -> Result<InjectedBug, String> {
+    let all = InjectedBug::ALL.iter().copied();
+    let names: Vec<_> = all.clone().map(InjectedBug::name).collect();
+    all.clone().find(|bug| bug.name() == name).ok_or(format!("the bugs are {names:?}"))
+}
+
+fn workload(list: String) -> Result<String, String> {
+    let names: Vec<_> = workloads::ALL.iter().map(|kind| kind.name).collect();
+    let kinds = workloads::ALL.iter().filter(|kind| list.split(',').any(|name| name == kind.name));
+    if !workloads::can_meet(&kinds.collect::<Vec<_>>()) {
+        Err(format!("the workloads {list} do not run together"))
+    } else if list.split(',').all(|name| names.contains(&name)) {
+        Ok(list)
     } else {
         Err(format!("the workloads are {names:?}"))
     }

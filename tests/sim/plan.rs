@@ -1,6 +1,6 @@
 //! What a seed stands for. It is drawn before the run, so that dropping one part leaves the others as they are.
 
-use crate::faults::{Fault, FaultKind};
+use crate::faults::{Aim, Fault, FaultKind};
 use crate::options::Options;
 use crate::workloads::{self, Kind};
 use duramen::ops::settings::{ByteSize, Settings};
@@ -8,10 +8,13 @@ use duramen::testing::Chance;
 use duramen_sim::Timing;
 use std::time::Duration;
 
-/// For how long new faults begin.
-pub const FAULTS_FOR: Duration = Duration::from_secs(15);
+/// For how many seconds new faults begin, and how many. Short seeds try more shapes for the same processor time.
+const LENGTHS: [(u64, u64); 4] = [(3, 3), (3, 5), (6, 5), (15, 8)];
 /// An earlier fault, unless it is aimed, would find no node.
 const FIRST_FAULT: Duration = Duration::from_millis(1);
+
+/// As many as a node's first start has.
+const RENAMES_MAX: u64 = 8;
 
 /// The cluster at its start.
 #[derive(Debug, Clone, Copy)]
@@ -20,6 +23,10 @@ pub struct Shape {
     pub shards: u32,
     /// With TLS and access control.
     pub is_secure: bool,
+    /// If so, faults begin with the founding. Otherwise they wait until the workloads are prepared.
+    pub changes_members: bool,
+    /// For tiering.
+    pub has_store: bool,
     segment_bytes: u64,
     journal_bytes: u64,
     replicator_messages: u32,
@@ -31,8 +38,6 @@ pub struct Plan {
     /// Each with a seed of its own.
     pub workloads: Vec<(&'static Kind, u64)>,
     pub faults: Vec<Fault>,
-    /// Whether faults begin with the founding. Otherwise they wait until the workloads are prepared.
-    pub changes_members: bool,
     /// The node that stays cut off while the others must make progress.
     pub outcast: Option<usize>,
 }
@@ -49,19 +54,13 @@ impl Plan {
     pub fn draw(seed: u64, options: &Options) -> Self {
         // The kernel draws from `seed` itself.
         let chance = &mut Chance::new(!seed);
-        let wanted = |kind: &Kind| options.workload.as_deref() == Some(kind.name);
-        let (shape, workloads) = loop {
-            let shape = Shape::draw(chance);
-            let drawn = workloads::ALL.iter().filter(|kind| (kind.fits)(&shape) && chance.coin());
-            let drawn: Vec<_> = drawn.collect();
-            let is_allowed = |kind: &&Kind| !kind.needs_fixed_members || !changes_members(&drawn);
-            let has_wanted = options.workload.is_none() || drawn.iter().any(|kind| wanted(kind));
-            if drawn.len() >= 2 && has_wanted && drawn.iter().all(is_allowed) {
-                break (shape, drawn);
-            }
-        };
-        let changes_members = changes_members(&workloads);
+        let (shape, workloads) = draw_workloads(chance, options.workload.as_deref().unwrap_or(""));
+        let changes_members = workloads::changes_members(&workloads);
+        let shape = Shape { changes_members, ..shape };
         let mut faults = draw_faults(chance, changes_members);
+        // The cluster promises to survive damage only while it has two other replicas.
+        let mut may_decay = shape.nodes >= 3 && !changes_members;
+        faults.retain(|it| it.kind != FaultKind::Decay || std::mem::take(&mut may_decay));
         let (timing, outcast) =
             (draw_timing(chance), 1 + chance.below(shape.nodes as u64) as usize);
         let is_kept = |part: &str| !options.without.iter().any(|dropped| dropped == part);
@@ -70,20 +69,50 @@ impl Plan {
         let workloads = seeded.filter(|(kind, _)| is_kept(kind.name)).collect();
         // While members change, a group may have fewer than three voters, and need each of them.
         let outcast = (shape.nodes >= 3 && !changes_members).then_some(outcast);
-        Self { shape, timing, workloads, faults, changes_members, outcast }
+        Self { shape, timing, workloads, faults, outcast }
     }
 }
 
-fn changes_members(kinds: &[&Kind]) -> bool {
-    kinds.iter().any(|kind| kind.name == workloads::MEMBERS)
+/// Two or three workloads, with the wanted ones, and a cluster that suits them.
+fn draw_workloads(chance: &mut Chance, wanted: &str) -> (Shape, Vec<&'static Kind>) {
+    loop {
+        let (shape, count) = (Shape::draw(chance), pick(chance, &[2, 3]));
+        let is_wanted = |kind: &&Kind| wanted.split(',').any(|name| name == kind.name);
+        let (mut drawn, mut others): (Vec<&Kind>, Vec<&Kind>) =
+            workloads::ALL.iter().partition(is_wanted);
+        others.retain(|kind| (kind.fits)(&shape));
+        while drawn.len() < count {
+            drawn.push(others.swap_remove(chance.below(others.len() as u64) as usize));
+        }
+        if drawn.iter().all(|kind| (kind.fits)(&shape)) && workloads::can_meet(&drawn) {
+            return (shape, drawn);
+        }
+    }
 }
 
 impl Shape {
+    /// Without TLS or a store.
+    pub fn plain(nodes: usize) -> Self {
+        let (segment_bytes, journal_bytes) = (1 << 20, 4 << 20);
+        Self {
+            nodes,
+            shards: 1,
+            is_secure: false,
+            changes_members: false,
+            has_store: false,
+            segment_bytes,
+            journal_bytes,
+            replicator_messages: 4096,
+        }
+    }
+
     fn draw(chance: &mut Chance) -> Self {
         Self {
             nodes: pick(chance, &[1, 2, 3, 3, 3, 3, 4, 5]),
             shards: pick(chance, &[1, 3]),
             is_secure: chance.coin(),
+            changes_members: false,
+            has_store: chance.coin(),
             segment_bytes: pick(chance, &[64 << 10, 64 << 10, 1 << 20]),
             journal_bytes: pick(chance, &[0, 1 << 20, 1 << 20, 4 << 20]),
             replicator_messages: pick(chance, &[16, 4096]),
@@ -97,6 +126,7 @@ impl Shape {
         settings.log.segment_bytes_max = ByteSize(self.segment_bytes);
         settings.log.journal_bytes = ByteSize(self.journal_bytes);
         settings.replicator.queue_messages_max = self.replicator_messages;
+        settings.kafka.group_session_timeout = Duration::from_secs(2);
         settings.shutdown.grace = Duration::from_secs(2);
         settings
     }
@@ -120,6 +150,7 @@ fn draw_faults(chance: &mut Chance, at_founding: bool) -> Vec<Fault> {
     kinds.push(pick(chance, &FaultKind::CRASHES));
     let crashes: Vec<_> =
         kinds.iter().copied().filter(|it| FaultKind::CRASHES.contains(it)).collect();
+    let (seconds, count) = pick(chance, &LENGTHS);
     let early = if at_founding { chance.below(4) } else { 0 };
     let draw = |number| {
         let is_aimed = number < early || chance.coin();
@@ -129,13 +160,16 @@ fn draw_faults(chance: &mut Chance, at_founding: bool) -> Vec<Fault> {
             at: if number < early {
                 Duration::ZERO
             } else {
-                FIRST_FAULT + up_to(chance, FAULTS_FOR)
+                FIRST_FAULT + up_to(chance, Duration::from_secs(seconds))
             },
             kind: pick(chance, if is_aimed { &crashes } else { &kinds }),
-            disk_step: is_aimed.then(|| 1 + chance.below(steps_max) as u32),
+            aim: is_aimed.then(|| match chance.coin() {
+                true => Aim::AtSyncOrRename(1 + chance.below(steps_max) as u32),
+                false => Aim::AfterRename(1 + chance.below(RENAMES_MAX) as u32),
+            }),
             lasts: up_to(chance, Duration::from_millis(lasts_max)),
             seed: chance.next_u64(),
         }
     };
-    (0..early + 8).map(draw).collect()
+    (0..early + count).map(draw).collect()
 }

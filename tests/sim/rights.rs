@@ -12,21 +12,30 @@ use std::time::Duration;
 /// For how long a node may go by a policy that has changed.
 pub const STALE_AFTER: Duration = Duration::from_secs(3);
 const ADMIN: &str = "root";
+/// The clients of Kafka's port and of the queue have their permissions from the cluster's policy.
+pub const APPLICATION_RULE: &str = "p, application, *, *";
 const GOSSIP_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 const VALID_DAYS: u32 = 30;
 
 static AUTHORITY: OnceLock<(Authority, Issued)> = OnceLock::new();
 static ADMIN_OPTIONS: OnceLock<ClientOptions> = OnceLock::new();
+static APPLICATION_OPTIONS: OnceLock<ClientOptions> = OnceLock::new();
 
 /// From now on, all nodes and clients use TLS, and all nodes check permissions.
 pub fn secure() {
     AUTHORITY.get_or_init(|| Authority::new("simulated", yesterday(), VALID_DAYS).unwrap());
     ADMIN_OPTIONS.get_or_init(|| options_of(ADMIN));
+    APPLICATION_OPTIONS.get_or_init(|| options_of("application"));
 }
 
 /// The options of a client that may do everything.
 pub fn client_options() -> ClientOptions {
     ADMIN_OPTIONS.get().cloned().unwrap_or_default()
+}
+
+/// The options of the client of [`APPLICATION_RULE`].
+pub fn application_options() -> ClientOptions {
+    APPLICATION_OPTIONS.get().cloned().unwrap_or_default()
 }
 
 /// The options of a client with a new certificate for this name.

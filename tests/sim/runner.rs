@@ -3,9 +3,10 @@
 use crate::options::Options;
 use crate::plan::Plan;
 use crate::story::{BROKEN, COUNTED};
-use crate::{checker, scenario, workloads};
+use crate::{bugs, counters, workloads};
 use duramen_sim::{Launch, Run};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -18,29 +19,25 @@ struct Totals {
     repeated: u64,
     failed: Vec<u64>,
     simulated_seconds: f64,
+    real_time: Duration,
     counters: BTreeMap<String, u64>,
 }
 
 pub fn run(options: &Options) -> ExitCode {
-    checker::prove();
+    workloads::prove();
     let has_passed = match (options.seed, options.seeds.clone(), options.minutes) {
         (Some(seed), ..) => tell(seed, options),
-        (None, Some(seeds), _) => search(seeds, options).failed.is_empty(),
+        (None, Some(seeds), _) if options.all_bugs => find_bugs(&seeds, options),
+        (None, Some(seeds), _) => search(seeds, options).print(),
         (None, None, Some(minutes)) => search_for(Duration::from_secs(minutes * 60), options),
-        (None, None, None) => {
-            println!("no seed was run; try: cargo test --test sim -- --seeds 1-10");
-            true
-        }
+        (None, None, None) => run_regressions(options),
     };
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn launch(seed: u64, options: &Options) -> Launch {
     let launch = Launch::new(seed, options.of_process());
-    match &options.bug {
-        Some(bug) => launch.env(duramen_state::injected::VARIABLE, bug),
-        None => launch,
-    }
+    options.job.into_iter().fold(launch, Launch::on_processor)
 }
 
 fn finish(launch: Launch) -> Run {
@@ -109,9 +106,8 @@ fn difference(seed: u64, options: &Options, first: &Run) -> Option<String> {
         return None;
     }
     let [one, other] = [options, &logging].map(|options| {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        finish(launch(seed, options).trace(file.path()));
-        std::fs::read_to_string(file).unwrap()
+        let run = finish(launch(seed, options).traced());
+        std::fs::read_to_string(run.directory.path().join(duramen_sim::TRACE_FILE)).unwrap()
     });
     let calls = one.lines().zip(other.lines()).find(|(one, other)| one != other);
     Some(format!("two runs differ: first at {calls:?}"))
@@ -120,23 +116,67 @@ fn difference(seed: u64, options: &Options, first: &Run) -> Option<String> {
 fn search_for(time: Duration, options: &Options) -> bool {
     let (start, first) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap().as_secs() * 1000);
     let totals = search((first..).take_while(|_| start.elapsed() < time), options);
+    let has_passed = totals.print();
     let of_workloads = workloads::ALL.iter().flat_map(|kind| kind.counters.iter().copied());
-    let due = of_workloads.chain(scenario::METRICS);
+    let due = of_workloads.chain(counters::names()).chain([crate::decay::REPAIRS]);
     let missing: Vec<_> =
         due.filter(|name| totals.counters.get(*name).is_none_or(|it| *it == 0)).collect();
     if !missing.is_empty() {
         println!("in no seed: {missing:?}");
     }
-    totals.failed.is_empty() && missing.is_empty()
+    has_passed && missing.is_empty()
+}
+
+fn run_regressions(options: &Options) -> bool {
+    let mut has_passed = true;
+    for regression in crate::regressions::ALL.iter().filter(|it| it.name.contains(&options.filter))
+    {
+        let options = Options { regression: Some(regression.name.into()), ..options.clone() };
+        let Totals { failed, real_time, .. } = search(regression.seeds.clone(), &options);
+        println!(
+            "{}: {} in {real_time:.1?}",
+            regression.name,
+            if failed.is_empty() { "ok" } else { "FAILED" }
+        );
+        has_passed &= failed.is_empty();
+    }
+    has_passed
+}
+
+/// Searches for each injected bug: for a seed that fails with it, and passes without.
+/// Returns whether those were found that should be.
+fn find_bugs(seeds: &RangeInclusive<u64>, options: &Options) -> bool {
+    let mut missed = Vec::new();
+    for (bug, workload) in bugs::FOUND_WITH {
+        let options =
+            Options { bug: Some(*bug), workload: Some((*workload).into()), ..options.clone() };
+        let without = Options { bug: None, ..options.clone() };
+        let is_cause = |seed: &u64| failure(&finish(launch(*seed, &without))).is_none();
+        match search(seeds.clone(), &options).failed.into_iter().filter(is_cause).min() {
+            Some(seed) => println!("{} is found by seed {seed}", bug.name()),
+            None => missed.push(bug.name()),
+        }
+    }
+    println!("of {} bugs, these were missed: {missed:?}", bugs::FOUND_WITH.len());
+    missed.is_empty()
 }
 
 fn search(seeds: impl Iterator<Item = u64> + Send, options: &Options) -> Totals {
     let (start, seeds, totals) = (Instant::now(), Mutex::new(seeds), Mutex::new(Totals::default()));
-    let next = || seeds.lock().unwrap().next();
-    let work = || {
+    let is_found = || {
+        options.bug.is_some()
+            && options.regression.is_none()
+            && !totals.lock().unwrap().failed.is_empty()
+    };
+    let next = || seeds.lock().unwrap().next().filter(|_| !is_found());
+    let work = |job| {
+        let options = &Options { job: Some(job), ..options.clone() };
         while let Some(seed) = next() {
             let run = finish(launch(seed, options));
-            let is_repeated = options.twice || seed % TWICE_ONE_IN == 0;
+            let is_repeated = options.twice
+                || seed % TWICE_ONE_IN == 0
+                    && options.bug.is_none()
+                    && options.regression.is_none();
             let difference = is_repeated.then(|| difference(seed, options, &run)).flatten();
             let failure = difference.or_else(|| failure(&run));
             if let Some(failure) = &failure {
@@ -147,18 +187,21 @@ fn search(seeds: impl Iterator<Item = u64> + Send, options: &Options) -> Totals 
     };
     let jobs =
         options.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-    std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
-    let totals = totals.into_inner().unwrap();
-    let Totals { seeds, repeated, failed, simulated_seconds, counters } = &totals;
-    counters.iter().for_each(|(name, count)| println!("{count:>10} {name}"));
-    println!(
-        "{seeds} seeds, {repeated} of them twice: {simulated_seconds:.0} simulated seconds in {:.0?}; failed: {failed:?}",
-        start.elapsed()
-    );
-    totals
+    std::thread::scope(|scope| (0..jobs).for_each(|job| drop(scope.spawn(move || work(job)))));
+    Totals { real_time: start.elapsed(), ..totals.into_inner().unwrap() }
 }
 
 impl Totals {
+    /// Returns whether all seeds have passed.
+    fn print(&self) -> bool {
+        let Self { seeds, repeated, failed, simulated_seconds, real_time, counters } = self;
+        counters.iter().for_each(|(name, count)| println!("{count:>10} {name}"));
+        println!(
+            "{seeds} seeds, {repeated} of them twice: {simulated_seconds:.0} simulated seconds in {real_time:.0?}; failed: {failed:?}"
+        );
+        failed.is_empty()
+    }
+
     fn add(&mut self, run: &Run, is_repeated: bool, failed: Option<u64>) {
         self.seeds += 1;
         self.repeated += u64::from(is_repeated);

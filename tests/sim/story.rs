@@ -1,9 +1,12 @@
 //! What a seed's process prints, in simulated time: events, the nodes' log lines, broken rules and counters.
 //! None of it changes the run.
 
+use crate::faults::INJECTED;
+use crate::node::{Excuse, Process};
 use duramen_sim::{elapsed, unobserved};
 use slog::{KV, Level};
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,10 +14,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Precede `RULE: DETAIL`, and `COUNT NAME`. The runner looks for them.
 pub const BROKEN: &str = "BROKEN ";
 pub const COUNTED: &str = "counted ";
-/// What a supervisor logs when it takes a part out of service. No fault here justifies that.
+/// What a supervisor logs when an actor has crashed, and when it takes a part out of service.
+const DIED: &str = "actor died";
 const QUARANTINED: &str = "quarantined";
 
 static IS_BROKEN: AtomicBool = AtomicBool::new(false);
+static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 static COUNTERS: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
 
 pub fn say(text: impl Display) {
@@ -31,6 +36,23 @@ pub fn is_broken() -> bool {
     IS_BROKEN.load(Ordering::Relaxed)
 }
 
+pub fn forget_logged() {
+    LOGGED.lock().unwrap().clear();
+}
+
+pub fn is_logged(message: &str) -> bool {
+    LOGGED.lock().unwrap().contains(message)
+}
+
+/// Waits until a node has logged this message.
+pub async fn until_logged(message: &str) {
+    let waiting = Waiting::new("a line in the log".into());
+    waiting.note(message.into());
+    while !is_logged(message) {
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+}
+
 pub fn count(name: &'static str, count: u64) {
     *COUNTERS.lock().unwrap().entry(name).or_default() += count;
 }
@@ -41,6 +63,31 @@ pub fn print_counters() {
     }
 }
 
+thread_local!(static WAITING: RefCell<BTreeMap<String, String>> = RefCell::default());
+
+/// Something that a client tries again and again. If the run stands still, its last error is part of the story.
+pub struct Waiting(String);
+
+impl Waiting {
+    pub fn new(what: String) -> Self {
+        Self(what)
+    }
+
+    pub fn note(&self, error: String) {
+        WAITING.with_borrow_mut(|all| all.insert(self.0.clone(), error));
+    }
+
+    pub fn all() -> String {
+        WAITING.with_borrow(|all| format!("{all:?}"))
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        WAITING.with_borrow_mut(|all| all.remove(&self.0));
+    }
+}
+
 /// Which of the nodes' log lines are printed besides the warnings.
 #[derive(Debug, Clone, Copy)]
 pub struct LogFilter {
@@ -48,13 +95,33 @@ pub struct LogFilter {
     pub from_seconds: u64,
 }
 
-pub fn logger(node: usize, filter: LogFilter) -> slog::Logger {
-    slog::Logger::root(NodeLog { node, filter }, slog::o!())
+pub fn logger(node: usize, filter: LogFilter, process: Process) -> slog::Logger {
+    slog::Logger::root(NodeLog { node, filter, process }, slog::o!())
 }
 
 struct NodeLog {
     node: usize,
     filter: LogFilter,
+    process: Process,
+}
+
+impl NodeLog {
+    fn judge(&self, message: &str, fields: &str) {
+        let (excuse, detail) = (self.process.state().excuse, || format!("n{}{fields}", self.node));
+        match message {
+            DIED if fields.contains("panicked") && !fields.contains(INJECTED) => {
+                broken("nothing panics", detail());
+            }
+            DIED if excuse == Excuse::Nothing => broken("no actor crashes", detail()),
+            QUARANTINED if excuse < Excuse::Quarantines => {
+                broken("nothing is quarantined", detail())
+            }
+            QUARANTINED if excuse == Excuse::Quarantines => {
+                self.process.state().needs_restart = true
+            }
+            _ => {}
+        }
+    }
 }
 
 impl slog::Drain for NodeLog {
@@ -67,23 +134,23 @@ impl slog::Drain for NodeLog {
         values: &slog::OwnedKVList,
     ) -> Result<(), slog::Never> {
         let has_begun = elapsed().as_secs() >= self.filter.from_seconds;
-        if record.level().is_at_least(if has_begun { self.filter.level } else { Level::Warning }) {
-            unobserved(|| {
-                let mut fields = Fields(String::new());
-                record.kv().serialize(record, &mut fields).unwrap();
-                values.serialize(record, &mut fields).unwrap();
-                say(format_args!(
-                    "  n{} {} {}{}",
-                    self.node,
-                    record.level(),
-                    record.msg(),
-                    fields.0
-                ));
-                if record.level() == Level::Error && record.msg().to_string() == QUARANTINED {
-                    broken("nothing is quarantined", format!("n{}{}", self.node, fields.0));
-                }
-            });
+        let is_shown =
+            record.level().is_at_least(if has_begun { self.filter.level } else { Level::Warning });
+        if record.level() == Level::Trace {
+            return Ok(());
         }
+        // Also a line that is not shown is formatted, so that the heap is the same with any filter.
+        unobserved(|| {
+            let (message, mut fields) = (record.msg().to_string(), Fields(String::new()));
+            record.kv().serialize(record, &mut fields).unwrap();
+            values.serialize(record, &mut fields).unwrap();
+            if is_shown {
+                say(format_args!("  n{} {} {message}{}", self.node, record.level(), fields.0));
+            }
+            crate::counters::count_line(&message);
+            self.judge(&message, &fields.0);
+            LOGGED.lock().unwrap().insert(message);
+        });
         Ok(())
     }
 

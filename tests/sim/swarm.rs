@@ -2,11 +2,17 @@
 
 #[path = "../harness/arguments.rs"]
 pub mod arguments;
+pub mod bugs;
 pub mod cluster;
+pub mod connection;
+pub mod counters;
+pub mod decay;
 pub mod faults;
+pub mod kafka;
 pub mod node;
 pub mod options;
 pub mod plan;
+pub mod regressions;
 pub mod rights;
 pub mod runner;
 pub mod scenario;
@@ -20,6 +26,8 @@ pub mod checker;
 #[path = "../faults/read.rs"]
 #[allow(dead_code, reason = "the other user needs more")]
 pub mod read;
+
+pub use rights::client_options;
 
 pub fn main() -> std::process::ExitCode {
     let options = match options::Options::parse(arguments::own()) {

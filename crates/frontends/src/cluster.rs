@@ -5,6 +5,7 @@ use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, NodeId, TopicName};
 use duramen_state::access::Gate;
+use duramen_state::api::confirm::is_confirmed;
 use duramen_state::api::control::{ControlApi, ControlError};
 use duramen_state::api::leadership::Leadership;
 use duramen_state::api::presence::{Connections, PresenceBoard, Seen};
@@ -153,6 +154,19 @@ impl ClusterView {
             "this node does not know all topics and nodes of its cluster yet ({why}): ask again in \
              a moment, or ask another node; `duramen explain node` shows more"
         );
+        Err(ControlError::Unavailable { message, retry_after: CATALOGUE_RETRY_AFTER })
+    }
+
+    /// A catalogue that lacks the topic only if it did not exist when this was called.
+    ///
+    /// # Errors
+    /// As [`ClusterView::whole_catalogue`].
+    pub async fn catalogue_with(&self, name: &TopicName) -> Result<Arc<Catalogue>, ControlError> {
+        let catalogue = self.whole_catalogue().await?;
+        if catalogue.topics.contains_key(name) || is_confirmed(self.control.confirm()).await {
+            return Ok(self.control.catalogue());
+        }
+        let message = CATALOGUE_BEHIND.into();
         Err(ControlError::Unavailable { message, retry_after: CATALOGUE_RETRY_AFTER })
     }
 

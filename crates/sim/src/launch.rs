@@ -5,7 +5,7 @@ use crate::kernel::{self, Kernel};
 use std::ffi::OsStr;
 use std::io;
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use tempfile::TempDir;
 
@@ -13,8 +13,12 @@ use tempfile::TempDir;
 pub const SEEDS_VARIABLE: &str = "DURAMEN_SIM_SEEDS";
 /// The seed of a launched process.
 const SEED_VARIABLE: &str = "DURAMEN_SIM_PROCESS_SEED";
-/// The file to which a launched process writes a line for each call.
+/// Whether a launched process writes [`TRACE_FILE`].
 const TRACE_VARIABLE: &str = "DURAMEN_SIM_PROCESS_TRACE";
+/// Which of the allowed processors a launched process uses.
+const PROCESSOR_VARIABLE: &str = "DURAMEN_SIM_PROCESS_PROCESSOR";
+/// Has a line for each call of a run that is traced, in its directory.
+pub const TRACE_FILE: &str = "trace";
 /// Begins the last line that a launched process prints.
 const SUMMARY: &str = "simulation: ";
 
@@ -63,8 +67,9 @@ pub fn launched_seed() -> Option<u64> {
 ///
 /// Only for a process that a [`Launch`] has started. Threads that exist already must do nothing from now on.
 pub fn enter(seed: u64, test: impl FnOnce() -> bool + Send + 'static) -> ! {
-    let trace = std::env::var_os(TRACE_VARIABLE).map(PathBuf::from);
-    boundary::take_over(Kernel::new(seed, trace.as_deref()));
+    let is_traced = std::env::var(TRACE_VARIABLE).is_ok_and(|it| it == "1");
+    let processor = std::env::var(PROCESSOR_VARIABLE).ok().and_then(|it| it.parse().ok());
+    boundary::take_over(Kernel::new(seed, is_traced), processor);
     // The addresses on a new thread's stack do not depend on the length of arguments and environment.
     let thread = std::thread::Builder::new().name("test".into()).stack_size(8 << 20).spawn(test);
     let has_passed = thread.is_ok_and(|thread| thread.join().unwrap_or(false));
@@ -105,6 +110,8 @@ impl Launch {
         command.args(arguments).env_clear().stdin(Stdio::null());
         command.env(SEED_VARIABLE, seed.to_string()).env("TZ", "UTC0");
         command.env("TMPDIR", Path::new(kernel::files::ROOT).join("tmp"));
+        // Always set, so that they do not change the heap: parking_lot is fair or not depending on addresses.
+        command.env(TRACE_VARIABLE, "0").env(PROCESSOR_VARIABLE, "any");
         // Further arenas read files in /proc while they hold the allocator's lock.
         command.env("MALLOC_ARENA_MAX", "1");
         boundary::prepare_child(&mut command);
@@ -121,6 +128,12 @@ impl Launch {
         Self::new(seed, [name, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
     }
 
+    /// Chooses its processor, so that processes that run side by side do not share one.
+    #[must_use]
+    pub fn on_processor(self, place: usize) -> Self {
+        self.env(PROCESSOR_VARIABLE, place.to_string())
+    }
+
     /// Sets an environment variable. The process inherits none.
     #[must_use]
     pub fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
@@ -128,10 +141,10 @@ impl Launch {
         self
     }
 
-    /// Has it write a line for each call to this file, to find where two runs part.
+    /// Has it write a line for each call to [`TRACE_FILE`], to find where two runs part.
     #[must_use]
-    pub fn trace(self, absolute_path: &Path) -> Self {
-        self.env(TRACE_VARIABLE, absolute_path)
+    pub fn traced(self) -> Self {
+        self.env(TRACE_VARIABLE, "1")
     }
 
     /// Runs it to its end, in a new directory.

@@ -25,9 +25,12 @@ mod machine;
 #[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
 pub use {
     boundary::unobserved,
-    kernel::files::PowerCut,
+    kernel::files::{DiskTrouble, PowerCut},
+    kernel::net::{Delay, Part},
     kernel::{Timing, elapsed, set_timing},
-    launch::{Launch, Run, SEEDS_VARIABLE, enter, launched_seed, parse_seeds, simulate},
+    launch::{
+        Launch, Run, SEEDS_VARIABLE, TRACE_FILE, enter, launched_seed, parse_seeds, simulate,
+    },
     machine::Machine,
 };
 

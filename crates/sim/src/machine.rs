@@ -1,7 +1,7 @@
 //! The simulated machines, and the faults that a test can give them.
 
 use crate::boundary::unobserved;
-use crate::kernel::files::{PowerCut, ROOT};
+use crate::kernel::files::{DiskTrouble, PowerCut, ROOT};
 use crate::kernel::{self, Kernel};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -100,6 +100,11 @@ impl Machine {
         change(|kernel| kernel.machine(self).disk_steps_until_pause = count);
     }
 
+    /// Pauses it in the first sync or rename after its `count`-th next rename.
+    pub fn pause_after_rename(self, count: u32) {
+        change(|kernel| kernel.machine(self).renames_until_pause = count);
+    }
+
     /// Whether it is paused.
     pub fn is_paused(self) -> bool {
         change(|kernel| kernel.machine(self).is_paused)
@@ -120,6 +125,11 @@ impl Machine {
         change(|kernel| kernel.machine(self).disk_delay_max = delay_max);
     }
 
+    /// Makes its disk full or failing, or ends that.
+    pub fn set_disk_trouble(self, trouble: Option<DiskTrouble>) {
+        change(|kernel| kernel.machine(self).disk_trouble = trouble);
+    }
+
     /// Cuts or restores the link from it to `other`, in this direction only. TCP's bytes wait; datagrams are lost.
     pub fn set_cut(self, other: Self, is_cut: bool) {
         change(|kernel| kernel.machine(self).is_cut_from[other.number()] = is_cut);
@@ -131,6 +141,6 @@ impl Machine {
     }
 }
 
-fn change<T>(work: impl FnOnce(&mut Kernel) -> T) -> T {
+pub(crate) fn change<T>(work: impl FnOnce(&mut Kernel) -> T) -> T {
     unobserved(|| kernel::with(work))
 }

@@ -1,51 +1,103 @@
-//! Negative controls: rules that the fault tests switch off in a node, to see that their checks notice.
-//! Only a debug build reads [`VARIABLE`]. In a release build the compiler removes the queries.
+//! Negative controls: rules that the simulation switches off in its nodes, to see that its checks notice.
+//! Only tests enable the feature `injected-bugs`. Without it the compiler removes the queries.
 
-use std::sync::LazyLock;
-
-/// Names the bug, by [`InjectedBug::name`].
-pub const VARIABLE: &str = "DURAMEN_INJECTED_BUG";
-
-/// A bug that a test can inject into a process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InjectedBug {
-    /// A partition stores a batch after the marker of its transaction.
-    StoreLateBatches,
-    /// A partition stores a marker that it has already.
-    StoreLateMarkers,
-    /// A coordinator accepts an older client's `EndTxn` on any connection.
-    AcceptLateEnds,
-    /// A coordinator accepts any epoch of a producer.
-    IgnoreEpochs,
-    /// `OffsetFetch` ignores `require_stable`.
-    IgnoreRequireStable,
-    /// The journal writes its rounds, but does not sync them.
-    JournalNotSynced,
-    /// A backup takes its cut while commits go on.
-    CutWithoutPause,
-    /// A backup cuts topics before groups and queues.
-    CutTopicsFirst,
-}
-
-impl InjectedBug {
-    /// The value of [`VARIABLE`] that injects it.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::StoreLateBatches => "store-late-batches",
-            Self::StoreLateMarkers => "store-late-markers",
-            Self::AcceptLateEnds => "accept-late-ends",
-            Self::IgnoreEpochs => "ignore-epochs",
-            Self::IgnoreRequireStable => "ignore-require-stable",
-            Self::JournalNotSynced => "journal-not-synced",
-            Self::CutWithoutPause => "cut-without-pause",
-            Self::CutTopicsFirst => "cut-topics-first",
+macro_rules! declare {
+    ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
+        /// A bug that a test can inject into its process.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum InjectedBug {
+            $($(#[$doc])* $variant,)*
         }
-    }
+
+        impl InjectedBug {
+            /// Every bug.
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+
+            /// Its name on a command line.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
 }
 
-/// Whether this process was started with `bug`.
-#[inline]
+declare! {
+    /// A partition stores a batch after the marker of its transaction.
+    StoreLateBatches = "store-late-batches",
+    /// A partition stores a marker that it has already.
+    StoreLateMarkers = "store-late-markers",
+    /// A coordinator accepts an older client's `EndTxn` on any connection.
+    AcceptLateEnds = "accept-late-ends",
+    /// A coordinator accepts any epoch of a producer.
+    IgnoreEpochs = "ignore-epochs",
+    /// `OffsetFetch` ignores `require_stable`.
+    IgnoreRequireStable = "ignore-require-stable",
+    /// The journal writes its rounds, but does not sync them.
+    JournalNotSynced = "journal-not-synced",
+    /// A backup takes its cut while commits go on.
+    CutWithoutPause = "cut-without-pause",
+    /// A backup cuts topics before groups and queues.
+    CutTopicsFirst = "cut-topics-first",
+    /// The journal reuses files whose logs have not synced.
+    ReuseNeededFiles = "reuse-needed-files",
+    /// A truncation or reset leaves the log's copies in the journal valid.
+    CutsNotCounted = "cuts-not-counted",
+    /// A log uses the journal although a truncation before its start may be unsynced.
+    IgnoreRemains = "ignore-remains",
+    /// A follower acknowledges entries that it has not synced.
+    FollowerNotSynced = "follower-not-synced",
+    /// The rename that replaces a vote is not synced.
+    VoteNotSynced = "vote-not-synced",
+    /// The renames that replace the small files of a data directory are not synced.
+    DirectoryNotSynced = "directory-not-synced",
+    /// A vote counts entries as committed that are replaced after it is written.
+    VoteCoversStaleEntries = "vote-covers-stale-entries",
+    /// A learner that has never answered becomes a voter.
+    PromoteSilentLearners = "promote-silent-learners",
+    /// A new member writes `CLUSTER` before `controller/` exists.
+    ClusterBeforeController = "cluster-before-controller",
+    /// A new member writes `CLUSTER` before `members.json`.
+    ClusterBeforeMembers = "cluster-before-members",
+    /// A leader answers from memory, without asking a majority.
+    LeaderNotConfirmed = "leader-not-confirmed",
+    /// An idle leader stops its timer although it has lost its majority, and so never steps down.
+    QuietWithoutMajority = "quiet-without-majority",
+    /// A new coordinator does not finish the transactions of its predecessor.
+    ForgetTransactions = "forget-transactions",
+    /// A position applies to a later topic of the same name.
+    PositionsByName = "positions-by-name",
+    /// A node confirms the acknowledgement of a job whose shard it does not know yet.
+    SettleUnknownShards = "settle-unknown-shards",
+    /// A node takes its seed from the clock, so that the ids of jobs repeat after a restart.
+    SeedFromClock = "seed-from-clock",
+    /// All threads share their connections to other nodes, also with a thread that hangs.
+    ShareConnections = "share-connections",
+    /// A backup shares the files of an earlier one although a pass has removed tombstones since.
+    ShareCompactedFiles = "share-compacted-files",
+}
+
+#[cfg(feature = "injected-bugs")]
+static INJECTED: std::sync::OnceLock<InjectedBug> = std::sync::OnceLock::new();
+
+/// Gives all nodes of this process the bug, for good.
+///
+/// # Panics
+/// If the process has one already.
+#[cfg(feature = "injected-bugs")]
+pub fn inject(bug: InjectedBug) {
+    assert!(INJECTED.set(bug).is_ok(), "a process has one injected bug");
+}
+
+/// Whether this process has the bug.
+#[cfg(feature = "injected-bugs")]
 pub fn is_injected(bug: InjectedBug) -> bool {
-    static NAMED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var(VARIABLE).ok());
-    cfg!(debug_assertions) && NAMED.as_deref() == Some(bug.name())
+    INJECTED.get() == Some(&bug)
+}
+
+/// Whether this process has the bug: never, in this build.
+#[cfg(not(feature = "injected-bugs"))]
+pub const fn is_injected(_: InjectedBug) -> bool {
+    false
 }

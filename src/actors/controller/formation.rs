@@ -90,9 +90,6 @@ impl FormationOptions {
 /// Why a node cannot become a member, however long it waits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FormationError {
-    /// The membership cannot be saved in the data directory.
-    #[error("the node's place in its cluster cannot be written down: {reason}")]
-    Directory { reason: String },
     /// Group 0 in this directory is of another node's cluster.
     #[error(
         "the directory holds the catalogue of cluster {cluster_id}, of which this node is not the \
@@ -174,7 +171,7 @@ impl FormationTask {
             let cluster_id = catalogue.cluster_id.clone();
             return Err(FormationError::NotOurs { cluster_id });
         }
-        self.save_membership(&catalogue.cluster_id, me.node())?;
+        self.save_membership(&catalogue.cluster_id, me.node()).await;
         info!(self.logger, "formed a cluster of one node"; "cluster" => &catalogue.cluster_id,
             "node" => %me.node());
         Ok(())
@@ -188,16 +185,19 @@ impl FormationTask {
         };
         self.host.meet(&members);
         let handle = self.host.plant(ReplicaId::new(node, 1), Formation::Join);
-        self.save_membership(&cluster_id, node)?;
+        self.save_membership(&cluster_id, node).await;
         self.control.open(node, handle);
         info!(self.logger, "joined"; "cluster" => cluster_id, "node" => %node,
             "members" => members.len());
         Ok(())
     }
 
-    fn save_membership(&self, cluster_id: &str, node: NodeId) -> Result<(), FormationError> {
-        let written = self.host.set_cluster(cluster_id, node);
-        written.map_err(|reason| FormationError::Directory { reason })
+    /// The disk may be full for a while.
+    async fn save_membership(&mut self, cluster_id: &str, node: NodeId) {
+        while let Err(reason) = self.host.set_cluster(cluster_id, node) {
+            self.waits_for(&format!("its data directory, which cannot be written: {reason}"));
+            tokio::time::sleep(self.options.pause_max).await;
+        }
     }
 
     /// Asks until a cluster accepts this node. `None`: there is no cluster, and this node is to found it.

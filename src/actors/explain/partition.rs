@@ -5,6 +5,7 @@ use super::group::{GroupTrouble, group_trouble, slow_replica, spare_replicas};
 use super::rules::ALSO_MAX;
 use super::wording::{blank, plural, time, waiting};
 use super::{Explanation, Facts, PartitionFacts, Reason};
+use crate::api::partition::PartitionState;
 use crate::api::readers::ReaderWait;
 use crate::observe::Wait;
 use crate::supervision::Load;
@@ -19,6 +20,8 @@ const DISK_JOBS: [(&str, &str); 3] =
 pub const CLIENT_STUCK: Duration = Duration::from_secs(5);
 const FULL_DISK_ADVICE: &str = "free some space, or lower log.reserve_free_bytes; or set a topic's \
                                 retention_bytes, which deletes the oldest records, read or not";
+const FILES_ADVICE: &str = "raise the limit of open files (ulimit -n; with systemd LimitNOFILE=), close \
+                            connections, or delete topics";
 
 pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
     let path = known.path();
@@ -112,20 +115,15 @@ pub(super) fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation>
     let waited = facts.now.saturating_sub(since);
     let waiting = waiting("request", known.in_flight);
     if known.is_full {
-        let needs = match wait {
-            Wait::Space { free_bytes } => {
-                format!(" Writes begin again at {free_bytes} free bytes.")
-            }
-            _ => String::new(),
-        };
-        return Some(Explanation {
-            sentence: format!("the disk is full, so writes are refused: {}", known.status.reason),
-            since: matches!(wait, Wait::Space { .. }).then_some(waited),
-            next: format!("it looks for free space by itself four times a second.{needs}"),
-            advice: FULL_DISK_ADVICE.into(),
-            ..blank(path, Reason::DiskFull)
-        });
+        return Some(full_disk(known, waited));
     }
+    let unopened = |next: &str, advice: &str, reason| Explanation {
+        sentence: format!("its log is not open yet: {}", known.status.reason),
+        since: Some(waited),
+        next: next.into(),
+        advice: advice.into(),
+        ..blank(path, reason)
+    };
     match wait {
         Wait::Fence => Some(Explanation {
             sentence: "it waits for a thread of an earlier life, which still writes".into(),
@@ -141,15 +139,16 @@ pub(super) fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation>
             next: "it serves when all of it is read".into(),
             ..blank(path, Reason::Recovering)
         }),
-        Wait::Files => Some(Explanation {
-            sentence: format!("its log is not open yet: {}", known.status.reason),
-            since: Some(waited),
-            next: "it looks four times a second whether there are fewer".into(),
-            advice: "raise the limit of open files (ulimit -n; with systemd LimitNOFILE=), close \
-                     connections, or delete topics"
-                .into(),
-            ..blank(path, Reason::Recovering)
-        }),
+        Wait::Space { .. } if known.status.state == PartitionState::Recovering => Some(unopened(
+            "it looks for free space by itself four times a second",
+            FULL_DISK_ADVICE,
+            Reason::DiskFull,
+        )),
+        Wait::Files => Some(unopened(
+            "it looks four times a second whether there are fewer",
+            FILES_ADVICE,
+            Reason::Recovering,
+        )),
         Wait::Tend | Wait::Prepare if known.in_flight == 0 => None,
         Wait::Write | Wait::Sync | Wait::Tend | Wait::Prepare if waited >= SLOW_FLUSH => {
             let what = match wait {
@@ -174,6 +173,25 @@ pub(super) fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation>
             })
         }
         _ => None,
+    }
+}
+
+fn full_disk(known: &PartitionFacts, waited: Duration) -> Explanation {
+    let needs = match known.flush.0 {
+        Wait::Space { free_bytes } => {
+            Some(format!(" Writes begin again at {free_bytes} free bytes."))
+        }
+        _ => None,
+    };
+    Explanation {
+        sentence: format!("the disk is full, so writes are refused: {}", known.status.reason),
+        since: needs.is_some().then_some(waited),
+        next: format!(
+            "it looks for free space by itself four times a second.{}",
+            needs.unwrap_or_default()
+        ),
+        advice: FULL_DISK_ADVICE.into(),
+        ..blank(known.path(), Reason::DiskFull)
     }
 }
 

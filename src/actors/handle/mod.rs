@@ -246,7 +246,7 @@ impl PartitionHandle {
                 Phase::Serving => (PartitionState::Serving, String::new()),
                 Phase::Full { reason } => (PartitionState::Serving, reason.clone()),
                 Phase::Down { reason } => (PartitionState::Restarting, reason.clone()),
-                Phase::ShortOfFiles { reason } => (PartitionState::Recovering, reason.clone()),
+                Phase::Unopened { reason } => (PartitionState::Recovering, reason.clone()),
                 Phase::Recovering { done_bytes, total_bytes } => (
                     PartitionState::Recovering,
                     format!("{done_bytes} of {total_bytes} bytes read"),

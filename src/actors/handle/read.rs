@@ -20,7 +20,7 @@ impl PartitionHandle {
         let view = if published.is_bounded() { published.view() } else { None };
         view.ok_or_else(|| ReadError::Unavailable {
             message: match &*self.0.published.phase() {
-                Phase::Down { reason } | Phase::ShortOfFiles { reason } => {
+                Phase::Down { reason } | Phase::Unopened { reason } => {
                     format!("the partition cannot be read: {reason}")
                 }
                 _ => "the partition is being recovered".into(),

@@ -13,7 +13,8 @@ use crate::log::{Appended, Entry, LogError, Synced, Written, producers, stable};
 use crate::model::{Disposition, Durability, RaftIndex, with_causes};
 use crate::observe::Wait;
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
-use slog::warn;
+use duramen_state::injected::{InjectedBug, is_injected};
+use slog::{info, warn};
 use std::time::Duration;
 
 /// How often slow flushes are logged.
@@ -51,6 +52,7 @@ impl OpenLog {
         let _fenced = pass.enter()?;
         let measured = Measured::begin(&self.plan, &entries, traces);
         let append = Unreported { number, measured, counted };
+        let reset_to = install.as_ref().map(|install| install.start.index);
         let appended = match self.write(hard_state.as_ref(), install, &entries) {
             Ok(Some(appended)) => appended,
             Ok(None) => {
@@ -58,6 +60,8 @@ impl OpenLog {
                     AppendResult { durability: self.plan.durability, entries: Vec::new() };
                 return self.report(append, Ok(nothing));
             }
+            // A refusal would say that the old log is still there.
+            Err(error) if reset_to == Some(self.log.last_index()) => return Err(error.into()),
             Err(error) => return self.report(append, Err(error)),
         };
         let is_staged = wants_journal && self.log.stage(&entries);
@@ -68,6 +72,9 @@ impl OpenLog {
         if durability < Durability::Fsync {
             let receipt = Receipt::weaker(self.log.written(), durability);
             return self.finish(append, appended, Ok(receipt));
+        }
+        if is_injected(InjectedBug::FollowerNotSynced) && self.plan.published.leads().is_none() {
+            return self.finish(append, appended, Ok(Receipt { durability }));
         }
         self.waits(Wait::Sync);
         if is_staged {
@@ -114,6 +121,8 @@ impl OpenLog {
         }
         let Some(first) = entries.first() else { return Ok(None) };
         if first.index <= self.log.last_index() {
+            info!(self.plan.logger, "entries that were never committed are replaced";
+                "first" => first.index.0, "last" => self.log.last_index().0);
             self.log.truncate_after(RaftIndex(first.index.0 - 1))?;
         }
         let appended = self.append_entries(entries)?;

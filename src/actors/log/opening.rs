@@ -1,15 +1,16 @@
-//! Opens a log for one generation of its actor, as soon as the process may open the files.
+//! Opens a log for one generation of its actor, as soon as the process may open the files and the disk has room.
 
 use super::LogActor;
 use super::open_log::OpenLog;
 use super::plan::{Counted, LogPlan};
 use super::pool::{IoTask, Turn};
 use super::queue::{self, Jobs, Queue};
-use super::worker::{Reports, Worker};
+use super::worker::{Reports, Shortage, Worker};
 use crate::actors::published::Phase;
 use crate::guards::OpenFiles;
 use crate::observe::Wait;
 use crate::supervision::{ActorEnv, FencePass};
+use slog::warn;
 use std::sync::Arc;
 
 /// Why a log is not open yet. The limit itself is logged once, at the start.
@@ -25,7 +26,7 @@ pub(super) fn start(plan: Arc<LogPlan>, env: &ActorEnv<LogActor>, reports: Repor
     let (sender, jobs) = queue::channel(&recorder, &plan);
     let (io_pool, at_work) = (Arc::clone(&plan.io_pool), plan.thread());
     let worker = Worker { plan, env: env.clone(), reports, recorder };
-    let opening = Opening { at_work, worker, jobs, pass: None };
+    let opening = Opening { at_work, worker, jobs, pass: None, shortage: None };
     if let Err(error) = io_pool.submit(IoTask::Open(Box::new(opening))) {
         // A handler that panics counts as a crash, with backoff: threads may be available later.
         panic!("cannot start a thread that opens the log: {error}");
@@ -40,6 +41,8 @@ pub(super) struct Opening {
     jobs: Arc<Queue>,
     /// A generation gets its pass only once, so it is kept for the next attempt.
     pass: Option<FencePass>,
+    /// Why the last attempt has failed.
+    shortage: Option<Shortage>,
 }
 
 impl Opening {
@@ -48,33 +51,50 @@ impl Opening {
         self.worker.plan.is_urgent
     }
 
-    /// Opens the log, does its jobs and parks it. Returns `self`
-    /// for another attempt if the process has too many files open.
+    /// Whether its last attempt has met the limit of open files.
+    pub fn is_short_of_files(&self) -> bool {
+        self.shortage == Some(Shortage::Files)
+    }
+
+    /// Opens the log, does its jobs and parks it. Returns `self` for another attempt if the process has too many files
+    /// open, or the disk is full.
     pub fn run(self, files: &OpenFiles, turn: &mut Turn<'_>) -> Option<Self> {
-        let Self { at_work, worker, jobs, mut pass } = self;
-        if jobs.is_over() {
+        if self.jobs.is_over() {
             return None;
         }
-        let admitted = files.admit_log(worker.plan.clock.monotonic());
-        let mut is_short = admitted.is_none();
-        if !is_short {
+        let plan = Arc::clone(&self.worker.plan);
+        // Each attempt may scan a whole segment.
+        if let Some(Shortage::Space(bytes)) = self.shortage
+            && plan.disk.free_bytes(&plan.directory).is_ok_and(|free| free < bytes.max(1))
+        {
+            return Some(self);
+        }
+        let Self { at_work, worker, jobs, mut pass, .. } = self;
+        let admitted = files.admit_log(plan.clock.monotonic());
+        let (mut shortage, mut reason) =
+            (admitted.is_none().then_some(Shortage::Files), String::new());
+        if shortage.is_none() {
             worker.run(|| match OpenLog::begin(worker.clone(), &mut pass) {
                 Ok(log) => {
                     drop(admitted);
                     Box::new(log).run(&jobs, turn)
                 }
-                Err(stop) if stop.is_out_of_files => {
-                    is_short = true;
+                Err(stop) if stop.shortage.is_some() => {
+                    (shortage, reason) = (stop.shortage, stop.reason);
                     Ok(())
                 }
                 Err(stop) => Err(stop),
             });
         }
-        if !is_short {
-            return None;
-        }
-        worker.plan.published.enter(Phase::ShortOfFiles { reason: OUT_OF_FILES.into() });
-        worker.plan.published.flush_wait().set(Wait::Files, &*worker.plan.clock);
-        Some(Self { at_work, worker, jobs, pass })
+        let (wait, reason) = match shortage? {
+            Shortage::Files => (Wait::Files, OUT_OF_FILES.into()),
+            Shortage::Space(free_bytes) => {
+                warn!(plan.logger, "the log is recovered when the disk has room"; "reason" => &reason);
+                (Wait::Space { free_bytes }, reason)
+            }
+        };
+        plan.published.enter(Phase::Unopened { reason });
+        plan.published.flush_wait().set(wait, &*plan.clock);
+        Some(Self { at_work, worker, jobs, pass, shortage })
     }
 }

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 /// How many logs are worked on at a time.
 const THREADS_MAX: usize = 32;
-/// How long an idle thread stays, and how often a log is tried again that could not open its files.
+/// How long an idle thread stays, and how often a log is tried again that could not be opened.
 const LINGER: Duration = Duration::from_millis(250);
 /// How long a task waits for a thread that is at work before another one is added.
 const WAIT_MAX: Duration = Duration::from_millis(10);
@@ -217,7 +217,8 @@ impl IoPool {
 
     /// How many logs wait until the process has fewer files open.
     pub fn short_of_files(&self) -> usize {
-        self.state.lock().short.len()
+        let is_short = |task: &&IoTask| matches!(task, IoTask::Open(it) if it.is_short_of_files());
+        self.state.lock().short.iter().filter(is_short).count()
     }
 
     /// How many threads it has.

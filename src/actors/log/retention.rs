@@ -49,6 +49,7 @@ impl OpenLog {
     fn remove_old(&mut self) -> Result<(), LogError> {
         let published = &self.plan.published;
         let committed = published.removable();
+        self.log.keep_after(published.committed_index());
         let (needed_from, deleted) = (published.needed_from(), published.deleted_before());
         self.forget_stale_copies()?;
         self.trim_cold(deleted.max(needed_from).min(committed))?;

@@ -54,7 +54,7 @@ pub(super) fn find_producers(
         Some(error) if has_transactions => {
             let reason =
                 format!("the outcome of transactions cannot be read: {}", with_causes(&error));
-            Err(Stop { reason, disposition: Disposition::Quarantine, is_out_of_files: false })
+            Err(Stop { reason, disposition: Disposition::Quarantine, shortage: None })
         }
         _ => Ok(ProducersFound { upto, table, behind }),
     }
@@ -69,7 +69,7 @@ pub(super) fn read_hard_state(plan: &LogPlan) -> Result<Option<HardState>, Stop>
         Ok((version, bytes)) => {
             HardState::decode(version, plan.me, &bytes).map(Some).map_err(|error| {
                 let reason = format!("{}: {error}", path.display());
-                Stop { reason, disposition: error.disposition(), is_out_of_files: false }
+                Stop { reason, disposition: error.disposition(), shortage: None }
             })
         }
     }

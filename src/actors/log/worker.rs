@@ -8,6 +8,7 @@ use crate::log::LogError;
 use crate::model::{Disposition, with_causes};
 use crate::observe::{self, Mail, Recorder, Scope};
 use crate::supervision::{ActorEnv, FenceError, InstanceAddr, Receives};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,7 +20,7 @@ impl Worker {
             let reason = format!("flush thread {exit}");
             // The report below carries only text, so the panic's location and backtrace are noted here.
             self.env.worker_died("flush thread", exit);
-            Err(Stop { reason, disposition: Disposition::RebuildActor, is_out_of_files: false })
+            Err(Stop { reason, disposition: Disposition::RebuildActor, shortage: None })
         });
         if let Err(Stop { reason, disposition, .. }) = ended {
             self.reports.log.complete(Report::Failed { reason, disposition });
@@ -31,8 +32,16 @@ impl Worker {
 pub(super) struct Stop {
     pub reason: String,
     pub disposition: Disposition,
-    /// The process is at its limit of open files, which can pass.
-    pub is_out_of_files: bool,
+    pub shortage: Option<Shortage>,
+}
+
+/// A reason that can pass.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shortage {
+    /// The process is at its limit of open files.
+    Files,
+    /// The disk has fewer free bytes than these.
+    Space(u64),
 }
 
 impl From<LogError> for Stop {
@@ -42,14 +51,23 @@ impl From<LogError> for Stop {
             Disposition::TellCaller => Disposition::RebuildActor,
             other => other,
         };
-        Self { reason: with_causes(&error), disposition, is_out_of_files: error.is_out_of_files() }
+        let shortage = match error {
+            LogError::DiskFull { needed_bytes, reserve_bytes, .. } => {
+                Some(Shortage::Space(needed_bytes.saturating_add(reserve_bytes)))
+            }
+            LogError::WriteFailed { ref source, .. } if source.kind() == ErrorKind::StorageFull => {
+                Some(Shortage::Space(1))
+            }
+            _ => error.is_out_of_files().then_some(Shortage::Files),
+        };
+        Self { reason: with_causes(&error), disposition, shortage }
     }
 }
 
 impl From<FenceError> for Stop {
     fn from(error: FenceError) -> Self {
         let disposition = Disposition::RebuildActor;
-        Self { reason: error.to_string(), disposition, is_out_of_files: false }
+        Self { reason: error.to_string(), disposition, shortage: None }
     }
 }
 

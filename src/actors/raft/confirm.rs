@@ -4,6 +4,7 @@ use super::reads::ReadAnswer;
 use super::{RaftActor, ReadIndex};
 use crate::api::partition::ProduceError;
 use actix::prelude::*;
+use duramen_state::injected::{InjectedBug, is_injected};
 use tokio::sync::oneshot;
 
 /// After how many election timeouts a confirmation is given up.
@@ -12,7 +13,9 @@ const PATIENCE_ELECTIONS: usize = 4;
 impl RaftActor {
     /// Sends the high watermark to `answer` once it covers all that any leader has acknowledged by now.
     fn confirm(&mut self, answer: ReadAnswer) {
-        if self.is_alone() {
+        let is_trusted =
+            is_injected(InjectedBug::LeaderNotConfirmed) && self.plan.published.leads().is_some();
+        if self.is_alone() || is_trusted {
             // Nobody else can have acknowledged anything. A reader that has gone is no error.
             let _ = answer.send(Ok(self.plan.published.high_watermark()));
             return;

@@ -34,9 +34,9 @@ impl actix::Handler<Propose> for RaftActor {
             let full = ProduceError::DiskFull { message: reason.clone() };
             return self.propose_while_full(&full, context);
         }
-        // Nobody knows when files will be closed, so the request is rejected at once instead of waiting.
+        // Nobody knows when files will be closed or removed, so the request is rejected at once instead of waiting.
         if self.raft.is_none()
-            && let Phase::ShortOfFiles { reason } = &*self.plan.published.phase()
+            && let Phase::Unopened { reason } = &*self.plan.published.phase()
         {
             let (message, retry_after) = (reason.clone(), LOOK_FOR_FILES_AFTER);
             let answers =
@@ -95,6 +95,8 @@ impl actix::Handler<LogReady> for RaftActor {
         if let Some(raft) = &self.raft {
             // A replica that is alone publishes its whole log at once.
             let commit = if self.is_alone() { self.last_persisted } else { raft.commit() };
+            self.applied = self.applied.max(commit.min(self.last_persisted));
+            self.plan.published.set_committed_index(self.applied);
             self.apply_producers(commit.min(self.last_persisted));
         }
         self.recovered(next_offset);

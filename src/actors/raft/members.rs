@@ -2,9 +2,10 @@
 //! to the replicas and the leader that it should have.
 
 use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
-use crate::model::{NodeId, ReplicaId};
+use crate::model::{GroupId, NodeId, ReplicaId};
 use crate::raft::{ReplicaProgress as RaftProgress, Role, Step, reconcile};
 use slog::{debug, info, warn};
+use std::sync::atomic::Ordering;
 
 /// How long the preferred leader must have been able to lead before leadership goes back to it
 /// (unit: election timeouts). After a restart it may still read its log, or soon fail again.
@@ -40,8 +41,17 @@ impl RaftActor {
     /// As the leader: the next step towards the replicas that the group should have, if one is possible now.
     pub(super) fn next_step(&self) -> Option<Step> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
+        // This node's catalogue may be behind, as after a start. A member that it does not know yet is not surplus.
+        let (planned, members) =
+            (self.plan.planned_incarnation.load(Ordering::Acquire), raft.membership());
+        let is_unknown = |replica: &ReplicaId| replica.incarnation() > planned;
+        if self.plan.group != GroupId::CONTROLLER
+            && members.voters.iter().chain(&members.learners).any(is_unknown)
+        {
+            return None;
+        }
         let wanted = self.plan.wanted.load();
-        reconcile(self.plan.me, &raft.membership(), &raft.progress(), raft.last(), &wanted)
+        reconcile(self.plan.me, &members, &raft.progress(), raft.last(), &wanted)
     }
 
     /// Takes the [`Self::next_step`].

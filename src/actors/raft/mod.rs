@@ -16,6 +16,7 @@ mod proposals;
 mod reads;
 mod receive;
 mod replica;
+mod resets;
 mod sequences;
 pub(crate) mod snapshots;
 mod start;
@@ -102,6 +103,7 @@ pub struct RaftActor {
     reads: Reads,
     writes: Writes,
     appending: Option<Appending>,
+    resets: resets::Resets,
     /// The newest hard state known to be on disk.
     hard_state: Option<HardState>,
     /// The newest entry known to be in the log.
@@ -159,6 +161,7 @@ impl RaftActor {
             last_persisted: RaftIndex(0),
             full: None,
             needs_rebuild: false,
+            resets: resets::Resets::default(),
             published_role: PublishedRole::default(),
             ticking: None,
             ticked: None,
@@ -278,6 +281,7 @@ impl RaftActor {
     /// Resets the log to where the leader's log starts.
     fn begin_anew(&mut self, start: LogStart) -> Install {
         let LogStart { index, term, state, .. } = start;
+        self.resets.begin(index, std::mem::take(&mut self.sequences));
         self.forget_from(RaftIndex(0));
         self.tail.borrow_mut().clear();
         let (offset, producers, cold) =
@@ -332,6 +336,7 @@ impl RaftActor {
     /// Publishes and answers all entries up to `index`, in this order, so that every acknowledged record can be read.
     fn commit(&mut self, index: RaftIndex) {
         self.applied = index;
+        self.plan.published.set_committed_index(index);
         self.apply_producers(index);
         let mut reached = None;
         while self.persisted_entries.front().is_some_and(|entry| entry.placed.index <= index) {
@@ -368,6 +373,13 @@ impl RaftActor {
         if let Some(last) = entries.last().map(|placed| placed.index).or(installed) {
             self.last_persisted = last;
         }
+        if let Some(index) = installed {
+            // No step reports a snapshot's entries as committed, and no further entry may follow.
+            self.applied = self.applied.max(index);
+            self.plan.published.set_committed_index(self.applied);
+            self.answer_reads();
+        }
+        self.resets.persisted(installed, &entries);
         let staying = entries.into_iter().filter(|placed| placed.index < replaced);
         let staying = staying.inspect(|placed| self.sequences.placed(placed));
         self.persisted_entries.extend(staying.map(|placed| PersistedEntry { placed, durability }));
@@ -401,6 +413,7 @@ impl RaftActor {
         let answers = self.proposals.give_up_in_flight(&in_flight);
         self.record_answers(answers);
         self.persisted_entries.clear();
+        self.sequences = self.resets.undo().unwrap_or_else(|| std::mem::take(&mut self.sequences));
         self.sequences.forget_under_way();
         self.sequences.forget_from(self.last_persisted.next());
         self.appending = None;
@@ -410,7 +423,9 @@ impl RaftActor {
         };
         let answers = self.proposals.refuse_pending(&refused);
         self.record_answers(answers);
-        warn!(self.env.logger(), "the partition rejects writes"; "reason" => &reason);
+        if self.full.is_none() {
+            warn!(self.env.logger(), "the partition rejects writes"; "reason" => &reason);
+        }
         self.plan.published.enter(Phase::Full { reason: reason.clone() });
         self.full = Some(reason);
         self.tell_log(AwaitSpace { needed_bytes });
@@ -447,7 +462,11 @@ impl Drop for RaftActor {
     /// Records the requests that are not answered, and never will be.
     fn drop(&mut self) {
         self.record_answers(self.proposals.unanswered());
-        self.plan.leadership.leads_no_more(self.plan.group, self.plan.me);
+        let RaftPlan { leadership, group, me, .. } = &*self.plan;
+        // An actor on a thread that has hung ends long after its successor has begun to lead.
+        if leadership.of(*group).is_some_and(|known| known.term <= self.published_role.term) {
+            leadership.leads_no_more(*group, *me);
+        }
     }
 }
 

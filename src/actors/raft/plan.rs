@@ -10,6 +10,7 @@ use crate::model::{Durability, GroupId, ReplicaId};
 use crate::observe::Instruments;
 use crate::observe::metrics::LogMetrics;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 /// Settings of the actor.
@@ -55,6 +56,8 @@ pub struct RaftPlan {
     pub leadership: Arc<Leadership>,
     /// The replicas that the group should have.
     pub wanted: Wanted,
+    /// A partition's replica with a higher incarnation is newer than `wanted`.
+    pub planned_incarnation: Arc<AtomicU32>,
     /// Sends messages to its peers.
     pub post: Arc<dyn PeerPost>,
     pub options: RaftOptions,

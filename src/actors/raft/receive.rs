@@ -28,6 +28,9 @@ impl RaftActor {
             return self.log_unusable(&message, &reason);
         }
         let Some(raft) = &mut self.raft else { return };
+        if message.snapshot.is_some() {
+            self.resets.offer(raft.terms());
+        }
         match raft.receive(&message) {
             Ok(()) => self.drive(),
             Err(error) => self.log_unusable(&message, &error.to_string()),

@@ -20,7 +20,7 @@ const COMMIT_NOTICE_AFTER: Duration = Duration::from_millis(1);
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PublishedRole {
     pub role: Option<Role>,
-    term: Term,
+    pub term: Term,
     leader: Option<ReplicaId>,
     members: Arc<Membership>,
 }

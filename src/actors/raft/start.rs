@@ -4,14 +4,15 @@ use super::tail::{Sizes, Tail};
 use super::writes::Writes;
 use super::{RaftActor, RaftPlan};
 use crate::model::RaftIndex;
-use crate::raft::{PartitionRaft, RaftConfig, RaftError, Recovered};
+use crate::raft::{PartitionRaft, RaftConfig, RaftError, Recovered, Role};
 use slog::{Drain, Level, LevelFilter, Logger, o};
 use std::rc::Rc;
 
 impl RaftActor {
     /// Builds the state machine again from what is known to be on disk, as a start would.
     pub(super) fn rebuild_raft(&mut self) -> Result<(), RaftError> {
-        let mut terms = self.raft.take().map(|raft| raft.terms()).unwrap_or_default();
+        let terms = self.raft.take().map(|raft| raft.terms());
+        let mut terms = self.resets.take_restored().or(terms).unwrap_or_default();
         terms.truncate_after(self.last_persisted);
         self.needs_rebuild = false;
         self.writes = Writes::default();
@@ -39,9 +40,12 @@ impl RaftActor {
         let is_new = recovered.hard_state.is_none() && recovered.terms.last() == RaftIndex(0);
         let begins = is_new && founders.first() == Some(me);
         let mut raft = PartitionRaft::start(config, founders, recovered, sizes, &logger)?;
+        self.plan.leadership.starts_at(*group, raft.term());
         if raft.membership().is_alone(*me) {
             raft.campaign()?;
-        } else if begins {
+        }
+        // The engine ignores a campaign while a committed change of the members is not applied.
+        if raft.role() != Role::Leader && (begins || raft.membership().is_alone(*me)) {
             raft.stand_at_next_tick();
         }
         self.raft = Some(raft);

@@ -4,6 +4,7 @@ use super::RaftActor;
 use crate::model::{PeerKind, PeerMessage, ReplicaId};
 use crate::raft::{PartitionRaft, Role};
 use actix::prelude::*;
+use duramen_state::injected::{InjectedBug, is_injected};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -13,10 +14,11 @@ const RECONCILE_TICKS: u64 = 4;
 const QUIET_AFTER_ELECTIONS: usize = 3;
 
 impl RaftActor {
-    /// Starts or stops the ticks. They stop while the group is quiet, or has one member and should have no other.
+    /// Starts or stops the ticks. They stop while the group is quiet, or its leader is alone and should stay so.
     pub(super) fn update_ticking(&mut self, context: &mut Context<Self>) {
-        let has_work =
-            !self.is_alone() || self.plan.wanted.load().iter().any(|one| *one != self.plan.me);
+        let leads = self.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader);
+        let has_work = !(self.is_alone() && leads)
+            || self.plan.wanted.load().iter().any(|one| *one != self.plan.me);
         let is_needed = self.raft.is_some() && has_work && !self.is_quiet;
         self.plan.published.set_quiet(self.is_quiet);
         match (self.ticking, is_needed) {
@@ -88,9 +90,10 @@ impl RaftActor {
     fn grow_quiet(&mut self) {
         let Some(raft) = &self.raft else { return };
         let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
+        let is_there = |replica| replica == self.plan.me || !is_away(replica);
         let is_idle = raft.is_idle_without(is_away)
             // Only a leader that ticks steps down.
-            && raft.membership().has_majority(|replica| replica == self.plan.me || !is_away(replica))
+            && (raft.membership().has_majority(is_there) || is_injected(InjectedBug::QuietWithoutMajority))
             && self.proposals.is_idle()
             && self.reads.is_empty()
             && self.successor.is_none()

@@ -4,6 +4,7 @@ use crate::actors::log::Install;
 use crate::log::Entry;
 use crate::model::RaftIndex;
 use crate::raft::HardState;
+use duramen_state::injected::{InjectedBug, is_injected};
 
 #[derive(Debug, Default)]
 pub struct Writes {
@@ -36,7 +37,9 @@ impl Writes {
         self.commit_max =
             [self.commit_max, before_reset, before_entries].into_iter().flatten().min();
         self.hard_state = hard_state.map(Box::new).or(self.hard_state.take());
-        if let (Some(state), Some(commit_max)) = (&mut self.hard_state, self.commit_max) {
+        if let (Some(state), Some(commit_max)) = (&mut self.hard_state, self.commit_max)
+            && !is_injected(InjectedBug::VoteCoversStaleEntries)
+        {
             state.commit = state.commit.min(commit_max);
         }
         if install.is_some() {

@@ -244,7 +244,7 @@ impl Journal {
         let header = Header::encode(listed.salt, *end_bytes, body);
         zeros::write_after(&**file, &[&header, body], zeros, *end_bytes)
             .map_err(|source| trouble_of(write_failed("write", path, source)))?;
-        if !skips_sync() {
+        if !is_injected(InjectedBug::JournalNotSynced) {
             file.sync_data().map_err(|source| trouble_of(sync_failed(path, source)))?;
         }
         (*end_bytes, *len_bytes) = (end, upto.max(*len_bytes));
@@ -380,11 +380,4 @@ fn trouble_of(error: LogError) -> JournalTrouble {
 /// A salt that differs from the earlier ones also if each start has the same seed.
 fn next_salt(last: u64, seed: u64) -> u64 {
     (last ^ seed).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29).wrapping_add(1)
-}
-
-/// The negative control of the tests with power cuts.
-fn skips_sync() -> bool {
-    use duramen_state::injected;
-    is_injected(InjectedBug::JournalNotSynced)
-        || injected::is_injected(injected::InjectedBug::JournalNotSynced)
 }

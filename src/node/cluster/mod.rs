@@ -32,6 +32,7 @@ use crate::ops::settings::Settings;
 use crate::supervision::{Exhausted, Strategy, Supervisor};
 use crate::wire::peer::PeerProof;
 use calls::Calls;
+use duramen_state::injected::{InjectedBug, is_injected};
 use parking_lot::Mutex;
 use peers::{KnownMembers, TellReplicas, follow_members, spawn_replicators};
 use slog::{o, warn};
@@ -199,7 +200,12 @@ impl ClusterHome {
     /// Writes what a member needs for its next start, before the file `CLUSTER` says that it is one. Blocks.
     fn prepare_membership(&self) -> std::io::Result<()> {
         // Its log creates it too, but on another thread.
-        self.context.disk.create_dir_all(&self.data_dir.path().join(CONTROLLER))?;
+        if !is_injected(InjectedBug::ClusterBeforeController) {
+            self.context.disk.create_dir_all(&self.data_dir.path().join(CONTROLLER))?;
+        }
+        if is_injected(InjectedBug::ClusterBeforeMembers) {
+            return Ok(());
+        }
         // Without them it would reject the nodes from which it is to get the catalogue.
         self.replicators.known.save(&self.replicators.addresses.members())
     }

@@ -9,6 +9,8 @@ use std::path::Path;
 
 const MARK: &str = "replica";
 const MARK_NEW: &str = "replica.new";
+/// The mark of a replica that has left this node, until `replicas.json` says so too.
+const MARK_DROPPED: &str = "replica.dropped";
 const MARK_BYTES_MAX: u64 = 4096;
 
 /// The replica that a directory belongs to.
@@ -26,11 +28,19 @@ impl Mark {
 
     /// The mark of a directory; `None` if it is missing or cannot be parsed. Blocks.
     pub fn read(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Self>> {
-        let path = directory.join(MARK);
-        if !disk.exists(&path)? {
+        Self::read_file(disk, &directory.join(MARK))
+    }
+
+    /// Whether [`drop_files`] has begun to remove this replica from the directory. Blocks.
+    pub fn is_dropped(self, disk: &dyn Disk, directory: &Path) -> bool {
+        Self::read_file(disk, &directory.join(MARK_DROPPED)).is_ok_and(|mark| mark == Some(self))
+    }
+
+    fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Option<Self>> {
+        if !disk.exists(path)? {
             return Ok(None);
         }
-        let file = disk.open(&path)?;
+        let file = disk.open(path)?;
         let mut bytes = vec![0; file.len()?.min(MARK_BYTES_MAX) as usize];
         file.read_at(&mut bytes, 0)?;
         Ok(serde_json::from_slice(&bytes).ok())
@@ -80,8 +90,26 @@ pub(crate) fn names(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>
     }
 }
 
-/// Removes all files of a replica, the mark first: if this is interrupted, the replica
-/// counts as one that has lost its files. Blocks.
+/// Removes the files of a replica that has left this node, but for its mark, which is renamed first. So a start can tell
+/// an interrupted removal from lost files. Blocks.
+pub(crate) fn drop_files(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    let mut names = names(disk, directory)?;
+    if names.iter().any(|name| name == MARK) {
+        disk.rename(&directory.join(MARK), &directory.join(MARK_DROPPED))?;
+    }
+    names.retain(|name| name != MARK && name != MARK_DROPPED);
+    if names.is_empty() {
+        return Ok(());
+    }
+    // Also if an earlier attempt has renamed it.
+    disk.sync_dir(directory)?;
+    for name in names {
+        disk.remove(&directory.join(name))?;
+    }
+    disk.sync_dir(directory)
+}
+
+/// Removes all files in a directory that `replicas.json` does not list, the mark first. Blocks.
 pub(crate) fn wipe(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     let mut names = names(disk, directory)?;
     if names.is_empty() {

@@ -42,6 +42,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a replica may take to close its log before this is left to a later attempt.
@@ -118,6 +119,12 @@ impl Partitions {
         let mut recovered = Vec::new();
         for known in &record.replicas {
             let plan = plan_of(known);
+            // If that fails, the catalogue leads to another attempt.
+            if plan.is_dropped(&context)
+                && delete(std::slice::from_ref(&plan), &context, &data_dir).is_ok()
+            {
+                continue;
+            }
             let local = recover(&parent, &context, plan);
             recovered.push((known.topic.clone(), known.partition, local));
         }
@@ -260,6 +267,8 @@ impl Partitions {
                 self.desire(local.plan.group, placement);
             }
         }
+        let planned = &self.0.context.groups.planned_incarnation;
+        planned.store(catalogue.last_incarnation, Ordering::Release);
         failed
     }
 
@@ -279,7 +288,7 @@ impl Partitions {
     ) -> Result<(), ReconcileError> {
         let put = new.iter().filter_map(record_of).collect();
         let change = ReplicasChange { seen_incarnation, put, removed: Vec::new() };
-        self.write(change, new.clone(), PartitionPlan::prepare).await?;
+        self.record(change, new.clone()).await?;
         *seen = seen_incarnation.max(*seen);
         let started = new.into_iter().filter_map(|plan| {
             info!(self.0.logger, "a replica was given to this node"; "partition" => plan.name(),
@@ -306,10 +315,9 @@ impl Partitions {
         if closed.is_empty() {
             return removed;
         }
-        let gone = closed.iter().map(|(_, _, local)| local.plan.me).collect();
-        let change = ReplicasChange { removed: gone, ..ReplicasChange::default() };
-        let plans = closed.iter().map(|(_, _, local)| local.plan.clone()).collect();
-        self.write(change, plans, PartitionPlan::remove).await?;
+        let plans: Vec<_> = closed.iter().map(|(_, _, local)| local.plan.clone()).collect();
+        let (context, data_dir) = (self.0.context.clone(), Arc::clone(&self.0.data_dir));
+        blocking(move || delete(&plans, &context, &data_dir)).await?;
         for (_, _, local) in &closed {
             // If the group lives on elsewhere, keep its leader: other nodes report that only once.
             if !placements.contains_key(&local.plan.group) {
@@ -339,7 +347,7 @@ impl Partitions {
         let plans: Vec<_> = plans.collect();
         let put = plans.iter().filter_map(|(_, _, plan)| record_of(plan)).collect();
         let change = ReplicasChange { put, ..ReplicasChange::default() };
-        self.write(change, Vec::new(), |_, _| Ok(())).await?;
+        self.record(change, Vec::new()).await?;
         let started = plans.into_iter().map(|(topic, partition, plan)| {
             (topic, partition, start(&self.0.parent, &self.0.context, plan))
         });
@@ -347,16 +355,15 @@ impl Partitions {
         removed
     }
 
-    /// Changes the directories of some replicas, then records the change.
-    async fn write(
+    /// Marks the directories of the new replicas, then records the change.
+    async fn record(
         &self,
         recorded: ReplicasChange,
-        plans: Vec<PartitionPlan>,
-        change: fn(&PartitionPlan, &PartitionContext) -> io::Result<()>,
+        new: Vec<PartitionPlan>,
     ) -> Result<(), ReconcileError> {
         let (context, data_dir) = (self.0.context.clone(), Arc::clone(&self.0.data_dir));
         blocking(move || {
-            at_once(&plans, |plan| change(plan, &context))?;
+            at_once(&new, |plan| plan.prepare(&context))?;
             data_dir.change_replicas(recorded).map_err(ReconcileError::from)
         })
         .await
@@ -425,6 +432,21 @@ impl Partitions {
         }
         traces
     }
+}
+
+/// Deletes closed replicas and their records. The files go first, which makes room on a full disk. Blocks.
+fn delete(
+    plans: &[PartitionPlan],
+    context: &PartitionContext,
+    data_dir: &DataDir,
+) -> Result<(), ReconcileError> {
+    at_once(plans, |plan| plan.drop_files(context))?;
+    let removed = plans.iter().map(|plan| plan.me).collect();
+    data_dir.change_replicas(ReplicasChange { removed, ..ReplicasChange::default() })?;
+    at_once(plans, |plan| {
+        plan.remove_directory(context);
+        Ok(())
+    })
 }
 
 /// Changes the directories of replicas in parallel: most of the time goes into syncs, and

@@ -131,15 +131,27 @@ impl PartitionPlan {
         Ok(())
     }
 
-    /// Deletes the directory of a replica that leaves this node. Blocks.
-    pub fn remove(&self, context: &PartitionContext) -> io::Result<()> {
+    /// Deletes the files of a replica that leaves this node, before that is recorded. Blocks.
+    pub fn drop_files(&self, context: &PartitionContext) -> io::Result<()> {
         let directory = self.directory(&context.settings);
         files::refuse_links(&context.settings.data_dir, &directory)?;
-        files::wipe(&*context.disk, &directory)?;
-        remove_empty(&directory);
+        files::drop_files(&*context.disk, &directory)?;
         let key = LogKey::new(self.group, self.me);
         context.io_pool.journal().inspect(|journal| journal.release(key));
         Ok(())
+    }
+
+    /// Deletes its directory, after that is recorded. A mark that remains does no harm. Blocks.
+    pub fn remove_directory(&self, context: &PartitionContext) {
+        let directory = self.directory(&context.settings);
+        let _ = files::wipe(&*context.disk, &directory);
+        remove_empty(&directory);
+    }
+
+    /// Whether an earlier run has begun [`PartitionPlan::drop_files`]. Blocks.
+    pub fn is_dropped(&self, context: &PartitionContext) -> bool {
+        let directory = self.directory(&context.settings);
+        Mark::new(self.group, self.me).is_dropped(&*context.disk, &directory)
     }
 }
 
@@ -191,26 +203,25 @@ impl Partition {
             is_urgent: wanted.place.is_none(),
             shared: SharedLogState::new(cold, wanted.journal_key(), roll),
         });
-        let log = spawn_log(&supervisor, context, &plan, shards.of_replica(wanted))?;
         let (members, shard) = (Wanted::default(), shards.of_replica(wanted));
-        let raft = {
-            let log = log.clone();
-            let plan = Arc::new(RaftPlan {
-                group: wanted.group,
-                me: wanted.me,
-                founders: wanted.founders.clone(),
-                published: Arc::clone(&published),
-                leadership: Arc::clone(&context.leadership),
-                wanted: Arc::clone(&members),
-                post: Arc::clone(&context.post),
-                options: raft_options(settings, &log_settings, context.seed),
-                instruments: instruments.clone(),
-                metrics: Arc::clone(&metrics),
-            });
-            supervisor.try_child(raft_spec(settings), shard, move |_, env| {
-                RaftActor::new(env, log.clone(), Arc::clone(&plan))
-            })?
-        };
+        let log = spawn_log(&supervisor, context, &plan, shard.clone())?;
+        let raft_plan = Arc::new(RaftPlan {
+            group: wanted.group,
+            me: wanted.me,
+            founders: wanted.founders.clone(),
+            published: Arc::clone(&published),
+            leadership: Arc::clone(&context.leadership),
+            wanted: Arc::clone(&members),
+            planned_incarnation: Arc::clone(&context.groups.planned_incarnation),
+            post: Arc::clone(&context.post),
+            options: raft_options(settings, &log_settings, context.seed),
+            instruments: instruments.clone(),
+            metrics: Arc::clone(&metrics),
+        });
+        let its_log = log.clone();
+        let raft = supervisor.try_child(raft_spec(settings), shard, move |_, env| {
+            RaftActor::new(env, its_log.clone(), Arc::clone(&raft_plan))
+        })?;
         let here = LocalReplica { replica: wanted.me, raft: raft.clone(), wanted: members };
         context.groups.add(wanted.group, here);
         let handle = PartitionHandle::new(

@@ -59,16 +59,16 @@ impl LocalReplica {
     }
 
     /// Whether the replica should serve soon, without help. One that waits for free file
-    /// descriptors does not count, because that can take long.
+    /// descriptors or room does not count, because that can take long.
     pub fn is_under_way(&self) -> bool {
         let (state, _) = self.state();
         matches!(state, PartitionState::Recovering | PartitionState::Restarting)
-            && !self.is_short_of_files()
+            && !self.is_unopened()
     }
 
-    /// Whether its log is not open yet because the process has too many files open.
-    pub fn is_short_of_files(&self) -> bool {
-        self.started().is_some_and(|one| one.handle.published().is_short_of_files())
+    /// Whether its log is not open yet because the process has too many files open, or the disk is full.
+    pub fn is_unopened(&self) -> bool {
+        self.started().is_some_and(|one| one.handle.published().is_unopened())
     }
 
     /// The state, and the reason if something is wrong.

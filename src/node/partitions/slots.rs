@@ -9,6 +9,8 @@ use crate::supervision::{ActorPath, ActorThread, Exhausted, Strategy, Supervisor
 use slog::warn;
 use std::sync::Arc;
 
+const DROPPED: &str = "it has left this node, which records that as soon as the disk has room";
+
 /// Starts a recorded replica, if its files are there. Blocks.
 pub(super) fn recover(
     parent: &Supervisor,
@@ -21,6 +23,10 @@ pub(super) fn recover(
     let reason = match links.and_then(|()| Mark::read(&*context.disk, &directory)) {
         Ok(Some(mark)) if mark == wanted => return start(parent, context, plan),
         Ok(Some(_)) => format!("{} holds the files of another replica", directory.display()),
+        Ok(None) if plan.is_dropped(context) => {
+            let (path, reason) = (parent.path().child(&plan.name()), DROPPED.into());
+            return Arc::new(LocalReplica { slot: ReplicaSlot::Absent(path, reason), plan });
+        }
         Ok(None) => format!("its files are gone ({})", directory.display()),
         Err(error) => format!("{} cannot be read: {error}", directory.display()),
     };

@@ -4,7 +4,7 @@
 use super::{LocalReplica, Registry, ReplicaSlot};
 use crate::actors::handle::PartitionHandle;
 use crate::api::compaction::CompactionStatus;
-use crate::api::control::ControlApi;
+use crate::api::control::{Answering, ControlApi};
 use crate::api::partition::{
     LeaderHint, PartitionApi, PartitionState, PartitionStatus, ReplicaRole,
 };
@@ -63,7 +63,9 @@ impl NodeTopics {
             if !is_current {
                 return Err(TopicError::NotKnownYet { topic: topic.into() });
             }
-            let names = catalogue.topics.keys().map(TopicName::as_str);
+            // The client may have no permission to see them.
+            let is_open = self.groups.view.gate.is_open();
+            let names = catalogue.topics.keys().map(TopicName::as_str).filter(|_| is_open);
             return Err(TopicError::unknown_topic(topic, names));
         };
         let Some(placement) = known.partitions.get(partition as usize) else {
@@ -188,6 +190,18 @@ impl TopicsApi for NodeTopics {
         let announced = present.map(|present| present.rpc_addr).filter(|addr| !addr.is_empty());
         let listed = || view.control.catalogue().nodes.get(&node).map(|node| node.rpc_addr.clone());
         announced.or_else(listed).unwrap_or_default()
+    }
+
+    fn may_lack(&self, topic: &str, partition: u32) -> bool {
+        let lacks = || {
+            let catalogue = self.control().catalogue();
+            catalogue.topics.get(topic).is_none_or(|it| it.partitions.len() <= partition as usize)
+        };
+        lacks() && self.is_current() && TopicName::new(topic).is_ok()
+    }
+
+    fn confirm_catalogue(&self) -> Answering<()> {
+        self.control().confirm()
     }
 
     fn is_current(&self) -> bool {

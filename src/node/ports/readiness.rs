@@ -153,7 +153,7 @@ fn out_of_service(part: &TreeStatus, found: &mut Vec<SubsystemStatus>) {
 fn condition_of(local: &LocalReplica, state: PartitionState, reason: &str) -> Condition {
     match state {
         // Other partitions go on working, and this may last long.
-        _ if local.is_short_of_files() => Condition::Degraded,
+        _ if local.is_unopened() => Condition::Degraded,
         PartitionState::Serving if reason.is_empty() => Condition::Ready,
         PartitionState::Serving | PartitionState::Quarantined => Condition::Degraded,
         PartitionState::Recovering | PartitionState::Restarting | PartitionState::Stopped => {

@@ -53,6 +53,7 @@ use crate::ops::settings::Settings;
 use crate::ops::telemetry::Telemetry;
 use crate::supervision::{Environment, Exhausted, Strategy, Supervisor, TreeHandle};
 use arc_swap::ArcSwapOption;
+use duramen_state::injected::{InjectedBug, is_injected};
 use slog::{Logger, info, o};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -199,8 +200,7 @@ impl Base {
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
         let hub = new_hub(&settings, &logger, log_control.clone());
         let crashes = CrashStore::new(&settings, logger.clone());
-        // Not the time itself: services combine the seed with the time, and the two would cancel out.
-        let seed = seed.unwrap_or_else(|| chance_of_machine().next_u64());
+        let seed = seed.unwrap_or_else(|| new_seed(&*clock));
         let journal = journal::open(&settings, &disk, &data_dir, seed)?;
         let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
         let environment = Environment {
@@ -483,6 +483,14 @@ impl Base {
 
 fn node_links(PartitionContext { tls, settings, .. }: &PartitionContext) -> NodeLinks {
     NodeLinks::new(tls.clone(), peer_proof(settings), settings.rpc.streams_max)
+}
+
+/// Not the time: services combine the seed with the time, and the two would cancel out.
+fn new_seed(clock: &dyn Clock) -> u64 {
+    match is_injected(InjectedBug::SeedFromClock) {
+        true => clock.wall().0.unsigned_abs(),
+        false => chance_of_machine().next_u64(),
+    }
 }
 
 fn new_hub(settings: &Settings, logger: &Logger, log_control: Option<LogControl>) -> Arc<Hub> {

@@ -34,8 +34,10 @@ pub fn expected_logs(
     for known in record.replicas {
         let topic = data_dir.join(PARTITIONS).join(known.topic.as_str());
         let log = topic.join(known.partition.to_string());
+        let wanted = Mark::new(known.group, known.replica);
         let lack = match Mark::read(&RealDisk, &log) {
-            Ok(Some(mark)) if mark == Mark::new(known.group, known.replica) => None,
+            Ok(Some(mark)) if mark == wanted => None,
+            Ok(None) if wanted.is_dropped(&RealDisk, &log) => continue,
             Ok(Some(_)) => Some("it holds the files of another replica".to_owned()),
             Ok(None) => {
                 Some("replicas.json lists it, but its file `replica` is gone or damaged".to_owned())

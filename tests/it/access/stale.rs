@@ -190,3 +190,21 @@ fn grow(issuer: &Issuer, address: std::net::SocketAddr) {
     let refused = block_on(futures_util::future::join_all(asked));
     assert!(refused.iter().all(Result::is_err), "a topic has no such settings");
 }
+
+#[test]
+fn the_error_for_an_unknown_topic_names_no_other_topic() {
+    let issuer = Issuer::new();
+    let cluster = start_with(&issuer, 1, |_| {});
+    let address = cluster.node(1).rpc_addr();
+    create(&mut issuer.admin(address), "merger-plans").unwrap();
+    enforce_everywhere(&issuer, &cluster, "p, alice, a-*, *");
+    let mut alice = issuer.client(address, "alice");
+    let request = pb::DescribeTopicRequest { name: "a-1".into() };
+    let errors = [
+        block_on(alice.describe("a-1")).unwrap_err(),
+        block_on(alice.admin().describe_topic(request)).unwrap_err(),
+    ];
+    for error in errors.map(|error| error.to_string()) {
+        assert!(error.contains("there is no topic") && !error.contains("merger"), "{error}");
+    }
+}

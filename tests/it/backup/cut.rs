@@ -1,4 +1,4 @@
-// Clients act between any two steps of a cut. With DURAMEN_INJECTED_BUG=cut-without-pause or cut-topics-first this fails.
+// Clients act between any two steps of a cut.
 
 use super::load::position;
 use super::{append, partitions, source, values};

@@ -1,6 +1,6 @@
 //! A compacted topic. A full read of each replica gives each key's last value, and no deleted key returns.
 
-use super::{Kind, Step, Workload, pause};
+use super::{Kind, Restored, Step, Workload};
 use crate::cluster::{ANSWER_MAX, Cluster, connect};
 use crate::plan::pick;
 use crate::rights::client_options;
@@ -8,7 +8,7 @@ use crate::story;
 use duramen::log::batch::{self, BatchBuilder, BatchLimits};
 use duramen::model::{Clock, Record, SystemClock};
 use duramen::testing::Chance;
-use duramen::wire::client::{Client, ClientError, Consistency, FetchOptions, Position, Target};
+use duramen::wire::client::{Client, ClientError, Consistency, FetchOptions, Target};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
 use std::cell::{Cell, RefCell};
@@ -30,8 +30,10 @@ pub const KIND: Kind = Kind {
 
 const REMOVED: &str = "acknowledged records removed by compaction";
 const TOPIC: &str = "compacted";
-const KEYS: u64 = 12;
-const PASS_ONE_IN: u64 = 8;
+/// So many keys are in use at a time. They move on, so that a key that was deleted stays so.
+const KEYS: u64 = 6;
+const WRITES_PER_KEY: u64 = 4;
+const PASS_ONE_IN: u64 = 5;
 
 struct Compaction {
     cluster: Rc<Cluster>,
@@ -47,6 +49,7 @@ struct Write {
     is_tombstone: bool,
     /// None without an acknowledgement: it may be stored at any offset, or not at all.
     offset: Option<u64>,
+    acknowledged_at: Duration,
 }
 
 /// The key and value of each record, by offset.
@@ -54,7 +57,7 @@ type Log = BTreeMap<u64, (String, Option<usize>)>;
 
 impl Workload for Compaction {
     fn prepare(&self) -> Step<'_> {
-        let tombstones_ms = pick(&mut Chance::new(self.seed), &["1000", "86400000"]);
+        let tombstones_ms = pick(&mut Chance::new(self.seed), &["0", "1000", "86400000"]);
         let settings = [("cleanup", "compact"), ("delete.retention.ms", tombstones_ms)];
         Box::pin(async move { self.cluster.create_topic(TOPIC, 1, &settings).await })
     }
@@ -68,19 +71,16 @@ impl Workload for Compaction {
                     while timeout(ANSWER_MAX, self.write(&mut client, node, chance)).await
                         == Ok(true)
                     {
-                        pause(chance).await;
+                        self.cluster.pause(chance).await;
                     }
                 }
-                pause(chance).await;
+                self.cluster.pause(chance).await;
             }
         })
     }
 
     fn progress(&self) -> Step<'_> {
-        let since = elapsed();
-        let attempt =
-            async move || (self.served_at.get() > since).then_some(()).ok_or("not yet".into());
-        Box::pin(self.cluster.retry("the compacted topic acknowledges", attempt))
+        self.cluster.served_after_now("the compacted topic acknowledges", &self.served_at)
     }
 
     fn check(&self) -> Step<'_> {
@@ -90,31 +90,48 @@ impl Workload for Compaction {
             for replica in &topic.partitions[0].replicas {
                 let holder = status.nodes.iter().find(|node| node.id == replica.node).unwrap();
                 let node = holder.name.trim_start_matches('n').parse().unwrap();
-                let read = async || {
-                    let mut client = connect(node, client_options()).await?;
-                    read_all(&mut client).await.map_err(|error| format!("n{node}: {error}"))
-                };
-                self.judge(node, &self.cluster.retry("the compacted topic is read", read).await);
+                self.judge(node, &self.read(node).await, Duration::MAX);
             }
+        })
+    }
+
+    fn check_restored<'a>(&'a self, restored: &'a Restored) -> Step<'a> {
+        Box::pin(async {
+            self.judge(restored.node, &self.read(restored.node).await, restored.began)
         })
     }
 }
 
 impl Compaction {
+    async fn read(&self, node: usize) -> Log {
+        let read = async || {
+            let mut client = connect(node, client_options()).await?;
+            read_all(&mut client).await.map_err(|error| format!("n{node}: {error}"))
+        };
+        self.cluster.retry("the compacted topic is read", read).await
+    }
+
     /// Writes a record, and sometimes asks for a pass. Returns whether the node has served both.
     async fn write(&self, client: &mut Client, node: usize, chance: &mut Chance) -> bool {
-        let (key, is_tombstone) = (format!("key-{}", chance.below(KEYS)), chance.below(4) == 0);
         let (number, began) = (self.writes.borrow().len(), elapsed());
+        let key = format!("key-{}", number as u64 / WRITES_PER_KEY + chance.below(KEYS));
+        let is_tombstone = chance.below(3) == 0;
         let mut record =
             Record::of_value(number.to_string().into_bytes(), SystemClock::new().wall());
         record.key = Some(key.clone().into_bytes().into());
         record.value.take_if(|_| is_tombstone);
-        self.writes.borrow_mut().push(Write { key, is_tombstone, offset: None });
+        self.writes.borrow_mut().push(Write {
+            key,
+            is_tombstone,
+            offset: None,
+            acknowledged_at: Duration::MAX,
+        });
         let mut builder = BatchBuilder::new();
         builder.push(&record).unwrap();
         let batch = builder.finish().unwrap().into_bytes();
         let Ok(ack) = client.produce_once(&Target::topic(TOPIC), batch).await else { return false };
         self.writes.borrow_mut()[number].offset = Some(ack.base_offset.0);
+        self.writes.borrow_mut()[number].acknowledged_at = elapsed();
         self.served_at.set(began);
         if chance.below(PASS_ONE_IN) > 0 {
             return true;
@@ -123,7 +140,8 @@ impl Compaction {
         client.admin().compact_topic(pb::CompactTopicRequest { name: TOPIC.into() }).await.is_ok()
     }
 
-    fn judge(&self, node: usize, log: &Log) {
+    /// The log must have what was acknowledged before `until`.
+    fn judge(&self, node: usize, log: &Log, until: Duration) {
         let writes = self.writes.borrow();
         for (offset, (key, value)) in log {
             let explains = |(number, write): (usize, &Write)| {
@@ -138,16 +156,21 @@ impl Compaction {
                 );
             }
         }
-        let acknowledged = writes.iter().filter_map(|write| Some((write.offset?, write)));
+        let acknowledged = writes
+            .iter()
+            .filter(|write| write.acknowledged_at < until)
+            .filter_map(|write| Some((write.offset?, write)));
         let by_offset: BTreeMap<_, _> = acknowledged.collect();
         story::count(REMOVED, by_offset.keys().filter(|at| !log.contains_key(at)).count() as u64);
         let last: BTreeMap<_, _> =
             by_offset.iter().map(|(at, write)| (&write.key, (*at, write))).collect();
         for (key, (offset, write)) in last {
             let found = log.iter().rev().find(|(_, (of, _))| of == key).map(|(at, _)| *at);
-            // A tombstone may have expired, also one that was stored without an acknowledgement.
+            // A tombstone may have expired, also one that was not acknowledged by then.
             let may_be_deleted = write.is_tombstone
-                || writes.iter().any(|it| it.key == *key && it.is_tombstone && it.offset.is_none());
+                || writes
+                    .iter()
+                    .any(|it| it.key == *key && it.is_tombstone && it.acknowledged_at >= until);
             if found.map_or(!may_be_deleted, |found| found < offset) {
                 let detail =
                     format!("{key} was last written at {offset}, and n{node} has it at {found:?}");
@@ -159,13 +182,8 @@ impl Compaction {
 
 /// What the node answers to a linearizable read of everything.
 async fn read_all(client: &mut Client) -> Result<Log, ClientError> {
-    let options = FetchOptions {
-        position: Position::Start,
-        chunk_bytes_max: 0,
-        records_max: None,
-        follow: false,
-        consistency: Consistency::Linearizable,
-    };
+    let options =
+        FetchOptions { consistency: Consistency::Linearizable, ..crate::read::from_start() };
     let mut chunks = client.fetch(&Target::topic(TOPIC), options).await?;
     let mut log = Log::new();
     while let Some(chunk) = chunks.next().await? {

@@ -2,13 +2,18 @@
 //! a row in [`ALL`].
 
 mod access;
+mod backups;
 mod compaction;
-mod kafka_and_queue;
+mod groups;
+mod kafka;
 mod members;
 mod records;
+mod topics;
+mod transactions;
 
 use crate::cluster::Cluster;
-use crate::plan::{Shape, up_to};
+use crate::plan::Shape;
+use duramen::node::restore::LoweredPosition;
 use duramen::testing::Chance;
 use futures_util::future::LocalBoxFuture;
 use std::rc::Rc;
@@ -16,8 +21,25 @@ use std::time::Duration;
 
 pub const MEMBERS: &str = "members";
 
-pub static ALL: [Kind; 5] =
-    [records::KIND, members::KIND, access::KIND, kafka_and_queue::KIND, compaction::KIND];
+pub static ALL: &[Kind] = &[
+    records::KIND,
+    records::TIERED,
+    members::KIND,
+    access::KIND,
+    kafka::KIND,
+    compaction::KIND,
+    transactions::KIND,
+    groups::KIND,
+    topics::KIND,
+    backups::KIND,
+];
+
+/// Shows on small histories that the larger checks can fail.
+pub fn prove() {
+    crate::checker::prove();
+    kafka::prove();
+    transactions::prove();
+}
 
 #[derive(Clone, Copy)]
 pub struct Kind {
@@ -32,21 +54,38 @@ pub struct Kind {
 
 pub type Step<'a> = LocalBoxFuture<'a, ()>;
 
+/// A cluster of one node, restored from a backup.
+pub struct Restored {
+    pub node: usize,
+    /// When the backup began. It must have all that was acknowledged by then.
+    pub began: Duration,
+    pub lowered_positions: Vec<LoweredPosition>,
+}
+
 /// Each step retries until it is done; the scenario limits the time. Violations go to [`crate::story::broken`].
 pub trait Workload {
     /// Creates what the load needs.
     fn prepare(&self) -> Step<'_>;
-    /// Sends requests, until it is dropped after the last [`Workload::progress`].
+    /// Sends requests, until it is dropped after [`Workload::finish`].
     fn load(&self) -> Step<'_>;
     /// Returns once the load has been served from now on.
     fn progress(&self) -> Step<'_>;
+    /// Returns once the load may be dropped.
+    fn finish(&self) -> Step<'_> {
+        Box::pin(async {})
+    }
     /// Compares the state of the whole, idle cluster with what the load has seen.
     fn check(&self) -> Step<'_>;
+    /// The same for each backup that the seed has restored.
+    fn check_restored<'a>(&'a self, _: &'a Restored) -> Step<'a> {
+        Box::pin(async {})
+    }
 }
 
-/// The pause between two requests of a client. Requests cost processor time and waiting does not, and some faults need
-/// a quiet group. So clients send bursts.
-async fn pause(chance: &mut Chance) {
-    let max_ms = if chance.below(4) == 0 { 2500 } else { 20 };
-    tokio::time::sleep(up_to(chance, Duration::from_millis(max_ms))).await;
+pub fn changes_members(kinds: &[&Kind]) -> bool {
+    kinds.iter().any(|kind| kind.name == MEMBERS)
+}
+
+pub fn can_meet(kinds: &[&Kind]) -> bool {
+    !changes_members(kinds) || kinds.iter().all(|kind| !kind.needs_fixed_members)
 }

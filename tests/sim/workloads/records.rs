@@ -1,7 +1,7 @@
 //! Records by gRPC. Acknowledged ones stay at their offsets, once and in order; rejected ones are absent; no
 //! linearizable read is stale; replicas are equal.
 
-use super::{Kind, Step, Workload, pause};
+use super::{Kind, Restored, Step, Workload};
 use crate::checker::{self, Acked, Copy, Event, Ledger};
 use crate::cluster::{ANSWER_MAX, Cluster, connect, rpc_address};
 use crate::plan::pick;
@@ -28,29 +28,28 @@ pub const KIND: Kind = Kind {
     needs_fixed_members: false,
     counters: &[ACKNOWLEDGED, REJECTED, READS],
     create: |cluster, mut chance| {
-        let (partitions, padding_max) =
-            (pick(&mut chance, &[1, 2, 4]), pick(&mut chance, &[100, 4000, 16_000]));
-        let (has_retention, seed) = (chance.below(3) == 0, chance.next_u64());
-        let (ledger, rejected) = Default::default();
-        Box::new(Records {
-            cluster,
-            partitions,
-            padding_max,
-            has_retention,
-            seed,
-            ledger,
-            rejected,
-        })
+        let settings = pick(&mut chance, &[&[][..], &[], RETENTION]);
+        let padding_max = pick(&mut chance, &[100, 4000, 16_000]);
+        Records::create(cluster, ("records", settings), padding_max, chance)
     },
+};
+
+/// The same in a tiered topic. The final read gets most records from the store.
+pub const TIERED: Kind = Kind {
+    name: "tiering",
+    fits: |shape| shape.has_store,
+    create: |cluster, chance| Records::create(cluster, ("tiered", TIERING), 16_000, chance),
+    ..KIND
 };
 
 const ACKNOWLEDGED: &str = "records acknowledged";
 const REJECTED: &str = "records rejected";
 const READS: &str = "linearizable reads";
-const TOPIC: &str = "records";
 const BATCH_RECORDS: u64 = 3;
-const RETENTION: [(&str, &str); 2] =
-    [("segment_bytes_max", "64KiB"), ("retention_bytes", "128KiB")];
+type TopicSettings = &'static [(&'static str, &'static str)];
+const RETENTION: TopicSettings = &[("segment_bytes_max", "64KiB"), ("retention_bytes", "128KiB")];
+const TIERING: TopicSettings =
+    &[("segment_bytes_max", "64KiB"), ("local_retention_bytes", "64KiB")];
 /// Longer than all faults and the time for progress together, so an idempotent producer never gives up.
 const DEADLINE: Duration = Duration::from_secs(600);
 
@@ -58,9 +57,12 @@ struct Records {
     cluster: Rc<Cluster>,
     partitions: u32,
     padding_max: u64,
-    has_retention: bool,
+    topic: &'static str,
+    settings: TopicSettings,
     seed: u64,
     ledger: RefCell<Ledger>,
+    /// When each record of the ledger was acknowledged.
+    acknowledged_at: RefCell<Vec<Duration>>,
     /// By producer and number.
     rejected: RefCell<BTreeSet<(u32, u64)>>,
 }
@@ -75,8 +77,7 @@ struct Sent {
 
 impl Workload for Records {
     fn prepare(&self) -> Step<'_> {
-        let settings: &[_] = if self.has_retention { &RETENTION } else { &[] };
-        Box::pin(self.cluster.create_topic(TOPIC, self.partitions, settings))
+        Box::pin(self.cluster.create_topic(self.topic, self.partitions, self.settings))
     }
 
     fn load(&self) -> Step<'_> {
@@ -114,15 +115,13 @@ impl Workload for Records {
         Box::pin(async {
             let mut copies = BTreeMap::new();
             for partition in 0..self.partitions {
-                let what = format!("all replicas of {TOPIC}/{partition} reach its end");
+                let what = format!("all replicas of {}/{partition} reach its end", self.topic);
                 copies.insert(
                     partition,
                     self.cluster.retry(&what, async || self.replicas(partition).await).await,
                 );
             }
-            if let Some(wrong) = checker::check(&self.ledger.borrow(), &copies).first() {
-                story::broken("records are kept", wrong);
-            }
+            self.judge("records are kept", &self.ledger.borrow(), &copies);
             let stored = copies.values().flat_map(|copies| &copies[0].values);
             let mut stored = stored.filter_map(|value| checker::read(value));
             if let Some((_, producer, number)) =
@@ -135,9 +134,61 @@ impl Workload for Records {
             }
         })
     }
+
+    fn check_restored<'a>(&'a self, restored: &'a Restored) -> Step<'a> {
+        Box::pin(async {
+            let (address, mut copies) = (rpc_address(restored.node), BTreeMap::new());
+            for partition in 0..self.partitions {
+                let read = async || {
+                    let mut client = connect(restored.node, client_options()).await?;
+                    read::linearizable_end(&mut client, self.topic, partition)
+                        .await
+                        .ok_or("no end")?;
+                    read::read(&address, self.topic, partition).await.ok_or("no records".into())
+                };
+                copies.insert(partition, vec![self.cluster.retry("a backup is read", read).await]);
+            }
+            let due = self.acknowledged_at.borrow().partition_point(|at| *at < restored.began);
+            let Ledger { acked, sent, .. } = &*self.ledger.borrow();
+            let ledger =
+                Ledger { acked: acked[..due].into(), sent: sent.clone(), ..Ledger::default() };
+            self.judge("a backup has the records", &ledger, &copies);
+        })
+    }
 }
 
 impl Records {
+    fn create(
+        cluster: Rc<Cluster>,
+        (topic, settings): (&'static str, TopicSettings),
+        padding_max: u64,
+        mut chance: Chance,
+    ) -> Box<dyn Workload> {
+        let (partitions, seed) = (pick(&mut chance, &[1, 2, 4]), chance.next_u64());
+        let (ledger, acknowledged_at, rejected) = Default::default();
+        Box::new(Self {
+            cluster,
+            partitions,
+            padding_max,
+            topic,
+            settings,
+            seed,
+            ledger,
+            acknowledged_at,
+            rejected,
+        })
+    }
+
+    fn judge(&self, rule: &str, ledger: &Ledger, copies: &BTreeMap<u32, Vec<Copy>>) {
+        let mut wrong = checker::check(ledger, copies);
+        let shortened =
+            copies.values().flatten().filter(|it| it.start > 0 && self.settings != RETENTION);
+        wrong.extend(shortened.map(|copy| format!("{} starts at {}", copy.node, copy.start)));
+        if let Some(wrong) = wrong.first() {
+            story::broken(rule, format!("{}: {wrong}", self.topic));
+        }
+    }
+
     fn next_batch(&self, producer: u32, partition: u32, chance: &mut Chance) -> (Sent, Bytes) {
         let mut ledger = self.ledger.borrow_mut();
         let first = ledger.sent.get(&producer).copied().unwrap_or(0);
@@ -159,6 +210,7 @@ impl Records {
         let mut ledger = self.ledger.borrow_mut();
         let acked = |at| Acked { producer, number: first + at, partition, offset: offset + at };
         ledger.acked.extend((0..BATCH_RECORDS).map(acked));
+        self.acknowledged_at.borrow_mut().resize(ledger.acked.len(), duramen_sim::elapsed());
         ledger.history.push(Event::Acked { partition, end: offset + BATCH_RECORDS });
         story::count(ACKNOWLEDGED, BATCH_RECORDS);
     }
@@ -178,7 +230,7 @@ impl Records {
             let options = ClusterOptions { client: client_options(), ..ClusterOptions::default() };
             let client = ClusterClient::connect(&addresses, options, None).await;
             let client = client.map_err(|error| error.to_string())?;
-            client.describe(TOPIC).await.map_err(|error| error.to_string())?;
+            client.describe(self.topic).await.map_err(|error| error.to_string())?;
             Ok(client)
         };
         loop {
@@ -189,7 +241,7 @@ impl Records {
                 answer_max: ANSWER_MAX,
                 ..Default::default()
             };
-            let mut producer = client.producer(TOPIC, options);
+            let mut producer = client.producer(self.topic, options);
             // A client that knows only nodes that have left would find no other.
             while self.cluster.nodes() == members {
                 let (sent, batch) = self.next_batch(partition, partition, &mut chance);
@@ -197,18 +249,26 @@ impl Records {
                     async { producer.send(Partitioning::Partition(partition), batch).await?.await };
                 match stored.await {
                     Ok(stored) => self.note_acknowledged(sent, stored.ack.base_offset.0),
+                    // The next batch has another producer id.
+                    Err(error) if self.may_reject(&error.to_string()) => {}
                     Err(error) => return story::broken("an idempotent producer is served", error),
                 }
-                pause(&mut chance).await;
+                self.cluster.pause(&mut chance).await;
             }
         }
+    }
+
+    /// A leader whose disk is full rejects what it has accepted before it steps down.
+    fn may_reject(&self, error: &str) -> bool {
+        error.contains("disk full")
+            || error.contains("is quarantined") && self.cluster.may_lack_replicas()
     }
 
     /// Writes and reads at one node, whatever has become of it, and repeats nothing.
     async fn stay_with_node(&self, place: usize, mut chance: Chance) {
         let (mut producer, mut connection) = (self.new_producer(), None);
         loop {
-            pause(&mut chance).await;
+            self.cluster.pause(&mut chance).await;
             let nodes = self.cluster.nodes();
             let mut client = match connection.take() {
                 Some(client) => client,
@@ -223,7 +283,7 @@ impl Records {
                 continue;
             }
             let (sent, batch) = self.next_batch(producer, partition, &mut chance);
-            let target = Target { topic: TOPIC.into(), partition };
+            let target = Target { topic: self.topic.into(), partition };
             match timeout(ANSWER_MAX, client.produce_once(&target, batch)).await {
                 Ok(Ok(ack)) => self.note_acknowledged(sent, ack.base_offset.0),
                 Ok(Err(error)) if error.is_definite() => {
@@ -243,8 +303,9 @@ impl Records {
     async fn read_end(&self, client: &mut Client, partition: u32) -> Option<()> {
         let read = self.ledger.borrow().history.len() as u64;
         self.ledger.borrow_mut().history.push(Event::ReadBegan { read, partition });
-        let end =
-            timeout(ANSWER_MAX, read::linearizable_end(client, TOPIC, partition)).await.ok()??;
+        let end = timeout(ANSWER_MAX, read::linearizable_end(client, self.topic, partition))
+            .await
+            .ok()??;
         self.ledger.borrow_mut().history.push(Event::ReadSaw {
             read,
             end,
@@ -257,14 +318,16 @@ impl Records {
     /// All replicas of a partition, if each has reached its end.
     async fn replicas(&self, partition: u32) -> Result<Vec<Copy>, String> {
         let mut client = connect(self.cluster.next_node(), client_options()).await?;
-        let end = read::linearizable_end(&mut client, TOPIC, partition).await.ok_or("no end")?;
+        let end =
+            read::linearizable_end(&mut client, self.topic, partition).await.ok_or("no end")?;
         let status = client.admin().cluster_status(pb::ClusterStatusRequest {}).await;
         let status = status.map_err(|error| error.to_string())?;
-        let topic = status.topics.iter().find(|topic| topic.name == TOPIC).ok_or("no topic")?;
+        let topic =
+            status.topics.iter().find(|topic| topic.name == self.topic).ok_or("no topic")?;
         let mut copies = Vec::new();
         for replica in &topic.partitions[partition as usize].replicas {
             let node = status.nodes.iter().find(|node| node.id == replica.node).ok_or("no node")?;
-            let copy = read::read(&node.rpc_addr, TOPIC, partition).await;
+            let copy = read::read(&node.rpc_addr, self.topic, partition).await;
             let copy =
                 Copy { node: node.name.clone(), ..copy.ok_or(format!("{} refuses", node.name))? };
             let reached = copy.start + copy.values.len() as u64;

@@ -366,9 +366,10 @@ impl ClusterClient {
         Ok(Destination { client: self.node(&address).await?, no_forward: true })
     }
 
-    /// Connects to the replicas of a partition in turn, or to any node if none is known.
+    /// Connects to the replicas of a partition in turn, or to all nodes if none is known.
     async fn next_of(&self, target: &Target) -> Result<Client, ClientError> {
         let replicas = self.routes().replicas(target);
+        let replicas = if replicas.is_empty() { self.addresses() } else { replicas };
         let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
         for step in 0..replicas.len() {
             if let Ok(client) = self.node(&replicas[(turn + step) % replicas.len()]).await {

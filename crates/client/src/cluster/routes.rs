@@ -19,10 +19,14 @@ struct Route {
 }
 
 impl Routes {
-    /// Takes over a node's metadata, except leaders whose term is older than the known one.
+    /// Takes over a node's metadata, except leaders whose term is older than the known one. A node that does not
+    /// know the whole catalogue yet makes the client forget nothing: it may be cut off from the others.
     pub fn learn(&mut self, metadata: pb::MetadataResponse) {
         let nodes = metadata.nodes.into_iter().filter(|node| !node.rpc_addr.is_empty());
-        self.nodes = nodes.map(|node| (node.id, node.rpc_addr)).collect();
+        if !metadata.incomplete {
+            self.nodes.clear();
+        }
+        self.nodes.extend(nodes.map(|node| (node.id, node.rpc_addr)));
         let mut before = std::mem::take(&mut self.topics);
         for topic in metadata.topics {
             let mut known = before.remove(&topic.name).unwrap_or_default();
@@ -37,6 +41,9 @@ impl Routes {
                 (partition.partition, Route { leader, term, replicas: partition.replicas })
             });
             self.topics.insert(topic.name, partitions.collect());
+        }
+        if metadata.incomplete {
+            self.topics.extend(before);
         }
     }
 

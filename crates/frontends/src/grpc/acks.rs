@@ -20,10 +20,13 @@ use tokio::time::Instant;
 use tokio_stream::Stream;
 use tonic::{Request, Status, Streaming};
 
+/// What a request waits for before it is proposed.
+pub type Preparing = Pin<Box<dyn Future<Output = Result<(), Refusal>> + Send>>;
+
 /// What differs between the two interfaces' produce streams.
 pub trait Dialect: Send + Unpin + 'static {
     /// What the client sends.
-    type Request: Send + 'static;
+    type Request: Send + Unpin + 'static;
     /// What the client gets for each request.
     type Response: Send + 'static;
     /// What must be kept of a request until it is answered.
@@ -35,6 +38,11 @@ pub trait Dialect: Send + Unpin + 'static {
     /// The lane of a request. Requests in one lane must not overtake one another: those to one partition
     /// share a lane. Two partitions may share one by chance, which costs a needless refusal now and then.
     fn lane(&self, request: &Self::Request) -> u64;
+
+    /// For the rare request that cannot be proposed at once. Later requests are not read meanwhile.
+    fn prepare(&self, _request: &Self::Request) -> Option<Preparing> {
+        None
+    }
 
     /// Proposes a request to its partition.
     fn propose(&mut self, request: Self::Request) -> Result<PendingAck, Refusal>;
@@ -66,6 +74,7 @@ pub struct AckStream<D: Dialect> {
     dialect: D,
     requests: Streaming<D::Request>,
     input: Input,
+    preparing: Option<(D::Request, Preparing)>,
     outstanding: VecDeque<(D::Tag, u64, Begun, Waiting)>,
     outstanding_max: usize,
     pauses: Pauses,
@@ -89,6 +98,7 @@ impl<D: Dialect> AckStream<D> {
             dialect,
             requests: call.into_inner(),
             input: Input::Open,
+            preparing: None,
             outstanding: VecDeque::new(),
             outstanding_max: outstanding_max.max(1),
             pauses: Pauses::default(),
@@ -101,6 +111,13 @@ impl<D: Dialect> AckStream<D> {
     /// Reads requests until none is ready or the queue is full.
     fn read(&mut self, cx: &mut Context<'_>) {
         while matches!(self.input, Input::Open) && self.outstanding.len() < self.outstanding_max {
+            if let Some((request, mut preparing)) = self.preparing.take() {
+                let Poll::Ready(prepared) = preparing.as_mut().poll(cx) else {
+                    return self.preparing = Some((request, preparing));
+                };
+                self.take(request, prepared, cx);
+                continue;
+            }
             if self.drain.poll_begun(cx) {
                 self.input = Input::Ended(Some(Refusal::draining().into()));
                 return;
@@ -109,18 +126,33 @@ impl<D: Dialect> AckStream<D> {
                 Poll::Pending => return,
                 Poll::Ready(None) => self.input = Input::Ended(None),
                 Poll::Ready(Some(Err(status))) => self.input = Input::Ended(Some(status)),
-                Poll::Ready(Some(Ok(request))) => {
-                    let (tag, lane) = (self.dialect.tag(&request), self.dialect.lane(&request));
-                    let begun = self.calls.begin(self.head);
-                    self.look_at_newest(lane, cx);
-                    let waiting = match self.propose(request, lane, &begun) {
-                        Ok(ack) => Waiting::Ack(ack),
-                        Err(refusal) => Waiting::Done(Some(Err(refusal))),
-                    };
-                    self.outstanding.push_back((tag, lane, begun, waiting));
-                }
+                Poll::Ready(Some(Ok(request))) => match self.prepare(&request) {
+                    Some(preparing) => self.preparing = Some((request, preparing)),
+                    None => self.take(request, Ok(()), cx),
+                },
             }
         }
+    }
+
+    /// A request in a paused lane is refused at once, so a series of them waits only once.
+    fn prepare(&mut self, request: &D::Request) -> Option<Preparing> {
+        let preparing = self.dialect.prepare(request)?;
+        self.pauses
+            .refusal(self.dialect.lane(request), Instant::now())
+            .is_none()
+            .then_some(preparing)
+    }
+
+    /// Adds a request to the outstanding ones.
+    fn take(&mut self, request: D::Request, prepared: Result<(), Refusal>, cx: &mut Context<'_>) {
+        let (tag, lane) = (self.dialect.tag(&request), self.dialect.lane(&request));
+        let begun = self.calls.begin(self.head);
+        self.look_at_newest(lane, cx);
+        let waiting = match self.propose(prepared.map(|()| request), lane, &begun) {
+            Ok(ack) => Waiting::Ack(ack),
+            Err(refusal) => Waiting::Done(Some(Err(refusal))),
+        };
+        self.outstanding.push_back((tag, lane, begun, waiting));
     }
 
     /// Pauses a lane whose newest request was refused, by a plugin for example, while older ones are not answered yet.
@@ -142,7 +174,7 @@ impl<D: Dialect> AckStream<D> {
     /// Proposes a request, unless it would overtake one that was refused for now.
     fn propose(
         &mut self,
-        request: D::Request,
+        request: Result<D::Request, Refusal>,
         lane: u64,
         begun: &Begun,
     ) -> Result<PendingAck, Refusal> {
@@ -153,7 +185,7 @@ impl<D: Dialect> AckStream<D> {
         }
         let proposed = {
             let _for_it = self.calls.enter(begun.call);
-            self.dialect.propose(request)
+            request.and_then(|request| self.dialect.propose(request))
         };
         if let Err(refusal) = &proposed {
             let paused = self.pauses.begin(lane, refusal, Instant::now());

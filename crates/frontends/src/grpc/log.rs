@@ -1,6 +1,6 @@
 //! `duramen.v1`: batches, keys, headers, streams with flow control.
 
-use super::acks::{AckStream, Dialect};
+use super::acks::{AckStream, Dialect, Preparing};
 use super::dispatch::Client;
 use super::fetch::{Fetch, FetchContext, FetchLimits};
 use super::message_limit::MessageLimit;
@@ -16,6 +16,7 @@ use duramen_client::wire::convert::{AUDIT_KEY, record_from_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Clock;
 use duramen_state::access::{Action, Denied};
+use duramen_state::api::confirm::learn_of;
 use duramen_state::api::partition::{
     Ack, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReplicaProgress,
 };
@@ -49,6 +50,7 @@ impl<T: TopicsApi> DuramenLog<T> {
         let request = request.into_inner();
         pass.check(Action::Consume, &request.topic)?;
         let route = &self.proposer.route;
+        learn_of(&route.topics, &request.topic, request.partition).await?;
         let partition = route.readable(&request.topic, request.partition, pass.auth())?;
         let topic_id = route.topics.topic_id(&request.topic, request.partition);
         let is_same = request.topic_id == topic_id || request.topic_id == 0 || topic_id == 0;
@@ -101,6 +103,9 @@ impl<T: TopicsApi> pb::log_server::Log for DuramenLog<T> {
         let is_audited = request.metadata().contains_key(AUDIT_KEY);
         let request = request.into_inner();
         let correlation_id = request.correlation_id;
+        if let Some(learning) = self.proposer.learning(&request, &pass) {
+            learning.await?;
+        }
         let proposed = {
             let _for_it = self.calls.enter(call);
             self.proposer.try_propose(request, is_forwarded, is_audited, &mut pass)?
@@ -131,6 +136,7 @@ impl<T: TopicsApi> pb::log_server::Log for DuramenLog<T> {
         let topic = request.into_inner().topic;
         auth.check(Action::Describe, &topic).map_err(Refusal::from)?;
         let topics = &self.proposer.route.topics;
+        learn_of(topics, &topic, 0).await.map_err(Refusal::from)?;
         let here = topics.here(&topic).map_err(Refusal::from)?;
         let partitions = here.into_iter().map(|(id, status)| {
             let leader = topics.leader(&topic, id).map(refusal::to_pb);
@@ -160,7 +166,11 @@ impl<T: TopicsApi> pb::log_server::Log for DuramenLog<T> {
         let asked = request.into_inner().topics;
         let topics = &self.proposer.route.topics;
         // An older catalogue is shown too: its partitions can be read without a majority.
-        let is_current = wait_until(|| topics.is_current()).await;
+        let mut is_current = wait_until(|| topics.is_current()).await;
+        let may_use = |name: &str| AuthContext::TOPIC_USES.iter().any(|it| auth.may(*it, name));
+        if let Some(name) = asked.iter().find(|name| topics.may_lack(name, 0) && may_use(name)) {
+            is_current = learn_of(topics, name, 0).await.is_ok();
+        }
         let mut view = topics.cluster();
         let all = std::mem::take(&mut view.topics);
         let shown = auth.permitted(&AuthContext::TOPIC_USES, all, |topic| topic.name.as_str());
@@ -278,6 +288,16 @@ pub struct Proposer<T> {
 }
 
 impl<T: TopicsApi> Proposer<T> {
+    /// Catches up with the catalogue, if that lacks the partition. A client without the permission learns nothing by that.
+    fn learning(&self, request: &pb::ProduceRequest, pass: &StreamPass) -> Option<Preparing> {
+        let (topics, topic, partition) = (&self.route.topics, &request.topic, request.partition);
+        if !topics.may_lack(topic, partition) || !pass.auth().may(Action::Produce, topic) {
+            return None;
+        }
+        let (topics, topic) = (topics.clone(), topic.clone());
+        Some(Box::pin(async move { Ok(learn_of(&topics, &topic, partition).await?) }))
+    }
+
     fn try_propose(
         &self,
         request: pb::ProduceRequest,
@@ -329,6 +349,10 @@ impl<T: TopicsApi> Dialect for Proposer<T> {
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
         let hash = request.topic.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
         request.partition.to_be_bytes().into_iter().fold(hash, mix)
+    }
+
+    fn prepare(&self, request: &pb::ProduceRequest) -> Option<Preparing> {
+        self.learning(request, self.pass.as_ref()?)
     }
 
     fn propose(&mut self, request: pb::ProduceRequest) -> Result<PendingAck, Refusal> {

@@ -15,6 +15,7 @@ use axum::response::{IntoResponse, Response};
 use duramen_model::{Offset, Timestamp};
 use duramen_observe::Call;
 use duramen_state::access::Action;
+use duramen_state::api::confirm::learn_of;
 use duramen_state::api::partition::{Ack, Page, PartitionApi, ProduceError, until_stable};
 use duramen_state::api::topics::TopicsApi;
 use http::header::CONTENT_TYPE;
@@ -144,6 +145,7 @@ pub async fn append<T: TopicsApi>(
     // Before the body is read, so that a request to an unknown partition fails early.
     let Query(AppendTo { partition, forward }) = query.map_err(|error| HttpError::query(&error))?;
     let number = if let Partitioning::Number(number) = partition { Some(number) } else { None };
+    learn_of(&app.route.topics, &topic, number.unwrap_or_default()).await?;
     app.route.topics.partition(&topic, number.unwrap_or_default())?;
     let limits = &app.limits;
     let body = body::read(body, limits).await?;
@@ -185,6 +187,7 @@ pub async fn read<T: TopicsApi>(
         auth.map_or_else(|| AuthContext::of(&http::Extensions::new()), |Extension(auth)| auth);
     auth.check(Action::Consume, &topic)?;
     let asked = query.as_ref().map_or(0, |Query(query)| query.partition);
+    learn_of(&app.route.topics, &topic, asked).await?;
     let partition = &app.route.readable(&topic, asked, &auth)?;
     let Query(query) = query.map_err(|error| HttpError::query(&error))?;
     let limits = &app.limits;

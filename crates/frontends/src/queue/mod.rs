@@ -29,6 +29,7 @@ use duramen_state::access::Action;
 use duramen_state::api::queue::{
     MESSAGES_MAX, Namespace, QueueApi, QueueError, REQUEST_BYTES_MAX, Settle, Sweep, ToProduce,
 };
+use duramen_state::injected::{InjectedBug, is_injected};
 use futures_util::future::join_all;
 use shard::Scope;
 use std::collections::BTreeMap;
@@ -268,7 +269,7 @@ impl QueueRoute {
         }
         let ids = by_shard.values().map(|(_, messages)| messages[0].id);
         let is_known = ids.map(|id| self.queue.namespace_of(id)).all(|found| found.is_some());
-        if !is_known {
+        if !is_known && !is_injected(InjectedBug::SettleUnknownShards) {
             self.queue.catch_up().await?;
         }
         let mut settling = Vec::new();

@@ -27,6 +27,7 @@ pub use error::DataDirError;
 pub use replicas::{ReplicaRecord, Replicas, ReplicasChange};
 
 use duramen_model::offers_no_directory_sync;
+use duramen_state::injected::{InjectedBug, is_injected};
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;
@@ -382,6 +383,9 @@ pub fn write_whole(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()>
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&new, directory.join(name))?;
+    if is_injected(InjectedBug::DirectoryNotSynced) {
+        return Ok(());
+    }
     sync_directory(directory)
 }
 

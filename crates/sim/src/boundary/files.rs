@@ -22,6 +22,10 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
             None => return Some(error(libc::ENOENT)),
         }
     }
+    // SAFETY: the caller's promise.
+    if let Some(errno) = unsafe { disk_error(number, arguments) } {
+        return Some(error(errno));
+    }
     let [a, b, c, d, _, flags] = arguments;
     match number {
         libc::SYS_fsync | libc::SYS_fdatasync => return Some(files::sync(a as c_int)),
@@ -31,12 +35,8 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
         libc::SYS_copy_file_range | libc::SYS_sendfile => return Some(error(libc::ENOSYS)),
         libc::SYS_fadvise64 => return Some(0),
         libc::SYS_fallocate if b as c_int == 0 => {
-            // SAFETY: no pointers but to the local `stat`, for which zeros are valid.
-            return unsafe {
-                let mut status: libc::stat = std::mem::zeroed();
-                real(libc::SYS_fstat, [a, (&raw mut status) as i64, 0, 0, 0, 0]);
-                serve(libc::SYS_ftruncate, [a, status.st_size.max(c + d), 0, 0, 0, 0])
-            };
+            // SAFETY: the call has no pointer.
+            return unsafe { serve(libc::SYS_ftruncate, [a, length_of(a).max(c + d), 0, 0, 0, 0]) };
         }
         libc::SYS_preadv2 if flags as c_int != 0 && files::is_cache_miss() => {
             return Some(error(libc::EAGAIN));
@@ -64,6 +64,38 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
         }
     }
     Some(result)
+}
+
+/// The error with which a full or failing disk answers the call.
+unsafe fn disk_error(number: i64, [a, b, c, d, ..]: Arguments) -> Option<i32> {
+    use libc::{SYS_pwrite64, SYS_pwritev, SYS_write, SYS_writev};
+    if [SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev].contains(&number) && files::is_failing() {
+        return Some(libc::EIO);
+    }
+    // SAFETY: the vector and the path are the program's own.
+    let needs_room = || unsafe {
+        match number {
+            libc::SYS_write | libc::SYS_writev => true,
+            libc::SYS_pwrite64 => d + c > length_of(a),
+            libc::SYS_pwritev => d + gather(b, i64::from(c as c_int)).len() as i64 > length_of(a),
+            libc::SYS_fallocate => c + d > length_of(a),
+            libc::SYS_openat if c as c_int & libc::O_CREAT == 0 => false,
+            libc::SYS_openat | libc::SYS_mkdirat => {
+                real(libc::SYS_faccessat, [a, b, 0, 0, 0, 0]) < 0
+            }
+            _ => false,
+        }
+    };
+    (files::is_full() && needs_room()).then_some(libc::ENOSPC)
+}
+
+fn length_of(descriptor: i64) -> i64 {
+    // SAFETY: no pointers but to the local `stat`, for which zeros are valid.
+    unsafe {
+        let mut status: libc::stat = std::mem::zeroed();
+        real(libc::SYS_fstat, [descriptor, (&raw mut status) as i64, 0, 0, 0, 0]);
+        status.st_size
+    }
 }
 
 const ON_DESCRIPTORS: [i64; 19] = [

@@ -42,9 +42,9 @@ pub fn unobserved<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// Simulates the calling thread, and all that it starts.
-pub(crate) fn take_over(kernel: Kernel) {
+pub(crate) fn take_over(kernel: Kernel, processor: Option<usize>) {
     kernel::install(kernel);
-    process::confine();
+    process::confine(processor);
     trap::install();
     IS_SIMULATED.set(true);
 }

@@ -7,6 +7,7 @@ use std::process::Command;
 const PROCESSOR_SECONDS_MAX: u64 = 600;
 /// Ends a process that really waits for ever.
 const REAL_SECONDS_MAX: u32 = 3600;
+const PROCESSORS_MAX: usize = libc::CPU_SETSIZE as usize;
 
 /// Gives the child the same addresses in each run, where the system allows that. Some hash tables depend on them.
 pub(crate) fn prepare_child(command: &mut Command) {
@@ -22,9 +23,9 @@ pub(crate) fn prepare_child(command: &mut Command) {
     unsafe { command.pre_exec(prepare) };
 }
 
-/// Sets the limits, and keeps the threads on one processor, where they hand over the turn faster. The simulation is
-/// correct without any of these, so failures are ignored.
-pub(super) fn confine() {
+/// Sets the limits, and keeps the threads on one processor, where they hand over the turn faster: on the allowed one with
+/// this place, or on the present one. The simulation is correct without any of these, so failures are ignored.
+pub(super) fn confine(place: Option<usize>) {
     let limit = |value| libc::rlimit { rlim_cur: value, rlim_max: value };
     // SAFETY: all pointers are to locals of the expected types, and zeros are an empty set of processors.
     unsafe {
@@ -35,11 +36,18 @@ pub(super) fn confine() {
         if libc::getrlimit(libc::RLIMIT_NOFILE, &mut files) == 0 {
             libc::setrlimit(libc::RLIMIT_NOFILE, &limit(files.rlim_max));
         }
-        if let Ok(processor @ ..1024) = usize::try_from(libc::sched_getcpu()) {
-            let mut processors: libc::cpu_set_t = std::mem::zeroed();
+        let mut processors: libc::cpu_set_t = std::mem::zeroed();
+        libc::sched_getaffinity(0, size_of_val(&processors), &mut processors);
+        let allowed = (0..PROCESSORS_MAX).filter(|it| libc::CPU_ISSET(*it, &processors));
+        let wanted = place.and_then(|place| allowed.cycle().nth(place));
+        let present = usize::try_from(libc::sched_getcpu()).ok();
+        if let Some(processor @ ..PROCESSORS_MAX) = wanted.or(present) {
+            libc::CPU_ZERO(&mut processors);
             libc::CPU_SET(processor, &mut processors);
             libc::sched_setaffinity(0, size_of_val(&processors), &processors);
         }
+        // Then a thread that is woken does not interrupt the one that is about to wait.
+        libc::sched_setscheduler(0, libc::SCHED_BATCH, &libc::sched_param { sched_priority: 0 });
     }
 }
 

@@ -145,6 +145,7 @@ extern "C" fn begin(start: *mut c_void) -> *mut c_void {
         libc::pthread_setspecific(*END_KEY, std::ptr::without_provenance(1));
         *Box::from_raw(start.cast::<Start>())
     };
+    threads::maybe_start_late();
     IS_SIMULATED.set(true);
     (start.body)(start.argument)
 }

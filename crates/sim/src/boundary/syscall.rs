@@ -44,10 +44,11 @@ pub(super) fn real_call_address() -> u64 {
     duramen_sim_syscall_return as *const () as u64
 }
 
-/// Closes a real descriptor whose owner has been killed.
+/// Closes the file of a real descriptor whose owner has been killed. Its number stays taken, by a copy of standard input:
+/// a cache that all machines share may still close it, and must not hit another file then.
 pub(crate) fn close(descriptor: i32) {
     // SAFETY: the call has no pointers, and the owner never runs again.
-    unsafe { real(libc::SYS_close, [descriptor.into(), 0, 0, 0, 0, 0]) };
+    unsafe { real(libc::SYS_dup2, [0, descriptor.into(), 0, 0, 0, 0]) };
 }
 
 /// Where a thread really waits for its turn.

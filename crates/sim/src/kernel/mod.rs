@@ -18,7 +18,6 @@ pub use time::{Timing, elapsed, set_timing};
 use crate::{Machine, boundary};
 use call::Call;
 use chance::Chance;
-use std::path::Path;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -48,7 +47,9 @@ pub(crate) struct MachineState {
     pub(crate) is_paused: bool,
     /// Zero if no pause is planned.
     pub(crate) disk_steps_until_pause: u32,
+    pub(crate) renames_until_pause: u32,
     pub(crate) disk_delay_max: Duration,
+    pub(crate) disk_trouble: Option<files::DiskTrouble>,
     pub(crate) clock_offset_ns: i64,
     /// The machines that its packets do not reach.
     pub(crate) is_cut_from: [bool; Machine::COUNT],
@@ -56,19 +57,19 @@ pub(crate) struct MachineState {
 
 impl MachineState {
     pub(crate) fn resume(&mut self) {
-        (self.is_paused, self.disk_steps_until_pause) = (false, 0);
+        (self.is_paused, self.disk_steps_until_pause, self.renames_until_pause) = (false, 0, 0);
     }
 }
 
 impl Kernel {
-    pub(crate) fn new(seed: u64, trace: Option<&Path>) -> Self {
+    pub(crate) fn new(seed: u64, is_traced: bool) -> Self {
         let mut chance = Chance::new(seed);
         Self {
             entropy: Chance::new(chance.next()),
             chance,
             threads: threads::Threads::new(),
             files: files::Files::default(),
-            trace: trace::Trace::new(trace),
+            trace: trace::Trace::new(is_traced),
             timing: Timing::default(),
             timeline: time::Timeline::default(),
             futexes: futex::Futexes::default(),

@@ -169,6 +169,14 @@ pub(super) fn maybe_interrupt() {
     }
 }
 
+/// Where threads stall at all, every second new one does so before its first instruction.
+pub(crate) fn maybe_start_late() {
+    let stall = with(|Kernel { chance, timing, .. }| {
+        (timing.stall_one_in > 0 && chance.one_in(2)).then(|| chance.up_to(timing.stall_max))
+    });
+    stall.into_iter().for_each(|duration| sleep(Deadline::After(duration)));
+}
+
 pub(crate) fn join(id: ThreadId) {
     let is_alive = |kernel: &mut Kernel| {
         kernel.threads.all[id.0].joiner = Some(kernel.threads.running);

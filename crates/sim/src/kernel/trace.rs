@@ -4,20 +4,21 @@ use super::fatal;
 use super::threads::ThreadId;
 use std::fs::File;
 use std::io::{BufWriter, Write};
-use std::path::Path;
 use std::time::Duration;
 
 pub(crate) struct Trace {
     hash: u64,
     calls: u64,
-    file: Option<BufWriter<File>>,
+    /// Open in every run, so that all have the same descriptors and heap.
+    file: BufWriter<File>,
+    is_written: bool,
 }
 
 impl Trace {
     #[allow(clippy::disallowed_methods, reason = "the trace is a real file")]
-    pub(super) fn new(path: Option<&Path>) -> Self {
-        let file = path.map(|path| BufWriter::new(written(File::create(path))));
-        Self { hash: 0, calls: 0, file }
+    pub(super) fn new(is_written: bool) -> Self {
+        let file = BufWriter::new(written(File::create(crate::TRACE_FILE)));
+        Self { hash: 0, calls: 0, file, is_written }
     }
 
     pub(super) fn call(&mut self, now: Duration, thread: ThreadId, number: i64, result: i64) {
@@ -25,8 +26,8 @@ impl Trace {
         for value in [now.as_nanos() as u64, thread.0 as u64, number as u64, result as u64] {
             self.mix(value);
         }
-        if let Some(file) = &mut self.file {
-            let (thread, hash) = (thread.0, self.hash);
+        if self.is_written {
+            let (file, thread, hash) = (&mut self.file, thread.0, self.hash);
             written(writeln!(file, "{now:?} thread {thread} call {number} = {result} {hash:016x}"));
         }
     }
@@ -37,9 +38,7 @@ impl Trace {
 
     /// The hash, and the number of calls.
     pub(crate) fn finish(&mut self) -> (u64, u64) {
-        if let Some(file) = &mut self.file {
-            written(file.flush());
-        }
+        written(self.file.flush());
         (self.hash, self.calls)
     }
 

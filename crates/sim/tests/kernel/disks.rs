@@ -1,7 +1,7 @@
 // What a machine's files hold after a kill or a power cut.
 
 use crate::millis;
-use duramen_sim::{Machine, PowerCut, simulate};
+use duramen_sim::{DiskTrouble, Machine, PowerCut, simulate};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -123,5 +123,48 @@ fn a_machine_pauses_at_each_step_and_its_death_frees_its_locks() {
             MACHINE.cut_power(PowerCut::Lost);
             assert_eq!(text("file").unwrap(), expected, "step {step}");
         }
+    });
+}
+
+#[test]
+fn on_a_full_disk_files_can_be_overwritten_and_removed_but_not_grow() {
+    simulate(|| {
+        run(|| write_durably("old", b"1234"));
+        MACHINE.set_disk_trouble(Some(DiskTrouble::Full));
+        run(|| {
+            let file = File::options().write(true).open(path("old")).unwrap();
+            file.write_all_at(b"ab", 2).unwrap();
+            let rejected = [
+                file.write_all_at(b"ab", 3),
+                fs::write(path("new"), ""),
+                fs::create_dir(path("d")),
+            ];
+            for outcome in rejected {
+                assert_eq!(outcome.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
+            }
+            assert_eq!(text("old").as_deref(), Some("12ab"));
+            fs::remove_file(path("old")).unwrap();
+        });
+        MACHINE.set_disk_trouble(None);
+        run(|| write_durably("new", b"room"));
+    });
+}
+
+#[test]
+fn a_sync_that_fails_makes_nothing_durable() {
+    simulate(|| {
+        run(|| {
+            write_durably("file", b"old");
+            fs::write(path("file"), "new").unwrap();
+        });
+        MACHINE.set_disk_trouble(Some(DiskTrouble::Failing { one_in: 1 }));
+        run(|| {
+            let file = File::options().write(true).open(path("file")).unwrap();
+            for outcome in [file.sync_all(), file.write_all_at(b"x", 0)] {
+                assert_eq!(outcome.unwrap_err().raw_os_error(), Some(libc::EIO));
+            }
+        });
+        MACHINE.cut_power(PowerCut::Lost);
+        assert_eq!(text("file").as_deref(), Some("old"));
     });
 }

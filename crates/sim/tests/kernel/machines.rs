@@ -1,7 +1,7 @@
 // What peers see of a machine that is killed, paused, cut off or without power.
 
 use crate::millis;
-use duramen_sim::{Machine, PowerCut, elapsed, simulate};
+use duramen_sim::{Delay, Machine, Part, PowerCut, elapsed, simulate};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::sync::mpsc;
@@ -143,5 +143,47 @@ fn a_machine_has_its_own_localhost_and_wall_clock() {
         SERVER.set_clock_offset(-5000);
         let there = SERVER.spawn(SystemTime::now).join().unwrap();
         assert_eq!(there.elapsed().unwrap().as_secs(), 5);
+    });
+}
+
+/// Sends a byte from another machine to the server, and returns what comes back.
+fn ask_from_another_machine(byte: u8) -> thread::JoinHandle<Result<Vec<u8>, ErrorKind>> {
+    Machine::new(2).spawn(move || {
+        let mut stream = connect();
+        stream.write_all(&[byte]).unwrap();
+        read(&stream)
+    })
+}
+
+#[test]
+fn a_delayed_answer_arrives_when_the_delay_ends() {
+    simulate(|| {
+        start_echo_server();
+        let delay = Delay::new(b"x".to_vec(), Part::Answer);
+        assert_eq!(ask_from_another_machine(b'y').join().unwrap(), Ok(b"y".to_vec()));
+        assert!(!delay.is_holding());
+        let asking = ask_from_another_machine(b'x');
+        thread::sleep(millis(5_000));
+        assert!(delay.is_holding() && !asking.is_finished());
+        drop(delay);
+        assert_eq!(asking.join().unwrap(), Ok(b"x".to_vec()));
+    });
+}
+
+#[test]
+fn a_delayed_request_arrives_after_its_sender_has_lost_the_connection() {
+    simulate(|| {
+        let server = SERVER.spawn(|| {
+            let (stream, _) = TcpListener::bind("0.0.0.0:7").unwrap().accept().unwrap();
+            (&stream).write_all(&read(&stream).unwrap()).unwrap();
+            read(&stream)
+        });
+        thread::sleep(millis(100));
+        let delay = Delay::new(b"x".to_vec(), Part::Request);
+        assert_eq!(ask_from_another_machine(b'x').join().unwrap(), Err(ErrorKind::ConnectionReset));
+        thread::sleep(millis(5_000));
+        assert!(delay.is_holding() && !server.is_finished());
+        drop(delay);
+        assert_eq!(server.join().unwrap(), Ok(b"x".to_vec()));
     });
 }

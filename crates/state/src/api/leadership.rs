@@ -134,6 +134,14 @@ impl Leadership {
         self.changes.send_modify(|count| *count += 1);
     }
 
+    /// Records that the replica of this node starts from what its disk has. A later term without a leader is one that it
+    /// could not write: no other replica has heard of it, and it would hide their leader.
+    pub fn starts_at(&self, group: GroupId, term: Term) {
+        if let Some(known) = self.known().get_mut(&group).filter(|known| known.leader.is_none()) {
+            known.term = known.term.min(term);
+        }
+    }
+
     /// Forgets a group that is gone.
     pub fn forget(&self, group: GroupId) {
         self.known().remove(&group);
@@ -189,6 +197,17 @@ mod tests {
         table.leads_no_more(GroupId::LOG, two);
         assert_eq!(table.of(GroupId::LOG).and_then(|known| known.leader), None);
         assert!(table.led_here().is_empty());
+    }
+
+    #[test]
+    fn a_term_that_was_not_written_does_not_hide_the_leader() {
+        let (table, one) = (Leadership::default(), ReplicaId::new(NodeId(1), 1));
+        table.learn(GroupId::LOG, Term(2), None);
+        table.starts_at(GroupId::LOG, Term(1));
+        table.learn(GroupId::LOG, Term(1), Some(one));
+        table.starts_at(GroupId::LOG, Term(0));
+        let known = table.of(GroupId::LOG).unwrap();
+        assert_eq!((known.term, known.leader), (Term(1), Some(one)));
     }
 
     #[test]

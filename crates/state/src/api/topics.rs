@@ -83,6 +83,16 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
     fn is_current(&self) -> bool {
         true
     }
+
+    /// Whether the partition is missing from a catalogue that may be behind. Called for every request.
+    fn may_lack(&self, _topic: &str, _partition: u32) -> bool {
+        false
+    }
+
+    /// As [`ControlApi::confirm`](super::control::ControlApi::confirm).
+    fn confirm_catalogue(&self) -> super::control::Answering<()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
 }
 
 /// Whether at most half of the nodes answer.
@@ -205,7 +215,7 @@ pub enum TopicError {
     UnknownTopic {
         /// The requested name; it has passed the allow-list.
         topic: String,
-        /// Some of the existing topics.
+        /// Some of the existing topics; none while access control is on.
         known: Vec<String>,
     },
     /// This node does not know all topics yet.
@@ -230,7 +240,7 @@ pub enum TopicError {
 
 fn known_topics(known: &[String]) -> String {
     match known {
-        [] => "; there is no topic at all yet: `duramen topic create` makes one".into(),
+        [] => ": `duramen topic list` shows all, `duramen topic create` makes one".into(),
         known => {
             let named = known.iter().take(NAMED_MAX).map(|name| format!("{name:?}"));
             let more = if known.len() > NAMED_MAX { ", …" } else { "" };

@@ -3,8 +3,9 @@
 
 use bytes::Bytes;
 use duramen_model::{Offset, Record, Timestamp};
-use hashbrown::{DefaultHashBuilder, HashTable};
+use hashbrown::HashTable;
 use std::collections::VecDeque;
+use std::hash::RandomState;
 use std::hash::{BuildHasher, Hash};
 use std::time::Duration;
 
@@ -103,7 +104,7 @@ pub(crate) struct LiveRecords<K> {
     first: u32,
     /// The numbers of the live places.
     by_key: HashTable<u32>,
-    hasher: DefaultHashBuilder,
+    hasher: RandomState,
     next: Offset,
 }
 

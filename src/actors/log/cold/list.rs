@@ -76,6 +76,7 @@ impl OpenLog {
             self.unless_fatal(closed, "an old segment stays open")?;
         }
         let view = self.cold.store.view();
+        self.log.keep_after(self.plan.published.committed_index());
         self.log.truncate_before(if view.is_empty() {
             Offset(0)
         } else {

@@ -5,6 +5,7 @@ mod reads;
 use super::headroom::Headroom;
 use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated};
 use super::queue_results::QueueResults;
+use crate::api::confirm::is_confirmed;
 use crate::api::control::ControlError;
 use crate::api::partition::{LeaderHint, PartitionApi};
 use crate::api::queue::{
@@ -34,8 +35,6 @@ const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
 const REPLICATION_FACTOR: u32 = 3;
 /// How long a new namespace may take until it can be used.
 const CREATION_MAX: Duration = Duration::from_secs(10);
-/// How long a request waits for this node to catch up with the catalogue.
-const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 
 /// A namespace's topic, and the number of a shard.
 type ShardAt = (TopicId, u32);
@@ -261,11 +260,8 @@ impl QueueApi for NodeQueues {
     fn catch_up(&self) -> Answering<()> {
         let queues = self.clone();
         Box::pin(async move {
-            let confirming = queues.topics.control().confirm();
-            match tokio::time::timeout(CATCH_UP_MAX, confirming).await {
-                Ok(Ok(())) if queues.hosts.knows_all() => Ok(()),
-                _ => Err(QueueError::NotKnownYet),
-            }
+            let is_confirmed = is_confirmed(queues.topics.control().confirm()).await;
+            (is_confirmed && queues.hosts.knows_all()).then_some(()).ok_or(QueueError::NotKnownYet)
         })
     }
 

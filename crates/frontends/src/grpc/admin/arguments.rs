@@ -1,7 +1,6 @@
 //! Reads and checks the arguments of `duramen.v1.Admin`: the client, topics, settings and policies.
 
 use super::SettingToStore;
-use crate::cluster::named;
 use crate::grpc::observe::checked;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
@@ -56,11 +55,7 @@ pub(super) fn find_topic<'c>(
     name: &TopicName,
 ) -> Result<&'c Topic, Refusal> {
     catalogue.topics.get(name).ok_or_else(|| {
-        let known: Vec<_> = catalogue.topics.keys().map(ToString::to_string).collect();
-        Refusal::not_found(format!(
-            "there is no topic {name}; there are: {}",
-            if known.is_empty() { "none".into() } else { named(&known) }
-        ))
+        Refusal::not_found(format!("there is no topic {name}: `duramen topic list` shows all"))
     })
 }
 

@@ -20,7 +20,10 @@ impl AdminService {
         request: Request<pb::CheckReplicasRequest>,
     ) -> Result<pb::ReplicaChecks, Refusal> {
         let (by, asked) = self.acting(request)?;
-        let catalogue = self.view.whole_catalogue().await?;
+        let catalogue = match topic_name(&asked.topic) {
+            Ok(name) if asked.topic != CONTROLLER => self.view.catalogue_with(&name).await?,
+            _ => self.view.whole_catalogue().await?,
+        };
         let groups = groups_of(&catalogue, &asked.topic, asked.partition)?;
         let node = match asked.node {
             none if none.is_empty() => None,

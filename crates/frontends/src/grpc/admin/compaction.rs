@@ -14,7 +14,7 @@ impl AdminService {
         name: &TopicName,
         start: bool,
     ) -> Result<pb::TopicCompaction, Refusal> {
-        let catalogue = self.view.whole_catalogue().await?;
+        let catalogue = self.view.catalogue_with(name).await?;
         let topic = find_topic(&catalogue, name)?;
         if start {
             check_has_passes(name, topic, catalogue.protocol)?;

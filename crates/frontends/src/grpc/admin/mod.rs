@@ -327,7 +327,7 @@ impl pb::admin_server::Admin for AdminService {
     ) -> Answer<pb::TransferLeaderResponse> {
         let (by, asked) = self.acting(request)?;
         let name = topic_name(&asked.topic)?;
-        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        let catalogue = self.view.catalogue_with(&name).await.map_err(Refusal::from)?;
         let topic = find_topic(&catalogue, &name)?;
         if asked.partition as usize >= topic.partitions.len() {
             let message = format!("topic {name} has {} partitions", topic.partitions.len());

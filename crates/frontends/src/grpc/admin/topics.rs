@@ -19,7 +19,7 @@ impl AdminService {
     pub(super) async fn describe(&self, name: &TopicName) -> Result<pb::TopicDescription, Refusal> {
         let mut catalogue = self.view.control.catalogue();
         if !catalogue.topics.contains_key(name) {
-            catalogue = self.view.whole_catalogue().await?;
+            catalogue = self.view.catalogue_with(name).await?;
         }
         let topic = find_topic(&catalogue, name)?;
         Ok(self.view.topic(name, topic))

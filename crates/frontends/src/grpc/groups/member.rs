@@ -9,6 +9,7 @@ use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::TopicName;
 use duramen_state::access::{Action, Denied};
+use duramen_state::api::confirm::learn_of;
 use duramen_state::api::groups::{
     CommitPositions, GroupAnswer, GroupError, GroupRequest, JoinGroup, Joined, LeavingMember,
     Membership, Protocol, SyncGroup, TopicPartition, consumer,
@@ -151,6 +152,7 @@ impl<T: TopicsApi> Member<T> {
         for topic in &asked.topics {
             // First the permission: without it, nobody learns which topics there are.
             self.pass.check(Action::Consume, topic)?;
+            learn_of(&self.service.topics, topic, 0).await.map_err(Refusal::from)?;
             match self.service.topics.partition(topic, 0) {
                 Ok(_) => self.topics.extend(TopicName::new(topic)),
                 // It existed when the member joined first.

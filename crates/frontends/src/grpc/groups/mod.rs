@@ -16,6 +16,7 @@ use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{NodeId, Term, TopicName};
 use duramen_state::access::Action;
+use duramen_state::api::confirm::learn_of;
 use duramen_state::api::ends::EndsApi;
 use duramen_state::api::groups::assigned::GroupType;
 use duramen_state::api::groups::{
@@ -268,12 +269,13 @@ impl<T: TopicsApi> pb::groups_server::Groups for GroupsService<T> {
     ) -> Answer<pb::CommitPositionsResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
-        let pb::CommitPositionsRequest { group, positions } = request.into_inner();
-        let positions = positions.into_iter().map(|wanted| {
-            auth.check(Action::Consume, &wanted.topic)?;
-            self.checked(wanted)
-        });
-        let positions = positions.collect::<Result<_, Refusal>>()?;
+        let pb::CommitPositionsRequest { group, positions: wanted } = request.into_inner();
+        let mut positions = Vec::new();
+        for one in wanted {
+            auth.check(Action::Consume, &one.topic).map_err(Refusal::from)?;
+            learn_of(&self.topics, &one.topic, one.partition).await.map_err(Refusal::from)?;
+            positions.push(self.checked(one)?);
+        }
         let commit = GroupRequest::Commit(CommitPositions { by: None, positions });
         let committing = async {
             self.ask(&group, commit, &auth).await.map_err(|refusal| match refusal {

@@ -40,11 +40,12 @@ pub(crate) fn fix_status(status: &mut libc::statx) {
     status.stx_blocks = status.stx_size.div_ceil(512);
 }
 
-/// Every disk is a half-empty ext4.
+/// Every disk is an ext4 that is half empty, or full.
 pub(crate) fn fix_space(space: &mut libc::statfs) {
+    let free = if super::is_full() { 0 } else { BLOCKS / 2 };
     (space.f_type, space.f_bsize, space.f_frsize) =
         (libc::EXT4_SUPER_MAGIC, BLOCK_BYTES, BLOCK_BYTES);
-    (space.f_blocks, space.f_bfree, space.f_bavail) = (BLOCKS, BLOCKS / 2, BLOCKS / 2);
+    (space.f_blocks, space.f_bfree, space.f_bavail) = (BLOCKS, free, free);
     (space.f_files, space.f_ffree) = (BLOCKS, BLOCKS / 2);
 }
 

@@ -9,7 +9,7 @@ pub(crate) mod metadata;
 
 use super::call::Deadline;
 use super::chance::Chance;
-use super::{Kernel, fatal, threads, with};
+use super::{Kernel, error, fatal, threads, with};
 use crate::{Machine, boundary};
 use content::Edit;
 use disk::{Disk, Entry, Inode};
@@ -27,6 +27,18 @@ pub enum PowerCut {
     Lost,
     /// Each sector, length and name survives or not.
     Torn,
+}
+
+/// What is wrong with a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DiskTrouble {
+    /// No file can be created or grow.
+    Full,
+    /// One in so many writes and syncs fails with `EIO`. What a failed sync should have covered stays unsynced.
+    Failing {
+        /// One fails all.
+        one_in: u32,
+    },
 }
 
 /// A path, relative to the descriptor of a directory or to `AT_FDCWD`.
@@ -182,7 +194,14 @@ impl Kernel {
             Change::Resized { descriptor, length } => files.edit(descriptor, Edit::Resize(length)),
             Change::MadeDirectory(name) => drop(files.create(name, true)),
             Change::Removed(name) => files.change_name(name, true, None),
-            Change::Renamed { from, to } => files.change_name(from, true, Some(to)),
+            Change::Renamed { from, to } => {
+                files.change_name(from, true, Some(to));
+                let machine = self.machine(owner);
+                if machine.renames_until_pause == 1 {
+                    machine.disk_steps_until_pause = 1;
+                }
+                machine.renames_until_pause = machine.renames_until_pause.saturating_sub(1);
+            }
             Change::Linked { from, to } => files.change_name(from, false, Some(to)),
         }
     }
@@ -204,9 +223,25 @@ pub(crate) fn sync(descriptor: i32) -> i64 {
         (kernel.chance.up_to(max * 3 / 4), kernel.chance.up_to(max / 4))
     });
     threads::sleep(Deadline::After(before));
+    if is_failing() {
+        return error(libc::EIO);
+    }
     with(|kernel| kernel.files.on_disk(descriptor, Disk::sync));
     threads::sleep(Deadline::After(after));
     0
+}
+
+/// Whether the running thread's next write or sync fails.
+pub(crate) fn is_failing() -> bool {
+    with(|kernel| match kernel.machine(kernel.threads.machine()).disk_trouble {
+        Some(DiskTrouble::Failing { one_in }) => kernel.chance.one_in(one_in),
+        Some(DiskTrouble::Full) | None => false,
+    })
+}
+
+/// Whether the running thread's disk is full.
+pub(crate) fn is_full() -> bool {
+    with(|kernel| kernel.machine(kernel.threads.machine()).disk_trouble == Some(DiskTrouble::Full))
 }
 
 pub(crate) fn before_rename() {

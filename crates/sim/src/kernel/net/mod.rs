@@ -2,10 +2,12 @@
 
 mod calls;
 mod datagram;
+mod delay;
 mod readiness;
 mod stream;
 
 pub(super) use calls::serve;
+pub use delay::{Delay, Part};
 pub(super) use readiness::poll;
 
 use super::threads::ThreadId;
@@ -74,6 +76,7 @@ pub(super) struct Network {
     descriptors_opened: i32,
     bound: BTreeMap<(Machine, Kind, u16, Ipv4Addr), SocketId>,
     ports_given: usize,
+    delays: Vec<delay::State>,
 }
 
 impl Index<SocketId> for Network {

@@ -26,6 +26,8 @@ pub(super) struct Stream {
     pub(super) peer: Option<SocketId>,
     /// The error that the next call reports, or zero.
     pub(super) error: i32,
+    /// Its packets wait, as if the link were cut.
+    pub(super) is_held: bool,
     inbox: VecDeque<u8>,
     /// Packets on their way, in order, each with its earliest arrival.
     outbox: VecDeque<(Duration, Packet)>,
@@ -51,6 +53,10 @@ impl Stream {
             (self.error != 0, libc::EPOLLERR),
         ];
         conditions.iter().filter(|(holds, _)| *holds).fold(0, |all, (_, events)| all | events)
+    }
+
+    pub(super) fn is_sending(&self) -> bool {
+        !self.outbox.is_empty()
     }
 
     fn take_error(&mut self) -> Option<i64> {
@@ -100,6 +106,7 @@ impl Kernel {
         for part in [first, second].into_iter().filter(|part| !part.is_empty()) {
             self.post(id, Packet::Data(part.to_vec()));
         }
+        self.delay_if_wanted(id, bytes);
         bytes.len() as i64
     }
 
@@ -164,7 +171,7 @@ impl Kernel {
         }
     }
 
-    fn break_stream(&mut self, id: SocketId, errno: i32) {
+    pub(super) fn break_stream(&mut self, id: SocketId, errno: i32) {
         let stream = &mut self.net[id].stream;
         if !stream.is_broken {
             (stream.is_broken, stream.error) = (true, errno);
@@ -188,6 +195,7 @@ impl Kernel {
         let far = peer.map_or(far, |peer| self.net[peer].machine);
         // A handshake needs both directions.
         let is_open = self.reaches(near, far) && (peer.is_some() || self.reaches(far, near));
+        let is_open = is_open && !self.net[id].stream.is_held;
         while let Some(&(at, _)) = self.net[id].stream.outbox.front() {
             if at > self.timeline.now || !is_open {
                 let at = if is_open { at } else { self.timeline.now + RETRANSMISSION };

@@ -5,6 +5,7 @@ use super::TopicList;
 use super::group::Group;
 use super::stored;
 use super::turn::Turn;
+use crate::injected::{InjectedBug, is_injected};
 use duramen_model::{TopicId, TopicName};
 use std::fmt;
 use std::sync::Arc;
@@ -48,7 +49,7 @@ impl Group {
         self.remove_positions(
             // An earlier coordinator may have known topics that this node has yet to read of.
             |at, committed| match (committed.topic, topics.number(&at.topic)) {
-                (Some(own), Some(now)) => own < now,
+                (Some(own), Some(now)) => own < now && !is_injected(InjectedBug::PositionsByName),
                 (Some(own), None) => own <= version.newest,
                 (None, now) => is_confirmed && now.is_none(),
             },

@@ -3,7 +3,7 @@
 use super::stored::StoredFailure;
 use crate::api::queue::{ERROR_BYTES_MAX, Failure, LEASE_ENDED};
 use duramen_model::Timestamp;
-use hashbrown::HashMap;
+use std::collections::HashMap;
 
 /// The errors of one request together, so that their note fits into a record (unit: bytes).
 const REQUEST_ERRORS_MAX: usize = 1 << 20;

@@ -2,7 +2,7 @@
 
 use crate::api::queue::Xid;
 use bytes::Bytes;
-use hashbrown::HashMap;
+use std::collections::HashMap;
 use std::collections::VecDeque;
 
 /// What they may hold together (unit: bytes).

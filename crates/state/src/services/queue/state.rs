@@ -10,11 +10,13 @@ use super::stored::{Head, StoredFailure, StoredState as State};
 use super::unique::UniqueKeys;
 use crate::api::queue::{ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, Offer, Xid};
 use duramen_model::Timestamp;
-use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
+use hashbrown::HashTable;
 use slab::Slab;
 use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::BuildHasher;
+use std::hash::RandomState;
 use std::iter::from_fn;
 use std::ops::Range;
 use std::sync::Arc;
@@ -93,7 +95,7 @@ struct Queue {
 pub(super) struct Messages {
     messages: Slab<Message>,
     by_id: HashTable<u32>,
-    hasher: DefaultHashBuilder,
+    hasher: RandomState,
     lanes: Slab<Lane>,
     queues: Slab<Queue>,
     by_name: HashMap<Arc<str>, u32>,

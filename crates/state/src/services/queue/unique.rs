@@ -1,9 +1,9 @@
 //! The unique keys of messages. A message keeps its key when it changes queues, so a redrive can bring several messages
 //! with the same key into one queue. The key is then taken until the last of them is gone.
 
-use hashbrown::HashMap;
-use hashbrown::hash_map::Entry;
 use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 /// A queue and the key that a message has there.

@@ -23,6 +23,7 @@ use crate::api::coordinator::{
     Described, Filter, Granted, ID_BYTES_MAX, IDLE_MAX, IDS_MAX, Participant, Phase, Requester,
     TransactionError, TransactionRequest,
 };
+use crate::injected::{InjectedBug, is_injected};
 use bytes::Bytes;
 use duramen_model::batch::Marker;
 use duramen_model::{Chance, Timestamp};
@@ -306,6 +307,9 @@ impl Service for Transactions {
 
     fn lead(&mut self, now: Moment) {
         self.expiry_due = now.monotonic;
+        if is_injected(InjectedBug::ForgetTransactions) {
+            return;
+        }
         let all = self.entries.iter().filter(|(_, entry)| Phase::UNFINISHED.contains(&entry.phase));
         let ids: Vec<_> = all.map(|(id, _)| Arc::clone(id)).collect();
         ids.iter().for_each(|id| self.plan(id, now, Duration::ZERO));

@@ -1,21 +1,23 @@
 //! One life of a worker: a transactional producer that is also the only member of its group. It reads the input from
 //! the group's position on, and writes each transaction request by request, so that scripts can stop in between.
 
-use super::client::{Answered, Client, Target};
 use super::history::{Commit, History, OUTPUTS, Output, Transaction};
 use super::reader::{self, INPUT, Isolation, LOOK_INTERVAL, OUTPUT, group_of};
-use crate::clients::kafka::{group_id, subscription, topic_name};
+use crate::kafka::{Answered, Client, Target, group_id, subscription, topic_name};
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Record, Timestamp};
+use duramen::model::{Clock, Record, SystemClock};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::*;
+use std::cell::RefCell;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::rc::Rc;
 
 /// The longest session that a node grants: no member expires during a fault.
 const SESSION_MS: i32 = 30 * 60 * 1000;
 /// Records that are added to the input when it runs out.
 const INPUTS_ADDED: usize = 30;
+/// Long keys fill segments.
+const KEY_BYTES: usize = 4000;
 
 /// A transaction that has begun.
 #[derive(Clone)]
@@ -34,7 +36,7 @@ impl Open {
 
 pub struct Processor {
     pub client: Client,
-    history: Arc<Mutex<History>>,
+    history: Rc<RefCell<History>>,
     worker: usize,
     /// Whether it speaks the protocol of KIP-890.
     pub is_new: bool,
@@ -51,16 +53,15 @@ pub struct Processor {
 }
 
 fn record(value: String) -> Record {
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
-    Record::of_value(value.into_bytes(), Timestamp(now))
+    Record::of_value(value.into_bytes(), SystemClock::new().wall())
 }
 
 impl Processor {
     /// Sends nothing yet. Every second worker speaks the newer protocol.
-    pub fn new(client: Client, history: &Arc<Mutex<History>>, worker: usize, id: String) -> Self {
+    pub fn new(client: Client, history: &Rc<RefCell<History>>, worker: usize, id: String) -> Self {
         Self {
             client,
-            history: Arc::clone(history),
+            history: Rc::clone(history),
             worker,
             is_new: worker % 2 == 1,
             id,
@@ -163,10 +164,10 @@ impl Processor {
             if self.read_until == at {
                 let mut batch = BatchBuilder::new();
                 (0..INPUTS_ADDED).for_each(|_| batch.push(&record("work".into())).unwrap());
-                self.produce(from, batch, None).await?;
+                self.client.produce(9, from, batch, None).await?;
             }
         }
-        let transactions = &mut self.history.lock().unwrap().transactions;
+        let transactions = &mut self.history.borrow_mut().transactions;
         transactions.push(Transaction {
             worker: self.worker,
             origin: format!("{}, {script}", self.id),
@@ -175,25 +176,6 @@ impl Processor {
             is_fenced: false,
         });
         Ok(Open { number: transactions.len() - 1, inputs })
-    }
-
-    async fn produce(
-        &mut self,
-        (topic, index): (&'static str, usize),
-        mut batch: BatchBuilder,
-        id: Option<TransactionalId>,
-    ) -> Answered<i64> {
-        let part = produce_request::PartitionProduceData::default().with_index(index as i32);
-        let part = part.with_records(batch.finish().map(|batch| batch.into_bytes()));
-        let of = produce_request::TopicProduceData::default().with_name(topic_name(topic));
-        let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000);
-        let request = request.with_topic_data(vec![of.with_partition_data(vec![part])]);
-        let request = (self.version(9, 12), request.with_transactional_id(id));
-        let target = Target::Partition(topic, index);
-        let asked = self
-            .client
-            .ask(&target, request, |it| it.responses[0].partition_responses[0].error_code);
-        Ok(asked.await?.responses[0].partition_responses[0].base_offset)
     }
 
     async fn add_partition(&mut self, index: usize) -> Answered {
@@ -221,10 +203,12 @@ impl Processor {
         let mut batch = batch
             .with_producer(self.producer_id, self.epoch, self.sequences[index])
             .transactional();
-        batch.push(&record(output.text())).unwrap();
-        let offset = self.produce((OUTPUT, index), batch, Some(self.name())).await?;
+        let key = Some(format!("{:KEY_BYTES$}", output.text()).into_bytes().into());
+        batch.push(&Record { key, ..record(output.text()) }).unwrap();
+        let (version, name) = (self.version(9, 12), self.name());
+        let offset = self.client.produce(version, (OUTPUT, index), batch, Some(name)).await?;
         self.sequences[index] += 1;
-        self.history.lock().unwrap().stored.push((offset, output));
+        self.history.borrow_mut().stored.push((offset, output));
         Ok(())
     }
 
@@ -282,8 +266,8 @@ impl Processor {
     }
 
     pub async fn end(&mut self, open: &Open, is_commit: bool) -> Answered {
-        let history = Arc::clone(&self.history);
-        let note = |commit| history.lock().unwrap().transactions[open.number].commit = commit;
+        let history = Rc::clone(&self.history);
+        let note = |commit| history.borrow_mut().transactions[open.number].commit = commit;
         if is_commit {
             note(Commit::Unknown);
         }
@@ -295,6 +279,7 @@ impl Processor {
         let answer = self.client.ask(&self.coordinator(), request, |it| it.error_code).await?;
         if is_commit {
             note(Commit::Confirmed);
+            history.borrow_mut().confirmed_at.insert(open.number, duramen_sim::elapsed());
             self.position = open.inputs.end;
         }
         if self.is_new {

@@ -1,12 +1,13 @@
 //! A worker: one processor after another on the same partition of the input. After an error it starts a new one.
 
-use super::client::{Answered, Client, Nodes};
 use super::history::{History, OUTPUTS};
 use super::processor::{Open, Processor};
-use super::proxy::Proxy;
+use crate::cluster::Cluster;
+use crate::kafka::{Answered, Client};
 use duramen::testing::Chance;
 use kafka_protocol::error::ResponseError as Code;
-use std::sync::{Arc, Mutex};
+use std::cell::RefCell;
+use std::rc::Rc;
 
 /// What a processor may be answered once it has a successor, its transaction has timed out, or a request came late.
 const FENCED: [Code; 6] = [
@@ -21,11 +22,12 @@ const FENCED: [Code; 6] = [
 pub struct Worker {
     pub number: usize,
     pub chance: Chance,
-    pub proxy: Proxy,
+    /// A delayed answer stops its whole connection, so two workers that delay one would wait for each other.
+    pub turn: Rc<tokio::sync::Mutex<()>>,
     /// The name of what it does now.
     pub script: &'static str,
-    nodes: Arc<Nodes>,
-    history: Arc<Mutex<History>>,
+    cluster: Rc<Cluster>,
+    history: Rc<RefCell<History>>,
     processor: Option<Processor>,
     /// How many transactional ids it has had before the present one.
     ids: u32,
@@ -37,16 +39,16 @@ impl Worker {
     pub fn new(
         number: usize,
         chance: Chance,
-        proxy: Proxy,
-        nodes: Arc<Nodes>,
-        history: Arc<Mutex<History>>,
+        turn: Rc<tokio::sync::Mutex<()>>,
+        cluster: Rc<Cluster>,
+        history: Rc<RefCell<History>>,
     ) -> Self {
         let (processor, predecessor) = (None, None);
-        Self { number, chance, proxy, script: "", nodes, history, processor, ids: 0, predecessor }
+        Self { number, chance, turn, script: "", cluster, history, processor, ids: 0, predecessor }
     }
 
     fn with_id(&self, id: String) -> Processor {
-        Processor::new(Client::new(&self.nodes), &self.history, self.number, id)
+        Processor::new(Client::new(&self.cluster), &self.history, self.number, id)
     }
 
     /// A new processor with the present transactional id.
@@ -81,17 +83,17 @@ impl Worker {
     pub fn note_error(&self, code: Code) {
         if !FENCED.contains(&code) {
             let denial = format!("worker {}, {}: {code}", self.number, self.script);
-            self.history.lock().unwrap().denials.push(denial);
+            self.history.borrow_mut().denials.push(denial);
         }
     }
 
     /// Counts that the script has done what it is for.
     pub fn note_effect(&self) {
-        *self.history.lock().unwrap().effects.entry(self.script).or_default() += 1;
+        crate::story::count(self.script, 1);
     }
 
     pub fn note_fenced(&self, open: &Open) {
-        self.history.lock().unwrap().transactions[open.number].is_fenced = true;
+        self.history.borrow_mut().transactions[open.number].is_fenced = true;
     }
 
     /// An ordinary transaction, in some of the partitions. Returns whether it was committed.

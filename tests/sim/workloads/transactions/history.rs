@@ -82,8 +82,8 @@ pub struct History {
     pub positions: Vec<Position>,
     /// Errors that the workers had no reason to expect.
     pub denials: Vec<String>,
-    /// How often each script took effect.
-    pub effects: BTreeMap<&'static str, u32>,
+    /// When each commit was confirmed, by transaction.
+    pub confirmed_at: BTreeMap<usize, std::time::Duration>,
 }
 
 impl History {

@@ -1,8 +1,8 @@
 //! Requests to the Kafka port of one node.
 
-use super::caller::{Addresses, Failure, Outcome};
+use super::caller::{Failure, Outcome};
 use super::history::{Answer, Group, Partition, RECORDS, Request};
-use bytes::{BufMut, Bytes, BytesMut};
+use crate::kafka::{self, frame_of, group_id, response_in, subscription, topic_name};
 use duramen::log::batch::{self, BatchBuilder, BatchLimits};
 use duramen::model::{Record, Timestamp};
 use kafka_protocol::error::ResponseError as Code;
@@ -17,15 +17,11 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    FetchRequest, FindCoordinatorRequest, GroupId, JoinGroupRequest, ListGroupsRequest,
-    ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest,
-    RequestHeader, ResponseHeader, SyncGroupRequest, TopicName,
+    FetchRequest, FindCoordinatorRequest, JoinGroupRequest, ListGroupsRequest, ListOffsetsRequest,
+    MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, SyncGroupRequest,
 };
-use kafka_protocol::protocol::{self, Decodable, Encodable, HeaderVersion};
+use kafka_protocol::protocol::{self};
 use std::collections::BTreeMap;
-use std::io;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 /// The longest session that a node grants: no member expires during a fault.
 const SESSION_MS: i32 = 30 * 60 * 1000;
@@ -33,7 +29,12 @@ const FETCH_BYTES_MAX: i32 = 1 << 20;
 /// Stands for the end of a partition in `ListOffsets`.
 const LATEST: i64 = -1;
 
-pub struct Connection(TcpStream);
+pub struct Connection(kafka::Connection);
+
+/// This workload counts nodes from 0.
+fn node_at(host: &str) -> usize {
+    kafka::node_at(host).unwrap() - 1
+}
 
 /// Goes on if the code is that of success. Kafka's own table says after which errors clients try again.
 fn success(code: i16) -> Result<(), Failure> {
@@ -44,55 +45,14 @@ fn success(code: i16) -> Result<(), Failure> {
     }
 }
 
-pub fn topic_name(name: &'static str) -> TopicName {
-    TopicName(name.into())
-}
-
-pub fn group_id(name: &str) -> GroupId {
-    GroupId(name.to_owned().into())
-}
-
-fn node_at(nodes: &[Addresses], host: &str, port: i32) -> usize {
-    let address = format!("{host}:{port}");
-    let node = nodes.iter().position(|node| node.kafka == address);
-    node.unwrap_or_else(|| panic!("no node listens at {address}"))
-}
-
-pub fn frame_of<Q: protocol::Request>(version: i16, request: &Q) -> Bytes {
-    let header =
-        RequestHeader::default().with_request_api_key(Q::KEY).with_request_api_version(version);
-    let mut frame = BytesMut::zeroed(4);
-    header.encode(&mut frame, Q::header_version(version)).unwrap();
-    request.encode(&mut frame, version).unwrap();
-    let length = frame.len() as u32 - 4;
-    frame[..4].copy_from_slice(&length.to_be_bytes());
-    frame.freeze()
-}
-
-pub fn response_in<Q: protocol::Request>(version: i16, mut frame: Bytes) -> Q::Response {
-    ResponseHeader::decode(&mut frame, Q::Response::header_version(version)).unwrap();
-    Q::Response::decode(&mut frame, version).unwrap()
-}
-
-/// A consumer's subscription in version 0: one topic, and no user data.
-pub fn subscription(topic: &str) -> Bytes {
-    let mut subscription = BytesMut::new();
-    subscription.put_i16(0);
-    subscription.put_i32(1);
-    subscription.put_i16(topic.len() as i16);
-    subscription.put_slice(topic.as_bytes());
-    subscription.put_i32(-1);
-    subscription.freeze()
-}
-
 impl Connection {
-    pub async fn open(address: &str) -> Option<Self> {
-        TcpStream::connect(address).await.ok().map(Self)
+    pub async fn open(node: usize) -> Option<Self> {
+        kafka::Connection::open(node + 1).await.map(Self)
     }
 
-    pub async fn ask(&mut self, request: &Request, nodes: &[Addresses]) -> Outcome {
+    pub async fn ask(&mut self, request: &Request) -> Outcome {
         match request {
-            Request::Metadata { topic } => self.metadata(*topic, nodes).await,
+            Request::Metadata { topic } => self.metadata(*topic).await,
             Request::Produce { partition, value } => self.produce(*partition, value).await,
             Request::Fetch { partition, offset } => self.fetch(*partition, *offset).await,
             Request::End { partition } => self.end(*partition).await,
@@ -100,7 +60,7 @@ impl Connection {
                 let request = FindCoordinatorRequest::default().with_key(group.clone().into());
                 let found = self.exchange(2, request).await?;
                 success(found.error_code)?;
-                Ok(Answer::Node(node_at(nodes, &found.host, found.port)))
+                Ok(Answer::Node(node_at(&found.host)))
             }
             Request::Join { group } => self.join(group).await,
             Request::Commit { group, position } => self.commit(group, *position).await,
@@ -119,21 +79,10 @@ impl Connection {
         version: i16,
         request: Q,
     ) -> Result<Q::Response, Failure> {
-        self.send(&frame_of(version, &request)).await?;
-        Ok(response_in::<Q>(version, self.receive().await?))
+        Ok(response_in::<Q>(version, self.0.exchange(&frame_of(version, &request)).await?))
     }
 
-    pub async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
-        self.0.write_all(frame).await
-    }
-
-    pub async fn receive(&mut self) -> io::Result<Bytes> {
-        let mut frame = vec![0; self.0.read_u32().await? as usize];
-        self.0.read_exact(&mut frame).await?;
-        Ok(frame.into())
-    }
-
-    async fn metadata(&mut self, topic: Option<&'static str>, nodes: &[Addresses]) -> Outcome {
+    async fn metadata(&mut self, topic: Option<&'static str>) -> Outcome {
         let named =
             |topic| vec![MetadataRequestTopic::default().with_name(Some(topic_name(topic)))];
         let request = MetadataRequest::default().with_topics(topic.map(named));
@@ -144,7 +93,7 @@ impl Connection {
         }
         let brokers = answer.brokers.iter();
         let brokers: BTreeMap<i32, usize> =
-            brokers.map(|it| (it.node_id.0, node_at(nodes, &it.host, it.port))).collect();
+            brokers.map(|it| (it.node_id.0, node_at(&it.host))).collect();
         let mut leaders = BTreeMap::new();
         // In this answer, clients take "unknown topic" to mean that there is none.
         let unknown = Code::UnknownTopicOrPartition.code();

@@ -1,25 +1,19 @@
 //! One client's connections. Every request passes here, and is recorded before it is sent.
 
 use super::history::{Answer, History, Partition, Request};
-use super::{kafka, queue};
-use duramen::wire::client::{Client, ClientOptions, Queue};
+use super::{queue, requests};
+use crate::node::{self, Port};
+use crate::rights::application_options;
+use crate::{cluster, connection};
+use duramen::wire::client::Queue;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::net::TcpStream;
 
 /// How long a client waits for an answer: four times as long as the last one took, and twice as long after a timeout.
-/// So a slow machine gets its time.
+/// So a slow disk gets its time.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(16);
-
-/// The ports of a node.
-#[derive(Debug, Clone)]
-pub struct Addresses {
-    pub kafka: String,
-    pub rpc: String,
-    pub http: String,
-}
 
 /// Why a request was not successful.
 #[derive(Debug)]
@@ -41,16 +35,16 @@ impl From<std::io::Error> for Failure {
 
 pub type Outcome = Result<Answer, Failure>;
 
-/// The nodes, and the history that all clients write.
+/// The number of nodes, and the history that all clients write.
 pub struct Recorder {
-    pub nodes: Vec<Addresses>,
+    pub nodes: usize,
     pub history: Mutex<History>,
 }
 
 /// A client that sends each request to the node that its user names.
 pub struct Caller {
     recorder: Arc<Recorder>,
-    kafka: HashMap<usize, kafka::Connection>,
+    kafka: HashMap<usize, requests::Connection>,
     grpc: HashMap<usize, Queue>,
     timeout: Duration,
 }
@@ -86,18 +80,19 @@ impl Caller {
     }
 
     async fn send(&mut self, node: usize, request: Request) -> Outcome {
-        let Recorder { nodes, history } = &*self.recorder;
+        let (history, options) = (&self.recorder.history, application_options());
         let begin = || history.lock().unwrap().begin(node, request.clone());
         let (call, outcome) = match &request {
             Request::Ack { id } => {
-                let connection = TcpStream::connect(&nodes[node].http).await;
+                let connection =
+                    connection::open(node::address(node + 1, Port::Http), &options).await;
                 let connection = connection.map_err(|_| Failure::Unreachable)?;
                 (begin(), queue::ack(connection, id).await)
             }
             request if is_for_queue(request) => {
                 let mut client = match self.grpc.remove(&node) {
                     Some(client) => client,
-                    None => Client::connect(&nodes[node].rpc, ClientOptions::default())
+                    None => cluster::connect(node + 1, options)
                         .await
                         .map_err(|_| Failure::Unreachable)?
                         .queue(),
@@ -109,11 +104,9 @@ impl Caller {
             request => {
                 let mut connection = match self.kafka.remove(&node) {
                     Some(connection) => connection,
-                    None => kafka::Connection::open(&nodes[node].kafka)
-                        .await
-                        .ok_or(Failure::Unreachable)?,
+                    None => requests::Connection::open(node).await.ok_or(Failure::Unreachable)?,
                 };
-                let asked = (begin(), connection.ask(request, nodes).await);
+                let asked = (begin(), connection.ask(request).await);
                 self.kafka.insert(node, connection);
                 asked
             }
@@ -142,24 +135,22 @@ fn is_for_queue(request: &Request) -> bool {
 pub struct Router {
     caller: Caller,
     brokers: Vec<usize>,
-    /// A node that this client cannot reach.
-    avoided: Option<usize>,
     current: Option<usize>,
     turn: usize,
 }
 
 impl Router {
     /// A client that begins its search at node `first`.
-    pub fn new(recorder: &Arc<Recorder>, first: usize, avoided: Option<usize>) -> Self {
-        let brokers = (0..recorder.nodes.len()).collect();
-        Self { caller: Caller::new(recorder), brokers, avoided, current: None, turn: first }
+    pub fn new(recorder: &Arc<Recorder>, first: usize) -> Self {
+        let brokers = (0..recorder.nodes).collect();
+        Self { caller: Caller::new(recorder), brokers, current: None, turn: first }
     }
 
     /// Makes one attempt.
     pub async fn call(&mut self, request: Request) -> Option<Answer> {
         let node = match self.current.take() {
             Some(node) => node,
-            None => self.find(&request).await.filter(|node| Some(*node) != self.avoided)?,
+            None => self.find(&request).await?,
         };
         let answer = self.caller.call(node, request).await.ok()?;
         self.current = Some(node);
@@ -172,8 +163,8 @@ impl Router {
     }
 
     /// Asks the next broker who leads a partition.
-    pub async fn leader(&mut self, (topic, index): Partition) -> Option<usize> {
-        let (node, request) = (self.next_broker()?, Request::Metadata { topic: Some(topic) });
+    async fn leader(&mut self, (topic, index): Partition) -> Option<usize> {
+        let (node, request) = (self.next_broker(), Request::Metadata { topic: Some(topic) });
         let Ok(Answer::Metadata { brokers, leaders }) = self.caller.call(node, request).await
         else {
             return None;
@@ -183,8 +174,8 @@ impl Router {
     }
 
     /// Asks the next broker who coordinates a group.
-    pub async fn coordinator(&mut self, group: &str) -> Option<usize> {
-        let node = self.next_broker()?;
+    async fn coordinator(&mut self, group: &str) -> Option<usize> {
+        let node = self.next_broker();
         match self.caller.call(node, Request::Coordinator { group: group.into() }).await {
             Ok(Answer::Node(node)) => Some(node),
             _ => None,
@@ -198,13 +189,13 @@ impl Router {
             | Request::End { partition } => self.leader(*partition).await,
             Request::Commit { group, .. } => self.coordinator(&group.name).await,
             Request::Join { group } => self.coordinator(group).await,
-            _ => self.next_broker(),
+            _ => Some(self.next_broker()),
         }
     }
 
-    fn next_broker(&mut self) -> Option<usize> {
+    fn next_broker(&mut self) -> usize {
         let node = self.brokers[self.turn % self.brokers.len()];
         self.turn += 1;
-        Some(node).filter(|node| Some(*node) != self.avoided)
+        node
     }
 }

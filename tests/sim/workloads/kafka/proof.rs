@@ -133,6 +133,8 @@ fn wrong_answers() {
     for (check, calls) in cases {
         assert_finds(&with(calls), &[check]);
     }
+    let twice = [enqueue("q", "3", false), enqueue("q", "3", false), dequeue("q", &["3"])];
+    assert_finds(&with(twice), &["id given twice"]);
     let mut run = with([(Request::ListGroups, Answer::Names(Vec::new()))]);
     assert_finds(&run, &[]);
     run.nodes = 1;

@@ -1,5 +1,5 @@
-//! Pure checks of a recorded run. They compare the order of events and never their duration, so a slow machine
-//! changes no verdict. `proof.rs` shows that each of them can fail.
+//! Pure checks of a recorded run. They compare the order of events and never their duration.
+//! `proof.rs` shows that each of them can fail.
 
 use super::history::{Answer, Call, History, PARKED, RECORDS, RESULTS, Request, Run};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -27,7 +27,8 @@ impl Violations {
 
 pub fn check(run: &Run) -> Violations {
     let mut wrong = Violations::default();
-    for check in [denials, records, ends, positions, listed_groups, jobs, ready_jobs, results] {
+    for check in [denials, records, ends, positions, listed_groups, ids, jobs, ready_jobs, results]
+    {
         check(run, &mut wrong);
     }
     wrong
@@ -204,6 +205,16 @@ fn listed_groups(run: &Run, wrong: &mut Violations) {
         let exists = |group: &&&String| commits.before(group, call.began).is_some();
         if let Some(group) = commits.0.keys().filter(exists).find(|it| !listed.contains(it)) {
             wrong.of_call("group missing", call, &format!("{group} has a position"));
+        }
+    }
+}
+
+/// No two jobs have the same id.
+fn ids(run: &Run, wrong: &mut Violations) {
+    let mut given = HashSet::new();
+    for (call, _, answer) in run.history.answered() {
+        if matches!(answer, Answer::Enqueued { id, existed: false } if !given.insert(id)) {
+            wrong.of_call("id given twice", call, "another job has it");
         }
     }
 }

@@ -10,9 +10,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// The pause of a writer or consumer after a step that failed.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// An auditor asks often while its node starts, where wrong answers last for milliseconds, and then ever less.
-const AUDIT_PAUSE_MIN: Duration = Duration::from_millis(8);
+const AUDIT_PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The queue of the jobs that all have the same unique key.
 const KEYED: &str = "keyed";
 const KEY: &str = "only";
@@ -48,18 +48,11 @@ pub enum JobStep {
 
 const JOB_STEPS: [JobStep; 3] = [JobStep::Dequeue, JobStep::Finish, JobStep::Ack];
 
-/// When the last step of a client began that reached a node and has ended, and the last successful one.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Progress {
-    pub tried: u64,
-    pub served: u64,
-}
-
-/// What the clients tell each other and the episodes. The checks use none of it.
+/// What the clients tell each other and the workload. The checks use none of it.
 #[derive(Debug, Default)]
 pub struct Board {
-    /// By the name of a client and, for an auditor, its node.
-    pub progress: BTreeMap<(String, Option<usize>), Progress>,
+    /// When the last successful step of each writer and consumer began.
+    pub served: BTreeMap<String, u64>,
     counter: u64,
     ends: HashMap<Partition, i64>,
     /// The last position of a group that a node confirmed, or that any did.
@@ -74,16 +67,10 @@ impl Board {
         self.counter
     }
 
-    /// Makes the suppliers prepare new jobs for the auditors. The old ones stay in their queues.
-    pub fn forget_jobs(&mut self) {
-        self.jobs.clear();
-    }
-
-    fn note(&mut self, name: &str, node: Option<usize>, began: u64, is_served: bool) {
-        let progress = self.progress.entry((name.into(), node)).or_default();
-        progress.tried = began;
+    fn note(&mut self, name: &str, began: u64, is_served: bool) {
+        let served = self.served.entry(name.into()).or_default();
         if is_served {
-            progress.served = began;
+            *served = began;
         }
     }
 }
@@ -140,7 +127,7 @@ impl Shared {
                 Writer::Worker => work(&mut router).await,
                 Writer::Supplier(node, step) => self.supply(&mut router, *node, *step).await,
             };
-            self.board().note(&name, None, began, done.is_some());
+            self.board().note(&name, began, done.is_some());
             rest(&mut wake, if done.is_some() { self.pause } else { RETRY_PAUSE }).await;
         }
     }
@@ -190,18 +177,16 @@ impl Shared {
                 offset += records.len() as i64;
             }
             let is_served = answer.is_some() && offset >= end;
-            self.board().note(&name, None, began, is_served);
+            self.board().note(&name, began, is_served);
             rest(&mut wake, if is_served { self.pause } else { RETRY_PAUSE }).await;
         }
     }
 
-    pub async fn audit(self, name: String, question: Question, node: usize) {
+    pub async fn audit(self, question: Question, node: usize) {
         let (mut caller, mut pause) = (Caller::patient(&self.recorder), self.pause);
         let mut wake = self.wake.subscribe();
         loop {
-            let began = self.board().next();
             let Some(request) = self.request(&question, node) else {
-                self.board().note(&name, Some(node), began, true);
                 rest(&mut wake, self.pause).await;
                 continue;
             };
@@ -212,9 +197,6 @@ impl Shared {
                 && (outcome.is_ok() || is_sent && *step == JobStep::Dequeue)
             {
                 self.board().jobs.remove(&(node, *step));
-            }
-            if is_sent {
-                self.board().note(&name, Some(node), began, outcome.is_ok());
             }
             pause = if is_sent { self.pause.min(pause * 2) } else { AUDIT_PAUSE_MIN };
             rest(&mut wake, pause).await;

@@ -1,16 +1,20 @@
-//! What goes wrong for one worker in an episode: a request that arrives late, or a processor that is replaced.
+//! What goes wrong for one worker now and then: a request that arrives late, or a processor that is replaced.
 
-use super::client::{Answered, Reaction, Target};
 use super::history::OUTPUTS;
 use super::processor::Processor;
-use super::proxy::Part;
 use super::reader::OUTPUT;
 use super::worker::Worker;
+use crate::kafka::{Answered, Reaction, Target};
+use duramen_sim::{Delay, Part};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::ApiKey;
+use std::time::Duration;
+use tokio::time::sleep;
 
 /// The timeout of a transaction that is abandoned.
 const SHORT_TIMEOUT_MS: i32 = 700;
+/// How long a node gets to act on a late call.
+const EFFECT_WITHIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Script {
@@ -36,7 +40,6 @@ pub enum Script {
 type Ended = Answered<Option<Processor>>;
 
 impl Script {
-    /// Those that delay calls between nodes come first.
     pub const ALL: [(&str, Self); 14] = [
         ("late marker", Self::LateMarker),
         ("late enlisting", Self::LateEnlisting),
@@ -54,14 +57,29 @@ impl Script {
         ("late AddOffsetsToTxn", Self::Late(ApiKey::AddOffsetsToTxn)),
     ];
 
-    pub fn needs_proxy(self) -> bool {
-        matches!(self, Self::LateMarker | Self::LateEnlisting)
-    }
+    /// Each counts how often its script has taken effect.
+    pub const NAMES: [&str; Self::ALL.len()] = {
+        let (mut names, mut at) = ([""; Self::ALL.len()], 0);
+        while at < names.len() {
+            names[at] = Self::ALL[at].0;
+            at += 1;
+        }
+        names
+    };
+}
+
+/// Delays the next call between nodes for this producer. Its id is 63 random bits, which only `Peer.Enlist` and
+/// `Peer.Mark` carry as a varint. With TLS no call is found.
+fn delay_call(producer_id: i64, part: Part) -> Delay {
+    let mut pattern = Vec::new();
+    prost::encoding::encode_varint(producer_id.cast_unsigned(), &mut pattern);
+    Delay::new(pattern, part)
 }
 
 impl Worker {
     pub async fn play(&mut self, (name, script): (&'static str, Script)) {
         self.script = name;
+        crate::story::say(format!("worker {}: {name}", self.number));
         let ended = async {
             let processor = self.take_processor().await?;
             match script {
@@ -152,14 +170,14 @@ impl Worker {
     async fn late_marker(&mut self, mut processor: Processor) -> Ended {
         let (open, is_commit) =
             (processor.prepare(OUTPUTS, self.script).await?, self.chance.coin());
-        let delay = self.proxy.delay(processor.producer_id, Part::Request);
+        let delay = delay_call(processor.producer_id, Part::Request);
         processor.end(&open, is_commit).await?;
         // If all participants are on the coordinator's node, the delay must not catch a later call.
-        let delay = Some(delay).filter(|delay| !delay.caught.is_empty());
+        let delay = Some(delay).filter(Delay::is_holding);
         let open = processor.prepare(OUTPUTS, self.script).await?;
-        if let Some(delay) = delay
-            && delay.release().await
-        {
+        if let Some(delay) = delay {
+            drop(delay);
+            sleep(EFFECT_WITHIN).await;
             self.note_effect();
         }
         processor.end(&open, !is_commit).await.map(|()| Some(processor))
@@ -178,11 +196,17 @@ impl Worker {
         processor.client.hold = Some((ApiKey::Produce, Reaction::GiveUp));
         let written = processor.write(output).await;
         let Some(held) = processor.client.held.take() else { return written.map(|()| None) };
-        let _turn = self.proxy.turn().await;
-        let mut delay = self.proxy.delay(processor.producer_id, Part::Answer);
+        let turn = std::rc::Rc::clone(&self.turn);
+        let _turn = turn.lock().await;
+        let delay = delay_call(processor.producer_id, Part::Answer);
         let mut delivery = std::pin::pin!(held.deliver());
+        let caught = async {
+            while !delay.is_holding() {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
         let is_caught = tokio::select! {
-            caught = &mut delay.caught => caught.is_ok(),
+            () = caught => true,
             _ = &mut delivery => false,
         };
         processor.end(&open, false).await?;
@@ -261,7 +285,7 @@ impl Worker {
         sleeper.timeout_ms = SHORT_TIMEOUT_MS;
         sleeper.start().await?;
         let prepared = sleeper.prepare(2, self.script).await;
-        // On a slow machine the time is over before the position is set, and the sleeper gets the error.
+        // Under faults the time is over before the position is set, and the sleeper gets the error.
         self.note_effect();
         if prepared.is_ok() {
             self.change_id();

@@ -2,10 +2,9 @@
 
 use super::caller::{Failure, Outcome};
 use super::history::{Answer, NAMESPACE, RESULTS, Request};
+use crate::connection::{self, Stream};
 use duramen::wire::client::{ClientError, Queue};
 use duramen::wire::pb::duramen::v1 as pb;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tonic::Code;
 
 /// Short, so that a job whose delivery or acknowledgement was lost comes back soon.
@@ -51,6 +50,9 @@ pub async fn ask(client: &mut Queue, request: &Request) -> Outcome {
         }
         Request::Count => {
             let answer = client.describe_queues(pb::DescribeQueuesRequest { namespace }).await?;
+            if answer.shards.iter().any(|shard| !shard.error.is_empty()) {
+                return Err(Failure::Retriable);
+            }
             let count = |it: pb::QueueStatus| (it.queue, it.ready + it.delayed + it.leased);
             let counts = answer.queues.into_iter().map(count);
             Ok(Answer::Counts(counts.filter(|(_, count)| *count > 0).collect()))
@@ -75,20 +77,12 @@ fn done(id: String) -> pb::SettledMessage {
 }
 
 /// `POST /message/ack`, which uses up the connection.
-pub async fn ack(mut connection: TcpStream, id: &str) -> Outcome {
+pub async fn ack(connection: Box<dyn Stream>, id: &str) -> Outcome {
     let body = serde_json::json!([{ "id": id, "ack": true }]).to_string();
-    let (host, length) = (connection.peer_addr()?, body.len());
-    let request = format!(
-        "POST /message/ack HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\
-         content-length: {length}\r\n\r\n{body}"
-    );
-    connection.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).await?;
-    match answer.split(' ').nth(1) {
-        Some("200") => Ok(Answer::Done),
-        Some(status @ ("400" | "401" | "403" | "404")) => {
-            Err(Failure::Denied(format!("{status} {}", answer.lines().last().unwrap_or_default())))
+    match connection::http(connection, "POST /message/ack", &body).await? {
+        (200, _) => Ok(Answer::Done),
+        (status @ (400 | 401 | 403 | 404), body) => {
+            Err(Failure::Denied(format!("{status} {body}")))
         }
         _ => Err(Failure::Retriable),
     }

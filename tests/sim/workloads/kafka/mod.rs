@@ -1,27 +1,22 @@
-//! The clients and checks of the fault tests K1 to K3: records by Kafka's protocol, groups' positions, and the queue.
-//! They speak no TLS, and know a fixed list of nodes.
+//! Records by Kafka's protocol, groups' positions, and the queue. Some clients keep asking one node, whatever has become
+//! of it. The clients of `roles` record a `history`, which `checks` judges.
 
-#[path = "../../faults/clients/caller.rs"]
 mod caller;
-#[path = "../../faults/clients/checks.rs"]
 mod checks;
-#[path = "../../faults/clients/history.rs"]
 mod history;
-#[path = "../../faults/clients/kafka.rs"]
-mod kafka;
-#[path = "../../faults/clients/queue.rs"]
+mod proof;
 mod queue;
-#[path = "../../faults/clients/roles.rs"]
-#[allow(dead_code, reason = "the other user needs more")]
+mod requests;
 mod roles;
+
+pub use proof::prove;
 
 use super::{Kind, Step, Workload};
 use crate::cluster::{Cluster, connect, unless_it_exists};
-use crate::node::{self, Port};
 use crate::plan::pick;
 use crate::rights::client_options;
 use crate::story;
-use caller::{Addresses, Caller, Recorder, Router};
+use caller::{Caller, Recorder, Router};
 use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;
 use futures_util::future::join_all;
@@ -35,33 +30,24 @@ use std::time::Duration;
 
 pub const KIND: Kind = Kind {
     name: "kafka",
-    fits: |shape| !shape.is_secure,
+    fits: |_| true,
     needs_fixed_members: true,
     counters: &[ANSWERED],
     create: |cluster, mut chance| {
-        let at = |node, port| node::address(node, port).to_string();
-        let addresses = |node| Addresses {
-            kafka: at(node, Port::Kafka),
-            rpc: at(node, Port::Rpc),
-            http: at(node, Port::Http),
-        };
-        let nodes = (1..=cluster.shape.nodes).map(addresses).collect();
-        let recorder = Arc::new(Recorder { nodes, history: Default::default() });
-        let shared = Shared {
-            recorder,
-            board: Arc::default(),
-            pause: PAUSE,
-            wake: tokio::sync::watch::Sender::new(()),
-        };
+        let recorder =
+            Arc::new(Recorder { nodes: cluster.shape.nodes, history: Default::default() });
+        let (pause, wake) = (pick(&mut chance, &PAUSES), cluster.wake.clone());
+        let shared = Shared { recorder, board: Arc::default(), pause, wake };
         Box::new(Clients { cluster, seed: chance.next_u64(), shared, groups: RefCell::default() })
     },
 };
 
 const ANSWERED: &str = "requests of Kafka, groups and the queue answered";
 const PARTITIONS: [Partition; 2] = [(RECORDS, 0), (RECORDS, 1)];
-const PAUSE: Duration = Duration::from_millis(700);
+/// Between two steps of a client. In the longer one, groups grow quiet.
+const PAUSES: [Duration; 2] = [Duration::from_millis(700), Duration::from_secs(3)];
 /// Each seed asks only some of the questions at each node.
-const AUDITORS_PER_NODE: usize = 3;
+const AUDITORS_PER_NODE: usize = 4;
 const DRAIN_LIMIT: u32 = 500;
 
 struct Clients {
@@ -74,12 +60,14 @@ struct Clients {
 impl Workload for Clients {
     fn prepare(&self) -> Step<'_> {
         Box::pin(async {
+            self.cluster.admit_application().await;
             self.cluster.until_whole().await;
+            let shards = pick(&mut Chance::new(self.seed), &[1, 1, 2]);
             self.cluster.create_topic(RECORDS, PARTITIONS.len() as u32, &[]).await;
             self.cluster.create_topic(RESULTS, 1, &[]).await;
             let create = async || {
                 let mut queue = connect(self.cluster.next_node(), client_options()).await?.queue();
-                let request = pb::CreateNamespaceRequest { name: NAMESPACE.into(), shards: 1 };
+                let request = pb::CreateNamespaceRequest { name: NAMESPACE.into(), shards };
                 unless_it_exists(queue.create_namespace(request).await)
                     .map_err(|error| error.to_string())
             };
@@ -116,17 +104,12 @@ impl Workload for Clients {
             )));
         }
         let questions = roles::questions(&PARTITIONS, &groups);
-        for node in (0..nodes).flat_map(|node| [node; AUDITORS_PER_NODE]) {
-            let question = pick(chance, &Vec::from_iter(&questions)).clone();
+        for node in 0..nodes {
             // Two auditors of one job would spoil each other's check.
-            let name = format!("{question:?}");
-            if shared()
-                .board()
-                .progress
-                .insert((name.clone(), Some(node)), Default::default())
-                .is_none()
-            {
-                clients.push(Box::pin(shared().audit(name, question, node)));
+            let mut left = questions.clone();
+            for _ in 0..AUDITORS_PER_NODE {
+                let question = left.swap_remove(chance.below(left.len() as u64) as usize);
+                clients.push(Box::pin(shared().audit(question, node)));
             }
         }
         Box::pin(async move { drop(join_all(clients).await) })
@@ -136,10 +119,8 @@ impl Workload for Clients {
         let since = self.shared.board().next();
         let attempt = async move || {
             let board = self.shared.board();
-            let mut routed = board.progress.iter().filter(|((_, node), _)| node.is_none());
-            routed
-                .find(|(_, progress)| progress.served <= since)
-                .map_or(Ok(()), |((name, _), _)| Err(name.clone()))
+            let waiting = board.served.iter().find(|(_, served)| **served <= since);
+            waiting.map_or(Ok(()), |(name, _)| Err(name.clone()))
         };
         Box::pin(self.cluster.retry("all writers and consumers are served", attempt))
     }
@@ -154,7 +135,7 @@ impl Workload for Clients {
                 })
                 .await
             {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(PAUSES[0]).await;
             }
             let history = self.shared.recorder.history.lock().unwrap().clone();
             let mut logs = BTreeMap::new();
@@ -184,7 +165,7 @@ impl Workload for Clients {
 
 impl Clients {
     fn router(&self) -> Router {
-        Router::new(&self.shared.recorder, self.cluster.next_node(), None)
+        Router::new(&self.shared.recorder, self.cluster.next_node())
     }
 
     /// Each attempt takes a new group: an unanswered one may leave a second member behind.

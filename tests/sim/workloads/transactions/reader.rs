@@ -1,25 +1,23 @@
 //! Reads records and positions over the Kafka port, and records what it saw.
 
-use super::client::{Answered, Client, Target};
 use super::history::{History, Log, OUTPUTS, Output, Position, Read};
-use crate::clients::kafka::{group_id, topic_name};
+use crate::kafka::{Answered, Client, Target, topic_name};
 use duramen::log::batch::{self, BatchLimits};
 use duramen::testing::Chance;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, OffsetFetchRequest};
-use std::sync::Mutex;
+use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use std::cell::RefCell;
 use std::time::Duration;
 
 /// Each worker has a partition of the input, and a group.
 pub const INPUT: &str = "input";
-pub const OUTPUT: &str = crate::stage::TOPIC;
+pub const OUTPUT: &str = "output";
 /// Small, so that reads begin and end inside transactions.
-const FETCH_BYTES_MAX: i32 = 2 << 10;
+const FETCH_BYTES_MAX: i32 = 10 << 10;
 /// Stands for the end of a partition in `ListOffsets`.
 const LATEST: i64 = -1;
-pub const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+pub const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Kafka's isolation levels.
 #[derive(Clone, Copy)]
@@ -70,27 +68,15 @@ pub async fn fetch(
 /// Asks for the position of a worker's group.
 pub async fn position(
     client: &mut Client,
-    history: &Mutex<History>,
+    history: &RefCell<History>,
     worker: usize,
     is_stable: bool,
 ) -> Answered<i64> {
-    let (group, confirmed) = (group_of(worker), history.lock().unwrap().confirmed(worker));
-    let of = OffsetFetchRequestTopic::default().with_name(topic_name(INPUT));
-    let request = OffsetFetchRequest::default()
-        .with_group_id(group_id(&group))
-        .with_require_stable(is_stable)
-        .with_topics(Some(vec![of.with_partition_indexes(vec![worker as i32])]));
-    let answer = client
-        .ask(&Target::Group(group), (7, request), |it| match it.error_code {
-            0 => it.topics[0].partitions[0].error_code,
-            code => code,
-        })
-        .await?;
-    let answer = &answer.topics[0].partitions[0];
-    let (input, note) = (answer.committed_offset, answer.metadata.as_deref().unwrap_or(""));
+    let (group, confirmed) = (group_of(worker), history.borrow_mut().confirmed(worker));
+    let (input, note) = client.position(&group, (INPUT, worker), is_stable).await?;
     let found = (input >= 0)
         .then(|| Output { transaction: note.parse().expect("the note of a worker"), input });
-    history.lock().unwrap().positions.push(Position { worker, confirmed, found });
+    history.borrow_mut().positions.push(Position { worker, confirmed, found });
     Ok(input.max(0))
 }
 
@@ -113,26 +99,35 @@ impl Reader {
     }
 
     /// Reads on in a partition. Returns whether that moved the reader.
-    pub async fn read_on(&mut self, history: &Mutex<History>, partition: usize) -> Answered<bool> {
+    pub async fn read_on(
+        &mut self,
+        history: &RefCell<History>,
+        partition: usize,
+    ) -> Answered<bool> {
         let read = self.read(partition, self.next[partition], Isolation::Committed).await?;
         let has_moved = !read.offsets.is_empty();
         self.next[partition] = read.offsets.end;
-        history.lock().unwrap().reads.extend(has_moved.then_some(read));
+        history.borrow_mut().reads.extend(has_moved.then_some(read));
         Ok(has_moved)
     }
 
     /// Reads all partitions to their present ends. Then reads some old records again, whose leader may have changed.
-    pub async fn catch_up(&mut self, history: &Mutex<History>, chance: &mut Chance) -> Answered {
+    pub async fn catch_up(&mut self, history: &RefCell<History>, chance: &mut Chance) -> Answered {
+        let waiting = crate::story::Waiting::new("the stable offsets reach the ends".into());
         for partition in 0..OUTPUTS {
             let end = self.end(partition, Isolation::Uncommitted).await?;
             while self.next[partition] < end {
                 if !self.read_on(history, partition).await? {
+                    waiting.note(format!(
+                        "{OUTPUT}/{partition} is at {} of {end}",
+                        self.next[partition]
+                    ));
                     tokio::time::sleep(LOOK_INTERVAL).await;
                 }
             }
             let from = chance.below(end as u64 + 1) as i64;
             let read = self.read(partition, from, Isolation::Committed).await?;
-            history.lock().unwrap().reads.push(read);
+            history.borrow_mut().reads.push(read);
         }
         Ok(())
     }
@@ -162,6 +157,9 @@ impl Reader {
             let mut next = 0;
             while next < until {
                 let read = self.read(partition, next, isolation).await?;
+                if read.offsets.is_empty() {
+                    tokio::time::sleep(LOOK_INTERVAL).await;
+                }
                 records.extend(read.records);
                 next = read.offsets.end;
             }

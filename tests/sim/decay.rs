@@ -1,0 +1,93 @@
+//! A disk that decays, and the operator who repairs the replica as `docs/backup.md` says.
+
+use crate::cluster::Cluster;
+use crate::node::Excuse;
+use crate::plan::pick;
+use crate::story;
+use duramen::testing::Chance;
+use duramen::wire::client::Admin;
+use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::Machine;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+pub const REPAIRS: &str = "damaged replicas repaired";
+/// Their replicas are read to the end by the checks, so damage that is served shows.
+const TOPICS: [&str; 2] = ["records", "output"];
+
+/// Changes a bit in a closed segment while the node is down. Returns once no replica there is damaged.
+pub async fn decay_and_repair(
+    cluster: &Cluster,
+    node: usize,
+    lasts: Duration,
+    chance: &mut Chance,
+) {
+    let topic = pick(chance, &TOPICS);
+    let directory = Machine::new(node).directory().join(format!("data/partitions/{topic}/0"));
+    let segments = closed_segments(&directory);
+    if segments.is_empty() {
+        return;
+    }
+    let (file, seed) = (pick(chance, &Vec::from_iter(&segments)).clone(), chance.next_u64());
+    story::say(format!("a bit of {} changes", file.display()));
+    let _excused = cluster.excuse(node, Excuse::Damage);
+    cluster.hold(node);
+    // A further kill may end the thread, which then never finishes.
+    Machine::new(node).spawn(move || drop(flip_bit(&file, seed)));
+    tokio::time::sleep(lasts).await;
+    cluster.release(node);
+    cluster
+        .retry("the damaged replica is repaired", async || repair(cluster, node, topic).await)
+        .await;
+}
+
+/// Damage at the end of the last one could not be told from a write that a power cut has torn.
+fn closed_segments(directory: &Path) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
+    let mut segments: Vec<_> =
+        paths.filter(|it| it.extension() == Some("store".as_ref())).collect();
+    segments.sort();
+    segments.pop();
+    segments
+}
+
+fn flip_bit(path: &Path, seed: u64) -> std::io::Result<()> {
+    let file = std::fs::File::options().read(true).write(true).open(path)?;
+    let (mut byte, at) = ([0], seed % file.metadata()?.len().max(1));
+    file.read_exact_at(&mut byte, at)?;
+    file.write_all_at(&[byte[0] ^ 1], at)?;
+    file.sync_all()
+}
+
+/// Checks the node's replica, and succeeds only if that finds no damage.
+async fn repair(cluster: &Cluster, node: usize, topic: &str) -> Result<(), String> {
+    let mut admin = cluster.admin().await?;
+    let found = check(&mut admin, node, topic).await?;
+    if found.damage.is_empty() && found.check == "done" {
+        return Ok(());
+    }
+    if !found.damage.is_empty() {
+        let pb::ReplicaCheck { group, node, incarnation, .. } = found;
+        let repaired = admin.repair_replica(pb::RepairReplicaRequest { group, node, incarnation });
+        repaired.await.map_err(|error| error.to_string())?;
+        story::count(REPAIRS, 1);
+    }
+    Err(format!("{found:?}"))
+}
+
+async fn check(admin: &mut Admin, node: usize, topic: &str) -> Result<pb::ReplicaCheck, String> {
+    let (topic, node) = (topic.into(), format!("n{node}"));
+    let mut request = pb::CheckReplicasRequest { topic, partition: Some(0), node, start: true };
+    loop {
+        let checks = admin.check_replicas(request.clone()).await.map_err(|it| it.to_string())?;
+        let own = checks.replicas.into_iter().find(|replica| replica.node == checks.node);
+        match own {
+            Some(replica) if replica.check == "running" => request.start = false,
+            Some(replica) => return Ok(replica),
+            // The repair has placed the new replica elsewhere.
+            None => return Ok(pb::ReplicaCheck { check: "done".into(), ..Default::default() }),
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
