@@ -2,13 +2,14 @@
 //!
 //! Commits are paused meanwhile, so each transaction is wholly before the cut or wholly left out. Whatever records
 //! progress is cut before what the progress is about: groups, then queues, then topics. So no position is ahead of its
-//! records, and no finished job lacks its result.
+//! records, and no finished job lacks its result. The schemas come last, so that no record lacks its schema.
 
 use super::BackupError;
 use super::error::{failed, interrupted};
 use super::lease::now_ms;
 use super::manifest::{SettingsAccess, snapshot_in};
 use super::nodes::{HeldCluster, asking};
+use crate::api::schemas::SERVICE as SCHEMAS;
 use crate::cluster::{Catalogue, CatalogueRecord, Topic, Users};
 use crate::model::{Offset, TopicId};
 use crate::wire::pb::duramen::v1 as pb;
@@ -155,13 +156,18 @@ async fn while_paused(cluster: &mut HeldCluster, before: &Catalogue) -> Result<C
         add_ends(cluster, before, of_users, &mut ends).await?;
     }
     add_ends(cluster, before, |topic| topic.internal() == Some(GROUPS), &mut ends).await?;
-    add_ends(cluster, before, |it| it.internal().is_some_and(|it| it != GROUPS), &mut ends).await?;
+    let of_others: fn(&Topic) -> bool = |topic| {
+        let is_early = |it| it != SCHEMAS || is_injected(InjectedBug::CutSchemasFirst);
+        topic.internal().is_some_and(|it| it != GROUPS && is_early(it))
+    };
+    add_ends(cluster, before, of_others, &mut ends).await?;
     // Read again, so that it has every topic that positions and results name.
     let (mut catalogue, users) = catalogue(cluster).await?;
     if !services(before).eq(services(&catalogue)) {
-        return Err(Miss::Again("a namespace of the queue was created, resized or deleted".into()));
+        return Err(Miss::Again("an internal topic was created, resized or deleted".into()));
     }
     add_ends(cluster, &catalogue, of_users, &mut ends).await?;
+    add_schemas(cluster, &catalogue, &mut ends).await?;
     keep_starts(before, &mut catalogue);
     let mut partitions = Vec::new();
     for (name, topic) in &catalogue.topics {
@@ -184,6 +190,21 @@ async fn while_paused(cluster: &mut HeldCluster, before: &Catalogue) -> Result<C
     }
     let catalogue = CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode();
     Ok(Cut { taken_ms, catalogue, partitions, settings_access: None })
+}
+
+async fn add_schemas(
+    cluster: &mut HeldCluster,
+    known: &Catalogue,
+    ends: &mut Ends,
+) -> Result<(), Miss> {
+    let of_schemas: fn(&Topic) -> bool = |topic| topic.internal() == Some(SCHEMAS);
+    if known.topics.values().any(of_schemas) {
+        return add_ends(cluster, known, of_schemas, ends).await;
+    }
+    match catalogue(cluster).await?.0.topics.values().any(of_schemas) {
+        true => Err(Miss::Again("the first schema was registered".into())),
+        false => Ok(()),
+    }
 }
 
 /// Undoes the deletions of records since `before`: they may go beyond the positions in the cut.

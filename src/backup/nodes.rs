@@ -45,7 +45,7 @@ pub(super) struct HeldCluster {
 }
 
 pub(super) fn asking(step: pb::HoldStep) -> pb::HoldRequest {
-    pb::HoldRequest { step: step.into(), ..Default::default() }
+    pb::HoldRequest { step: step.into(), cuts_schemas_last: true, ..Default::default() }
 }
 
 /// Tells the errors that another attempt may avoid from those that need a person.

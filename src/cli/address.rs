@@ -134,7 +134,7 @@ impl NodeDirectory {
 }
 
 /// The cluster that a client command speaks to.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct ClusterAddress {
     /// gRPC addresses of one or more nodes of the cluster; the others are found automatically
     /// [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].

@@ -75,6 +75,7 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen consume log --partition 2 -o 100 -n 5         offsets 100 to 104 of partition 2
   duramen consume orders --group billing --follow       shares the partitions with other members
   duramen consume orders --where-key ada --grep paid    only records with this key and text
+  duramen consume orders --decode                       Avro, Protobuf and JSON Schema as JSON
   duramen consume orders --format csv > orders.csv      for a spreadsheet
   duramen consume orders --format csv --columns id,item   fields of JSON values as columns
   duramen consume log --format json | jq .value",
@@ -136,6 +137,16 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen transaction list                              those that hold readers back, with age and client
   duramen transaction describe billing-1                its partitions and groups
   duramen transaction abort billing-1                   before its timeout does",
+    ),
+    (
+        "schema",
+        "\
+  duramen schema add orders-value order.avsc            also .proto and .json
+  duramen schema check orders-value order.avsc          exits with 1 if it is not compatible
+  duramen schema add orders-value order.proto --reference money.proto=money
+  duramen schema show orders-value --version 1
+  duramen schema level orders-value --set FULL
+  duramen schema import --from http://10.0.0.9:8081     another registry, with its ids",
     ),
     (
         "service",

@@ -29,6 +29,7 @@ mod produce;
 mod progress;
 mod resolver;
 mod restore;
+mod schema;
 mod secure;
 mod segment;
 mod serve;
@@ -126,6 +127,8 @@ enum Command {
     Partition(cluster::partition::PartitionArgs),
     /// List, describe, reset and delete consumer groups.
     Group(cluster::group::GroupArgs),
+    /// List, show, add, check, delete and import schemas.
+    Schema(Box<schema::SchemaArgs>),
     /// List, describe and abort transactions of Kafka's producers.
     Transaction(cluster::transaction::TransactionArgs),
     /// Enqueue, dequeue and acknowledge messages of the work queue.
@@ -222,7 +225,17 @@ pub fn run() -> ExitCode {
             _ => error.exit(),
         }
     });
-    let outcome = match cli.command {
+    match dispatch(cli) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            eprintln!("{failure}");
+            ExitCode::from(failure.class.code())
+        }
+    }
+}
+
+fn dispatch(cli: Cli) -> Result<(), Failure> {
+    match cli.command {
         None => serve::run(cli.serve),
         Some(Command::Serve(args)) => serve::run(*args),
         Some(Command::Mirror(args)) => mirror::run(*args),
@@ -233,6 +246,7 @@ pub fn run() -> ExitCode {
         Some(Command::Topic(args)) => cluster::topic::run(args),
         Some(Command::Partition(args)) => cluster::partition::run(args),
         Some(Command::Group(args)) => cluster::group::run(args),
+        Some(Command::Schema(args)) => schema::run(*args),
         Some(Command::Transaction(args)) => cluster::transaction::run(args),
         Some(Command::Queue(args)) => cluster::queue::run(args),
         Some(Command::Service(args)) => cluster::service::run(args),
@@ -266,13 +280,6 @@ pub fn run() -> ExitCode {
         Some(Command::Completions { shell }) => completions(shell),
         Some(Command::Man { directory }) => man::run(&directory, Cli::command()),
         Some(Command::Version(args)) => version::run(&args),
-    };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            eprintln!("{failure}");
-            ExitCode::from(failure.class.code())
-        }
     }
 }
 

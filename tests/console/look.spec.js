@@ -9,6 +9,8 @@ const PAGES = {
   overview: "Resident memory",
   topics: "3,000",
   "topic?topic=orders": "billing",
+  schemas: "orders-value",
+  "schema?subject=orders-value&from=1": "+",
   groups: "billing",
   "group?group=billing": "no members",
   queues: "welcome",
@@ -36,6 +38,7 @@ test("every page is accessible", async ({ page, nodes }) => {
   const { press, sees } = user(page);
   await nodes.start(nodes.tokenKeys());
   await nodes.fill();
+  nodes.schemas("orders");
   nodes.run("dns fault add shop.example --delay 200ms --share 0.3");
   nodes.run("actor quarantine log/0 --reason maintenance");
   await page.route("**/observe/alerts", async (route) => {

@@ -109,6 +109,19 @@ export class Nodes {
     this.run("service register web 10.0.0.7:8080 --ttl 1h");
   }
 
+  /** Registers two versions for a topic's values. The second adds `note`. @param {string} topic */
+  schemas(topic) {
+    const fields = [
+      { name: "order", type: "long" },
+      { name: "note", type: ["null", "string"], default: null, doc: "<b>any</b> text" },
+    ];
+    for (const count of [1, 2])
+      this.run(
+        `schema add ${topic}-value -`,
+        JSON.stringify({ type: "record", name: "Order", fields: fields.slice(0, count) }),
+      );
+  }
+
   /**
    * Enqueues messages whose only attempt fails, and returns their ids.
    * @param {string} namespace @param {string} queue @param {string[]} payloads @param {string} error

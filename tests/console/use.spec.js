@@ -201,3 +201,30 @@ test("a password and the CA are enough where certificates are optional", async (
   await sees("the name or the password is wrong");
   await page.close();
 });
+
+test("records are decoded and searched, and two versions of their schema are compared", async ({ page, nodes }) => {
+  const { press, type, follow, sees } = user(page);
+  await nodes.start();
+  nodes.run("topic create typed");
+  nodes.schemas("typed");
+  nodes.run("produce typed --encode", '{"order":1,"note":"<i>gift</i>"}\n{"order":2}\n');
+  await nodes.append("typed", 0, [{ value: "\0\0\0\0\tunknown" }]);
+  await page.goto(`${nodes.urls[0]}#/records?topic=typed`);
+  await sees('{"order":2,"note":null}');
+  await press("2");
+  await sees("Schema 9 not found");
+  await page.keyboard.press("Escape");
+  await press("Show bytes");
+  await sees("hex 00 00 00 00 02 04 00");
+  await press("Show bytes");
+  await type("Contains", '"order":1');
+  await press("Search");
+  await sees("1 shown of 3 records read");
+  await press("0");
+  await sees('"note": "<i>gift</i>"');
+  await follow("id 2");
+  await follow("typed-value, version 2");
+  await page.getByLabel("Changes since version").selectOption("1");
+  await expect(page.locator("ins", { hasText: '"doc": "<b>any</b> text"' })).toHaveCount(1);
+  await expect(page.locator("del")).toHaveCount(0);
+});

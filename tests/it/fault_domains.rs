@@ -15,6 +15,7 @@ const HTTP: &str = "node/frontends/http";
 const KAFKA: &str = "node/frontends/kafka";
 const COORDINATOR: &str = "node/coordinator";
 const DIRECTORY: &str = "node/directory";
+const SCHEMAS: &str = "node/schemas";
 const TRANSACTIONS: &str = "node/transactions";
 const QUEUES: &str = "node/queues";
 const HOUSEKEEPING: &str = "node/housekeeping";
@@ -31,7 +32,7 @@ const FORMATION: &str = "node/controller/formation";
 const GOSSIP: &str = "node/membership/gossip";
 const MEMBERS: &str = "node/members";
 const TOMBSTONES: &str = "node/tombstones";
-const ACTORS: [&str; 23] = [
+const ACTORS: [&str; 24] = [
     LOG,
     RAFT,
     GRPC,
@@ -39,6 +40,7 @@ const ACTORS: [&str; 23] = [
     KAFKA,
     COORDINATOR,
     DIRECTORY,
+    SCHEMAS,
     TRANSACTIONS,
     QUEUES,
     HOUSEKEEPING,

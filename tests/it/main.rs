@@ -55,6 +55,7 @@ mod read_limits;
 mod readers;
 mod real_input;
 mod restore;
+mod schemas;
 mod services;
 mod shards;
 mod skips;

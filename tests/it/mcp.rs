@@ -54,6 +54,23 @@ impl Session {
     }
 }
 
+#[test]
+fn records_are_decoded_unless_their_bytes_are_asked_for() {
+    let node = duramen::testing::TestNode::builder().start();
+    crate::schemas::fill(&node);
+    let mut session = Session::start(&["--addr", &node.rpc_addr().to_string()]);
+    let found =
+        session.answer("read_records", json!({"topic": "orders", "key": "1", "pattern": "9.50"}));
+    assert_eq!(
+        found["data"]["records"][0]["value"],
+        crate::schemas::ORDERS.lines().next().unwrap()
+    );
+    let raw = session.answer("read_records", json!({"topic": "orders", "raw": true}));
+    assert!(raw["data"]["records"][0]["value_base64"].is_string(), "{raw}");
+    assert_eq!(session.answer("schemas", json!({}))["data"]["subjects"][0]["subject"], "money");
+    assert_eq!(session.answer("schemas", json!({"subject": "money"}))["data"]["id"], 1);
+}
+
 fn succeeds(node: &Binary, line: &str, input: &[u8]) {
     let words: Vec<&str> = line.split(' ').chain(["--addr", &node.rpc]).collect();
     let output = run(&words, input);

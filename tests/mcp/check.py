@@ -197,6 +197,7 @@ async def every_tool_answers(cluster: Cluster, reader: Tools) -> None:
     assert topics["notes"] == 2
     assert len(await reader.entries("list_actors", "places", node="2")) > 10
     await reader.call("list_alerts", node="n2", ended=True)
+    assert await reader.entries("schemas", "subjects") == []
     assert await reader.entries("crash_reports", "reports") == []
     await until_found(reader)
     assert reader.answered | agent.answered == offered, offered - reader.answered - agent.answered

@@ -17,6 +17,7 @@ mod groups;
 mod observe;
 mod produce;
 mod queue;
+mod schemas;
 mod transactions;
 pub mod wire;
 

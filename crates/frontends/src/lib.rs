@@ -25,6 +25,7 @@ mod observe;
 mod queue;
 mod refusal;
 pub mod route;
+pub mod schemas;
 pub mod transaction_calls;
 pub mod transactions;
 mod users;

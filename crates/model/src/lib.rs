@@ -13,6 +13,8 @@ mod identity;
 mod membership;
 mod peer;
 mod record;
+#[doc(hidden)]
+pub mod schema;
 mod text;
 mod throttle;
 mod topic;
@@ -38,7 +40,7 @@ pub use LogThrottle as Seldom;
 
 /// The newest protocol that this program speaks with other nodes. It covers
 /// the catalogue's records and the messages between replicas.
-pub const PROTOCOL: u32 = 12;
+pub const PROTOCOL: u32 = 13;
 /// The first protocol with cold files: compaction and fixed-length topics.
 pub const COLD_FILES_SINCE: u32 = 8;
 /// The first protocol with users, rules for groups and transactional ids, and Kafka's new group protocol.
@@ -49,6 +51,8 @@ pub const TRANSACTIONS_SINCE: u32 = 10;
 pub const TIERING_SINCE: u32 = 11;
 /// The first protocol in which a group stores the epoch in which a member was given each partition.
 pub const ASSIGNMENT_EPOCHS_SINCE: u32 = 12;
+/// The first protocol with a schema registry.
+pub const SCHEMAS_SINCE: u32 = 13;
 /// The oldest that it still speaks.
 pub const PROTOCOL_MIN: u32 = 1;
 

@@ -82,7 +82,7 @@ async fn in_time<T>(asked: impl Future<Output = Result<T, Failure>>) -> Result<T
 }
 
 /// Converts an error. The advice differs from that of the commands that move records.
-fn failed(error: ClientError) -> Failure {
+pub fn failed(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);
     match code {

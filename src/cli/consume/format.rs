@@ -1,10 +1,12 @@
 //! Formats records for standard output. Pure.
 
 use super::csv;
+use super::decode::Decodings;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen::model::{Offset, Payload, Record, escape};
 use duramen::ops::logger::rfc3339;
+use duramen_schemas::Decoded;
 use serde::Serialize;
 use std::io::Write;
 use std::str::FromStr;
@@ -183,14 +185,7 @@ impl Format {
                 push_bytes(output, bytes_of(&record.value), for_terminal && *self == Self::Text);
                 output.push(b'\n');
             }
-            Self::Json => {
-                let (line, start) = (JsonRecord::of(place, record), output.len());
-                serde_json::to_writer(&mut *output, &line).expect("a vector accepts any JSON");
-                if for_terminal {
-                    escape_json(output, start);
-                }
-                output.push(b'\n');
-            }
+            Self::Json => write_json(output, place, (record, &[None, None]), for_terminal),
             Self::Csv => push_row(output, place, record, for_terminal),
             Self::Template(pieces) => {
                 for piece in pieces {
@@ -242,6 +237,40 @@ impl Piece {
 
 fn bytes_of(payload: &Option<Payload>) -> &[u8] {
     payload.as_deref().unwrap_or_default()
+}
+
+/// Writes a line of [`Format::Json`]. A key or value that was decoded is JSON there, and not a string.
+pub fn write_json(
+    output: &mut Vec<u8>,
+    place: RecordPosition,
+    (record, decoded): (&Record, &Decodings),
+    for_terminal: bool,
+) {
+    let (mut line, start) = (JsonRecord::of(place, record), output.len());
+    let is_json = |decoded: &Option<Decoded>| decoded.as_ref().is_some_and(|it| it.json.is_ok());
+    line.key.take_if(|_| is_json(&decoded[0]));
+    line.value.take_if(|_| is_json(&decoded[1]));
+    serde_json::to_writer(&mut *output, &line).expect("a vector accepts any JSON");
+    output.pop();
+    for (part, decoded) in ["key", "value"].iter().zip(decoded) {
+        let Some(Decoded { id, json }) = decoded else { continue };
+        let written = match json {
+            Ok(json) => write!(output, r#","{part}_schema_id":{id},"{part}":{json}"#),
+            Err(error) => {
+                write!(
+                    output,
+                    r#","{part}_schema_id":{id},"{part}_error":{}"#,
+                    serde_json::json!(error.to_string())
+                )
+            }
+        };
+        written.expect("a vector accepts any bytes");
+    }
+    output.push(b'}');
+    if for_terminal {
+        escape_json(output, start);
+    }
+    output.push(b'\n');
 }
 
 /// Writes the columns of [`csv::HEADER`].

@@ -1,6 +1,7 @@
 //! `duramen consume`: prints records of a log.
 
 mod csv;
+mod decode;
 mod fields;
 mod filter;
 pub mod format;
@@ -14,10 +15,13 @@ pub use position::{NotAPosition, parse as parse_position};
 
 use super::produce::{Columns, columns};
 use super::progress::Progress;
+use super::schema::RegistryArgs;
 use super::{Class, ClusterAddress, Failure, block_on, stdout};
 use clap::Args;
+use decode::Decoding;
 use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::wire::client::{Consistency, Position};
+use duramen_schemas::limits::STACK_BYTES;
 use fields::Fields;
 use filter::Filter;
 use format::Format;
@@ -78,6 +82,12 @@ pub struct ConsumeArgs {
     follow: bool,
     #[command(flatten)]
     filter: Filter,
+    /// Print keys and values in Confluent's wire format (Avro, Protobuf, JSON Schema) as JSON. Filters and
+    /// columns then apply to that text. What cannot be decoded is printed as it is, with a note.
+    #[arg(long)]
+    decode: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
     /// How to print a record: text, raw, json, csv or a template; see below.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     format: Format,
@@ -229,12 +239,24 @@ fn start_printer(
     let is_file = output.get_ref().metadata().is_ok_and(|metadata| metadata.is_file());
     let (filter, format, wanted) = (args.filter.clone(), args.format.clone(), args.count);
     let fields = args.columns.clone().map(|columns| Fields::new(columns.0));
+    let decoding = args.registry.open(&args.cluster, args.decode, "--decode")?.map(Decoding::new);
     let print = move || {
         let progress = if is_file { Progress::begin(None) } else { Progress::none() };
-        Printer { output, filter, format, fields, for_terminal, wanted, progress, printed }
-            .run(pieces)
+        Printer {
+            output,
+            decoding,
+            filter,
+            format,
+            fields,
+            for_terminal,
+            wanted,
+            progress,
+            printed,
+        }
+        .run(pieces)
     };
-    let started = thread::Builder::new().name("printer".into()).spawn(print);
+    let started =
+        thread::Builder::new().name("printer".into()).stack_size(STACK_BYTES).spawn(print);
     started.map_err(|error| Failure::io("cannot start a thread", &error))
 }
 

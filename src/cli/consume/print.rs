@@ -1,9 +1,10 @@
 //! Prints chunks of records: verifies checksums, and skips records outside the requested
 //! range, filter and count. Runs on a thread of its own, beside the one that receives.
 
+use super::decode::{Decoding, Decodings};
 use super::fields::Fields;
 use super::filter::Filter;
-use super::format::{Format, RecordPosition};
+use super::format::{Format, RecordPosition, write_json};
 use crate::cli::progress::Progress;
 use crate::cli::stdout::settle;
 use crate::cli::{Class, Failure};
@@ -36,6 +37,8 @@ pub type Printed = Arc<watch::Sender<BTreeMap<u32, Offset>>>;
 pub struct Printer<W> {
     /// Where to write.
     pub output: W,
+    /// Set if records are decoded first.
+    pub decoding: Option<Decoding>,
     /// Which records are printed.
     pub filter: Filter,
     /// What a record looks like.
@@ -117,7 +120,8 @@ impl<W: Write> Printer<W> {
             }
             // The node checked sizes when it stored the batches, by its own limits.
             for record in records(batch, limits()) {
-                let (offset, record) = record.map_err(|error| damaged(next, error.to_string()))?;
+                let (offset, mut record) =
+                    record.map_err(|error| damaged(next, error.to_string()))?;
                 if offset < first || offset >= end {
                     continue;
                 }
@@ -125,11 +129,12 @@ impl<W: Write> Printer<W> {
                     unprinted.get_or_insert(offset);
                     break;
                 }
+                let decoded = self.decode(&mut record, (partition, offset));
                 if !self.filter.accepts(&record) {
                     continue;
                 }
                 self.wanted = self.wanted.map(|wanted| wanted - 1);
-                self.write(&mut text, (partition, offset), &record);
+                self.write(&mut text, (partition, offset), &record, &decoded);
                 printed += 1;
                 if text.len() >= PIECE_BYTES {
                     if !settle(self.output.write_all(&text))? {
@@ -158,10 +163,23 @@ impl<W: Write> Printer<W> {
         Ok(if is_read && self.wanted != Some(0) { Demand::More } else { Demand::Enough })
     }
 
-    fn write(&mut self, text: &mut Vec<u8>, (partition, offset): (u32, Offset), record: &Record) {
+    fn decode(&mut self, record: &mut Record, place: (u32, Offset)) -> Decodings {
+        self.decoding.as_mut().map_or([None, None], |it| it.apply(record, place, &self.progress))
+    }
+
+    fn write(
+        &mut self,
+        text: &mut Vec<u8>,
+        (partition, offset): (u32, Offset),
+        record: &Record,
+        decoded: &Decodings,
+    ) {
         let Some(fields) = &mut self.fields else {
             let place = RecordPosition { partition: Some(partition), offset };
-            return self.format.write(text, place, record, self.for_terminal);
+            return match self.format {
+                Format::Json => write_json(text, place, (record, decoded), self.for_terminal),
+                _ => self.format.write(text, place, record, self.for_terminal),
+            };
         };
         for note in
             fields.write(text, (partition, offset), record.value.as_deref(), self.for_terminal)
@@ -220,6 +238,7 @@ mod tests {
         let (format, for_terminal, printed) = (Format::Text, false, None);
         Printer {
             output,
+            decoding: None,
             filter: Filter::default(),
             format,
             fields: None,

@@ -47,6 +47,7 @@ static PAGES: &[(&str, &str)] = pages![
     "python",
     "queue",
     "reliability",
+    "schemas",
     "security",
     "settings",
     "testcontainers",

@@ -7,7 +7,9 @@ use super::tool::{Output, parse, run};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use regex::bytes::Regex;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -96,10 +98,27 @@ async fn partitions(
     Ok(0..count)
 }
 
+/// A record whose key and value are strings, also if they were decoded: they are searched and cut as text.
+fn with_texts(printed: &[u8]) -> Result<Value, String> {
+    let Ok(fields) = serde_json::from_slice::<BTreeMap<&str, &RawValue>>(printed) else {
+        return parse(printed);
+    };
+    let field = |(name, json): (&&str, &&RawValue)| {
+        let is_text =
+            fields.contains_key(&*format!("{name}_schema_id")) && !json.get().starts_with('"');
+        Ok((
+            (*name).to_owned(),
+            if is_text { json.get().into() } else { parse(json.get().as_bytes())? },
+        ))
+    };
+    fields.iter().map(field).collect::<Result<_, String>>().map(Value::Object)
+}
+
 impl Search<'_> {
     /// Searches one partition. Returns the offset at which it stopped; `None`: at the end.
     async fn through(&mut self, program: &Program, at: Cursor) -> Result<Option<u64>, String> {
         let line = Line::new("consume --format=json")
+            .switch("decode", !self.arguments.is_set("raw"))
             .flag("partition", &at.partition.to_string())
             .option("until", self.arguments, "until")
             .operand(self.arguments, "topic");
@@ -113,7 +132,7 @@ impl Search<'_> {
             if !printed.ends_with(b"\n") {
                 return running.end().await.map(|_| None);
             }
-            let record = parse(&printed)?;
+            let record = with_texts(&printed)?;
             let offset = record["offset"].as_u64();
             let is_late = self.searched > 0 && Instant::now() >= self.deadline;
             let is_full =

@@ -83,6 +83,10 @@ impl FileArgs {
         }
     }
 
+    pub fn default_to_jsonl(&mut self) {
+        self.input.get_or_insert(Kind::Jsonl);
+    }
+
     pub fn has_key_field(&self) -> bool {
         self.key_field.is_some()
     }

@@ -6,6 +6,7 @@ mod ledger;
 mod lines;
 mod notes;
 mod report;
+mod schemas;
 mod send;
 
 pub(super) use file::{Columns, columns};
@@ -27,6 +28,7 @@ use encode::{By, EncodeOptions, Input, Spread};
 use file::FileArgs;
 use ledger::Ledger;
 use report::{as_json, as_sentence, with_place};
+use schemas::{SchemaArgs, Schemas};
 use send::Sending;
 use std::ffi::OsString;
 use std::fs::File;
@@ -110,6 +112,8 @@ pub struct ProduceArgs {
     cluster: ClusterAddress,
     #[command(flatten)]
     format: FileArgs,
+    #[command(flatten)]
+    schemas: SchemaArgs,
 }
 
 /// Which partition lines go to.
@@ -184,7 +188,11 @@ fn positive_duration(text: &str) -> Result<Duration, String> {
 
 /// Appends all lines or values.
 pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
+    if args.schemas.encode && args.values.is_empty() && args.key_separator.is_none() {
+        args.format.default_to_jsonl();
+    }
     args.check()?;
+    let schemas = args.schemas.fetch(&args.topic, &args.cluster)?;
     if args.audit {
         args.cluster.ask_for_audit();
     }
@@ -201,7 +209,7 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
         // Connect before reading: without a node, nothing must be taken out of a pipe.
         let traced = Traced::begin(&clock);
         let traceparent = traced.as_ref().map(Traced::traceparent);
-        let outcome = send(&args, input, &mut sending, traceparent).await;
+        let outcome = send(&args, (input, schemas), &mut sending, traceparent).await;
         if let Some(traced) = traced {
             let records = sending.ledger.totals().records;
             let attributes = vec![("duramen.records", records.into())];
@@ -229,7 +237,7 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
 
 async fn send(
     args: &ProduceArgs,
-    input: Input,
+    (input, schemas): (Input, Schemas),
     sending: &mut Sending,
     traceparent: Option<String>,
 ) -> Result<(), Failure> {
@@ -243,6 +251,7 @@ async fn send(
         headers: args.headers.clone(),
         spread: spread(&cluster, args).await?,
         compression: args.compression,
+        schemas: Arc::new(schemas),
         progress: sending.progress.clone(),
     };
     let mut producer = cluster.producer(

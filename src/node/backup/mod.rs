@@ -14,6 +14,7 @@ use crate::actors::handle::PartitionHandle;
 use crate::actors::log::{Compactor, RecordsHold};
 use crate::api::confirm::confirm_leadership;
 use crate::api::partition::PartitionApi;
+use crate::api::schemas;
 use crate::cluster::{Catalogue, CatalogueRecord, Users};
 use crate::frontends::backup::{BackupApi, HeldNode, Refusal};
 use crate::log::disk::Disk;
@@ -84,6 +85,11 @@ impl NodeBackups {
             free_bytes_min: settings.log.reserve_free_bytes.bytes().saturating_mul(2),
             logger,
         }))
+    }
+
+    fn has_schemas(&self) -> bool {
+        let catalogue = self.0.topics.control().catalogue();
+        catalogue.topics.values().any(|topic| topic.internal() == Some(schemas::SERVICE))
     }
 
     async fn check_disk(&self) -> Result<(), Refusal> {
@@ -268,6 +274,11 @@ impl HeldNode for Held {
         Box::pin(async move {
             let step = pb::HoldStep::try_from(asked.step);
             let step = step.map_err(|_| Refusal::invalid("this node does not know the step"))?;
+            if !asked.cuts_schemas_last && self.node.has_schemas() {
+                return Err(Refusal::not_now(
+                    "the cluster has schemas, and this program would back up records without theirs: upgrade it",
+                ));
+            }
             match step {
                 pb::HoldStep::Check => self.node.check_disk().await?,
                 pb::HoldStep::Finish => self.node.finish(Timestamp(asked.taken_ms)).await,

@@ -36,7 +36,8 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend<Nod
         loaded: Arc::clone(&context.loaded),
         directory: directory.clone(),
     }) as _);
-    HttpFrontend { backend, limits, measure, queue, directory, grpc, reports }
+    let schemas = context.admin.schemas.clone();
+    HttpFrontend { backend, limits, measure, queue, directory, schemas, grpc, reports }
 }
 
 /// Every name for this node that its settings have. The nodes to join often share one.

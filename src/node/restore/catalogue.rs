@@ -1,6 +1,7 @@
 //! The catalogue of the new cluster. Pure.
 
 use super::RestoreError;
+use crate::api::schemas;
 use crate::cluster::{
     Catalogue, Command, GroupMembers, Node, NodeState, PROTOCOL, Placement, Replica, ReplicaState,
     Topic,
@@ -20,13 +21,14 @@ pub const TERM_STEP: u64 = 1_000_000;
 pub(super) fn keeps_records(name: &TopicName, topic: &Topic, chosen: &[TopicName]) -> bool {
     match topic.internal() {
         Some(transactions::SERVICE) => false,
-        Some(coordinator::SERVICE) => true,
+        Some(coordinator::SERVICE | schemas::SERVICE) => true,
         _ => chosen.is_empty() || chosen.contains(name),
     }
 }
 
 /// The term at which all groups begin. `seen`: the highest one that the source knows besides the catalogue.
 pub(super) fn first_term(old: &Catalogue, seen: Term) -> Term {
+    let seen = seen.max(old.controller.term);
     let highest = old.partitions().map(|(.., placement)| placement.term).fold(seen, Term::max);
     Term((highest.0 / TERM_STEP + 1).saturating_mul(TERM_STEP))
 }

@@ -8,4 +8,5 @@ mod hosts;
 pub(super) mod queue_failures;
 mod queue_results;
 pub(super) mod queues;
+pub(super) mod schemas;
 pub(super) mod transactions;

@@ -104,6 +104,7 @@ impl Base {
                 None => topic_settings::without_store,
             },
             directory: self.directory(topics),
+            schemas: self.schemas(topics),
             backups: self.backups(topics, &transactions, metrics),
             transactions: Some(Arc::new(transactions)),
             compaction: Some(compaction),

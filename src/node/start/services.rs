@@ -6,6 +6,7 @@ use crate::api::directory::DirectoryApi;
 use crate::api::ends::EndsApi;
 use crate::api::queue::QueueApi;
 use crate::frontends::grpc::{Backups, GroupParts};
+use crate::frontends::schemas::SchemaRegistry;
 use crate::log::LogError;
 use crate::model::with_causes;
 use crate::node::backup::NodeBackups;
@@ -18,6 +19,7 @@ use crate::node::services::coordinator::NodeGroups;
 use crate::node::services::directory::NodeDirectory;
 use crate::node::services::headroom::Headroom;
 use crate::node::services::queues::NodeQueues;
+use crate::node::services::schemas::NodeSchemas;
 use crate::node::services::transactions::NodeTransactions;
 use crate::ops::settings::Settings;
 use crate::services::groups::Options;
@@ -131,6 +133,15 @@ impl Base {
         let logger = self.named("node/backups");
         let node = NodeBackups::new(context, topics.clone(), transactions.clone(), last, logger);
         topics.read_only.is_none().then(|| Backups { api: Arc::new(node), drain: None })
+    }
+
+    /// The schema registry; a mirror has none.
+    pub(super) fn schemas(&self, topics: &NodeTopics) -> Option<Arc<SchemaRegistry>> {
+        if topics.read_only.is_some() {
+            return None;
+        }
+        let schemas = NodeSchemas::spawn(&self.root, topics.clone(), Arc::clone(&self.clock));
+        Some(Arc::new(SchemaRegistry::new(Arc::new(schemas), self.links.clone())))
     }
 
     /// The services of users; a mirror has none.

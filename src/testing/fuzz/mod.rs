@@ -24,6 +24,7 @@ mod pattern;
 mod peer;
 mod policy;
 mod records;
+mod schemas;
 mod scram;
 mod settings;
 mod token;
@@ -243,6 +244,14 @@ pub const TARGETS: &[Target] = &[
         seeds: forwarded::seeds,
         memory_bytes: 128 * KIB,
         memory_per_byte: 64,
+    },
+    Target {
+        name: "schemas",
+        run: schemas::run,
+        seeds: schemas::seeds,
+        // An Avro datum may take 128 MiB, and its JSON 32 MiB in a buffer that doubles.
+        memory_bytes: 256 * MIB,
+        memory_per_byte: 0,
     },
 ];
 

@@ -11,6 +11,7 @@ pub mod passwords;
 mod ports;
 pub mod raw;
 mod revocation;
+mod schemas;
 mod stale;
 mod start;
 mod switch;

@@ -371,6 +371,7 @@ fn message(scene: &Scene, path: &str) -> Bytes {
             let request = Some(pb::member_request::Request::Member(join));
             pb::MemberRequest { request }.encode_to_vec()
         }
+        ("Schemas", _) => naming(&["GET", "/subjects"]),
         ("Queue", "Settle") => {
             let verdict = Some(pb::settled_message::Verdict::Done(true));
             let done = pb::SettledMessage { id: scene.job.clone(), verdict, ..Default::default() };

@@ -98,6 +98,7 @@ impl HttpServer {
             measure,
             queue: None,
             directory: None,
+            schemas: None,
             grpc: None,
             reports: None,
         };

@@ -127,3 +127,14 @@ fn a_restore_can_be_killed_at_each_step() {
         restore((&store, &runtime()), manifest, &chosen, path, on_progress)
     });
 }
+
+#[test]
+fn a_restored_topic_has_its_schemas_and_their_ids_are_not_given_again() {
+    let (old, backup) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    crate::schemas::fill(old.node(1));
+    ask(old.node(1), &format!("backup create {}", backup.path().display()));
+    let new = restored(backup.path(), "--topic orders");
+    assert_eq!(ask(new.node(1), "consume orders --decode"), crate::schemas::ORDERS);
+    let added = crate::schemas::printed(new.node(1), "schema add new -", r#""int""#);
+    assert!(added.contains(r#""id":1000004"#), "{added}");
+}

@@ -149,3 +149,14 @@ fn an_empty_directory_is_not_taken_for_the_store_by_recover_or_by_a_cluster_with
     new.until("the store is marked", marker);
     assert_eq!(records(&new, "old"), before);
 }
+
+#[test]
+fn a_survivor_has_the_schemas_and_their_ids_are_not_given_again() {
+    let node = TestNode::start();
+    crate::schemas::fill(&node);
+    let stopped = node.stop();
+    let new = cluster_from(|new| assert_eq!(recover(stopped.data_dir(), new, "--yes").0, 0));
+    assert_eq!(ask(new.node(1), "consume orders --decode"), crate::schemas::ORDERS);
+    let added = crate::schemas::printed(new.node(1), "schema add new -", r#""int""#);
+    assert!(added.contains(r#""id":1000004"#), "{added}");
+}

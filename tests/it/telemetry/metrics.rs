@@ -133,6 +133,7 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
             "transactions",
             "queues",
             "directory",
+            "schemas",
             "housekeeping",
             "journal",
             "rounds",

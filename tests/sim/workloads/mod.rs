@@ -8,6 +8,7 @@ mod groups;
 mod kafka;
 mod members;
 mod records;
+mod schemas;
 mod topics;
 mod transactions;
 
@@ -32,6 +33,7 @@ pub static ALL: &[Kind] = &[
     groups::KIND,
     topics::KIND,
     backups::KIND,
+    schemas::KIND,
 ];
 
 /// Shows on small histories that the larger checks can fail.

@@ -68,6 +68,7 @@ pub static PROTOCOL: Protocol = Protocol {
         ("list_messages", "duramen.v1.Queue/ListMessages"),
         ("list_transactions", "duramen.v1.Transactions/ListTransactions"),
         ("abort_transaction", "duramen.v1.Transactions/AbortTransaction"),
+        ("schemas", "duramen.v1.Schemas/Send"),
         // Released labels of metrics: "book" stands for `log.v1`.
         ("book_produce", "log.v1.Log/Produce"),
         ("book_produce_stream", "log.v1.Log/ProduceStream"),
@@ -147,6 +148,8 @@ const TABLE: &[(&str, Needed)] = &[
     // Clients need `describe` and `admin` on the cluster, which the handlers check: nodes call these too.
     ("/duramen.v1.Transactions/ListTransactions", Known),
     ("/duramen.v1.Transactions/AbortTransaction", Known),
+    // The permissions depend on the request's subject.
+    ("/duramen.v1.Schemas/Send", Known),
     ("/duramen.v1.Observe/Tree", Whole(Observe)),
     ("/duramen.v1.Observe/Tap", Whole(Observe)),
     ("/duramen.v1.Observe/Explain", Whole(Observe)),
@@ -228,7 +231,7 @@ mod tests {
             assert_eq!(name(path), "other", "{path}");
         }
         for (path, _) in TABLE {
-            let has_name = ["Log/", "Admin/", "Groups/", "Queue/", "Transactions/"]
+            let has_name = ["Log/", "Admin/", "Groups/", "Queue/", "Transactions/", "Schemas/"]
                 .iter()
                 .any(|service| path.contains(service));
             assert_eq!(name(path) != "other", has_name, "{path}");

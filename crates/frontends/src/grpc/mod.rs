@@ -24,6 +24,7 @@ mod queue;
 mod reauthorize;
 mod relay;
 mod reply;
+mod schemas;
 mod serve;
 mod transactions;
 mod web;

@@ -31,6 +31,8 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 const FETCH: &str = "/duramen.v1.Log/FetchOnce";
 const COMMIT: &str = "/duramen.v1.Groups/CommitPositions";
+/// Any node passes this on to the registry's leader, which judges the client.
+const SCHEMAS: &str = "/duramen.v1.Schemas/Send";
 
 /// The methods that are relayed. None waits for news, and each can be repeated.
 const RELAYED: [&str; 5] = [
@@ -43,8 +45,9 @@ const RELAYED: [&str; 5] = [
 
 /// The client on whose behalf a call claims to be made; `None` if it is not relayed.
 pub fn client_of<B>(call: &Request<B>) -> Option<String> {
+    let path = call.uri().path();
     let is_relayed =
-        RELAYED.contains(&call.uri().path()) && call.headers().contains_key(ON_BEHALF_OF);
+        (RELAYED.contains(&path) || path == SCHEMAS) && call.headers().contains_key(ON_BEHALF_OF);
     is_relayed.then(|| on_behalf_of(&MetadataMap::from_headers(call.headers().clone())))
 }
 

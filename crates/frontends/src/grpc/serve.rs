@@ -13,6 +13,7 @@ use super::observe::ObserveService;
 use super::peer::PeerService;
 use super::queue::QueueService;
 use super::relay::Relay;
+use super::schemas::SchemasService;
 use super::transactions::TransactionsService;
 use super::web::GrpcWeb;
 use crate::backend::Backend;
@@ -29,6 +30,7 @@ use duramen_client::wire::pb::duramen::v1::admin_server::AdminServer;
 use duramen_client::wire::pb::duramen::v1::groups_server::GroupsServer;
 use duramen_client::wire::pb::duramen::v1::observe_server::ObserveServer;
 use duramen_client::wire::pb::duramen::v1::queue_server::QueueServer;
+use duramen_client::wire::pb::duramen::v1::schemas_server::SchemasServer;
 use duramen_client::wire::pb::duramen::v1::transactions_server::TransactionsServer;
 use duramen_client::wire::peer::FRAME_BYTES_MAX;
 use duramen_observe::metrics::ProtocolMetrics;
@@ -215,6 +217,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
             .with(
                 self.admin.as_ref().and_then(TransactionsService::of).map(TransactionsServer::new),
             )
+            .with(self.admin.as_ref().map(SchemasService::of).map(SchemasServer::new))
             .with(Some(reflection().build_v1().expect(proven)))
             .with(Some(reflection().build_v1alpha().expect(proven)))
             .with(self.peer.clone().map(|peer| peer.serve(drain.clone())))

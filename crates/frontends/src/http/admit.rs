@@ -63,6 +63,7 @@ pub async fn admit(
             let _open = slot.call().authorized();
             next.run(request).await
         }
+        Err(denied) if crate::schemas::serves(path) => super::schemas::rejection(&denied.into()),
         Err(denied) => HttpError::from(denied).into_response(),
     }
 }

@@ -185,7 +185,7 @@ refused! {
 }
 
 /// The answer for an unknown path: JSON below `/v1`, elsewhere the text that clients of `log.v1` expect.
-pub async fn no_such_path(uri: Uri) -> Response {
+pub fn no_such_path(uri: &Uri) -> Response {
     if uri.path().starts_with("/v1") {
         let message = "there is nothing at this path; records are at /v1/topics/log/records";
         return HttpError::new(StatusCode::NOT_FOUND, "no_such_path", message).into_response();

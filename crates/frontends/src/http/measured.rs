@@ -22,6 +22,7 @@ pub static PROTOCOL: Protocol = Protocol {
         ("extend", "POST /message/extend"),
         ("namespace", "/ns"),
         ("queue", "queue"),
+        ("schemas", "schemas"),
         // A released label of metrics: the JSON form of `log.v1`.
         ("book", "/"),
         ("probe", "probe"),
@@ -55,6 +56,7 @@ fn method_of(verb: &Method, path: &str) -> &'static str {
         "/message/ack" => "settle",
         "/message/extend" => "extend",
         path if super::queue::serves(path) => "queue",
+        path if crate::schemas::serves(path) => "schemas",
         "/livez" | "/readyz" | "/metrics" => "probe",
         path if path.starts_with("/v1/topics/") && path.ends_with("/records") => {
             if verb == Method::POST { "append" } else { "read" }

@@ -21,6 +21,7 @@ mod origin;
 mod queue;
 mod records;
 mod reports;
+mod schemas;
 mod serve;
 mod spread;
 

@@ -40,7 +40,7 @@ pub async fn serve<T: TopicsApi>(State(app): State<Arc<App<T>>>, uri: Uri) -> Re
         path => path.strip_prefix("/observe/crashes/").map(|name| Report::Crash(name.into())),
     };
     let Some((report, reports)) = report.zip(app.reports.clone()) else {
-        return no_such_path(uri).await;
+        return no_such_path(&uri);
     };
     let made = tokio::task::spawn_blocking(move || reports.json(report)).await;
     let error = match made.unwrap_or_else(|error| Err(error.into())) {

@@ -8,6 +8,7 @@ use super::queue::{enqueue, inspect, namespaces, work};
 use super::reports::{self, Reports};
 use super::{
     admit, directory, error, faults, health, log_v1, measured, observe, openapi, origin, records,
+    schemas,
 };
 use crate::backend::Backend;
 use crate::calls::Calls;
@@ -23,6 +24,7 @@ use crate::net::stream::Stream;
 use crate::net::unread::DrainOnDrop;
 use crate::queue::QueueRoute;
 use crate::route::Route;
+use crate::schemas::SchemaRegistry;
 use axum::Router;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
@@ -90,6 +92,8 @@ pub struct HttpFrontend<T> {
     pub queue: Option<Arc<dyn QueueApi>>,
     /// The services of users; `None`: the node has none.
     pub directory: Option<Arc<dyn DirectoryApi>>,
+    /// The schema registry; `None`: the node has none.
+    pub schemas: Option<Arc<SchemaRegistry>>,
     /// The services that are offered as gRPC-Web; `None`: there are none.
     pub grpc: Option<GrpcFrontend<T>>,
     /// Settings, crash reports and registered services; `None`: the port does not show them.
@@ -106,6 +110,7 @@ pub struct App<T> {
     pub measure: Arc<dyn Measure>,
     pub queue: Option<QueueRoute>,
     pub directory: Option<Arc<dyn DirectoryApi>>,
+    pub schemas: Option<Arc<SchemaRegistry>>,
     pub reports: Option<Arc<dyn Reports>>,
     /// Counts requests, so that records without a key use the partitions in turn.
     pub turn: AtomicU32,
@@ -118,7 +123,7 @@ impl<T: TopicsApi> HttpFrontend<T> {
     /// # Errors
     /// When the socket cannot be used with the runtime.
     pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
-        let Self { backend, limits, measure, queue, directory, grpc, reports } = self;
+        let Self { backend, limits, measure, queue, directory, schemas, grpc, reports } = self;
         let secured = backend.secured("http/1.1", HANDSHAKE_MAX, limits.rotation_grace);
         let listener = Listener {
             kept: PROBE_CONNECTIONS,
@@ -146,6 +151,7 @@ impl<T: TopicsApi> HttpFrontend<T> {
                 measure,
                 queue,
                 directory,
+                schemas,
                 reports,
                 turn: AtomicU32::new(0),
             }),
@@ -218,7 +224,7 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
             "/v1/topics/{topic}/records",
             get(records::read::<T>).post(records::append::<T>).fallback(error::method_not_allowed),
         )
-        .fallback(error::no_such_path)
+        .fallback(schemas::serve_or_reject::<T>)
         .layer(admit)
         .layer(note)
         .with_state(Arc::new(app))

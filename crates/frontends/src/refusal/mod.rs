@@ -106,6 +106,13 @@ impl Refusal {
         Self::new(Code::DeadlineExceeded, "DEADLINE", "the deadline passed; nothing was changed")
     }
 
+    /// The schema registry has not answered a request that it may have carried out.
+    pub fn registry_silent() -> Self {
+        let message = "the schema registry has not answered, and may have carried the request out: \
+                       `duramen schema list` shows its state";
+        Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
+    }
+
     /// The deadline passed before an action had started; it is carried out all the same.
     pub fn action_deadline() -> Self {
         let message = "the deadline passed before the action was under way; see `duramen ps`";

@@ -27,5 +27,7 @@ mod reads;
 mod reason;
 mod record_faults;
 pub mod replicas;
+#[doc(hidden)]
+pub mod schemas;
 pub mod tiering;
 pub mod topics;

@@ -5,4 +5,5 @@ pub mod fold;
 pub mod groups;
 pub mod host;
 pub mod queue;
+pub mod schemas;
 pub mod transactions;

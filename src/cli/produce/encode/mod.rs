@@ -11,14 +11,17 @@ mod tests;
 
 use super::lines::LineSplitter;
 use super::notes::LineNotes;
+use super::schemas::Schemas;
 use crate::cli::progress::Progress;
 use crate::cli::{Class, Failure};
 use bytes::Bytes;
 use duramen::log::batch::Compression;
 use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::ops::input::{Entry, InputError, Reader, Sink};
+use duramen_schemas::limits::STACK_BYTES;
 use std::io::{self, Read};
 use std::num::NonZeroU32;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::thread;
 use std::time::Duration;
@@ -65,6 +68,8 @@ pub struct EncodeOptions {
     pub spread: Option<Spread>,
     /// How batches are compressed.
     pub compression: Compression,
+    /// The schemas that keys and values are written with.
+    pub schemas: Arc<Schemas>,
     /// Prints the notes.
     pub progress: Progress,
 }
@@ -127,7 +132,7 @@ pub fn start(
     if let Some(bytes) = bytes {
         thread::Builder::new().name("reader".into()).spawn(move || read(bytes, &pieces))?;
     }
-    thread::Builder::new().name("encoder".into()).spawn(move || {
+    thread::Builder::new().name("encoder".into()).stack_size(STACK_BYTES).spawn(move || {
         let mut encoder = Encoder::new(options, reader);
         let mut send = |encoded| batches.blocking_send(Ok(encoded)).map_err(|_| Stop::Unwanted);
         let mut outcome = encoder.take_values(&values, SystemClock::new().wall(), &mut send);

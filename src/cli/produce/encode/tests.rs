@@ -15,6 +15,7 @@ fn options() -> EncodeOptions {
         headers: Vec::new(),
         spread: None,
         compression: Compression::None,
+        schemas: Arc::default(),
         progress: Progress::none(),
     }
 }

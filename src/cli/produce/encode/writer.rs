@@ -48,7 +48,14 @@ impl Writer {
         now: Timestamp,
         send: Emit<'_>,
     ) -> Result<(), Stop> {
-        let line = entry.line;
+        let (line, EncodeOptions { schemas, key, .. }) = (entry.line, &self.options);
+        let key = schemas.key(line, entry.key.or(key.as_deref())).map_err(Stop::Failed)?;
+        let value = schemas.value(line, entry.value).map_err(Stop::Failed)?;
+        let entry = Entry {
+            key: key.as_deref().or(entry.key),
+            value: value.as_deref().or(entry.value),
+            ..entry
+        };
         let place = self.place(&entry)?;
         let pushed = match self.push_to(place, &entry, now) {
             Err(BatchError::Full) => {

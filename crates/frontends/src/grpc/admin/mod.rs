@@ -60,6 +60,8 @@ pub struct AdminService {
     pub setting_to_store: SettingToStore,
     /// Registers services; `None`: the node does not.
     pub directory: Option<Arc<dyn DirectoryApi>>,
+    /// The schema registry, which has a service of its own; `None`: the node is a mirror.
+    pub schemas: Option<Arc<crate::schemas::SchemaRegistry>>,
     /// The transactions, which have a service of their own; `None`: the node has none.
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     /// Starts passes and reports on them; `None`: the node does not.

@@ -178,6 +178,7 @@ impl Cluster {
             replication_default: 2,
             setting_to_store: |_, value| Ok(value.into()),
             directory: None,
+            schemas: None,
             compaction: None,
             integrity: None,
             backups: None,
@@ -258,7 +259,7 @@ async fn an_invalid_request_is_refused_with_advice() {
     assert_eq!(name.code(), Code::InvalidArgument);
     let asked = pb::DescribeTopicRequest { name: "lag".into() };
     let unknown = cluster.service.describe_topic(Request::new(asked)).await.unwrap_err();
-    assert!(unknown.message().contains("there are: log"), "{}", unknown.message());
+    assert!(unknown.message().contains("duramen topic list"), "{}", unknown.message());
     let asked = pb::LeaveNodeRequest { node: "n9".into() };
     let unknown = cluster.service.leave_node(Request::new(asked)).await.unwrap_err();
     assert!(unknown.message().contains("2 (name-2)"), "{}", unknown.message());

@@ -74,7 +74,7 @@ function grpcRefusal(headers) {
 async function httpRefusal(response) {
   const body = await response.json().catch(() => ({}));
   const code = { 401: CODE.unauthenticated, 403: CODE.denied }[response.status] ?? CODE.unknown;
-  return new Refusal(code, body.error?.message ?? `HTTP status ${response.status}`);
+  return new Refusal(code, body.error?.message ?? body.message ?? `HTTP status ${response.status}`);
 }
 
 /** @param {string} what */

@@ -24,7 +24,7 @@ function utf8(bytes) {
 }
 
 /** A character for each byte. @param {Uint8Array} bytes */
-const latin1 = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
+export const latin1 = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
 /** @param {string} character */
 const escaped = (character) => `\\x${character.charCodeAt(0).toString(16).padStart(2, "0")}`;
 /** @param {string} sequence */

@@ -18,6 +18,7 @@ import { overview } from "./pages/overview.js";
 import { queues } from "./pages/queues.js";
 import { records } from "./pages/records.js";
 import { requests } from "./pages/requests.js";
+import { schema, schemas } from "./pages/schemas.js";
 import { services } from "./pages/services.js";
 import { settings } from "./pages/settings.js";
 import { signIn, signInAs } from "./pages/sign-in.js";
@@ -36,6 +37,7 @@ const POLL_SOON_MS = 500;
 const MENU = [
   ["Overview", { overview }, "M1 8h3l2.5-6 3 12L12 8h3"],
   ["Topics", { topics, topic, records }, "M2 3.5h12M2 8h8M2 12.5h10"],
+  ["Schemas", { schemas, schema }, "M6 2C2 2 6 8 2 8c4 0 0 6 4 6M10 2c4 0 0 6 4 6c-4 0 0 6-4 6"],
   ["Groups", { groups, group }, "M6 2a2.5 2.5 0 1 0 .01 0M1 14c0-6 10-6 10 0M11 2.5c2 1 2 3 0 4M13 10q2 1 2 4"],
   ["Queues", { queues }, "M2 4v8M5.5 4v8M9 8h6M12 5l3 3-3 3"],
   ["Services", { services }, "M8 1.5a6.5 6.5 0 1 0 .01 0c-4 3-4 10 0 13c4-3 4-10 0-13M2 8h12"],

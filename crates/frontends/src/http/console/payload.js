@@ -40,22 +40,29 @@ function hexDump(bytes) {
   return lines.join("\n");
 }
 
-/** Indents JSON token by token: parsing and printing it would round large numbers. @param {Bytes} bytes */
+/** Indents JSON token by token: parsing and printing it would round large numbers. @param {string} json */
+export function indented(json) {
+  let depth = 0;
+  const newline = () => `\n${"  ".repeat(Math.min(depth, INDENTS_MAX))}`;
+  const tokens = json.match(/"(?:[^"\\]|\\.)*"|\{\}|\[\]|[\w.+-]+|\S/g) ?? [];
+  return tokens.map((token) => {
+    const step = { "{": 1, "[": 1, ",": 0, "}": -1, "]": -1 }[token];
+    depth += step ?? 0;
+    if (step !== undefined) return step < 0 ? newline() + token : token + newline();
+    return token === ":" ? ": " : token;
+  });
+}
+
+/** @param {Bytes} bytes */
 function json(bytes) {
   try {
     JSON.parse(text(bytes));
   } catch {
     return undefined;
   }
-  let depth = 0;
-  const newline = () => `\n${"  ".repeat(Math.min(depth, INDENTS_MAX))}`;
-  const tokens = text(bytes).match(/"(?:[^"\\]|\\.)*"|\{\}|\[\]|[\w.+-]+|\S/g) ?? [];
-  return tokens.map((token, at) => {
-    const step = { "{": 1, "[": 1, ",": 0, "}": -1, "]": -1 }[token];
-    depth += step ?? 0;
-    if (step !== undefined) return step < 0 ? newline() + token : token + newline();
-    if (token === ":") return ": ";
-    return tokens[at + 1] === ":" ? token : h(token[0] === '"' ? "span.string" : "span.literal", {}, token);
+  return indented(text(bytes)).map((token, at, all) => {
+    const isPlain = /^[{[,]\n|^[\n:]/.test(token) || all[at + 1] === ": ";
+    return isPlain ? token : h(token[0] === '"' ? "span.string" : "span.literal", {}, token);
   });
 }
 
@@ -67,14 +74,19 @@ export function download(name, content) {
 }
 
 /**
- * Opens a dialog with a value.
- * @type {(title: string, about: () => Record<string, Child>, value: Bytes | undefined) => void}
+ * Opens a dialog with a value, and with its JSON if it was decoded.
+ * @type {(title: string, about: () => Record<string, Child>, value: Bytes | undefined, decoded?: string) => void}
  */
-export function inspect(title, about, value) {
+export function inspect(title, about, value, decoded) {
   const shown = value?.subarray(0, SHOWN_BYTES_MAX) ?? new Uint8Array();
   /** @type {Record<string, (bytes: Bytes) => Child>} */
   const views = { Text: text, ...(json(shown) && { JSON: json }), Hex: hexDump };
   let chosen = views.JSON ? "JSON" : readable(shown) === undefined ? "Hex" : "Text";
+  if (decoded) {
+    const isLong = decoded.length > SHOWN_BYTES_MAX;
+    views.Decoded = () => (isLong ? `${decoded.slice(0, SHOWN_BYTES_MAX)}…` : json(new TextEncoder().encode(decoded)));
+    chosen = "Decoded";
+  }
   /** @param {string} name */
   const tab = (name) => {
     const choose = () => {

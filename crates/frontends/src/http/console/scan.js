@@ -1,10 +1,12 @@
 // Reads the records of several partitions as one sequence, forwards or backwards.
 
 /** @import {FetchRequest, LogRecord, MetadataTopic} from "duramen" */
+/** @import {Decoded} from "./decode.js" */
 import { CODE, call, hasCode } from "./api.js";
+import { decodeAll } from "./decode.js";
 import { sum } from "./format.js";
 
-/** @typedef {LogRecord & {partition: number}} Found */
+/** @typedef {LogRecord & {partition: number, decoded?: {key?: Decoded, value?: Decoded}}} Found */
 
 /** Records in one request: few at first, and more while they turn out to be small. */
 const STEP_MIN = 8;
@@ -16,13 +18,14 @@ const FINAL = [CODE.denied, CODE.outOfRange];
 /** The consistency of a read that sees all that was acknowledged before it. */
 export const LINEARIZABLE = 1;
 
-/** @param {LogRecord} record */
-export const sizeOf = ({ key, value, headers }) =>
-  sum([key, value, ...headers.map(({ value }) => value)], (bytes) => bytes?.length);
+/** @param {Found} record */
+export const sizeOf = ({ key, value, headers, decoded }) =>
+  sum([key, value, decoded?.key?.json, decoded?.value?.json, ...headers.map(({ value }) => value)], (it) => it?.length);
 
 export class Reader {
   /** @param {MetadataTopic} topic @param {number} partition */
-  constructor(topic, partition) {
+  constructor(topic, partition, decodes = false) {
+    this.decodes = decodes;
     this.place = { topic: topic.name, topic_id: topic.id, partition };
     const { leader = 0, replicas = [] } = topic.partitions.find((one) => one.partition === partition) ?? {};
     /** The nodes to ask, beginning with the one that answered last. 0 is the node that was opened. */
@@ -61,6 +64,7 @@ export class Reader {
   async *forwards(from, end = this.end) {
     for (let offset = Math.max(from, this.start); offset < end; ) {
       const { records, next_offset } = await this.fetch({ offset, max_records: Math.min(end - offset, STEP_MAX) });
+      if (this.decodes) await decodeAll(records);
       yield* records.filter((record) => record.offset < end);
       if (next_offset <= offset) return;
       offset = next_offset;
@@ -115,6 +119,7 @@ export class Reader {
       max_records: STEP_MAX,
       max_bytes: 8 * STEP_BYTES,
     });
+    if (this.decodes) await decodeAll(records);
     this.followed = Math.max(next_offset, high_watermark);
     this.skipped += this.followed - next_offset;
     return records;

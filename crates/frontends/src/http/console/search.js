@@ -3,6 +3,7 @@
 /** @import {MetadataTopic} from "duramen" */
 /** @import {Found} from "./scan.js" */
 
+import { shown } from "./decode.js";
 import { sum } from "./format.js";
 import { partitionsOf } from "./gather.js";
 import { text } from "./payload.js";
@@ -29,7 +30,8 @@ export class Search {
   async open(topic) {
     const [from, at] = [param("from"), param("at")];
     const wanted = topic.partitions.filter(({ partition }) => ["", `${partition}`].includes(param("partition")));
-    for (const opened of await Promise.allSettled(wanted.map(({ partition }) => new Reader(topic, partition).open()))) {
+    const open = (/** @type {number} */ partition) => new Reader(topic, partition, !param("bytes")).open();
+    for (const opened of await Promise.allSettled(wanted.map(({ partition }) => open(partition)))) {
       if (opened.status === "fulfilled") this.readers.push(opened.value);
       else if (!this.missing.includes(opened.reason.message)) this.missing.push(opened.reason.message);
     }
@@ -41,7 +43,8 @@ export class Search {
   }
 
   /** @param {Found} record */
-  matches({ key, value, headers }) {
+  matches(record) {
+    const [key, value, { headers }] = [shown(record, "key"), shown(record, "value"), record];
     if (this.key && text(key) !== this.key) return false;
     const texts = () => [text(key), text(value), ...headers.map((header) => `${header.key}=${text(header.value)}`)];
     return !this.text || texts().some((one) => one.toLowerCase().includes(this.text));

@@ -159,6 +159,7 @@ impl Authenticator {
             },
             is_secured: connection.proof == Proof::Certificate,
             is_client: connection.peer.is_none() || connection.subject.is_some(),
+            is_relayed: false,
             from: Arc::new((peer, protocol, call.into())),
         };
         let proved = match (credentials.password, credentials.authorization) {
@@ -247,6 +248,8 @@ pub struct AuthContext {
     is_secured: bool,
     /// The caller may act as a client. False with a certificate that is only a node's, even if it sends a token.
     is_client: bool,
+    /// Another node asks on the caller's behalf.
+    is_relayed: bool,
     /// The caller's address, the port's protocol, and the method.
     from: Arc<(SocketAddr, &'static Protocol, Box<str>)>,
 }
@@ -262,6 +265,7 @@ impl AuthContext {
             is_node: false,
             is_secured: false,
             is_client: true,
+            is_relayed: false,
             from: Arc::new((SocketAddr::from(([0, 0, 0, 0], 0)), &INTERNAL, "".into())),
         })
     }
@@ -298,7 +302,20 @@ impl AuthContext {
         }
         let subject = (!named.is_empty()).then(|| named.into());
         let caller = Caller { subject, ..Caller::nobody() };
-        Self { caller, token: None, user: None, is_node: false, is_client: true, ..self }
+        Self {
+            caller,
+            token: None,
+            user: None,
+            is_node: false,
+            is_client: true,
+            is_relayed: true,
+            ..self
+        }
+    }
+
+    /// Whether another node asks for this client.
+    pub fn is_relayed(&self) -> bool {
+        self.is_relayed
     }
 
     /// How long the token is still valid; `None` without a token.

@@ -6,6 +6,7 @@
 /** @import {Found} from "../scan.js" */
 
 import { call, optional } from "../api.js";
+import { shown } from "../decode.js";
 import { h } from "../dom.js";
 import { exportResults } from "../export.js";
 import { count, exactTime, plural, sum } from "../format.js";
@@ -14,19 +15,24 @@ import { inspect, preview } from "../payload.js";
 import { param, redraw, setParams } from "../route.js";
 import { LINEARIZABLE } from "../scan.js";
 import { Search } from "../search.js";
-import { button, choice, code, empty, field, form, muted, problem, table, warnings } from "../widgets.js";
+import { button, choice, code, empty, field, form, link, muted, problem, table, warnings } from "../widgets.js";
 import { topicHeading } from "./topic.js";
 
 const STARTS = { "": "Newest", oldest: "Oldest", time: "A time", offset: "An offset" };
 
 /** @type {(topic: string, record: Found) => void} */
-function show(topic, { partition, offset, timestamp_ms, key, value, headers }) {
+function show(topic, record) {
+  const { partition, offset, timestamp_ms, value, headers, decoded } = record;
+  const { id, json, error } = decoded?.value ?? {};
   const about = () => ({
     Time: exactTime(timestamp_ms),
-    Key: preview(key),
+    Key: preview(shown(record, "key")),
+    ...(id && { Schema: link(`id ${id}`, "schema", { id }) }),
+    ...(error && { "Not decoded": error }),
+    ...(decoded?.key?.error && { "Key not decoded": decoded.key.error }),
     ...(headers.length && { Headers: headers.map((one) => h("div", {}, code(`${one.key}=`), preview(one.value))) }),
   });
-  inspect(`${topic}/${partition} at offset ${offset}`, about, value);
+  inspect(`${topic}/${partition} at offset ${offset}`, about, value, json);
 }
 
 /** @type {(topic: string, search: Search) => Child} */
@@ -44,8 +50,8 @@ function results(topic, search) {
       "#Offset": (record) => button(record.offset, () => show(topic, record), { class: "link cover" }),
       "#Partition": ({ partition }) => partition,
       Time: ({ timestamp_ms }) => muted(exactTime(timestamp_ms)),
-      Key: ({ key }) => preview(key),
-      Value: ({ value }) => preview(value),
+      Key: (record) => preview(shown(record, "key")),
+      Value: (record) => preview(shown(record, "value")),
     },
     { none, key: ({ partition, offset }) => `${partition}/${offset}` },
   );
@@ -107,6 +113,10 @@ export function records(left) {
         {},
         h("button", {}, "Search"),
         button("Live tail", switchLive, { "aria-pressed": `${!!param("live")}` }),
+        (!!param("bytes") || search.rows.some((record) => record.decoded)) &&
+          button("Show bytes", () => again({ bytes: param("bytes") ? "" : "1" }), {
+            "aria-pressed": `${!!param("bytes")}`,
+          }),
         button("Download results", () => exportResults(topic)),
       ),
     );

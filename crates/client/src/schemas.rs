@@ -1,0 +1,20 @@
+//! The client of `duramen.v1.Schemas`.
+
+use super::{Client, ClientError};
+use crate::wire::pb::duramen::v1 as pb;
+use pb::schemas_client::SchemasClient;
+
+impl Client {
+    /// Makes a request of the schema registry's HTTP API. The registry's own errors are responses.
+    ///
+    /// # Errors
+    /// The client lacks the permission, the registry has no leader, or the node cannot be reached.
+    pub async fn schemas(
+        &self,
+        request: pb::SchemaRequest,
+    ) -> Result<pb::SchemaResponse, ClientError> {
+        let mut grpc = SchemasClient::new(self.channel.clone())
+            .max_decoding_message_size(self.message_bytes_max);
+        self.read(grpc.send(self.request(request)).await)
+    }
+}

@@ -1,0 +1,35 @@
+//! `duramen.v1.Schemas`: the schema registry, for clients that know only this port, and for other nodes.
+
+use super::{AdminService, Answer, deadline};
+use crate::links::FORWARDED;
+use crate::net::authenticator::AuthContext;
+use crate::schemas::{self, SchemaRegistry};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Request, Response};
+
+#[derive(Clone)]
+pub struct SchemasService {
+    registry: Option<Arc<SchemaRegistry>>,
+    wait_max: Duration,
+}
+
+impl SchemasService {
+    pub fn of(admin: &AdminService) -> Self {
+        Self { registry: admin.schemas.clone(), wait_max: admin.wait_max }
+    }
+}
+
+#[tonic::async_trait]
+impl pb::schemas_server::Schemas for SchemasService {
+    async fn send(&self, request: Request<pb::SchemaRequest>) -> Answer<pb::SchemaResponse> {
+        let (auth, metadata) = (AuthContext::of(request.extensions()), request.metadata());
+        let (time, is_forwarded) =
+            (deadline::at_most(self.wait_max, metadata), metadata.contains_key(FORWARDED));
+        let client = schemas::Client { auth, time, is_forwarded };
+        Ok(Response::new(
+            schemas::serve(self.registry.as_deref(), &client, request.into_inner()).await?,
+        ))
+    }
+}

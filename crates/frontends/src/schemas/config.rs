@@ -1,0 +1,117 @@
+//! The level of compatibility and the mode, of a subject or of all.
+
+use super::error::ApiError;
+use super::register::is_blank;
+use super::request::{Setting, Subject};
+use super::work::{Answer, Outcome, Work};
+use duramen_state::access::Action;
+use duramen_state::api::schemas::{Config, Edit, GLOBAL, Mode};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+
+/// A name in any case.
+fn named<T: DeserializeOwned>(name: Option<Value>) -> Option<T> {
+    serde_json::from_value(name?.as_str()?.to_ascii_uppercase().into()).ok()
+}
+
+impl Work<'_> {
+    pub fn setting(&self, setting: Setting, subject: &str) -> Answer<Value> {
+        if subject != GLOBAL {
+            self.check_sees(subject)?;
+        }
+        self.value_of(setting, subject, self.request.query.default_to_global)
+    }
+
+    fn value_of(&self, setting: Setting, subject: &str, inherits: bool) -> Answer<Value> {
+        let (own, inherits) = (self.registry.config(subject), inherits || subject == GLOBAL);
+        let (code, what) = match setting {
+            Setting::Level if inherits || own.level.is_some() => {
+                return Ok(json!({"compatibilityLevel": self.registry.level(subject)}));
+            }
+            Setting::Mode if inherits || own.mode.is_some() => {
+                return Ok(json!({"mode": self.registry.mode(subject)}));
+            }
+            Setting::Level => (40408, "compatibility"),
+            Setting::Mode => (40409, "mode"),
+        };
+        Err(ApiError::new(
+            code,
+            format!("Subject '{subject}' does not have subject-level {what} configured"),
+        ))
+    }
+
+    fn check_change(&self, setting: Setting, subject: &str) -> Answer<()> {
+        match setting {
+            Setting::Level => {
+                self.check(Action::Alter, subject).and_then(|()| self.check_writable(subject))
+            }
+            Setting::Mode => self.check(Action::Admin, subject),
+        }
+    }
+
+    pub fn set(&self, setting: Setting, subject: &Subject) -> Answer {
+        self.check_change(setting, subject)?;
+        let (mut body, mut config): (Map<String, Value>, _) =
+            (self.request.body()?, self.registry.config(subject));
+        if config == Config::default() {
+            self.check_room(0)?;
+        }
+        // Schemas are always compared in a normal form.
+        let normalizes = body.remove("normalize").is_some();
+        let given = match setting {
+            Setting::Level => body.remove("compatibility").or(body.remove("compatibilityLevel")),
+            Setting::Mode => body.remove("mode"),
+        };
+        if let Some((name, _)) = body.iter().find(|(_, value)| !is_blank(value)) {
+            return Err(ApiError::unsupported(42205, &format!("the setting {name:.100}")));
+        }
+        let answer = match setting {
+            Setting::Level if given.is_none() && normalizes => {
+                return Ok(json!({"normalize": true}).into());
+            }
+            Setting::Level => {
+                let levels = "the levels are NONE, BACKWARD, FORWARD and FULL, the last three also with _TRANSITIVE";
+                json!({"compatibility": config.level.insert(named(given).ok_or_else(|| ApiError::new(42203, levels))?)})
+            }
+            Setting::Mode => json!({"mode": config.mode.insert(self.mode(named(given), subject)?)}),
+        };
+        Ok(changed(subject, config, format!("set {answer}"), answer))
+    }
+
+    fn mode(&self, mode: Option<Mode>, subject: &str) -> Answer<Mode> {
+        let modes = "the modes are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT";
+        let mode = mode.ok_or_else(|| ApiError::new(42204, modes))?;
+        let is_live = |subject: &str| self.live(subject).next().is_some();
+        let has_schemas = is_live(subject)
+            || subject == GLOBAL && self.registry.subjects("").any(|it| is_live(it));
+        let begins = mode == Mode::Import && self.registry.mode(subject) != Mode::Import;
+        if begins && has_schemas && !self.request.query.force {
+            return Err(ApiError::not_permitted(
+                "Cannot import since found existing subjects; force=true permits it",
+            ));
+        }
+        Ok(mode)
+    }
+
+    pub fn unset(&self, setting: Setting, subject: &Subject) -> Answer {
+        self.check_change(setting, subject)?;
+        let old =
+            self.value_of(setting, subject, false).map_err(|_| ApiError::no_subject(subject))?;
+        let config = match setting {
+            Setting::Level => Config { level: None, ..self.registry.config(subject) },
+            Setting::Mode => Config { mode: None, ..self.registry.config(subject) },
+        };
+        Ok(changed(subject, config, format!("remove {old}"), old))
+    }
+}
+
+fn changed(subject: &Subject, config: Config, what: String, answer: Value) -> Outcome {
+    let edits =
+        vec![Edit::Config(Arc::clone(subject), Some(config).filter(|it| *it != Config::default()))];
+    let change = match &**subject {
+        GLOBAL => format!("{what} for all subjects"),
+        subject => format!("{what} for the subject {subject}"),
+    };
+    Outcome { edits, change, ..answer.into() }
+}

@@ -1,0 +1,59 @@
+//! `POST /v1/schemas/decode`: converts keys and values to JSON, for clients without Avro and Protobuf, such as the console.
+
+use super::ANSWER_BYTES_MAX;
+use super::error::ApiError;
+use super::work::{Answer, Work, too_much};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use duramen_schemas::{Budget, Decoded, Decoder, Error};
+use serde_json::{Value, json};
+
+const VALUES_MAX: usize = 5_000;
+/// A few bytes can keep the decoder busy up to its limits. After so many failures the rest is not tried.
+const FAILURES_MAX: usize = 20;
+
+impl Work<'_> {
+    pub fn decode(&self) -> Answer<Value> {
+        let values: Vec<String> = self.request.body()?;
+        if values.len() > VALUES_MAX {
+            return Err(ApiError::new(
+                422,
+                format!("at most {VALUES_MAX} values are decoded at once"),
+            ));
+        }
+        let (mut decoder, budget, mut bytes, mut failures) =
+            (Decoder::default(), &mut Budget::default(), 0, 0);
+        let mut has_schema = std::collections::BTreeSet::new();
+        let decode = |value: &String| {
+            let value = STANDARD
+                .decode(value)
+                .map_err(|_| ApiError::new(400, "each value must be in base64"))?;
+            if failures >= FAILURES_MAX {
+                return Ok(json!({"error": "too many values before it could not be decoded"}));
+            }
+            let fetch = |id| {
+                let parsed = self.stored(id).and_then(|stored| {
+                    self.check_sees_id(id)?;
+                    self.parse(&stored.definition, budget)
+                });
+                has_schema.extend(parsed.is_ok().then_some(id));
+                parsed.map_err(|error| Error::new(error.message()))
+            };
+            Ok(match decoder.decode(&value, fetch) {
+                None => Value::Null,
+                Some(Decoded { id, json: Ok(json) }) => {
+                    bytes += json.len();
+                    if bytes > ANSWER_BYTES_MAX {
+                        return Err(too_much());
+                    }
+                    json!({"id": id, "json": json})
+                }
+                Some(Decoded { id, json: Err(error) }) => {
+                    failures += usize::from(has_schema.contains(&id));
+                    json!({"id": id, "error": error.to_string()})
+                }
+            })
+        };
+        values.iter().map(decode).collect()
+    }
+}

@@ -1,0 +1,94 @@
+//! Deletes versions. A soft deletion hides one, and keeps its schema for the records that name it. Only after that
+//! can it be deleted permanently.
+
+use super::error::ApiError;
+use super::request::{Subject, Which};
+use super::work::{Answer, Outcome, Work};
+use duramen_state::access::Action;
+use duramen_state::api::schemas::{Edit, Version};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+impl Work<'_> {
+    pub fn delete_subject(&self, subject: &Subject) -> Answer {
+        self.check(Action::Delete, subject)?;
+        self.find(subject, Which::Latest, true)?;
+        let live: Vec<_> = self.live(subject).collect();
+        let versions = match (self.request.query.permanent, live.is_empty()) {
+            (true, true) => self.registry.versions(subject).collect(),
+            (false, false) => live,
+            (true, false) => {
+                let message = format!(
+                    "Subject '{subject}' was not deleted first before being permanently deleted"
+                );
+                return Err(ApiError::new(40405, message));
+            }
+            (false, true) => {
+                let message = format!(
+                    "Subject '{subject}' was soft deleted. Set permanent=true to delete permanently"
+                );
+                return Err(ApiError::new(40404, message));
+            }
+        };
+        let numbers = json!(Vec::from_iter(versions.iter().map(|(number, _)| number)));
+        let mut edits = self.remove(subject, &versions.into_iter().collect())?;
+        edits.push(Edit::Config(Arc::clone(subject), None));
+        Ok(Outcome {
+            edits,
+            change: format!("{} the subject {subject}", self.deletion()),
+            ..numbers.into()
+        })
+    }
+
+    pub fn delete_version(&self, subject: &Subject, which: Which) -> Answer {
+        self.check(Action::Delete, subject)?;
+        let is_permanent = self.request.query.permanent;
+        let (number, version) =
+            self.find(subject, which, is_permanent || which != Which::Latest)?;
+        let (code, state) = match (is_permanent, version.deleted) {
+            (true, false) => (40407, "was not deleted first before being permanently deleted"),
+            (false, true) => (40406, "was soft deleted. Set permanent=true to delete permanently"),
+            _ => {
+                let edits = self.remove(subject, &[(number, version)].into())?;
+                let change =
+                    format!("{} version {number} of the subject {subject}", self.deletion());
+                return Ok(Outcome { edits, change, ..json!(number).into() });
+            }
+        };
+        Err(ApiError::new(code, format!("Subject '{subject}' Version {number} {state}")))
+    }
+
+    fn deletion(&self) -> &'static str {
+        if self.request.query.permanent { "permanently delete" } else { "delete" }
+    }
+
+    fn remove(&self, subject: &Subject, versions: &BTreeMap<i32, Version>) -> Answer<Vec<Edit>> {
+        self.check_writable(subject)?;
+        let is_permanent = self.request.query.permanent;
+        // Whether a version that is not removed here still has the schema.
+        let stays = |id: u32| {
+            self.registry.uses(id).any(|(other, number)| {
+                !(other == subject && versions.contains_key(&number))
+                    && (is_permanent || !self.is_deleted(other, number))
+            })
+        };
+        let mut edits = Vec::new();
+        for (number, version) in versions {
+            if let Some(id) = self.registry.referrers(subject, *number).find(|id| stays(*id)) {
+                let message = format!(
+                    "schema {id} refers to version {number} of {subject}: {} that first",
+                    self.deletion()
+                );
+                return Err(ApiError::new(42206, message));
+            }
+            let hidden = (!is_permanent).then_some(Version { deleted: true, ..*version });
+            edits.push(Edit::Version(Arc::clone(subject), *number, hidden));
+        }
+        let ids = BTreeSet::from_iter(
+            versions.values().map(|version| version.id).filter(|_| is_permanent),
+        );
+        edits.extend(ids.into_iter().filter(|id| !stays(*id)).map(|id| Edit::Schema(id, None)));
+        Ok(edits)
+    }
+}

@@ -1,0 +1,148 @@
+//! The requests that read schemas and subjects. Lists leave out what the client may not read.
+
+use super::ANSWER_BYTES_MAX;
+use super::request::{Subject, Which};
+use super::work::{Answer, Work, too_much};
+use duramen_schemas::{Budget, Format};
+use duramen_state::api::schemas::Version;
+use serde_json::{Value, json};
+
+/// Schemas in one answer, as in Confluent's registry.
+const LISTED_MAX: usize = 1_000;
+
+impl Work<'_> {
+    fn definition(&self, id: u32, budget: &mut Budget) -> Answer<Value> {
+        let definition = &self.stored(id)?.definition;
+        let mut shown = json!(definition);
+        if self.request.query.is_serialized && definition.format == Format::Protobuf {
+            shown["schema"] = self.parse(definition, budget)?.serialized().into();
+        }
+        Ok(shown)
+    }
+
+    pub fn shown(
+        &self,
+        subject: &str,
+        (number, version): (i32, Version),
+        budget: &mut Budget,
+    ) -> Answer<Value> {
+        let mut shown = self.definition(version.id, budget)?;
+        (shown["subject"], shown["version"], shown["id"]) =
+            (subject.into(), number.into(), version.id.into());
+        if version.deleted {
+            shown["deleted"] = true.into();
+        }
+        Ok(shown)
+    }
+
+    pub fn by_id(&self, id: u32) -> Answer<Value> {
+        self.stored(id)?;
+        self.check_sees_id(id)?;
+        let mut shown = self.definition(id, &mut Budget::default())?;
+        if self.request.query.fetch_max_id {
+            shown["maxId"] = self.registry.counter().last_id.into();
+        }
+        Ok(shown)
+    }
+
+    fn uses(&self, id: u32) -> Answer<Vec<(&str, i32)>> {
+        self.stored(id)?;
+        self.check_sees_id(id)?;
+        let mut shown = Vec::new();
+        for (subject, number) in self.registry.uses(id) {
+            if self.request.query.shows(self.is_deleted(subject, number)) && self.sees(subject)? {
+                shown.push((&**subject, number));
+            }
+        }
+        Ok(shown)
+    }
+
+    pub fn subjects_of(&self, id: u32) -> Answer<Value> {
+        let mut subjects: Vec<_> = self.uses(id)?.into_iter().map(|(subject, _)| subject).collect();
+        subjects.dedup();
+        Ok(self.request.query.page(subjects.into_iter()).collect())
+    }
+
+    pub fn versions_of(&self, id: u32) -> Answer<Value> {
+        let page = self.request.query.page(self.uses(id)?.into_iter());
+        Ok(page.map(|(subject, number)| json!({"subject": subject, "version": number})).collect())
+    }
+
+    fn visible(&self) -> Answer<Vec<&Subject>> {
+        let mut visible = Vec::new();
+        for subject in self.registry.subjects(&self.request.query.prefix) {
+            visible.extend(self.sees(subject)?.then_some(subject));
+        }
+        Ok(visible)
+    }
+
+    pub fn subjects(&self) -> Answer<Value> {
+        let query = &self.request.query;
+        let shown =
+            self.visible()?.into_iter().filter(|it| query.shows(self.live(it).next().is_none()));
+        Ok(query.page(shown).map(|subject| &**subject).collect())
+    }
+
+    fn listed(&self, subject: &str) -> impl DoubleEndedIterator<Item = (i32, Version)> {
+        self.registry
+            .versions(subject)
+            .filter(|(_, version)| self.request.query.shows(version.deleted))
+    }
+
+    pub fn schemas(&self) -> Answer<Value> {
+        let (query, budget) = (&self.request.query, &mut Budget::default());
+        let all = self.visible()?.into_iter().flat_map(|subject| {
+            let latest = self.listed(subject).next_back().filter(|_| query.latest_only);
+            let versions =
+                self.listed(subject).take(if query.latest_only { 0 } else { usize::MAX });
+            versions.chain(latest).map(move |version| (subject, version))
+        });
+        let mut bytes = 0;
+        let show = |(subject, version): (&Subject, (i32, Version))| {
+            bytes += self.stored(version.1.id)?.bytes();
+            if bytes > ANSWER_BYTES_MAX {
+                Err(too_much())
+            } else {
+                self.shown(subject, version, budget)
+            }
+        };
+        query.page(all).take(LISTED_MAX).map(show).collect()
+    }
+
+    pub fn overview(&self) -> Answer<Value> {
+        let mut rows = Vec::new();
+        for subject in self.visible()? {
+            let Some((number, latest)) = self.listed(subject).next_back() else { continue };
+            rows.push(json!({
+                "subject": &**subject,
+                "version": number,
+                "id": latest.id,
+                "schemaType": self.stored(latest.id)?.definition.format,
+                "versions": self.listed(subject).count(),
+                "compatibilityLevel": self.registry.level(subject),
+                "deleted": self.live(subject).next().is_none(),
+            }));
+        }
+        Ok(self.request.query.page(rows.into_iter()).collect())
+    }
+
+    pub fn versions(&self, subject: &str) -> Answer<Value> {
+        let query = &self.request.query;
+        self.check_sees(subject)?;
+        self.find(subject, Which::Latest, query.deleted || query.deleted_only)?;
+        Ok(query.page(self.listed(subject)).map(|(number, _)| number).collect())
+    }
+
+    pub fn version(&self, subject: &str, which: Which) -> Answer<Value> {
+        let found = self.find(subject, which, self.request.query.deleted);
+        self.check_sees_version(subject, found.as_ref().map_or(0, |(number, _)| *number))?;
+        self.shown(subject, found?, &mut Budget::default())
+    }
+
+    pub fn referrers(&self, subject: &str, which: Which) -> Answer<Value> {
+        self.check_sees(subject)?;
+        let (number, _) = self.find(subject, which, true)?;
+        let ids = self.registry.referrers(subject, number).filter(|id| self.is_live(*id));
+        Ok(self.request.query.page(ids).collect())
+    }
+}

@@ -1,0 +1,325 @@
+//! The requests that bring a schema: they look it up, check it, or register it.
+
+use super::error::ApiError;
+use super::request::{Subject, Which, named_subject};
+use super::work::{Answer, Outcome, VERSIONS_MAX, Work};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use duramen_schemas::limits::{IMPORTS_MAX, OBSTACLES_MAX, SCHEMA_BYTES_MAX};
+use duramen_schemas::{Budget, Definition, Format, Reference, Schema};
+use duramen_state::access::Action;
+use duramen_state::api::schemas::{Counter, Edit, Mode, Stored, Version};
+use duramen_state::injected::{InjectedBug, is_injected};
+use ring::digest::{SHA256, digest};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Ids that a restored registry leaves out: producers still have those that were given after its backup.
+const RESTORE_GAP: u64 = 1_000_000;
+const ID_MAX: u64 = i32::MAX as u64;
+const REFERENCE_NAME_BYTES_MAX: usize = 1024;
+
+/// Clients send more fields, and null or -1 for those that they leave out.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Body {
+    schema: Option<String>,
+    schema_type: Option<String>,
+    references: Option<Vec<Reference>>,
+    id: Option<i32>,
+    version: Option<i32>,
+    #[serde(default)]
+    metadata: Value,
+    #[serde(default)]
+    rule_set: Value,
+    #[serde(default)]
+    schema_tags_to_add: Value,
+}
+
+/// A request's schema.
+struct Candidate {
+    schema: Schema,
+    stored: Stored,
+    id: Option<u32>,
+    version: Option<i32>,
+}
+
+/// Whether a part of a body says nothing.
+pub fn is_blank(value: &Value) -> bool {
+    match value {
+        Value::Object(all) => all.values().all(is_blank),
+        Value::Array(all) => all.is_empty(),
+        other => other.is_null() || other == "" || other == false,
+    }
+}
+
+impl Work<'_> {
+    fn candidate(&self, budget: &mut Budget) -> Answer<Candidate> {
+        let body: Body = self.request.body()?;
+        if !is_blank(&body.rule_set) {
+            return Err(ApiError::unsupported(42210, "rule sets"));
+        }
+        if !is_blank(&body.metadata) || !is_blank(&body.schema_tags_to_add) {
+            return Err(ApiError::unsupported(42201, "metadata and tags"));
+        }
+        let format = match body.schema_type.filter(|name| !name.is_empty()) {
+            Some(name) => Format::ALL.into_iter().find(|format| format.to_string() == name),
+            None => Some(Format::Avro),
+        };
+        let format =
+            format.ok_or_else(|| ApiError::new(42201, "schemaType is AVRO, JSON or PROTOBUF"))?;
+        let text = body.schema.filter(|text| !text.trim().is_empty());
+        let text = text.ok_or_else(|| ApiError::new(42201, "Invalid schema: it is empty"))?;
+        let references = body.references.unwrap_or_default();
+        let is_long = |it: &Reference| it.name.len() > REFERENCE_NAME_BYTES_MAX;
+        if text.len() > SCHEMA_BYTES_MAX
+            || references.len() > IMPORTS_MAX
+            || references.iter().any(is_long)
+        {
+            return Err(ApiError::new(
+                42209,
+                format!(
+                    "a schema has at most {SCHEMA_BYTES_MAX} bytes and {IMPORTS_MAX} references, whose names \
+                 have at most {REFERENCE_NAME_BYTES_MAX} bytes"
+                ),
+            ));
+        }
+        let id = body.id.filter(|id| *id > 0).map(i32::unsigned_abs);
+        let references = references.into_iter().map(|it| self.resolve(it, id.is_some()));
+        let definition =
+            Definition { format, text, references: references.collect::<Answer<_>>()? };
+        let mut schema = self.parse(&definition, budget)?;
+        let identity =
+            json!([format, schema.canonical, BTreeSet::from_iter(&definition.references)]);
+        let digest = STANDARD.encode(digest(&SHA256, identity.to_string().as_bytes())).into();
+        let definition = Definition { text: std::mem::take(&mut schema.text), ..definition };
+        Ok(Candidate {
+            schema,
+            stored: Stored { definition, digest },
+            id,
+            version: body.version.filter(|it| *it > 0),
+        })
+    }
+
+    /// Checks a reference, and replaces the version -1 by the latest.
+    fn resolve(&self, reference: Reference, is_imported: bool) -> Answer<Reference> {
+        let Reference { name, subject, version } = reference;
+        let (subject, which) = (
+            named_subject(&subject)?,
+            if version == -1 { Which::Latest } else { Which::Number(version) },
+        );
+        let found = self.find(&subject, which, is_imported || self.request.query.deleted);
+        self.check_sees_version(&subject, found.as_ref().map_or(0, |(number, _)| *number))?;
+        let missing = format!(
+            "Invalid schema: it refers to version {version} of {subject}, which does not exist"
+        );
+        let (version, _) = found.map_err(|_| ApiError::new(42201, missing))?;
+        Ok(Reference { name, subject: subject.to_string(), version })
+    }
+
+    /// The latest version of the subject that has this schema.
+    fn same(
+        &self,
+        subject: &str,
+        candidate: &Candidate,
+        with_deleted: bool,
+    ) -> Option<(i32, Version)> {
+        let ids = BTreeSet::from_iter(self.registry.ids(&candidate.stored.digest));
+        self.registry
+            .versions(subject)
+            .rfind(|(_, it)| ids.contains(&it.id) && (with_deleted || !it.deleted))
+    }
+
+    pub fn lookup(&self, subject: &str) -> Answer<Value> {
+        let (budget, with_deleted) = (&mut Budget::default(), self.request.query.deleted);
+        if let Err(missing) = self.find(subject, Which::Latest, with_deleted) {
+            return self.check_sees(subject).and(Err(missing));
+        }
+        let found = self.same(subject, &self.candidate(budget)?, with_deleted);
+        self.check_sees_version(subject, found.map_or(0, |(number, _)| number))?;
+        self.shown(subject, found.ok_or_else(|| ApiError::new(40403, "Schema not found"))?, budget)
+    }
+
+    pub fn check_compatibility(&self, subject: &str, which: Option<Which>) -> Answer<Value> {
+        self.check_sees(subject)?;
+        let budget = &mut Budget::default();
+        let candidate = self.candidate(budget)?;
+        let earlier = match which {
+            Some(Which::Number(number)) => {
+                vec![
+                    self.find(subject, Which::Number(number), false)
+                        .map_err(|_| ApiError::no_version(number))?,
+                ]
+            }
+            Some(Which::Latest) => self.live(subject).next_back().into_iter().collect(),
+            // It would get the id that it has.
+            None if self.same(subject, &candidate, false).is_some() => Vec::new(),
+            None => self.binding(subject),
+        };
+        let obstacles = self.obstacles(subject, &candidate, &earlier, budget)?;
+        Ok(match self.request.query.verbose {
+            true => json!({"is_compatible": obstacles.is_empty(), "messages": obstacles}),
+            false => json!({"is_compatible": obstacles.is_empty()}),
+        })
+    }
+
+    /// The versions that a new one must fit, latest first.
+    fn binding(&self, subject: &str) -> Vec<(i32, Version)> {
+        let count = if self.registry.level(subject).is_transitive() { usize::MAX } else { 1 };
+        self.live(subject).rev().take(count).collect()
+    }
+
+    fn obstacles(
+        &self,
+        subject: &str,
+        new: &Candidate,
+        earlier: &[(i32, Version)],
+        budget: &mut Budget,
+    ) -> Answer<Vec<String>> {
+        let (level, mut found) = (self.registry.level(subject), Vec::new());
+        for (number, version) in
+            earlier.iter().filter(|_| level.is_backward() || level.is_forward())
+        {
+            let stored = self.stored(version.id)?;
+            if stored.digest == new.stored.digest || found.len() >= OBSTACLES_MAX {
+                continue;
+            }
+            let old = self.parse(&stored.definition, budget)?;
+            if level.is_backward() {
+                let all = new.schema.obstacles(&old, budget).into_iter();
+                found.extend(
+                    all.map(|why| format!("the new schema cannot read version {number}: {why}")),
+                );
+            }
+            if level.is_forward() {
+                let all = old.obstacles(&new.schema, budget).into_iter();
+                found.extend(
+                    all.map(|why| format!("version {number} cannot read the new schema: {why}")),
+                );
+            }
+        }
+        Ok(found)
+    }
+
+    pub fn register(&self, subject: &Subject) -> Answer {
+        let budget = &mut Budget::default();
+        let candidate = self.candidate(budget)?;
+        let is_meant = |(number, version): &(i32, Version)| {
+            candidate.id.is_none_or(|id| id == version.id)
+                && candidate.version.is_none_or(|it| it == *number)
+        };
+        // Serializers register what they import, also where they may only read it.
+        if let Some((number, version)) = self.same(subject, &candidate, false).filter(is_meant) {
+            self.check_sees_version(subject, number)?;
+            return Ok(json!({"id": version.id, "version": number}).into());
+        }
+        self.check(if candidate.id.is_some() { Action::Admin } else { Action::Produce }, subject)?;
+        self.check_writable(subject)?;
+        let last = self.registry.versions(subject).next_back().map_or(0, |(number, _)| number);
+        let next =
+            last.checked_add(1).filter(|_| self.registry.versions(subject).count() < VERSIONS_MAX);
+        let full =
+            || ApiError::not_permitted(format!("a subject has at most {VERSIONS_MAX} versions"));
+        let next = next.ok_or_else(full)?;
+        match (self.registry.mode(subject), candidate.id) {
+            (Mode::Import, Some(id)) => {
+                self.import(subject, id, candidate.version.unwrap_or(next), candidate.stored)
+            }
+            (Mode::Import, None) => Err(ApiError::not_permitted(format!(
+                "Subject {subject} is in import mode, which takes only schemas with an id"
+            ))),
+            (_, Some(_)) => {
+                Err(ApiError::not_permitted(format!("Subject {subject} is not in import mode")))
+            }
+            _ if candidate.version.is_some_and(|version| version != next) => Err(ApiError::new(
+                42201,
+                format!("Invalid schema: the subject's next version is {next}"),
+            )),
+            _ => self.add(subject, next, candidate, budget),
+        }
+    }
+
+    fn add(
+        &self,
+        subject: &Subject,
+        number: i32,
+        candidate: Candidate,
+        budget: &mut Budget,
+    ) -> Answer {
+        let obstacles = self.obstacles(subject, &candidate, &self.binding(subject), budget)?;
+        if !obstacles.is_empty() {
+            return Err(ApiError::new(
+                409,
+                format!(
+                    "Schema being registered is incompatible with an earlier schema for subject \"{subject}\" ({}): {}",
+                    self.registry.level(subject),
+                    obstacles.join("; ")
+                ),
+            ));
+        }
+        let counter = self.registry.counter();
+        if let Some(id) = self.registry.ids(&candidate.stored.digest).next() {
+            return self.store(subject, number, id, candidate.stored, counter);
+        }
+        let restores = counter.restores.max(self.restores);
+        let gaps =
+            if is_injected(InjectedBug::ReuseSchemaIds) { 0 } else { restores - counter.restores };
+        let id = gaps.saturating_mul(RESTORE_GAP).saturating_add(u64::from(counter.last_id) + 1);
+        if id > ID_MAX {
+            return Err(ApiError::not_permitted(format!("all ids up to {ID_MAX} have been given")));
+        }
+        self.store(
+            subject,
+            number,
+            id as u32,
+            candidate.stored,
+            Counter { last_id: id as u32, restores },
+        )
+    }
+
+    fn import(&self, subject: &Subject, id: u32, number: i32, stored: Stored) -> Answer {
+        if self.registry.schema(id).is_some_and(|known| known.digest != stored.digest) {
+            return Err(ApiError::not_permitted(format!(
+                "the id {id} belongs to another schema here"
+            )));
+        }
+        match self.registry.version(subject, number) {
+            Some(known) if known.id == id => Ok(json!({"id": id, "version": number}).into()),
+            Some(Version { id: other, .. }) => Err(ApiError::not_permitted(format!(
+                "version {number} of {subject} has the id {other} here"
+            ))),
+            None => {
+                let counter = self.registry.counter();
+                self.store(
+                    subject,
+                    number,
+                    id,
+                    stored,
+                    Counter { last_id: counter.last_id.max(id), ..counter },
+                )
+            }
+        }
+    }
+
+    fn store(
+        &self,
+        subject: &Subject,
+        number: i32,
+        id: u32,
+        stored: Stored,
+        counter: Counter,
+    ) -> Answer {
+        let is_new = self.registry.schema(id).is_none();
+        self.check_room(if is_new { stored.bytes() } else { 0 })?;
+        let mut edits =
+            vec![Edit::Version(Arc::clone(subject), number, Some(Version { id, deleted: false }))];
+        if is_new {
+            edits.extend([Edit::Schema(id, Some(Arc::new(stored))), Edit::Counter(counter)]);
+        }
+        let change =
+            format!("register version {number} of the subject {subject}, with the id {id}");
+        Ok(Outcome { edits, change, ..json!({"id": id, "version": number}).into() })
+    }
+}

@@ -1,0 +1,169 @@
+//! Avro's rules of schema resolution: whether a reader's schema reads all data of a writer's.
+
+use super::logical::Logical;
+use super::{Avro, Field, Kind, Type, TypeId, unqualified};
+use crate::Error;
+use crate::limits::{Budget, OBSTACLES_MAX};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A type of the reader, one of the writer, and the record and field in which they meet.
+type Pair<'s> = (TypeId, TypeId, Option<(&'s str, &'s str)>);
+
+struct Comparison<'s> {
+    reader: &'s Avro,
+    writer: &'s Avro,
+    open: Vec<Pair<'s>>,
+    budget: &'s mut Budget,
+    found: &'s mut Vec<Error>,
+}
+
+impl Avro {
+    /// Adds the obstacles to `found`.
+    pub fn compare(
+        &self,
+        writer: &Self,
+        budget: &mut Budget,
+        found: &mut Vec<Error>,
+    ) -> Result<(), Error> {
+        let open = vec![(self.root, writer.root, None)];
+        let (mut comparison, mut seen) =
+            (Comparison { reader: self, writer, open, budget, found }, BTreeSet::new());
+        while let Some(pair) =
+            comparison.open.pop().filter(|_| comparison.found.len() < OBSTACLES_MAX)
+        {
+            comparison.budget.spend(1)?;
+            if seen.insert((pair.0, pair.1)) {
+                comparison.step(pair)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<'s> Comparison<'s> {
+    fn report(&mut self, place: Option<(&str, &str)>, reason: String) {
+        let (record, field) = place.unwrap_or_default();
+        self.found.push(Error::new(reason).within(field).within(unqualified(record)));
+    }
+
+    fn step(&mut self, (reads, wrote, place): Pair<'s>) -> Result<(), Error> {
+        let (reader, writer) = (&self.reader.types[reads], &self.writer.types[wrote]);
+        self.budget.spend(reader.aliases.len())?;
+        match (&reader.kind, &writer.kind) {
+            (_, Kind::Union(branches)) => {
+                self.budget.spend(branches.len())?;
+                self.open.extend(branches.iter().rev().map(|branch| (reads, *branch, place)));
+            }
+            (Kind::Union(branches), _) => {
+                let all = || branches.iter().map(|id| (*id, &self.reader.types[*id]));
+                self.budget.spend(all().map(|(_, of)| 1 + of.aliases.len()).sum())?;
+                let exact = all().find(|(_, of)| of.name == writer.name);
+                match exact.or_else(|| all().find(|(_, of)| matches(of, writer))) {
+                    Some((branch, _)) => self.open.push((branch, wrote, place)),
+                    None => self.report(
+                        place,
+                        format!("the reader's union has no branch for {}", writer.name),
+                    ),
+                }
+            }
+            _ if !matches(reader, writer) => {
+                self.report(
+                    place,
+                    format!("{} cannot be read as {}", shown(writer), shown(reader)),
+                );
+            }
+            (Kind::Array(reads), Kind::Array(wrote)) | (Kind::Map(reads), Kind::Map(wrote)) => {
+                self.open.push((*reads, *wrote, place));
+            }
+            (Kind::Record(reads), Kind::Record(wrote)) => {
+                self.fields(&reader.name, reads, wrote)?
+            }
+            (Kind::Enum { symbols, has_default: false }, Kind::Enum { symbols: written, .. }) => {
+                self.budget.spend(symbols.len() + written.len())?;
+                let known = BTreeSet::from_iter(symbols);
+                if let Some(symbol) = written.iter().find(|symbol| !known.contains(symbol)) {
+                    let name = &reader.name;
+                    self.report(
+                        place,
+                        format!("the reader's enum {name} has neither {symbol} nor a default"),
+                    );
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn fields(
+        &mut self,
+        record: &'s str,
+        reads: &'s [Field],
+        wrote: &'s [Field],
+    ) -> Result<(), Error> {
+        self.budget.spend(wrote.len())?;
+        let written = BTreeMap::from_iter(wrote.iter().map(|field| (&field.name, field.of)));
+        for Field { name, aliases, of, default } in reads {
+            self.budget.spend(1 + aliases.len())?;
+            let place = Some((record, name.as_str()));
+            // Implementations differ in which they take if several fit, so each must be readable.
+            let sources = std::iter::once(name).chain(aliases).filter_map(|name| written.get(name));
+            let before = self.open.len();
+            self.open.extend(sources.map(|wrote| (*of, *wrote, place)));
+            if self.open.len() > before {
+                continue;
+            }
+            match default.as_ref().map(|value| self.reader.check_default(*of, value, self.budget)) {
+                Some(Ok(())) => {}
+                Some(Err(error)) if error.is_limit() => return Err(error),
+                Some(Err(error)) => {
+                    self.report(
+                        place,
+                        format!("the writer lacks it, and its default is invalid: {error}"),
+                    );
+                }
+                None => self.report(place, "the writer lacks it, and it has no default".into()),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether two types that are no unions match, without their parts.
+fn matches(reader: &Type, writer: &Type) -> bool {
+    if let (
+        Some(Logical::Decimal { precision, scale }),
+        Some(Logical::Decimal { precision: digits, scale: written }),
+    ) = (reader.logical, writer.logical)
+        && (scale != written || precision < digits)
+    {
+        return false;
+    }
+    let is_named = || {
+        unqualified(&reader.name) == unqualified(&writer.name)
+            || reader.aliases.contains(&writer.name)
+    };
+    match (&reader.kind, &writer.kind) {
+        (Kind::Record(_), Kind::Record(_)) | (Kind::Enum { .. }, Kind::Enum { .. }) => is_named(),
+        (Kind::Fixed(reads), Kind::Fixed(wrote)) => reads == wrote && is_named(),
+        (Kind::Array(_), Kind::Array(_))
+        | (Kind::Map(_), Kind::Map(_))
+        | (Kind::Long, Kind::Int)
+        | (Kind::Float, Kind::Int | Kind::Long)
+        | (Kind::Double, Kind::Int | Kind::Long | Kind::Float)
+        | (Kind::String, Kind::Bytes)
+        | (Kind::Bytes, Kind::String) => true,
+        (reads, wrote) => reads == wrote,
+    }
+}
+
+fn shown(Type { kind, name, logical, .. }: &Type) -> String {
+    match (logical, kind) {
+        (Some(Logical::Decimal { precision, scale }), _) => {
+            format!("decimal({precision}, {scale})")
+        }
+        (_, Kind::Fixed(size)) => format!("fixed {name} of {size} bytes"),
+        (_, Kind::Record(_)) => format!("record {name}"),
+        (_, Kind::Enum { .. }) => format!("enum {name}"),
+        _ => name.clone(),
+    }
+}

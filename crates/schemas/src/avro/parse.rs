@@ -1,0 +1,206 @@
+//! Resolves the names of an Avro schema. Also writes it in one spelling: with full names, and without what is implied.
+
+use super::logical::Logical;
+use super::{Field, Kind, Type, TypeId};
+use crate::limits::deeper;
+use crate::{Error, text};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+
+type Object = Map<String, Value>;
+
+#[derive(Default)]
+pub struct Parser {
+    pub types: Vec<Type>,
+    named: BTreeMap<String, TypeId>,
+}
+
+/// Where a type is written.
+#[derive(Clone, Copy)]
+struct Scope<'n> {
+    namespace: &'n str,
+    depth: usize,
+}
+
+impl Parser {
+    /// Parses a schema, which may use the types of earlier ones.
+    pub fn schema(&mut self, source: &str) -> Result<(TypeId, Value), Error> {
+        let mut value = text::value_of(source.as_bytes())?;
+        Ok((self.any(&mut value, Scope { namespace: "", depth: 0 })?, value))
+    }
+
+    fn add(&mut self, kind: Kind, name: &str) -> TypeId {
+        self.types.push(Type { kind, name: name.into(), aliases: Vec::new(), logical: None });
+        self.types.len() - 1
+    }
+
+    fn any(&mut self, value: &mut Value, scope: Scope<'_>) -> Result<TypeId, Error> {
+        let scope = Scope { depth: deeper(scope.depth)?, ..scope };
+        match value {
+            Value::String(name) => self.by_name(name, scope),
+            Value::Array(branches) => {
+                let branches = branches.iter_mut().map(|branch| self.any(branch, scope));
+                let union = Kind::Union(branches.collect::<Result<_, _>>()?);
+                Ok(self.add(union, "union"))
+            }
+            Value::Object(object) => {
+                let id = self.complex(object, scope)?;
+                if object.len() == 1 {
+                    *value = object.remove("type").unwrap_or_default();
+                }
+                Ok(id)
+            }
+            other => Err(Error::new(format!("{} is no type", text::described(other)))),
+        }
+    }
+
+    fn by_name(&mut self, name: &mut String, scope: Scope<'_>) -> Result<TypeId, Error> {
+        if let Some(kind) = primitive(name) {
+            return Ok(self.add(kind, name));
+        }
+        let full = qualified(name, scope.namespace)?;
+        let found = self.named.get(&full).or_else(|| self.named.get(name)).copied();
+        let unknown =
+            || Error::new(format!("the type {full} is not defined, and no reference has it"));
+        let id = found.ok_or_else(unknown)?;
+        name.clone_from(&self.types[id].name);
+        Ok(id)
+    }
+
+    fn complex(&mut self, object: &mut Object, scope: Scope<'_>) -> Result<TypeId, Error> {
+        let first_new = self.types.len();
+        let id = match required(object, "type")?.as_str() {
+            Some("record" | "error") => self.record(object, scope)?,
+            Some("enum") => {
+                let kind = enumeration(object)?;
+                self.define(kind, object, scope)?
+            }
+            Some("fixed") => {
+                let size = required(object, "size")?.as_u64().and_then(|size| size.try_into().ok());
+                let size =
+                    size.ok_or_else(|| Error::new("the size of a fixed is a whole number"))?;
+                self.define(Kind::Fixed(size), object, scope)?
+            }
+            Some("array") => {
+                let items = self.any(required(object, "items")?, scope)?;
+                self.add(Kind::Array(items), "array")
+            }
+            Some("map") => {
+                let values = self.any(required(object, "values")?, scope)?;
+                self.add(Kind::Map(values), "map")
+            }
+            Some(_) => self.any(required(object, "type")?, scope)?,
+            None => return Err(Error::new("\"type\" must be a name here, such as \"record\"")),
+        };
+        if id >= first_new {
+            self.types[id].logical = Logical::of(object, &self.types[id].kind);
+        }
+        Ok(id)
+    }
+
+    fn define(
+        &mut self,
+        kind: Kind,
+        object: &mut Object,
+        scope: Scope<'_>,
+    ) -> Result<TypeId, Error> {
+        let namespace = object.remove("namespace");
+        let namespace = namespace.as_ref().and_then(Value::as_str).unwrap_or(scope.namespace);
+        let name = qualified(&name_in(object)?, namespace)?;
+        if primitive(&name).is_some() || self.named.contains_key(&name) {
+            return Err(Error::new(format!("the type {name} is defined twice")));
+        }
+        let aliases = take_aliases(object, namespace_of(&name))?;
+        let id = self.add(kind, &name);
+        self.types[id].aliases = aliases;
+        object.insert("name".into(), name.as_str().into());
+        self.named.insert(name, id);
+        Ok(id)
+    }
+
+    fn record(&mut self, object: &mut Object, scope: Scope<'_>) -> Result<TypeId, Error> {
+        let id = self.define(Kind::Record(Vec::new()), object, scope)?;
+        let namespace = namespace_of(&self.types[id].name).to_owned();
+        let scope = Scope { namespace: &namespace, ..scope };
+        let wrong = || Error::new("\"fields\" must be an array of objects");
+        let mut fields = Vec::new();
+        for field in required(object, "fields")?.as_array_mut().ok_or_else(wrong)? {
+            let field = field.as_object_mut().ok_or_else(wrong)?;
+            let name = name_in(field)?;
+            let of = required(field, "type").and_then(|value| self.any(value, scope));
+            let of = of.map_err(|error| error.within(&name))?;
+            field.retain(|key, value| key != "order" || value != "ascending");
+            let (aliases, default) = (take_aliases(field, "")?, field.get("default").cloned());
+            fields.push(Field { name, aliases, of, default });
+        }
+        self.types[id].kind = Kind::Record(fields);
+        Ok(id)
+    }
+}
+
+/// Each use of a short name repeats its namespace.
+const NAME_BYTES_MAX: usize = 512;
+
+fn qualified(name: &str, namespace: &str) -> Result<String, Error> {
+    let full = match name.contains('.') || namespace.is_empty() {
+        true => name.trim_start_matches('.').to_owned(),
+        false => format!("{namespace}.{name}"),
+    };
+    if full.len() > NAME_BYTES_MAX {
+        return Err(Error::limit(format!("a full name has at most {NAME_BYTES_MAX} bytes")));
+    }
+    Ok(full)
+}
+
+fn namespace_of(name: &str) -> &str {
+    name.rsplit_once('.').map_or("", |(namespace, _)| namespace)
+}
+
+fn primitive(name: &str) -> Option<Kind> {
+    Some(match name {
+        "null" => Kind::Null,
+        "boolean" => Kind::Boolean,
+        "int" => Kind::Int,
+        "long" => Kind::Long,
+        "float" => Kind::Float,
+        "double" => Kind::Double,
+        "bytes" => Kind::Bytes,
+        "string" => Kind::String,
+        _ => return None,
+    })
+}
+
+fn required<'o>(object: &'o mut Object, key: &str) -> Result<&'o mut Value, Error> {
+    object.get_mut(key).ok_or_else(|| Error::new(format!("\"{key}\" is missing")))
+}
+
+fn name_in(object: &mut Object) -> Result<String, Error> {
+    let name = required(object, "name")?.as_str().map(str::to_owned);
+    name.ok_or_else(|| Error::new("\"name\" must be a string"))
+}
+
+fn strings(value: &Value, key: &str) -> Result<Vec<String>, Error> {
+    let strings = value.as_array().and_then(|all| {
+        all.iter().map(|one| one.as_str().map(str::to_owned)).collect::<Option<_>>()
+    });
+    strings.ok_or_else(|| Error::new(format!("\"{key}\" must be an array of strings")))
+}
+
+/// Returns the aliases, and leaves them qualified and in order.
+fn take_aliases(object: &mut Object, namespace: &str) -> Result<Vec<String>, Error> {
+    let Some(given) = object.remove("aliases") else { return Ok(Vec::new()) };
+    let aliases = strings(&given, "aliases")?.into_iter().map(|it| qualified(&it, namespace));
+    let mut aliases = aliases.collect::<Result<Vec<_>, _>>()?;
+    aliases.sort();
+    object.extend((!aliases.is_empty()).then(|| ("aliases".into(), aliases.clone().into())));
+    Ok(aliases)
+}
+
+fn enumeration(object: &mut Object) -> Result<Kind, Error> {
+    let symbols = strings(required(object, "symbols")?, "symbols")?;
+    let default = object.get("default");
+    if let Some(default) = default.filter(|it| !symbols.iter().any(|symbol| *it == symbol)) {
+        return Err(Error::new(format!("the default {default} is no symbol of its enum")));
+    }
+    Ok(Kind::Enum { symbols, has_default: default.is_some() })
+}

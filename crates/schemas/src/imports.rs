@@ -1,0 +1,47 @@
+//! Collects the schemas that a schema refers to.
+
+use crate::limits::{IMPORTS_BYTES_MAX, IMPORTS_MAX};
+use crate::{Definition, Error, Reference};
+use std::collections::BTreeSet;
+
+/// A schema, under the name by which another one refers to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Import {
+    pub name: String,
+    pub text: String,
+}
+
+/// All that a schema refers to, each after those that it needs. Of references with the same name the first counts.
+///
+/// # Errors
+/// Those of `fetch`; too many references, or one of another format.
+pub fn imports<E: From<Error>>(
+    definition: &Definition,
+    fetch: &mut dyn FnMut(&Reference) -> Result<Definition, E>,
+) -> Result<Vec<Import>, E> {
+    let (mut found, mut names, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+    let mut open = vec![(None, definition.references.clone().into_iter())];
+    while let Some((_, references)) = open.last_mut() {
+        let Some(reference) = references.next() else {
+            found.extend(open.pop().and_then(|(import, _)| import));
+            continue;
+        };
+        if !names.insert(reference.name.clone()) {
+            continue;
+        }
+        let Definition { format, text, references } = fetch(&reference)?;
+        bytes += text.len();
+        if names.len().max(definition.references.len()) > IMPORTS_MAX || bytes > IMPORTS_BYTES_MAX {
+            let limit = format!(
+                "a schema refers to at most {IMPORTS_MAX} others, with {IMPORTS_BYTES_MAX} bytes in all"
+            );
+            return Err(Error::limit(limit).into());
+        }
+        if format != definition.format {
+            let other = Error::new(format!("it is {format}, not {}", definition.format));
+            return Err(other.of_reference(&reference.name).into());
+        }
+        open.push((Some(Import { name: reference.name, text }), references.into_iter()));
+    }
+    Ok(found)
+}

@@ -1,0 +1,350 @@
+//! Whether a reader's JSON Schema accepts all values of a writer's. As in Confluent's registry, a required property
+//! with a default may be missing, and the branches of `oneOf` are taken not to overlap.
+
+use super::validate::{is_multiple, type_of};
+use super::{
+    ALL_TYPES, ANYTHING, ARRAY, FRACTION, NOTHING, NUMBER, OBJECT, Pattern, Rule, RuleId, Rules,
+    STRING, Types, type_names,
+};
+use crate::Error;
+use crate::limits::{Budget, DEPTH_MAX, deeper};
+use std::collections::BTreeSet;
+
+/// The claim that a rule of the reader accepts the values of a rule of the writer, as far as they have these types.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Claim {
+    reads: RuleId,
+    wrote: RuleId,
+    types: Types,
+    /// The two schemas have changed roles, as for `not`.
+    is_reversed: bool,
+}
+
+impl Claim {
+    /// The claim for a part of the value.
+    fn part(self, reads: RuleId, wrote: RuleId) -> Self {
+        Self { reads, wrote, types: ALL_TYPES, ..self }
+    }
+
+    fn reversed(self) -> Self {
+        Self { reads: self.wrote, wrote: self.reads, is_reversed: !self.is_reversed, ..self }
+    }
+}
+
+struct Comparison<'s> {
+    /// The reader and the writer.
+    schemas: [&'s Rules; 2],
+    /// Claims that are shown, or being shown: schemas may be recursive.
+    assumed: BTreeSet<Claim>,
+    /// The same in order. A claim that fails takes those after it along, as they may rely on it.
+    trail: Vec<Claim>,
+    budget: &'s mut Budget,
+    depth: usize,
+}
+
+type Shown = Result<(), Error>;
+
+impl Rules {
+    /// The error is the first obstacle.
+    pub fn compare(&self, writer: &Self, budget: &mut Budget) -> Shown {
+        let claim =
+            Claim { reads: self.root, wrote: writer.root, types: ALL_TYPES, is_reversed: false };
+        let (assumed, trail) = Default::default();
+        Comparison { schemas: [self, writer], assumed, trail, budget, depth: 0 }.show(claim)
+    }
+
+    /// Follows rules that only refer to another one.
+    fn target(&self, mut id: RuleId) -> RuleId {
+        for _ in 0..DEPTH_MAX {
+            match self.all[id].all_of[..] {
+                [only] if self.all[id] == Rule { all_of: vec![only], ..Rule::default() } => {
+                    id = only
+                }
+                _ => break,
+            }
+        }
+        id
+    }
+}
+
+/// Separates an obstacle from a limit, which ends the comparison.
+fn attempt(shown: Shown) -> Result<Shown, Error> {
+    match shown {
+        Err(error) if error.is_limit() => Err(error),
+        shown => Ok(shown),
+    }
+}
+
+fn branches(rule: &Rule) -> &[RuleId] {
+    if rule.one_of.is_empty() { &rule.any_of } else { &rule.one_of }
+}
+
+impl<'s> Comparison<'s> {
+    fn sides(&self, claim: Claim) -> (&'s Rules, &'s Rules) {
+        (
+            self.schemas[usize::from(claim.is_reversed)],
+            self.schemas[usize::from(!claim.is_reversed)],
+        )
+    }
+
+    fn rules(&self, claim: Claim) -> (&'s Rule, &'s Rule) {
+        let (reader, writer) = self.sides(claim);
+        (&reader.all[claim.reads], &writer.all[claim.wrote])
+    }
+
+    fn show(&mut self, claim: Claim) -> Shown {
+        self.budget.spend(4)?;
+        let (reader, writer) = self.sides(claim);
+        let (reads, wrote) = (reader.target(claim.reads), writer.target(claim.wrote));
+        let claim = Claim { reads, wrote, types: claim.types & writer.all[wrote].types(), ..claim };
+        if claim.types == 0 || reader.all[reads] == Rule::default() || !self.assumed.insert(claim) {
+            return Ok(());
+        }
+        let before = self.trail.len();
+        self.trail.push(claim);
+        self.depth = deeper(self.depth)?;
+        let shown = self.by_writer(claim);
+        self.depth -= 1;
+        if shown.is_err() {
+            for claim in self.trail.drain(before..) {
+                self.assumed.remove(&claim);
+            }
+        }
+        shown
+    }
+
+    /// Tries the writer's values, its branches and its parts, each of which is enough; then its own keywords.
+    fn by_writer(&mut self, claim: Claim) -> Shown {
+        let ((reader, writer), (reads, wrote)) = (self.sides(claim), self.rules(claim));
+        if let Some(values) = &wrote.values {
+            let mut values = values.iter().filter(|value| type_of(value) & claim.types != 0);
+            return values.try_for_each(|value| {
+                match attempt(reader.validate(claim.reads, value, self.budget, self.depth))? {
+                    Err(error)
+                        if writer.accepts(claim.wrote, value, self.budget, self.depth)? =>
+                    {
+                        Err(error)
+                    }
+                    _ => Ok(()),
+                }
+            });
+        }
+        if !reads.one_of.is_empty() && wrote.one_of.is_empty() && wrote.any_of.len() > 1 {
+            return Err(Error::new("anyOf cannot be read as oneOf"));
+        }
+        let of_branches = match branches(wrote) {
+            [] => None,
+            all => Some(attempt(
+                all.iter().try_for_each(|id| self.show(Claim { wrote: *id, ..claim })),
+            )?),
+        };
+        if of_branches == Some(Ok(())) {
+            return Ok(());
+        }
+        for part in &wrote.all_of {
+            if attempt(self.show(Claim { wrote: *part, ..claim }))?.is_ok() {
+                return Ok(());
+            }
+        }
+        let is_only_branches = wrote.properties.is_empty() && wrote.excluded == 0;
+        attempt(self.by_reader(claim))?
+            .or_else(|own| of_branches.filter(|_| is_only_branches).unwrap_or(Err(own)))
+    }
+
+    /// Shows all that the reader asserts.
+    fn by_reader(&mut self, claim: Claim) -> Shown {
+        let (reads, wrote) = self.rules(claim);
+        self.keywords(claim)?;
+        reads.all_of.iter().try_for_each(|part| self.show(Claim { reads: *part, ..claim }))?;
+        for wanted in [&reads.any_of, &reads.one_of].into_iter().filter(|all| !all.is_empty()) {
+            if let Err(error) = attempt(self.some_branch(wanted, claim))? {
+                let mut own = branches(wrote).iter().peekable();
+                own.peek().ok_or(error)?;
+                own.try_for_each(|id| self.some_branch(wanted, Claim { wrote: *id, ..claim }))?;
+            }
+        }
+        if let Some(not) = reads.not {
+            let shown =
+                attempt(self.show(claim.part(not, wrote.not.unwrap_or(NOTHING)).reversed()))?;
+            shown.map_err(|_| Error::new("the reader's \"not\" rejects more than the writer's"))?;
+        }
+        self.others(claim)
+    }
+
+    /// For each type, one of the reader's branches must accept the values.
+    fn some_branch(&mut self, wanted: &[RuleId], claim: Claim) -> Shown {
+        let (reader, _) = self.sides(claim);
+        'types: for types in (0..7).map(|bit| claim.types & (1 << bit)).filter(|types| *types != 0)
+        {
+            let mut obstacles = Vec::new();
+            for reads in wanted.iter().copied() {
+                match attempt(self.show(Claim { reads, types, ..claim }))? {
+                    Ok(()) => continue 'types,
+                    Err(error) if reader.all[reader.target(reads)].types() & types != 0 => {
+                        obstacles.push(error)
+                    }
+                    Err(_) => {}
+                }
+            }
+            let none = || {
+                Error::new(format!(
+                    "no branch of the reader accepts the writer's {}",
+                    type_names(types)
+                ))
+            };
+            return Err(obstacles.pop().filter(|_| obstacles.is_empty()).unwrap_or_else(none));
+        }
+        Ok(())
+    }
+
+    /// Keywords such as `if` must be equivalent.
+    fn others(&mut self, claim: Claim) -> Shown {
+        let (reads, wrote) = self.rules(claim);
+        let changed = |keyword| {
+            Error::new(format!(
+                "a change that involves \"{keyword}\" cannot be shown to be compatible"
+            ))
+        };
+        for (key @ (keyword, _), id) in &reads.others {
+            let both = claim.part(*id, *wrote.others.get(key).ok_or_else(|| changed(keyword))?);
+            // What is unevaluated depends on all else.
+            let whole = keyword.starts_with("unevaluated").then(|| claim.reversed());
+            let shown =
+                [both, both.reversed()].into_iter().chain(whole).try_for_each(|it| self.show(it));
+            attempt(shown)?.map_err(|_| changed(keyword))?;
+        }
+        Ok(())
+    }
+
+    fn keywords(&mut self, claim: Claim) -> Shown {
+        let ((reads, wrote), types) = (self.rules(claim), claim.types);
+        if types & reads.excluded != 0 {
+            let (wrote, reads) = (type_names(types & reads.excluded), type_names(reads.types()));
+            return Err(Error::new(format!("the writer permits {wrote}, and the reader {reads}")));
+        }
+        let narrower =
+            |keyword: &str| Err(Error::new(format!("the reader's {keyword} is new or narrower")));
+        if reads.values.is_some() {
+            return narrower("enum");
+        }
+        if let Some((keyword, _)) =
+            reads.bounds.iter().find(|(it, bound)| !implies(wrote, types, it, **bound))
+        {
+            return narrower(keyword);
+        }
+        if reads.other("contains").is_some()
+            && wrote.bounds.get("minContains").is_some_and(|it| *it < 1.0)
+            && !reads.bounds.contains_key("minContains")
+        {
+            return narrower("minContains");
+        }
+        if types & STRING != 0 && reads.pattern.is_some() && reads.pattern != wrote.pattern {
+            return narrower("pattern");
+        }
+        if types & ARRAY != 0 {
+            if reads.is_unique && !wrote.is_unique {
+                return narrower("uniqueItems");
+            }
+            for index in 0..=reads.prefix_items.len().max(wrote.prefix_items.len()) {
+                let shown = self.show(claim.part(reads.of_item(index), wrote.of_item(index)));
+                shown.map_err(|error| error.within(&format!("[{index}]")))?;
+            }
+        }
+        if types & OBJECT == 0 { Ok(()) } else { self.properties(claim) }
+    }
+
+    fn properties(&mut self, claim: Claim) -> Shown {
+        let (reads, wrote) = self.rules(claim);
+        self.budget.spend(reads.required.len() + reads.dependent_required.len())?;
+        let is_there =
+            |name: &String| wrote.required.contains(name) || reads.defaulted.contains(name);
+        if let Some(name) = reads.required.iter().find(|name| !is_there(name)) {
+            return Err(Error::new(
+                "the reader requires it without a default, and the writer does not",
+            )
+            .within(name));
+        }
+        let mut new = reads.dependent_required.difference(&wrote.dependent_required);
+        if let Some((name, needed)) = new.find(|(_, needed)| !wrote.required.contains(needed)) {
+            return Err(
+                Error::new(format!("only the reader requires it beside {name}")).within(needed)
+            );
+        }
+        for name in BTreeSet::from_iter(reads.properties.keys().chain(wrote.properties.keys())) {
+            let written = wrote.of_property(name, self.budget)?[0];
+            for read in reads.of_property(name, self.budget)? {
+                let shown = attempt(self.show(claim.part(read, written)))?;
+                shown.map_err(|error| explained(error, read, written).within(name))?;
+            }
+        }
+        self.budget.spend(reads.pattern_properties.len() * wrote.pattern_properties.len())?;
+        let same = |rule: &Rule, pattern: &Pattern| {
+            rule.pattern_properties.iter().find(|it| it.0 == *pattern).map(|it| it.1)
+        };
+        for (pattern, read) in &reads.pattern_properties {
+            // Without the same pattern, any of the writer's rules may apply.
+            let any =
+                wrote.pattern_properties.iter().map(|it| it.1).chain([wrote.additional_properties]);
+            let written = same(wrote, pattern).map_or_else(|| any.collect(), |id| vec![id]);
+            let shown = written.into_iter().try_for_each(|id| self.show(claim.part(*read, id)));
+            shown.map_err(|error| error.within(&pattern.text))?;
+        }
+        for (pattern, written) in
+            wrote.pattern_properties.iter().filter(|it| same(reads, &it.0).is_none())
+        {
+            let shown = self.show(claim.part(reads.additional_properties, *written));
+            shown.map_err(|error| error.within(&pattern.text))?;
+        }
+        let shown = attempt(
+            self.show(claim.part(reads.additional_properties, wrote.additional_properties)),
+        )?;
+        shown.map_err(|error| {
+            Error::new(format!("the reader's additionalProperties is narrower: {error}"))
+        })
+    }
+}
+
+fn explained(error: Error, read: RuleId, written: RuleId) -> Error {
+    match (read, written) {
+        (NOTHING, _) => Error::new("the reader lacks it, and permits no additional properties"),
+        (_, ANYTHING) => Error::new(
+            "the writer permits any value for it; properties can be added only to a schema with \
+             \"additionalProperties\": false",
+        ),
+        _ => error,
+    }
+}
+
+/// Whether the writer's values of these types keep a bound of the reader.
+fn implies(wrote: &Rule, types: Types, keyword: &str, bound: f64) -> bool {
+    let has = |keyword: &str, holds: &dyn Fn(f64) -> bool| {
+        wrote.bounds.get(keyword).is_some_and(|it| holds(*it))
+    };
+    let concerns = match &keyword[3..] {
+        "Length" => STRING,
+        "Items" | "Contains" => ARRAY,
+        "Properties" => OBJECT,
+        _ => NUMBER,
+    };
+    types & concerns == 0
+        || match keyword {
+            "multipleOf" => {
+                has(keyword, &|own| is_multiple(own, bound))
+                    || types & FRACTION == 0 && is_multiple(1.0, bound)
+            }
+            "minimum" => {
+                has(keyword, &|own| own >= bound) || has("exclusiveMinimum", &|own| own >= bound)
+            }
+            "maximum" => {
+                has(keyword, &|own| own <= bound) || has("exclusiveMaximum", &|own| own <= bound)
+            }
+            "exclusiveMinimum" => {
+                has(keyword, &|own| own >= bound) || has("minimum", &|own| own > bound)
+            }
+            "exclusiveMaximum" => {
+                has(keyword, &|own| own <= bound) || has("maximum", &|own| own < bound)
+            }
+            _ if keyword.starts_with("min") => bound <= 0.0 || has(keyword, &|own| own >= bound),
+            _ => has(keyword, &|own| own <= bound),
+        }
+}

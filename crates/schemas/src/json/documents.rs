@@ -1,0 +1,96 @@
+//! Finds the target of `$ref` in a schema and its references. Nothing is fetched.
+
+use crate::Error;
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// A subschema.
+#[derive(Clone, Copy)]
+pub struct Place<'d> {
+    pub value: &'d Value,
+    /// The schema to which `#` refers here.
+    pub base: &'d Value,
+}
+
+pub struct Documents<'d> {
+    pub root: Place<'d>,
+    /// By the names of references and by `$id`.
+    by_name: BTreeMap<&'d str, &'d Value>,
+    /// By the last part of these, for names that are relative.
+    by_file: BTreeMap<&'d str, &'d Value>,
+    anchors: BTreeMap<(*const Value, &'d str), &'d Value>,
+}
+
+fn file_of(name: &str) -> &str {
+    name.rsplit('/').next().unwrap_or(name)
+}
+
+fn id_of(value: &Value) -> Option<&str> {
+    value["$id"].as_str().or(value["id"].as_str()).map(|id| id.trim_end_matches('#'))
+}
+
+impl<'d> Place<'d> {
+    /// A subschema within this one.
+    pub fn inner(self, value: &'d Value) -> Self {
+        let is_own = value["$id"].as_str().is_some_and(|id| !id.starts_with(['#', '/']));
+        // Generators give each property an id, and still mean the whole file by `#`.
+        let has_definitions = value["$defs"].is_object() || value["definitions"].is_object();
+        Self { value, base: if is_own && has_definitions { value } else { self.base } }
+    }
+
+    /// Before draft 2019-09, keywords beside `$ref` have no effect.
+    pub fn heeds_siblings(self) -> bool {
+        self.base["$schema"].as_str().is_some_and(|draft| draft.contains("/draft/20"))
+    }
+}
+
+impl<'d> Documents<'d> {
+    /// The first one is the schema itself.
+    pub fn new(named: &'d [(&'d str, Value)]) -> Self {
+        let whole = |value| Place { value, base: value };
+        let (by_name, by_file, anchors) = Default::default();
+        let mut documents = Self { root: whole(&named[0].1), by_name, by_file, anchors };
+        named.iter().skip(1).for_each(|(name, value)| documents.name(name, value));
+        let mut open: Vec<_> = named.iter().rev().map(|(_, value)| whole(value)).collect();
+        while let Some(place @ Place { value, base }) = open.pop() {
+            let id = id_of(value);
+            if let Some(anchor) =
+                value["$anchor"].as_str().or(id.and_then(|id| id.strip_prefix('#')))
+            {
+                documents.anchors.insert((base, anchor), value);
+            }
+            id.into_iter().for_each(|id| documents.name(id, value));
+            let parts = value.as_object().into_iter().flat_map(|object| object.values());
+            open.extend(
+                parts.chain(value.as_array().into_iter().flatten()).map(|it| place.inner(it)),
+            );
+        }
+        documents
+    }
+
+    fn name(&mut self, name: &'d str, value: &'d Value) {
+        self.by_name.entry(name).or_insert(value);
+        self.by_file.entry(file_of(name)).or_insert(value);
+    }
+
+    pub fn resolve(&self, from: Place<'d>, reference: &'d str) -> Result<Place<'d>, Error> {
+        let (name, fragment) = reference.split_once('#').unwrap_or((reference, ""));
+        let find = || {
+            let base = match name {
+                "" => from.base,
+                name => *self.by_name.get(name).or_else(|| self.by_file.get(file_of(name)))?,
+            };
+            let value = match fragment.is_empty() || fragment.starts_with('/') {
+                true => base.pointer(&percent_decode_str(fragment).decode_utf8().ok()?)?,
+                false => *self.anchors.get(&(base as *const Value, fragment))?,
+            };
+            Some(Place { value, base }.inner(value))
+        };
+        let advice =
+            if name.is_empty() { "" } else { "; register it, and add a reference with this name" };
+        find().ok_or_else(|| {
+            Error::new(format!("the target of \"$ref\": {reference:?} is not found{advice}"))
+        })
+    }
+}

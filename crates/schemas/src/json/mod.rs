@@ -1,0 +1,178 @@
+//! JSON Schema, drafts 4 to 2020-12. `format` is an annotation, and asserts nothing.
+
+mod compare;
+mod documents;
+mod parse;
+mod validate;
+
+use crate::limits::Budget;
+use crate::{Error, Import, Parsed, Schema, text};
+use regex::{Regex, RegexBuilder};
+use serde::de::IgnoredAny;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
+
+/// The position of a rule in its [`Rules`].
+type RuleId = usize;
+/// The rules of `true` and `false`.
+const ANYTHING: RuleId = 0;
+const NOTHING: RuleId = 1;
+
+/// A set of JSON's types. Numbers are integers or fractions.
+type Types = u8;
+const NULL: Types = 1;
+const BOOLEAN: Types = 2;
+const INTEGER: Types = 4;
+const FRACTION: Types = 8;
+const STRING: Types = 16;
+const ARRAY: Types = 32;
+const OBJECT: Types = 64;
+const NUMBER: Types = INTEGER | FRACTION;
+const ALL_TYPES: Types = 127;
+const TYPE_NAMES: [(&str, Types); 7] = [
+    ("null", NULL),
+    ("boolean", BOOLEAN),
+    ("number", NUMBER),
+    ("integer", INTEGER),
+    ("string", STRING),
+    ("array", ARRAY),
+    ("object", OBJECT),
+];
+
+/// What compiling a pattern costs, in steps and at most in bytes.
+const PATTERN_STEPS: usize = 10_000;
+const PATTERN_BYTES_MAX: usize = 1 << 20;
+
+/// A schema and all its subschemas.
+#[derive(Debug)]
+pub struct Rules {
+    all: Vec<Rule>,
+    root: RuleId,
+}
+
+/// What one subschema asserts. The default accepts everything.
+#[derive(Debug, Default, PartialEq)]
+struct Rule {
+    /// The types that it rejects.
+    excluded: Types,
+    /// `enum` and `const`.
+    values: Option<Vec<Value>>,
+    /// The keywords that have a number, such as `minimum` and `maxLength`.
+    bounds: BTreeMap<&'static str, f64>,
+    pattern: Option<Pattern>,
+    is_unique: bool,
+    prefix_items: Vec<RuleId>,
+    items: RuleId,
+    properties: BTreeMap<String, RuleId>,
+    pattern_properties: Vec<(Pattern, RuleId)>,
+    additional_properties: RuleId,
+    required: BTreeSet<String>,
+    /// The properties that have a default.
+    defaulted: BTreeSet<String>,
+    /// A property, and another one that it requires.
+    dependent_required: BTreeSet<(String, String)>,
+    /// With the target of `$ref`.
+    all_of: Vec<RuleId>,
+    any_of: Vec<RuleId>,
+    one_of: Vec<RuleId>,
+    not: Option<RuleId>,
+    /// Keywords that two versions must have alike, such as `if`. Those of `dependentSchemas` have their property.
+    others: BTreeMap<(&'static str, String), RuleId>,
+}
+
+/// A regular expression that is compiled when it is needed.
+#[derive(Debug)]
+struct Pattern {
+    text: String,
+    compiled: OnceLock<Option<Regex>>,
+}
+
+impl PartialEq for Pattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Pattern {
+    fn new(text: &str) -> Self {
+        Self { text: text.into(), compiled: OnceLock::new() }
+    }
+
+    fn matches(&self, text: &str, budget: &mut Budget) -> Result<bool, Error> {
+        budget.spend(
+            if self.compiled.get().is_none() { PATTERN_STEPS } else { 1 } + text.len() / 4,
+        )?;
+        let compiled = self.compiled.get_or_init(|| {
+            // In ECMA-262 these classes are ASCII, and so they stay small.
+            let ascii = self
+                .text
+                .replace(r"\\", r"\x5c")
+                .replace(r"\d", "[0-9]")
+                .replace(r"\w", "[0-9A-Za-z_]");
+            RegexBuilder::new(&ascii).size_limit(PATTERN_BYTES_MAX).build().ok()
+        });
+        let unusable = || Error::limit(format!("the pattern {} cannot be checked", self.text));
+        Ok(compiled.as_ref().ok_or_else(unusable)?.is_match(text))
+    }
+}
+
+impl Rule {
+    fn types(&self) -> Types {
+        ALL_TYPES & !self.excluded
+    }
+
+    fn other(&self, keyword: &'static str) -> Option<RuleId> {
+        self.others.get(&(keyword, String::new())).copied()
+    }
+
+    /// The rules for the value of a property; at least one.
+    fn of_property(&self, name: &str, budget: &mut Budget) -> Result<Vec<RuleId>, Error> {
+        let mut rules = Vec::from_iter(self.properties.get(name).copied());
+        for (pattern, rule) in &self.pattern_properties {
+            rules.extend(pattern.matches(name, budget)?.then_some(*rule));
+        }
+        Ok(if rules.is_empty() { vec![self.additional_properties] } else { rules })
+    }
+
+    fn of_item(&self, index: usize) -> RuleId {
+        self.prefix_items.get(index).copied().unwrap_or(self.items)
+    }
+}
+
+fn type_names(mut types: Types) -> String {
+    let mut names = Vec::new();
+    for (name, of) in TYPE_NAMES {
+        if types & of == of || types & of == FRACTION {
+            names.push(name);
+            types &= !of;
+        }
+    }
+    if names.is_empty() { "nothing".into() } else { names.join(" or ") }
+}
+
+pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
+    let mut named = vec![("", text::value_of(source.as_bytes())?)];
+    for Import { name, text } in imports {
+        named.push((
+            name,
+            text::value_of(text.as_bytes()).map_err(|error| error.of_reference(name))?,
+        ));
+    }
+    let parsed = Parsed::Json(parse::rules(&documents::Documents::new(&named))?);
+    Ok(Schema { text: text::compact(source), canonical: named[0].1.to_string(), parsed })
+}
+
+pub fn decode(body: &[u8]) -> Result<String, Error> {
+    let json =
+        str::from_utf8(body).ok().filter(|json| serde_json::from_str::<IgnoredAny>(json).is_ok());
+    json.map(text::compact).ok_or_else(|| Error::new("it is not JSON"))
+}
+
+impl Rules {
+    pub fn encode(&self, json: &[u8], output: &mut Vec<u8>) -> Result<(), Error> {
+        self.validate(self.root, &text::value_of(json)?, &mut Budget::default(), 0)?;
+        output.extend(decode(json)?.bytes());
+        Ok(())
+    }
+}

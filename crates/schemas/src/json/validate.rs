@@ -1,0 +1,209 @@
+//! Whether a value fits a JSON Schema.
+
+use super::{
+    ARRAY, BOOLEAN, FRACTION, INTEGER, NOTHING, NULL, OBJECT, Rule, RuleId, Rules, STRING, Types,
+    type_names,
+};
+use crate::limits::{Budget, deeper};
+use crate::{Error, text};
+use serde_json::{Map, Value};
+use std::collections::BTreeSet;
+
+pub fn type_of(value: &Value) -> Types {
+    match value {
+        Value::Null => NULL,
+        Value::Bool(_) => BOOLEAN,
+        Value::Number(_) if value.as_f64().is_some_and(|number| number.fract() == 0.0) => INTEGER,
+        Value::Number(_) => FRACTION,
+        Value::String(_) => STRING,
+        Value::Array(_) => ARRAY,
+        Value::Object(_) => OBJECT,
+    }
+}
+
+/// Decimal fractions are not exact in binary.
+pub fn is_multiple(number: f64, of: f64) -> bool {
+    let times = number / of;
+    (times - times.round()).abs() <= times.abs() * 4.0 * f64::EPSILON
+}
+
+/// 1 equals 1.0.
+fn is_equal(one: &Value, other: &Value) -> bool {
+    one == other || (one.is_f64() || other.is_f64()) && one.as_f64() == other.as_f64()
+}
+
+impl Rules {
+    pub(super) fn validate(
+        &self,
+        id: RuleId,
+        value: &Value,
+        budget: &mut Budget,
+        depth: usize,
+    ) -> Result<(), Error> {
+        let (rule, depth) = (&self.all[id], deeper(depth)?);
+        budget.spend(1 + rule.values.as_ref().map_or(0, Vec::len) / 16)?;
+        let found = || text::described(value);
+        if rule.excluded & type_of(value) != 0 {
+            return Err(Error::new(match id {
+                NOTHING => "the schema does not permit it".into(),
+                _ => format!("expected {}, found {}", type_names(rule.types()), found()),
+            }));
+        }
+        if rule.values.as_ref().is_some_and(|all| !all.iter().any(|one| is_equal(one, value))) {
+            return Err(Error::new(format!("{} is none of the permitted values", found())));
+        }
+        check_bounds(rule, value, budget)?;
+        match value {
+            Value::String(text) => match &rule.pattern {
+                Some(pattern) if !pattern.matches(text, budget)? => {
+                    return Err(Error::new(format!("{} does not match {}", found(), pattern.text)));
+                }
+                _ => {}
+            },
+            Value::Array(items) => self.items(rule, items, budget, depth)?,
+            Value::Object(_) => self.properties(rule, value, budget, depth)?,
+            _ => {}
+        }
+        self.combined(rule, value, budget, depth)
+    }
+
+    pub(super) fn accepts(
+        &self,
+        id: RuleId,
+        value: &Value,
+        budget: &mut Budget,
+        depth: usize,
+    ) -> Result<bool, Error> {
+        match self.validate(id, value, budget, depth) {
+            Err(error) if error.is_limit() => Err(error),
+            checked => Ok(checked.is_ok()),
+        }
+    }
+
+    fn combined(
+        &self,
+        rule: &Rule,
+        value: &Value,
+        budget: &mut Budget,
+        depth: usize,
+    ) -> Result<(), Error> {
+        rule.all_of.iter().try_for_each(|part| self.validate(*part, value, budget, depth))?;
+        for (keyword, branches) in [("anyOf", &rule.any_of), ("oneOf", &rule.one_of)] {
+            let mut fitting = 0;
+            for branch in branches {
+                fitting += usize::from(self.accepts(*branch, value, budget, depth)?);
+            }
+            let mut of_type =
+                branches.iter().filter(|id| self.all[**id].excluded & type_of(value) == 0);
+            if let (0, Some(only), None) = (fitting, of_type.next(), of_type.next()) {
+                return self.validate(*only, value, budget, depth);
+            }
+            if fitting == 0 && !branches.is_empty() || fitting > 1 && keyword == "oneOf" {
+                return Err(Error::new(format!("it fits {fitting} of the schemas of {keyword}")));
+            }
+        }
+        if rule.not.map(|not| self.accepts(not, value, budget, depth)).transpose()? == Some(true) {
+            return Err(Error::new("it fits the schema of \"not\""));
+        }
+        if let Some(condition) = rule.other("if") {
+            let branch =
+                if self.accepts(condition, value, budget, depth)? { "then" } else { "else" };
+            rule.other(branch).map(|id| self.validate(id, value, budget, depth)).transpose()?;
+        }
+        let unchecked = if value.is_array() { "unevaluatedItems" } else { "unevaluatedProperties" };
+        match rule.other(unchecked).filter(|_| value.is_array() || value.is_object()) {
+            Some(_) => {
+                Err(Error::limit(format!("{unchecked} beside other subschemas cannot be checked")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn items(
+        &self,
+        rule: &Rule,
+        items: &[Value],
+        budget: &mut Budget,
+        depth: usize,
+    ) -> Result<(), Error> {
+        let (mut seen, mut contained) = (BTreeSet::new(), 0.0);
+        for (index, item) in items.iter().enumerate() {
+            let within = |error: Error| error.within(&format!("[{index}]"));
+            self.validate(rule.of_item(index), item, budget, depth).map_err(within)?;
+            if rule.is_unique {
+                let text = item.to_string();
+                budget.spend(text.len() / 16)?;
+                if !seen.insert(text) {
+                    return Err(within(Error::new("it occurs twice")));
+                }
+            }
+            if let Some(wanted) = rule.other("contains") {
+                contained += f64::from(self.accepts(wanted, item, budget, depth)?);
+            }
+        }
+        let bound = |keyword, default| rule.bounds.get(keyword).copied().unwrap_or(default);
+        let permitted = bound("minContains", 1.0)..=bound("maxContains", f64::INFINITY);
+        if rule.other("contains").is_some() && !permitted.contains(&contained) {
+            return Err(Error::new(format!("{contained} items fit the schema of \"contains\"")));
+        }
+        Ok(())
+    }
+
+    fn properties(
+        &self,
+        rule: &Rule,
+        value: &Value,
+        budget: &mut Budget,
+        depth: usize,
+    ) -> Result<(), Error> {
+        budget.spend(rule.required.len() + rule.dependent_required.len())?;
+        let has = |name: &String| value.get(name).is_some();
+        let dependent =
+            rule.dependent_required.iter().filter(|(name, _)| has(name)).map(|(_, other)| other);
+        if let Some(missing) = rule.required.iter().chain(dependent).find(|name| !has(name)) {
+            return Err(Error::new("it is required").within(missing));
+        }
+        for (name, property) in value.as_object().into_iter().flat_map(Map::iter) {
+            let within = |error: Error| error.within(name);
+            for id in rule.of_property(name, budget)? {
+                self.validate(id, property, budget, depth).map_err(within)?;
+            }
+            if let Some(names) = rule.other("propertyNames") {
+                self.validate(names, &name.as_str().into(), budget, depth).map_err(within)?;
+            }
+            if let Some(id) = rule.others.get(&("dependentSchemas", name.clone())) {
+                self.validate(*id, value, budget, depth)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_bounds(rule: &Rule, value: &Value, budget: &mut Budget) -> Result<(), Error> {
+    for (keyword, bound) in &rule.bounds {
+        let measure = match (*keyword, value) {
+            ("minLength" | "maxLength", Value::String(text)) => {
+                budget.spend(text.len() / 64)?;
+                text.chars().count() as f64
+            }
+            ("minItems" | "maxItems", Value::Array(items)) => items.len() as f64,
+            ("minProperties" | "maxProperties", Value::Object(all)) => all.len() as f64,
+            (
+                "minimum" | "exclusiveMinimum" | "maximum" | "exclusiveMaximum" | "multipleOf",
+                Value::Number(number),
+            ) => number.as_f64().unwrap_or_default(),
+            _ => continue,
+        };
+        let holds = match *keyword {
+            "multipleOf" => is_multiple(measure, *bound),
+            "exclusiveMinimum" => measure > *bound,
+            "exclusiveMaximum" => measure < *bound,
+            keyword if keyword.starts_with("min") => measure >= *bound,
+            _ => measure <= *bound,
+        };
+        if !holds {
+            return Err(Error::new(format!("{keyword} is {bound}, found {measure}")));
+        }
+    }
+    Ok(())
+}

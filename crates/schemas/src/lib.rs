@@ -1,0 +1,139 @@
+//! Schemas in Avro, Protobuf and JSON Schema: parses and compares them, and converts records to and from JSON.
+//! Pure, and internal to duramen. All input is untrusted: `limits.rs` bounds time, memory and the depth of the stack.
+
+mod avro;
+mod decoder;
+mod error;
+mod imports;
+mod json;
+pub mod limits;
+mod protobuf;
+mod text;
+
+#[cfg(test)]
+mod tests;
+
+pub use decoder::{Decoded, Decoder, schema_id};
+pub use duramen_model::schema::{Definition, Format, Level, Reference};
+pub use error::Error;
+pub use imports::{Import, imports};
+pub use limits::Budget;
+
+use limits::{OBSTACLES_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX};
+
+/// The first byte of a record in Confluent's wire format. The schema's id follows, in four bytes.
+const MAGIC: u8 = 0;
+
+/// A parsed schema, with all that it refers to.
+#[derive(Debug)]
+pub struct Schema {
+    /// The text to store: JSON without white space, or Protobuf's source.
+    pub text: String,
+    /// Equal for schemas that differ only in their spelling. Defaults, documentation and options count.
+    pub canonical: String,
+    parsed: Parsed,
+}
+
+#[derive(Debug)]
+enum Parsed {
+    Avro(Box<avro::Avro>),
+    Json(json::Rules),
+    Protobuf(protobuf::Protobuf),
+}
+
+impl Schema {
+    /// Parses a schema. Protobuf may also be a `FileDescriptorProto` in base64.
+    ///
+    /// # Errors
+    /// It is invalid, or beyond a limit.
+    pub fn parse(format: Format, text: &str, imports: &[Import]) -> Result<Self, Error> {
+        if text.len() > SCHEMA_BYTES_MAX {
+            return Err(Error::limit(format!("a schema has at most {SCHEMA_BYTES_MAX} bytes")));
+        }
+        let text = text.trim_start_matches('\u{feff}');
+        match format {
+            Format::Avro => avro::parse(text, imports),
+            Format::Json => json::parse(text, imports),
+            Format::Protobuf => protobuf::parse(text, imports),
+        }
+    }
+
+    pub fn format(&self) -> Format {
+        match self.parsed {
+            Parsed::Avro(_) => Format::Avro,
+            Parsed::Json(_) => Format::Json,
+            Parsed::Protobuf(_) => Format::Protobuf,
+        }
+    }
+
+    /// Why this schema cannot read all data of `writer`; empty if it can. What cannot be shown counts as an obstacle.
+    pub fn obstacles(&self, writer: &Self, budget: &mut Budget) -> Vec<Error> {
+        let mut found = Vec::new();
+        let compared = match (&self.parsed, &writer.parsed) {
+            (Parsed::Avro(reader), Parsed::Avro(writer)) => {
+                reader.compare(writer, budget, &mut found)
+            }
+            (Parsed::Json(reader), Parsed::Json(writer)) => reader.compare(writer, budget),
+            (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => {
+                reader.compare(writer, budget, &mut found)
+            }
+            _ => Err(Error::new(format!("{} cannot read {}", self.format(), writer.format()))),
+        };
+        found.truncate(OBSTACLES_MAX);
+        found.extend(compared.err());
+        found
+    }
+
+    /// A Protobuf schema as a `FileDescriptorProto` in base64.
+    pub fn serialized(&self) -> Option<String> {
+        let Parsed::Protobuf(schema) = &self.parsed else { return None };
+        Some(schema.serialized())
+    }
+
+    /// Chooses the Protobuf message that [`Schema::encode`] writes, in place of the first one.
+    ///
+    /// # Errors
+    /// The schema has no such message.
+    pub fn choose_message(&mut self, name: &str) -> Result<(), Error> {
+        match &mut self.parsed {
+            Parsed::Protobuf(schema) => schema.choose(name),
+            _ => Err(Error::new("only Protobuf has messages to choose from")),
+        }
+    }
+
+    /// Converts what follows a record's schema id to one line of JSON.
+    ///
+    /// # Errors
+    /// The bytes do not fit the schema, or are beyond a limit.
+    pub fn decode(&self, body: &[u8]) -> Result<String, Error> {
+        check_size(body)?;
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.decode(body),
+            Parsed::Json(_) => json::decode(body),
+            Parsed::Protobuf(schema) => schema.decode(body),
+        }
+    }
+
+    /// Converts JSON to a record in the wire format.
+    ///
+    /// # Errors
+    /// It does not fit the schema; the error names the field.
+    pub fn encode(&self, id: u32, json: &[u8]) -> Result<Vec<u8>, Error> {
+        check_size(json)?;
+        let mut record = vec![MAGIC];
+        record.extend(id.to_be_bytes());
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.encode(&text::value_of(json)?, &mut record)?,
+            Parsed::Json(schema) => schema.encode(json, &mut record)?,
+            Parsed::Protobuf(schema) => schema.encode(json, &mut record)?,
+        }
+        check_size(&record).map(|()| record)
+    }
+}
+
+fn check_size(record: &[u8]) -> Result<(), Error> {
+    if record.len() <= RECORD_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Error::limit(format!("only records of up to {RECORD_BYTES_MAX} bytes are converted")))
+}

@@ -1,0 +1,11 @@
+//! The files below `google/type/` and `confluent/`, which serializers import without a reference.
+
+/// Each file is a line with `==` and its name, and then its declarations. Its folder is its package.
+const FILES: &str = include_str!("builtin.txt");
+
+pub fn source(name: &str) -> Option<String> {
+    let mut files = FILES.split("== ").filter_map(|file| file.split_once('\n'));
+    let (_, declarations) = files.find(|(known, _)| *known == name)?;
+    let package = name.rsplit_once('/')?.0.replace('/', ".");
+    Some(format!("syntax = \"proto3\"; package {package};\n{declarations}"))
+}

@@ -1,0 +1,76 @@
+//! Reads and writes JSON within the limits.
+
+use crate::Error;
+use crate::limits::{DECODED_BYTES_MAX, DEPTH_MAX};
+use serde::Serialize;
+use serde_json::Value;
+use serde_json::ser::{Formatter, Serializer};
+use std::io;
+
+/// The parser has a limit on depth of its own.
+pub fn value_of(json: &[u8]) -> Result<Value, Error> {
+    serde_json::from_slice(json).map_err(|error| Error::new(format!("it is not JSON: {error}")))
+}
+
+/// Valid JSON without the white space between its tokens. Unlike parsing, this keeps the order of keys and all digits.
+pub fn compact(json: &str) -> String {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let is_kept = |c: &char| {
+        is_quoted ^= *c == '"' && !is_escaped;
+        is_escaped = is_quoted && *c == '\\' && !is_escaped;
+        is_quoted || !c.is_ascii_whitespace()
+    };
+    json.chars().filter(is_kept).collect()
+}
+
+/// What kind of JSON a value is, and the value itself if that is short.
+pub fn described(value: &Value) -> String {
+    match value {
+        Value::Array(_) => "an array".into(),
+        Value::Object(_) => "an object".into(),
+        Value::String(text) if text.len() > 60 => "a long string".into(),
+        short => short.to_string(),
+    }
+}
+
+/// Writes a decoded record.
+pub fn line(record: &impl Serialize) -> Result<String, Error> {
+    let mut output = Limited(Vec::new());
+    record.serialize(&mut Serializer::with_formatter(&mut output, Depth(0))).map_err(Error::new)?;
+    String::from_utf8(output.0).map_err(Error::new)
+}
+
+struct Limited(Vec<u8>);
+
+impl io::Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > DECODED_BYTES_MAX {
+            return Err(io::Error::other(format!(
+                "its JSON has more than {DECODED_BYTES_MAX} bytes"
+            )));
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Protobuf's `Any` is decoded while it is written, so only the output shows how deep it goes.
+struct Depth(usize);
+
+impl Formatter for Depth {
+    fn begin_object<W: ?Sized + io::Write>(&mut self, output: &mut W) -> io::Result<()> {
+        self.0 += 1;
+        if self.0 > DEPTH_MAX {
+            return Err(io::Error::other(crate::limits::too_deep()));
+        }
+        output.write_all(b"{")
+    }
+
+    fn end_object<W: ?Sized + io::Write>(&mut self, output: &mut W) -> io::Result<()> {
+        self.0 -= 1;
+        output.write_all(b"}")
+    }
+}

@@ -1,0 +1,217 @@
+//! The content of the schema registry, with its indexes. `docs/formats/schemas.md` has its records.
+
+use duramen_model::schema::{Definition, Level};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// In place of a subject: the configuration of all.
+pub const GLOBAL: &str = "";
+
+/// A schema that has an id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stored {
+    /// As it was registered.
+    #[serde(flatten)]
+    pub definition: Definition,
+    /// Equal for schemas that count as the same.
+    pub digest: Arc<str>,
+}
+
+/// A version of a subject.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    /// Its schema.
+    pub id: u32,
+    /// It is soft-deleted: its schema is still found by id.
+    pub deleted: bool,
+}
+
+/// Which changes are accepted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Mode {
+    /// All.
+    #[default]
+    ReadWrite,
+    /// None.
+    ReadOnly,
+    /// None, whatever the subject's own mode is.
+    #[serde(rename = "READONLY_OVERRIDE")]
+    ReadOnlyOverride,
+    /// Schemas that bring their id.
+    Import,
+}
+
+/// What is set for a subject, or for all.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Config {
+    /// The level of compatibility.
+    pub level: Option<Level>,
+    /// The mode.
+    pub mode: Option<Mode>,
+}
+
+/// Gives out ids.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counter {
+    /// The highest id so far.
+    pub last_id: u32,
+    /// [`super::SchemasApi::restores`] when the registry last chose an id.
+    pub restores: u64,
+}
+
+/// The new state of one part of the registry. `None` removes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Edit {
+    /// Of an id.
+    Schema(u32, Option<Arc<Stored>>),
+    /// Of a subject's version.
+    Version(Arc<str>, i32, Option<Version>),
+    /// Of a subject, or of [`GLOBAL`].
+    Config(Arc<str>, Option<Config>),
+    /// Of the counter.
+    Counter(Counter),
+}
+
+/// All schemas, subjects and settings.
+#[derive(Debug, Clone, Default)]
+pub struct Registry {
+    schemas: BTreeMap<u32, Arc<Stored>>,
+    versions: BTreeMap<(Arc<str>, i32), Version>,
+    configs: BTreeMap<Arc<str>, Config>,
+    counter: Counter,
+    by_digest: BTreeSet<(Arc<str>, u32)>,
+    /// Each id with the subjects and versions that have it.
+    uses: BTreeSet<(u32, Arc<str>, i32)>,
+    /// Each subject and version with the ids that refer to it.
+    referrers: BTreeSet<(Arc<str>, i32, u32)>,
+    bytes: usize,
+}
+
+impl Stored {
+    /// What it counts towards the registry's size.
+    pub fn bytes(&self) -> usize {
+        let references = self.definition.references.iter();
+        self.definition.text.len()
+            + references.map(|it| it.name.len() + it.subject.len() + 128).sum::<usize>()
+    }
+}
+
+impl Registry {
+    /// Makes an edit. Edits of different parts may come in any order.
+    pub fn apply(&mut self, edit: Edit) {
+        match edit {
+            Edit::Schema(id, stored) => self.set_schema(id, stored),
+            Edit::Version(subject, number, version) => {
+                if let Some(old) = self.versions.remove(&(Arc::clone(&subject), number)) {
+                    self.uses.remove(&(old.id, Arc::clone(&subject), number));
+                }
+                self.uses.extend(version.map(|new| (new.id, Arc::clone(&subject), number)));
+                self.versions.extend(version.map(|new| ((subject, number), new)));
+            }
+            Edit::Config(subject, config) => {
+                self.configs.remove(&subject);
+                self.configs.extend(config.map(|config| (subject, config)));
+            }
+            Edit::Counter(counter) => self.counter = counter,
+        }
+    }
+
+    fn set_schema(&mut self, id: u32, stored: Option<Arc<Stored>>) {
+        let referred = |of: &Stored| {
+            Vec::from_iter(
+                of.definition
+                    .references
+                    .iter()
+                    .map(|it| (it.subject.as_str().into(), it.version, id)),
+            )
+        };
+        if let Some(old) = self.schemas.remove(&id) {
+            self.by_digest.remove(&(Arc::clone(&old.digest), id));
+            for entry in referred(&old) {
+                self.referrers.remove(&entry);
+            }
+            self.bytes -= old.bytes();
+        }
+        if let Some(new) = stored {
+            self.by_digest.insert((Arc::clone(&new.digest), id));
+            self.referrers.extend(referred(&new));
+            self.bytes += new.bytes();
+            self.schemas.insert(id, new);
+        }
+    }
+
+    /// The schema of an id.
+    pub fn schema(&self, id: u32) -> Option<&Stored> {
+        self.schemas.get(&id).map(|stored| &**stored)
+    }
+
+    /// One version, also a deleted one.
+    pub fn version(&self, subject: &str, number: i32) -> Option<Version> {
+        self.versions.get(&(subject.into(), number)).copied()
+    }
+
+    /// The versions of a subject in order, also deleted ones.
+    pub fn versions(
+        &self,
+        subject: &str,
+    ) -> impl DoubleEndedIterator<Item = (i32, Version)> + use<'_> {
+        let range = (subject.into(), i32::MIN)..=(subject.into(), i32::MAX);
+        self.versions.range(range).map(|((_, number), version)| (*number, *version))
+    }
+
+    /// The subjects that begin like this, in order; also deleted ones.
+    pub fn subjects<'r>(&'r self, prefix: &'r str) -> impl Iterator<Item = &'r Arc<str>> {
+        let from = |key| self.versions.range(key..).map(|((subject, _), _)| subject);
+        let first = from((prefix.into(), i32::MIN)).next();
+        let next = move |last: &&Arc<str>| from((Arc::clone(last), i32::MAX)).find(|it| it != last);
+        std::iter::successors(first, next).take_while(move |subject| subject.starts_with(prefix))
+    }
+
+    /// The ids of the schemas with this digest. Only an import makes several.
+    pub fn ids(&self, digest: &Arc<str>) -> impl Iterator<Item = u32> + use<'_> {
+        self.by_digest
+            .range((Arc::clone(digest), 0)..=(Arc::clone(digest), u32::MAX))
+            .map(|(_, id)| *id)
+    }
+
+    /// The subjects and versions that have an id.
+    pub fn uses(&self, id: u32) -> impl Iterator<Item = (&Arc<str>, i32)> {
+        let all = self.uses.range((id, GLOBAL.into(), i32::MIN)..);
+        all.take_while(move |(own, ..)| *own == id).map(|(_, subject, number)| (subject, *number))
+    }
+
+    /// The ids that refer to a version.
+    pub fn referrers(&self, subject: &str, number: i32) -> impl Iterator<Item = u32> + use<'_> {
+        self.referrers
+            .range((subject.into(), number, 0)..=(subject.into(), number, u32::MAX))
+            .map(|it| it.2)
+    }
+
+    /// What is set for a subject itself, or for [`GLOBAL`].
+    pub fn config(&self, subject: &str) -> Config {
+        self.configs.get(subject).copied().unwrap_or_default()
+    }
+
+    /// The level in force for a subject.
+    pub fn level(&self, subject: &str) -> Level {
+        self.config(subject).level.or(self.config(GLOBAL).level).unwrap_or_default()
+    }
+
+    /// The mode in force for a subject.
+    pub fn mode(&self, subject: &str) -> Mode {
+        let global = self.config(GLOBAL).mode.unwrap_or_default();
+        self.config(subject).mode.filter(|_| global != Mode::ReadOnlyOverride).unwrap_or(global)
+    }
+
+    /// The counter of ids.
+    pub fn counter(&self) -> Counter {
+        self.counter
+    }
+
+    /// How many versions and configurations it has, and how many bytes of schemas.
+    pub fn size(&self) -> (usize, usize) {
+        (self.versions.len() + self.configs.len(), self.bytes)
+    }
+}

@@ -1,0 +1,121 @@
+//! The schema registry on this node. Its internal topic is created with the first change.
+
+use super::hosts::{Hosts, NotCreated};
+use crate::api::control::ControlError;
+use crate::api::schemas::{Answering, Edit, Registry, SERVICE, SchemasApi, SchemasError};
+use crate::api::topics::TopicsApi;
+use crate::model::{Clock, SCHEMAS_SINCE, TopicId, TopicName};
+use crate::node::partitions::topics::NodeTopics;
+use crate::node::restore::TERM_STEP;
+use crate::node::task;
+use crate::services::host::{NotServed, ServiceHandle};
+use crate::services::schemas::{Answer, Request, Schemas};
+use crate::supervision::Supervisor;
+use std::fmt;
+use std::sync::Arc;
+
+/// Names for the internal topic: users may own any. `_schemas` belongs to registries that run beside the cluster.
+const NAMES: [&str; 2] = ["__duramen_schemas", "__duramen_schema_registry"];
+const PARTITION: u32 = 0;
+/// As many copies as a partition can have, so that `recover` finds the schemas on any survivor.
+const REPLICATION_FACTOR: u32 = 7;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct NodeSchemas {
+    topics: NodeTopics,
+    hosts: Arc<Hosts<Schemas>>,
+}
+
+impl fmt::Debug for NodeSchemas {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("NodeSchemas")
+    }
+}
+
+impl NodeSchemas {
+    /// Runs the service below `root`.
+    pub fn spawn(root: &Supervisor, topics: NodeTopics, clock: Arc<dyn Clock>) -> Self {
+        let hosts = Hosts::new(SERVICE, topics.clone(), clock, |_, _| Schemas::default());
+        let of_task = Arc::clone(&hosts);
+        task::spawn(root, "schemas", move || Arc::clone(&of_task).run());
+        Self { topics, hosts }
+    }
+
+    fn topic(&self) -> Option<(TopicName, TopicId)> {
+        let catalogue = self.topics.control().catalogue();
+        self.hosts.topics_in(&catalogue).next().map(|(name, topic)| (name.clone(), topic.id))
+    }
+
+    /// This node's replica, unless another one leads.
+    fn host(
+        &self,
+        (name, id): &(TopicName, TopicId),
+    ) -> Result<ServiceHandle<Schemas>, SchemasError> {
+        let (leader, me) =
+            (self.topics.leader(name.as_str(), PARTITION), self.topics.control().node());
+        match leader.filter(|leader| Some(leader.node) != me) {
+            Some(leader) => Err(SchemasError::Elsewhere(leader)),
+            None => self.hosts.get(*id, PARTITION).ok_or(SchemasError::NoLeader),
+        }
+    }
+
+    async fn snapshot(self) -> Result<Arc<Registry>, SchemasError> {
+        if self.topic().is_none() {
+            // This node may not have heard of the topic yet.
+            self.topics.control().confirm().await.map_err(|_| SchemasError::NoLeader)?;
+        }
+        let Some(topic) = self.topic() else { return Ok(Arc::default()) };
+        match self.host(&topic)?.ask(Request::Read).await {
+            Ok(Answer::Snapshot(registry)) => Ok(registry),
+            _ => Err(SchemasError::NoLeader),
+        }
+    }
+
+    async fn store(self, seen: Arc<Registry>, edits: Vec<Edit>) -> Result<bool, SchemasError> {
+        let Some(topic) = self.topic() else { return self.create().await.map(|()| false) };
+        match self.host(&topic)?.ask(Request::Write(seen, edits)).await {
+            Ok(answer) => Ok(matches!(answer, Answer::Written)),
+            Err(NotServed::Busy) => Err(SchemasError::NoLeader),
+            Err(NotServed::NotLeader) => Err(SchemasError::Unknown),
+        }
+    }
+
+    async fn create(&self) -> Result<(), SchemasError> {
+        let catalogue = self.topics.control().catalogue();
+        let not_now =
+            |why: &NotCreated| SchemasError::NotNow(format!("schemas cannot be stored yet: {why}"));
+        if catalogue.protocol < SCHEMAS_SINCE {
+            return Err(not_now(&NotCreated::TooEarly));
+        }
+        let is_free = |name: &TopicName| {
+            catalogue.topics.get(name).is_none_or(|topic| topic.internal() == Some(SERVICE))
+        };
+        let name = NAMES.iter().filter_map(|name| TopicName::new(name).ok()).find(is_free);
+        let taken = || {
+            SchemasError::NotNow(format!(
+                "the registry needs a topic: delete {}",
+                NAMES.join(" or ")
+            ))
+        };
+        match self.hosts.create_topic(name.ok_or_else(taken)?, 1, REPLICATION_FACTOR, None).await {
+            Ok(_) => Ok(()),
+            Err(error @ NotCreated::Refused(ControlError::Rejected(_))) => Err(not_now(&error)),
+            Err(_) => Err(SchemasError::NoLeader),
+        }
+    }
+}
+
+impl SchemasApi for NodeSchemas {
+    fn read(&self) -> Answering<Arc<Registry>> {
+        Box::pin(self.clone().snapshot())
+    }
+
+    fn write(&self, seen: Arc<Registry>, edits: Vec<Edit>) -> Answering<bool> {
+        Box::pin(self.clone().store(seen, edits))
+    }
+
+    fn restores(&self) -> u64 {
+        self.topics.control().catalogue().controller.term.0 / TERM_STEP
+    }
+}

@@ -1,0 +1,232 @@
+//! Producers that register a new schema for each record. No id means two schemas, no node denies an id that was given,
+//! and each restored record has its schema.
+
+use super::{Kind, Restored, Step, Workload};
+use crate::cluster::{ANSWER_MAX, Cluster, connect};
+use crate::node::{self, Port};
+use crate::rights::{application_options, client_options};
+use crate::{connection, story};
+use duramen::log::batch::BatchBuilder;
+use duramen::model::{Record, Timestamp};
+use duramen::testing::Chance;
+use duramen::wire::client::Target;
+use duramen_sim::elapsed;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+pub const KIND: Kind = Kind {
+    name: "schemas",
+    fits: |_| true,
+    needs_fixed_members: false,
+    counters: &[REGISTERED, DELETED, RESTORED],
+    create: |cluster, mut chance| {
+        let (given, served_at) = Default::default();
+        Box::new(Schemas { cluster, seed: chance.next_u64(), given, served_at })
+    },
+};
+
+const REGISTERED: &str = "schemas registered";
+const DELETED: &str = "schemas deleted for good";
+const RESTORED: &str = "restored records with their schema";
+const TOPIC: &str = "typed";
+const PRODUCERS: u64 = 2;
+const DELETE_ONE_IN: u64 = 5;
+
+struct Given {
+    /// The name of its only type.
+    name: String,
+    at: Duration,
+    is_deleted: bool,
+}
+
+struct Schemas {
+    cluster: Rc<Cluster>,
+    seed: u64,
+    given: RefCell<BTreeMap<u64, Given>>,
+    /// When the last registration began that has succeeded.
+    served_at: Cell<Duration>,
+}
+
+impl Workload for Schemas {
+    fn prepare(&self) -> Step<'_> {
+        Box::pin(async {
+            self.cluster.admit_application().await;
+            self.cluster.create_topic(TOPIC, 1, &[]).await;
+        })
+    }
+
+    fn load(&self) -> Step<'_> {
+        Box::pin(async {
+            join_all((0..PRODUCERS).map(|producer| self.produce(producer))).await;
+        })
+    }
+
+    fn progress(&self) -> Step<'_> {
+        self.cluster.served_after_now("a schema is registered", &self.served_at)
+    }
+
+    fn check(&self) -> Step<'_> {
+        Box::pin(async {
+            let listed = self.listed(|| self.cluster.next_node()).await;
+            self.expect_all(&listed, Duration::MAX, "an id that was given stays");
+        })
+    }
+
+    fn check_restored<'a>(&'a self, restored: &'a Restored) -> Step<'a> {
+        Box::pin(async {
+            let listed = self.listed(|| restored.node).await;
+            self.expect_all(&listed, restored.began, "a backup has the earlier schemas");
+            for (id, name) in self.records(restored.node).await {
+                story::count(RESTORED, 1);
+                if listed.get(&id) != Some(&name) {
+                    story::broken(
+                        "a restored record has its schema",
+                        format!("{name} with the id {id}"),
+                    );
+                }
+            }
+            let id = self.register(|| restored.node, "restored", "AfterRestore").await;
+            if let Some(old) = self.given.borrow().get(&id) {
+                story::broken(
+                    "an id means one schema",
+                    format!("n{} gives {id}, that of {}", restored.node, old.name),
+                );
+            }
+        })
+    }
+}
+
+/// The answer, unless it is one to retry.
+async fn send(node: usize, request: &str, body: &str, as_admin: bool) -> Result<Value, String> {
+    let options = if as_admin { client_options() } else { application_options() };
+    let sent = async {
+        connection::http(
+            connection::open(node::address(node, Port::Http), &options).await?,
+            request,
+            body,
+        )
+        .await
+    };
+    let answered = timeout(ANSWER_MAX, sent).await.map_err(|_| format!("n{node}: no answer"))?;
+    match answered.map_err(|error| format!("n{node}: {error}"))? {
+        // A node may go by an old policy for a while.
+        (403 | 429 | 503 | 504, body) => Err(format!("n{node}: {body}")),
+        (_, body) => {
+            serde_json::from_str(&body).map_err(|_| format!("n{node}: the answer broke off"))
+        }
+    }
+}
+
+fn name_in(answer: &Value) -> Option<String> {
+    let schema: Value = serde_json::from_str(answer["schema"].as_str()?).ok()?;
+    schema["name"].as_str().map(str::to_owned)
+}
+
+impl Schemas {
+    async fn produce(&self, producer: u64) {
+        let (chance, any) = (&mut Chance::new(self.seed ^ producer), || self.cluster.any_node());
+        for number in 0.. {
+            let (name, began) = (format!("P{producer}N{number}"), elapsed());
+            let id = self.register(any, &name, &name).await;
+            story::count(REGISTERED, 1);
+            self.served_at.set(began);
+            let is_deleted = chance.below(DELETE_ONE_IN) == 0;
+            let given = Given { name: name.clone(), at: elapsed(), is_deleted };
+            if let Some(other) = self.given.borrow_mut().insert(id, given) {
+                story::broken(
+                    "an id means one schema",
+                    format!("{id} is {} and {name}", other.name),
+                );
+            }
+            if !is_deleted {
+                self.append(id, &name).await;
+            }
+            if let Ok(found) = send(any(), &format!("GET /schemas/ids/{id}"), "", false).await
+                && name_in(&found).as_ref() != Some(&name)
+            {
+                story::broken("no node denies an id", format!("{id} of {name}: {found}"));
+            }
+            if is_deleted {
+                for query in ["", "?permanent=true"] {
+                    let _ =
+                        send(any(), &format!("DELETE /subjects/{name}{query}"), "", false).await;
+                }
+                story::count(DELETED, 1);
+            }
+            self.cluster.pause(chance).await;
+        }
+    }
+
+    async fn register(&self, node: impl Fn() -> usize, subject: &str, name: &str) -> u64 {
+        let body = json!({"schema": json!({"type": "fixed", "name": name, "size": 1}).to_string()})
+            .to_string();
+        let (request, as_admin) = (format!("POST /subjects/{subject}/versions"), subject != name);
+        let answer = self
+            .cluster
+            .retry("a schema is registered", async || send(node(), &request, &body, as_admin).await)
+            .await;
+        answer["id"].as_u64().unwrap_or_else(|| panic!("{name}: {answer}"))
+    }
+
+    /// One attempt: the check needs no particular record.
+    async fn append(&self, id: u64, name: &str) {
+        let Ok(mut client) = connect(self.cluster.any_node(), client_options()).await else {
+            return;
+        };
+        let mut batch = BatchBuilder::new();
+        batch.push(&Record::of_value(format!("{id} {name}").into_bytes(), Timestamp(1))).unwrap();
+        let (target, batch) = (Target::topic(TOPIC), batch.finish().unwrap().into_bytes());
+        let _ = timeout(ANSWER_MAX, client.produce_once(&target, batch)).await;
+    }
+
+    /// The id and name that each record has.
+    async fn records(&self, node: usize) -> Vec<(u64, String)> {
+        let (mut all, mut next) = (Vec::new(), 0);
+        loop {
+            let request = format!("GET /v1/topics/{TOPIC}/records?offset={next}");
+            let page = self
+                .cluster
+                .retry("the records are read", async || send(node, &request, "", true).await)
+                .await;
+            // The backup may be older than the topic.
+            let Some(records) = page["records"].as_array().filter(|it| !it.is_empty()) else {
+                return all;
+            };
+            for record in records {
+                let (id, name) = record["value"].as_str().unwrap().split_once(' ').unwrap();
+                all.push((id.parse().unwrap(), name.to_owned()));
+                next = record["offset"].as_u64().unwrap() + 1;
+            }
+        }
+    }
+
+    async fn listed(&self, node: impl Fn() -> usize) -> BTreeMap<u64, String> {
+        let mut all = Vec::new();
+        loop {
+            let request = format!("GET /schemas?deleted=true&offset={}", all.len());
+            let page = self
+                .cluster
+                .retry("the schemas are listed", async || send(node(), &request, "", true).await)
+                .await;
+            match page.as_array().unwrap_or_else(|| panic!("{page}"))[..] {
+                [] => return all.into_iter().collect(),
+                ref page => all.extend(
+                    page.iter().map(|it| (it["id"].as_u64().unwrap(), name_in(it).unwrap())),
+                ),
+            }
+        }
+    }
+
+    fn expect_all(&self, listed: &BTreeMap<u64, String>, before: Duration, rule: &str) {
+        for (id, Given { name, at, is_deleted }) in &*self.given.borrow() {
+            if listed.get(id).map_or(*at < before && !is_deleted, |found| found != name) {
+                story::broken(rule, format!("{id} was {name}, and is {:?}", listed.get(id)));
+            }
+        }
+    }
+}
