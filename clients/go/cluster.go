@@ -91,6 +91,11 @@ func (c *Cluster) Brokers() []string {
 	return addresses
 }
 
+// SchemaRegistryURL returns the URL of the schema registry at the first node.
+func (c *Cluster) SchemaRegistryURL() string {
+	return "http://" + c.Nodes()[0].HTTP
+}
+
 // Nodes returns all nodes, in the order of their ids.
 func (c *Cluster) Nodes() []Node {
 	c.mu.Lock()

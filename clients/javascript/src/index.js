@@ -42,6 +42,10 @@ class Cluster {
     return this.#state.kafka.split(",");
   }
 
+  get schemaRegistryUrl() {
+    return `http://${this.#state.nodes[0]?.http}`;
+  }
+
   get bootstrapServers() {
     return this.#state.kafka;
   }

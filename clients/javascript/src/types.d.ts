@@ -27,6 +27,8 @@ export interface Cluster extends AsyncDisposable {
   readonly brokers: string[];
   /** The same, with commas. */
   readonly bootstrapServers: string;
+  /** The schema registry, at the first node. */
+  readonly schemaRegistryUrl: string;
   readonly nodes: ClusterNode[];
   readonly directory: string;
   /** The node with that broker id. */

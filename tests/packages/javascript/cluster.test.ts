@@ -59,6 +59,7 @@ test("a node keeps its records and ports, and is gone after close", async () => 
   expect([cluster.node(1).pid, isRunning(before.pid)]).toEqual([null, false]);
   await Promise.all([cluster.start(1), cluster.stop(1), cluster.start(1)]);
   expect(cluster.bootstrapServers).toBe(before.kafka);
+  expect(await (await fetch(`${cluster.schemaRegistryUrl}/subjects`)).json()).toEqual([]);
   await send(kafka(cluster), "second");
   await expectValues(kafka(cluster), [["first", "second"]]);
 

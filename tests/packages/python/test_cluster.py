@@ -4,6 +4,7 @@ import json
 import multiprocessing
 import socket
 import time
+import urllib.request
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -46,6 +47,8 @@ def test_a_node_keeps_its_records_and_ports(duramen_cluster: Cluster) -> None:
         assert duramen_cluster.node().pid is None and not is_running(pid)
         duramen_cluster.start()
     assert duramen_cluster.bootstrap_servers == before.kafka
+    with urllib.request.urlopen(f"{duramen_cluster.schema_registry_url}/subjects") as subjects:
+        assert subjects.read() == b"[]"
     send(duramen_cluster, b"second")
     assert read(duramen_cluster, b"second") == [[b"first", b"second"]]
 

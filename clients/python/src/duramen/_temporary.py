@@ -63,6 +63,8 @@ class Cluster:
 
     bootstrap_servers: str
     """Kafka's addresses, with commas. A restart does not change them."""
+    schema_registry_url: str
+    """The schema registry, at the first node."""
     nodes: tuple[ClusterNode, ...]
     directory: Path
 
@@ -190,6 +192,7 @@ class Cluster:
             self.bootstrap_servers = answer["kafka"]
             self.directory = Path(answer["dir"])
             self.nodes = tuple(_node(id, node) for id, node in enumerate(answer["nodes"], 1))
+            self.schema_registry_url = f"http://{self.nodes[0].http}"
 
     def _exchange(self, command: str | None) -> bytes:
         assert self._process.stdin and self._process.stdout

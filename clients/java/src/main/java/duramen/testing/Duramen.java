@@ -105,6 +105,11 @@ public final class Duramen implements AutoCloseable {
         return bootstrapServers;
     }
 
+    /** The value for {@code schema.registry.url}: the first node. */
+    public String schemaRegistryUrl() {
+        return "http://" + nodes().get(0).http();
+    }
+
     /** All nodes, in the order of their ids. */
     public synchronized List<Node> nodes() {
         return nodes;
