@@ -122,6 +122,8 @@ fn an_import_keeps_ids_levels_and_deletions_and_can_be_repeated() {
     fill(&old);
     printed(&old, "schema add gone -", r#""int""#);
     printed(&old, "schema delete gone", "");
+    printed(&old, "schema add forgotten -", r#""long""#);
+    printed(&old, "schema delete forgotten --permanent --yes", "");
     printed(&old, "schema level money --set FULL", "");
     let import = format!("schema import --from http://user:secret@{}", old.http_addr());
     for _ in 0..2 {
@@ -139,14 +141,18 @@ fn an_import_keeps_ids_levels_and_deletions_and_can_be_repeated() {
         ),
         ORDERS
     );
-    assert!(printed(&new, "schema add own -", r#""float""#).contains("\"id\":5"));
+    assert!(printed(&new, "schema add own -", r#""float""#).contains("\"id\":6"));
+    printed(&new, "schema level --set FORWARD", "");
     printed(&old, "schema add late -", r#""double""#);
     let (code, _, errors) = typed(&new, &import, "");
     assert!(
         code == 1
-            && errors.contains("the id 5 belongs to another schema")
+            && errors.contains("the id 6 belongs to another schema")
             && !errors.contains("secret"),
         "{errors}"
+    );
+    assert!(
+        printed(&new, "schema level", "").contains("FORWARD") && errors.contains("stays FORWARD")
     );
     printed(&new, "schema add still-writable -", r#""float""#);
 }

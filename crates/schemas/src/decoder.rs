@@ -3,9 +3,10 @@
 use crate::{Error, MAGIC, Schema};
 use std::collections::BTreeMap;
 
-/// Beyond this many ids, or bytes of their schemas, the decoder forgets all of them.
+/// Beyond this many ids, or bytes of their schemas, the decoder forgets all of them before it takes another. A parsed
+/// schema can need 200 times its size.
 const KEPT_MAX: usize = 10_000;
-const KEPT_BYTES_MAX: usize = 16 << 20;
+const KEPT_BYTES_MAX: usize = 1 << 20;
 
 /// The id of the schema that a key or value names; `None` if it is not in the wire format.
 pub fn schema_id(bytes: &[u8]) -> Option<u32> {
@@ -36,13 +37,14 @@ impl Decoder {
         fetch: impl FnOnce(u32) -> Result<Schema, Error>,
     ) -> Option<Decoded> {
         let id = schema_id(bytes)?;
-        if self.schemas.len() > KEPT_MAX || self.bytes > KEPT_BYTES_MAX {
+        let is_full = self.schemas.len() > KEPT_MAX || self.bytes > KEPT_BYTES_MAX;
+        if is_full && !self.schemas.contains_key(&id) {
             *self = Self::default();
         }
         let schema = self
             .schemas
             .entry(id)
-            .or_insert_with(|| fetch(id).inspect(|schema| self.bytes += schema.text.len()));
+            .or_insert_with(|| fetch(id).inspect(|schema| self.bytes += schema.bytes));
         let json = schema.as_ref().map_err(Error::clone).and_then(|it| it.decode(&bytes[5..]));
         Some(Decoded { id, json })
     }

@@ -32,6 +32,8 @@ pub struct Schema {
     /// Equal for schemas that differ only in their spelling. Defaults, documentation and options count.
     pub canonical: String,
     parsed: Parsed,
+    /// Its size with all imports, of which it holds a parsed copy.
+    bytes: usize,
 }
 
 #[derive(Debug)]
@@ -51,11 +53,13 @@ impl Schema {
             return Err(Error::limit(format!("a schema has at most {SCHEMA_BYTES_MAX} bytes")));
         }
         let text = text.trim_start_matches('\u{feff}');
-        match format {
+        let schema = match format {
             Format::Avro => avro::parse(text, imports),
             Format::Json => json::parse(text, imports),
             Format::Protobuf => protobuf::parse(text, imports),
-        }
+        }?;
+        let bytes = text.len() + imports.iter().map(|import| import.text.len()).sum::<usize>();
+        Ok(Self { bytes: bytes.max(schema.bytes), ..schema })
     }
 
     pub fn format(&self) -> Format {

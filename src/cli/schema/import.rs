@@ -43,13 +43,16 @@ struct Content {
     versions: BTreeMap<Key, Found>,
     /// By the path that sets them.
     levels: BTreeMap<String, Level>,
+    /// The highest id that the source has given out.
+    last_id: u64,
 }
 
 pub fn run(source: &Registry, own: &Registry) -> Result<Imported, Failure> {
     let mode = own.get::<Value>("/mode")?["mode"].clone();
     let content = read(source)?;
-    let set_mode =
-        |mode: &Value| own.ask::<Value>(Method::PUT, "/mode?force=true", &json!({"mode": mode}));
+    // Old records may name an id that is not imported. It must never mean another schema.
+    let target = format!("/mode?force=true&reserveIds={}", content.last_id);
+    let set_mode = |mode: &Value| own.ask::<Value>(Method::PUT, &target, &json!({"mode": mode}));
     // Meanwhile no client gets an id that the import needs.
     set_mode(&"IMPORT".into())?;
     let written = write(&content, own);
@@ -103,6 +106,10 @@ fn read(source: &Registry) -> Result<Content, Failure> {
         }
         configs.push(format!("/config/{}", escaped(&subject)));
     }
+    if let Some(id) = content.versions.values().map(|found| u64::from(found.versioned.id)).max() {
+        let told = optional::<Value>(source, &format!("/schemas/ids/{id}?fetchMaxId=true"))?;
+        content.last_id = id.max(told.and_then(|it| it["maxId"].as_u64()).unwrap_or(0));
+    }
     for path in configs {
         let level = optional::<Config>(source, &path)?.and_then(|config| config.level);
         content.levels.extend(level.map(|level| (path, level)));
@@ -130,6 +137,8 @@ fn in_order(versions: &BTreeMap<Key, Found>) -> Vec<&Found> {
 /// Returns why versions were rejected.
 fn write(content: &Content, own: &Registry) -> Result<Vec<String>, Failure> {
     let (mut rejected, mut deleted) = (Vec::new(), Vec::new());
+    let known: BTreeSet<String> = own.get("/subjects?deleted=true")?;
+    let is_repeated = content.versions.keys().any(|(subject, _)| known.contains(subject));
     let mut reject = |of: &Versioned, why: Rejection| {
         rejected.push(format!("version {} of {}: {}", of.version, of.subject, why.message));
     };
@@ -152,6 +161,15 @@ fn write(content: &Content, own: &Registry) -> Result<Vec<String>, Failure> {
         }
     }
     for (path, level) in &content.levels {
+        // It may have been changed here since the first import.
+        if let Some(kept) =
+            optional::<Config>(own, path)?.and_then(|it| it.level).filter(|_| is_repeated)
+        {
+            if kept != *level {
+                eprintln!("note: {path} stays {kept}; the source has {level}");
+            }
+            continue;
+        }
         let set = own.send::<Value>(Method::PUT, path, &json!({"compatibility": level}))?;
         rejected.extend(set.err().map(|why| format!("{path}: {}", why.message)));
     }

@@ -11,6 +11,7 @@ use super::path::path;
 use super::shape::Shape;
 use super::table::align;
 use super::{Class, ClusterAddress, Failure, stdout};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use duramen::model::escape::one_line;
 use duramen_schemas::{Definition, Format};
@@ -51,6 +52,7 @@ enum Verb {
     /// Register a schema as the next version of a subject, unless the subject has it already.
     Add {
         /// The subject; TOPIC-value for the values of a topic, TOPIC-key for its keys.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
         subject: String,
         #[command(flatten)]
         file: SchemaFile,
@@ -60,6 +62,7 @@ enum Verb {
     /// Check that a schema could be added. If it is not compatible, name the fields and exit with 1.
     Check {
         /// The subject.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
         subject: String,
         #[command(flatten)]
         file: SchemaFile,
@@ -69,6 +72,7 @@ enum Verb {
     /// Show or set how a new version must fit the earlier ones.
     Level {
         /// The subject; without it, all that have no level of their own.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
         subject: Option<String>,
         /// NONE, BACKWARD, FORWARD or FULL; the last three also with _TRANSITIVE.
         #[arg(long, value_name = "LEVEL")]
@@ -95,6 +99,7 @@ enum Verb {
 struct Show {
     /// The subject.
     #[arg(required_unless_present = "id")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
     /// Its version [default: the latest].
     #[arg(long, value_name = "N")]
@@ -112,6 +117,7 @@ struct Show {
 #[derive(Debug, Args)]
 struct Delete {
     /// The subject.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: String,
     /// Only this version.
     #[arg(long, value_name = "N")]

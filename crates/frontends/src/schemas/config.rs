@@ -5,7 +5,7 @@ use super::register::is_blank;
 use super::request::{Setting, Subject};
 use super::work::{Answer, Outcome, Work};
 use duramen_state::access::Action;
-use duramen_state::api::schemas::{Config, Edit, GLOBAL, Mode};
+use duramen_state::api::schemas::{Config, Counter, Edit, GLOBAL, Mode};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -76,7 +76,16 @@ impl Work<'_> {
             }
             Setting::Mode => json!({"mode": config.mode.insert(self.mode(named(given), subject)?)}),
         };
-        Ok(changed(subject, config, format!("set {answer}"), answer))
+        let mut outcome = changed(subject, config, format!("set {answer}"), answer);
+        if let (Setting::Mode, GLOBAL, Some(id)) =
+            (setting, &**subject, self.request.query.reserved_ids)
+        {
+            let counter = self.registry.counter();
+            outcome
+                .edits
+                .push(Edit::Counter(Counter { last_id: counter.last_id.max(id), ..counter }));
+        }
+        Ok(outcome)
     }
 
     fn mode(&self, mode: Option<Mode>, subject: &str) -> Answer<Mode> {

@@ -28,6 +28,9 @@ impl Work<'_> {
             let value = STANDARD
                 .decode(value)
                 .map_err(|_| ApiError::new(400, "each value must be in base64"))?;
+            if (self.is_abandoned)() {
+                return Err(ApiError::new(50002, "the request's time is over"));
+            }
             if failures >= FAILURES_MAX {
                 return Ok(json!({"error": "too many values before it could not be decoded"}));
             }

@@ -36,7 +36,7 @@ use work::{Outcome, Work};
 /// How long a request waits for a leader, and the pause between its attempts.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Threads for requests that parse schemas, and as many for all others.
+/// Threads for requests that parse schemas; as many for those that decode records, and for all others.
 const WORKERS_MAX: usize = 2;
 /// The largest answer.
 const ANSWER_BYTES_MAX: usize = 48 << 20;
@@ -56,6 +56,7 @@ pub struct SchemaRegistry {
     api: Arc<dyn SchemasApi>,
     links: NodeLinks,
     parsers: Arc<Semaphore>,
+    decoders: Arc<Semaphore>,
     readers: Arc<Semaphore>,
     /// Held by the request that changes the registry, so that it finds it unchanged at its second attempt.
     writer: Mutex<()>,
@@ -102,8 +103,8 @@ pub(crate) async fn serve(
 impl SchemaRegistry {
     /// Reaches the leader by `links`.
     pub fn new(api: Arc<dyn SchemasApi>, links: NodeLinks) -> Self {
-        let [parsers, readers] = [(); 2].map(|()| Arc::new(Semaphore::new(WORKERS_MAX)));
-        Self { api, links, parsers, readers, writer: Mutex::new(()) }
+        let [parsers, decoders, readers] = [(); 3].map(|()| Arc::new(Semaphore::new(WORKERS_MAX)));
+        Self { api, links, parsers, decoders, readers, writer: Mutex::new(()) }
     }
 
     async fn until_answered(
@@ -174,17 +175,29 @@ impl SchemaRegistry {
         use Operation::{Check, Decode, Lookup, Register};
         let parses = request.query.is_serialized
             || matches!(request.operation, Register(_) | Lookup(_) | Check(..) | Decode);
-        let permit =
-            Arc::clone(if parses { &self.parsers } else { &self.readers }).acquire_owned().await;
+        let workers = match request.operation {
+            Decode => &self.decoders,
+            _ if parses => &self.parsers,
+            _ => &self.readers,
+        };
+        let permit = Arc::clone(workers).acquire_owned().await;
         let (registry, auth, request) =
             (Arc::clone(snapshot), client.auth.clone(), Arc::clone(request));
         let restores = self.api.restores();
         let (done, outcome) = oneshot::channel();
         let work = move || {
             let _permit = permit;
-            let work = Work { registry: &registry, auth: &auth, request: &request, restores };
+            let is_abandoned = &|| done.is_closed();
+            let work = Work {
+                registry: &registry,
+                auth: &auth,
+                request: &request,
+                restores,
+                is_abandoned,
+            };
+            let outcome = work.run();
             // A client that has gone needs no answer.
-            let _ = done.send(work.run());
+            let _ = done.send(outcome);
         };
         // The runtime's threads have too small a stack for the parsers.
         if parses {

@@ -87,6 +87,8 @@ pub struct Query {
     pub latest_only: bool,
     pub default_to_global: bool,
     pub fetch_max_id: bool,
+    /// Not Confluent's: with the global mode, the ids up to this one are never given out.
+    pub reserved_ids: Option<u32>,
     pub is_serialized: bool,
     pub prefix: String,
     pub offset: usize,
@@ -220,6 +222,15 @@ impl Query {
                 "latestOnly" => query.latest_only = flag()?,
                 "defaultToGlobal" => query.default_to_global = flag()?,
                 "fetchMaxId" => query.fetch_max_id = flag()?,
+                "reserveIds" => {
+                    query.reserved_ids = Some(
+                        value
+                            .parse::<i32>()
+                            .ok()
+                            .and_then(|id| id.try_into().ok())
+                            .ok_or_else(wrong)?,
+                    );
+                }
                 "format" if value == "serialized" => query.is_serialized = true,
                 // The context that stands for all, and the default one.
                 "subjectPrefix" => {

@@ -35,7 +35,14 @@ impl Api {
         };
         let (auth, restores) = (AuthContext::of(&http::Extensions::new()), self.restores);
         let worked = Request::parse(&asked).and_then(|request| {
-            Work { registry: &self.registry, auth: &auth, request: &request, restores }.run()
+            Work {
+                registry: &self.registry,
+                auth: &auth,
+                request: &request,
+                restores,
+                is_abandoned: &|| false,
+            }
+            .run()
         });
         match worked {
             Ok(outcome) => {

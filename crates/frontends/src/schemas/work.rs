@@ -21,6 +21,8 @@ pub struct Work<'w> {
     pub request: &'w Request,
     /// See [`duramen_state::api::schemas::SchemasApi::restores`].
     pub restores: u64,
+    /// Whether the client has stopped waiting.
+    pub is_abandoned: &'w dyn Fn() -> bool,
 }
 
 /// The answer, which holds once the edits are stored.

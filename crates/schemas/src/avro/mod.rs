@@ -74,7 +74,7 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
         Reduction { types: &types, defined: BTreeSet::new(), budget: Budget::of(COPIES_MAX) };
     let structure = apache_avro::Schema::parse(reduction.of(root, 0)?).map_err(Error::new)?;
     let parsed = Parsed::Avro(Box::new(Avro { types, root, structure }));
-    Ok(Schema { text: text::compact(source), canonical: canonical.to_string(), parsed })
+    Ok(Schema { bytes: 0, text: text::compact(source), canonical: canonical.to_string(), parsed })
 }
 
 /// A name without its namespace.

@@ -17,13 +17,30 @@ pub struct Documents<'d> {
     pub root: Place<'d>,
     /// By the names of references and by `$id`.
     by_name: BTreeMap<&'d str, &'d Value>,
-    /// By the last part of these, for names that are relative.
-    by_file: BTreeMap<&'d str, &'d Value>,
+    /// By the last part of these, for names that are written in another way; `None` if several have it.
+    by_file: BTreeMap<&'d str, Option<&'d Value>>,
+    /// What relative names in each schema begin from: its `$id`, or else its name.
+    locations: BTreeMap<*const Value, &'d str>,
     anchors: BTreeMap<(*const Value, &'d str), &'d Value>,
 }
 
 fn file_of(name: &str) -> &str {
     name.rsplit('/').next().unwrap_or(name)
+}
+
+/// A relative name, as seen from a location.
+fn joined(location: &str, name: &str) -> String {
+    let mut parts: Vec<&str> = location.split('/').collect();
+    // Scheme and host stay for a name that begins at the root.
+    parts.truncate(if name.starts_with('/') { 3 } else { parts.len() - 1 });
+    for part in name.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => _ = parts.pop(),
+            part => parts.push(part),
+        }
+    }
+    parts.join("/")
 }
 
 fn id_of(value: &Value) -> Option<&str> {
@@ -49,8 +66,8 @@ impl<'d> Documents<'d> {
     /// The first one is the schema itself.
     pub fn new(named: &'d [(&'d str, Value)]) -> Self {
         let whole = |value| Place { value, base: value };
-        let (by_name, by_file, anchors) = Default::default();
-        let mut documents = Self { root: whole(&named[0].1), by_name, by_file, anchors };
+        let (by_name, by_file, locations, anchors) = Default::default();
+        let mut documents = Self { root: whole(&named[0].1), by_name, by_file, locations, anchors };
         named.iter().skip(1).for_each(|(name, value)| documents.name(name, value));
         let mut open: Vec<_> = named.iter().rev().map(|(_, value)| whole(value)).collect();
         while let Some(place @ Place { value, base }) = open.pop() {
@@ -71,7 +88,18 @@ impl<'d> Documents<'d> {
 
     fn name(&mut self, name: &'d str, value: &'d Value) {
         self.by_name.entry(name).or_insert(value);
-        self.by_file.entry(file_of(name)).or_insert(value);
+        let known = self.by_file.entry(file_of(name)).or_insert(Some(value));
+        known.take_if(|known| !std::ptr::eq(*known, value));
+        self.locations.insert(value, name);
+    }
+
+    fn named(&self, from: Place<'d>, name: &str) -> Option<&'d Value> {
+        let location = self.locations.get(&(from.base as *const Value));
+        let beside = location.and_then(|location| self.by_name.get(&*joined(location, name)));
+        beside
+            .or_else(|| self.by_name.get(name))
+            .copied()
+            .or_else(|| *self.by_file.get(file_of(name))?)
     }
 
     pub fn resolve(&self, from: Place<'d>, reference: &'d str) -> Result<Place<'d>, Error> {
@@ -79,7 +107,7 @@ impl<'d> Documents<'d> {
         let find = || {
             let base = match name {
                 "" => from.base,
-                name => *self.by_name.get(name).or_else(|| self.by_file.get(file_of(name)))?,
+                name => self.named(from, name)?,
             };
             let value = match fragment.is_empty() || fragment.starts_with('/') {
                 true => base.pointer(&percent_decode_str(fragment).decode_utf8().ok()?)?,

@@ -40,9 +40,9 @@ const TYPE_NAMES: [(&str, Types); 7] = [
     ("object", OBJECT),
 ];
 
-/// What compiling a pattern costs, in steps and at most in bytes.
-const PATTERN_STEPS: usize = 10_000;
-const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// What compiling a pattern costs, in steps and at most in bytes: a usual one, and one that repeats a class of Unicode
+/// hundreds of times.
+const PATTERN_COSTS: [(usize, usize); 2] = [(10_000, 1 << 20), (400_000, 16 << 20)];
 
 /// A schema and all its subschemas.
 #[derive(Debug)]
@@ -100,9 +100,7 @@ impl Pattern {
     }
 
     fn matches(&self, text: &str, budget: &mut Budget) -> Result<bool, Error> {
-        budget.spend(
-            if self.compiled.get().is_none() { PATTERN_STEPS } else { 1 } + text.len() / 4,
-        )?;
+        budget.spend(1 + text.len() / 4)?;
         let compiled = self.compiled.get_or_init(|| {
             // In ECMA-262 these classes are ASCII, and so they stay small.
             let ascii = self
@@ -110,9 +108,15 @@ impl Pattern {
                 .replace(r"\\", r"\x5c")
                 .replace(r"\d", "[0-9]")
                 .replace(r"\w", "[0-9A-Za-z_]");
-            RegexBuilder::new(&ascii).size_limit(PATTERN_BYTES_MAX).build().ok()
+            PATTERN_COSTS.into_iter().find_map(|(steps, bytes)| {
+                budget.spend(steps).ok()?;
+                RegexBuilder::new(&ascii).size_limit(bytes).build().ok()
+            })
         });
-        let unusable = || Error::limit(format!("the pattern {} cannot be checked", self.text));
+        let unusable = || {
+            let why = "it looks around, refers to a group, or is too large";
+            Error::limit(format!("the pattern {} cannot be checked: {why}", self.text))
+        };
         Ok(compiled.as_ref().ok_or_else(unusable)?.is_match(text))
     }
 }
@@ -160,7 +164,7 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
         ));
     }
     let parsed = Parsed::Json(parse::rules(&documents::Documents::new(&named))?);
-    Ok(Schema { text: text::compact(source), canonical: named[0].1.to_string(), parsed })
+    Ok(Schema { bytes: 0, text: text::compact(source), canonical: named[0].1.to_string(), parsed })
 }
 
 pub fn decode(body: &[u8]) -> Result<String, Error> {

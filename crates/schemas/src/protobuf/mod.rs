@@ -43,7 +43,10 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     nesting::check(source)?;
     let file = compile(File::from_source(ROOT, source).map_err(explained)?, imports)?;
     let (canonical, chosen) = (print::file(&file), file.messages().next());
+    // With the imports that are built in.
+    let bytes = file.parent_pool().file_descriptor_protos().map(Message::encoded_len).sum();
     Ok(Schema {
+        bytes,
         text: source.into(),
         canonical,
         parsed: Parsed::Protobuf(Protobuf { file, chosen }),
@@ -60,7 +63,7 @@ fn reflected(descriptor: &[u8]) -> Result<DynamicMessage, Error> {
 fn of_descriptor(bytes: &[u8]) -> Result<File, Error> {
     let mut descriptor = reflected(bytes)?;
     descriptor.clear_field_by_name("source_code_info");
-    nesting::check_descriptor(&descriptor)?;
+    nesting::check_descriptor(&descriptor, 0)?;
     descriptor.set_field_by_name("name", Value::String(ROOT.into()));
     File::decode_file_descriptor_proto(descriptor.encode_to_vec().as_slice()).map_err(Error::new)
 }

@@ -7,20 +7,24 @@ use prost_reflect::{DynamicMessage, Value};
 const LEVELS_MAX: usize = 32;
 /// Each field and each reference to a type repeats the names around it.
 const NAME_BYTES_MAX: usize = 512;
+/// The names of all messages around a place together.
+const SCOPE_BYTES_MAX: usize = 768;
 
 fn too_deep() -> Error {
     Error::limit(format!(
-        "it nests more than {LEVELS_MAX} levels, or a name has more than {NAME_BYTES_MAX} bytes"
+        "it nests more than {LEVELS_MAX} levels, or a name with those around it has more than \
+         {NAME_BYTES_MAX} bytes"
     ))
 }
 
 pub fn check(source: &str) -> Result<(), Error> {
-    let (mut rest, mut levels, mut parts, mut name_bytes) = (source.as_bytes(), 0_usize, 0, 0);
+    // For each open bracket, the bytes of the names before it and before those around it.
+    let (mut rest, mut scopes, mut parts, mut name_bytes) = (source.as_bytes(), Vec::new(), 0, 0);
     while let [first, tail @ ..] = rest {
         rest = tail;
         match first {
-            b'{' | b'[' | b'<' => levels += 1,
-            b'}' | b']' | b'>' => levels = levels.saturating_sub(1),
+            b'{' | b'[' | b'<' => scopes.push(scopes.last().unwrap_or(&0) + name_bytes),
+            b'}' | b']' | b'>' => _ = scopes.pop(),
             b'.' => parts += 1,
             b'"' | b'\'' => rest = after_string(rest, *first),
             b'#' => rest = after(rest, b"\n"),
@@ -29,11 +33,14 @@ pub fn check(source: &str) -> Result<(), Error> {
             _ => {}
         }
         if b";=,:{}[]".contains(first) {
-            parts = 0;
+            (parts, name_bytes) = (0, 0);
         }
-        name_bytes =
-            if first.is_ascii_alphanumeric() || b"_.".contains(first) { name_bytes + 1 } else { 0 };
-        if levels > LEVELS_MAX || parts > LEVELS_MAX || name_bytes > NAME_BYTES_MAX {
+        // White space may stand between the parts of a name.
+        name_bytes += usize::from(first.is_ascii_alphanumeric() || b"_.".contains(first));
+        if scopes.len().max(parts) > LEVELS_MAX
+            || name_bytes > NAME_BYTES_MAX
+            || scopes.last().is_some_and(|scope| *scope > SCOPE_BYTES_MAX)
+        {
             return Err(too_deep());
         }
     }
@@ -70,7 +77,12 @@ fn after_string(mut text: &[u8], quote: u8) -> &[u8] {
 }
 
 /// A descriptor's own depth was limited when it was decoded.
-pub fn check_descriptor(message: &DynamicMessage) -> Result<(), Error> {
+pub fn check_descriptor(message: &DynamicMessage, mut scope_bytes: usize) -> Result<(), Error> {
+    scope_bytes +=
+        message.get_field_by_name("name").map_or(0, |it| it.as_str().map_or(0, str::len));
+    if scope_bytes > SCOPE_BYTES_MAX + NAME_BYTES_MAX {
+        return Err(too_deep());
+    }
     for (field, value) in message.fields() {
         match (field.name(), value) {
             ("uninterpreted_option", _) => {
@@ -86,7 +98,10 @@ pub fn check_descriptor(message: &DynamicMessage) -> Result<(), Error> {
             _ => {}
         }
         let parts = value.as_list().unwrap_or(std::slice::from_ref(value));
-        parts.iter().filter_map(Value::as_message).try_for_each(check_descriptor)?;
+        parts
+            .iter()
+            .filter_map(Value::as_message)
+            .try_for_each(|part| check_descriptor(part, scope_bytes))?;
     }
     Ok(())
 }

@@ -171,3 +171,41 @@ fn a_decoder_fetches_each_schema_once_and_passes_over_other_bytes() {
     assert_eq!((decode(b"plain text"), schema_id(&7_u64.to_be_bytes())), (None, None));
     assert_eq!(fetched, [1, 2]);
 }
+
+#[test]
+fn a_relative_reference_means_the_file_beside_its_schema() {
+    let import = |name: &str, kind: &str| crate::Import {
+        name: format!("https://e.x/{name}/common.json"),
+        text: format!(r#"{{"type": "{kind}"}}"#),
+    };
+    let imports = [import("billing", "string"), import("shipping", "integer")];
+    let parse = |id: &str, name: &str| {
+        crate::Schema::parse(Json, &format!(r#"{{"$id": "{id}", "$ref": "{name}"}}"#), &imports)
+    };
+    for name in ["common.json", "../shipping/common.json", "/shipping/common.json"] {
+        let order = parse("https://e.x/shipping/order.json", name).unwrap();
+        assert!(order.encode(1, b"1").is_ok() && order.encode(1, br#""x""#).is_err(), "{name}");
+    }
+    assert!(parse("order.json", "common.json").is_err(), "two files have this name");
+}
+
+#[test]
+fn a_pattern_may_repeat_a_class_of_unicode() {
+    for pattern in ["^.{1,2048}$", r"^\\p{L}{1,100}$"] {
+        let text = schema(Json, &format!("{{'pattern': '{pattern}'}}"));
+        assert!(text.encode(1, "\"é\"".as_bytes()).is_ok() && text.encode(1, b"\"\"").is_err());
+    }
+}
+
+#[test]
+fn the_decoder_counts_the_imports_of_the_schemas_that_it_keeps() {
+    let large = crate::Import { name: "a".into(), text: format!("{{}}{}", " ".repeat(600_000)) };
+    let (mut decoder, mut fetched) = (crate::Decoder::default(), Vec::new());
+    for id in [1, 2, 2, 3, 1] {
+        decoder.decode(&[0, 0, 0, 0, id, b'1'], |id| {
+            fetched.push(id);
+            crate::Schema::parse(Json, "{}", std::slice::from_ref(&large))
+        });
+    }
+    assert_eq!(fetched, [1, 2, 3, 1]);
+}
