@@ -258,9 +258,11 @@ impl Records {
         }
     }
 
-    /// A leader whose disk is full rejects what it has accepted before it steps down.
+    /// A leader whose disk is full rejects what it has accepted before it steps down. When the node of a partition's only
+    /// replica says that it stops, the client does not wait for its return.
     fn may_reject(&self, error: &str) -> bool {
         error.contains("disk full")
+            || error.contains("the node is stopping") && self.cluster.shape.nodes == 1
             || error.contains("is quarantined") && self.cluster.may_lack_replicas()
     }
 
