@@ -65,6 +65,8 @@ const SHOWN_AS_JSON: &[&str] = &[
     "GroupDescription",
     "GroupMember",
     "GroupPartition",
+    "ShareDeliveries",
+    "ShareRecords",
     "GroupTrouble",
     "GroupFinding",
     "Namespace",
@@ -107,8 +109,14 @@ fn main() -> Result<(), Box<dyn Error>> {
         let path = format!(".duramen.v1.{message}");
         builder = builder.message_attribute(path, "#[derive(serde::Serialize)]");
     }
-    for field in ["error", "delay_ms", "lose_answer", "disconnect", "topic", "client_id"] {
-        let path = format!(".duramen.v1.KafkaFault.{field}");
+    let of_faults = ["error", "delay_ms", "lose_answer", "disconnect", "topic", "client_id"];
+    let of_shares = ["GroupDescription.deliveries_max", "GroupPartition.deliveries"];
+    for field in of_faults
+        .map(|it| format!("KafkaFault.{it}"))
+        .into_iter()
+        .chain(of_shares.map(String::from))
+    {
+        let path = format!(".duramen.v1.{field}");
         builder =
             builder.field_attribute(path, r#"#[serde(skip_serializing_if = "Option::is_none")]"#);
     }

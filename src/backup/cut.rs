@@ -156,10 +156,8 @@ async fn while_paused(cluster: &mut HeldCluster, before: &Catalogue) -> Result<C
         add_ends(cluster, before, of_users, &mut ends).await?;
     }
     add_ends(cluster, before, |topic| topic.internal() == Some(GROUPS), &mut ends).await?;
-    let of_others: fn(&Topic) -> bool = |topic| {
-        let is_early = |it| it != SCHEMAS || is_injected(InjectedBug::CutSchemasFirst);
-        topic.internal().is_some_and(|it| it != GROUPS && is_early(it))
-    };
+    let of_others: fn(&Topic) -> bool =
+        |topic| topic.internal().is_some_and(|it| it != GROUPS && it != SCHEMAS);
     add_ends(cluster, before, of_others, &mut ends).await?;
     // Read again, so that it has every topic that positions and results name.
     let (mut catalogue, users) = catalogue(cluster).await?;

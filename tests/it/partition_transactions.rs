@@ -26,7 +26,7 @@ pub fn transactional(producer: i64, epoch: i16, value: &str) -> Bytes {
     builder.finish().unwrap().into_bytes()
 }
 
-fn begin(log: &PartitionHandle, producer: i64, value: &str) {
+pub fn begin(log: &PartitionHandle, producer: i64, value: &str) {
     let batch = transactional(producer, 0, value);
     block_on(log.propose_transactional(batch, Some(1), false).unwrap()).unwrap();
 }
@@ -35,7 +35,7 @@ fn try_end(log: &PartitionHandle, producer_id: i64, is_commit: bool) -> Result<A
     block_on(log.propose_marker(Marker { producer_id, epoch: 0, number: 1, is_commit })?)
 }
 
-fn end(log: &PartitionHandle, producer_id: i64, is_commit: bool) {
+pub fn end(log: &PartitionHandle, producer_id: i64, is_commit: bool) {
     try_end(log, producer_id, is_commit).unwrap();
 }
 

@@ -23,7 +23,7 @@ pub const FOUND_WITH: &[(InjectedBug, &str)] = &[
     (ForgetTransactions, "transactions"),
     (CutWithoutPause, "transactions,backups"),
     (CutTopicsFirst, "groups,backups"),
-    (CutSchemasFirst, "schemas,backups"),
     (ReuseSchemaIds, "schemas,backups"),
     (IgnoreSchemaConflicts, "schemas"),
+    (AckBeforeCommit, "shares"),
 ];

@@ -26,6 +26,7 @@ mod queue;
 mod refusal;
 pub mod route;
 pub mod schemas;
+mod share_calls;
 pub mod transaction_calls;
 pub mod transactions;
 mod users;

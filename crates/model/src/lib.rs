@@ -53,6 +53,8 @@ pub const TIERING_SINCE: u32 = 11;
 pub const ASSIGNMENT_EPOCHS_SINCE: u32 = 12;
 /// The first protocol with a schema registry.
 pub const SCHEMAS_SINCE: u32 = 13;
+/// The first protocol with share groups.
+pub const SHARE_GROUPS_SINCE: u32 = 13;
 /// The oldest that it still speaks.
 pub const PROTOCOL_MIN: u32 = 1;
 

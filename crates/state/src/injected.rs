@@ -72,12 +72,12 @@ declare! {
     SettleUnknownShards = "settle-unknown-shards",
     /// A node takes its seed from the clock, so that the ids of jobs repeat after a restart.
     SeedFromClock = "seed-from-clock",
-    /// A backup cuts the schemas before the topics.
-    CutSchemasFirst = "cut-schemas-first",
     /// A restored registry goes on with the next id of its backup.
     ReuseSchemaIds = "reuse-schema-ids",
     /// A registry stores changes although it has changed since they were checked.
     IgnoreSchemaConflicts = "ignore-schema-conflicts",
+    /// A share group's coordinator answers an acknowledgement that it stores only with its next change.
+    AckBeforeCommit = "ack-before-commit",
     /// All threads share their connections to other nodes, also with a thread that hangs.
     ShareConnections = "share-connections",
     /// A backup shares the files of an earlier one although a pass has removed tombstones since.

@@ -31,7 +31,8 @@ pub struct GroupArgs {
 enum Act {
     /// List all groups, with how many records they have yet to read, how old these are, and a verdict.
     List(List),
-    /// Show a group's members, how it does, and what it has yet to read in each partition.
+    /// Show a group's members, how it does, and what it has yet to read in each partition; of a share group also
+    /// what is in flight, was delivered again, or was dropped.
     Describe(One),
     /// Set the positions of a group without members.
     Reset(Reset),
@@ -325,7 +326,7 @@ fn moved_as_text(done: &ResetDone) -> String {
     format!("{}{note}", align(&rows))
 }
 
-fn number(number: Option<impl ToString>) -> String {
+pub(super) fn number(number: Option<impl ToString>) -> String {
     number.map_or_else(dash, |number| number.to_string())
 }
 
@@ -374,6 +375,9 @@ fn as_text(group: &GroupDescription) -> String {
         let since = found.since_ms.map(|ms| format!(" for {}", time_ms(Some(ms))));
         let (kind, since) = (one_line(&found.kind), since.unwrap_or_default());
         writeln!(text, "{kind}{since}: {}", one_line(&found.sentence)).expect("a string");
+    }
+    if group.group_type == "share" {
+        return format!("{text}{}", super::share_group::tables(group));
     }
     if !group.members.is_empty() {
         let heads = ["MEMBER", "CLIENT", "HOST", "PARTITIONS"].map(String::from).to_vec();

@@ -12,6 +12,7 @@ pub mod node;
 pub mod partition;
 pub mod queue;
 pub mod service;
+mod share_group;
 pub mod status;
 #[cfg(test)]
 mod tests;

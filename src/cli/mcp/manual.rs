@@ -50,6 +50,7 @@ static PAGES: &[(&str, &str)] = pages![
     "schemas",
     "security",
     "settings",
+    "share-groups",
     "testcontainers",
     "testing",
     "tiering",

@@ -2,6 +2,7 @@
 //! be asked for them, so they are gathered now and then, in ways that wake no Raft group.
 
 use crate::api::ends::EndsApi;
+use crate::api::groups::share::{PROTOCOL_TYPE, ShareAnswer, ShareGroup, ShareRequest};
 use crate::api::groups::{DescribedGroup, GroupAnswer, GroupState, GroupsApi};
 use crate::api::lag::{self, Finding, History, HistoryApi, Kind, LOOK_INTERVAL, Progress, Times};
 use crate::model::{Clock, Timestamp, TopicName};
@@ -48,6 +49,8 @@ struct Series {
     lag: Option<u64>,
     unread: u64,
     oldest: Option<Duration>,
+    /// Of a share group: records in flight, redelivered and dropped.
+    deliveries: Option<[u64; 3]>,
 }
 
 const STATES: [GroupState; 4] = [
@@ -75,12 +78,18 @@ impl GroupMetrics {
         let mut listed = groups.list_loaded().await.unwrap_or_default();
         listed.sort_by(|a, b| a.group.cmp(&b.group));
         let mut gathered = Gathered { is_full: listed.len() > SERIES_MAX, ..Gathered::default() };
-        let (mut found, mut partitions) = (Vec::new(), Vec::new());
+        let (mut found, mut partitions, mut shares) = (Vec::new(), Vec::new(), Vec::new());
         for (number, group) in listed.into_iter().enumerate() {
             let state = STATES.iter().position(|state| *state == group.state).unwrap_or(0);
             gathered.states[state] += 1;
             gathered.members += group.members as u64;
             if number < SERIES_MAX
+                && group.protocol_type == PROTOCOL_TYPE
+                && let Ok(ShareAnswer::Described(one)) =
+                    groups.ask_share(&group.group, ShareRequest::DescribeHint, None).await
+            {
+                shares.push((group.group, one));
+            } else if number < SERIES_MAX
                 && let Ok(GroupAnswer::Described(one)) = groups.describe_hint(&group.group).await
                 && let Ok(GroupAnswer::Positions(all)) = groups.positions_hint(&group.group).await
             {
@@ -88,8 +97,13 @@ impl GroupMetrics {
                 found.push((group.group, one));
             }
         }
+        partitions.extend(shares.iter().map(|(_, group)| lag::share::progress_of(group)));
         lag::measure(ends, &mut partitions, times).await;
         let (before, now, mut room) = (self.latest.load_full(), self.now(), WATCHED_MAX);
+        for ((name, group), measured) in shares.into_iter().zip(partitions.split_off(found.len())) {
+            gathered.add_share_series(&name, &group, &measured, now.1);
+            gathered.raise(&before, &name, lag::share::findings(&group, &measured));
+        }
         for ((name, group), partitions) in found.into_iter().zip(partitions) {
             gathered.add_series(&name, &partitions, now.1);
             if let Some(left) = room.checked_sub(partitions.len()) {
@@ -122,7 +136,7 @@ impl GroupMetrics {
         }
         snapshot.number(&of::GROUP_MEMBERS, &[], latest.members as f64);
         snapshot.counter(&of::GROUP_REBALANCES, &[], &self.rebalances);
-        for Series { group, topic, lag, unread, oldest } in &latest.series {
+        for Series { group, topic, lag, unread, oldest, deliveries } in &latest.series {
             let labels = [group, topic.as_str()];
             snapshot.number(&of::GROUP_UNREAD, &labels, *unread as f64);
             if let Some(lag) = lag {
@@ -130,6 +144,10 @@ impl GroupMetrics {
             }
             if let Some(oldest) = oldest {
                 snapshot.number(&of::GROUP_OLDEST_UNREAD, &labels, oldest.as_secs_f64());
+            }
+            let of_shares = [&of::SHARE_IN_FLIGHT, &of::SHARE_REDELIVERED, &of::SHARE_DROPPED];
+            for (metric, count) in of_shares.into_iter().zip(deliveries.iter().flatten()) {
+                snapshot.number(metric, &labels, *count as f64);
             }
         }
     }
@@ -161,6 +179,34 @@ impl Gathered {
                 lag: same.iter().filter_map(Progress::lag).reduce(u64::saturating_add),
                 unread,
                 oldest: lag::oldest(same, wall).or(is_read.then_some(Duration::ZERO)),
+                deliveries: None,
+            })
+        });
+        let left = SERIES_MAX - self.series.len();
+        self.series.extend(topics.take(left));
+    }
+
+    fn add_share_series(
+        &mut self,
+        name: &str,
+        group: &ShareGroup,
+        measured: &[Progress],
+        wall: Timestamp,
+    ) {
+        let all: Vec<_> = group.partitions.iter().zip(measured).collect();
+        let topics = all.chunk_by(|a, b| a.0.topic == b.0.topic).filter_map(|same| {
+            let counted =
+                || same.iter().filter_map(|(one, it)| Some((*it, lag::share::unsettled(one, it)?)));
+            let unread = counted().map(|(_, count)| count).reduce(u64::saturating_add)?;
+            let waiting = counted().filter(|(_, count)| *count > 0).map(|(measured, _)| measured);
+            let each = same.iter().map(|(one, _)| [one.in_flight(), one.redelivered, one.dropped]);
+            Some(Series {
+                group: name.into(),
+                topic: same[0].0.at.topic.clone(),
+                lag: Some(unread),
+                unread,
+                oldest: lag::oldest(waiting, wall).or((unread == 0).then_some(Duration::ZERO)),
+                deliveries: each.reduce(|a, b| [a[0] + b[0], a[1] + b[1], a[2] + b[2]]),
             })
         });
         let left = SERIES_MAX - self.series.len();
@@ -178,24 +224,28 @@ impl Gathered {
     ) {
         let mut history = before.histories.get(&name).cloned().unwrap_or_default();
         history.observe(group, partitions, now.0);
-        let lasts = before.alerts.contains_key(&name);
+        self.raise(before, &name, lag::findings(group, partitions, &history, now));
+        self.histories.insert(name, history);
+    }
+
+    /// Raises or continues the alert of a group that is stuck.
+    fn raise(&mut self, before: &Self, name: &str, findings: Vec<Finding>) {
+        let lasts = before.alerts.contains_key(name);
         let raises = |found: &Finding| match found.kind {
             Kind::Stuck => lasts || found.since >= Some(ALERT_AFTER),
             // A client that hangs is removed from its group in the end, and its records still wait.
             Kind::NoMembers => lasts && !found.partitions.is_empty(),
             _ => false,
         };
-        let findings = lag::findings(group, partitions, &history, now);
         if let Some(Finding { sentence, .. }) = findings.into_iter().find(raises) {
             let condition = Condition {
                 kind: STUCK_GROUP,
                 subject: format!("group/{name}"),
                 sentence: format!("group {name}: {sentence}"),
-                advice: format!("duramen explain group {}", lag::quoted(&name)),
+                advice: format!("duramen explain group {}", lag::quoted(name)),
             };
-            self.alerts.insert(name.clone(), condition);
+            self.alerts.insert(name.into(), condition);
         }
-        self.histories.insert(name, history);
     }
 }
 

@@ -54,5 +54,6 @@ fn frontend(
     let control = Arc::clone(&context.admin.view.control);
     let groups = Arc::clone(&context.groups.groups);
     let transactions = context.admin.transactions.clone();
-    KafkaFrontend { backend, control, groups, transactions, limits, listeners }
+    let ends = Some(Arc::clone(&context.groups.ends));
+    KafkaFrontend { backend, control, groups, ends, transactions, limits, listeners }
 }

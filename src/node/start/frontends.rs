@@ -64,7 +64,7 @@ impl Base {
         &self,
         cluster: &Cluster,
         compaction: &Arc<dyn CompactionApi>,
-        ends: &Arc<dyn EndsApi>,
+        groups: &crate::frontends::grpc::GroupParts,
         transactions: &NodeTransactions,
         integrity: &Arc<dyn IntegrityApi>,
     ) -> PeerService {
@@ -74,7 +74,8 @@ impl Base {
             leadership: Arc::clone(&self.partition_context.leadership),
             addresses: Arc::clone(&cluster.addresses),
             control: Arc::clone(&cluster.control),
-            ends: Arc::clone(ends),
+            ends: Arc::clone(&groups.ends),
+            groups: Some(Arc::clone(&groups.groups)),
             transactions: Some(Arc::new(transactions.clone())),
             compaction: Some(Arc::clone(compaction)),
             integrity: Some(Arc::clone(integrity)),

@@ -114,12 +114,12 @@ impl Node {
         base.copy_audit(&audit, &topics, &access);
         let observer = base.observer(registry, groups, &invalid_requests, &metrics);
         let (ends, files) = (base.ends(&cluster, &topics), base.files(&topics, &metrics));
-        let groups = base.consumer_groups(&topics, Arc::clone(&ends), &metrics);
+        let groups = base.consumer_groups(&topics, ends, &metrics);
         let transactions = base.transactions(&topics, &groups, &metrics);
         let context = FrontendContext {
             root: base.root.clone(),
             logger: base.logger.clone(),
-            peer: base.peer_service(&cluster, &files.0, &ends, &transactions, &files.1),
+            peer: base.peer_service(&cluster, &files.0, &groups, &transactions, &files.1),
             groups,
             queue: base.queue(&topics, &metrics),
             admin: base.admin_service(&cluster, files, transactions, &view, &topics, &metrics),

@@ -88,6 +88,7 @@ impl Base {
         let options = Options { gather, session_timeout, ..Options::default() };
         let groups = NodeGroups::new(
             topics.clone(),
+            self.links.clone(),
             clock,
             seed,
             options,

@@ -68,7 +68,15 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let fetch = [&[0xff; 4][..], &[0; 12], &[0], &topic, &[0; 16]].concat();
     // Version 7: opens a session, and forgets no topic.
     let session = [&[0xff; 4][..], &[0; 12], &[0], &[0; 8], &topic, &[0; 24], &[0; 4]].concat();
+    // Group and member; limits; one partition with acknowledgements of two types.
+    let member = [0, 2, b'g', 2, b'm'];
+    let acks = [&[2][..], &[7; 16], &[2], &[0; 4], &[2], &[0; 15], &[1, 3, 1, 2, 0, 0, 0]].concat();
+    let limits = [one; 5].concat();
     let all = vec![
+        request(78, 2, &[&member[..], &[0; 4], &limits, &[1, 0, 1, 1, 0]].concat()),
+        request(78, 1, &[&member[..], &one, &limits, &acks, &[1, 0]].concat()),
+        request(79, 2, &[&member[..], &[0xff; 4], &[1], &acks, &[0]].concat()),
+        request(90, 1, &[0, 2, 2, b'g', 2, 2, b't', 2, 0, 0, 0, 0, 0, 0, 0]),
         request(1, 7, &session),
         request(0, 3, &produce.concat()),
         request(1, 4, &fetch),

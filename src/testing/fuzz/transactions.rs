@@ -1,11 +1,11 @@
-//! The records of transactional ids, and of the members that a group's coordinator assigns partitions to.
+//! The records of transactional ids, of the members that a group's coordinator assigns partitions to, and of share groups.
 
-use crate::services::groups::reencode_member;
+use crate::services::groups::{reencode_member, reencode_share};
 use crate::services::transactions::reencode;
 
 /// What can be read is written in a form that reads the same.
 pub(super) fn run(bytes: &[u8]) {
-    for reencode in [reencode, reencode_member] {
+    for reencode in [reencode, reencode_member, reencode_share] {
         if let Some(written) = reencode(bytes) {
             assert_eq!(reencode(&written), Some(written));
         }
@@ -21,5 +21,12 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         [&[1][..], &[0; 45], &one, &one, b"t", &one, &topic, &one, &topic, &partition, &[0; 4]]
             .concat();
     assert!(reencode_member(&member).is_some());
-    vec![[&open[..], &participants].concat(), open, member]
+    // A name and counts; nothing dropped; a member, and a run that it has locked.
+    let run = [&[0; 15][..], &[1, 0, 1], &one, &[0; 16]].concat();
+    let deliveries =
+        [&[1][..], &one, b"t", &[1; 24], &[0; 4], &one, &one, b"m", &one, &run].concat();
+    let settings =
+        [&[1][..], &one, &[0, 0, 0, 23], b"share.auto.offset.reset", &one, b"x"].concat();
+    assert!(reencode_share(&deliveries).is_some() && reencode_share(&settings).is_some());
+    vec![[&open[..], &participants].concat(), open, member, deliveries, settings]
 }

@@ -8,6 +8,7 @@ use super::{Issuer, batch, raw};
 use crate::frontends::kafka::{Client, versions};
 use crate::frontends::kafka_consumers::{beat, joining};
 use crate::frontends::kafka_groups::{self as kafka, group, topic};
+use crate::frontends::kafka_shares as shares;
 use crate::harness::binary;
 use bytes::Bytes;
 use duramen::testing::{TestNode, block_on, until};
@@ -28,6 +29,8 @@ const RUNNING: &str = "running";
 const STOPPED: &str = "stopped";
 /// A group whose coordinator assigns the partitions, with the member `m`.
 const ASSIGNED: &str = "assigned";
+/// A share group with the member `m`.
+const SHARED: &str = "shared";
 const TOPIC_DENIED: i16 = 29;
 const GROUP_DENIED: i16 = 30;
 
@@ -58,6 +61,8 @@ impl Scene {
         until("it has a position", || kafka::commit(&mut client, STOPPED, None, (TOPIC, 1)) == 0);
         let joins = joining(ASSIGNED, "m", TOPIC).with_subscribed_topic_regex(Some(TOPIC.into()));
         assert_eq!(beat(&mut client, &joins).error_code, 0);
+        let joins = shares::joining(SHARED, "m", TOPIC);
+        until("it has joined", || block_on(client.ask(1, &joins)).error_code == 0);
         let job = block_on(leased_job(&root));
         Self { issuer, node, topic_id, member, job }
     }
@@ -279,6 +284,58 @@ fn for_groups(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
     Some(())
 }
 
+/// Requests for share groups.
+fn for_shares(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
+    let (code, expected) = match key {
+        ApiKey::ShareGroupHeartbeat => {
+            let leaving = shares::joining(SHARED, "m", "log").with_member_epoch(-1);
+            assert_eq!(ask(client, 1, leaving).error_code, TOPIC_DENIED);
+            (ask(client, 1, shares::joining("new", "m", TOPIC)).error_code, TOPIC_DENIED)
+        }
+        ApiKey::ShareFetch => {
+            let answer = ask(client, 1, shares::fetching(SHARED, "m", scene.topic_id, &[]));
+            (answer.responses[0].partitions[0].error_code, TOPIC_DENIED)
+        }
+        ApiKey::ShareAcknowledge => {
+            use share_acknowledge_request::*;
+            let batch =
+                AcknowledgementBatch::default().with_acknowledge_types(vec![shares::ACCEPT]);
+            let part = AcknowledgePartition::default().with_acknowledgement_batches(vec![batch]);
+            let of = AcknowledgeTopic::default().with_topic_id(scene.topic_id);
+            let request = ShareAcknowledgeRequest::default().with_group_id(Some(group(SHARED)));
+            let request = request.with_member_id(Some("m".into())).with_share_session_epoch(-1);
+            let answer = ask(client, 1, request.with_topics(vec![of.with_partitions(vec![part])]));
+            (answer.responses[0].partitions[0].error_code, TOPIC_DENIED)
+        }
+        ApiKey::ShareGroupDescribe => {
+            let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group(SHARED)]);
+            (ask(client, 1, request).groups[0].error_code, 0)
+        }
+        ApiKey::DescribeShareGroupOffsets => {
+            use describe_share_group_offsets_request::*;
+            let all = DescribeShareGroupOffsetsRequestGroup::default().with_topics(None);
+            let all = vec![all.with_group_id(group(SHARED))];
+            let answer =
+                ask(client, 0, DescribeShareGroupOffsetsRequest::default().with_groups(all));
+            (answer.groups[0].error_code, 0)
+        }
+        ApiKey::AlterShareGroupOffsets => {
+            let settings =
+                ask(client, 1, shares::configuring(SHARED, &[("share.delivery.count.limit", "2")]));
+            assert_eq!(settings.responses[0].error_code, GROUP_DENIED);
+            let request = AlterShareGroupOffsetsRequest::default().with_group_id(group("new"));
+            (ask(client, 0, request).error_code, GROUP_DENIED)
+        }
+        ApiKey::DeleteShareGroupOffsets => {
+            let request = DeleteShareGroupOffsetsRequest::default().with_group_id(group(SHARED));
+            (ask(client, 0, request).error_code, GROUP_DENIED)
+        }
+        _ => return None,
+    };
+    assert_eq!(code, expected, "{key:?}");
+    Some(())
+}
+
 /// Requests for users.
 fn for_users(client: &mut Client, key: ApiKey) -> Option<()> {
     let code = match key {
@@ -336,6 +393,7 @@ fn on_the_kafka_port_it_achieves_nothing() {
             .or_else(|| for_topics(&scene, client, key))
             .or_else(|| for_groups(&scene, client, key))
             .or_else(|| super::kafka_rules::for_operators(client, key))
+            .or_else(|| for_shares(&scene, client, key))
             .or_else(|| for_users(client, key))
             .or_else(|| super::transactions::without_rules(client, key))
             .or_else(|| for_all(client, key));

@@ -85,6 +85,7 @@ impl Server {
             backend: Backend { quotas, ..backend },
             control: Arc::new(Controller::of_nodes(&[N1])),
             groups: Arc::new(NoGroups::default()),
+            ends: None,
             transactions: None,
             limits: KafkaLimits { request_bytes_max: 10_000, ..limits },
             listeners: Vec::new(),

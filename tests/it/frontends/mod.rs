@@ -27,6 +27,7 @@ mod kafka_listeners;
 pub mod kafka_operators;
 mod kafka_producers;
 pub mod kafka_settings;
+pub mod kafka_shares;
 pub mod kafka_transactions;
 mod limits;
 mod links;

@@ -209,6 +209,7 @@ impl Receiver {
             control,
             ends: Arc::new(Nowhere),
             transactions: None,
+            groups: None,
             compaction: None,
             integrity: None,
             clock: Arc::new(SystemClock::new()),

@@ -342,6 +342,13 @@ impl pb::peer_server::Peer for Listless {
         Err(tonic::Status::unimplemented("not part of the script"))
     }
 
+    async fn share(
+        &self,
+        _: tonic::Request<pb::ShareRequest>,
+    ) -> Result<tonic::Response<pb::ShareResponse>, tonic::Status> {
+        Err(tonic::Status::unimplemented("not part of the script"))
+    }
+
     async fn enlist(
         &self,
         _: tonic::Request<pb::EnlistRequest>,

@@ -138,3 +138,11 @@ fn a_restored_topic_has_its_schemas_and_their_ids_are_not_given_again() {
     let added = crate::schemas::printed(new.node(1), "schema add new -", r#""int""#);
     assert!(added.contains(r#""id":1000004"#), "{added}");
 }
+
+#[test]
+fn a_restored_share_group_has_its_deliveries_without_the_locks() {
+    let (old, backup) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let _holder = crate::frontends::kafka_shares::fill(old.node(1));
+    ask(old.node(1), &format!("backup create {}", backup.path().display()));
+    crate::frontends::kafka_shares::assert_restored(restored(backup.path(), "").node(1));
+}

@@ -160,3 +160,14 @@ fn a_survivor_has_the_schemas_and_their_ids_are_not_given_again() {
     let added = crate::schemas::printed(new.node(1), "schema add new -", r#""int""#);
     assert!(added.contains(r#""id":1000004"#), "{added}");
 }
+
+#[test]
+fn a_survivor_has_the_deliveries_of_share_groups() {
+    let node = TestNode::start();
+    let _holder = crate::frontends::kafka_shares::fill(&node);
+    let stopped = node.stop();
+    let new = cluster_from(|new| assert_eq!(recover(stopped.data_dir(), new, "--yes").0, 0));
+    let left = crate::frontends::kafka_shares::Member::join(&[new.node(1)], "b").fetch(&[]);
+    // The count depends on whether the node has released the locks before it stopped.
+    assert!(matches!(left[..], [(0, 0, _), (3, 3, _)]), "{left:?}");
+}

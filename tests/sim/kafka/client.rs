@@ -198,6 +198,11 @@ impl Client {
         self.routes.insert(target, node);
     }
 
+    /// Asks anew for each target's node.
+    pub fn forget_routes(&mut self) {
+        self.routes.clear();
+    }
+
     /// The node that serves a target, as far as this client knows.
     pub async fn node_of(&mut self, target: &Target) -> usize {
         if let Some(node) = self.routes.get(target) {

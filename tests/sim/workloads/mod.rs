@@ -9,6 +9,7 @@ mod kafka;
 mod members;
 mod records;
 mod schemas;
+mod shares;
 mod topics;
 mod transactions;
 
@@ -34,12 +35,14 @@ pub static ALL: &[Kind] = &[
     topics::KIND,
     backups::KIND,
     schemas::KIND,
+    shares::KIND,
 ];
 
 /// Shows on small histories that the larger checks can fail.
 pub fn prove() {
     crate::checker::prove();
     kafka::prove();
+    shares::prove();
     transactions::prove();
 }
 

@@ -171,6 +171,7 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Peer/Change", Node),
     ("/duramen.v1.Peer/Ends", Node),
     ("/duramen.v1.Peer/Enlist", Node),
+    ("/duramen.v1.Peer/Share", Node),
     ("/duramen.v1.Peer/Mark", Node),
     ("/duramen.v1.Peer/ReadCold", Node),
     ("/duramen.v1.Peer/Compact", Node),

@@ -17,6 +17,7 @@ use duramen_state::api::addresses::{AddressChanges, Addresses, LocalIdentity, Me
 use duramen_state::api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_state::api::coordinator::TransactionsApi;
 use duramen_state::api::ends::EndsApi;
+use duramen_state::api::groups::GroupsApi;
 use duramen_state::api::groups::TopicPartition;
 use duramen_state::api::leadership::Leadership;
 use duramen_state::api::replicas::Inbox;
@@ -82,6 +83,8 @@ pub struct PeerParts {
     pub integrity: Option<Arc<dyn IntegrityApi>>,
     /// The coordinators of transactions, and their participants.
     pub transactions: Option<Arc<dyn TransactionsApi>>,
+    /// The coordinators of share groups.
+    pub groups: Option<Arc<dyn GroupsApi>>,
     /// Limits how often the log reports rejected nodes.
     pub clock: Arc<dyn Clock>,
     /// Where diagnostics are written.
@@ -427,6 +430,16 @@ impl Peer for Serving {
 
     async fn check(&self, request: Request<pb::CheckRequest>) -> Answer<pb::CheckResponse> {
         super::peer_cold::check(&self.service.parts, &request.into_inner())
+    }
+
+    async fn share(&self, request: Request<pb::ShareRequest>) -> Answer<pb::ShareResponse> {
+        let (parts, asked) = (&self.service.parts, request.into_inner());
+        if parts.me.get().is_none_or(|me| me.cluster_id != asked.cluster_id) {
+            return Err(Status::permission_denied("this node is no member of that cluster"));
+        }
+        let groups =
+            parts.groups.as_deref().ok_or_else(|| Status::unimplemented("no groups here"))?;
+        crate::share_calls::answer(groups, asked).await.map(Response::new)
     }
 
     async fn enlist(&self, request: Request<pb::EnlistRequest>) -> Answer<pb::EnlistResponse> {

@@ -25,8 +25,11 @@ use std::collections::BTreeSet;
 /// Kinds of resources that have settings.
 const TOPIC: i8 = 2;
 const NODE: i8 = 4;
-/// Those that have none here: loggers, metrics of clients, and groups.
-const WITHOUT_SETTINGS: [i8; 3] = [8, 16, 32];
+const GROUP: i8 = 32;
+/// Those that have none here: loggers, and metrics of clients.
+const WITHOUT_SETTINGS: [i8; 2] = [8, 16];
+/// Where a group's own value comes from.
+const SOURCE_GROUP: i8 = 8;
 /// Changes of a single setting.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -57,8 +60,9 @@ impl<T: TopicsApi> Session<T> {
         self.with_configs(topic, |configs| configs.describe())
     }
 
-    fn configs(&self, kind: i8, name: &str) -> Result<Vec<Config>, Refusal> {
+    async fn configs(&self, kind: i8, name: &str) -> Result<Vec<Config>, Refusal> {
         let (object, denied) = match kind {
+            GROUP => return self.configs_of_group(name).await,
             TOPIC => (name, Code::TopicAuthorizationFailed),
             _ => (ANYONE, Code::ClusterAuthorizationFailed),
         };
@@ -73,12 +77,12 @@ impl<T: TopicsApi> Session<T> {
                 Err(error) => Err((Code::InvalidTopicException, error.to_string())),
             },
             NODE => self.configs_of_node(name),
-            _ => Err((Code::InvalidRequest, "only topics and nodes have settings here".into())),
+            _ => Err((Code::InvalidRequest, "only topics, groups and nodes have settings".into())),
         }
     }
 
     /// The names of the resources of one kind.
-    fn resources(&self, kind: i8) -> Result<Vec<String>, Code> {
+    async fn resources(&self, kind: i8) -> Result<Vec<String>, Code> {
         match kind {
             TOPIC => {
                 let topics = self.all_topics().map_err(|denied| match denied {
@@ -88,12 +92,13 @@ impl<T: TopicsApi> Session<T> {
                 Ok(topics.into_iter().map(|topic| topic.name).collect())
             }
             NODE => Ok(self.brokers().iter().map(|broker| broker.id.to_string()).collect()),
+            GROUP => self.configured_groups().await,
             _ if WITHOUT_SETTINGS.contains(&kind) => Ok(Vec::new()),
             _ => Err(Code::UnsupportedVersion),
         }
     }
 
-    /// Changes settings of a topic.
+    /// Changes settings of a topic or a group.
     async fn alter(
         &self,
         kind: i8,
@@ -101,6 +106,9 @@ impl<T: TopicsApi> Session<T> {
         edits: &Edits<'_>,
         (is_whole, is_trial): (bool, bool),
     ) -> Result<(), Refusal> {
+        if kind == GROUP {
+            return self.alter_group(name, edits, (is_whole, is_trial)).await;
+        }
         if kind != TOPIC {
             let message = "a node's settings are in its own configuration: duramen config show";
             return Err((Code::InvalidRequest, message.into()));
@@ -118,14 +126,17 @@ impl<T: TopicsApi> Session<T> {
     }
 }
 
-/// Shows the settings of topics and nodes.
+/// Shows the settings of topics, groups and nodes.
 pub async fn describe_configs<T: TopicsApi>(
     session: &mut Session<T>,
     asked: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let current = session.until_current().await;
-    let results = asked.resources.into_iter().map(|resource| {
-        let found = session.configs(resource.resource_type, &resource.resource_name);
+    let mut all = Vec::with_capacity(asked.resources.len());
+    for resource in &asked.resources {
+        all.push(session.configs(resource.resource_type, &resource.resource_name).await);
+    }
+    let results = asked.resources.into_iter().zip(all).map(|(resource, found)| {
         let found = found.map_err(|refusal| match (refusal.0, &current) {
             // Programs that manage topics would take it for a deleted one.
             (Code::UnknownTopicOrPartition, Err((_, why))) => {
@@ -139,7 +150,8 @@ pub async fn describe_configs<T: TopicsApi>(
             wanted.as_ref().is_none_or(|keys| keys.iter().any(|key| **key == *config.name))
         };
         let configs = found.unwrap_or_default().into_iter().filter(is_wanted);
-        let configs = configs.map(|config| described(config, asked.include_synonyms));
+        let configs =
+            configs.map(|config| described(config, resource.resource_type, asked.include_synonyms));
         DescribeConfigsResult::default()
             .with_error_code(code)
             .with_error_message(message)
@@ -150,24 +162,25 @@ pub async fn describe_configs<T: TopicsApi>(
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
-fn described(config: Config, with_synonyms: bool) -> DescribeConfigsResourceResult {
+fn described(config: Config, kind: i8, with_synonyms: bool) -> DescribeConfigsResourceResult {
+    let of_group = (kind == GROUP && config.is_own).then_some(SOURCE_GROUP);
     let synonyms = config.synonyms().filter(|_| with_synonyms).map(|(name, value, source)| {
         DescribeConfigsSynonym::default()
             .with_name(StrBytes::from_static_str(name))
             .with_value(Some(value.to_owned().into()))
-            .with_source(source)
+            .with_source(of_group.unwrap_or(source))
     });
     let synonyms = synonyms.collect();
     DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_static_str(config.name))
-        .with_config_source(config.source())
+        .with_config_source(of_group.unwrap_or(config.source()))
         .with_read_only(config.is_fixed)
         .with_config_type(config.kind as i8)
         .with_synonyms(synonyms)
         .with_value(Some(config.value.into()))
 }
 
-/// Lists the topics and nodes. Version 0 asks for the subscriptions to clients' metrics, of which there are none.
+/// Lists the topics, the nodes, and the groups that have settings. Version 0 asks for the subscriptions to clients' metrics, of which there are none.
 pub async fn list_config_resources<T: TopicsApi>(
     session: &mut Session<T>,
     asked: ListConfigResourcesRequest,
@@ -178,10 +191,10 @@ pub async fn list_config_resources<T: TopicsApi>(
     }
     let mut kinds = BTreeSet::from_iter(asked.resource_types);
     if kinds.is_empty() && session.version > 0 {
-        kinds = [TOPIC, NODE].into();
+        kinds = [TOPIC, NODE, GROUP].into();
     }
     for kind in kinds {
-        let names = match session.resources(kind) {
+        let names = match session.resources(kind).await {
             Ok(names) => names.into_iter(),
             Err(code) => {
                 return ListConfigResourcesResponse::default().with_error_code(code.code());

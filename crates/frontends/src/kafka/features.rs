@@ -3,7 +3,7 @@
 use super::admin::code_and_text;
 use super::errors::Code;
 use super::session::Session;
-use duramen_model::{PROTOCOL_MIN, TRANSACTIONS_SINCE, USERS_SINCE};
+use duramen_model::{PROTOCOL_MIN, SHARE_GROUPS_SINCE, TRANSACTIONS_SINCE, USERS_SINCE};
 use duramen_state::api::topics::TopicsApi;
 use kafka_protocol::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{
@@ -11,12 +11,13 @@ use kafka_protocol::messages::{
 };
 
 /// Each feature with its levels, and the first protocol that has each. Level 0 is left out: older clients fail on it.
-const FEATURES: [(&str, &[(i16, u32)]); 3] = [
+const FEATURES: [(&str, &[(i16, u32)]); 4] = [
     // Kafka's 3.3-IV3, the oldest that its tools know; then 4.0-IV0, which has SCRAM and the new group protocol, and
     // does not promise eligible leader replicas.
     ("metadata.version", &[(7, PROTOCOL_MIN), (22, USERS_SINCE)]),
     ("group.version", &[(1, USERS_SINCE)]),
     ("transaction.version", &[(2, TRANSACTIONS_SINCE)]),
+    ("share.version", &[(1, SHARE_GROUPS_SINCE)]),
 ];
 
 /// Adds what this program supports, and what a cluster of this protocol uses; `None`: the node does not know it yet.

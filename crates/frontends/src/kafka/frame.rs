@@ -105,6 +105,15 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         }
     }
 
+    /// Resolves when the connection ends with no further request. If the future is dropped, nothing is lost.
+    pub async fn ended(&mut self) {
+        if !self.buffer.is_empty()
+            || matches!(self.stream.read_buf(&mut self.buffer).await, Ok(1..))
+        {
+            std::future::pending().await
+        }
+    }
+
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame>, FrameError>> {
         loop {
             let wanted = self.wanted()?;

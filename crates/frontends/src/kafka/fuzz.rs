@@ -42,6 +42,8 @@ pub async fn converse<T: TopicsApi>(
         topics,
         control,
         groups,
+        ends: None,
+        shares: Default::default(),
         transactions: None,
         late_ends: super::transactions::LateEnds::new(
             Arc::new(duramen_model::SystemClock::new()),

@@ -43,6 +43,7 @@ mod sasl;
 mod serve;
 mod session;
 mod shape;
+mod share;
 mod table;
 mod topic_uuid;
 mod topics;

@@ -21,6 +21,7 @@ use duramen_observe::metrics::{Outcome, ProtocolMetrics};
 use duramen_state::access::Denied;
 use duramen_state::api::control::ControlApi;
 use duramen_state::api::coordinator::TransactionsApi;
+use duramen_state::api::ends::EndsApi;
 use duramen_state::api::groups::GroupsApi;
 use duramen_state::api::topics::TopicsApi;
 use futures_util::FutureExt;
@@ -51,6 +52,8 @@ pub struct KafkaFrontend<T> {
     pub control: Arc<dyn ControlApi>,
     /// Consumer groups.
     pub groups: Arc<dyn GroupsApi>,
+    /// Where partitions end; `None`: the lag of share groups is not known.
+    pub ends: Option<Arc<dyn EndsApi>>,
     /// Transactions; `None`: the node has none.
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     /// The limits for clients.
@@ -66,7 +69,7 @@ impl<T: TopicsApi> KafkaFrontend<T> {
     /// # Errors
     /// When the socket cannot be used with the runtime.
     pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
-        let Self { backend, control, groups, transactions, limits, listeners } = self;
+        let Self { backend, control, groups, ends, transactions, limits, listeners } = self;
         let secured = backend.secured("", HANDSHAKE_MAX, limits.rotation_grace);
         let mut listener =
             backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
@@ -92,6 +95,8 @@ impl<T: TopicsApi> KafkaFrontend<T> {
             topics,
             control,
             groups,
+            ends,
+            shares: Default::default(),
             transactions,
             late_ends: LateEnds::new(clock, logger.clone()),
             ids,
@@ -160,6 +165,13 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
     /// Answers requests until the client or the drain ends the connection. What came before a
     /// request that cannot be read is answered too.
     pub async fn run(mut self, drain: Drain) -> Result<(), FrameError> {
+        let ended = self.run_to_end(drain).await;
+        drop(self.frames);
+        self.session.end_share_sessions().await;
+        ended
+    }
+
+    async fn run_to_end(&mut self, drain: Drain) -> Result<(), FrameError> {
         let (signed_in, user) = oneshot::channel();
         self.session.sasl.signed_in = Some(signed_in);
         let ended = tokio::select! {
@@ -218,8 +230,18 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
             Serve::InTurn(answer) => {
                 self.answer_all().await?;
                 let stops = stopping(self.session.app.drain.clone());
+                let is_gone = (request.key == ApiKey::ShareFetch as i16)
+                    .then(|| Arc::clone(self.session.shares.is_gone()));
+                let watches = async {
+                    if let Some(is_gone) = is_gone {
+                        self.frames.ended().await;
+                        is_gone.notify_one();
+                    }
+                    std::future::pending().await
+                };
                 let answer = tokio::select! {
                     answer = answer(&mut self.session, request, api) => answer,
+                    never = watches => never,
                     () = stops => Err(Unanswerable::NotNow("the node stops".into())),
                 };
                 drop(reservation);

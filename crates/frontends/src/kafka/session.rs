@@ -10,6 +10,7 @@ use super::groups::Connection;
 use super::pipelines::Pipelines;
 use super::racks::RackChecks;
 use super::sasl::Sasl;
+use super::share::{OpenedSessions, ShareSessions};
 use super::topics::TopicIds;
 use super::transactions::{Greeting, KnownProducers, LateEnds};
 use crate::calls::Calls;
@@ -24,6 +25,7 @@ use duramen_model::NodeId;
 use duramen_state::access::{Action, Denied};
 use duramen_state::api::control::ControlApi;
 use duramen_state::api::coordinator::TransactionsApi;
+use duramen_state::api::ends::EndsApi;
 use duramen_state::api::groups::{CallerPermissions, GroupsApi};
 use duramen_state::api::topics::{TopicError, TopicsApi};
 use std::net::SocketAddr;
@@ -84,6 +86,9 @@ pub struct App<T> {
     pub control: Arc<dyn ControlApi>,
     /// Consumer groups.
     pub groups: Arc<dyn GroupsApi>,
+    /// Where partitions end, for the lag of share groups.
+    pub ends: Option<Arc<dyn EndsApi>>,
+    pub shares: ShareSessions,
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     pub late_ends: LateEnds,
     pub ids: TopicIds,
@@ -134,12 +139,15 @@ pub struct Session<T> {
     pub racks: RackChecks,
     /// Its fetch session, or the partitions of its last fetch.
     pub fetch: KeptFetch,
+    /// The share sessions that end with it.
+    pub shares: OpenedSessions,
 }
 
 impl<T> Session<T> {
     pub fn new(app: Arc<App<T>>, peer: SocketAddr, local: SocketAddr, auth: AuthContext) -> Self {
         Self {
             listener: app.listeners.iter().find(|named| named.accepts_at(local)).cloned(),
+            shares: OpenedSessions::new(app.shares.clone()),
             app,
             peer,
             local,

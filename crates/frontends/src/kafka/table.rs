@@ -5,7 +5,7 @@ use super::frame::{Answer, Request};
 use super::session::Session;
 use super::{
     acls, admin, create, delete_records, describe, faults, features, fetch, groups, metadata,
-    offsets, operators, produce, producer_id, sasl, shape, transactions, users, versions,
+    offsets, operators, produce, producer_id, sasl, shape, share, transactions, users, versions,
 };
 use crate::net::authenticator::Needed;
 use bytes::BytesMut;
@@ -201,6 +201,19 @@ apis! {
         => typed!(informed "[ [ s s ] [ s 8 1 ] ] 1", operators::alter_quotas);
     ListConfigResources "list_config_resources" (0, 1), 0, Known
         => typed!(informed "1+:*1", describe::list_config_resources);
+    ShareGroupHeartbeat "share_group_heartbeat" (1, 1), 0, Known
+        => typed!("s s 4 s *s", share::heartbeat);
+    ShareGroupDescribe "share_group_describe" (1, 1), 0, Known => typed!("*s 1", share::describe);
+    ShareFetch "share_fetch" (1, 2), 0, Known
+        => InTurn(|session, request, _| Box::pin(share::answer(session, request)));
+    ShareAcknowledge "share_acknowledge" (1, 2), 0, Known
+        => InTurn(|session, request, _| Box::pin(share::answer(session, request)));
+    DescribeShareGroupOffsets "describe_share_group_offsets" (0, 1), 0, Known
+        => InTurn(|session, request, _| Box::pin(share::describe_offsets(session, request)));
+    AlterShareGroupOffsets "alter_share_group_offsets" (0, 0), 0, Known
+        => typed!("s [ s [ 4 8 ] ]", share::alter_offsets);
+    DeleteShareGroupOffsets "delete_share_group_offsets" (0, 0), 0, Known
+        => typed!("s [ s ]", share::delete_offsets);
 }
 
 impl<T: TopicsApi> Api<T> {

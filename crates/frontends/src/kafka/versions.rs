@@ -1,12 +1,13 @@
 //! `ApiVersions`: which requests and versions this node answers.
 
 use super::errors::{Code, OK};
-use super::features;
 use super::fields::Unanswerable;
 use super::frame::{Answer, Request};
 use super::session::Session;
 use super::table::Api;
+use super::{features, share};
 use bytes::BytesMut;
+use duramen_model::SHARE_GROUPS_SINCE;
 use duramen_state::api::topics::TopicsApi;
 use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
@@ -21,7 +22,12 @@ pub fn answer<T: TopicsApi>(
     session: &mut Session<T>,
     request: &Request,
 ) -> Result<Option<Answer>, Unanswerable> {
-    let versions = Api::<T>::ALL.iter().map(|api| {
+    let catalogue = Some(session.app.control.catalogue()).filter(|it| it.is_founded());
+    let protocol = catalogue.map(|catalogue| catalogue.protocol);
+    let has_shares = protocol.is_none_or(|protocol| protocol >= SHARE_GROUPS_SINCE);
+    let listed =
+        Api::<T>::ALL.iter().filter(|api| has_shares || !share::REQUESTS.contains(&api.key));
+    let versions = listed.map(|api| {
         let (min, max) = api.versions;
         ApiVersion::default()
             .with_api_key(api.key as i16)
@@ -36,9 +42,7 @@ pub fn answer<T: TopicsApi>(
     let mut response =
         ApiVersionsResponse::default().with_error_code(code).with_api_keys(versions.collect());
     if version >= FEATURES_SINCE {
-        let control = &session.app.control;
-        let protocol = Some(control.catalogue()).filter(|catalogue| catalogue.is_founded());
-        features::announce(&mut response, protocol.map(|catalogue| catalogue.protocol));
+        features::announce(&mut response, protocol);
     }
     let mut message = BytesMut::new();
     response

@@ -327,6 +327,12 @@ catalogue! {
         "As duramen_group_lag_records, but partitions without a position count with all their records, and records that retention has removed do not.";
     GROUP_OLDEST_UNREAD = "duramen_group_oldest_unread_seconds" Gauge "s" ["group", "topic"]
         "Age of the oldest record that a group has yet to read, by its timestamp; 0 if it has read all.";
+    SHARE_IN_FLIGHT = "duramen_share_group_in_flight_records" Gauge "{record}" ["group", "topic"]
+        "Records that members of a share group have locked.";
+    SHARE_REDELIVERED = "duramen_share_group_redeliveries_total" Counter "{record}" ["group", "topic"]
+        "Deliveries of a share group that were not a record's first. The count moves with the group's coordinator.";
+    SHARE_DROPPED = "duramen_share_group_dropped_records_total" Counter "{record}" ["group", "topic"]
+        "Records that a share group has given up at its limit of deliveries. The count moves with the group's coordinator.";
 
     TRANSACTIONS = "duramen_transactions_total" Counter "{transaction}" ["outcome"]
         "Transactions that this node has decided as their coordinator: committed, aborted, timed_out, or fenced by a new producer.";

@@ -24,6 +24,8 @@ const COLD_BYTES_MAX: usize = 4 << 10;
 const TRANSACTION_BYTES_MAX: usize = 1 << 20;
 /// Participants in one: as many as a request of Kafka's can name.
 const PARTICIPANTS_MAX: usize = 32_768;
+/// Largest request to a share group: all its partitions, with the longest names (unit: bytes).
+const SHARE_BYTES_MAX: usize = 8 << 20;
 /// Largest notice about received frames (unit: bytes).
 const NOTICE_BYTES_MAX: usize = 1 << 10;
 /// Messages in one frame.
@@ -191,6 +193,12 @@ impl Bounded for pb::EnlistRequest {
     }
 }
 
+impl Bounded for pb::ShareRequest {
+    fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
+        at_most(bytes, SHARE_BYTES_MAX)
+    }
+}
+
 impl Bounded for pb::MarkRequest {
     fn check(bytes: &[u8], _: bool) -> Result<(), Unbounded> {
         check_participants(bytes)
@@ -215,7 +223,7 @@ macro_rules! answers {
 }
 
 answers!(pb::JoinResponse, pb::ChangeResponse, pb::EndsResponse);
-answers!(pb::EnlistResponse, pb::MarkResponse);
+answers!(pb::EnlistResponse, pb::MarkResponse, pb::ShareResponse);
 answers!(pb::ReadColdResponse, pb::CompactResponse, pb::CheckResponse);
 
 /// The codec of `duramen.v1.Peer`, which checks messages before it decodes them.

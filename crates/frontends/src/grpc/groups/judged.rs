@@ -46,10 +46,11 @@ pub fn partition(progress: &Progress, wall: Timestamp) -> pb::GroupPartition {
         member: progress.member.clone().unwrap_or_default(),
         unread: progress.unread(),
         oldest_unread_ms: progress.age(wall).map(millis),
+        deliveries: None,
     }
 }
 
-fn finding(finding: Finding) -> pb::GroupFinding {
+pub fn finding(finding: Finding) -> pb::GroupFinding {
     let Finding { kind, severity, sentence, since, advice, member, partitions } = finding;
     let (kind, severity) = (kind.name().into(), severity.name().into());
     let since_ms = since.map(millis);

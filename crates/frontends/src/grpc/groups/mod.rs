@@ -4,6 +4,7 @@
 mod judged;
 mod member;
 mod range;
+mod share;
 mod troubles;
 
 use super::deadline;
@@ -111,6 +112,14 @@ impl<T: TopicsApi> GroupsService<T> {
     ) -> Result<pb::GroupDescription, Refusal> {
         let GroupParts { groups, ends, histories } = &self.parts;
         let described = describe(&**groups, &group, asker(auth)).await;
+        if described == Err(GroupError::UnknownGroup) {
+            let found = self.share_group(&group, auth).await?;
+            return Ok(self
+                .share_descriptions(vec![(group, found)])
+                .await
+                .pop()
+                .unwrap_or_default());
+        }
         let (described, details) = described.map_err(|error| self.refusal(&group, error))?;
         let (kind, state) = match details {
             Some(details) => (GroupType::Consumer, details.state),
@@ -146,6 +155,7 @@ impl<T: TopicsApi> GroupsService<T> {
             oldest_unread_ms,
             findings,
             other_partitions,
+            deliveries_max: None,
         })
     }
 
@@ -167,9 +177,15 @@ impl<T: TopicsApi> GroupsService<T> {
     /// The groups with their lag and findings, as far as the client may see them.
     async fn summaries(
         &self,
-        groups: Vec<(ListedGroup, GroupType)>,
+        mut groups: Vec<(ListedGroup, GroupType)>,
         auth: &AuthContext,
     ) -> Result<Vec<pb::GroupSummary>, Refusal> {
+        let mut shares = Vec::new();
+        for (listed, _) in groups.extract_if(.., |(_, kind)| *kind == GroupType::Share) {
+            let found = self.share_group(&listed.group, auth).await;
+            shares.extend(found.map(|found| (listed.group, found)));
+        }
+        let shares = self.share_descriptions(shares).await.into_iter().map(share::summary);
         let (mut described, mut partitions) = (Vec::new(), Vec::new());
         for (listed, _) in &groups {
             let (group, own) = self.found(&listed.group, auth).await.unzip();
@@ -196,7 +212,9 @@ impl<T: TopicsApi> GroupsService<T> {
                 findings,
             }
         });
-        Ok(summaries.collect())
+        let mut all: Vec<_> = summaries.chain(shares).collect();
+        all.sort_by(|a, b| a.group.cmp(&b.group));
+        Ok(all)
     }
 
     /// A position of a request, if its partition exists.
@@ -276,13 +294,16 @@ impl<T: TopicsApi> pb::groups_server::Groups for GroupsService<T> {
             learn_of(&self.topics, &one.topic, one.partition).await.map_err(Refusal::from)?;
             positions.push(self.checked(one)?);
         }
-        let commit = GroupRequest::Commit(CommitPositions { by: None, positions });
+        let commit =
+            GroupRequest::Commit(CommitPositions { by: None, positions: positions.clone() });
         let committing = async {
-            self.ask(&group, commit, &auth).await.map_err(|refusal| match refusal {
+            match self.parts.groups.ask(&group, commit, asker(&auth)).await {
                 // An operator is no member that could join again.
-                no if no == GroupError::UnknownMember.into() => GroupError::NonEmptyGroup.into(),
-                other => other,
-            })
+                Err(GroupError::UnknownMember) => Err(GroupError::NonEmptyGroup.into()),
+                // A commit creates a group, unless a share group has the name.
+                Err(GroupError::UnknownGroup) => self.set_starts(&group, positions, &auth).await,
+                done => done.map(drop).map_err(|error| self.refusal(&group, error)),
+            }
         };
         let committed = deadline::within(time, committing, Refusal::action_deadline).await;
         // Without the offsets, so that the lines of a client that commits often become one with a count.

@@ -188,7 +188,7 @@ fn consumer_code(error: &ConsumerError) -> Code {
         ConsumerError::UnknownAssignor => Code::UnsupportedAssignor,
         ConsumerError::InvalidPattern(_) => Code::InvalidRegularExpression,
         ConsumerError::Full => code(&GroupError::GroupFull),
-        ConsumerError::Classic => Code::GroupIdNotFound,
+        ConsumerError::Classic | ConsumerError::Share => Code::GroupIdNotFound,
         // Also before the upgrade is finished: for `UNSUPPORTED_VERSION` clients show a text of their own.
         _ => Code::InvalidRequest,
     }

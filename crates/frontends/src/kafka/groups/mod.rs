@@ -254,7 +254,7 @@ fn text(text: Option<StrBytes>) -> Option<String> {
 }
 
 /// A member's address as Kafka writes it. Tools cut off the first character.
-fn client_host(host: &str) -> StrBytes {
+pub fn client_host(host: &str) -> StrBytes {
     format!("/{host}").into()
 }
 

@@ -39,6 +39,8 @@ pub enum GroupType {
     Classic,
     /// The coordinator assigns them.
     Consumer,
+    /// All members read all partitions; see [`super::share`].
+    Share,
 }
 
 impl GroupType {
@@ -48,6 +50,7 @@ impl GroupType {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Share => "share",
         }
     }
 
@@ -186,6 +189,8 @@ pub enum ConsumerError {
          is empty: stop them first, or set group.protocol=classic"
     )]
     Classic,
+    #[error("this is a share group, not a consumer group: choose another name, or delete it")]
+    Share,
     #[error(
         "group.protocol=consumer cannot be used yet: upgrade all nodes, then type `duramen cluster \
          finish-upgrade`"

@@ -7,11 +7,13 @@
 pub mod assigned;
 pub mod consumer;
 mod denial;
+pub mod share;
 
 use super::coordinator::PositionsRequest;
 use crate::access::{Action, Named};
 use assigned::{ConsumerAnswering, ConsumerRequest, GroupType};
 use duramen_model::{NodeId, Payload, TopicName};
+use share::{RelayError, Relayed, Relaying, ShareAnswering, ShareRequest};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
@@ -102,6 +104,21 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         _by: CallerPermissions,
     ) -> Answering<Vec<TopicPartition>> {
         Box::pin(std::future::ready(request.without_transactions()))
+    }
+
+    /// Asks a share group that this node coordinates. By default there are none.
+    fn ask_share(&self, _group: &str, _: ShareRequest, _by: CallerPermissions) -> ShareAnswering {
+        Box::pin(std::future::ready(Err(GroupError::UnknownGroup.into())))
+    }
+
+    /// Asks a share group once, whichever node coordinates it.
+    fn relay(&self, group: &str, request: Relayed) -> Relaying {
+        self.relay_here(group, request)
+    }
+
+    /// The same for another node, whose request is not passed on.
+    fn relay_here(&self, _group: &str, _: Relayed) -> Relaying {
+        Box::pin(std::future::ready(Err(RelayError::UnknownGroup)))
     }
 
     /// The node that coordinates a group, whether the group exists or not; `None` while there is none.

@@ -28,6 +28,12 @@ pub enum Kind {
     NoLeader,
     KeepsRebalancing,
     NoMembers,
+    /// A record of a share group is delivered again and again.
+    ComesBack,
+    /// A member of a share group keeps records locked for long.
+    HoldsLocks,
+    /// A share group has given records up at the limit of deliveries.
+    Dropped,
     /// A member sends no heartbeats.
     SilentMember,
     /// No member reads a partition with unread records.
@@ -53,6 +59,9 @@ impl Kind {
             Self::NoLeader => "no_leader",
             Self::KeepsRebalancing => "keeps_rebalancing",
             Self::NoMembers => "no_members",
+            Self::ComesBack => "comes_back",
+            Self::HoldsLocks => "holds_locks",
+            Self::Dropped => "dropped",
             Self::SilentMember => "silent_member",
             Self::Unassigned => "unassigned",
             Self::FallingBehind => "falling_behind",
@@ -108,13 +117,18 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn new(kind: Kind, severity: Severity, sentence: String, about: &[&Progress]) -> Self {
+    pub(super) fn new(
+        kind: Kind,
+        severity: Severity,
+        sentence: String,
+        about: &[&Progress],
+    ) -> Self {
         let partitions = about.iter().copied().take(PARTITIONS_MAX).map(place).collect();
         let (advice, member) = (String::new(), String::new());
         Self { kind, severity, sentence, since: None, advice, member, partitions }
     }
 
-    fn advice(self, advice: impl Into<String>) -> Self {
+    pub(super) fn advice(self, advice: impl Into<String>) -> Self {
         Self { advice: advice.into(), ..self }
     }
 }

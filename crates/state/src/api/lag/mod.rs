@@ -11,6 +11,7 @@ mod findings;
 mod history;
 mod pace;
 mod progress;
+pub mod share;
 #[cfg(test)]
 mod tests;
 mod wording;

@@ -1,5 +1,5 @@
 //! The coordinator of consumer groups: a pure state machine on one partition of an internal topic. Groups whose
-//! coordinator assigns the partitions are in `consumer/`; what follows is about classic ones.
+//! coordinator assigns the partitions are in `consumer/`, share groups in `share/`; what follows is about classic ones.
 //!
 //! Stored are positions, and once per rebalance a group's generation, members and assignments (`stored.rs`).
 //! Heartbeats and waiting requests are memory: a new coordinator gives every stored member a full session timeout.
@@ -23,6 +23,7 @@ mod permission;
 mod positions;
 mod rebalance;
 mod restored;
+mod share;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -31,12 +32,16 @@ mod turn;
 
 pub use consumer::{ListedTopic, TopicList, compile_pattern, reencode_member};
 pub use restored::{Correction, correction};
+pub use share::reencode_share;
 pub use topics::{Topics, TopicsVersion};
 pub use turn::Options;
 
 use super::fold::{Moment, Service, Step, Ticket};
 use crate::api::coordinator::PositionsRequest;
 use crate::api::groups::assigned::{ConsumerAnswer, ConsumerError, ConsumerRequest, GroupType};
+use crate::api::groups::share::{
+    RelayError, Relayed, RelayedAnswer, ShareAnswer, ShareError, ShareRequest,
+};
 use crate::api::groups::{
     CallerPermissions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest,
     ListedGroup, TopicPartition,
@@ -74,6 +79,10 @@ pub enum Request {
         /// The client's permissions.
         by: CallerPermissions,
     },
+    /// From a client, to the share group with this name.
+    Share(String, ShareRequest, CallerPermissions),
+    /// From any node, to the share group with this name.
+    Relayed(String, Relayed),
     /// From a transaction, to the group with this name.
     Transactional(String, PositionsRequest, CallerPermissions),
     /// For all groups of this partition.
@@ -89,6 +98,10 @@ pub enum Answer {
     Group(Result<GroupAnswer, GroupError>),
     /// To [`Request::Consumer`].
     Consumer(Result<ConsumerAnswer, ConsumerError>),
+    /// To [`Request::Share`].
+    Share(Result<ShareAnswer, ShareError>),
+    /// To [`Request::Relayed`].
+    Relayed(Result<RelayedAnswer, RelayError>),
     /// To [`Request::Transactional`].
     Transactional(Result<Vec<TopicPartition>, GroupError>),
     /// To [`Request::List`].
@@ -113,6 +126,7 @@ pub struct Groups {
     cleanup: Cleanup,
     /// Positions inside transactions.
     pending: pending::Pending,
+    shares: share::Shares,
     /// Records of a newer program. They are kept as they are, and the groups that they belong to are not touched.
     unreadable: BTreeMap<Bytes, Bytes>,
     /// Generations that began.
@@ -138,6 +152,7 @@ impl Groups {
             timers: BTreeSet::new(),
             cleanup: Cleanup::default(),
             pending: pending::Pending::default(),
+            shares: share::Shares::default(),
             unreadable: BTreeMap::new(),
             rebalances,
         }
@@ -175,6 +190,10 @@ impl Groups {
         by: &CallerPermissions,
         turn: &mut Turn,
     ) {
+        if self.shares.has(id) {
+            let answer = self.ask_as_classic(id, request, by.as_deref(), turn);
+            return turn.answer(ticket, answer);
+        }
         let answer = match self.groups.get_mut(id) {
             Some(group) => ask(group, &mut self.pending, ticket, request, by, turn),
             None if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX => {
@@ -260,7 +279,7 @@ impl Service for Groups {
 
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.unreadable.remove(key);
-        if self.pending.apply(key, value) {
+        if self.pending.apply(key, value) || self.shares.apply(key, value) {
             return;
         }
         let read = stored::read_key(key);
@@ -305,7 +324,7 @@ impl Service for Groups {
         if let Some(value) = self.unreadable.get(key) {
             return Some(value.clone());
         }
-        if let Some(value) = self.pending.encoded(key) {
+        if let Some(value) = self.pending.encoded(key).or_else(|| self.shares.encoded(key)) {
             return Some(value);
         }
         match stored::read_key(key).ok()? {
@@ -336,14 +355,17 @@ impl Service for Groups {
                 group.is_unreadable = true;
             }
         }
-        self.topic_list =
-            self.groups.values().any(|one| one.consumers.is_some()).then(Arc::default);
+        self.shares.lead(now, self.unreadable.keys());
+        let assigns = self.groups.values().any(|one| one.consumers.is_some());
+        self.topic_list = (assigns || !self.shares.is_empty()).then(Arc::default);
         let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         ids.iter().for_each(|id| self.plan(id));
     }
 
     fn handle(&mut self, ticket: Ticket, request: Request, now: Moment) -> Step<Answer> {
-        if let Request::Consumer { request: ConsumerRequest::Heartbeat(_), .. } = request {
+        if let Request::Consumer { request: ConsumerRequest::Heartbeat(_), .. }
+        | Request::Share(_, ShareRequest::Heartbeat(_), _) = request
+        {
             self.topic_list.get_or_insert_default();
         }
         let mut turn = self.turn(now);
@@ -355,17 +377,27 @@ impl Service for Groups {
             Request::Group { group, request, by } => {
                 self.ask(ticket, &group, request, &by, &mut turn)
             }
+            Request::Share(group, request, by) => {
+                let answer = self.ask_share(&group, request, by.as_deref(), &mut turn);
+                turn.step.answers.push((ticket, Answer::Share(answer)));
+            }
+            Request::Relayed(group, request) => {
+                let answer = self.ask_relayed(ticket, &group, request, &mut turn).transpose();
+                turn.step.answers.extend(answer.map(|answer| (ticket, Answer::Relayed(answer))));
+            }
             Request::Transactional(group, request, by) => {
                 let answer = self.ask_transactional(&group, request, &by, &mut turn);
                 turn.step.answers.push((ticket, Answer::Transactional(answer)));
             }
             Request::List => {
-                let listed = self.groups.values().map(Group::listed).collect();
+                let listed = self.groups.values().map(Group::listed);
+                let listed = listed.chain(self.shares.listed()).collect();
                 turn.step.answers.push((ticket, Answer::Groups(listed)));
             }
             Request::CleanUp => {
                 self.are_topics_confirmed = true;
                 self.cleanup.due = now.monotonic;
+                self.shares.reconcile_soon();
                 turn.step.answers.push((ticket, Answer::CleaningUp));
             }
         }
@@ -377,6 +409,7 @@ impl Service for Groups {
         timer
             .into_iter()
             .chain(self.pending.next_due())
+            .chain(self.shares.next_due())
             .chain(self.cleanup.next_due(!self.groups.is_empty()))
             .min()
     }
@@ -393,6 +426,19 @@ impl Service for Groups {
         }
         self.clean(&mut turn);
         self.pending.tick(&mut turn);
+        self.shares.tick(&mut turn);
         self.finish(turn)
+    }
+
+    /// Idle members of share groups fetch twice a second, and an answer without records promises nothing.
+    fn is_hint(answer: &Answer) -> bool {
+        match answer {
+            Answer::Relayed(Ok(RelayedAnswer::Woken)) => true,
+            Answer::Relayed(Ok(RelayedAnswer::Exchanged(exchanged))) => exchanged
+                .partitions
+                .iter()
+                .all(|one| one.acked.is_none() && one.acquired.is_empty()),
+            _ => false,
+        }
     }
 }

@@ -114,6 +114,11 @@ impl Pending {
         open.flat_map(|(_, (_, all))| all.keys().cloned()).collect()
     }
 
+    /// Whether an open transaction sets a position of this group.
+    pub fn has(&self, id: &str) -> bool {
+        !self.partitions(id).is_empty()
+    }
+
     /// Deletes a group, and the positions of open transactions: their commit would bring it back.
     pub fn delete_group(
         &mut self,
@@ -221,6 +226,7 @@ impl Groups {
             PositionsRequest::Pending => {
                 return Ok(self.pending.partitions(id));
             }
+            PositionsRequest::Commit { .. } if self.shares.has(id) => Err(GroupError::UnknownGroup),
             PositionsRequest::Commit { producer_id, number, commit } => {
                 self.hold((id.into(), producer_id), number, commit, by, turn)
             }

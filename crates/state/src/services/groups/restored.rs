@@ -1,7 +1,7 @@
 //! What must change in the records of groups when they are restored into a new cluster.
 
-use super::pending;
 use super::stored::{self, Key};
+use super::{pending, share};
 use crate::api::groups::TopicPartition;
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
@@ -31,6 +31,12 @@ pub fn correction(
     // The marker of its transaction will never come.
     if key.first() == Some(&pending::KIND) {
         return Some(Correction { value: None, lowered: None });
+    }
+    if let Some((value, ahead)) = share::restored(key, value, end_of) {
+        let lowered = ahead.map(|(group, topic, partition, from, to)| {
+            (group.into(), TopicPartition { topic, partition }, from.cast_signed(), to)
+        });
+        return Some(Correction { value, lowered });
     }
     let Ok(Key::Position(group, at)) = stored::read_key(key) else { return None };
     let mut committed = stored::read_position(value).ok()?;

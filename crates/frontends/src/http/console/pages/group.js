@@ -30,6 +30,41 @@ function positions(group) {
   return card("Positions", list, pager);
 }
 
+/** @param {GroupDescription} group */
+function deliveries(group) {
+  const { rows, pager } = paged(group.partitions, ROWS);
+  const partitions = table("Partitions", rows, {
+    Partition: ({ topic, partition, position }) =>
+      link(`${topic}/${partition}`, "records", { topic, partition, from: "offset", at: position ?? 0 }),
+    "#Start": ({ position }) => (position === undefined ? muted("none") : count(position)),
+    "#End": ({ end }) => count(end),
+    "#Waiting": ({ deliveries }) => count(deliveries?.waiting),
+    "#In flight": ({ deliveries }) => count(deliveries?.in_flight),
+    "#Redelivered": ({ deliveries }) => count(deliveries?.redelivered),
+    "#Dropped": ({ deliveries }) => count(deliveries?.dropped),
+    "#Oldest": ({ oldest_unread_ms }) => millis(oldest_unread_ms),
+  });
+  const ranges = rows.flatMap(({ topic, partition, deliveries }) =>
+    [...(deliveries?.last_dropped ?? []), ...(deliveries?.unsettled ?? [])].map((range) => ({
+      ...range,
+      topic,
+      partition,
+      state: range.member ? "in flight" : range.deliveries ? "waiting" : "dropped",
+    })),
+  );
+  const records = () =>
+    table("Records", ranges.slice(0, ROWS), {
+      Partition: ({ topic, partition }) => `${topic}/${partition}`,
+      Offsets: ({ topic, partition, first, last }) =>
+        link(first === last ? `${first}` : `${first}–${last}`, "records", { topic, partition, from: "offset", at: first }),
+      State: ({ state }) => badge(state),
+      "#Delivery": ({ deliveries }) => (deliveries ? `${deliveries} of ${group.deliveries_max}` : "–"),
+      Member: ({ member }) => member || "–",
+      "#Locked for": ({ locked_ms }) => millis(locked_ms),
+    });
+  return [card("Partitions", partitions, pager), ranges.length > 0 && card("Unsettled and dropped records", records())];
+}
+
 /** @type {Page} */
 export function group() {
   const name = param("group");
@@ -56,7 +91,7 @@ export function group() {
     return () => [
       heading(
         name,
-        `Consumer group of type ${group.group_type || "classic"} in generation ${group.generation}, ` +
+        `Group of type ${group.group_type || "classic"} in generation ${group.generation}, ` +
           `coordinated by ${nodeName(cluster, group.coordinator)}`,
         badge(group.state),
         button("Reset positions", () => resetPositions(group)),
@@ -69,7 +104,7 @@ export function group() {
         chart("Oldest unread record", ages, millis),
         chart("Records committed", read, perSecond(count)),
       ),
-      positions(group),
+      ...(group.group_type === "share" ? deliveries(group) : [positions(group)]),
       group.members.length > 0 &&
         card(
           "Members",

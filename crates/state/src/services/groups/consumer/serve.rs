@@ -28,6 +28,12 @@ impl Groups {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
         }
+        if self.shares.has(id) {
+            return match request {
+                ConsumerRequest::Heartbeat(_) => Err(ConsumerError::Share),
+                _ => Err(GroupError::UnknownGroup.into()),
+            };
+        }
         if !self.groups.contains_key(id) {
             self.groups.insert(id.into(), Group::new(id));
         }

@@ -62,16 +62,16 @@ impl TopicList {
         self.stamp.0
     }
 
-    pub(super) fn get(&self, id: TopicId) -> Option<&ListedTopic> {
+    pub(crate) fn get(&self, id: TopicId) -> Option<&ListedTopic> {
         self.by_number.get(&id)
     }
 
-    pub(super) fn number(&self, name: &TopicName) -> Option<TopicId> {
+    pub(crate) fn number(&self, name: &TopicName) -> Option<TopicId> {
         self.by_name.get(name).copied()
     }
 
     /// How many partitions a topic has; 0 if it is not listed.
-    pub(super) fn partitions(&self, id: TopicId) -> u32 {
+    pub(crate) fn partitions(&self, id: TopicId) -> u32 {
         self.get(id).map_or(0, |topic| topic.partitions)
     }
 

@@ -7,5 +7,6 @@ mod permission;
 mod positions;
 mod random;
 mod records;
+mod shares;
 mod topics;
 mod world;

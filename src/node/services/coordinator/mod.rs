@@ -1,17 +1,21 @@
 //! Consumer groups on this node. Each group belongs to a partition of an internal topic, and the node that leads
 //! the partition coordinates the group. The topic is created when a client first asks for a group.
 
+mod share;
+
 use super::hosts::Hosts;
 use crate::access::{Action, Named};
 use crate::api::coordinator::PositionsRequest;
 use crate::api::ends::EndsApi;
 use crate::api::groups::assigned::{ConsumerAnswering, ConsumerError, ConsumerRequest, GroupType};
+use crate::api::groups::share::{Relayed, Relaying, ShareAnswering, ShareRequest};
 use crate::api::groups::{
     Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
     TopicPartition,
 };
 use crate::api::topics::TopicsApi;
 use crate::cluster::{Catalogue, INTERNAL_SINCE, Topic};
+use crate::frontends::links::NodeLinks;
 use crate::model::{
     ASSIGNMENT_EPOCHS_SINCE, Clock, GroupId, NodeId, Term, TopicId, TopicName, USERS_SINCE,
     with_causes,
@@ -55,6 +59,7 @@ pub(crate) struct NodeGroups(Arc<Inner>);
 
 struct Inner {
     topics: NodeTopics,
+    links: NodeLinks,
     logger: Logger,
     /// The coordinators on this node.
     hosts: Arc<Hosts<Groups>>,
@@ -93,6 +98,7 @@ impl fmt::Debug for NodeGroups {
 impl NodeGroups {
     pub fn new(
         topics: NodeTopics,
+        links: NodeLinks,
         clock: Arc<dyn Clock>,
         seed: u64,
         options: Options,
@@ -107,7 +113,7 @@ impl NodeGroups {
             Groups::new(options, Arc::clone(&known), seed, Arc::clone(&rebalances))
         };
         let hosts = Hosts::new(SERVICE, topics.clone(), clock, create);
-        Self(Arc::new(Inner { topics, logger, hosts, wanted: Notify::new(), metrics }))
+        Self(Arc::new(Inner { topics, links, logger, hosts, wanted: Notify::new(), metrics }))
     }
 
     /// Runs the coordinators below `root`. `ends` is for their metrics.
@@ -372,6 +378,23 @@ impl GroupsApi for NodeGroups {
                 Err(NotServed::Busy) => Err(GroupError::Loading.into()),
             }
         })
+    }
+
+    fn ask_share(
+        &self,
+        group: &str,
+        request: ShareRequest,
+        by: CallerPermissions,
+    ) -> ShareAnswering {
+        Box::pin(self.clone().share(group.into(), request, by))
+    }
+
+    fn relay(&self, group: &str, request: Relayed) -> Relaying {
+        Box::pin(self.clone().relayed(group.into(), request))
+    }
+
+    fn relay_here(&self, group: &str, request: Relayed) -> Relaying {
+        Box::pin(self.clone().relayed_here(group.into(), request))
     }
 
     fn list(&self) -> Answering<Vec<ListedGroup>> {

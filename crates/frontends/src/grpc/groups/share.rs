@@ -1,0 +1,142 @@
+//! Share groups in descriptions and lists.
+
+use super::judged::{self, millis};
+use super::{GroupsService, member};
+use crate::groups::asker;
+use crate::net::authenticator::AuthContext;
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{NodeId, Timestamp};
+use duramen_state::access::Action;
+use duramen_state::api::groups::assigned::GroupType;
+use duramen_state::api::groups::share::{
+    ShareAnswer, ShareError, ShareGroup, SharePartition, ShareRequest,
+};
+use duramen_state::api::groups::{GroupError, Position, TopicPartition};
+use duramen_state::api::lag::{self, Progress, Times, share};
+use duramen_state::api::topics::TopicsApi;
+use std::ops::Range;
+
+/// Ranges of unsettled records that the description of a partition lists.
+const UNSETTLED_MAX: usize = 100;
+
+impl<T: TopicsApi> GroupsService<T> {
+    async fn ask_share(
+        &self,
+        group: &str,
+        request: ShareRequest,
+        auth: &AuthContext,
+    ) -> Result<ShareAnswer, Refusal> {
+        let answer = self.parts.groups.ask_share(group, request, asker(auth)).await;
+        answer.map_err(|error| match error {
+            ShareError::Group(error) => self.refusal(group, error),
+            ShareError::OtherType => GroupError::UnknownGroup.into(),
+            other => Refusal::invalid(other.to_string()),
+        })
+    }
+
+    /// A share group, with the partitions that the client may consume.
+    pub(super) async fn share_group(
+        &self,
+        group: &str,
+        auth: &AuthContext,
+    ) -> Result<ShareGroup, Refusal> {
+        let ShareAnswer::Described(mut found) =
+            self.ask_share(group, ShareRequest::Describe, auth).await?
+        else {
+            return Err(GroupError::Loading.into());
+        };
+        found.partitions =
+            auth.permitted(&[Action::Consume], found.partitions, |it| it.at.topic.as_str())?;
+        Ok(*found)
+    }
+
+    /// Measures and describes share groups, each with its name.
+    pub(super) async fn share_descriptions(
+        &self,
+        groups: Vec<(String, ShareGroup)>,
+    ) -> Vec<pb::GroupDescription> {
+        let mut measured: Vec<_> =
+            groups.iter().map(|(_, group)| share::progress_of(group)).collect();
+        lag::measure(&*self.parts.ends, &mut measured, &mut Times::default()).await;
+        let (_, wall) = self.parts.histories.now();
+        let all = groups.into_iter().zip(measured).map(|((name, group), measured)| {
+            let coordinator = self.parts.groups.coordinator(&name).map_or(0, |NodeId(node)| node);
+            pb::GroupDescription { group: name, coordinator, ..description(group, &measured, wall) }
+        });
+        all.collect()
+    }
+
+    /// Lets a share group go on at these positions.
+    pub(super) async fn set_starts(
+        &self,
+        group: &str,
+        positions: Vec<(TopicPartition, Position)>,
+        auth: &AuthContext,
+    ) -> Result<(), Refusal> {
+        let starts = positions.into_iter().map(|(at, it)| (at, it.offset.cast_unsigned()));
+        self.ask_share(group, ShareRequest::SetStarts(starts.collect()), auth).await.map(drop)
+    }
+}
+
+fn description(share: ShareGroup, measured: &[Progress], wall: Timestamp) -> pb::GroupDescription {
+    let findings = share::findings(&share, measured).into_iter().map(judged::finding).collect();
+    let ShareGroup { group, partitions, terms, .. } = share;
+    let partitions = partitions.iter().zip(measured).map(|(one, it)| partition(one, it, wall));
+    let partitions: Vec<_> = partitions.collect();
+    let lag = partitions.iter().filter_map(|one| one.lag).reduce(u64::saturating_add);
+    pb::GroupDescription {
+        state: group.state.name().into(),
+        group_type: GroupType::Share.name().into(),
+        protocol_type: group.protocol_type,
+        assignor: group.protocol,
+        generation: group.generation,
+        members: group.members.into_iter().map(member).collect(),
+        lag,
+        unread: lag,
+        oldest_unread_ms: partitions.iter().filter_map(|one| one.oldest_unread_ms).max(),
+        partitions,
+        findings,
+        deliveries_max: Some(terms.deliveries_max.into()),
+        ..pb::GroupDescription::default()
+    }
+}
+
+fn partition(one: &SharePartition, measured: &Progress, wall: Timestamp) -> pb::GroupPartition {
+    let (lag, in_flight) = (share::unsettled(one, measured), one.in_flight());
+    let range = |offsets: &Range<u64>| pb::ShareRecords {
+        first: offsets.start,
+        last: offsets.end - 1,
+        ..pb::ShareRecords::default()
+    };
+    let unsettled = one.unsettled.iter().take(UNSETTLED_MAX).map(|run| {
+        let (member, held) = run.lock.clone().unzip();
+        let (deliveries, member) = (run.deliveries.into(), member.unwrap_or_default());
+        pb::ShareRecords { deliveries, member, locked_ms: held.map(millis), ..range(&run.offsets) }
+    });
+    let deliveries = pb::ShareDeliveries {
+        waiting: lag.map(|lag| lag.saturating_sub(in_flight)),
+        in_flight,
+        redelivered: one.redelivered,
+        dropped: one.dropped,
+        unsettled: unsettled.collect(),
+        last_dropped: one.last_dropped.iter().map(range).collect(),
+    };
+    let plain = judged::partition(measured, wall);
+    let oldest_unread_ms = plain.oldest_unread_ms.filter(|_| lag > Some(0));
+    pb::GroupPartition { lag, unread: lag, oldest_unread_ms, deliveries: Some(deliveries), ..plain }
+}
+
+pub(super) fn summary(group: pb::GroupDescription) -> pb::GroupSummary {
+    pb::GroupSummary {
+        group: group.group,
+        state: group.state,
+        group_type: group.group_type,
+        protocol_type: group.protocol_type,
+        members: group.members.len() as u32,
+        lag: group.lag,
+        unread: group.unread,
+        oldest_unread_ms: group.oldest_unread_ms,
+        findings: group.findings,
+    }
+}

@@ -1,0 +1,141 @@
+//! Joining a share group, and looking at its members.
+
+use super::{refusal, unexpected};
+use crate::kafka::admin::Refusal;
+use crate::kafka::groups::{Connection, client_host};
+use crate::kafka::session::Session;
+use duramen_model::{TopicId, TopicName};
+use duramen_state::api::groups::DescribedMember;
+use duramen_state::api::groups::assigned::{Assigned, Partitions};
+use duramen_state::api::groups::share::{
+    ShareAnswer, ShareGroup, ShareHeartbeat, ShareMember, ShareRequest,
+};
+use duramen_state::api::topics::TopicsApi;
+use kafka_protocol::messages::{
+    ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse, TopicName as Name, share_group_describe_response as shown,
+    share_group_heartbeat_response as told,
+};
+use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
+
+/// Lets a member join, stay or leave, and tells it what to read.
+pub async fn heartbeat<T: TopicsApi>(
+    from: &mut Session<T>,
+    asked: ShareGroupHeartbeatRequest,
+) -> ShareGroupHeartbeatResponse {
+    // No topic has an invalid name; clients learn of their mistake from `Metadata`.
+    let valid =
+        |names: Vec<Name>| names.iter().filter_map(|name| TopicName::new(name).ok()).collect();
+    let request = ShareRequest::Heartbeat(ShareHeartbeat {
+        member: asked.member_id.to_string(),
+        epoch: asked.member_epoch,
+        rack: asked.rack_id.map(|rack| rack.to_string()),
+        client: from.client(),
+        host: from.host(),
+        names: asked.subscribed_topic_names.map(valid),
+    });
+    let response = ShareGroupHeartbeatResponse::default();
+    let (code, why) = match from.groups().ask_share(&asked.group_id, request, from.asker()).await {
+        Ok(ShareAnswer::Assigned(Assigned { member, epoch, interval, partitions })) => {
+            return response
+                .with_member_id(Some(member.into()))
+                .with_member_epoch(epoch)
+                .with_heartbeat_interval_ms(interval.as_millis() as i32)
+                .with_assignment(partitions.map(|all| from.share_assignment(&all)));
+        }
+        Ok(_) => unexpected(),
+        Err(error) => refusal(&error),
+    };
+    response.with_error_code(code.code()).with_error_message(Some(why.into()))
+}
+
+/// Describes share groups with their members.
+pub async fn describe<T: TopicsApi>(
+    from: &mut Session<T>,
+    asked: ShareGroupDescribeRequest,
+) -> ShareGroupDescribeResponse {
+    let mut groups = Vec::with_capacity(asked.group_ids.len());
+    for id in asked.group_ids {
+        let found = from.share_group(&id).await.and_then(|group| from.shown_share_group(group));
+        let group = match found {
+            Ok(group) if asked.include_authorized_operations => {
+                group.with_authorized_operations(from.group_operations(&id))
+            }
+            Ok(group) => group,
+            Err((code, why)) => shown::DescribedGroup::default()
+                .with_error_code(code.code())
+                .with_error_message(Some(why.into())),
+        };
+        groups.push(group.with_group_id(id));
+    }
+    ShareGroupDescribeResponse::default().with_groups(groups)
+}
+
+impl<T: TopicsApi> Session<T> {
+    pub(super) async fn share_group(&self, id: &str) -> Result<ShareGroup, Refusal> {
+        match self.groups().ask_share(id, ShareRequest::Describe, self.asker()).await {
+            Ok(ShareAnswer::Described(group)) => Ok(*group),
+            Ok(_) => Err(unexpected()),
+            Err(error) => Err(refusal(&error)),
+        }
+    }
+
+    /// Whether answers may name this topic.
+    pub(super) fn shows(&self, topic: &TopicName) -> Result<bool, Refusal> {
+        self.may_consume(Some(topic.as_str())).map_err(|code| (code, code.to_string()))
+    }
+
+    fn share_assignment(&self, partitions: &Partitions) -> told::Assignment {
+        let all: Vec<_> = partitions.iter().collect();
+        let topics = all.chunk_by(|a, b| a.0 == b.0).map(|same| {
+            told::TopicPartitions::default()
+                .with_topic_id(Uuid::from_bytes(self.app.id_of(same[0].0.0)))
+                .with_partitions(same.iter().map(|at| at.1 as i32).collect())
+        });
+        told::Assignment::default().with_topic_partitions(topics.collect())
+    }
+
+    fn shown_share_group(&self, share: ShareGroup) -> Result<shown::DescribedGroup, Refusal> {
+        let ShareGroup { group, members, .. } = share;
+        let members = group.members.into_iter().zip(members);
+        let members = members.map(|(member, details)| self.shown_share_member(member, details));
+        Ok(shown::DescribedGroup::default()
+            .with_group_state(group.state.name().into())
+            .with_group_epoch(group.generation)
+            .with_assignment_epoch(group.generation)
+            .with_assignor_name(group.protocol.into())
+            .with_members(members.collect::<Result<_, _>>()?))
+    }
+
+    /// A member, without the topics that the client may not consume.
+    fn shown_share_member(
+        &self,
+        member: DescribedMember,
+        details: ShareMember,
+    ) -> Result<shown::Member, Refusal> {
+        let name = |topic: TopicName| Name(String::from(topic).into());
+        let (mut names, mut assigned) = (Vec::new(), Vec::new());
+        for topic in details.names {
+            if self.shows(&topic)? {
+                names.push(name(topic));
+            }
+        }
+        for (TopicId(number), topic, partitions) in details.assigned {
+            if self.shows(&topic)? {
+                let one = shown::TopicPartitions::default()
+                    .with_topic_id(Uuid::from_bytes(self.app.id_of(number)))
+                    .with_partitions(partitions.into_iter().map(|at| at as i32).collect());
+                assigned.push(one.with_topic_name(name(topic)));
+            }
+        }
+        Ok(shown::Member::default()
+            .with_member_id(member.member.into())
+            .with_rack_id(details.rack.map(StrBytes::from))
+            .with_member_epoch(details.epoch)
+            .with_client_id(member.client.into())
+            .with_client_host(client_host(&member.host))
+            .with_subscribed_topic_names(names)
+            .with_assignment(shown::Assignment::default().with_topic_partitions(assigned)))
+    }
+}

@@ -1,0 +1,99 @@
+//! Share groups. Members send heartbeats to the group's coordinator, and fetch and acknowledge at the leaders of the
+//! partitions, which ask the coordinator in turn.
+//!
+//! ```text
+//! members.rs    ShareGroupHeartbeat, ShareGroupDescribe
+//! offsets.rs    describing, changing and deleting a group's offsets
+//! settings.rs   a group's settings
+//! request.rs    ShareFetch and ShareAcknowledge as they come …
+//! sessions.rs   … what a node keeps between them
+//! fetch.rs      … their exchanges with the coordinator
+//! read.rs       … the batches that hold the locked records
+//! response.rs   … and their answers
+//! ```
+
+mod fetch;
+mod members;
+mod offsets;
+mod read;
+mod request;
+mod response;
+mod sessions;
+mod settings;
+
+pub use fetch::answer;
+pub use members::{describe, heartbeat};
+pub use offsets::{alter_offsets, delete_offsets, describe_offsets};
+pub use sessions::{OpenedSessions, ShareSessions};
+
+use super::admin::Refusal;
+use super::errors::Code;
+use super::groups::{Connection, code};
+use super::session::Session;
+use duramen_state::access::{Action, Named};
+use duramen_state::api::groups::GroupError;
+use duramen_state::api::groups::share::{RelayError, Relayed, RelayedAnswer, ShareError};
+use duramen_state::api::topics::TopicsApi;
+use kafka_protocol::messages::ApiKey;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// The requests that `ApiVersions` lists only once all nodes know share groups.
+pub const REQUESTS: [ApiKey; 7] = [
+    ApiKey::ShareGroupHeartbeat,
+    ApiKey::ShareGroupDescribe,
+    ApiKey::ShareFetch,
+    ApiKey::ShareAcknowledge,
+    ApiKey::DescribeShareGroupOffsets,
+    ApiKey::AlterShareGroupOffsets,
+    ApiKey::DeleteShareGroupOffsets,
+];
+
+/// How long a request waits for a coordinator that is being elected.
+const ELECTION_MAX: Duration = Duration::from_secs(5);
+/// The pause before it is asked again.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+impl<T: TopicsApi> Session<T> {
+    /// Asks a group's coordinator until it answers, or an election would be over. Also returns whether an earlier attempt
+    /// may have had its effect.
+    async fn relay(
+        &self,
+        group: &str,
+        request: Relayed,
+    ) -> (Result<RelayedAnswer, RelayError>, bool) {
+        let until = Instant::now() + ELECTION_MAX.min(self.app.limits.request_deadline);
+        let mut is_repeated = false;
+        loop {
+            let answer = self.app.groups.relay(group, request.clone()).await;
+            let next = Instant::now() + RETRY_PAUSE;
+            if answer != Err(RelayError::Unavailable) || next >= until {
+                return (answer, is_repeated);
+            }
+            is_repeated = true;
+            sleep_until(next).await;
+        }
+    }
+
+    /// Checks the rules for a group.
+    fn check_group(&self, action: Action, group: &str) -> Result<(), Refusal> {
+        let checked = self.asker().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
+        checked.map_err(|error| refusal(&error.into()))
+    }
+}
+
+fn refusal(error: &ShareError) -> Refusal {
+    let code = match error {
+        ShareError::Group(error) => code(error),
+        ShareError::OtherType => Code::GroupIdNotFound,
+        ShareError::FencedEpoch => Code::FencedMemberEpoch,
+        ShareError::TooLarge => code(&GroupError::GroupFull),
+        _ => Code::InvalidRequest,
+    };
+    (code, error.to_string())
+}
+
+/// For an answer of the wrong kind.
+fn unexpected() -> Refusal {
+    (Code::UnknownServerError, "the coordinator gave another answer than was asked for".into())
+}

@@ -1,0 +1,229 @@
+//! A share group's start offsets: those before which all records are settled.
+
+use super::{refusal, unexpected};
+use crate::kafka::admin::{Refusal, code_and_text};
+use crate::kafka::errors::Code;
+use crate::kafka::fields::{Reader, Unanswerable, Writer};
+use crate::kafka::frame::{Answer, Request};
+use crate::kafka::groups::Connection;
+use crate::kafka::session::Session;
+use duramen_model::TopicName;
+use duramen_state::api::groups::TopicPartition;
+use duramen_state::api::groups::share::{ShareAnswer, SharePartition, ShareRequest};
+use duramen_state::api::topics::TopicsApi;
+use kafka_protocol::messages::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, alter_share_group_offsets_response as altered,
+    delete_share_group_offsets_response as deleted,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
+
+/// The first version that tells the lag.
+const LAG_SINCE: i16 = 1;
+/// Partitions in one answer.
+const SHOWN_MAX: usize = 100_000;
+
+/// Topics with partitions.
+type Asked = Vec<(StrBytes, Vec<i32>)>;
+/// The start offset and the lag of partitions, where they are known.
+type Starts = BTreeMap<(StrBytes, i32), (u64, Option<u64>)>;
+
+/// Reads the topics of one group; `None`: all.
+fn asked_topics(message: &mut Reader) -> Result<Option<Asked>, Unanswerable> {
+    let is_null = message.rest().first() == Some(&0);
+    let mut topics = Vec::new();
+    for _ in 0..message.list()? {
+        let name = message.text()?.unwrap_or_default();
+        topics.push((name, (0..message.list()?).map(|_| message.i32()).collect::<Result<_, _>>()?));
+        message.end()?;
+    }
+    message.end()?;
+    Ok((!is_null).then_some(topics))
+}
+
+/// `kafka-protocol` lacks the version with the lag, so this one is read and written by hand.
+pub async fn describe_offsets<T: TopicsApi>(
+    session: &mut Session<T>,
+    request: Request,
+) -> Result<Option<Answer>, Unanswerable> {
+    let (mut message, mut answer) = (request.message(true)?, Writer::new(true));
+    let (groups, mut shown) = (message.list()?, 0);
+    answer.i32(0);
+    answer.list(Some(groups));
+    for _ in 0..groups {
+        let (group, asked) = (message.text()?.unwrap_or_default(), asked_topics(&mut message)?);
+        let starts = session.starts(&group, request.version >= LAG_SINCE).await;
+        let (code, why) = code_and_text(&starts);
+        let topics = match &starts {
+            Ok(starts) => asked.unwrap_or_else(|| all_of(starts)),
+            Err(_) => Vec::new(),
+        };
+        shown += topics.iter().map(|(_, partitions)| partitions.len()).sum::<usize>();
+        if shown > SHOWN_MAX {
+            let why =
+                format!("the groups have more than {SHOWN_MAX} offsets; ask for fewer at once");
+            return Err(Unanswerable::Invalid(why));
+        }
+        answer.text(Some(&group));
+        session.write_starts(&mut answer, &topics, &starts.unwrap_or_default(), request.version);
+        answer.i16(code);
+        answer.text(why.as_deref());
+        answer.end();
+    }
+    answer.end();
+    Ok(Some(Answer::new(&request, true, answer.finish())))
+}
+
+fn all_of(starts: &Starts) -> Asked {
+    let all: Vec<_> = starts.keys().collect();
+    let topics = all.chunk_by(|a, b| a.0 == b.0);
+    topics.map(|same| (same[0].0.clone(), same.iter().map(|at| at.1).collect())).collect()
+}
+
+impl<T: TopicsApi> Session<T> {
+    /// In the topics that the client may consume. As in Kafka, a group that does not exist has none.
+    async fn starts(&self, group: &str, with_lag: bool) -> Result<Starts, Refusal> {
+        let all = match self.share_group(group).await {
+            Err((Code::GroupIdNotFound, _)) => Vec::new(),
+            found => found?.partitions,
+        };
+        let mut shown: Vec<SharePartition> = Vec::new();
+        for one in all {
+            if one.next.is_some() && self.shows(&one.at.topic)? {
+                shown.push(one);
+            }
+        }
+        let mut extents = match self.app.ends.as_ref().filter(|_| with_lag) {
+            Some(ends) => {
+                ends.extents(shown.iter().map(|it| (it.at.clone(), None)).collect()).await
+            }
+            None => Vec::new(),
+        };
+        extents.resize(shown.len(), None);
+        let starts = shown.into_iter().zip(extents).filter_map(|(one, extent)| {
+            let lag = extent.and_then(|it| one.lag(it.start.map_or(0, |start| start.0)..it.end.0));
+            let at = (one.at.topic.to_string().into(), one.at.partition as i32);
+            Some((at, (one.start()?, lag)))
+        });
+        Ok(starts.collect())
+    }
+
+    fn write_starts(&self, answer: &mut Writer, topics: &Asked, starts: &Starts, version: i16) {
+        answer.list(Some(topics.len()));
+        for (topic, partitions) in topics {
+            let denied = self.check_consume(topic).err();
+            answer.text(Some(topic));
+            answer.bytes(self.uuid_of(topic, denied.is_none()).as_bytes());
+            answer.list(Some(partitions.len()));
+            for partition in partitions {
+                let (start, lag) = starts.get(&(topic.clone(), *partition)).copied().unzip();
+                answer.i32(*partition);
+                answer.i64(start.map_or(-1, u64::cast_signed));
+                answer.i32(0);
+                if version >= LAG_SINCE {
+                    answer.i64(lag.flatten().map_or(-1, u64::cast_signed));
+                }
+                answer.i16(denied.map_or(0, |code| code.code()));
+                answer.text(None);
+                answer.end();
+            }
+            answer.end();
+        }
+    }
+
+    /// The id of a topic; zeros if there is none, or if it is not to be shown.
+    fn uuid_of(&self, topic: &str, is_shown: bool) -> Uuid {
+        let catalogue = self.app.control.catalogue();
+        let known = catalogue.topics.get(topic).filter(|_| is_shown);
+        known.map_or(Uuid::nil(), |topic| Uuid::from_bytes(self.app.id_of(topic.id.0)))
+    }
+
+    /// A partition that exists, and that the client may consume.
+    fn share_partition(&self, topic: &str, partition: i32) -> Result<TopicPartition, Refusal> {
+        let found = self.check_consume(topic).and_then(|()| {
+            let partition = u32::try_from(partition).map_err(|_| Code::UnknownTopicOrPartition)?;
+            self.check_partition(topic, partition)?;
+            let topic = TopicName::new(topic).map_err(|_| Code::UnknownTopicOrPartition)?;
+            Ok(TopicPartition { topic, partition })
+        });
+        found.map_err(|code| (code, code.to_string()))
+    }
+
+    /// Changes a group, and notes that in the audit log.
+    async fn change_share_group(
+        &self,
+        group: &str,
+        request: ShareRequest,
+        what: &str,
+    ) -> Result<ShareAnswer, Refusal> {
+        let answer = self.groups().ask_share(group, request, self.asker()).await;
+        let outcome = answer.as_ref().map_or_else(ToString::to_string, |_| "done".into());
+        self.auth.changed(format!("{what} of the share group {group:?}"), outcome);
+        answer.map_err(|error| refusal(&error))
+    }
+}
+
+/// Lets a group without members go on at other offsets.
+pub async fn alter_offsets<T: TopicsApi>(
+    session: &mut Session<T>,
+    asked: AlterShareGroupOffsetsRequest,
+) -> AlterShareGroupOffsetsResponse {
+    let (mut starts, mut topics) = (Vec::new(), Vec::new());
+    for topic in asked.topics {
+        let partitions = topic.partitions.iter().map(|one| {
+            let found = session.share_partition(&topic.topic_name, one.partition_index);
+            let negative = |_| (Code::InvalidRequest, "a start offset is at least 0".into());
+            let found =
+                found.and_then(|at| Ok((at, one.start_offset.try_into().map_err(negative)?)));
+            let (code, why) = code_and_text(&found);
+            starts.extend(found);
+            altered::AlterShareGroupOffsetsResponsePartition::default()
+                .with_partition_index(one.partition_index)
+                .with_error_code(code)
+                .with_error_message(why)
+        });
+        let is_shown = session.may_consume(Some(&topic.topic_name)) == Ok(true);
+        let answer = altered::AlterShareGroupOffsetsResponseTopic::default()
+            .with_partitions(partitions.collect())
+            .with_topic_id(session.uuid_of(&topic.topic_name, is_shown));
+        topics.push(answer.with_topic_name(topic.topic_name));
+    }
+    let request = ShareRequest::SetStarts(starts);
+    let done = session.change_share_group(&asked.group_id, request, "set offsets").await;
+    let (code, why) = code_and_text(&done);
+    let response = AlterShareGroupOffsetsResponse::default().with_error_code(code);
+    response.with_error_message(why).with_responses(if done.is_ok() { topics } else { Vec::new() })
+}
+
+/// Lets a group without members forget topics.
+pub async fn delete_offsets<T: TopicsApi>(
+    session: &mut Session<T>,
+    asked: DeleteShareGroupOffsetsRequest,
+) -> DeleteShareGroupOffsetsResponse {
+    let found = asked.topics.iter().map(|topic| session.share_partition(&topic.topic_name, 0));
+    let found: Vec<_> = found.map(|at| at.map(|at| at.topic)).collect();
+    let request = ShareRequest::Forget(found.iter().flatten().cloned().collect());
+    let response = DeleteShareGroupOffsetsResponse::default();
+    let done = session.change_share_group(&asked.group_id, request, "delete offsets").await;
+    let forgotten: BTreeSet<_> = match done {
+        Ok(ShareAnswer::Forgotten(topics)) => topics.into_iter().collect(),
+        other => {
+            let (code, why) = other.err().unwrap_or_else(unexpected);
+            return response.with_error_code(code.code()).with_error_message(Some(why.into()));
+        }
+    };
+    let topics = asked.topics.into_iter().zip(found).map(|(topic, found)| {
+        let (code, why) = code_and_text(&found.and_then(|name| match forgotten.contains(&name) {
+            true => Ok(()),
+            false => Err((Code::UnknownTopicOrPartition, "the group has no offsets in it".into())),
+        }));
+        deleted::DeleteShareGroupOffsetsResponseTopic::default()
+            .with_topic_id(session.uuid_of(&topic.topic_name, code == 0))
+            .with_topic_name(topic.topic_name)
+            .with_error_code(code)
+            .with_error_message(why)
+    });
+    response.with_responses(topics.collect())
+}

@@ -1,0 +1,143 @@
+//! Reads the batches that hold locked records. The coordinator has locked offsets without knowing what they hold.
+
+use bytes::Bytes;
+use duramen_model::Offset;
+use duramen_model::batch::{self, BatchHeader};
+use duramen_state::api::groups::share::{Acquired, Offsets};
+use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
+
+/// The first read; later ones go by the size of the records so far.
+const READ_BYTES_MIN: usize = 32 << 10;
+const READ_BYTES_MAX: usize = 1 << 20;
+/// Reads that follow a hole beyond the locked offsets, to pass it in one step.
+const HOLE_READS_MAX: u32 = 64;
+
+/// The bytes in an answer.
+#[derive(Debug, Clone, Copy)]
+pub struct Room {
+    pub used: usize,
+    pub max: usize,
+}
+
+/// What was found for the locked offsets of one partition.
+#[derive(Debug, Default)]
+pub struct Found {
+    /// Whole batches, each with its offsets.
+    pub batches: Vec<(Offsets, Bytes)>,
+    pub holes: Vec<Offsets>,
+    /// From here on, nothing was read or did fit.
+    pub unsent_from: Option<u64>,
+    pub error: Option<ReadError>,
+    /// Offsets before this are in `batches` or `holes`, or not locked.
+    next: u64,
+}
+
+impl Found {
+    pub async fn read<P: PartitionApi>(
+        here: &P,
+        locked: &[Acquired],
+        isolation: Isolation,
+        room: &mut Room,
+    ) -> Self {
+        let (mut found, mut hole_reads) = (Self::default(), 0);
+        while found.unsent_from.is_none() {
+            let wanted = found.first_wanted(locked);
+            let is_in_hole = found.batches.is_empty()
+                && found.holes.last().is_some_and(|hole| hole.end == found.next);
+            if wanted.is_none() && !(is_in_hole && hole_reads < HOLE_READS_MAX) {
+                break;
+            }
+            hole_reads += u32::from(wanted.is_none());
+            let from = wanted.as_ref().map_or(found.next, |wanted| wanted.start);
+            let bytes = wanted.map_or(READ_BYTES_MAX, |wanted| found.bytes_for(&wanted));
+            found.next = from;
+            match here.read_isolated(Offset(from), bytes, isolation).await {
+                Ok(chunk) if chunk.next.0 > from => {
+                    if found.take(&chunk.batches, chunk.next.0, locked, room).is_none() {
+                        hole_reads = HOLE_READS_MAX;
+                        // A read must not be repeated for ever.
+                        found.unsent_from =
+                            found.unsent_from.or((found.next == from).then_some(from));
+                    }
+                }
+                other => (found.unsent_from, found.error) = (Some(from), other.err()),
+            }
+        }
+        found.unsent_from = found.unsent_from.filter(|_| found.first_wanted(locked).is_some());
+        found
+    }
+
+    /// The first locked offsets that are not accounted for.
+    fn first_wanted(&self, locked: &[Acquired]) -> Option<Offsets> {
+        let first = locked.get(locked.partition_point(|one| one.0.end <= self.next))?;
+        Some(first.0.start.max(self.next)..first.0.end)
+    }
+
+    fn bytes_for(&self, wanted: &Offsets) -> usize {
+        let each =
+            self.batches.last().map(|(at, bytes)| bytes.len() as u64 / (at.end - at.start) + 1);
+        let bytes = each.unwrap_or(0).saturating_mul(wanted.end - wanted.start);
+        bytes.clamp(READ_BYTES_MIN as u64, READ_BYTES_MAX as u64) as usize
+    }
+
+    fn hole_until(&mut self, end: u64) {
+        match self.holes.last_mut() {
+            _ if end <= self.next => return,
+            Some(last) if last.end == self.next => last.end = end,
+            _ => self.holes.push(self.next..end),
+        }
+        self.next = end;
+    }
+
+    /// Takes the batches of one read, which ends at `end`. `None` if it has stopped at a batch with records.
+    fn take(&mut self, read: &Bytes, end: u64, locked: &[Acquired], room: &mut Room) -> Option<()> {
+        for batch in batch::batches(read) {
+            let (header, bytes): (BatchHeader, _) = batch.ok()?;
+            let offsets = header.base_offset.0..header.next_offset().0;
+            if header.is_control() || header.record_count == 0 || offsets.end <= self.next {
+                continue;
+            }
+            self.hole_until(offsets.start);
+            let wanted = self.first_wanted(locked)?;
+            if wanted.start < offsets.end {
+                // An answer without records gets a batch of any size.
+                if room.used > 0 && room.used + bytes.len() > room.max {
+                    self.unsent_from = Some(wanted.start);
+                    return None;
+                }
+                room.used += bytes.len();
+                self.batches.push((offsets.clone(), bytes));
+            }
+            self.next = offsets.end;
+        }
+        self.hole_until(end);
+        Some(())
+    }
+
+    /// The rest of the last batch, if the locked records began with a batch. If they did not, other members are taking
+    /// records too, and have the rest by now.
+    pub fn rest_of_batch(&self, locked: &[Acquired]) -> Option<Offsets> {
+        let (Acquired(last, count), (batch, _)) = (locked.last()?, self.batches.last()?);
+        let is_aligned = self.batches.iter().any(|(offsets, _)| offsets.start == last.start);
+        (*count == 1 && is_aligned && batch.contains(&last.end)).then_some(last.end..batch.end)
+    }
+
+    /// The part of the locked offsets that lies in the batches.
+    pub fn within(&self, locked: &[Acquired]) -> Vec<Acquired> {
+        let mut sent: Vec<Acquired> = Vec::new();
+        for Acquired(offsets, count) in locked {
+            let first = self.batches.partition_point(|(batch, _)| batch.end <= offsets.start);
+            let batches = self.batches[first..].iter().map(|(batch, _)| batch);
+            for batch in batches.take_while(|batch| batch.start < offsets.end) {
+                let both = batch.start.max(offsets.start)..batch.end.min(offsets.end);
+                match sent.last_mut() {
+                    Some(last) if last.0.end == both.start && last.1 == *count => {
+                        last.0.end = both.end
+                    }
+                    _ => sent.push(Acquired(both, *count)),
+                }
+            }
+        }
+        sent
+    }
+}

@@ -1,0 +1,161 @@
+//! What a `ShareFetch` or `ShareAcknowledge` asks for. `kafka-protocol` lacks their version 2.
+
+use crate::kafka::fields::{Reader, Unanswerable};
+use crate::kafka::topics::TopicUuid;
+use duramen_state::api::groups::share::{Ack, AckKind};
+use std::time::Duration;
+
+/// The first version with renewals, and with a choice of how records are counted.
+pub const RENEWS_SINCE: i16 = 2;
+const RECORD_LIMIT: i8 = 1;
+/// The kinds of acknowledgements, by their numbers.
+const KINDS: [AckKind; 5] =
+    [AckKind::Gap, AckKind::Accept, AckKind::Release, AckKind::Reject, AckKind::Renew];
+/// Acknowledgements in one request, once equal neighbours are joined.
+const ACKS_MAX: usize = 50_000;
+
+/// A partition as requests name it.
+pub type Place = (TopicUuid, i32);
+/// A partition's acknowledgements, or the rule that they break.
+pub type Acks = Result<Vec<Ack>, &'static str>;
+
+#[derive(Debug, Default)]
+pub struct ShareRequest {
+    pub group: String,
+    pub member: String,
+    pub epoch: i32,
+    /// `None` in a `ShareAcknowledge`.
+    pub limits: Option<Limits>,
+    pub renews: bool,
+    pub partitions: Vec<(Place, Acks)>,
+    pub forgotten: Vec<Place>,
+}
+
+/// How much a fetch wants.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Limits {
+    pub wait: Duration,
+    pub bytes_max: usize,
+    pub records_max: u32,
+    /// Whether `records_max` also holds within a batch.
+    pub is_strict: bool,
+}
+
+impl ShareRequest {
+    pub fn read(mut message: Reader, version: i16, is_fetch: bool) -> Result<Self, Unanswerable> {
+        let mut text = || Ok::<_, Unanswerable>(message.text()?.unwrap_or_default().to_string());
+        let (group, member) = (text()?, text()?);
+        let mut asked = Self { group, member, epoch: message.i32()?, ..Self::default() };
+        if is_fetch {
+            let mut number = || message.i32().map(|number| number.max(0).cast_unsigned());
+            // The least bytes, and the size of the ranges in the answer, are only hints.
+            let [wait, _, bytes_max, records_max, _] =
+                [number()?, number()?, number()?, number()?, number()?];
+            let is_strict = version >= RENEWS_SINCE && message.i8()? == RECORD_LIMIT;
+            let (wait, bytes_max) = (Duration::from_millis(wait.into()), bytes_max as usize);
+            asked.limits = Some(Limits { wait, bytes_max, records_max, is_strict });
+        }
+        asked.renews = version >= RENEWS_SINCE && message.i8()? != 0;
+        let mut room = ACKS_MAX;
+        for _ in 0..message.list()? {
+            let topic = message.array()?;
+            for _ in 0..message.list()? {
+                let place = (topic, message.i32()?);
+                asked.partitions.push((place, read_acks(&mut message, asked.renews, &mut room)?));
+                message.end()?;
+            }
+            message.end()?;
+        }
+        for _ in 0..if is_fetch { message.list()? } else { 0 } {
+            let topic = message.array()?;
+            for _ in 0..message.list()? {
+                asked.forgotten.push((topic, message.i32()?));
+            }
+            message.end()?;
+        }
+        Ok(asked)
+    }
+
+    pub fn has_acks(&self) -> bool {
+        self.partitions.iter().any(|(_, acks)| acks.as_ref().map_or(true, |all| !all.is_empty()))
+    }
+}
+
+fn read_acks(message: &mut Reader, renews: bool, room: &mut usize) -> Result<Acks, Unanswerable> {
+    let mut acks = Ok(Vec::new());
+    for _ in 0..message.list()? {
+        // A list of bytes is written as bytes are.
+        let (first, last, kinds) = (message.i64()?, message.i64()?, message.blob()?);
+        message.end()?;
+        acks = acks.and_then(|mut all| {
+            add(&mut all, (first, last), &kinds.unwrap_or_default(), renews, room).map(|()| all)
+        });
+    }
+    Ok(acks)
+}
+
+/// Adds a batch of acknowledgements: one kind for all its offsets, or one for each.
+fn add(
+    acks: &mut Vec<Ack>,
+    (first, last): (i64, i64),
+    kinds: &[u8],
+    renews: bool,
+    room: &mut usize,
+) -> Result<(), &'static str> {
+    let (mut next, end) = (first.cast_unsigned(), last.cast_unsigned().wrapping_add(1));
+    if first < 0 || last < first || acks.last().is_some_and(|before| next < before.0.end) {
+        return Err("acknowledgements must be in the order of their offsets, and not overlap");
+    }
+    if kinds.len() != 1 && kinds.len() as u64 != end - next {
+        return Err("a batch of acknowledgements has one type, or one for each offset");
+    }
+    for same in kinds.chunk_by(PartialEq::eq) {
+        let kind =
+            KINDS.get(usize::from(same[0])).filter(|kind| renews || **kind != AckKind::Renew);
+        let kind =
+            kind.ok_or("an acknowledgement has an unknown type, or renews without IsRenewAck")?;
+        *room = room.checked_sub(1).ok_or("a request has at most 50,000 acknowledgements")?;
+        let until = if kinds.len() == 1 { end } else { next + same.len() as u64 };
+        acks.push(Ack(next..until, *kind));
+        next = until;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn read(batch: (i64, i64), kinds: &[u8], renews: bool) -> Acks {
+        let (mut acks, mut room) = (vec![Ack(0..2, AckKind::Accept)], ACKS_MAX);
+        add(&mut acks, batch, kinds, renews, &mut room).map(|()| acks.split_off(1))
+    }
+
+    #[test]
+    fn a_batch_that_breaks_a_rule_is_rejected() {
+        assert_eq!(read((2, i64::MAX), &[4], true), Ok(vec![Ack(2..1 << 63, AckKind::Renew)]));
+        let broken: [((i64, i64), &[u8]); 7] = [
+            ((1, 3), &[1]),
+            ((-1, 3), &[1]),
+            ((3, 2), &[1]),
+            ((2, 3), &[]),
+            ((2, 4), &[1, 2]),
+            ((2, 3), &[5]),
+            ((2, 3), &[1, 4]),
+        ];
+        for (batch, kinds) in broken {
+            assert!(read(batch, kinds, false).is_err(), "{batch:?} {kinds:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn each_offset_keeps_its_kind(first in 2..99_i64, kinds in prop::collection::vec(0..5_u8, 1..40)) {
+            let acks = read((first, first + kinds.len() as i64 - 1), &kinds, true).unwrap();
+            let each = acks.into_iter().flat_map(|Ack(offsets, kind)| offsets.map(move |at| (at, kind)));
+            let expected = (first as u64..).zip(kinds.iter().map(|kind| KINDS[usize::from(*kind)]));
+            prop_assert_eq!(each.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+        }
+    }
+}

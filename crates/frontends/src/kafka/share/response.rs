@@ -1,0 +1,72 @@
+//! The answers to `ShareFetch` and `ShareAcknowledge`.
+
+use super::fetch::Part;
+use super::request::RENEWS_SINCE;
+use crate::kafka::admin::{Refusal, code_and_text};
+use crate::kafka::errors::{Code, outcome_of};
+use crate::kafka::fields::Writer;
+use crate::kafka::frame::{Answer, Request};
+use duramen_state::api::groups::share::Acquired;
+use std::time::Duration;
+
+/// What an answer says beside its partitions.
+#[derive(Debug)]
+pub struct Head {
+    pub is_fetch: bool,
+    pub throttle_ms: i32,
+    pub outcome: Result<(), Refusal>,
+    pub lock: Duration,
+}
+
+fn write_outcome(answer: &mut Writer, outcome: &Result<(), Refusal>) -> i16 {
+    let (code, why) = code_and_text(outcome);
+    answer.i16(code);
+    answer.text(why.as_deref());
+    code
+}
+
+pub fn write(request: &Request, head: &Head, mut parts: Vec<Part>) -> Answer {
+    parts.sort_by_key(|part| part.place);
+    let mut answer = Writer::new(true);
+    answer.i32(head.throttle_ms);
+    let mut codes = vec![write_outcome(&mut answer, &head.outcome)];
+    if head.is_fetch || request.version >= RENEWS_SINCE {
+        answer.i32(head.lock.as_millis() as i32);
+    }
+    let topics = || parts.chunk_by(|a, b| a.place.0 == b.place.0);
+    answer.list(Some(topics().count()));
+    for same in topics() {
+        answer.bytes(&same[0].place.0);
+        answer.list(Some(same.len()));
+        codes.extend(same.iter().map(|part| write_partition(&mut answer, part, head.is_fetch)));
+        answer.end();
+    }
+    // No addresses of new leaders: clients ask `Metadata`.
+    answer.list(Some(0));
+    answer.end();
+    let code = codes.into_iter().find(|code| *code != 0).unwrap_or(0);
+    Answer::new(request, true, answer.finish()).with(outcome_of(code))
+}
+
+/// Returns its first error code.
+fn write_partition(answer: &mut Writer, part: &Part, is_fetch: bool) -> i16 {
+    answer.i32(part.place.1);
+    let fetched = if is_fetch { write_outcome(answer, &part.fetched) } else { 0 };
+    let acked = write_outcome(answer, part.acked.as_ref().unwrap_or(&Ok(())));
+    let code = if fetched == 0 { acked } else { fetched };
+    // The leader and its epoch. Clients look at them only if this node is not the leader.
+    answer.i64(if code == Code::NotLeaderOrFollower.code() { -1 } else { 0 });
+    answer.end();
+    if is_fetch {
+        answer.blob(&part.batches);
+        answer.list(Some(part.acquired.len()));
+        for Acquired(offsets, count) in &part.acquired {
+            answer.i64(offsets.start.cast_signed());
+            answer.i64(offsets.end.cast_signed() - 1);
+            answer.i16(count.cast_signed());
+            answer.end();
+        }
+    }
+    answer.end();
+    code
+}

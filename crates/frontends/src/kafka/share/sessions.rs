@@ -1,0 +1,221 @@
+//! Share sessions: the partitions that a member reads at this node, and the epoch of its next request. A session ends with
+//! the connection that opened it, though others may use it.
+
+use super::request::{Place, ShareRequest};
+use crate::kafka::admin::Refusal;
+use crate::kafka::errors::Code;
+use duramen_model::{NodeId, Timestamp};
+use duramen_state::api::groups::share::{Fetcher, PARTITIONS_MAX};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+/// The epochs with which a request opens and closes its session.
+pub const OPENS: i32 = 0;
+pub const CLOSES: i32 = -1;
+/// Sessions at one node …
+const SESSIONS_MAX: usize = 10_000;
+/// … and the partitions in all of them.
+const PLACES_MAX: usize = 1_000_000;
+/// Longest name of a group or a member (unit: bytes).
+const NAME_BYTES_MAX: usize = 255;
+/// A stamp has milliseconds, a counter, and in its last bits the node.
+const COUNTER_BITS: u32 = 10;
+const NODE_BITS: u32 = 10;
+
+/// The principal, the group and the member.
+type Key = (Option<Arc<str>>, String, String);
+
+/// Those of one node. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct ShareSessions(Arc<Mutex<Table>>);
+
+#[derive(Debug, Default)]
+struct Table {
+    sessions: BTreeMap<Key, Kept>,
+    places: usize,
+    /// The last stamp, without the node.
+    ticks: u64,
+}
+
+#[derive(Debug)]
+struct Kept {
+    id: u64,
+    epoch: i32,
+    places: BTreeSet<Place>,
+}
+
+/// A request that its session has let pass.
+#[derive(Debug)]
+pub struct Visit {
+    pub by: Fetcher,
+    /// The partitions to fetch from. Each request begins with another, so that none waits for the others.
+    pub places: Vec<Place>,
+    key: Key,
+}
+
+/// The sessions that one connection has opened. They end when it is dropped.
+#[derive(Debug)]
+pub struct OpenedSessions {
+    all: ShareSessions,
+    own: BTreeMap<Key, u64>,
+    is_gone: Arc<Notify>,
+}
+
+impl Table {
+    fn remove(&mut self, key: &Key) -> Option<Kept> {
+        self.sessions.remove(key).inspect(|kept| self.places -= kept.places.len())
+    }
+
+    fn is_open(&self, key: &Key, id: u64) -> bool {
+        self.sessions.get(key).is_some_and(|kept| kept.id == id)
+    }
+
+    /// Takes out the session that a request continues, or makes the one that it opens.
+    fn take(&mut self, key: &Key, asked: &ShareRequest, stamp: u64) -> Result<Kept, Refusal> {
+        let unknown = || (Code::ShareSessionNotFound, "there is no such share session".into());
+        let wrong = |why: &str| Err((Code::InvalidShareSessionEpoch, why.into()));
+        match asked.epoch {
+            OPENS if asked.limits.is_none() => wrong("only a fetch opens a session"),
+            OPENS if asked.has_acks() => {
+                Err((Code::InvalidRequest, "a session's first fetch acknowledges nothing".into()))
+            }
+            OPENS => {
+                self.remove(key);
+                Ok(Kept { id: stamp, epoch: OPENS, places: BTreeSet::new() })
+            }
+            epoch
+                if epoch != CLOSES
+                    && self.sessions.get(key).ok_or_else(unknown)?.epoch != epoch =>
+            {
+                wrong("the epoch does not follow that of the session's last request")
+            }
+            _ => self.remove(key).ok_or_else(unknown),
+        }
+    }
+}
+
+impl OpenedSessions {
+    pub fn new(all: ShareSessions) -> Self {
+        Self { all, own: BTreeMap::new(), is_gone: Arc::default() }
+    }
+
+    /// Tells a waiting fetch that the connection has ended. Otherwise it would keep the member's locks, and take more.
+    pub fn is_gone(&self) -> &Arc<Notify> {
+        &self.is_gone
+    }
+
+    /// Opens, continues or closes the session of a request.
+    pub(super) fn visit(
+        &mut self,
+        principal: Option<Arc<str>>,
+        asked: &ShareRequest,
+        (node, now): (NodeId, Timestamp),
+    ) -> Result<Visit, Refusal> {
+        if [&asked.group, &asked.member].iter().any(|it| !(1..=NAME_BYTES_MAX).contains(&it.len()))
+        {
+            let why = format!("the ids of group and member have 1 to {NAME_BYTES_MAX} bytes");
+            return Err((Code::InvalidRequest, why));
+        }
+        let (key, mut table) =
+            ((principal, asked.group.clone(), asked.member.clone()), self.all.0.lock());
+        table.ticks = (table.ticks + 1).max(now.0.max(0).cast_unsigned() << COUNTER_BITS);
+        let stamp = table.ticks << NODE_BITS | (u64::from(node.0) % (1 << NODE_BITS));
+        let mut kept = table.take(&key, asked, stamp)?;
+        let by = Fetcher { member: asked.member.clone(), session: kept.id, stamp };
+        if asked.epoch == CLOSES {
+            self.own.remove(&key);
+            return Ok(Visit { by, places: Vec::new(), key });
+        }
+        let mut places = Vec::new();
+        if asked.limits.is_some() {
+            kept.places.extend(asked.partitions.iter().map(|(place, _)| *place));
+            asked.forgotten.iter().for_each(|place| _ = kept.places.remove(place));
+            places.extend(&kept.places);
+            let first = kept.epoch.unsigned_abs() as usize % places.len().max(1);
+            places.rotate_left(first);
+        }
+        if table.sessions.len() >= SESSIONS_MAX
+            || kept.places.len() > PARTITIONS_MAX.min(PLACES_MAX - table.places)
+        {
+            let why = format!(
+                "a node has at most {SESSIONS_MAX} share sessions, each with {PARTITIONS_MAX} \
+                 partitions and all with {PLACES_MAX}: close consumers, or add nodes"
+            );
+            return Err((Code::ShareSessionLimitReached, why));
+        }
+        if asked.epoch == OPENS {
+            self.own.retain(|key, id| table.is_open(key, *id));
+            self.own.insert(key.clone(), kept.id);
+        }
+        kept.epoch = kept.epoch.checked_add(1).unwrap_or(1);
+        table.places += kept.places.len();
+        table.sessions.insert(key.clone(), kept);
+        Ok(Visit { by, places, key })
+    }
+
+    /// Whether the session of a request has not ended meanwhile.
+    pub(super) fn is_open(&self, visit: &Visit) -> bool {
+        self.all.0.lock().is_open(&visit.key, visit.by.session)
+    }
+
+    /// Ends them. Returns the group and the holder of locks for each.
+    pub(super) fn end(&mut self) -> Vec<(String, Fetcher)> {
+        let ended = std::mem::take(&mut self.own).into_iter().filter(|(key, id)| {
+            let mut table = self.all.0.lock();
+            table.is_open(key, *id) && table.remove(key).is_some()
+        });
+        let holder = |((_, group, member), id)| (group, Fetcher { member, session: id, stamp: id });
+        ended.map(holder).collect()
+    }
+}
+
+impl Drop for OpenedSessions {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::request::Limits;
+    use super::*;
+
+    fn visit(on: &mut OpenedSessions, principal: &str, epoch: i32) -> Result<Visit, Code> {
+        let asked = ShareRequest {
+            group: "g".into(),
+            member: "m".into(),
+            epoch,
+            limits: Some(Limits::default()),
+            partitions: vec![(([0; 16], epoch), Ok(Vec::new()))],
+            ..ShareRequest::default()
+        };
+        on.visit(Some(principal.into()), &asked, (NodeId(1), Timestamp(7))).map_err(|no| no.0)
+    }
+
+    #[test]
+    fn a_session_is_of_its_principal_and_ends_with_the_connection_that_opened_it() {
+        let all = ShareSessions::default();
+        let [mut first, mut second] = [0, 1].map(|_| OpenedSessions::new(all.clone()));
+        let opened = visit(&mut first, "alice", OPENS).unwrap();
+        assert_eq!(visit(&mut second, "bob", 1).unwrap_err(), Code::ShareSessionNotFound);
+        assert_eq!(visit(&mut second, "alice", 2).unwrap_err(), Code::InvalidShareSessionEpoch);
+        let next = visit(&mut second, "alice", 1).unwrap();
+        assert!(next.by.session == opened.by.session && next.by.stamp > opened.by.stamp);
+        assert_eq!(next.places, [([0; 16], 1), ([0; 16], 0)]);
+        drop(first);
+        assert!(!second.is_open(&next));
+        assert_eq!(all.0.lock().places, 0);
+    }
+
+    #[test]
+    fn a_connection_does_not_end_the_session_that_has_replaced_its_own() {
+        let all = ShareSessions::default();
+        let [mut first, mut second] = [0, 1].map(|_| OpenedSessions::new(all.clone()));
+        visit(&mut first, "alice", OPENS).unwrap();
+        let again = visit(&mut second, "alice", OPENS).unwrap();
+        assert_eq!(first.end(), []);
+        assert_eq!(second.end(), [("g".into(), again.by)]);
+    }
+}

@@ -1,0 +1,209 @@
+//! The settings of a share group. Names, defaults and meanings are Kafka's; its brokers' bounds are narrower.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// A setting that groups have.
+#[derive(Debug)]
+pub struct ShareSetting {
+    pub name: &'static str,
+    pub default: &'static str,
+    /// The values of a setting that is a number.
+    pub bounds: Option<RangeInclusive<u32>>,
+}
+
+const fn setting(
+    name: &'static str,
+    default: &'static str,
+    bounds: Option<RangeInclusive<u32>>,
+) -> ShareSetting {
+    ShareSetting { name, default, bounds }
+}
+
+const BEGIN: ShareSetting = setting("share.auto.offset.reset", "latest", None);
+const DELIVERIES: ShareSetting = setting("share.delivery.count.limit", "5", Some(2..=25));
+const HEARTBEAT: ShareSetting = setting("share.heartbeat.interval.ms", "5000", Some(100..=15_000));
+const ISOLATION: ShareSetting = setting("share.isolation.level", "read_uncommitted", None);
+const LOCKS: ShareSetting = setting("share.partition.max.record.locks", "2000", Some(100..=4_000));
+const LOCK: ShareSetting =
+    setting("share.record.lock.duration.ms", "30000", Some(1_000..=3_600_000));
+const RENEW: ShareSetting = setting("share.renew.acknowledge.enable", "true", None);
+const SESSION: ShareSetting = setting("share.session.timeout.ms", "45000", Some(1_000..=60_000));
+
+/// All of them, by name.
+pub static SHARE_SETTINGS: [ShareSetting; 8] =
+    [BEGIN, DELIVERIES, HEARTBEAT, ISOLATION, LOCKS, LOCK, RENEW, SESSION];
+
+/// Longest value (unit: bytes).
+const VALUE_BYTES_MAX: usize = 64;
+
+/// What was set for a group, by name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShareSettings(pub BTreeMap<String, String>);
+
+/// Where a group begins in a partition that it has not read yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Begin {
+    Latest,
+    Earliest,
+    /// At the first record that is younger.
+    Ago(Duration),
+}
+
+/// What a group's settings mean.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Terms {
+    pub begin: Begin,
+    pub deliveries_max: u16,
+    pub heartbeat: Duration,
+    pub reads_committed: bool,
+    /// Records of one partition that may be unsettled.
+    pub locks_max: u32,
+    pub lock: Duration,
+    pub may_renew: bool,
+    pub session_timeout: Duration,
+}
+
+impl Default for Terms {
+    fn default() -> Self {
+        Self {
+            begin: Begin::Latest,
+            deliveries_max: 5,
+            heartbeat: Duration::from_secs(5),
+            reads_committed: false,
+            locks_max: 2_000,
+            lock: Duration::from_secs(30),
+            may_renew: true,
+            session_timeout: Duration::from_secs(45),
+        }
+    }
+}
+
+impl ShareSettings {
+    /// Reads the settings.
+    ///
+    /// # Errors
+    /// Which one is wrong, and what it may be.
+    pub fn terms(&self) -> Result<Terms, String> {
+        let is_known = |name: &&String| SHARE_SETTINGS.iter().any(|known| known.name == **name);
+        if let Some(name) = self.0.keys().find(|name| !is_known(name)) {
+            let all = SHARE_SETTINGS.each_ref().map(|known| known.name).join(", ");
+            return Err(format!("{name:.64} would have no effect here; groups have: {all}"));
+        }
+        let millis = |of| self.number(of).map(|number| Duration::from_millis(number.into()));
+        let terms = Terms {
+            begin: begin(self.text(&BEGIN)).ok_or_else(|| {
+                wrong(&BEGIN, "latest, earliest, or by_duration: with a duration such as PT1H")
+            })?,
+            deliveries_max: self.number(&DELIVERIES)? as u16,
+            heartbeat: millis(&HEARTBEAT)?,
+            reads_committed: self.choice(&ISOLATION, "read_committed", "read_uncommitted")?,
+            locks_max: self.number(&LOCKS)?,
+            lock: millis(&LOCK)?,
+            may_renew: self.choice(&RENEW, "true", "false")?,
+            session_timeout: millis(&SESSION)?,
+        };
+        if terms.session_timeout <= terms.heartbeat {
+            return Err(wrong(&SESSION, &format!("greater than {}", HEARTBEAT.name)));
+        }
+        Ok(terms)
+    }
+
+    /// The value in effect; empty if it is too long to be valid.
+    fn text(&self, of: &ShareSetting) -> &str {
+        let text = self.0.get(of.name).map_or(of.default, String::as_str);
+        if text.len() <= VALUE_BYTES_MAX { text.trim() } else { "" }
+    }
+
+    fn number(&self, of: &ShareSetting) -> Result<u32, String> {
+        let bounds = of.bounds.clone().unwrap_or(0..=0);
+        let number = self.text(of).parse().ok().filter(|number| bounds.contains(number));
+        number.ok_or_else(|| wrong(of, &format!("from {} to {}", bounds.start(), bounds.end())))
+    }
+
+    fn choice(&self, of: &ShareSetting, yes: &str, no: &str) -> Result<bool, String> {
+        let is = |word: &str| self.text(of).eq_ignore_ascii_case(word);
+        if is(yes) || is(no) { Ok(is(yes)) } else { Err(wrong(of, &format!("{yes} or {no}"))) }
+    }
+}
+
+fn wrong(of: &ShareSetting, expected: &str) -> String {
+    format!("{} must be {expected}", of.name)
+}
+
+fn begin(text: &str) -> Option<Begin> {
+    match text {
+        "latest" => Some(Begin::Latest),
+        "earliest" => Some(Begin::Earliest),
+        _ => iso_duration(text.strip_prefix("by_duration:")?).map(Begin::Ago),
+    }
+}
+
+/// Reads `PnDTnHnMn.nS`, of which any parts may be missing.
+fn iso_duration(text: &str) -> Option<Duration> {
+    let text = text.to_ascii_uppercase();
+    let text = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
+    let (days, time) = text.split_once('T').unwrap_or((text, ""));
+    let mut seconds = 0.0;
+    let units = [&[('D', 86_400.0)][..], &[('H', 3_600.0), ('M', 60.0), ('S', 1.0)]];
+    for (mut rest, units) in [days, time].into_iter().zip(units) {
+        for (unit, factor) in units {
+            let Some((number, after)) = rest.split_once(*unit) else { continue };
+            let is_digit = |c: char| c.is_ascii_digit() || c == '.' && *unit == 'S';
+            seconds +=
+                factor * number.parse::<f64>().ok().filter(|_| number.chars().all(is_digit))?;
+            rest = after;
+        }
+        if !rest.is_empty() {
+            return None;
+        }
+    }
+    Duration::try_from_secs_f64(seconds).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn terms(name: &str, value: &str) -> Result<Terms, String> {
+        ShareSettings([(name.into(), value.into())].into()).terms()
+    }
+
+    #[test]
+    fn the_defaults_that_clients_see_are_those_in_effect() {
+        assert_eq!(ShareSettings::default().terms(), Ok(Terms::default()));
+    }
+
+    #[test]
+    fn a_wrong_setting_is_named_with_what_it_may_be() {
+        for (name, value, expected) in [
+            (LOCK.name, "10", "from 1000 to"),
+            (ISOLATION.name, "all", "read_committed or"),
+            (SESSION.name, "5000", "greater than"),
+            (BEGIN.name, "by_duration:P1Y", "such as PT1H"),
+            (BEGIN.name, "by_duration:PT-1H", "such as PT1H"),
+            (BEGIN.name, "by_duration:PT", "such as PT1H"),
+            ("errors.deadletterqueue.topic.name", "dead", "no effect"),
+        ] {
+            let error = terms(name, value).unwrap_err();
+            assert!(error.contains(name) && error.contains(expected), "{error}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_duration_is_the_sum_of_its_parts(d in 0..99_u64, h in 0..99_u64, s in 0..999_u64) {
+            let read = terms(BEGIN.name, &format!("by_duration:P{d}DT{h}H{s}.5S")).unwrap().begin;
+            let expected = Duration::from_millis(((d * 24 + h) * 3_600 + s) * 1_000 + 500);
+            prop_assert_eq!(read, Begin::Ago(expected));
+        }
+
+        #[test]
+        fn a_duration_has_a_number(text in "[PTDHMS.é-]{0,8}") {
+            prop_assert_eq!(iso_duration(&text), None);
+        }
+    }
+}
