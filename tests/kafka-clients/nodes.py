@@ -6,12 +6,18 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 PORTS = ("rpc", "http", "gossip", "kafka")
 # Below the ports that outgoing connections get, so that a killed node finds its own free again.
 UNTRIED_PORTS = random.sample(range(12_000, 32_000), 20_000)
+SECURED = """
+tls = { dir = "%s", client_certificates = "optional" }
+access = { enabled = true, admins = ["root"] }
+gossip = { key = "%s" }
+"""
 
 
 def free_port() -> int:
@@ -56,6 +62,21 @@ class Node:
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()
+
+
+def start_secured(duramen: str, directory: Path, stack: ExitStack) -> list[Node]:
+    """Three nodes with TLS and access control. The certificates are in `tls`."""
+    tls = directory / "tls"
+    subprocess.run([duramen, "tls", "init", f"--dir={tls}", "--node-name=n1"], capture_output=True, check=True)
+    nodes: list[Node] = []
+    for number in (1, 2, 3):
+        if number > 1:
+            subprocess.run([duramen, "tls", "node", f"n{number}", f"--dir={tls}"], capture_output=True, check=True)
+        settings = directory / f"n{number}.toml"
+        settings.write_text(SECURED % (tls / f"nodes/n{number}" if number > 1 else tls, "5a" * 32))
+        nodes.append(Node(duramen, directory, number, nodes[0] if nodes else None, f"--config={settings}"))
+        stack.callback(nodes[-1].kill)
+    return nodes
 
 
 class Cluster:

@@ -19,31 +19,12 @@ from pathlib import Path
 from typing import Any
 
 import resolution
-from nodes import Cluster, Node, wait
+from nodes import Cluster, Node, start_secured, wait
 
 HERE = Path(__file__).parent
 PASSWORD = "s3cret"
-SETTINGS = """
-tls = { dir = "%s", client_certificates = "optional" }
-access = { enabled = true, admins = ["root"] }
-gossip = { key = "%s" }
-"""
 # The clients' topics and subjects, and the file that their Protobuf schema imports.
 OBJECTS = ("py*", "go*", "js*", "shared_money.proto")
-
-
-def start_secured(duramen: str, directory: Path, stack: ExitStack) -> list[Node]:
-    tls = directory / "tls"
-    subprocess.run([duramen, "tls", "init", f"--dir={tls}", "--node-name=n1"], capture_output=True, check=True)
-    nodes: list[Node] = []
-    for number in (1, 2, 3):
-        if number > 1:
-            subprocess.run([duramen, "tls", "node", f"n{number}", f"--dir={tls}"], capture_output=True, check=True)
-        settings = directory / f"n{number}.toml"
-        settings.write_text(SETTINGS % (tls / f"nodes/n{number}" if number > 1 else tls, "5a" * 32))
-        nodes.append(Node(duramen, directory, number, nodes[0] if nodes else None, f"--config={settings}"))
-        stack.callback(nodes[-1].kill)
-    return nodes
 
 
 def with_clients(duramen: str, tools: Path, directory: Path, nodes: list[Node]) -> None:

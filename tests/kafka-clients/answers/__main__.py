@@ -13,7 +13,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from answers import cluster, groups, records, security, topics, transactions, wire
+from answers import cluster, groups, records, security, shares, topics, transactions, wire
 from answers.client import PATIENCE_S, Broker, Client
 from answers.compare import Difference, differences
 from answers.permitted import PERMITTED
@@ -22,7 +22,8 @@ from apps.java import Java
 from nodes import Cluster, free_port, wait
 
 MANUAL = Path(__file__).parents[3] / "docs/kafka.md"
-SCENARIOS = [one for module in (records, topics, groups, transactions, security, cluster) for one in module.SCENARIOS]
+MODULES = (records, topics, groups, transactions, security, cluster, shares)
+SCENARIOS = [one for module in MODULES for one in module.SCENARIOS]
 SCRAM = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;"
 # Rules and users, as many internal partitions as duramen has, no waits for groups, and no retention during the test.
 KAFKA_SETTINGS = f"""
@@ -36,6 +37,8 @@ KAFKA_SETTINGS = f"""
     group.initial.rebalance.delay.ms=0
     group.consumer.assignment.interval.ms=0
     group.consumer.assignor.offload.enable=false
+    group.share.assignment.interval.ms=0
+    group.share.assignor.offload.enable=false
     log.initial.task.delay.ms=86400000
 """
 

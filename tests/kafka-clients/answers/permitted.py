@@ -146,8 +146,20 @@ GROUPS = [
     ),
     *row("with it: a member's epoch", "ConsumerGroup(Heartbeat|Describe): *: *(Member|Group|Assignment)Epoch"),
     *row(
-        "share groups, the protocol of Kafka Streams groups",
+        "the protocol of Kafka Streams groups",
         f"{BROKER}[group.coordinator.rebalance.protocols].(Value|Synonyms[0].Value)",
+    ),
+]
+
+SHARES = [
+    *row("a member of a share group", "ShareGroup(Heartbeat|Describe): *: *(Member|Group|Assignment)Epoch"),
+    *row("`ShareFetch`", "ShareFetch: a limit of records: *Records[(1|2)]*"),
+    *row("the code for a malformed request", ("ShareFetch: an unknown topic: ErrorCode", -1, 0)),
+    *row(
+        "settings of groups",
+        ("DescribeConfigs: a group: *Configs[(consumer|streams|share.assignment).*]", ANY, ABSENT),
+        ("IncrementalAlterConfigs: a group, a short lock: *ErrorCode", 40, 0),
+        ("IncrementalAlterConfigs: a group, a setting without effect: *ErrorCode", 0, 40),
     ),
 ]
 
@@ -187,7 +199,7 @@ OPERATORS = [
     ),
     *row(
         "features",
-        ("ApiVersions: a client: *Features[(eligible.leader.replicas|kraft|share|streams).version]", ANY, ABSENT),
+        ("ApiVersions: a client: *Features[(eligible.leader.replicas|kraft|streams).version]", ANY, ABSENT),
         ("ApiVersions: a client: *Features[metadata.version].*", ANY, 22),
         ("ApiVersions: a client: SupportedFeatures[*].MinVersion", 0, ANY),
     ),
@@ -199,4 +211,4 @@ OPERATORS = [
     *row("`ElectLeaders` for all partitions", ("ElectLeaders: all: ReplicaElectionResults[*]", ANY, ABSENT)),
 ]
 
-PERMITTED = IN_ANY_REQUEST + RECORDS + TOPICS + GROUPS + TRANSACTIONS + OPERATORS
+PERMITTED = IN_ANY_REQUEST + RECORDS + TOPICS + GROUPS + SHARES + TRANSACTIONS + OPERATORS

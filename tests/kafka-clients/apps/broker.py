@@ -25,6 +25,9 @@ def start_broker(java: Java, settings: str = "", sasl_address: str = "") -> str:
         transaction.state.log.num.partitions=2
         transaction.state.log.replication.factor=1
         transaction.state.log.min.isr=1
+        share.coordinator.state.topic.num.partitions=2
+        share.coordinator.state.topic.replication.factor=1
+        share.coordinator.state.topic.min.isr=1
         {settings}
     """)
     formatting = java.start("kafka.tools.StorageTool", "format", "-t", "ZHVyYW1lbi1taWdyYXRpbw", "-c", properties)

@@ -1,0 +1,1 @@
+"""Share groups: the same workers against duramen and against Apache Kafka."""
