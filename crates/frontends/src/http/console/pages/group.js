@@ -56,7 +56,12 @@ function deliveries(group) {
     table("Records", ranges.slice(0, ROWS), {
       Partition: ({ topic, partition }) => `${topic}/${partition}`,
       Offsets: ({ topic, partition, first, last }) =>
-        link(first === last ? `${first}` : `${first}–${last}`, "records", { topic, partition, from: "offset", at: first }),
+        link(first === last ? `${first}` : `${first}–${last}`, "records", {
+          topic,
+          partition,
+          from: "offset",
+          at: first,
+        }),
       State: ({ state }) => badge(state),
       "#Delivery": ({ deliveries }) => (deliveries ? `${deliveries} of ${group.deliveries_max}` : "–"),
       Member: ({ member }) => member || "–",
