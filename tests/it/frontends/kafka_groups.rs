@@ -16,8 +16,8 @@ use kafka_protocol::messages::offset_delete_request::{
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    GroupId, JoinGroupRequest, JoinGroupResponse, MetadataRequest, OffsetCommitRequest,
-    OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest, TopicName,
+    FindCoordinatorRequest, GroupId, JoinGroupRequest, JoinGroupResponse, MetadataRequest,
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest, TopicName,
 };
 
 pub fn topic(name: &str) -> TopicName {
@@ -104,6 +104,15 @@ pub fn delete_position(client: &mut Client, name: &str, of: &str) -> i16 {
     let request = OffsetDeleteRequest::default().with_group_id(group(name)).with_topics(topics);
     let answer = block_on(client.ask(0, &request));
     answer.topics.first().map_or(answer.error_code, |topic| topic.partitions[0].error_code)
+}
+
+#[test]
+fn the_first_group_can_commit_as_soon_as_its_coordinator_is_named() {
+    let node = TestNode::start();
+    let mut client = block_on(Client::connect(node.kafka_addr()));
+    let find = FindCoordinatorRequest::default().with_key("g".into());
+    until("it is named", || block_on(client.ask(1, &find)).error_code == 0);
+    assert_eq!(commit(&mut client, "g", None, ("log", 5)), 0);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 mod share;
 
-use super::hosts::Hosts;
+use super::hosts::{Hosts, LOOK_INTERVAL};
 use crate::access::{Action, Named};
 use crate::api::coordinator::PositionsRequest;
 use crate::api::ends::EndsApi;
@@ -13,6 +13,7 @@ use crate::api::groups::{
     Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
     TopicPartition,
 };
+use crate::api::partition::{LeaderHint, PartitionApi};
 use crate::api::topics::TopicsApi;
 use crate::cluster::{Catalogue, INTERNAL_SINCE, Topic};
 use crate::frontends::links::NodeLinks;
@@ -281,6 +282,25 @@ impl NodeGroups {
         })
     }
 
+    /// Whether clients are sent to this node for the group, which it has yet to serve.
+    fn is_starting(&self, group: &str) -> bool {
+        let Inner { topics, hosts, .. } = &*self.0;
+        let Some((name, topic, partition)) = self.partition_of(group) else { return false };
+        let leads = topics.partitions.get(name.as_str(), partition).and_then(|here| here.leads());
+        let is_me = |leader: LeaderHint| Some(leader.node) == topics.control().node();
+        (leads.is_none() || hosts.get(topic, partition).is_none())
+            && topics.leader(name.as_str(), partition).is_some_and(is_me)
+    }
+
+    /// As [`NodeGroups::host_of`], after a wait for its start: librdkafka's admin client does not ask again.
+    async fn started_host_of(&self, group: &str) -> Result<ServiceHandle<Groups>, GroupError> {
+        let until = Instant::now() + LOADING_MAX;
+        while self.is_starting(group) && Instant::now() < until {
+            sleep(LOOK_INTERVAL).await;
+        }
+        self.host_of(group)
+    }
+
     fn ask_coordinator(
         &self,
         group: &str,
@@ -288,16 +308,15 @@ impl NodeGroups {
         by: CallerPermissions,
         confirmation: Confirmation,
     ) -> Answering<GroupAnswer> {
-        let (coordinator, control) = (self.host_of(group), self.0.topics.control());
+        let (this, group, control) = (self.clone(), group.to_owned(), self.0.topics.control());
         // The topic may have been created anew just now. Without a controller that cannot happen, and consumers go on.
         let confirmed = matches!(request, GroupRequest::Fetch(Some(_))).then(|| control.confirm());
-        let request = Request::Group { group: group.to_owned(), request, by };
         Box::pin(async move {
-            let coordinator = coordinator?;
+            let coordinator = this.started_host_of(&group).await?;
             if let Some(confirmed) = confirmed {
                 let _ = timeout(CONFIRM_MAX, confirmed).await;
             }
-            match confirmation.ask(&coordinator, request).await {
+            match confirmation.ask(&coordinator, Request::Group { group, request, by }).await {
                 Ok(Answer::Group(answer)) => answer,
                 Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator),
                 Err(NotServed::Busy) => Err(GroupError::Loading),
