@@ -24,7 +24,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     // A name and counts; nothing dropped; a member, and a run that it has locked.
     let run = [&[0; 15][..], &[1, 0, 1], &one, &[0; 16]].concat();
     let deliveries =
-        [&[1][..], &one, b"t", &[1; 24], &[0; 4], &one, &one, b"m", &one, &run].concat();
+        [&[1][..], &one, b"t", &[1; 32], &[0; 4], &one, &one, b"m", &one, &run].concat();
     let settings =
         [&[1][..], &one, &[0, 0, 0, 23], b"share.auto.offset.reset", &one, b"x"].concat();
     assert!(reencode_share(&deliveries).is_some() && reencode_share(&settings).is_some());

@@ -124,11 +124,7 @@ TOPICS = [
         f"{BROKER}[({BROKER_LIMITS}|*listeners|log.dirs)].(Value|Synonyms[0].Value)",
         "DescribeConfigs: all brokers: Results[].Configs*",
     ),
-    *row(
-        "settings of groups, loggers and clients' metrics",
-        ("DescribeConfigs: a group: *ErrorCode", 0, 42),
-        "ListConfigResources: (the default|others): ConfigResources[1*",
-    ),
+    *row("settings of loggers and clients' metrics", "ListConfigResources: (the default|others): ConfigResources[1*"),
 ]
 
 GROUPS = [

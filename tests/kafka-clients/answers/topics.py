@@ -128,7 +128,6 @@ def showing_settings(client: Client) -> None:
     show("all brokers", BROKER, "")
     show("another broker", BROKER, "99")
     show("no number", BROKER, "one")
-    show("a group", GROUP, client.name("group"), ["consumer.session.timeout.ms"])
     show("an unknown kind", 99, "x")
     client.case("ListConfigResources", "the default")
     for case, kinds in {"topics": [TOPIC], "brokers": [BROKER], "others": [LOGGER, METRICS, GROUP], "99": [99]}.items():

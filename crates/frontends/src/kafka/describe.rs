@@ -180,7 +180,8 @@ fn described(config: Config, kind: i8, with_synonyms: bool) -> DescribeConfigsRe
         .with_value(Some(config.value.into()))
 }
 
-/// Lists the topics, the nodes, and the groups that have settings. Version 0 asks for the subscriptions to clients' metrics, of which there are none.
+/// Lists the topics, the nodes, and the groups that have settings. Version 0 asks for the subscriptions to clients'
+/// metrics, of which there are none.
 pub async fn list_config_resources<T: TopicsApi>(
     session: &mut Session<T>,
     asked: ListConfigResourcesRequest,

@@ -29,6 +29,7 @@ use duramen_state::api::partition::LeaderHint;
 use duramen_state::api::topics::TopicsApi;
 use judged::{Judged, millis};
 use member::Member;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -180,11 +181,14 @@ impl<T: TopicsApi> GroupsService<T> {
         mut groups: Vec<(ListedGroup, GroupType)>,
         auth: &AuthContext,
     ) -> Result<Vec<pb::GroupSummary>, Refusal> {
-        let mut shares = Vec::new();
-        for (listed, _) in groups.extract_if(.., |(_, kind)| *kind == GroupType::Share) {
+        let mut shares = BTreeMap::new();
+        for (listed, _) in groups.iter().filter(|(_, kind)| *kind == GroupType::Share) {
             let found = self.share_group(&listed.group, auth).await;
-            shares.extend(found.map(|found| (listed.group, found)));
+            shares.extend(found.map(|found| (listed.group.clone(), found)));
         }
+        // One that was not described stays in the list, without its lag.
+        groups.retain(|(listed, _)| !shares.contains_key(&listed.group));
+        let shares = shares.into_iter().collect();
         let shares = self.share_descriptions(shares).await.into_iter().map(share::summary);
         let (mut described, mut partitions) = (Vec::new(), Vec::new());
         for (listed, _) in &groups {

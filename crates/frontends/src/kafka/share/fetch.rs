@@ -256,15 +256,14 @@ impl<T: TopicsApi> Session<T> {
         check_leads(&here, NO_EPOCH)?;
         // The replica may belong to an earlier or a later topic of this name.
         let number = self.app.topics.topic_id(of.name.as_str(), of.partition);
-        if here.leads().is_none() || number != of.topic.0 {
-            return Err(Code::NotLeaderOrFollower);
-        }
+        let term =
+            here.leads().filter(|_| number == of.topic.0).ok_or(Code::NotLeaderOrFollower)?.0;
         // Before its ends are read: a change after that must wake the request.
         let mut changes = here.watch();
         changes.mark_unchanged();
         let start = here.known_start().map_err(|error| of_read(&error))?.0;
         let (stable, end) = (here.stable_offset().0, here.high_watermark().0);
-        Ok(Led { part, offer: Offer { start, stable, end, begin }, here, changes })
+        Ok(Led { part, offer: Offer { term, start, stable, end, begin }, here, changes })
     }
 
     /// Looks up where a group that begins by time does so. Returns whether that was needed.
@@ -397,6 +396,7 @@ fn ack_refusal(error: AckError, is_repeated: bool) -> Refusal {
             (Code::InvalidRecordState, error.to_string())
         }
         AckError::NotDelivered => (Code::InvalidRequest, error.to_string()),
+        AckError::TooMany => (Code::RequestTimedOut, error.to_string()),
     }
 }
 

@@ -13,6 +13,8 @@ const KINDS: [AckKind; 5] =
     [AckKind::Gap, AckKind::Accept, AckKind::Release, AckKind::Reject, AckKind::Renew];
 /// Acknowledgements in one request, once equal neighbours are joined.
 const ACKS_MAX: usize = 50_000;
+/// Records that one fetch may ask for: one request must be able to acknowledge each of them by itself.
+const RECORDS_MAX: u32 = 8_000;
 
 /// A partition as requests name it.
 pub type Place = (TopicUuid, i32);
@@ -53,6 +55,7 @@ impl ShareRequest {
                 [number()?, number()?, number()?, number()?, number()?];
             let is_strict = version >= RENEWS_SINCE && message.i8()? == RECORD_LIMIT;
             let (wait, bytes_max) = (Duration::from_millis(wait.into()), bytes_max as usize);
+            let records_max = records_max.min(RECORDS_MAX);
             asked.limits = Some(Limits { wait, bytes_max, records_max, is_strict });
         }
         asked.renews = version >= RENEWS_SINCE && message.i8()? != 0;

@@ -444,7 +444,8 @@ pub enum GroupError {
     /// The member cannot take part.
     #[error(
         "the member and the rest of the group have no protocol in common, or are of different \
-         types: let all of them use the same group.protocol and assignment strategy"
+         types: let all of them use the same group.protocol and assignment strategy, or take \
+         another name if this is a share group's"
     )]
     InconsistentProtocol,
     /// The member has an id now.

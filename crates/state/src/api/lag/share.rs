@@ -107,6 +107,7 @@ impl<'a> Case<'a> {
             let finding = Finding::new(Kind::NoLeader, Severity::Warning, sentence, &leaderless);
             found.push(finding.advice(format!("duramen explain partition {}", place(first))));
         }
+        found.extend(self.unfetched());
         let (mut standing, count) = self.waiting(|one| one.is_subscribed);
         standing.retain(|one| one.is_led());
         // Busy members work through one partition while the others wait.
@@ -120,6 +121,17 @@ impl<'a> Case<'a> {
             found.push(Finding { since, ..finding.advice(advice) });
         }
         found
+    }
+
+    /// The partitions in which the group has yet to begin.
+    fn unfetched(&self) -> Option<Finding> {
+        let all = self.all.iter().filter(|(one, measured)| one.next.is_none() && measured.is_led());
+        let (idle, at): (Vec<_>, Vec<_>) = all.map(|(one, it)| (one.idle_for, *it)).unzip();
+        let severity =
+            if *idle.iter().max()? > STUCK_MIN { Severity::Warning } else { Severity::Info };
+        let sentence = format!("no member has fetched from {} yet", places(&at));
+        let finding = Finding::new(Kind::NoPosition, severity, sentence, &at);
+        Some(finding.advice("let a member poll: the group begins at its first fetch"))
     }
 
     /// For each partition, the records that were delivered most often.

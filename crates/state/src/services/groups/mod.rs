@@ -173,6 +173,7 @@ impl Groups {
             joiner: None,
             fresh,
             generations: 0,
+            changed_bytes: 0,
             step: Step::default(),
         }
     }

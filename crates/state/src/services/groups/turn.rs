@@ -9,6 +9,9 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Changes after which share groups leave the rest of their work to another turn (unit: bytes). They are one append.
+const CHANGED_BYTES_MAX: usize = 4 << 20;
+
 /// How a coordinator of groups behaves.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
@@ -48,6 +51,8 @@ pub(super) struct Turn {
     /// How many generations began.
     pub generations: u64,
     pub step: Step<Answer>,
+    /// Of the values that it has changed.
+    pub changed_bytes: usize,
 }
 
 impl Turn {
@@ -56,6 +61,11 @@ impl Turn {
     }
 
     pub fn change(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.changed_bytes += value.as_ref().map_or(0, Bytes::len);
         self.step.changes.push(Change { key, value });
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.changed_bytes >= CHANGED_BYTES_MAX
     }
 }

@@ -86,6 +86,8 @@ impl PartitionExchange {
 /// What a partition holds, by the node that leads it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
+    /// The leader's term.
+    pub term: u64,
     pub start: u64,
     /// Where readers of committed records end.
     pub stable: u64,
@@ -178,6 +180,8 @@ pub enum AckError {
     NotDelivered,
     #[error("share.renew.acknowledge.enable is false for the group")]
     MayNotRenew,
+    #[error("the request changes too many partitions: acknowledge fewer at once")]
+    TooMany,
 }
 
 /// Why a [`Relayed`] request failed.

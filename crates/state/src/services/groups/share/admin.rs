@@ -139,7 +139,9 @@ impl Share {
         if self.partitions.len() + new.count() > PARTITIONS_MAX {
             return Err(ShareError::TooLarge);
         }
-        self.next_epoch(turn);
+        if !starts.is_empty() {
+            self.next_epoch(turn);
+        }
         for (key, (topic, start)) in starts {
             self.partitions.insert(key, Deliveries::new(topic, start, turn.now.monotonic));
             self.store_deliveries(key, turn);

@@ -22,6 +22,8 @@ pub(super) struct Deliveries {
     pub topic: TopicName,
     /// The first offset that was never delivered.
     pub next: u64,
+    /// The highest term of a leader that has offered records.
+    pub term: u64,
     /// The unsettled records before it, in order.
     pub runs: Vec<Run>,
     pub redelivered: u64,
@@ -86,6 +88,7 @@ impl Deliveries {
         Self {
             topic,
             next,
+            term: 0,
             runs: Vec::new(),
             redelivered: 0,
             dropped: 0,
@@ -162,6 +165,16 @@ impl Deliveries {
             self.is_changed |= run.lock.take_if(|lock| is_ended(lock)).is_some();
         }
         self.tidy(at);
+    }
+
+    /// Ends the locks that a member has from an earlier session. Clients do not acknowledge these at a new leader, and a
+    /// leader that has failed cannot end its sessions.
+    pub fn take_over(&mut self, term: u64, by: &Fetcher, at: At<'_>) {
+        if term >= self.term {
+            self.is_changed |= std::mem::replace(&mut self.term, term) < term;
+            let is_earlier = |it: &Fetcher| it.session != by.session && it.stamp < by.stamp;
+            self.release(|lock| lock.by.member == by.member && is_earlier(&lock.by), at);
+        }
     }
 
     /// Applies all of these acknowledgements, or none. As in Kafka, offsets before the first unsettled one are ignored.
@@ -280,7 +293,7 @@ impl Deliveries {
     pub fn restore(&mut self, end: u64) {
         self.remove(&(end..u64::MAX));
         self.last_dropped.retain(|offsets| offsets.end <= end);
-        self.next = self.next.min(end);
+        (self.next, self.term) = (self.next.min(end), 0);
         for run in &mut self.runs {
             // The delivery was cut short by the end of the cluster, so it is not to be the last.
             run.count = run.count.saturating_sub(run.lock.take().is_some().into());

@@ -45,6 +45,11 @@ impl Share {
         let wanted = if is_repeated { 0 } else { u64::from(asked.records_max) };
         let (mut left, mut partitions) = (wanted, Vec::with_capacity(asked.partitions.len()));
         for one in asked.partitions {
+            if turn.is_full() {
+                let acked = (!one.acks.is_empty()).then_some(Err(AckError::TooMany));
+                partitions.push(PartitionOutcome { acked, ..Default::default() });
+                continue;
+            }
             let key = (one.topic, one.partition);
             let reads = self.members.get(&by.member).is_some_and(|it| it.names.contains(&one.name));
             let offer = one.offer.filter(|_| reads);
@@ -65,6 +70,7 @@ impl Share {
                 known.lock_new(rest.end, &by, at);
             }
             if let Some(offer) = offer {
+                known.take_over(offer.term, &by, at);
                 known.pass(&(0..offer.start));
                 let is_first = left == wanted;
                 known.acquire(offer.end_for(&terms), (&mut left, is_first), &by, at);
@@ -129,24 +135,26 @@ impl Share {
 
     /// Releases the locks of a session.
     pub(super) fn close(&mut self, by: &Fetcher, turn: &mut Turn) {
-        self.release(|it, _| it.session == by.session && it.member == by.member, turn);
+        let runs = self.partitions.values_mut().flat_map(|known| &mut known.runs);
+        runs.filter_map(|run| run.lock.as_mut())
+            .filter(|lock| lock.by.session == by.session && lock.by.member == by.member)
+            .for_each(|lock| lock.until = turn.now.monotonic);
+        self.expire(turn);
     }
 
-    /// Ends the locks and the waits whose time is over.
+    /// Ends the locks and the waits whose time is over. What does not fit into the turn stays due.
     pub(super) fn expire(&mut self, turn: &mut Turn) {
-        let now = turn.now.monotonic;
-        self.release(|_, until| until <= now, turn);
+        let (terms, now) = (self.terms, turn.now.monotonic);
+        let due =
+            self.partitions.iter().filter(|(_, it)| it.next_due().is_some_and(|at| at <= now));
+        for key in due.map(|(key, _)| *key).collect::<Vec<_>>() {
+            let Some(known) = self.partitions.get_mut(&key).filter(|_| !turn.is_full()) else {
+                break;
+            };
+            known.release(|lock| lock.until <= now, At { terms: &terms, now });
+            self.store_deliveries(key, turn);
+        }
         let over = self.waiters.extract_if(.., |_, waiter| waiter.until <= now);
         over.for_each(|(_, waiter)| waiter.wake(turn));
-    }
-
-    fn release(&mut self, is_ended: impl Fn(&Fetcher, Duration) -> bool, turn: &mut Turn) {
-        let at = At { terms: &self.terms, now: turn.now.monotonic };
-        let mut changed = Vec::new();
-        for (key, known) in &mut self.partitions {
-            known.release(|lock| is_ended(&lock.by, lock.until), at);
-            changed.extend(known.is_changed.then_some(*key));
-        }
-        changed.into_iter().for_each(|key| self.store_deliveries(key, turn));
     }
 }

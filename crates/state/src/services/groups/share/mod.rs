@@ -225,7 +225,9 @@ impl Shares {
     pub fn tick(&mut self, turn: &mut Turn) {
         for _ in 0..super::TICKED_MAX {
             let due = self.timers.first().filter(|(due, _)| *due <= turn.now.monotonic);
-            let Some(id) = due.map(|(_, id)| Arc::clone(id)) else { break };
+            let Some(id) = due.filter(|_| !turn.is_full()).map(|it| Arc::clone(&it.1)) else {
+                break;
+            };
             self.entry(&id).tick(turn);
             self.plan(&id);
         }

@@ -137,7 +137,7 @@ fn offsets(reader: &mut Reader) -> Result<Offsets, Unreadable> {
 pub(super) fn deliveries(all: &Deliveries) -> Bytes {
     let mut value = vec![VERSION];
     put(&mut value, all.topic.as_str().as_bytes());
-    [all.next, all.redelivered, all.dropped].into_iter().for_each(|number| value.put_u64(number));
+    [all.next, all.term, all.redelivered, all.dropped].into_iter().for_each(|it| value.put_u64(it));
     put_len(&mut value, all.last_dropped.len());
     all.last_dropped.iter().for_each(|offsets| put_offsets(&mut value, offsets));
     let holders = all.runs.iter().filter_map(|run| Some(run.lock.as_ref()?.by.member.as_str()));
@@ -163,6 +163,7 @@ pub(super) fn deliveries(all: &Deliveries) -> Bytes {
 pub(super) fn read_deliveries(value: &[u8]) -> Result<Deliveries, Unreadable> {
     let mut reader = reader(value)?;
     let mut all = Deliveries::new(name(&mut reader)?, reader.0.try_get_u64()?, Duration::ZERO);
+    all.term = reader.0.try_get_u64()?;
     (all.redelivered, all.dropped) = (reader.0.try_get_u64()?, reader.0.try_get_u64()?);
     (all.last_dropped, all.is_changed) = (list(&mut reader, offsets)?, false);
     let members: Vec<String> = list(&mut reader, Reader::text)?;

@@ -76,7 +76,7 @@ impl Shared {
         records_max: u32,
         one: PartitionExchange,
     ) -> PartitionOutcome {
-        let offer = Offer { start: 0, stable: self.end, end: self.end, begin: None };
+        let offer = Offer { term: 1, start: 0, stable: self.end, end: self.end, begin: None };
         let partitions = vec![PartitionExchange { offer: one.offer.or(Some(offer)), ..one }];
         let answer = self.relay(Relayed::Exchange(Exchange { by, records_max, partitions }));
         let Ok(RelayedAnswer::Exchanged(mut exchanged)) = answer else { panic!("{answer:?}") };
@@ -180,6 +180,49 @@ fn a_request_that_comes_twice_or_late_changes_no_later_delivery() {
 }
 
 #[test]
+fn a_members_locks_end_when_it_fetches_from_a_new_leader_but_not_from_a_deposed_one() {
+    let mut it = Shared::new(9, &[]);
+    assert_eq!([it.fetch("a", 2), it.fetch("b", 2)], [[Acquired(0..2, 1)], [Acquired(2..4, 1)]]);
+    for (term, expected) in [(3, Acquired(0..2, 2)), (2, Acquired(4..6, 1))] {
+        let by = Fetcher { session: term, ..it.by("a") };
+        let offer = Some(Offer { term, start: 0, stable: 9, end: 9, begin: None });
+        assert_eq!(
+            it.exchange(by, 2, PartitionExchange { offer, ..nothing() }).acquired,
+            [expected]
+        );
+        it.world.change_coordinator();
+    }
+}
+
+#[test]
+fn locks_that_end_together_are_stored_in_several_appends() {
+    let mut it = Shared::new(4_000, &[("share.partition.max.record.locks", "4000")]);
+    let every_other: Vec<_> = (0..2_000).map(|at| Ack(2 * at..2 * at + 1, Release)).collect();
+    for partition in 0..60 {
+        let (by, one) = (it.by("a"), PartitionExchange { partition, ..nothing() });
+        it.exchange(by, 4_000, one.clone());
+        let by = it.by("a");
+        it.exchange(by, 0, PartitionExchange { acks: every_other.clone(), ..one.clone() });
+        let by = it.by("b");
+        it.exchange(by, 2_000, one);
+    }
+    let (before, by) = (it.world.log.len(), it.by("a"));
+    it.relay(Relayed::Close(by)).unwrap();
+    assert!((1..60).contains(&(it.world.log.len() - before)));
+    it.pass(1);
+    assert!(it.described().partitions.iter().all(|one| one.in_flight() == 2_000));
+}
+
+#[test]
+fn a_group_that_has_not_begun_is_not_called_fine_and_no_offsets_create_none() {
+    let mut it = Shared::new(9, &[]);
+    assert_eq!(it.findings(), [(Kind::NoPosition, "no member has fetched from t/0 yet".into())]);
+    it.world = World::new(1);
+    it.ask(ShareRequest::SetStarts(Vec::new())).unwrap();
+    assert!(it.stored().is_empty());
+}
+
+#[test]
 fn a_record_that_always_fails_takes_no_other_with_it_and_is_named() {
     let mut it = Shared::new(64, &[]);
     while let [Acquired(offsets, count)] = &it.fetch("a", 64)[..] {
@@ -221,7 +264,7 @@ fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
         PartitionExchange { holes: vec![0..2, 8..1_000_000], unsent_from: Some(5), ..nothing() };
     assert_eq!(it.exchange(by, 0, told).acquired, [Acquired(2..5, 1)]);
     assert_eq!(it.fetch("b", 4), [Acquired(5..8, 1), Acquired(1_000_000..1_000_001, 1)]);
-    let offer = Some(Offer { start: 1_500_000, stable: it.end, end: it.end, begin: None });
+    let offer = Some(Offer { term: 1, start: 1_500_000, stable: it.end, end: it.end, begin: None });
     let by = it.by("a");
     let after_retention = it.exchange(by, 1, PartitionExchange { offer, ..nothing() });
     assert_eq!(after_retention.acquired, [Acquired(1_500_000..1_500_001, 1)]);
