@@ -3,6 +3,7 @@
 
 use crate::harness::binary::{Binary, http, run};
 use crate::harness::cluster::BinaryCluster;
+use crate::holes::done;
 use bytes::Bytes;
 use duramen::api::partition::{Ack, PartitionApi, ProduceError};
 use duramen::log::batch::{BatchBuilder, BatchLimits, records};
@@ -215,6 +216,38 @@ fn a_stream_through_a_dying_partition_is_stored_once_and_in_order() {
         let is_exact = failed.is_empty() && values(&node) == wanted;
         assert_eq!(is_exact, idempotent, "{deaths} deaths: {:?}, {:?}", failed, values(&node));
     }
+}
+
+/// Each change restarts the partition's only replica.
+#[test]
+fn a_producer_goes_on_while_the_settings_of_its_topic_change() {
+    let node = TestNode::start();
+    let address = node.rpc_addr().to_string();
+    let is_over = Arc::new(AtomicBool::new(false));
+    let may_end = Arc::clone(&is_over);
+    let sending = runtime().spawn(async move {
+        let mut producer = producer(&[address], "log", true).await;
+        let mut sent = Vec::new();
+        while !may_end.load(Ordering::Acquire) {
+            let value = sent.len().to_string();
+            producer.send(Partitioning::Partition(0), plain(&value)).await?.await?;
+            sent.push(value);
+        }
+        Ok::<_, ClientError>(sent)
+    });
+    for days in 1..=10 {
+        let before = node.partition("log", 0);
+        done(&node, &format!("topic alter log --set segment_age_max={days}d"), "");
+        until("the new replica has stored a record", || {
+            let (old, new) = (before.published(), node.partition("log", 0));
+            let is_new = !Arc::ptr_eq(old, new.published());
+            let has_grown = new.describe().high_watermark > before.describe().high_watermark;
+            is_new && has_grown || sending.is_finished()
+        });
+    }
+    is_over.store(true, Ordering::Release);
+    let sent = block_on(sending).unwrap().unwrap();
+    assert_eq!(done(&node, "consume log", "").lines().collect::<Vec<_>>(), sent);
 }
 
 #[test]

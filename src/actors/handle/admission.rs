@@ -1,9 +1,10 @@
 //! Admits proposals to the raft actor, and turns its refusals into errors for producers.
 
-use super::PartitionHandle;
+use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::explain::OverloadFacts;
 use crate::actors::raft::Propose;
 use crate::api::partition::{LeaderHint, ProduceError};
+use crate::api::readers::Gone;
 use crate::model::ReplicaId;
 use crate::observe::metrics::RefusedFor;
 use crate::supervision::{Load, Permit, Refused};
@@ -36,6 +37,14 @@ impl PartitionHandle {
     }
 
     fn refuse(&self, refused: Refused) -> ProduceError {
+        // These actors end for good, but others will serve the partition, so the producer should try again.
+        let is_replaced = self.0.published.readers().gone() == Some(Gone::Replaced);
+        let refused = match refused {
+            Refused::Stopped { path } if is_replaced => {
+                Refused::Restarting { path, retry_after: RETRY_AFTER }
+            }
+            refused => refused,
+        };
         self.0.refused.fetch_add(1, Ordering::Relaxed);
         self.0.instruments.metrics.refused(refused_for(&refused)).one();
         let message = refused.to_string();

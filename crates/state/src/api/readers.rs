@@ -63,6 +63,11 @@ impl Readers {
         self.changed();
     }
 
+    /// Why the readers were ended, if they were.
+    pub fn gone(&self) -> Option<Gone> {
+        self.gone.get().copied()
+    }
+
     /// Call this after a change that a reader could see: of the partition's offsets, role or state, or the end of a
     /// load. Wakes those that asked for it with [`Reader::mark_at_change`].
     pub fn changed(&self) {
@@ -114,7 +119,7 @@ pub struct Reader {
 impl Reader {
     /// Why this reader has to end; `None` while records may come.
     pub fn gone(&self) -> Option<Gone> {
-        self.readers.gone.get().copied()
+        self.readers.gone()
     }
 
     /// Marks `slot` at the partition's next change, once: a reader that does not come back costs appends nothing.
