@@ -190,7 +190,8 @@ fn a_consumers_rules_reserve_its_group_on_all_ports_until_they_are_removed() {
     assert_eq!(kafka::commit(&mut bob, "shop", None, ("log", 0)), 0);
     assert_eq!(read_back(&mut root, 3).len(), 2);
     until("the change and the denial are audited", || {
-        let files = std::fs::read_dir(node.data_dir().join("audit")).unwrap();
+        // The directory is created with the first entry.
+        let Ok(files) = std::fs::read_dir(node.data_dir().join("audit")) else { return false };
         let read = |file: std::fs::DirEntry| std::fs::read_to_string(file.path()).ok();
         let lines: String = files.flatten().filter_map(read).collect();
         lines.contains("Read topic:log") && lines.contains("consume group:shop")

@@ -53,10 +53,11 @@ fn replicas(client: &mut Client, name: &str) -> Vec<Vec<BrokerId>> {
 fn replicas_are_placed_as_named_and_nonsense_gets_kafkas_errors() {
     let cluster = Cluster::start(3);
     let client = &mut block_on(Client::connect(cluster.node(2).kafka_addr()));
-    let created = create(client, named("named", &[(1, &[3, 2]), (0, &[3, 1])]));
+    // Node 1 leads the first topic. With these lists the nodes stay even, so balancing changes none.
+    let created = create(client, named("named", &[(1, &[2, 3]), (0, &[3, 1])]));
     assert_eq!((created.error_code, created.num_partitions, created.replication_factor), (0, 2, 2));
     assert_eq!(enlarge(client, 3, &[&[2, 1]]), 0);
-    assert_eq!(replicas(client, "named"), [brokers(&[3, 1]), brokers(&[3, 2]), brokers(&[2, 1])]);
+    assert_eq!(replicas(client, "named"), [brokers(&[3, 1]), brokers(&[2, 3]), brokers(&[2, 1])]);
 
     let wrong = Code::InvalidReplicaAssignment;
     for (new, code) in [
