@@ -2,10 +2,22 @@
 //! node, so they need no permission: the page asks for a password or token, and then uses the public APIs.
 
 use axum::response::{IntoResponse, Response};
+use duramen_client::wire::pb::DESCRIPTORS;
 use http::{HeaderMap, Method, Request, header};
+use prost::Message;
+use std::sync::LazyLock;
 
 /// The name and the content of each file; `build.rs` lists them.
 static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
+
+/// The descriptors of the gRPC API without comments, which are most of their size and of no use to the page.
+static API: LazyLock<Option<Vec<u8>>> = LazyLock::new(|| {
+    let mut set = prost_types::FileDescriptorSet::decode(DESCRIPTORS).ok()?;
+    for file in &mut set.file {
+        file.source_code_info = None;
+    }
+    Some(set.encode_to_vec())
+});
 
 /// The page runs only its own files, talks only to its own node, and cannot turn text into markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -22,7 +34,7 @@ pub fn file(request: &Request<impl http_body::Body>) -> Option<Response> {
         path => path.strip_prefix("/console/").filter(|name| *name != "index.html")?,
     };
     let content = match name {
-        "descriptors.bin" => duramen_client::wire::pb::DESCRIPTORS,
+        "descriptors.bin" => API.as_deref()?,
         name => FILES.iter().find(|(known, _)| *known == name)?.1,
     };
     let kind = match name.rsplit('.').next() {
