@@ -35,6 +35,8 @@ pub mod actors;
 #[doc(hidden)]
 pub mod backup;
 #[doc(hidden)]
+pub mod history;
+#[doc(hidden)]
 pub mod raft;
 #[doc(hidden)]
 pub use duramen_frontends::{self as frontends, edge, net};

@@ -86,7 +86,7 @@ impl HousekeepingActor {
         for (round, partition) in (self.round..).zip(partitions) {
             let WatchedPartition { log, handle, has_age_limit, has_excess } = partition;
             let published = handle.published();
-            let (view, cold) = (published.view(), published.cold());
+            let (view, cold) = (published.view(), published.history());
             let now = Reminded {
                 round: self.round,
                 flushes: Some((published.flushes(), published.term())),
@@ -98,7 +98,7 @@ impl HousekeepingActor {
             let has_records =
                 view.as_ref().is_some_and(|it| !it.is_empty()) || cold.view().is_some();
             let is_turn = (*has_age_limit || *has_excess) && round.is_multiple_of(AGE_ROUNDS);
-            let is_due = (is_turn || cold.wants_reminder()) && has_records
+            let is_due = (is_turn || cold.state().wants_reminder()) && has_records
                 || published.transactions().needs_housekeeping();
             let is_changed = before.flushes != now.flushes;
             let unneeded = published.needed_from().max(published.deleted_before());

@@ -23,7 +23,6 @@ macro_rules! mail_named {
 pub(crate) mod absent;
 pub mod controller;
 pub mod explain;
-pub(crate) mod frontend;
 pub mod gather;
 pub mod groups;
 pub mod handle;
@@ -39,6 +38,7 @@ pub mod raft;
 pub mod replicator;
 pub mod service_failures;
 pub mod settled;
+pub(crate) mod task;
 #[doc(hidden)]
 pub mod tier;
 

@@ -1,7 +1,7 @@
 //! The state that a partition's actors publish. Any thread can read
 //! it without a message or a wait, also while the actors restart.
 
-use super::log::ColdState;
+use super::log::PublishedHistory;
 use super::settled::PublishedTransactions;
 use super::tier::Tier;
 use crate::api::partition::{ReplicaProgress, ReplicaRole};
@@ -81,7 +81,7 @@ pub struct Published {
     flush_wait: Arc<WaitCell>,
     raft_wait: Arc<WaitCell>,
     readers: Arc<Readers>,
-    cold: ColdState,
+    history: PublishedHistory,
     tier: OnceLock<Box<Tier>>,
     damage: DamageSink,
     transactions: PublishedTransactions,
@@ -106,7 +106,7 @@ impl Default for Published {
             flush_wait: Arc::default(),
             raft_wait: Arc::default(),
             readers: Arc::default(),
-            cold: ColdState::default(),
+            history: PublishedHistory::default(),
             tier: OnceLock::new(),
             damage: DamageSink::default(),
             transactions: PublishedTransactions::default(),
@@ -220,9 +220,9 @@ impl Published {
         &self.transactions
     }
 
-    /// The cold files, and the passes that make them.
-    pub(crate) fn cold(&self) -> &ColdState {
-        &self.cold
+    /// The cold files, and the state of the work on old records.
+    pub(crate) fn history(&self) -> &PublishedHistory {
+        &self.history
     }
 
     /// Where readers of the replica's files report damage.
@@ -230,7 +230,7 @@ impl Published {
         &self.damage
     }
 
-    /// What the replica knows of the object store; `None` if its topic is not tiered.
+    /// `None` if its topic is not tiered.
     pub(crate) fn tier(&self) -> Option<&Tier> {
         self.tier.get().map(|tier| &**tier)
     }

@@ -24,9 +24,9 @@ pub enum Depth {
 }
 
 /// The files of all backups, by key.
-pub(super) struct Listing(pub Vec<Object>);
+pub(super) struct StoredObjects(pub Vec<Object>);
 
-impl Listing {
+impl StoredObjects {
     pub async fn of(store: &Store) -> Result<Self, BackupError> {
         Ok(Self(store.list(DATA).await?))
     }
@@ -69,7 +69,7 @@ pub(super) async fn quick_faults(
         let bytes = largest.entry(file.backup.as_str()).or_insert(0);
         *bytes = file.bytes.max(*bytes);
     }
-    let listing = Listing::of(store).await?;
+    let listing = StoredObjects::of(store).await?;
     let (mut asked, mut others) = (Vec::new(), Vec::new());
     for (age, (key, at, file)) in files.into_iter().enumerate() {
         let is_largest = largest.get(file.backup.as_str()) == Some(&file.bytes);
@@ -92,7 +92,7 @@ pub(super) async fn quick_faults(
 /// Asks the store for the length of each file.
 async fn ask(
     store: &Store,
-    listing: &Listing,
+    listing: &StoredObjects,
     files: Vec<(String, usize, &StoredFile)>,
 ) -> Result<Vec<(usize, BackupError)>, BackupError> {
     let sizes = stream::iter(&files).map(|(key, ..)| store.size(key)).buffered(QUESTIONS_MAX);

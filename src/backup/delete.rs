@@ -4,7 +4,7 @@
 //! A listing may be incomplete. So no file goes until each backup that the index or an unused file names was asked for
 //! by its key, and the listings have shown objects that were written just before them.
 
-use super::check::Listing;
+use super::check::StoredObjects;
 use super::error::interrupted;
 use super::layout::{
     DELETIONS_MAX, LEASES, MANIFESTS, is_name, listed_names, manifest_key, name_in, names, open,
@@ -83,7 +83,7 @@ pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError
 /// A manifest cannot be read, or the listings stay incomplete, and no file was removed. Or the store failed.
 pub async fn collect(store: &Store, lease: Duration) -> Result<Collected, BackupError> {
     // Listed first: whoever wrote one of these had its lease by then.
-    let listing = Listing::of(store).await?;
+    let listing = StoredObjects::of(store).await?;
     let mut searches = 0;
     let Found { unused, running, present, gone } = loop {
         let doubt = match search(store, &listing, lease).await {
@@ -133,7 +133,7 @@ impl<E: Into<BackupError>> From<E> for Miss {
 
 async fn search<'l>(
     store: &Store,
-    listing: &'l Listing,
+    listing: &'l StoredObjects,
     lease: Duration,
 ) -> Result<Found<'l>, Miss> {
     let (backups, noted) = (listed_names(store).await?, unfinished::listed(store).await?);
@@ -201,7 +201,7 @@ async fn probed(store: &Store, prefix: &str, name: &str) -> Result<(Vec<Object>,
 async fn needed(
     store: &Store,
     backups: &[String],
-    listing: &Listing,
+    listing: &StoredObjects,
 ) -> Result<Option<Vec<bool>>, BackupError> {
     let mut is_needed = vec![false; listing.0.len()];
     for name in backups {

@@ -14,13 +14,6 @@ use bytes::Bytes;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
-/// The node has checked the sizes by its own limits.
-const BYTES_MAX: usize = 1 << 30;
-const LIMITS: BatchLimits = BatchLimits {
-    batch_bytes_max: BYTES_MAX,
-    record_bytes_max: BYTES_MAX,
-    decompressed_bytes_max: BYTES_MAX,
-};
 /// About how much of a stored file is decoded at a time.
 const READ_BYTES: usize = 1 << 20;
 
@@ -55,7 +48,7 @@ pub(super) async fn shared(
 
 /// A checksum of the record before `end`, whichever way it is stored.
 pub(super) fn checksum_at(batches: Bytes, end: Offset) -> Option<u32> {
-    let mut records = batch::records(batches, LIMITS).map_while(Result::ok);
+    let mut records = batch::records(batches, BatchLimits::STORED).map_while(Result::ok);
     let (_, record) = records.find(|(offset, _)| offset.next() == end)?;
     let time = record.timestamp.0.to_be_bytes();
     let (key, value) = (record.key.unwrap_or_default().0, record.value.unwrap_or_default().0);
@@ -112,7 +105,7 @@ impl Digest {
         fn bytes(payload: Option<&Payload>) -> Option<&[u8]> {
             payload.map(|payload| &payload.0[..])
         }
-        for (offset, record) in batch::records(batches, LIMITS).map_while(Result::ok) {
+        for (offset, record) in batch::records(batches, BatchLimits::STORED).map_while(Result::ok) {
             if self.left.contains(&offset) {
                 self.left.start = offset.next();
                 let (key, value) = (bytes(record.key.as_ref()), bytes(record.value.as_ref()));

@@ -1,56 +1,30 @@
-//! The subcommands of the one binary: they parse arguments, call the other modules and print.
-//!
-//! Standard output carries the result, standard error everything else. If its reader goes
-//! away (`| head`), a command ends without an error. Failures are [`exit::Failure`]s.
+//! The command line of the one binary, and the subcommands that need the engine or the manual. Those that only talk to a
+//! node are in the crate `duramen-commands`.
 
-mod address;
 mod allocator;
-mod audit;
 mod backup;
 mod bench;
-mod cluster;
 mod config;
-mod consume;
-mod crash;
-mod describe;
-mod duration;
 mod edge;
 mod examples;
-mod exit;
-mod health;
 mod man;
 mod mcp;
 mod mirror;
-mod misdirected;
-mod observe;
-mod password;
-mod path;
-mod produce;
-mod progress;
 mod resolver;
 mod restore;
-mod schema;
-mod secure;
 mod segment;
 mod serve;
-mod shape;
-mod stdout;
 mod store_flags;
-mod table;
-mod tls;
-mod token;
-mod traced;
+#[cfg(test)]
+mod tests;
 mod version;
 
-pub use exit::{Class, Failure};
-
-use address::{ClusterAddress, NodeAddress, NodeDirectory, RPC_ADDR_DEFAULT};
 use clap::{CommandFactory, Parser, Subcommand};
 use duramen::model::escape;
+use duramen_commands::*;
 use std::borrow::Cow;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::process::ExitCode;
 
 /// A durable commit log in one binary. Without a command it runs `duramen serve`.
@@ -302,75 +276,4 @@ fn completions(shell: clap_complete::Shell) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "duramen", &mut script);
     stdout::write(&script)
-}
-
-/// Runs a client command: one thread is enough for one connection.
-fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::io("cannot start the runtime", &error))?;
-    // Boxed, so that the commands share the machine code of `block_on`.
-    let outcome = runtime.block_on(Box::pin(work) as Pin<Box<dyn Future<Output = _>>>);
-    // A blocking read of standard input may still be in progress; do not wait for it.
-    runtime.shutdown_background();
-    outcome
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_arguments_are_sound() {
-        Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn the_help_fits_two_screens_and_lists_the_flags_of_a_node_under_serve() {
-        let mut command = with_help::<Cli>().term_width(80);
-        let help = command.render_long_help().to_string();
-        assert!(help.lines().count() <= 60 && !help.contains("--data-dir"), "{help}");
-        let serve = command.find_subcommand_mut("serve").unwrap().render_long_help().to_string();
-        assert!(serve.contains("--gossip-key-file"), "{serve}");
-        assert!(parsed::<Cli>(&["duramen", "--data-dir", "a"].map(OsString::from)).is_ok());
-    }
-
-    #[test]
-    fn a_link_called_getservers_takes_the_flag_of_the_book() {
-        let typed = ["/usr/bin/getservers", "-addr", ":8400"].map(OsString::from);
-        assert_eq!(as_getservers(typed.into()), ["duramen", "getservers", "--addr", ":8400"]);
-        let typed = ["getservers", "-addr=:8400"].map(OsString::from);
-        assert_eq!(as_getservers(typed.into()), ["duramen", "getservers", "--addr=:8400"]);
-        let other = ["duramen", "-addr"].map(OsString::from);
-        assert_eq!(as_getservers(other.clone().into()), other);
-    }
-
-    #[test]
-    fn a_node_alone_is_started_as_by_all_commands_together() {
-        let line =
-            |rest: &str| -> Vec<OsString> { rest.split_whitespace().map(OsString::from).collect() };
-        for rest in ["--help", "-h", "--nonsense", "more", "--log", "--data-dir a --data-dirr b"] {
-            let args = line(&format!("duramen serve {rest}"));
-            let (alone, together) = (Cli::of(&args), parsed::<Cli>(&args));
-            let (alone, together) = (alone.unwrap_err(), together.unwrap_err());
-            assert_eq!(alone.to_string(), together.to_string(), "{rest}");
-        }
-        let args = line("duramen serve --data-dir a --join b,c --data-dir d");
-        let Some(Command::Serve(together)) = Cli::try_parse_from(&args).unwrap().command else {
-            panic!("the node's command is another");
-        };
-        assert_eq!(format!("{:?}", Cli::of(&args).unwrap().serve), format!("{together:?}"));
-        assert_eq!(together.data_dir.as_deref(), Some("d"));
-        let bare = Cli::try_parse_from(["duramen"]).unwrap();
-        assert_eq!(format!("{:?}", Cli::of(&line("duramen")).unwrap()), format!("{bare:?}"));
-    }
-
-    #[test]
-    fn without_a_subcommand_the_flags_are_those_of_serve() {
-        let cli = Cli::try_parse_from(["duramen", "--durability", "os"]).unwrap();
-        assert!(cli.command.is_none());
-        assert!(Cli::try_parse_from(["duramen", "--durability", "os", "version"]).is_err());
-        assert!(Cli::try_parse_from(["duramen", "--nonsense"]).is_err());
-    }
 }

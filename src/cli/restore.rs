@@ -1,5 +1,6 @@
 //! `duramen restore` and `duramen recover`: build the data directory of a new cluster's first node.
 
+use super::backup::failure::of_backup;
 use super::cluster::consent::Consent;
 use super::progress::Progress;
 use super::store_flags::StoreFlags;
@@ -70,11 +71,12 @@ pub struct RecoverArgs {
 
 /// Runs `duramen restore`.
 pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
-    check_target(&args.data_dir)?;
+    check_target(&args.data_dir).map_err(of_restore)?;
     let store = args.flags.open(&args.url)?;
     beside_runtime(Box::new(move |runtime| {
-        let mut manifest =
-            runtime.block_on(duramen::backup::open(&store, args.backup.as_deref()))?;
+        let mut manifest = runtime
+            .block_on(duramen::backup::open(&store, args.backup.as_deref()))
+            .map_err(of_backup)?;
         if args.backup.is_none() {
             runtime.block_on(note_other_clusters(&store, &manifest));
         }
@@ -83,14 +85,14 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
         let access =
             access.map(|(old, users)| RestoredAccess::of(&old, &users, manifest.settings_access));
         if args.no_retention {
-            end_retention(&mut manifest)?;
+            end_retention(&mut manifest).map_err(of_restore)?;
         }
         let (name, taken) = (manifest.name.clone(), Timestamp(manifest.taken_ms).rfc3339());
         let progress = Progress::begin(Some(manifest.bytes()));
         let show = |done, total| progress.show(done, total, "restoring".into());
         let restored = restore((&store, runtime), manifest, &args.topic, &args.data_dir, &show);
         progress.end();
-        let restored = restored?;
+        let restored = restored.map_err(of_restore)?;
         access.into_iter().for_each(note_access);
         if args.json {
             return print_json(&json!({"backup": name, "taken": taken, "restored": restored}));
@@ -103,12 +105,12 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
 
 /// Runs `duramen recover`.
 pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
-    Survivor::check_apart(&args.survivor, &args.data_dir)?;
-    check_target(&args.data_dir)?;
+    Survivor::check_apart(&args.survivor, &args.data_dir).map_err(of_restore)?;
+    check_target(&args.data_dir).map_err(of_restore)?;
     let store = args.store.as_deref().map(|url| args.flags.open(url)).transpose()?;
     beside_runtime(Box::new(move |runtime| {
         let tier = store.as_ref().map(|store| (store, runtime));
-        let survivor = Survivor::open(&args.survivor, &args.without, tier)?;
+        let survivor = Survivor::open(&args.survivor, &args.without, tier).map_err(of_restore)?;
         let (found, can_ask) = (&survivor.findings, std::io::stdin().is_terminal());
         match args.json {
             false => stdout::write_text(&findings_text(found))?,
@@ -127,8 +129,8 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         let show = |done, total| progress.show(done, total, "recovering".into());
         let restored = survivor.recover(&args.data_dir, &show);
         progress.end();
-        let restored = restored?;
-        note_access(survivor.access()?);
+        let restored = restored.map_err(of_restore)?;
+        note_access(survivor.access().map_err(of_restore)?);
         match args.json {
             true => print_json(&json!({"found": found, "restored": restored})),
             false => stdout::write_text(&outcome_text(&restored, &args.data_dir)),
@@ -277,42 +279,38 @@ fn outcome_text(restored: &Restored, directory: &Path) -> String {
     text
 }
 
-impl From<RestoreError> for Failure {
-    fn from(error: RestoreError) -> Self {
-        const ELSEWHERE: &str =
-            "choose an empty or a new directory with --data-dir; nothing was changed";
-        let text = with_causes(&error);
-        let (class, advice) = match error {
-            RestoreError::Directory(error) => return error.into(),
-            RestoreError::Backup(error) => return error.into(),
-            RestoreError::Store(error) => return duramen::backup::BackupError::from(error).into(),
-            RestoreError::NotEmpty { .. } | RestoreError::InsideSurvivor { .. } => {
-                (Class::CannotCreate, ELSEWHERE.into())
-            }
-            RestoreError::InUse { .. } => (Class::CannotCreate, "stop it first".into()),
-            RestoreError::NoRoom { .. } | RestoreError::Write(_) => {
-                (Class::Io, "check the disk and its free space, and repeat the command".into())
-            }
-            RestoreError::Catalogue { .. } => {
-                (Class::Config, "use another survivor or backup, or a newer duramen".into())
-            }
-            RestoreError::Unknown { .. } => {
-                (Class::BadInput, "check the name; nothing was changed".into())
-            }
-            RestoreError::NoMember { .. } => {
-                let advice = "name the --data-dir of a survivor; a single node needs no recovery";
-                (Class::BadInput, advice.into())
-            }
-            RestoreError::Unreadable { partition, .. } if partition.contains('/') => {
-                (Class::Io, format!("use another survivor, or give it up: --without {partition}"))
-            }
-            RestoreError::Unreadable { .. } => {
-                (Class::Io, "use another survivor or a backup".into())
-            }
-            RestoreError::NoStore { .. } => {
-                (Class::BadInput, "give the old cluster's store.url with --store".into())
-            }
-        };
-        Self::new(class, text).advice(advice)
-    }
+fn of_restore(error: RestoreError) -> Failure {
+    const ELSEWHERE: &str =
+        "choose an empty or a new directory with --data-dir; nothing was changed";
+    let text = with_causes(&error);
+    let (class, advice) = match error {
+        RestoreError::Directory(error) => return error.into(),
+        RestoreError::Backup(error) => return of_backup(error),
+        RestoreError::Store(error) => return of_backup(error.into()),
+        RestoreError::NotEmpty { .. } | RestoreError::InsideSurvivor { .. } => {
+            (Class::CannotCreate, ELSEWHERE.into())
+        }
+        RestoreError::InUse { .. } => (Class::CannotCreate, "stop it first".into()),
+        RestoreError::NoRoom { .. } | RestoreError::Write(_) => {
+            (Class::Io, "check the disk and its free space, and repeat the command".into())
+        }
+        RestoreError::Catalogue { .. } => {
+            (Class::Config, "use another survivor or backup, or a newer duramen".into())
+        }
+        RestoreError::Unknown { .. } => {
+            (Class::BadInput, "check the name; nothing was changed".into())
+        }
+        RestoreError::NoMember { .. } => {
+            let advice = "name the --data-dir of a survivor; a single node needs no recovery";
+            (Class::BadInput, advice.into())
+        }
+        RestoreError::Unreadable { partition, .. } if partition.contains('/') => {
+            (Class::Io, format!("use another survivor, or give it up: --without {partition}"))
+        }
+        RestoreError::Unreadable { .. } => (Class::Io, "use another survivor or a backup".into()),
+        RestoreError::NoStore { .. } => {
+            (Class::BadInput, "give the old cluster's store.url with --store".into())
+        }
+    };
+    Failure::new(class, text).advice(advice)
 }

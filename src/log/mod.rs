@@ -62,6 +62,7 @@ mod error;
 mod frame_part;
 mod idle;
 mod index;
+mod local;
 mod options;
 mod recovery;
 mod reset;
@@ -84,6 +85,8 @@ pub use entry::{
     ResetTo, StoredEntry, Synced, Written,
 };
 pub use error::LogError;
+pub use local::Local;
+pub(crate) use local::LocalReader;
 pub use options::LogOptions;
 pub use view::LogView;
 

@@ -112,6 +112,21 @@ pub fn write(
     disk.sync_dir(directory).map_err(sync_failed)
 }
 
+/// Reads a stable file that need not exist, and decodes its content. Where that fails, the file is damaged. Blocks.
+pub(crate) fn read_optional<T>(
+    disk: &dyn Disk,
+    path: &Path,
+    (magic, version_max): ([u8; 4], u32),
+    decode: impl FnOnce(u32, &[u8]) -> Result<T, String>,
+) -> Result<Option<T>, LogError> {
+    let (version, content) = match read(disk, path, magic, version_max) {
+        Err(LogError::FileMissing { .. }) => return Ok(None),
+        read => read?,
+    };
+    let damaged = |reason| LogError::FileDamaged { file: path.display().to_string(), reason };
+    decode(version, &content).map(Some).map_err(damaged)
+}
+
 /// Reads the content of a stable file: its version and its bytes. Blocks.
 ///
 /// # Errors

@@ -5,7 +5,7 @@ use super::partitions::partition::PartitionPlan;
 use super::task::until_stopped;
 use super::{CLOSE_GRACE, supervisor};
 use crate::access::AUDIT_TOPIC;
-use crate::actors::frontend::{self, FrontendActor, Serve};
+use crate::actors::task::{self as task_actor, Serve, TaskActor};
 use crate::api::observe::ShardReport;
 use crate::cluster::INTERNAL;
 use crate::net::shards::{ShardConnections, ShardPool};
@@ -87,9 +87,9 @@ impl Shards {
                 }
             })
         });
-        let spec = ChildSpec { hang_after, ..frontend::spec("", CLOSE_GRACE) };
+        let spec = ChildSpec { hang_after, ..task_actor::spec("", CLOSE_GRACE) };
         let spec = spec.named(format!("shard-{number}"));
-        let _ = parent.child(spec, thread, move |_, env| FrontendActor::new(env, serve.clone()));
+        let _ = parent.child(spec, thread, move |_, env| TaskActor::new(env, serve.clone()));
     }
 }
 

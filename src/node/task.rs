@@ -2,9 +2,11 @@
 //! that keeps crashing is taken out of service, unless it is added through [`Supervisor::vital`].
 
 use super::CLOSE_GRACE;
-use crate::actors::frontend::{self, Draining, FrontendActor, Serve, Serving};
-use crate::supervision::{ActorThread, Supervisor};
+use crate::actors::task::{self as task_actor, Draining, Serve, Serving, TaskActor};
+use crate::supervision::{ActorThread, Supervisor, TreeError};
 use std::future::Future;
+
+pub(super) use crate::actors::task::{Step, blocking};
 
 /// Adds a task below `root`, on the control thread. `work` is called at each start.
 pub(super) fn spawn<F: Future<Output = ()> + 'static>(
@@ -22,6 +24,16 @@ pub(super) fn spawn_on<F: Future<Output = ()> + 'static>(
     place: ActorThread,
     work: impl Fn() -> F + Send + Sync + 'static,
 ) {
+    try_spawn(root, name.into(), place, work).expect("the tasks of a node have names of their own");
+}
+
+/// As [`spawn_on`], for a task that comes and goes. Fails if the name is taken.
+pub(super) fn try_spawn<F: Future<Output = ()> + 'static>(
+    parent: &Supervisor,
+    name: String,
+    place: ActorThread,
+    work: impl Fn() -> F + Send + Sync + 'static,
+) -> Result<(), TreeError> {
     let serve = Serve::new(move |draining| {
         let work = work();
         until_stopped(draining, async {
@@ -29,8 +41,8 @@ pub(super) fn spawn_on<F: Future<Output = ()> + 'static>(
             Ok(())
         })
     });
-    let spec = frontend::spec(name, CLOSE_GRACE);
-    let _ = root.child(spec, place, move |_, env| FrontendActor::new(env, serve.clone()));
+    let spec = task_actor::spec("", CLOSE_GRACE).named(name);
+    parent.try_child(spec, place, move |_, env| TaskActor::new(env, serve.clone())).map(drop)
 }
 
 /// Works until the node stops, or until the work ends.
@@ -45,10 +57,4 @@ pub(super) fn until_stopped(
             _ = draining.wait_for(|wanted| *wanted) => Ok(()),
         }
     })
-}
-
-/// Does work that blocks, on a thread of its own.
-pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }

@@ -121,7 +121,7 @@ impl Remains {
             0 => {}
             count => leaks.push(Leak::Threads { count }),
         }
-        let flush = self.parts.iter().filter(|(name, _)| name.ends_with("flush thread"));
+        let flush = self.parts.iter().filter(|(name, _)| name.ends_with("thread of the pool"));
         let held = flush.filter(|(_, plan)| plan.strong_count() > 0);
         leaks.extend(held.map(|(name, _)| Leak::Part { name }));
         leaks

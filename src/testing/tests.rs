@@ -213,7 +213,7 @@ fn a_hang_is_found_and_its_thread_replaced() {
 }
 
 /// Goal: no thread of a killed node runs beside those of its next start.
-/// Method: its flush thread sleeps within a write when the node is killed.
+/// Method: a thread of the pool sleeps within a write when the node is killed.
 #[test]
 fn a_crash_returns_when_the_threads_of_the_node_are_gone() {
     const FLUSH: &str = "log/0/log/flush";

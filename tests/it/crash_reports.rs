@@ -175,7 +175,10 @@ fn a_panic_of_a_worker_is_in_its_actors_report_with_a_backtrace() {
         let reports = reports(directory.path());
         assert_eq!((reports.len(), &reports[0]["path"]), (1, &"node/partitions/log/0/log".into()));
         let reason = &reports[0]["reason"];
-        assert!(reason["text"].as_str().unwrap().ends_with("flush thread: injected"), "{reason}");
+        assert!(
+            reason["text"].as_str().unwrap().ends_with("thread of the pool: injected"),
+            "{reason}"
+        );
         assert!(reason["location"].as_str().unwrap().contains("actors/log/jobs.rs"), "{reason}");
         assert!(reason["backtrace"].as_array().unwrap().len() > 1);
         let recorders = reports[0]["recorders"].as_array().unwrap();

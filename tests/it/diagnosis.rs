@@ -135,7 +135,7 @@ fn a_slow_disk_is_named_while_it_is_slow_and_afterwards() {
         scenario
             .until_line(&["slow flush", "elapsed_us=", "actor=node/partitions/log/0/log"])
             .await;
-        // The flush thread may still be finishing the sync that was acknowledged.
+        // The pool may still be finishing the sync that was acknowledged.
         let is_past =
             |explained: &Explanation| explained.sentence.contains("a write in the last minute");
         until_async("it is remembered", async || scenario.explanations().iter().any(is_past)).await;

@@ -6,6 +6,7 @@
 
 mod access;
 mod alerts;
+mod background_work;
 mod backup;
 mod bad_days;
 mod bench;

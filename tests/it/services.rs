@@ -61,7 +61,7 @@ impl Service for Counters {
 
 /// Runs the service on a partition, on the current runtime.
 pub fn serve<P: PartitionApi>(partition: P) -> ServiceHandle<Counters> {
-    let (handle, requests) = host::channel();
+    let (handle, requests) = host::channel(None);
     tokio::spawn(host::run(partition, Counters::default, requests, Arc::new(SystemClock::new())));
     handle
 }

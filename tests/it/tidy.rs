@@ -5,8 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A folder, with names that no path in its code may contain. `ARCHITECTURE.md` gives the reasons.
-const BORDERS: [(&str, &[&str]); 12] = [
+const BORDERS: [(&str, &[&str]); 13] = [
     ("src/log", &["raft", "actors", "node", "observe", "api", "wire", "actix", "tokio"]),
+    ("src/history", &["raft", "actors", "node", "observe", "wire", "actix", "tokio"]),
     ("src/raft", &["log", "actors", "node", "observe", "api", "wire", "actix", "tokio"]),
     (
         "src/actors",

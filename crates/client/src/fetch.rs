@@ -190,13 +190,7 @@ impl Chunk {
 
 /// The records of a batch from `from` on, each in a batch of its own, because they may have holes between them.
 fn rest_of(whole: Bytes, from: Offset) -> Result<Vec<u8>, BatchError> {
-    // The node has checked the sizes by its own limits.
-    const BYTES_MAX: usize = 1 << 30;
-    let limits = BatchLimits {
-        batch_bytes_max: BYTES_MAX,
-        record_bytes_max: BYTES_MAX,
-        decompressed_bytes_max: BYTES_MAX,
-    };
+    let limits = BatchLimits::STORED;
     let epoch = batch::verify_crc(&whole)?.leader_epoch;
     let (mut rest, mut builder) = (Vec::new(), BatchBuilder::new().with_limits(limits));
     for one in batch::records(whole, limits) {

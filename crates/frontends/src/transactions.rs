@@ -3,8 +3,8 @@
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{Timestamp, TopicId, TopicName};
-use duramen_state::api::coordinator::{
+use duramen_model::{Timestamp, TopicId};
+use duramen_state::api::transactions::{
     Described, ID_BYTES_MAX, Participant, Phase, Producer, TransactionError as Error,
 };
 use duramen_state::cluster::Catalogue;
@@ -58,11 +58,6 @@ pub fn participant_from_pb(named: pb::Participant) -> Participant {
     named.group.map_or(partition, Participant::Group)
 }
 
-/// The name of the topic with this number, unless it was deleted.
-pub fn topic_named(catalogue: &Catalogue, number: TopicId) -> Option<&TopicName> {
-    catalogue.topics.iter().find(|(_, topic)| topic.id == number).map(|(name, _)| name)
-}
-
 /// The phase with this name.
 pub fn phase_named(name: &str) -> Option<Phase> {
     Phase::ALL.into_iter().find(|phase| phase.name() == name)
@@ -75,7 +70,7 @@ pub fn described_to_pb(described: Described, catalogue: &Catalogue) -> pb::Trans
             Participant::Partition(number, partition) => {
                 let same = partitions.last().filter(|last| last.topic_id == number.0);
                 let topic = same.map(|last| last.topic.clone());
-                let topic = topic.or_else(|| Some(topic_named(catalogue, number)?.to_string()));
+                let topic = topic.or_else(|| Some(catalogue.topic_name(number)?.to_string()));
                 let (topic, topic_id) = (topic.unwrap_or_default(), number.0);
                 partitions.push(pb::TransactionPartition { topic, topic_id, partition });
             }

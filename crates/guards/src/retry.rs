@@ -32,6 +32,11 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
+    /// Tries without end. The pauses double from `initial` up to `pause_max`, and are not random.
+    pub const fn doubling(initial: Duration, pause_max: Duration) -> Self {
+        Self { retries_max: u32::MAX, initial, factor: 2.0, pause_max, jitter: 0.0 }
+    }
+
     /// The pause before retry `number` (from 0). `fraction` is a random number in `0.0..1.0`.
     pub fn pause(&self, number: u32, fraction: f64) -> Duration {
         let exponent = i32::try_from(number).unwrap_or(i32::MAX);

@@ -153,3 +153,7 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     }
     text
 }
+
+/// Terms are Kafka's leader epochs, which stay in batches and committed positions. Clients ignore a leader whose epoch
+/// is below one that they have seen. So the new cluster begins at the next multiple of this.
+pub const TERM_STEP: u64 = 1_000_000;

@@ -12,6 +12,11 @@ pub trait Mail: fmt::Debug + Send + 'static {
     /// The name by which logs, taps and statistics know it.
     const NAME: &'static str;
 
+    /// The name of this one, if the type holds several kinds of message.
+    fn name(&self) -> &'static str {
+        Self::NAME
+    }
+
     /// How much it carries.
     fn load(&self) -> MailLoad {
         MailLoad::default()

@@ -313,6 +313,18 @@ impl Recorder {
         }
     }
 
+    /// As [`Recorder::answered`], for work that ends outside any handler. The answers are given in a message `Answer`
+    /// that follows from `cause`, so that a diagram can be drawn back from them.
+    pub fn answer_after(
+        &self,
+        cause: Receipt,
+        answers: impl IntoIterator<Item = (Receipt, Answer)>,
+    ) {
+        let stamp = Stamp { cause: cause.id, ..Stamp::now(&*self.clock) };
+        let _handled = self.begin(&stamp, "Answer", MailLoad::default(), String::new);
+        self.answered(self.clock.monotonic(), answers);
+    }
+
     /// The messages that it still has, the oldest first.
     pub fn ring(&self) -> Vec<Entry> {
         let state = self.state.lock();

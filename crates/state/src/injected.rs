@@ -107,3 +107,14 @@ pub fn is_injected(bug: InjectedBug) -> bool {
 pub const fn is_injected(_: InjectedBug) -> bool {
     false
 }
+
+/// Panics at the first of the rules that does not hold: in debug builds, and in all builds of the simulation.
+#[inline]
+#[track_caller]
+pub fn check_invariants<const N: usize>(rules: impl FnOnce() -> [(bool, &'static str); N]) {
+    if cfg!(any(debug_assertions, feature = "injected-bugs")) {
+        for (holds, rule) in rules() {
+            assert!(holds, "this invariant is broken: {rule}");
+        }
+    }
+}

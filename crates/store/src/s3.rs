@@ -15,9 +15,7 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::HttpClient;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
-use object_store::{
-    GetOptions, GetResultPayload, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig,
-};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -119,10 +117,8 @@ impl Bucket {
         let read = || async {
             let options = GetOptions { range: range.clone().map(Into::into), ..Default::default() };
             let result = self.plain.get_opts(&path, options).await?;
-            let GetResultPayload::Stream(stream) = result.payload else {
-                return Err(Cause::invalid("expected the object in the answer"));
-            };
-            Ok((object_store::collect_bytes(stream, None).await?, result.meta.size))
+            let size = result.meta.size;
+            Ok((object_store::collect_bytes(result.into_stream(), None).await?, size))
         };
         self.retries.run(read).await
     }

@@ -36,9 +36,10 @@ impl<M: Mail> Envelope<M> {
         let Self { stamp, posted, message } = self;
         let mailbox = posted.leave();
         let recorder = mailbox.recorder();
+        let name = Mail::name(&message);
         let show = || format!("{message:?}");
-        let handled = recorder.begin(&stamp, M::NAME, message.load(), show);
-        match recorder.mishap(M::NAME) {
+        let handled = recorder.begin(&stamp, name, message.load(), show);
+        match recorder.mishap(name) {
             None => {}
             Some(MessageFault::Panic(text)) => panic!("{text}"),
             Some(MessageFault::Delay(time)) => std::thread::sleep(time),

@@ -17,16 +17,16 @@ const OVERLOAD_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 impl PartitionHandle {
     pub(super) fn admit(&self, bytes: usize) -> Result<Permit, ProduceError> {
-        self.0.raft.admit(bytes).map_err(|refused| self.refuse(refused))
+        self.inner.raft.admit(bytes).map_err(|refused| self.refuse(refused))
     }
 
     pub(super) fn tell(&self, proposal: Propose) -> Result<(), ProduceError> {
-        self.0.raft.tell(proposal).map_err(|refused| self.refuse(refused))
+        self.inner.raft.tell(proposal).map_err(|refused| self.refuse(refused))
     }
 
     /// The front end that forwards the request adds the leader's address.
     pub(super) fn not_leader(&self) -> ProduceError {
-        let (view, term) = (self.0.published.replica(), self.0.published.term());
+        let (view, term) = (self.inner.published.replica(), self.inner.published.term());
         let node = view.leader.map(ReplicaId::node);
         let message = match node {
             Some(node) => format!("this replica does not lead; node {node} does"),
@@ -38,15 +38,15 @@ impl PartitionHandle {
 
     fn refuse(&self, refused: Refused) -> ProduceError {
         // These actors end for good, but others will serve the partition, so the producer should try again.
-        let is_replaced = self.0.published.readers().gone() == Some(Gone::Replaced);
+        let is_replaced = self.inner.published.readers().gone() == Some(Gone::Replaced);
         let refused = match refused {
             Refused::Stopped { path } if is_replaced => {
                 Refused::Restarting { path, retry_after: RETRY_AFTER }
             }
             refused => refused,
         };
-        self.0.refused.fetch_add(1, Ordering::Relaxed);
-        self.0.instruments.metrics.refused(refused_for(&refused)).one();
+        self.inner.refused.fetch_add(1, Ordering::Relaxed);
+        self.inner.instruments.metrics.refused(refused_for(&refused)).one();
         let message = refused.to_string();
         match refused {
             Refused::Restarting { retry_after, .. } => {
@@ -63,15 +63,15 @@ impl PartitionHandle {
 
     /// Records a refusal for load. Such refusals are logged once a second at most.
     fn note_overload(&self, message: &str, what: Load) {
-        let now = self.0.clock.monotonic();
-        let mut overload = self.0.overload.lock();
+        let now = self.inner.clock.monotonic();
+        let mut overload = self.inner.overload.lock();
         let streak = overload.streak.filter(|streak| streak.is_recent(now));
         let since = streak.map_or(now, |streak| streak.since);
         overload.streak = Some(OverloadFacts { what, since, last: now });
         overload.unlogged += 1;
         if overload.last_logged.take(now, OVERLOAD_LOG_INTERVAL) {
-            warn!(self.0.logger, "requests are refused for load"; "requests" => overload.unlogged,
-                "in_flight" => self.0.raft.in_flight(), "last" => message);
+            warn!(self.inner.logger, "requests are refused for load"; "requests" => overload.unlogged,
+                "in_flight" => self.inner.raft.in_flight(), "last" => message);
             overload.unlogged = 0;
         }
     }

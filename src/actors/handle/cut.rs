@@ -5,18 +5,21 @@ use super::isolation::visible;
 use crate::actors::settled::Settled;
 use crate::api::partition::{Chunk, PartitionApi, ReadError};
 use crate::model::Offset;
-use std::sync::Arc;
 
 impl PartitionHandle {
     /// The same partition, with the records that clients have deleted and that are still on disk.
     #[must_use]
     pub(crate) fn with_deleted(&self) -> Self {
-        Self(Arc::clone(&self.0), self.1.clone(), true)
+        Self { shows_deleted: true, ..self.clone() }
     }
 
     /// Passes may have removed records below this offset.
     pub(crate) fn compacted(&self) -> Offset {
-        self.0.published.cold().store().map_or(Offset(0), |store| store.view().list().compacted)
+        self.inner
+            .published
+            .history()
+            .store()
+            .map_or(Offset(0), |store| store.view().list().compacted)
     }
 
     /// The committed batches from `from` to `end`, which this replica knows to be committed. Leaves out the
@@ -28,7 +31,7 @@ impl PartitionHandle {
         max_bytes: usize,
     ) -> Result<Chunk, ReadError> {
         self.readable()?;
-        let settled = Settled { stable: end, ..self.0.published.settled() };
+        let settled = Settled { stable: end, ..self.inner.published.settled() };
         let chunk = self.read_stored(from, settled.high_watermark, max_bytes).await?;
         visible(chunk, from, &settled, false, open)
     }

@@ -11,7 +11,7 @@ impl PartitionHandle {
         let progress = self.describe().replicas;
         if progress.iter().any(|known| known.replica == to && known.lag == 0) {
             // If this is refused, the leader hands over to its preferred replica by itself a little later.
-            let _ = self.0.raft.tell(Transfer { to: Some(to) });
+            let _ = self.inner.raft.tell(Transfer { to: Some(to) });
         }
     }
 }

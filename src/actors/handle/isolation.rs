@@ -16,14 +16,14 @@ impl PartitionHandle {
         isolation: Isolation,
     ) -> Result<Chunk, ReadError> {
         catch_up_to(self, from).await?;
-        if !self.0.published.is_bounded() {
+        if !self.inner.published.is_bounded() {
             self.readable()?;
         }
-        let settled = self.0.published.settled();
+        let settled = self.inner.published.settled();
         // Objects and restored cold files may have markers of transactions that this replica has never seen.
         let is_plain = !settled.has_transactions
-            && self.0.published.tier().is_none()
-            && self.0.published.cold().view().is_none();
+            && self.inner.published.tier().is_none()
+            && self.inner.published.history().view().is_none();
         if is_plain || isolation == Isolation::Everything {
             return self.read_stored(from, settled.high_watermark, max_bytes).await;
         }

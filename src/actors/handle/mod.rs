@@ -48,9 +48,14 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// How many cold reads of one partition may run at a time; further ones wait.
 const COLD_READS_MAX: usize = 4;
 
-/// Cheap to clone. The second field says why it only reads; the third, whether it reads deleted records.
+/// Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct PartitionHandle(Arc<Inner>, Option<Arc<str>>, bool);
+pub struct PartitionHandle {
+    inner: Arc<Inner>,
+    /// Why it only reads.
+    read_only: Option<Arc<str>>,
+    shows_deleted: bool,
+}
 
 #[derive(Debug)]
 struct Inner {
@@ -95,33 +100,30 @@ impl PartitionHandle {
         let cold_reads = Semaphore::new(COLD_READS_MAX);
         let refused = AtomicU64::new(0);
         let overload = Mutex::default();
-        Self(
-            Arc::new(Inner {
-                raft,
-                published,
-                clock,
-                limits,
-                durability,
-                cold_reads,
-                refused,
-                service_failures: ServiceFailures::default(),
-                overload,
-                damage_met: Mutex::default(),
-                logger,
-                instruments,
-                plugins: OnceLock::new(),
-                rules: OnceLock::new(),
-                expires_by_age: AtomicBool::new(false),
-            }),
-            None,
-            false,
-        )
+        let inner = Arc::new(Inner {
+            raft,
+            published,
+            clock,
+            limits,
+            durability,
+            cold_reads,
+            refused,
+            service_failures: ServiceFailures::default(),
+            overload,
+            damage_met: Mutex::default(),
+            logger,
+            instruments,
+            plugins: OnceLock::new(),
+            rules: OnceLock::new(),
+            expires_by_age: AtomicBool::new(false),
+        });
+        Self { inner, read_only: None, shows_deleted: false }
     }
 
     /// The same partition, for reading only. `reason` says where to append.
     #[must_use]
     pub fn read_only(self, reason: Arc<str>) -> Self {
-        Self(self.0, Some(reason), self.2)
+        Self { read_only: Some(reason), ..self }
     }
 
     /// As [`PartitionApi::propose_batches`], for batches that another cluster has
@@ -131,8 +133,8 @@ impl PartitionHandle {
     /// As there.
     pub fn copy_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
         let bytes = raw.len();
-        check_request(&self.0.limits, bytes)?;
-        let whole = batch::receive(raw, &self.0.limits).map_err(invalid)?;
+        check_request(&self.inner.limits, bytes)?;
+        let whole = batch::receive(raw, &self.inner.limits).map_err(invalid)?;
         self.propose(Body::Copied(whole), bytes)
     }
 
@@ -141,7 +143,7 @@ impl PartitionHandle {
     /// # Errors
     /// As there.
     pub(super) fn propose_compressed(&self, record: &Record) -> Result<PendingAck, ProduceError> {
-        let builder = BatchBuilder::new().with_limits(self.0.limits);
+        let builder = BatchBuilder::new().with_limits(self.inner.limits);
         let mut builder = builder.with_compression(Compression::Zstd);
         builder.push(record).map_err(invalid)?;
         let batch = builder.finish().expect("it holds a record");
@@ -151,21 +153,21 @@ impl PartitionHandle {
 
     /// From now on appends wait in this queue first. A partition gets at most one.
     pub fn pass_through(&self, plugins: Arc<PluginQueue>) {
-        self.0.plugins.get_or_init(|| plugins);
+        self.inner.plugins.get_or_init(|| plugins);
     }
 
     /// Requests that were refused since the replica was started.
     pub fn refused(&self) -> u64 {
-        self.0.refused.load(Ordering::Relaxed)
+        self.inner.refused.load(Ordering::Relaxed)
     }
 
     /// Its restarts since then.
     pub fn restarts(&self) -> u64 {
-        self.0.raft.restarts()
+        self.inner.raft.restarts()
     }
 
     pub fn published(&self) -> &Arc<Published> {
-        &self.0.published
+        &self.inner.published
     }
 
     fn propose_raw(
@@ -174,12 +176,12 @@ impl PartitionHandle {
         as_body: fn(ValidBatches) -> Body,
     ) -> Result<PendingAck, ProduceError> {
         let bytes = raw.len();
-        self.propose(as_body(check_batches(&self.0.limits, raw)?), bytes)
+        self.propose(as_body(check_batches(&self.inner.limits, raw)?), bytes)
     }
 
     fn propose(&self, body: Body, bytes: usize) -> Result<PendingAck, ProduceError> {
-        let inner = &*self.0;
-        if let Some(reason) = &self.1 {
+        let inner = &*self.inner;
+        if let Some(reason) = &self.read_only {
             return Err(ProduceError::ReadOnly { message: reason.to_string() });
         }
         if inner.published.is_follower() {
@@ -207,14 +209,14 @@ impl PartitionHandle {
         answer: AckSender,
     ) -> Result<(), ProduceError> {
         let (bytes, raw) = match &body {
-            Body::Records(records) => (check_records(&self.0.limits, records), Bytes::new()),
+            Body::Records(records) => (check_records(&self.inner.limits, records), Bytes::new()),
             Body::Batches(all)
             | Body::Resumed(all)
             | Body::Copied(all)
             | Body::Transactional(all, _)
             | Body::Marker(all) => {
                 let bytes = all.len_bytes();
-                (check_request(&self.0.limits, bytes).map(|()| bytes), all.bytes().clone())
+                (check_request(&self.inner.limits, bytes).map(|()| bytes), all.bytes().clone())
             }
         };
         match bytes.and_then(|bytes| Ok((self.by_rules(body)?, bytes, self.admit(bytes)?))) {
@@ -230,7 +232,7 @@ impl PartitionHandle {
 
     /// The partition's state, and the reason if it does not serve.
     pub fn state(&self) -> (PartitionState, String) {
-        let Inner { raft, published, .. } = &*self.0;
+        let Inner { raft, published, .. } = &*self.inner;
         match raft.state() {
             State::Quarantined { reason, .. } => (PartitionState::Quarantined, reason),
             State::Stopping | State::Stopped => (PartitionState::Stopped, String::new()),
@@ -257,7 +259,7 @@ impl PartitionHandle {
 
     /// The facts that explain the partition's state.
     pub fn facts(&self) -> PartitionFacts {
-        let Inner { raft, published, overload, .. } = &*self.0;
+        let Inner { raft, published, overload, .. } = &*self.inner;
         PartitionFacts {
             raft: raft.path().to_string(),
             group: GroupFacts::default(), // others know who can be reached
@@ -266,11 +268,11 @@ impl PartitionHandle {
             flush: published.flush_wait().get(),
             entry: published.raft_wait().get(),
             readers: published.readers().list(),
-            service_failures: self.0.service_failures.current(self.0.clock.monotonic()),
+            service_failures: self.inner.service_failures.current(self.inner.clock.monotonic()),
             in_flight: raft.in_flight(),
             in_flight_max: raft.admission().messages_max,
             overload: overload.lock().streak,
-            plugins: self.0.plugins.get().and_then(|plugins| plugins.chain.trouble()),
+            plugins: self.inner.plugins.get().and_then(|plugins| plugins.chain.trouble()),
             compaction: self.compaction(),
             tiering: self.tiering(),
             future_timestamp: self.future_timestamp(),
@@ -285,9 +287,9 @@ impl PartitionApi for PartitionHandle {
     fn propose_records(&self, mut records: Vec<Record>) -> Result<PendingAck, ProduceError> {
         let mut now = None;
         for record in records.iter_mut().filter(|record| record.timestamp == Timestamp(0)) {
-            record.timestamp = *now.get_or_insert_with(|| self.0.clock.wall());
+            record.timestamp = *now.get_or_insert_with(|| self.inner.clock.wall());
         }
-        let bytes = check_records(&self.0.limits, &records)?;
+        let bytes = check_records(&self.inner.limits, &records)?;
         self.propose(Body::Records(records), bytes)
     }
 
@@ -329,7 +331,7 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn start_offset(&self) -> Offset {
-        self.0.published.view().map_or(Offset(0), |view| self.start_in(&view))
+        self.inner.published.view().map_or(Offset(0), |view| self.start_in(&view))
     }
 
     fn known_start(&self) -> Result<Offset, ReadError> {
@@ -337,23 +339,23 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn tiering(&self) -> Option<TieringStatus> {
-        Some(self.0.published.tier()?.status(&self.0.published))
+        self.inner.published.tiering()
     }
 
     fn high_watermark(&self) -> Offset {
-        self.0.published.high_watermark()
+        self.inner.published.high_watermark()
     }
 
     fn written_end(&self) -> Offset {
-        self.0.published.view().map_or(Offset(0), |view| view.next_offset())
+        self.inner.published.view().map_or(Offset(0), |view| view.next_offset())
     }
 
     fn watch(&self) -> watch::Receiver<Offset> {
-        self.0.published.watch()
+        self.inner.published.watch()
     }
 
     fn stable_offset(&self) -> Offset {
-        let published = &self.0.published;
+        let published = &self.inner.published;
         let settled = published.settled();
         // A client may have deleted the first records of an open transaction.
         settled.stable.max(published.deleted_before().min(settled.high_watermark))
@@ -400,7 +402,7 @@ impl PartitionApi for PartitionHandle {
         max_bytes: usize,
     ) -> Result<Page, ReadError> {
         let chunk = self.read_batches(from, max_bytes).await?;
-        decode(chunk, self.0.limits, from, max_records, max_bytes)
+        decode(chunk, self.inner.limits, from, max_records, max_bytes)
     }
 
     async fn find_time(&self, at: Timestamp) -> Result<Offset, ReadError> {
@@ -408,17 +410,17 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn reader(&self, peer: Option<SocketAddr>, next: Offset) -> Option<Reader> {
-        Some(self.0.published.readers().open(peer, next, &self.0.clock))
+        Some(self.inner.published.readers().open(peer, next, &self.inner.clock))
     }
 
     async fn read_index(&self) -> Result<Offset, ReadError> {
         self.readable()?;
-        if self.0.published.leads_alone() {
+        if self.inner.published.leads_alone() {
             return Ok(self.high_watermark());
         }
         let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
         let (answer, answered) = oneshot::channel();
-        self.0
+        self.inner
             .raft
             .tell(ReadIndex { answer })
             .map_err(|refused| unavailable(refused.to_string()))?;
@@ -428,25 +430,25 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn is_follower(&self) -> bool {
-        self.0.published.is_follower()
+        self.inner.published.is_follower()
     }
 
     fn faults_in(&self, raw: &Bytes) -> Vec<RecordFault> {
         // The rules are for the records that plugins make of these.
-        self.faults(raw, self.0.plugins.get().is_none())
+        self.faults(raw, self.inner.plugins.get().is_none())
     }
 
     fn sets_timestamps(&self) -> bool {
-        self.0.rules.get().is_some_and(|rules| rules.is_append_time)
+        self.inner.rules.get().is_some_and(|rules| rules.is_append_time)
     }
 
     fn leads(&self) -> Option<Term> {
         // What an actor published outlives it.
-        self.0.published.leads().filter(|_| self.0.raft.state() == State::Running)
+        self.inner.published.leads().filter(|_| self.inner.raft.state() == State::Running)
     }
 
     fn service_failed(&self, reason: Option<&str>) {
-        let Inner { service_failures, clock, logger, .. } = &*self.0;
+        let Inner { service_failures, clock, logger, .. } = &*self.inner;
         match reason {
             Some(reason) => service_failures.add(reason, clock.monotonic(), logger),
             None => service_failures.clear(),
@@ -454,11 +456,11 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn release_before(&self, offset: Offset) {
-        self.0.published.need_from(offset);
+        self.inner.published.need_from(offset);
     }
 
     fn describe(&self) -> PartitionStatus {
-        let Inner { raft, published, .. } = &*self.0;
+        let Inner { raft, published, .. } = &*self.inner;
         let (view, replica) = (published.view(), published.replica());
         let (state, reason) = self.state();
         PartitionStatus {
@@ -467,12 +469,12 @@ impl PartitionApi for PartitionHandle {
             start: view.as_ref().map_or(Offset(0), |view| self.start_in(view)),
             high_watermark: published.high_watermark(),
             size_bytes: view.as_ref().map_or(0, |view| view.size_bytes())
-                + published.cold().view().map_or(0, |cold| cold.size_bytes()),
+                + published.history().view().map_or(0, |cold| cold.size_bytes()),
             segments: view
                 .as_ref()
                 .map_or(0, |view| u32::try_from(view.segments()).unwrap_or(u32::MAX)),
             term: published.term(),
-            durability: self.0.durability,
+            durability: self.inner.durability,
             flushes: published.flushes(),
             refused: self.refused(),
             restarts: u32::try_from(raft.restarts()).unwrap_or(u32::MAX),

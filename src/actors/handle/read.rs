@@ -16,10 +16,10 @@ const DAMAGE_SERIES_GAP: Duration = Duration::from_secs(3600);
 impl PartitionHandle {
     /// The log as readers see it. Fails until it is also known how much of it is committed.
     pub(super) fn view(&self) -> Result<Arc<LogView>, ReadError> {
-        let published = &self.0.published;
+        let published = &self.inner.published;
         let view = if published.is_bounded() { published.view() } else { None };
         view.ok_or_else(|| ReadError::Unavailable {
-            message: match &*self.0.published.phase() {
+            message: match &*self.inner.published.phase() {
                 Phase::Down { reason } | Phase::Unopened { reason } => {
                     format!("the partition cannot be read: {reason}")
                 }
@@ -31,13 +31,13 @@ impl PartitionHandle {
 
     /// The first offset that can be read.
     pub(super) fn start_in(&self, view: &LogView) -> Offset {
-        let published = &self.0.published;
+        let published = &self.inner.published;
         let start = match published.tier() {
             // Too low until the objects are listed. Reads there fail, but not with "out of range".
             Some(tier) => tier.start().unwrap_or_default().min(published.high_watermark()),
             None => self.local_start(view),
         };
-        if self.2 {
+        if self.shows_deleted {
             return start;
         }
         // This replica may not have all records yet that were deleted.
@@ -50,9 +50,9 @@ impl PartitionHandle {
         offset: Offset,
         end: Offset,
     ) -> Result<(), ReadError> {
-        let was_installing = self.0.published.cold().is_installing();
+        let was_installing = self.inner.published.history().is_installing();
         let start = self.start_in(view);
-        if offset < start && (was_installing || self.0.published.cold().is_installing()) {
+        if offset < start && (was_installing || self.inner.published.history().is_installing()) {
             return Err(super::stored::being_replaced());
         }
         if offset < start || offset > end {
@@ -62,11 +62,11 @@ impl PartitionHandle {
     }
 
     /// Runs a read on the blocking pool, because it may wait for the disk.
-    pub(super) async fn cold<T: Send + 'static>(
+    pub(super) async fn read_blocking<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> Result<T, LogError> + Send + 'static,
     ) -> Result<T, ReadError> {
-        let _turn = self.0.cold_reads.acquire().await;
+        let _turn = self.inner.cold_reads.acquire().await;
         match tokio::task::spawn_blocking(read).await {
             Ok(outcome) => outcome.map_err(|error| self.explain(error)),
             Err(error) => Err(ReadError::Io { message: format!("the read was given up: {error}") }),
@@ -75,11 +75,11 @@ impl PartitionHandle {
 
     /// Whether a reader that has met damage should retry: this replica leads, and another may do so soon.
     fn expects_hand_over(&self) -> bool {
-        let published = &self.0.published;
+        let published = &self.inner.published;
         if published.leads().is_none() || published.leads_alone() {
             return false;
         }
-        let (now, mut met) = (self.0.clock.monotonic(), self.0.damage_met.lock());
+        let (now, mut met) = (self.inner.clock.monotonic(), self.inner.damage_met.lock());
         let series = met.filter(|(_, last)| now.saturating_sub(*last) < DAMAGE_SERIES_GAP);
         let first = series.map_or(now, |(first, _)| first);
         *met = Some((first, now));
@@ -87,7 +87,7 @@ impl PartitionHandle {
     }
 
     pub(super) fn explain(&self, error: LogError) -> ReadError {
-        self.0.published.damage().note(&error);
+        self.inner.published.damage().note(&error);
         let message = with_causes(&error);
         match error {
             LogError::OffsetOutOfRange { offset, start, .. } => {

@@ -20,21 +20,21 @@ impl PartitionHandle {
     /// Sets the topic's rules for records, and whether records expire by age. Called once, before the first append.
     pub(crate) fn enforce(&self, rules: RecordRules, expires_by_age: bool) {
         if rules != RecordRules::default() {
-            self.0.rules.get_or_init(|| rules);
+            self.inner.rules.get_or_init(|| rules);
         }
-        self.0.expires_by_age.store(expires_by_age, Ordering::Relaxed);
+        self.inner.expires_by_age.store(expires_by_age, Ordering::Relaxed);
     }
 
     pub(super) fn by_rules(&self, body: Body) -> Result<Body, ProduceError> {
-        let Some(rules) = self.0.rules.get() else { return Ok(body) };
-        apply(rules, body, self.0.limits, self.0.clock.wall())
+        let Some(rules) = self.inner.rules.get() else { return Ok(body) };
+        apply(rules, body, self.inner.limits, self.inner.clock.wall())
     }
 
     /// The records that break the node's limit or, with `by_rules`, a rule of the topic. None if the batches are
     /// damaged or too large as a whole.
     pub(super) fn faults(&self, raw: &Bytes, by_rules: bool) -> Vec<RecordFault> {
-        let rules = self.0.rules.get().filter(|_| by_rules).copied().unwrap_or_default();
-        let (limits, now) = (&self.0.limits, self.0.clock.wall());
+        let rules = self.inner.rules.get().filter(|_| by_rules).copied().unwrap_or_default();
+        let (limits, now) = (&self.inner.limits, self.inner.clock.wall());
         let (mut faults, mut index) = (Vec::new(), 0);
         let mut judge = |shape, time, bytes: usize| {
             let kind = match bytes > limits.record_bytes_max {
@@ -53,8 +53,9 @@ impl PartitionHandle {
 
     /// The segment that a timestamp keeps from expiring, if there is one.
     pub(super) fn future_timestamp(&self) -> Option<(Range<Offset>, Timestamp)> {
-        let view = self.view().ok().filter(|_| self.0.expires_by_age.load(Ordering::Relaxed))?;
-        let ahead = Timestamp(self.0.clock.wall().0.saturating_add(AHEAD_MS_MAX));
+        let view =
+            self.view().ok().filter(|_| self.inner.expires_by_age.load(Ordering::Relaxed))?;
+        let ahead = Timestamp(self.inner.clock.wall().0.saturating_add(AHEAD_MS_MAX));
         view.first_segment_after(ahead, self.start_in(&view))
     }
 }

@@ -3,6 +3,7 @@
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::api::compaction::CompactionStatus;
 use crate::api::partition::{Chunk, PartitionApi, ReadError};
+use crate::history::Event;
 use crate::log::{LogView, ReadMode, ReadOutcome};
 use crate::model::{Offset, Timestamp};
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 impl PartitionHandle {
     /// The state of the replica's compaction; `None` if it has no cold files and makes none.
     pub fn compaction(&self) -> Option<CompactionStatus> {
-        self.0.published.cold().status()
+        self.inner.published.history().status()
     }
 
     /// The batches from the one that holds `from`, or from the next one after a hole. Empty only if there is none
@@ -32,7 +33,7 @@ impl PartitionHandle {
             let log_start = view.start();
             let outcome = match at < log_start {
                 true => match self.read_cold(at, until.min(log_start), max_bytes).await {
-                    Err(ReadError::OutOfRange { .. }) if self.0.published.tier().is_some() => {
+                    Err(ReadError::OutOfRange { .. }) if self.inner.published.tier().is_some() => {
                         if at < until && self.tier_for(at).is_some() {
                             continue;
                         }
@@ -61,7 +62,7 @@ impl PartitionHandle {
 
     /// The first committed offset whose record is at or after `at`; the high watermark if there is none.
     pub(super) async fn find_stored(&self, at: Timestamp) -> Result<Offset, ReadError> {
-        let Some(tier) = self.0.published.tier() else { return self.find_local(at).await };
+        let Some(tier) = self.inner.published.tier() else { return self.find_local(at).await };
         let (view, mut from) = (self.view()?, self.start_if_known()?);
         loop {
             let local_start = self.local_start(&view);
@@ -78,9 +79,9 @@ impl PartitionHandle {
     }
 
     async fn find_local(&self, at: Timestamp) -> Result<Offset, ReadError> {
-        let (view, store) = (self.view()?, self.0.published.cold().store());
+        let (view, store) = (self.view()?, self.inner.published.history().store());
         let (start, until) = (self.start_in(&view), self.high_watermark());
-        let found = self.cold(move || {
+        let found = self.read_blocking(move || {
             loop {
                 let log_start = view.start();
                 if let Some(store) = store.as_ref().filter(|_| start < log_start)
@@ -108,8 +109,10 @@ impl PartitionHandle {
         match view.read_within(from, until, max_bytes, ReadMode::Cached) {
             Ok(ReadOutcome::NeedsBlocking) => {
                 let view = Arc::clone(view);
-                self.cold(move || view.read_within(from, until, max_bytes, ReadMode::Blocking))
-                    .await
+                self.read_blocking(move || {
+                    view.read_within(from, until, max_bytes, ReadMode::Blocking)
+                })
+                .await
             }
             outcome => outcome.map_err(|error| self.explain(error)),
         }
@@ -121,10 +124,11 @@ impl PartitionHandle {
         until: Offset,
         max_bytes: usize,
     ) -> Result<ReadOutcome, ReadError> {
-        let store = self.0.published.cold().store().ok_or_else(being_replaced)?;
+        let store = self.inner.published.history().store().ok_or_else(being_replaced)?;
         self.noting_damage(match store.read(from, until, max_bytes, ReadMode::Cached) {
             Ok(ReadOutcome::NeedsBlocking) => {
-                self.cold(move || store.read(from, until, max_bytes, ReadMode::Blocking)).await
+                self.read_blocking(move || store.read(from, until, max_bytes, ReadMode::Blocking))
+                    .await
             }
             outcome => outcome.map_err(|error| self.explain(error)),
         })
@@ -132,7 +136,10 @@ impl PartitionHandle {
 
     fn noting_damage<T>(&self, outcome: Result<T, ReadError>) -> Result<T, ReadError> {
         if let Err(ReadError::Corrupt { message }) = &outcome {
-            self.0.published.cold().damaged(message);
+            let history = self.inner.published.history();
+            if !history.state().knows_damage(message) {
+                history.tell(Event::ColdFileDamaged(message.clone()));
+            }
         }
         outcome
     }

@@ -3,12 +3,12 @@
 use super::PartitionHandle;
 use crate::actors::tier::{Cache, Load, Piece, Tier};
 use crate::api::partition::{Chunk, PartitionApi, ReadError};
+use crate::history::Event;
 use crate::log::cold::first_since;
 use crate::log::tier::Object;
 use crate::log::{LogView, ReadMode, ReadOutcome};
 use crate::model::{Offset, Timestamp, with_causes};
 use bytes::Bytes;
-use slog::error;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,19 +25,19 @@ impl PartitionHandle {
     pub(super) fn local_start(&self, view: &LogView) -> Offset {
         // In this order: the log is released only after the list of cold files was replaced.
         let log_start = view.start();
-        self.0.published.cold().start_with(log_start)
+        self.inner.published.history().start_with(log_start)
     }
 
     /// The replica's tiering, if only the store can have this offset.
     pub(super) fn tier_for(&self, offset: Offset) -> Option<&Tier> {
-        let tier = self.0.published.tier()?;
-        (offset < self.local_start(&*self.0.published.view()?)).then_some(tier)
+        let tier = self.inner.published.tier()?;
+        (offset < self.local_start(&*self.inner.published.view()?)).then_some(tier)
     }
 
     pub(super) fn start_if_known(&self) -> Result<Offset, ReadError> {
         let start = self.start_in(&*self.view()?);
         match self.tier_for(start) {
-            Some(tier) if tier.start().is_none() => Err(tier.not_listed()),
+            Some(tier) if tier.start().is_none() => Err(self.inner.published.not_listed()),
             // A listing may have ended meanwhile.
             Some(_) => Ok(self.start_offset()),
             None => Ok(start),
@@ -48,7 +48,8 @@ impl PartitionHandle {
     pub(super) fn must_load(&self, from: Offset) -> Result<bool, ReadError> {
         match self.tier_for(from).filter(|_| from >= self.start_offset()) {
             Some(tier) => {
-                let wanted = self.load(tier, tier.holding(from)?, from, None);
+                let wanted =
+                    self.load(tier, self.inner.published.object_holding(from)?, from, None);
                 Ok(cache_of(tier)?.get(wanted)?.is_none())
             }
             None => Ok(false),
@@ -63,7 +64,7 @@ impl PartitionHandle {
         until: Offset,
         max_bytes: usize,
     ) -> Result<Chunk, ReadError> {
-        let object = tier.holding(from)?;
+        let object = self.inner.published.object_holding(from)?;
         let (piece, _) = piece(tier, self.load(tier, object, from, None)).await?;
         let end = piece.part.offsets.end;
         let chunk = match piece.reader.read(from, until, max_bytes, ReadMode::Cached) {
@@ -78,13 +79,13 @@ impl PartitionHandle {
                 // All replicas read the same object, so no other one can take over.
                 let error = ReadError::Corrupt { message: with_causes(&error) };
                 cache_of(tier)?.reject(tier.group, object, &error);
-                if tier.checked(from, Some(&error.to_string())) {
-                    error!(self.0.logger, "an object in the store is damaged"; "error" => %error);
-                }
+                self.inner
+                    .published
+                    .report_of_store(Event::ObjectRead(from, Some(error.to_string())));
                 return Err(error);
             }
         };
-        tier.checked(from, None);
+        self.inner.published.report_of_store(Event::ObjectRead(from, None));
         if chunk.next >= end {
             cache_of(tier)?.spent(&piece);
         }
@@ -100,7 +101,7 @@ impl PartitionHandle {
         until: Offset,
     ) -> Result<Option<Offset>, ReadError> {
         while from < until {
-            let object = tier.holding(from)?;
+            let object = self.inner.published.object_holding(from)?;
             if object.newest < at {
                 from = object.end;
                 continue;
@@ -120,12 +121,19 @@ impl PartitionHandle {
     }
 
     fn load(&self, tier: &Tier, object: Object, from: Offset, at: Option<Timestamp>) -> Load {
-        Load { group: tier.group, object, from, at, published: Arc::downgrade(&self.0.published) }
+        Load {
+            group: tier.group,
+            object,
+            from,
+            at,
+            published: Arc::downgrade(&self.inner.published),
+        }
     }
 }
 
 fn cache_of(tier: &Tier) -> Result<&Cache, ReadError> {
-    tier.cache.as_deref().ok_or_else(|| tier.not_listed())
+    let access = tier.access.as_ref().ok_or_else(|| Tier::not_now("this node has no store.url"))?;
+    Ok(&access.cache)
 }
 
 /// Waits until the cache has a part.

@@ -16,8 +16,8 @@ impl PartitionHandle {
         claim: Claim,
     ) -> Result<PendingAck, ProduceError> {
         let bytes = raw.len();
-        check_request(&self.0.limits, bytes)?;
-        let batch = validate_transactional(raw, &self.0.limits).map_err(invalid)?;
+        check_request(&self.inner.limits, bytes)?;
+        let batch = validate_transactional(raw, &self.inner.limits).map_err(invalid)?;
         if batch.batch_count() > 1 {
             let message =
                 "a transactional batch goes alone in its request: send one request for each";
@@ -27,25 +27,26 @@ impl PartitionHandle {
     }
 
     pub(super) fn end_transaction(&self, marker: Marker) -> Result<PendingAck, ProduceError> {
-        let batch = marker.to_batch(self.0.clock.wall()).ok_or_else(|| ProduceError::Invalid {
-            message: format!(
-                "{marker:?} has a negative id or epoch, or a number outside 1 to {}",
-                i32::MAX
-            ),
-        })?;
+        let batch =
+            marker.to_batch(self.inner.clock.wall()).ok_or_else(|| ProduceError::Invalid {
+                message: format!(
+                    "{marker:?} has a negative id or epoch, or a number outside 1 to {}",
+                    i32::MAX
+                ),
+            })?;
         let bytes = batch.len_bytes();
         self.propose(Body::Marker(batch), bytes)
     }
 
     pub(super) fn is_open(&self, producer_id: i64, epoch: i16) -> bool {
-        self.0.published.transactions().view().is_some_and(|view| {
+        self.inner.published.transactions().view().is_some_and(|view| {
             let found = view.open.binary_search_by_key(&producer_id, |open| open.producer_id);
             found.is_ok_and(|at| view.open[at].epoch == epoch)
         })
     }
 
     pub(super) fn list_open(&self) -> Vec<OpenTransaction> {
-        let view = self.0.published.transactions().view();
+        let view = self.inner.published.transactions().view();
         let mut open = view.map(|view| view.open.to_vec()).unwrap_or_default();
         open.sort_unstable_by_key(|open| open.first_offset);
         open
@@ -53,14 +54,14 @@ impl PartitionHandle {
 
     /// For how long a transaction has been open.
     pub(crate) fn age_ms(&self, open: &OpenTransaction) -> i64 {
-        self.0.clock.wall().0.saturating_sub(open.since.0)
+        self.inner.clock.wall().0.saturating_sub(open.since.0)
     }
 
     pub(super) async fn list_producers(&self) -> Result<Vec<ProducerState>, ReadError> {
         self.readable()?;
         let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
         let (answer, answered) = oneshot::channel();
-        let asked = self.0.raft.tell(ListProducers { answer });
+        let asked = self.inner.raft.tell(ListProducers { answer });
         asked.map_err(|refused| unavailable(refused.to_string()))?;
         answered.await.map_err(|_| unavailable("the partition is being recovered".into()))
     }

@@ -3,12 +3,12 @@
 use super::measured::Measured;
 use super::open_log::OpenLog;
 use super::plan::Counted;
-use super::pool::Turn;
+use super::pool::PoolSlot;
 use super::rounds::JOURNAL_BYTES_MAX;
 use super::worker::Stop;
 use super::{Append, Install, bytes_of};
 use crate::actors::explain::SLOW_FLUSH;
-use crate::actors::raft::{AppendResult, Flushed, Persisted, Refusal};
+use crate::actors::raft::{AppendRefused, AppendResult, Flushed, Persisted};
 use crate::log::{Appended, Entry, LogError, Synced, Written, producers, stable};
 use crate::model::{Disposition, Durability, RaftIndex, with_causes};
 use crate::observe::Wait;
@@ -37,7 +37,7 @@ impl OpenLog {
         &mut self,
         job: Append,
         counted: Option<Counted>,
-        turn: &mut Turn<'_>,
+        slot: &mut PoolSlot<'_>,
     ) -> Result<(), Stop> {
         let Append { number, hard_state, install, entries, traces } = job;
         let durability = self.durability_of(&entries);
@@ -46,10 +46,10 @@ impl OpenLog {
         let wants_journal =
             is_small && counted.is_some() && self.plan.io_pool.rounds.is_worthwhile();
         if !is_small || durability == Durability::Fsync && !wants_journal {
-            turn.may_block();
+            slot.may_block();
         }
-        let pass = self.pass.clone();
-        let _fenced = pass.enter()?;
+        let fence = self.fence.clone();
+        let _fenced = fence.enter()?;
         let measured = Measured::begin(&self.plan, &entries, traces);
         let append = Unreported { number, measured, counted };
         let reset_to = install.as_ref().map(|install| install.start.index);
@@ -81,7 +81,7 @@ impl OpenLog {
             self.staged = Some(Staged(append, appended));
             return Ok(());
         }
-        turn.may_block();
+        slot.may_block();
         let receipt = self.log.sync().map(Receipt::from);
         self.finish(append, appended, receipt)
     }
@@ -89,8 +89,8 @@ impl OpenLog {
     /// Reports the append that has waited for a round. Blocks only if that round has failed.
     pub fn finish_staged(&mut self) -> Result<(), Stop> {
         let Some(Staged(append, appended)) = self.staged.take() else { return Ok(()) };
-        let pass = self.pass.clone();
-        let _fenced = pass.enter()?;
+        let fence = self.fence.clone();
+        let _fenced = fence.enter()?;
         let receipt = self.log.sync_staged().map(Receipt::from);
         self.finish(append, appended, receipt)
     }
@@ -112,10 +112,12 @@ impl OpenLog {
             let disk = self.plan.disk.as_ref();
             stable::write(disk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, &state.encode())?;
         }
-        if let Some(Install { start, producers, cold }) = install.map(|install| *install) {
+        if let Some(Install { start, producers, cold, is_copying }) =
+            install.map(|install| *install)
+        {
             let disk = self.plan.disk.as_ref();
             producers::save_ahead(disk, &self.plan.directory, start.index, &producers)?;
-            self.reset_with_cold(start, &cold)?;
+            self.reset_with_cold(start, &cold, is_copying)?;
             self.publish_installed(&producers, start.offset);
             self.plan.published.commit(start.offset);
         }
@@ -177,12 +179,12 @@ impl OpenLog {
     }
 }
 
-fn refusal(error: &LogError) -> Refusal {
+fn refusal(error: &LogError) -> AppendRefused {
     let needed_bytes = match error {
         LogError::DiskFull { needed_bytes, .. } => Some(*needed_bytes),
         _ => None,
     };
-    Refusal { reason: with_causes(error), needed_bytes }
+    AppendRefused { reason: with_causes(error), needed_bytes }
 }
 
 /// The durability that the log has confirmed. An [`AppendResult`] with entries can be made only from this.

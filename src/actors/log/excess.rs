@@ -24,7 +24,7 @@ impl LogPlan {
     /// `None` while the replica is within its limits, or not recovered.
     pub(crate) fn excess(&self) -> Option<Excess> {
         let (limit_bytes, log) = (self.options.retention_bytes_max?, self.published.view()?);
-        let cold = self.published.cold().view();
+        let cold = self.published.history().view();
         let size_bytes = log.size_bytes() + cold.map_or(0, |cold| cold.size_bytes());
         let (open_bytes, open_bytes_max) = log.open_segment(self.options.segment_bytes_max);
         let total = self.published.tier().map_or(Some(limit_bytes), |it| it.retention.bytes_max);

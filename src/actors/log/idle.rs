@@ -78,8 +78,8 @@ impl OpenLog {
         if self.log.view().size_bytes() < PREPARE_FROM_BYTES {
             return Ok(false); // a node that is hardly used takes hardly any room
         }
-        let pass = self.pass.clone();
-        let _fenced = pass.enter()?;
+        let fence = self.fence.clone();
+        let _fenced = fence.enter()?;
         self.waits(Wait::Prepare);
         match self.log.zero_ahead(PREPARE_BYTES) {
             Ok(more) => Ok(more),
@@ -103,8 +103,8 @@ impl OpenLog {
     /// Syncs entries whose producers were answered long ago: with a weaker durability, or after a round.
     pub fn sync_segment(&mut self) -> Result<(), Stop> {
         self.dirty_since = None;
-        let pass = self.pass.clone();
-        let _fenced = pass.enter()?;
+        let fence = self.fence.clone();
+        let _fenced = fence.enter()?;
         let begun = self.plan.clock.monotonic();
         self.waits(Wait::Sync);
         self.log.release_copies().inspect_err(|_| self.plan.metrics.flush_failures.one())?;

@@ -1,10 +1,11 @@
 //! The jobs of an open log, each stamped like a message between actors, and its reports.
 
 use super::Append;
-use super::cold::{ColdSource, SwitchAnswer};
+use super::history::{CopyTask, Session, WrittenFile};
 use super::plan::Counted;
 use super::timers;
 use crate::actors::raft::LogReady;
+use crate::history::{Housekeeping, Housekept};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
 use crate::model::{Disposition, RaftIndex};
@@ -27,25 +28,23 @@ pub(in crate::actors::log) enum Job {
         needed_bytes: u64,
     },
     /// With the table of producers to save first.
-    RunRetention(Option<(RaftIndex, ProducerTable)>),
+    RunRetention(Option<(RaftIndex, ProducerTable)>, Housekeeping),
     /// List the file that a pass has written.
-    SwitchCold(SwitchAnswer),
+    SwitchCold(WrittenFile),
     /// Copy a leader's cold files, on this runtime.
-    CopyCold(Arc<ColdSource>, Handle),
+    CopyCold(Box<CopyTask>, Handle),
 }
 
 /// What the open log reports to its actor.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub enum Report {
+pub(crate) enum Report {
     /// The log is open.
-    Recovered(Box<LogReady>),
+    Recovered(Box<LogReady>, Arc<Session>),
     /// Housekeeping is done.
-    RetentionDone(RetentionDone),
+    RetentionDone(RetentionDone, Housekept),
     /// A pass waits until its file is listed.
-    ColdFileWritten(SwitchAnswer),
-    /// A pass is over, finished or not.
-    PassEnded,
+    ColdFileWritten(WrittenFile),
     /// The log cannot go on.
     Failed {
         reason: String,
@@ -65,10 +64,9 @@ pub struct RetentionDone {
 impl fmt::Debug for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Recovered(ready) => write!(f, "Recovered(next offset {})", ready.next_offset),
-            Self::RetentionDone(done) => done.fmt(f),
+            Self::Recovered(ready, _) => write!(f, "Recovered(next offset {})", ready.next_offset),
+            Self::RetentionDone(done, _) => done.fmt(f),
             Self::ColdFileWritten(_) => f.write_str("ColdFileWritten"),
-            Self::PassEnded => f.write_str("PassEnded"),
             Self::Failed { reason, .. } => write!(f, "Failed({reason})"),
         }
     }
@@ -85,7 +83,7 @@ impl Job {
             Self::Wait(_) => "Wait",
             Self::Sync => "Sync",
             Self::AwaitSpace { .. } => "AwaitSpace",
-            Self::RunRetention(_) => "Tend",
+            Self::RunRetention(..) => "Tend",
             Self::SwitchCold(_) => "SwitchCold",
             Self::CopyCold(..) => "CopyCold",
         }
@@ -135,7 +133,7 @@ impl QueuedJob {
         let name = job.name();
         let show = || match &job {
             Job::Append(append) => format!("{append:?}"),
-            Job::RunRetention(producers) => format!("{name}({producers:?})"),
+            Job::RunRetention(producers, _) => format!("{name}({producers:?})"),
             Job::SwitchCold(_) | Job::CopyCold(..) => name.to_owned(),
             job => format!("{job:?}"),
         };

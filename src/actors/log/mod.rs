@@ -1,10 +1,10 @@
 //! The log actor. All changes of a partition's log go through it. It queues each message as a job for the node's
-//! pool of threads, which does everything that blocks, and reports to the raft actor what is written. The actor
-//! itself decides only who must act on an error.
+//! pool of threads, which does everything that blocks, and reports to the raft actor what is written. It also
+//! runs the state machine for the partition's old records (`history/`).
 
 mod append;
-mod cold;
 mod excess;
+mod history;
 mod idle;
 mod jobs;
 mod measured;
@@ -16,15 +16,18 @@ mod queue;
 mod retention;
 mod rounds;
 mod saved;
+mod scheduler;
+#[cfg(test)]
+mod scheduler_tests;
 mod timers;
 mod transactions;
 mod worker;
 
-pub(crate) use cold::{
-    ColdPeers, ColdPlan, ColdSource, ColdState, Compactor, ExpiryLimit, RecordsHold,
-};
 pub use excess::Excess;
-pub use jobs::{Report, RetentionDone};
+pub(crate) use history::{
+    ColdPeers, ColdPlan, HistoryContext, HistoryEvent, Holds, PublishedHistory, RecordsHold,
+};
+pub use jobs::RetentionDone;
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
 pub(crate) use rounds::JournalHost;
@@ -34,6 +37,7 @@ pub(crate) use rounds::JournalHost;
 pub use {plan::SharedLogState as Lives, pool::IoPool as Crew};
 
 use super::raft::{LogReady, RaftActor, RetentionDue};
+use crate::history::{Event, Followers};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, ResetTo};
@@ -43,7 +47,8 @@ use crate::raft::HardState;
 use crate::supervision::{ActorEnv, Backoff, ChildSpec, InstanceAddr, Restart, mail, receives};
 use actix::prelude::*;
 use arc_swap::ArcSwapOption;
-use jobs::Job;
+use history::Runner;
+use jobs::{Job, Report};
 use queue::Jobs;
 use std::fmt;
 use std::sync::Arc;
@@ -105,12 +110,9 @@ pub struct Install {
     pub producers: ProducerTable,
     /// The cold files with the records before that point. They are in the log's directory already.
     pub cold: ColdList,
+    /// Set by the log actor: a copy of other files is still running.
+    pub is_copying: bool,
 }
-
-/// From the raft actor: a snapshot names these files, and is not accepted without them.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(crate) struct CopyCold(pub Arc<ColdSource>);
 
 /// Asks for [`super::raft::WaitOver`] after a short time. The runtime has no timer finer than a millisecond.
 #[derive(Debug, Message)]
@@ -143,6 +145,7 @@ pub struct RunRetention;
 pub struct SaveAndRetain {
     /// The state of idempotent producers up to this entry; `None` if the saved one is recent enough.
     pub producers: Option<(RaftIndex, ProducerTable)>,
+    pub followers: Followers,
 }
 
 #[derive(Debug)]
@@ -160,6 +163,7 @@ pub struct LogActor {
     request_poll: Option<SpawnHandle>,
     /// Ends this generation's pass or copy of cold files.
     is_over: Arc<AtomicBool>,
+    history: Runner,
 }
 
 impl LogActor {
@@ -168,6 +172,7 @@ impl LogActor {
         let raft = ToRaft::default();
         let (log, is_over) = (env.addr(context), Arc::<AtomicBool>::default());
         let reports = Reports { log, raft: Arc::clone(&raft), is_over: Arc::clone(&is_over) };
+        let history = Runner::new(&plan, &env);
         let jobs = opening::start(Arc::clone(&plan), &env, reports);
         Self {
             env,
@@ -179,17 +184,27 @@ impl LogActor {
             is_retention_due: false,
             request_poll: None,
             is_over,
+            history,
         }
     }
 
-    /// Starts housekeeping. One runs at a time, or reminders would accumulate while a disk call hangs.
+    /// Starts housekeeping. One runs at a time, or reminders would accumulate while a disk call hangs. None runs
+    /// before the log is open and the raft actor attached: the state machine decides by what these publish.
     fn run_retention(&mut self) {
-        self.is_retention_due = std::mem::replace(&mut self.is_retaining, true);
-        if !self.is_retention_due {
-            match &*self.raft.load() {
-                Some(raft) => raft.complete(RetentionDue),
-                None => self.send(Job::RunRetention(None)),
-            }
+        let raft = self.raft.load();
+        let raft = raft.as_ref().filter(|_| !self.is_retaining && self.history.is_open());
+        self.is_retention_due = raft.is_none();
+        if let Some(raft) = raft {
+            self.is_retaining = true;
+            raft.complete(RetentionDue);
+        }
+    }
+
+    /// The log is open, and the raft actor attached.
+    fn serve(&mut self, raft: &InstanceAddr<RaftActor>, ready: LogReady) {
+        raft.complete(ready);
+        if self.is_retention_due {
+            self.run_retention();
         }
     }
 
@@ -200,7 +215,7 @@ impl LogActor {
         }
         if self.is_retention_due {
             self.run_retention();
-        } else if self.request_poll.is_none() && self.plan.published.cold().has_waiting_request() {
+        } else if self.request_poll.is_none() && self.has_waiting_request() {
             self.request_poll = Some(context.run_later(REQUEST_POLL, |actor, _| {
                 actor.request_poll = None;
                 actor.run_retention();
@@ -236,9 +251,8 @@ impl Actor for LogActor {
     type Context = Context<Self>;
 }
 
-receives!(LogActor: SyncSegment, Attach, Append, WaitAwhile, AwaitSpace, RunRetention, SaveAndRetain, CopyCold, Report);
+receives!(LogActor: SyncSegment, Attach, Append, WaitAwhile, AwaitSpace, RunRetention, SaveAndRetain, Report);
 mail!(SyncSegment, Attach, WaitAwhile, AwaitSpace);
-mail_named!("CopyCold", CopyCold);
 mail_named!("Tend", RunRetention);
 mail_named!("TendWith", SaveAndRetain { producers });
 
@@ -272,17 +286,21 @@ impl Handler<Attach> for LogActor {
     type Result = ();
 
     fn handle(&mut self, message: Attach, _: &mut Self::Context) {
+        self.raft.store(Some(Arc::new(message.to.clone())));
         if let Some(ready) = self.ready.take() {
-            message.to.complete(*ready);
+            self.serve(&message.to, *ready);
         }
-        self.raft.store(Some(Arc::new(message.to)));
     }
 }
 
 impl Handler<Append> for LogActor {
     type Result = ();
 
-    fn handle(&mut self, message: Append, _: &mut Self::Context) {
+    fn handle(&mut self, mut message: Append, context: &mut Self::Context) {
+        let is_copying = self.before_append(message.install.is_some(), context);
+        if let Some(install) = &mut message.install {
+            install.is_copying = is_copying;
+        }
         self.send(Job::Append(message));
     }
 }
@@ -321,21 +339,12 @@ impl Handler<RunRetention> for LogActor {
     }
 }
 
-impl Handler<CopyCold> for LogActor {
-    type Result = ();
-
-    fn handle(&mut self, CopyCold(source): CopyCold, _: &mut Self::Context) {
-        if let Some(jobs) = &self.jobs {
-            jobs.send_copy(source);
-        }
-    }
-}
-
 impl Handler<SaveAndRetain> for LogActor {
     type Result = ();
 
-    fn handle(&mut self, SaveAndRetain { producers }: SaveAndRetain, _: &mut Self::Context) {
-        self.send(Job::RunRetention(producers));
+    fn handle(&mut self, message: SaveAndRetain, context: &mut Self::Context) {
+        let plan = self.plan_housekeeping(&message.followers, context);
+        self.send(Job::RunRetention(message.producers, plan));
     }
 }
 
@@ -344,17 +353,18 @@ impl Handler<Report> for LogActor {
 
     fn handle(&mut self, report: Report, context: &mut Self::Context) {
         match report {
-            Report::Recovered(ready) => match &*self.raft.load() {
-                Some(raft) => raft.complete(*ready),
-                None => self.ready = Some(ready),
-            },
-            Report::RetentionDone(done) => self.retention_done(done, context),
-            Report::ColdFileWritten(answer) => {
-                self.send(Job::SwitchCold(answer));
-                // Saves the table of producers, and releases the segments that the file covers.
-                self.run_retention();
+            Report::Recovered(ready, session) => {
+                self.history_opened(session, context);
+                match self.raft.load_full() {
+                    Some(raft) => self.serve(&raft, *ready),
+                    None => self.ready = Some(ready),
+                }
             }
-            Report::PassEnded => self.run_retention(),
+            Report::RetentionDone(done, found) => {
+                self.step(Event::Housekept(found), context);
+                self.retention_done(done, context);
+            }
+            Report::ColdFileWritten(written) => self.cold_file_written(written),
             Report::Failed { reason, disposition } => self.fail(reason, disposition, context),
         }
     }

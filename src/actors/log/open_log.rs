@@ -6,11 +6,11 @@
 //! Every change of the disk is made inside the fence, so that a hung thread that was replaced can no longer write.
 
 use super::append::Staged;
-use super::cold::Session;
+use super::history::Session;
 use super::idle::IdleStep;
 use super::jobs::{Job, QueuedJob, Report};
 use super::plan::{Counted, LogPlan};
-use super::pool::Turn;
+use super::pool::PoolSlot;
 use super::queue::{Next, Queue};
 use super::rounds::InRound;
 use super::saved::{find_producers, read_hard_state};
@@ -35,7 +35,7 @@ const SPACE_SPARE_BYTES: u64 = 4 << 20;
 pub(super) struct OpenLog {
     pub worker: Arc<Worker>,
     pub plan: Arc<LogPlan>,
-    pub pass: FencePass,
+    pub fence: FencePass,
     pub log: Log,
     pub cold: Arc<Session>,
     /// The append that waits for a round of the journal. No other job begins before it is reported.
@@ -53,35 +53,39 @@ pub(super) struct OpenLog {
 
 impl OpenLog {
     /// Works on a log that was parked. `is_idle`: it was called by its alarm.
-    pub fn resume(mut self: Box<Self>, queue: &Arc<Queue>, is_idle: bool, turn: &mut Turn<'_>) {
+    pub fn resume(mut self: Box<Self>, queue: &Arc<Queue>, is_idle: bool, slot: &mut PoolSlot<'_>) {
         let _at_work = self.plan.thread(); // dropped after all that the thread has in hand
         Arc::clone(&self.worker).run(move || {
             if self.staged.is_some() {
-                turn.may_block();
+                slot.may_block();
                 self.finish_staged()?;
             } else if is_idle {
-                turn.may_block();
+                slot.may_block();
                 self.idle()?;
             }
-            self.run(queue, turn)
+            self.run(queue, slot)
         });
     }
 
     /// Does the queued jobs, until none is left or an append waits for a round.
-    pub fn run(mut self: Box<Self>, queue: &Arc<Queue>, turn: &mut Turn<'_>) -> Result<(), Stop> {
+    pub fn run(
+        mut self: Box<Self>,
+        queue: &Arc<Queue>,
+        slot: &mut PoolSlot<'_>,
+    ) -> Result<(), Stop> {
         while self.staged.is_none() {
             if self.sync_due_in().is_some_and(|wait| wait.is_zero()) {
-                turn.may_block();
+                slot.may_block();
                 self.sync_late()?;
             }
             match queue.next() {
-                Next::Job(queued, is_overtaken) => self.take(queued, is_overtaken, turn)?,
+                Next::Job(queued, is_overtaken) => self.take(queued, is_overtaken, slot)?,
                 Next::Nothing => {
                     self.park(queue);
                     return Ok(());
                 }
                 Next::Close => {
-                    turn.may_block();
+                    slot.may_block();
                     self.close();
                     return Ok(());
                 }
@@ -110,25 +114,25 @@ impl OpenLog {
         queue.park(self, idle);
     }
 
-    pub fn begin(worker: Worker, pass: &mut Option<FencePass>) -> Result<Self, Stop> {
+    pub fn begin(worker: Worker, fence: &mut Option<FencePass>) -> Result<Self, Stop> {
         let plan = Arc::clone(&worker.plan);
         let waits = plan.published.flush_wait();
-        let pass = match pass {
-            Some(pass) => pass,
+        let fence = match fence {
+            Some(fence) => fence,
             none => {
                 waits.set(Wait::Fence, &*plan.clock);
                 none.insert(plan.shared.fence.advance(worker.env.generation(), FENCE_WAIT)?)
             }
         };
         waits.set(Wait::Recovery, &*plan.clock);
-        Self::recover(worker, pass.clone())
+        Self::recover(worker, fence.clone())
     }
 
     /// Closes a log whose actor is gone. If that fails, the next start recovers it.
     fn close(self: Box<Self>) {
-        let Self { pass, log, plan, _open, .. } = *self;
+        let Self { fence, log, plan, _open, .. } = *self;
         let close = || -> Result<(), Stop> {
-            let _fenced = pass.enter()?;
+            let _fenced = fence.enter()?;
             Ok(log.close()?)
         };
         if let Err(Stop { reason, .. }) = close() {
@@ -136,10 +140,10 @@ impl OpenLog {
         }
     }
 
-    fn recover(worker: Worker, pass: FencePass) -> Result<Self, Stop> {
+    fn recover(worker: Worker, fence: FencePass) -> Result<Self, Stop> {
         let plan = Arc::clone(&worker.plan);
         let open = plan.opened();
-        let fenced = pass.enter()?;
+        let fenced = fence.enter()?;
         plan.published.enter(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
         let mut progress = |done_bytes, total_bytes| {
             plan.published.enter(Phase::Recovering { done_bytes, total_bytes });
@@ -158,7 +162,7 @@ impl OpenLog {
         if let Some(bytes) = plan.shared.early_roll_bytes {
             log.roll_early(bytes);
         }
-        let cold = Session::open(&worker, &pass, log.view().start())?;
+        let cold = Session::open(&worker, &fence, log.view().start())?;
         let hard_state = read_hard_state(&plan)?;
         let producers = find_producers(&plan, &log.view(), &recovered)?;
         drop(fenced);
@@ -168,17 +172,18 @@ impl OpenLog {
         // Readers see nothing of it until the raft actor has published how much is committed.
         plan.published.recovered(log.view());
         let Recovered { terms, last_index, previous_term, next_offset, .. } = recovered;
-        worker.reports.log.complete(Report::Recovered(Box::new(LogReady {
+        let ready = Box::new(LogReady {
             hard_state,
             terms: TermRuns::recovered(terms, last_index).after(previous_term),
             next_offset,
             producers,
             view: log.view(),
-        })));
+        });
+        worker.reports.log.complete(Report::Recovered(ready, Arc::clone(&cold)));
         Ok(Self {
             worker: Arc::new(worker),
             plan,
-            pass,
+            fence,
             log,
             cold,
             staged: None,
@@ -199,15 +204,15 @@ impl OpenLog {
         &mut self,
         mut queued: QueuedJob,
         is_overtaken: bool,
-        turn: &mut Turn<'_>,
+        slot: &mut PoolSlot<'_>,
     ) -> Result<(), Stop> {
         if queued.always_blocks() {
-            turn.may_block();
+            slot.may_block();
         }
         let (recorder, counted) = (Arc::clone(&self.worker.recorder), queued.counted.take());
         let (job, _handled) = queued.begin(&recorder);
         match job {
-            Job::Append(append) => self.append(append, counted, turn)?,
+            Job::Append(append) => self.append(append, counted, slot)?,
             Job::Wait(_) if is_overtaken => {}
             Job::Wait(_) => self.worker.reports.to_raft(WaitOver),
             Job::Sync => self.sync_segment()?,
@@ -217,9 +222,9 @@ impl OpenLog {
                 let free_bytes = self.plan.options.reserve_free_bytes + spare;
                 self.awaiting_space = Some((free_bytes, self.plan.clock.monotonic()));
             }
-            Job::RunRetention(producers) => self.run_retention(producers)?,
-            Job::SwitchCold(answer) => self.switch_cold(&answer)?,
-            Job::CopyCold(source, runtime) => self.copy_cold(source, &runtime),
+            Job::RunRetention(producers, plan) => self.run_retention(producers, &plan)?,
+            Job::SwitchCold(written) => self.switch_cold(&written)?,
+            Job::CopyCold(task, runtime) => drop(runtime.spawn(task.run())),
         }
         Ok(())
     }

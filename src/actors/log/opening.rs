@@ -3,7 +3,7 @@
 use super::LogActor;
 use super::open_log::OpenLog;
 use super::plan::{Counted, LogPlan};
-use super::pool::{IoTask, Turn};
+use super::pool::{IoTask, PoolSlot};
 use super::queue::{self, Jobs, Queue};
 use super::worker::{Reports, Shortage, Worker};
 use crate::actors::published::Phase;
@@ -26,7 +26,7 @@ pub(super) fn start(plan: Arc<LogPlan>, env: &ActorEnv<LogActor>, reports: Repor
     let (sender, jobs) = queue::channel(&recorder, &plan);
     let (io_pool, at_work) = (Arc::clone(&plan.io_pool), plan.thread());
     let worker = Worker { plan, env: env.clone(), reports, recorder };
-    let opening = Opening { at_work, worker, jobs, pass: None, shortage: None };
+    let opening = Opening { at_work, worker, jobs, fence: None, shortage: None };
     if let Err(error) = io_pool.submit(IoTask::Open(Box::new(opening))) {
         // A handler that panics counts as a crash, with backoff: threads may be available later.
         panic!("cannot start a thread that opens the log: {error}");
@@ -40,7 +40,7 @@ pub(super) struct Opening {
     worker: Worker,
     jobs: Arc<Queue>,
     /// A generation gets its pass only once, so it is kept for the next attempt.
-    pass: Option<FencePass>,
+    fence: Option<FencePass>,
     /// Why the last attempt has failed.
     shortage: Option<Shortage>,
 }
@@ -58,7 +58,7 @@ impl Opening {
 
     /// Opens the log, does its jobs and parks it. Returns `self` for another attempt if the process has too many files
     /// open, or the disk is full.
-    pub fn run(self, files: &OpenFiles, turn: &mut Turn<'_>) -> Option<Self> {
+    pub fn run(self, files: &OpenFiles, slot: &mut PoolSlot<'_>) -> Option<Self> {
         if self.jobs.is_over() {
             return None;
         }
@@ -69,15 +69,15 @@ impl Opening {
         {
             return Some(self);
         }
-        let Self { at_work, worker, jobs, mut pass, .. } = self;
+        let Self { at_work, worker, jobs, mut fence, .. } = self;
         let admitted = files.admit_log(plan.clock.monotonic());
         let (mut shortage, mut reason) =
             (admitted.is_none().then_some(Shortage::Files), String::new());
         if shortage.is_none() {
-            worker.run(|| match OpenLog::begin(worker.clone(), &mut pass) {
+            worker.run(|| match OpenLog::begin(worker.clone(), &mut fence) {
                 Ok(log) => {
                     drop(admitted);
-                    Box::new(log).run(&jobs, turn)
+                    Box::new(log).run(&jobs, slot)
                 }
                 Err(stop) if stop.shortage.is_some() => {
                     (shortage, reason) = (stop.shortage, stop.reason);
@@ -95,6 +95,6 @@ impl Opening {
         };
         plan.published.enter(Phase::Unopened { reason });
         plan.published.flush_wait().set(wait, &*plan.clock);
-        Some(Self { at_work, worker, jobs, pass, shortage })
+        Some(Self { at_work, worker, jobs, fence, shortage })
     }
 }

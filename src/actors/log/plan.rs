@@ -1,6 +1,6 @@
 //! What is needed to open a partition's log, at the start and after each restart.
 
-use super::cold::ColdPlan;
+use super::history::ColdPlan;
 use super::pool::IoPool;
 use crate::actors::published::Published;
 use crate::log::LogOptions;

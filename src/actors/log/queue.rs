@@ -1,10 +1,10 @@
 //! The queue between a log actor and the pool. It also holds the open log while no thread works on it.
 
-use super::cold::ColdSource;
 use super::jobs::{Job, QueuedJob};
 use super::open_log::OpenLog;
 use super::plan::LogPlan;
-use super::pool::{IoPool, IoTask, Rank, Turn};
+use super::pool::{IoPool, IoTask, PoolSlot};
+use super::scheduler::Rank;
 use super::timers::{self, Alarm};
 use crate::model::Durability;
 use crate::observe::{Mailbox, Recorder};
@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::runtime::Handle;
 
 /// The sending end of the queue. Bounded by construction: one job of each kind is in progress at a time.
 #[derive(Debug)]
@@ -104,7 +103,7 @@ impl Queue {
     }
 
     /// Works on the parked log, if a task of another rank has left something to do.
-    pub fn run(self: Arc<Self>, rank: Rank, turn: &mut Turn<'_>) {
+    pub fn run(self: Arc<Self>, rank: Rank, slot: &mut PoolSlot<'_>) {
         let mut state = self.state.lock();
         state.is_called[usize::from(rank == Rank::Other)] = false;
         let has_work = !state.jobs.is_empty() || state.is_over;
@@ -112,7 +111,7 @@ impl Queue {
         match state.parked.take_if(|_| has_work || is_idle) {
             Some(parked) => {
                 drop(state);
-                parked.resume(&self, is_idle, turn);
+                parked.resume(&self, is_idle, slot);
             }
             // The pool has a thread, which is this one.
             None => _ = self.schedule(state, false),
@@ -168,11 +167,6 @@ impl Queue {
 }
 
 impl Jobs {
-    /// Queues a copy, unless one is queued: snapshots keep coming while the disk hangs.
-    pub fn send_copy(&self, source: Arc<ColdSource>) {
-        self.send_once(Job::CopyCold(source, Handle::current()));
-    }
-
     /// Queues a job, unless one of its kind is queued.
     pub fn send_once(&self, job: Job) {
         if !self.queue.state.lock().jobs.iter().any(|queued| queued.is_like(&job)) {

@@ -3,8 +3,10 @@
 use super::jobs::{Report, RetentionDone};
 use super::open_log::OpenLog;
 use super::worker::Stop;
-use crate::log::LogError;
+use crate::history::{Housekeeping, Housekept, Removal};
+use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
+use crate::log::{LogError, Removed};
 use crate::model::{Disposition, Offset, RaftIndex, with_causes};
 use crate::observe::Wait;
 use slog::{info, warn};
@@ -17,20 +19,24 @@ impl OpenLog {
     pub fn run_retention(
         &mut self,
         producers: Option<(RaftIndex, ProducerTable)>,
+        plan: &Housekeeping,
     ) -> Result<(), Stop> {
-        let pass = self.pass.clone();
-        let _fenced = pass.enter()?;
+        let fence = self.fence.clone();
+        let _fenced = fence.enter()?;
         self.waits(Wait::Tend);
         // Saved first: what producers sent cannot be learnt from records that retention has removed.
         if let Some((upto, table)) = producers {
             let saved = self.save_producers(upto, &table);
             self.unless_fatal(saved, "the table of producers was not saved")?;
         }
-        let is_held = self.cold.is_held();
-        if is_held {
-            self.cold.wait_for_backup();
-        } else {
-            self.remove_old()?;
+        if plan.discards_copies {
+            let discarded = self.cold.store.discard_copies(&ColdList::default());
+            self.unless_fatal(discarded, "copies of cold files stay on disk")?;
+        }
+        let mut done = Housekept::default();
+        match plan.removal.filter(|_| !self.cold.is_held()) {
+            Some(removal) => done.wanted = self.remove_old(removal)?,
+            None => done.is_held = true,
         }
         if self.log.needs_journal() {
             // A checkpoint covers only what is synced in the segment.
@@ -38,21 +44,24 @@ impl OpenLog {
         }
         let written = self.log.checkpoint();
         self.unless_fatal(written, "no checkpoint written")?;
-        if !is_held {
-            self.schedule_pass()?;
+        if !done.is_held {
+            self.prepare_pass(plan, &mut done)?;
         }
         let first_index = self.log.first_index();
-        self.worker.reports.log.complete(Report::RetentionDone(RetentionDone { first_index }));
+        self.worker
+            .reports
+            .log
+            .complete(Report::RetentionDone(RetentionDone { first_index }, done));
         Ok(())
     }
 
-    fn remove_old(&mut self) -> Result<(), LogError> {
+    /// In a tiered replica, returns up to where retention would remove records if the store had them.
+    fn remove_old(&mut self, removal: Removal) -> Result<Option<Offset>, LogError> {
         let published = &self.plan.published;
         let committed = published.removable();
         self.log.keep_after(published.committed_index());
         let (needed_from, deleted) = (published.needed_from(), published.deleted_before());
-        self.forget_stale_copies()?;
-        self.trim_cold(deleted.max(needed_from).min(committed))?;
+        let mut wanted = self.trim_cold(deleted.max(needed_from).min(committed), removal)?;
         if deleted > self.log.view().start() {
             let released = self.log.release(deleted.min(committed));
             self.unless_fatal(released, "deleted records stay on disk")?;
@@ -62,9 +71,11 @@ impl OpenLog {
             let closed = self.log.close_segment();
             self.unless_fatal(closed, "records that no service needs stay on disk")?;
         }
+        // Else `Log::retain` would leave a gap behind the cold files.
+        let has_cold = removal.is_passing || !self.cold.store.view().is_empty();
         let retained = match needed_from.min(committed) {
-            _ if !self.cold.allows_retention() => self.release_to_cold(committed),
-            Offset(0) => self.retain_segments(committed),
+            _ if has_cold => self.release_to_cold(committed),
+            Offset(0) => self.retain_segments(committed, removal.granted, &mut wanted),
             needed_from => self.log.release(needed_from),
         };
         let removed = self.unless_fatal(retained, "retention removed nothing")?;
@@ -82,7 +93,23 @@ impl OpenLog {
             info!(self.plan.logger, "retention removed segments"; "segments" => removed.segments,
                 "bytes" => removed.bytes, "log_start" => self.log.view().start().0);
         }
-        Ok(())
+        Ok(wanted)
+    }
+
+    /// As `Log::retain`. A tiered replica removes only what the store is known to have.
+    fn retain_segments(
+        &mut self,
+        committed: Offset,
+        granted: Option<Offset>,
+        wanted: &mut Option<Offset>,
+    ) -> Result<Removed, LogError> {
+        let Some(granted) = granted else { return self.log.retain(committed) };
+        if self.plan.excess().is_some_and(|excess| excess.closes_for_store) {
+            self.log.roll_if_room()?;
+        }
+        let removed = self.log.retain(committed.min(granted))?;
+        *wanted = Some(self.log.expired_end(committed));
+        Ok(removed)
     }
 
     /// A harmless failure of housekeeping is logged, and tried again next time.

@@ -90,7 +90,7 @@ impl Alarm {
     fn ring(&self, at: Instant) {
         match self {
             Self::Log(queue) => queue.upgrade().into_iter().for_each(|queue| queue.alarm(at)),
-            Self::Pool(pool) => pool.upgrade().into_iter().for_each(|pool| pool.watch()),
+            Self::Pool(pool) => pool.upgrade().into_iter().for_each(|pool| pool.alarm()),
         }
     }
 }

@@ -17,9 +17,9 @@ impl Worker {
     pub fn run(&self, work: impl FnOnce() -> Result<(), Stop>) {
         let _scope = observe::enter(Scope::of_actor(self.recorder.path()));
         let ended = crate::supervision::contain(work).unwrap_or_else(|exit| {
-            let reason = format!("flush thread {exit}");
+            let reason = format!("thread of the pool {exit}");
             // The report below carries only text, so the panic's location and backtrace are noted here.
-            self.env.worker_died("flush thread", exit);
+            self.env.worker_died("thread of the pool", exit);
             Err(Stop { reason, disposition: Disposition::RebuildActor, shortage: None })
         });
         if let Err(Stop { reason, disposition, .. }) = ended {

@@ -4,7 +4,7 @@
 //! the node, which still needs the plugin while it drains. Its standard input is a pipe that closes when the node dies.
 
 use super::Plugin;
-use crate::actors::frontend::{self, Draining};
+use crate::actors::task::{self as task_actor, Draining};
 use crate::supervision::ChildSpec;
 use futures_util::{Stream, StreamExt, stream};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -61,7 +61,7 @@ impl Drop for ProcessGroup {
 impl Program {
     /// Restart policy of a plugin: always, as for a front end.
     pub fn spec(name: &str) -> ChildSpec {
-        frontend::spec("", 2 * STOP_GRACE).named(name.to_owned())
+        task_actor::spec("", 2 * STOP_GRACE).named(name.to_owned())
     }
 
     /// Runs the process until the actor is stopped.

@@ -161,7 +161,7 @@ impl actix::Handler<RetentionDue> for RaftActor {
 
     fn handle(&mut self, RetentionDue: RetentionDue, _: &mut Self::Context) {
         let producers = self.table_to_save();
-        self.tell_log(SaveAndRetain { producers });
+        self.tell_log(SaveAndRetain { producers, followers: self.followers.clone() });
     }
 }
 

@@ -118,12 +118,12 @@ pub struct Persisted(pub Flushed);
 pub struct Flushed {
     pub number: u64,
     /// Where its entries are, or why nothing of them was kept.
-    pub outcome: Result<AppendResult, Refusal>,
+    pub outcome: Result<AppendResult, AppendRefused>,
 }
 
 /// Why nothing of an append was kept.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct AppendRefused {
     /// The reason, for people.
     pub reason: String,
     /// Set if the disk was full: the bytes that the append needed.

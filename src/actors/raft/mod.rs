@@ -28,9 +28,9 @@ mod writes;
 
 use messages::Pump;
 pub use messages::{
-    AppendResult, Body, Flushed, FromPeer, ListProducers, LogReady, PeerFound, PeerLost, Persisted,
-    Propose, ReadIndex, Refusal, RetentionDue, SpaceReturned, TargetMembersChanged, Transfer,
-    WaitOver,
+    AppendRefused, AppendResult, Body, Flushed, FromPeer, ListProducers, LogReady, PeerFound,
+    PeerLost, Persisted, Propose, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged,
+    Transfer, WaitOver,
 };
 pub use plan::{RaftOptions, RaftPlan};
 pub use sequences::{Claim, ProducersFound};
@@ -40,6 +40,7 @@ use super::log::{Append, Attach, AwaitSpace, Install, LogActor, WaitAwhile};
 use super::partition::ProduceError;
 use super::published::Phase;
 use crate::api::leadership::ElectionPermit;
+use crate::history::Followers;
 use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
 use crate::model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
 use crate::observe::{Mail, Wait};
@@ -128,6 +129,8 @@ pub struct RaftActor {
     /// The group is idle, so this replica does not tick.
     is_quiet: bool,
     commit_news: CommitNews,
+    /// Noted only while the replica has cold files, or makes them.
+    followers: Followers,
     pump_queued: bool,
     wait_asked: bool,
     waited: bool,
@@ -148,6 +151,7 @@ impl RaftActor {
             log,
             plan,
             raft: None,
+            followers: Followers::default(),
             view: None,
             tail: Rc::new(RefCell::new(tail)),
             staged: BTreeMap::new(),
@@ -289,7 +293,7 @@ impl RaftActor {
         self.sequences.begin_anew(index, producers.clone());
         info!(self.env.logger(), "the log is reset to where the leader's log begins";
             "index" => index.0, "term" => term.0, "offset" => offset.0);
-        Install { start: ResetTo { index, term, offset }, producers, cold }
+        Install { start: ResetTo { index, term, offset }, producers, cold, is_copying: false }
     }
 
     /// Joins an entry of the state machine with the payload that was staged for it.
@@ -394,8 +398,8 @@ impl RaftActor {
 
     /// The log kept nothing of the append in flight. If this replica is alone in its group, the producers learn
     /// that their records are not stored. Otherwise other replicas may store them, so the outcome is unknown.
-    fn refuse(&mut self, refusal: Refusal) -> Result<(), RaftError> {
-        let Refusal { reason, needed_bytes } = refusal;
+    fn refuse(&mut self, refusal: AppendRefused) -> Result<(), RaftError> {
+        let AppendRefused { reason, needed_bytes } = refusal;
         let refused = match needed_bytes {
             Some(_) => ProduceError::DiskFull { message: reason.clone() },
             None => ProduceError::TooLarge { message: reason.clone() },

@@ -110,7 +110,7 @@ impl RaftActor {
     }
 
     /// Publishes the progress of each member.
-    pub(super) fn publish_progress(&self) {
+    pub(super) fn publish_progress(&mut self) {
         let Some(raft) = &self.raft else { return };
         let last = raft.last();
         let progress = raft.progress().into_iter().map(|p| ReplicaProgress {
@@ -126,10 +126,11 @@ impl RaftActor {
             members: Arc::clone(&self.published_role.members),
             progress: progress.collect(),
         };
-        if self.plan.published.cold().is_in_use() {
+        let term = raft.term();
+        if self.plan.published.history().is_in_use() {
             self.note_followers(&view.progress);
         }
-        self.plan.published.replica_is(raft.term(), view);
+        self.plan.published.replica_is(term, view);
     }
 
     /// Answers all producers. The next leader may or may not store what was proposed here.

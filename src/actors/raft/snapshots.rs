@@ -2,8 +2,9 @@
 //! only when it has copied them.
 
 use super::RaftActor;
-use crate::actors::log::{ColdSource, CopyCold};
+use crate::actors::log::HistoryEvent;
 use crate::api::partition::ReplicaProgress;
+use crate::history::{ColdSource, Event};
 use crate::log::cold::ColdList;
 use crate::log::producers::{ProducerTable, read_snapshot_state};
 use crate::model::{Offset, PeerMessage, PeerSnapshot};
@@ -21,7 +22,7 @@ impl RaftActor {
     /// Adds the list of cold files to a snapshot's state. The log's start must have been read before: the list then
     /// reaches it, because the log is released only after the list was replaced.
     pub(super) fn with_cold_files(&self, state: Bytes, log_start: Offset) -> Bytes {
-        match self.plan.published.cold().view() {
+        match self.plan.published.history().view() {
             Some(view) if view.end() >= log_start => encode(view.list(), &state),
             _ => state,
         }
@@ -42,19 +43,17 @@ impl RaftActor {
         {
             return Ok(true);
         }
-        if self.plan.published.cold().offered(&list, self.env.clock().monotonic()) {
-            return Ok(true);
-        }
+        let is_copied = self.plan.published.history().state().has_copied(&list);
         let source = ColdSource { node: message.from.node(), group: self.plan.group, list };
-        self.tell_log(CopyCold(Arc::new(source)));
-        Ok(false)
+        self.tell_log(HistoryEvent(Event::Offered(Arc::new(source))));
+        Ok(is_copied)
     }
 
-    /// Tells the replica's compaction which records its followers still need.
-    pub(super) fn note_followers(&self, progress: &[ReplicaProgress]) {
+    /// Notes for the next housekeeping which records the followers still need.
+    pub(super) fn note_followers(&mut self, progress: &[ReplicaProgress]) {
         let others = progress.iter().filter(|one| one.replica != self.plan.me);
         let mut others = others.map(|one| (one, self.plan.post.reaches(one.replica.node())));
-        self.plan.published.cold().followers_are(&mut others, self.env.clock().monotonic());
+        self.followers.are(&mut others, self.env.clock().monotonic());
     }
 }
 

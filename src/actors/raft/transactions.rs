@@ -1,7 +1,7 @@
 //! The raft actor's part in transactions: it publishes them for readers, keeps the table of producers small and
 //! saved, and lets markers pass a full disk.
 
-use super::{ListProducers, RaftActor, Refusal};
+use super::{AppendRefused, ListProducers, RaftActor};
 use crate::api::partition::ProduceError;
 use crate::api::producers::ProducerState;
 use crate::log::producers::ProducerTable;
@@ -31,7 +31,7 @@ impl RaftActor {
     }
 
     /// Only recovery can tell which table belongs to a log whose reset may have failed.
-    pub(super) fn restart_for_table(&self, refusal: &Refusal, context: &mut Context<Self>) {
+    pub(super) fn restart_for_table(&self, refusal: &AppendRefused, context: &mut Context<Self>) {
         let reason = format!("the leader's snapshot was not stored: {}", refusal.reason);
         self.env.fail(reason, Disposition::RebuildActor);
         context.stop();

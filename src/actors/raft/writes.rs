@@ -116,7 +116,12 @@ mod tests {
             offset: crate::model::Offset(80),
         };
         let mut writes = Writes::default();
-        let install = Install { start, producers: Default::default(), cold: Default::default() };
+        let install = Install {
+            start,
+            producers: Default::default(),
+            cold: Default::default(),
+            is_copying: false,
+        };
         writes.add(1, vote(3, 4), Some(install), vec![]);
         writes.add(2, vote(4, 92), None, entries(4, 91..93));
         assert_eq!(stored_commit(&writes), 4);

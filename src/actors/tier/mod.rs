@@ -1,17 +1,20 @@
-//! Tiering in a running node: what a replica knows of its objects, and the cache through which all replicas read them.
-//!
-//! Nothing here waits for the store, except the marker and the functions for `duramen recover`. The node's task `tiering` makes the
-//! requests, and notes their results in each replica's `Tier`.
+//! Tiering in a running node: the task that makes all requests to the store, and the cache through which all replicas
+//! read their objects. [`crate::history`] decides which requests a replica needs.
 
+mod access;
 mod cache;
+mod deleted;
+mod loads;
 mod marker;
+mod marking;
 mod objects;
-mod plan;
-mod state;
-mod status;
+mod replica;
+mod requests;
+mod task;
 
+pub(crate) use access::{Order, StoreAccess};
 pub(crate) use cache::{Cache, Load, PART_BYTES, Piece};
 pub(crate) use marker::Marker;
 pub use objects::{copy_partition, list_again, list_objects, stored_end};
-pub(crate) use plan::Due;
-pub(crate) use state::Tier;
+pub(crate) use replica::Tier;
+pub(crate) use task::Tiering;

@@ -9,28 +9,25 @@ const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backu
                              new one with `duramen backup create URL --full`, and then delete the \
                              damaged ones by name";
 
-impl From<BackupError> for Failure {
-    fn from(error: BackupError) -> Self {
-        let text = error.to_string();
-        let (class, advice) = match error {
-            BackupError::Node(error) => return error.into(),
-            BackupError::Store(error) => return of_store(error),
-            BackupError::NoBackup { .. } | BackupError::Unknown { .. } => {
-                (Class::BadInput, "`duramen backup list URL` shows the complete backups")
-            }
-            BackupError::Missing { .. } | BackupError::Damaged { .. } => (Class::Io, DAMAGE_ADVICE),
-            BackupError::Newer { .. } => (Class::Config, "use the version that made the backup"),
-            BackupError::OldNode { .. } => (
-                Class::Unavailable,
-                "upgrade all nodes, then type `duramen cluster finish-upgrade`",
-            ),
-            BackupError::Interrupted { .. } => {
-                (Class::Temporary, "try again; `duramen cluster health` lists the problems")
-            }
-            BackupError::Failed { .. } => return Self::new(Class::Runtime, text),
-        };
-        Self::new(class, text).advice(advice)
-    }
+pub fn of_backup(error: BackupError) -> Failure {
+    let text = error.to_string();
+    let (class, advice) = match error {
+        BackupError::Node(error) => return error.into(),
+        BackupError::Store(error) => return of_store(error),
+        BackupError::NoBackup { .. } | BackupError::Unknown { .. } => {
+            (Class::BadInput, "`duramen backup list URL` shows the complete backups")
+        }
+        BackupError::Missing { .. } | BackupError::Damaged { .. } => (Class::Io, DAMAGE_ADVICE),
+        BackupError::Newer { .. } => (Class::Config, "use the version that made the backup"),
+        BackupError::OldNode { .. } => {
+            (Class::Unavailable, "upgrade all nodes, then type `duramen cluster finish-upgrade`")
+        }
+        BackupError::Interrupted { .. } => {
+            (Class::Temporary, "try again; `duramen cluster health` lists the problems")
+        }
+        BackupError::Failed { .. } => return Failure::new(Class::Runtime, text),
+    };
+    Failure::new(class, text).advice(advice)
 }
 
 fn of_store(mut error: StoreError) -> Failure {
@@ -50,7 +47,7 @@ fn of_store(mut error: StoreError) -> Failure {
 }
 
 fn because(what: String, error: BackupError) -> Failure {
-    let failure = Failure::from(error);
+    let failure = of_backup(error);
     let cause = failure.cause.iter().fold(failure.error, |all, cause| format!("{all}: {cause}"));
     Failure { class: failure.class, error: what, cause: Some(cause), advice: failure.advice }
 }

@@ -1,6 +1,6 @@
 //! `duramen backup`: creates, lists, verifies and deletes the backups in a directory or a bucket.
 
-mod failure;
+pub(super) mod failure;
 mod report;
 
 use super::progress::Progress;
@@ -105,10 +105,14 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
         Act::Delete { place, names, keep, leftovers: _ } => block_on(async {
             let store = place.open()?;
             let names = match keep {
-                Some(keep) => backup::surplus(&store, keep, None).await?,
+                Some(keep) => {
+                    backup::surplus(&store, keep, None).await.map_err(failure::of_backup)?
+                }
                 None => names,
             };
-            place.shape.print(&delete(&store, names).await?, Deleted::text)
+            place
+                .shape
+                .print(&delete(&store, names).await.map_err(failure::of_backup)?, Deleted::text)
         }),
     }
 }
@@ -170,12 +174,12 @@ async fn delete(store: &Store, names: Vec<String>) -> Result<Deleted, BackupErro
 async fn list(place: &Place) -> Result<(), Failure> {
     let (store, mut listed) =
         (place.open()?.with_patience(Patience::short(note)), Listed::default());
-    for name in backup::names(&store).await? {
+    for name in backup::names(&store).await.map_err(failure::of_backup)? {
         match backup::open(&store, Some(&name)).await {
             Ok(manifest) => listed.backups.push(Summary::of(&manifest)),
             // It was deleted since the listing.
             Err(BackupError::Unknown { .. }) => {}
-            Err(error) if error.is_of_store() => return Err(error.into()),
+            Err(error) if error.is_of_store() => return Err(failure::of_backup(error)),
             Err(error) => listed.unreadable.push(Verdict { name, faults: vec![error.to_string()] }),
         }
     }
@@ -192,10 +196,10 @@ async fn verify(
     let store = place.open()?;
     let mut names = match name {
         Some(name) => vec![name],
-        None => backup::names(&store).await?,
+        None => backup::names(&store).await.map_err(failure::of_backup)?,
     };
     if names.is_empty() {
-        return Err(BackupError::NoBackup { place: store.name("") }.into());
+        return Err(failure::of_backup(BackupError::NoBackup { place: store.name("") }));
     }
     names.drain(..if all { 0 } else { names.len() - 1 });
     let mut verified = Verified { backups: Vec::new() };
@@ -206,11 +210,11 @@ async fn verify(
                 let mut show = |done| progress.show(done, total, name.clone());
                 let checked = backup::check(&store, &manifest, depth, &mut show).await;
                 progress.end();
-                checked?
+                checked.map_err(failure::of_backup)?
             }
             Err(error @ BackupError::Damaged { .. }) => vec![error],
             Err(BackupError::Store(error)) if error.is_archived() => vec![error.into()],
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(failure::of_backup(error)),
         };
         let faults = faults.iter().map(BackupError::to_string).collect();
         verified.backups.push(Verdict { name, faults });

@@ -299,3 +299,15 @@ async fn run_loads(loads: Loads, reached: ClientOptions) -> Result<(), BenchErro
     }
     Ok(())
 }
+
+impl From<BenchError> for Failure {
+    fn from(error: BenchError) -> Self {
+        let class = match &error {
+            BenchError::Io { .. } => super::Class::Io,
+            BenchError::OnePartition => super::Class::BadInput,
+            BenchError::NotReady { .. } | BenchError::Connect { .. } => super::Class::Unavailable,
+            BenchError::Refused { .. } | BenchError::Broken { .. } => super::Class::Runtime,
+        };
+        Self { cause: super::exit::causes(&error), ..Self::new(class, error.to_string()) }
+    }
+}

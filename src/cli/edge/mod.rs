@@ -9,7 +9,7 @@ use super::{Class, Failure, block_on, serve};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use duramen::edge::origin::{Origin, OriginError};
-use duramen::edge::{Edge, LIST_PATH, Listing};
+use duramen::edge::{CacheListing, Edge, LIST_PATH};
 use duramen::model::{SystemClock, with_causes};
 use duramen::net::drain::Drain;
 use duramen::net::listener::listen;
@@ -150,7 +150,7 @@ fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> Failure {
     }
 }
 
-async fn listing(address: SocketAddr) -> Result<Listing, Failure> {
+async fn listing(address: SocketAddr) -> Result<CacheListing, Failure> {
     let failed = |cause: String| {
         Failure::new(Class::Unavailable, format!("no edge answers at {address}"))
             .cause(cause)
@@ -168,7 +168,7 @@ async fn listing(address: SocketAddr) -> Result<Listing, Failure> {
     serde_json::from_slice(&body).map_err(|_| failed("another program answers there".into()))
 }
 
-fn as_table(listing: &Listing) -> String {
+fn as_table(listing: &CacheListing) -> String {
     let heads = ["URL", "BYTES", "AGE", "FRESH FOR", "HITS", "HOST"].map(str::to_owned).to_vec();
     let seconds = |count: u64| match count {
         0..60 => format!("{count} s"),

@@ -2,7 +2,7 @@
 //!
 //! The README is left out: editing it would rebuild the program.
 
-use rmcp::model::{Resource, ResourceContents};
+use serde_json::{Value, json};
 
 /// Followed by a page's file name, so that the pages' relative links are resources too.
 const URI_PREFIX: &str = "duramen://manual/";
@@ -58,22 +58,25 @@ static PAGES: &[(&str, &str)] = pages![
 ];
 
 /// All pages, without their texts.
-pub fn list() -> Vec<Resource> {
+pub fn list() -> Vec<Value> {
     let listed = |(name, text): &(&str, &str)| {
         let title = text.lines().find_map(|line| line.strip_prefix("# ")).unwrap_or(name);
         let sections: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("## ")).collect();
-        Resource::new(format!("{URI_PREFIX}{name}"), *name)
-            .with_title(title)
-            .with_description(sections.join("; "))
-            .with_mime_type(MIME_TYPE)
-            .with_size(text.len() as u64)
+        json!({
+            "uri": format!("{URI_PREFIX}{name}"),
+            "name": name,
+            "title": title,
+            "description": sections.join("; "),
+            "mimeType": MIME_TYPE,
+            "size": text.len(),
+        })
     };
     PAGES.iter().map(listed).collect()
 }
 
 /// One page, whole, also if the URI names a heading.
-pub fn read(uri: &str) -> Option<ResourceContents> {
+pub fn read(uri: &str) -> Option<Value> {
     let wanted = uri.strip_prefix(URI_PREFIX)?.split('#').next()?;
     let (_, text) = PAGES.iter().find(|(name, _)| *name == wanted)?;
-    Some(ResourceContents::text(*text, uri).with_mime_type(MIME_TYPE))
+    Some(json!({"uri": uri, "mimeType": MIME_TYPE, "text": text}))
 }

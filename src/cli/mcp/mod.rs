@@ -5,6 +5,7 @@
 
 mod answer;
 mod changing;
+mod error;
 mod manual;
 mod parameters;
 mod program;

@@ -1,10 +1,9 @@
 //! The methods of the protocol: its handshakes, tools and resources.
 
+use super::error::{INVALID_PARAMS, METHOD_NOT_FOUND, RpcError, UNSUPPORTED_PROTOCOL_VERSION};
 use super::program::Program;
 use super::tool::Tool;
 use super::{changing, manual, reading};
-use rmcp::ErrorData;
-use rmcp::model::ErrorCode;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -39,12 +38,14 @@ impl Server {
     }
 
     /// The result of a request.
-    pub async fn answer(&self, method: &str, params: Value) -> Result<Value, ErrorData> {
+    pub async fn answer(&self, method: &str, params: Value) -> Result<Value, RpcError> {
         let version = params["_meta"][VERSION_KEY].as_str();
         if version.is_some_and(|version| !VERSIONS.contains(&version)) {
-            let versions = Some(json!({"requested": version, "supported": VERSIONS}));
-            let code = ErrorCode::UNSUPPORTED_PROTOCOL_VERSION;
-            return Err(ErrorData::new(code, "this version of the protocol is unknown", versions));
+            let error = RpcError::new(
+                UNSUPPORTED_PROTOCOL_VERSION,
+                "this version of the protocol is unknown",
+            );
+            return Err(error.with(json!({"requested": version, "supported": VERSIONS})));
         }
         let identity = json!({"name": "duramen", "version": env!("CARGO_PKG_VERSION")});
         let capabilities = json!({"tools": {}, "resources": {}});
@@ -70,14 +71,11 @@ impl Server {
             "resources/templates/list" => json!({"resourceTemplates": []}),
             "resources/read" => {
                 let page = params["uri"].as_str().and_then(manual::read).ok_or_else(|| {
-                    ErrorData::invalid_params(
-                        "there is no such page; resources/list names all",
-                        None,
-                    )
+                    RpcError::new(INVALID_PARAMS, "there is no such page; resources/list names all")
                 })?;
                 json!({"contents": [page]})
             }
-            _ => return Err(ErrorData::new(ErrorCode::METHOD_NOT_FOUND, "no such method", None)),
+            _ => return Err(RpcError::new(METHOD_NOT_FOUND, "no such method")),
         };
         if version == Some(VERSIONS[0]) {
             result["resultType"] = "complete".into();
@@ -91,7 +89,7 @@ impl Server {
     }
 
     /// A tool that fails has a result too, so that the model reads the error. Dropping the call kills its command.
-    async fn call(&self, params: &Value) -> Result<Value, ErrorData> {
+    async fn call(&self, params: &Value) -> Result<Value, RpcError> {
         let tool = self.find(params["name"].as_str().unwrap_or_default())?;
         let arguments = match &params["arguments"] {
             Value::Object(arguments) => Some(arguments.clone()),
@@ -101,8 +99,8 @@ impl Server {
             Value::String(text) => serde_json::from_str(text).ok(),
             _ => None,
         };
-        let arguments = arguments
-            .ok_or_else(|| ErrorData::invalid_params("arguments is not an object", None))?;
+        let arguments =
+            arguments.ok_or_else(|| RpcError::new(INVALID_PARAMS, "arguments is not an object"))?;
         let call = async {
             let _running = self.calls.acquire().await;
             tool.call(&self.program, arguments).await
@@ -127,14 +125,14 @@ impl Server {
         reading::TOOLS.iter().chain(if self.allows_changes { changing::TOOLS } else { &[] })
     }
 
-    fn find(&self, name: &str) -> Result<&'static Tool, ErrorData> {
+    fn find(&self, name: &str) -> Result<&'static Tool, RpcError> {
         self.tools().find(|tool| tool.name == name).ok_or_else(|| {
             let message = if changing::TOOLS.iter().any(|tool| tool.name == name) {
                 format!("{name} changes the cluster, and needs `duramen mcp --allow-changes`")
             } else {
                 "there is no tool of this name; tools/list names all".into()
             };
-            ErrorData::invalid_params(message, None)
+            RpcError::new(INVALID_PARAMS, message)
         })
     }
 }

@@ -1,9 +1,7 @@
 //! JSON-RPC on standard input and output, a message on each line, or a batch of them as in version 2025-03-26.
-//!
-//! The service of `rmcp` would add 2.7 MiB to the program, so only a few of its types are used.
 
+use super::error::{INVALID_REQUEST, PARSE_ERROR, RpcError};
 use super::server::Server;
-use rmcp::ErrorData;
 use serde_json::{Value, json};
 use std::io;
 use std::sync::Arc;
@@ -126,7 +124,7 @@ enum Message {
     /// A notification or a response, which needs no answer.
     Other,
     /// With its id, if it has a usable one.
-    Invalid(Option<Value>, ErrorData),
+    Invalid(Option<Value>, RpcError),
 }
 
 /// The messages of a line, and whether they are a batch.
@@ -138,12 +136,12 @@ fn parse(line: &[u8]) -> (Vec<Message>, bool) {
         Ok(Value::Array(batch)) => {
             // Its first request gets the error, so that the client does not wait.
             let error = format!("a batch must have 1 to {REQUESTS_MAX} messages");
-            let error = ErrorData::invalid_request(error, None);
+            let error = RpcError::new(INVALID_REQUEST, error);
             (vec![Message::Invalid(batch.iter().find_map(id_of), error)], false)
         }
         Ok(one) => (vec![message(one)], false),
         Err(error) => {
-            (vec![Message::Invalid(None, ErrorData::parse_error(error.to_string(), None))], false)
+            (vec![Message::Invalid(None, RpcError::new(PARSE_ERROR, error.to_string()))], false)
         }
     }
 }
@@ -162,12 +160,12 @@ fn message(mut sent: Value) -> Message {
         (_, None) if is_response => Message::Other,
         (id, _) => {
             let error = "expected a request of JSON-RPC 2.0, with a method and an id";
-            Message::Invalid(id, ErrorData::invalid_request(error, None))
+            Message::Invalid(id, RpcError::new(INVALID_REQUEST, error))
         }
     }
 }
 
-fn reply(id: Option<Value>, answer: Result<Value, ErrorData>) -> Value {
+fn reply(id: Option<Value>, answer: Result<Value, RpcError>) -> Value {
     let mut reply = match answer {
         Ok(result) => json!({"jsonrpc": "2.0", "result": result}),
         Err(error) => json!({"jsonrpc": "2.0", "error": error}),

@@ -4,9 +4,7 @@ use super::answer::Answer;
 use super::parameters::{self, Arguments, Parameter};
 use super::program::{Line, Program, Source};
 use super::records;
-use rmcp::model::ToolAnnotations;
 use serde_json::{Map, Value, json};
-use std::sync::Arc;
 
 pub struct Tool {
     pub name: &'static str,
@@ -46,16 +44,18 @@ pub enum Output {
 
 impl Tool {
     /// As `tools/list` shows it.
-    pub fn listed(&self) -> rmcp::model::Tool {
-        let object = |schema: Value| Arc::new(schema.as_object().cloned().unwrap_or_default());
-        let annotations = ToolAnnotations::new()
-            .read_only(self.effect == Effect::Reads)
-            .destructive(self.effect == Effect::Disrupts)
-            .open_world(false);
-        let input = object(parameters::schema(self.parameters));
-        rmcp::model::Tool::new(self.name, self.description, input)
-            .with_raw_output_schema(object(Answer::schema()))
-            .with_annotations(annotations)
+    pub fn listed(&self) -> Value {
+        json!({
+            "name": self.name,
+            "description": self.description,
+            "inputSchema": parameters::schema(self.parameters),
+            "outputSchema": Answer::schema(),
+            "annotations": {
+                "readOnlyHint": self.effect == Effect::Reads,
+                "destructiveHint": self.effect == Effect::Disrupts,
+                "openWorldHint": false,
+            },
+        })
     }
 
     /// Returns the answer as JSON, or the text of an error.

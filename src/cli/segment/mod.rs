@@ -228,12 +228,7 @@ fn each_record(
     place: &str,
     mut take: impl FnMut(Offset, &Record),
 ) -> Result<(), Failure> {
-    // Sizes were checked when it was stored, by limits that this command does not know.
-    let limits = BatchLimits {
-        batch_bytes_max: 1 << 30,
-        record_bytes_max: 1 << 30,
-        decompressed_bytes_max: 4 << 30,
-    };
+    let limits = BatchLimits::STORED;
     for record in records(batches.clone(), limits) {
         let (offset, record) = record.map_err(|error| {
             Failure::new(Class::Io, format!("{place} cannot be decoded")).cause(error.to_string())

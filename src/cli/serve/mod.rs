@@ -1,5 +1,6 @@
 //! `duramen serve`: runs a node with its settings and logger, until a signal stops it.
 
+pub(super) mod failure;
 mod flags;
 mod greeting;
 mod joining;
@@ -186,7 +187,7 @@ fn dry_run(loaded: &Loaded) -> Result<(), Failure> {
     let denied = Node::rehearse(settings, &logger);
     // Write the warnings before the result is printed.
     drop(handle);
-    let denied = denied?;
+    let denied = denied.map_err(failure::not_started)?;
     if !denied.is_empty() {
         let error = "a node would start, but reject clients or requests";
         let advice = "check certificates with `duramen tls verify DIR`; correct the access \

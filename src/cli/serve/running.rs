@@ -33,7 +33,7 @@ pub(super) async fn serve(
     let notifier = Notifier::new(logger.clone());
     let log_control = Some(handle.control());
     let surroundings = Surroundings { log_control, mirror, ..Surroundings::of(logger.clone()) };
-    let node = Node::start_with(&settings, surroundings)?;
+    let node = Node::start_with(&settings, surroundings).map_err(super::failure::not_started)?;
     node.show_settings(reloader.loaded());
     let mut running = RunningNode { node: &node, settings, reloader, notifier, logger, handle };
     let ended = tokio::select! {

@@ -1,11 +1,11 @@
 //! What waits for a pass, and whether one is due.
 
-use super::source::bytes_from;
 use super::{Mode, Rules};
 use crate::log::batch::BatchHeader;
 use crate::log::cold::{ColdView, is_older};
+use crate::log::local::bytes_from;
 use crate::log::seek::times_of;
-use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
+use crate::log::{LocalReader, LogError, LogView};
 use crate::model::{Offset, Timestamp};
 use std::fmt;
 
@@ -177,18 +177,13 @@ fn first_timestamp(
     mut from: Offset,
 ) -> Result<Option<Timestamp>, LogError> {
     loop {
-        let end = log.next_offset();
-        let outcome = match from < cold.end() {
-            true => cold.read(from, cold.end(), 0, ReadMode::Blocking),
-            false => log.read(from, end, 0, ReadMode::Blocking),
-        };
-        match outcome {
-            Ok(ReadOutcome::Chunk(chunk)) if chunk.batches.is_empty() => from = chunk.next,
-            Ok(ReadOutcome::Chunk(chunk)) => {
-                return Ok(BatchHeader::parse(&chunk.batches).ok().map(|header| header.newest()));
+        match (LocalReader { log, cold }).read(from, 0) {
+            Ok(Some(batches)) if batches.bytes.is_empty() => from = batches.offsets.end,
+            Ok(Some(batches)) => {
+                return Ok(BatchHeader::parse(&batches.bytes).ok().map(|header| header.newest()));
             }
             // Retention was faster, or the log of a new replica has not reached its cold end yet.
-            Ok(_) | Err(LogError::OffsetOutOfRange { .. }) => return Ok(None),
+            Ok(None) | Err(LogError::OffsetOutOfRange { .. }) => return Ok(None),
             Err(error) => return Err(error),
         }
     }

@@ -18,4 +18,3 @@ mod source;
 pub use backlog::{Backlog, Verdict, Wait};
 pub use pass::{Pass, Progress, Step};
 pub use rules::{Mode, Rules};
-pub(super) use source::bytes_from;

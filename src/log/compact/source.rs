@@ -1,9 +1,10 @@
 //! The batches that a step reads: from the cold files below their end, and from the log after it.
 
 use super::Progress;
-use crate::log::batch::{self, BatchError, BatchHeader};
+use crate::log::batch::{BatchError, BatchHeader};
 use crate::log::cold::ColdView;
-use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
+use crate::log::local::bytes_from;
+use crate::log::{LocalReader, LogError, LogView};
 use crate::model::Offset;
 use bytes::Bytes;
 use std::ops::Range;
@@ -44,21 +45,17 @@ impl Source<'_> {
             if !(self.go_on)(self.progress) {
                 return Err(Stop::Cancelled);
             }
-            // The log would leave out a whole frame for a bound between its batches.
-            let outcome = match from < self.cold.end() {
-                true => self.cold.read(from, self.cold.end(), STEP_BYTES, ReadMode::Blocking),
-                false => self.log.read(from, Offset(u64::MAX), STEP_BYTES, ReadMode::Blocking),
-            };
-            let ReadOutcome::Chunk(chunk) = outcome? else { return Ok(from) };
-            for one in batch::batches(&chunk.batches) {
-                let (header, batch) = one.map_err(undecodable(from))?;
+            let reader = LocalReader { log: self.log, cold: self.cold };
+            let Some(batches) = reader.read(from, STEP_BYTES)? else { return Ok(from) };
+            for one in batches.each() {
+                let (header, batch) = one?;
                 if header.next_offset() > range.end || !take(&header, &batch)? {
                     return Ok(header.base_offset.clamp(from, range.end));
                 }
                 from = header.next_offset();
                 self.progress.done_bytes += batch.len() as u64;
             }
-            from = chunk.next;
+            from = batches.offsets.end;
         }
         Ok(from.min(range.end))
     }
@@ -79,13 +76,6 @@ impl Source<'_> {
         let segments = self.log.segments.load();
         segments.iter().map(|one| one.extent().next).find(|end| *end > offset).unwrap_or(offset)
     }
-}
-
-/// About how many of the `bytes` that hold `offsets` lie from `from` on; zero only if no offset does.
-pub(in crate::log) fn bytes_from(from: Offset, offsets: Range<Offset>, bytes: u64) -> u64 {
-    let after = offsets.end.0.saturating_sub(from.max(offsets.start).0);
-    let all = (offsets.end.0 - offsets.start.0).max(1);
-    (u128::from(bytes) * u128::from(after)).div_ceil(u128::from(all)) as u64
 }
 
 pub(super) fn undecodable(offset: Offset) -> impl Fn(BatchError) -> LogError + Copy {

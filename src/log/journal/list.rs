@@ -67,14 +67,8 @@ impl List {
     /// `None` if there is no such file.
     pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Self>, LogError> {
         let path = Self::path(data_dir);
-        let content = match stable::read(disk, &path, MAGIC, VERSION) {
-            Ok((_, content)) => content,
-            Err(LogError::FileMissing { .. }) => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        Self::decode(&content).map(Some).ok_or_else(|| LogError::FileDamaged {
-            file: path.display().to_string(),
-            reason: "its fields do not fit together".into(),
+        stable::read_optional(disk, &path, (MAGIC, VERSION), |_, content| {
+            Self::decode(content).ok_or_else(|| "its fields do not fit together".into())
         })
     }
 }

@@ -153,14 +153,15 @@ impl Log {
 
     fn read_cuts(&self) -> Result<u64, LogError> {
         let path = self.directory.join(CUTS_NAME);
-        match stable::read(self.disk.as_ref(), &path, CUTS_MAGIC, CUTS_VERSION) {
-            Err(LogError::FileMissing { .. }) => Ok(0),
-            Err(error) => Err(error),
-            Ok((_, content)) => content.try_into().map(u64::from_be_bytes).map_err(|_| {
-                let (file, reason) = (path.display().to_string(), "it holds no number".into());
-                LogError::FileDamaged { file, reason }
-            }),
-        }
+        let cuts = stable::read_optional(
+            self.disk.as_ref(),
+            &path,
+            (CUTS_MAGIC, CUTS_VERSION),
+            |_, content| {
+                content.try_into().map(u64::from_be_bytes).map_err(|_| "it holds no number".into())
+            },
+        );
+        Ok(cuts?.unwrap_or(0))
     }
 
     fn write_cuts(&self, cuts: u64) -> Result<(), LogError> {

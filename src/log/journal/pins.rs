@@ -2,6 +2,7 @@
 
 use super::LogKey;
 use crate::model::RaftIndex;
+use duramen_state::injected;
 use std::collections::{BTreeSet, HashMap};
 
 /// A log is due when the journal has taken between these shares of its size since the log's first copy, in percent.
@@ -10,6 +11,8 @@ const DUE_FROM_PERCENT: u64 = 35;
 const DUE_UPTO_PERCENT: u64 = 65;
 /// Logs become due in this many steps for each pass through the journal, so that they are told in groups.
 const STEPS: u64 = 256;
+/// With more logs, checking all pins after each change would make tests slow.
+const CHECKED_MAX: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
 struct Pin {
@@ -43,12 +46,14 @@ impl Pins {
             Pin { slots: 0, due_at_bytes, last }
         });
         (pin.slots, pin.last) = (pin.slots | slots, pin.last.max(last));
+        self.check();
     }
 
     pub fn remove(&mut self, key: LogKey) {
         if let Some(pin) = self.by_log.remove(&key) {
             self.by_due.remove(&(pin.due_at_bytes, key));
         }
+        self.check();
     }
 
     /// The files that a log needs if it ends at `last`; `None` if it has no copy after that.
@@ -80,6 +85,32 @@ impl Pins {
         while self.by_due.first().is_some_and(|(at, _)| *at <= self.written_bytes) {
             due.extend(self.by_due.pop_first().map(|(_, key)| key));
         }
+        self.check();
         due
+    }
+
+    /// The invariants of the pins.
+    fn check(&self) {
+        injected::check_invariants(|| {
+            let checked = if self.by_log.len() <= CHECKED_MAX { usize::MAX } else { 0 };
+            let is_pinned = |(at, key): &(u64, LogKey)| {
+                self.by_log.get(key).is_some_and(|pin| pin.due_at_bytes == *at)
+            };
+            let is_told = |(key, pin): (&LogKey, &Pin)| {
+                pin.due_at_bytes <= self.written_bytes
+                    || self.by_due.contains(&(pin.due_at_bytes, *key))
+            };
+            [
+                (self.by_due.len() <= self.by_log.len(), "a log is due once"),
+                (
+                    self.by_due.iter().take(checked).all(is_pinned),
+                    "only logs with copies become due",
+                ),
+                (
+                    self.by_log.iter().take(checked).all(is_told),
+                    "a log with copies is or becomes due",
+                ),
+            ]
+        });
     }
 }

@@ -1,4 +1,4 @@
-//! Rung A7 on file systems that need new blocks to overwrite old ones (btrfs, ZFS,
+//! Full disks on file systems that need new blocks to overwrite old ones (btrfs, ZFS,
 //! snapshots): there, reserved or written blocks do not guarantee free space.
 
 use super::harness::*;

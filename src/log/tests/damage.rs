@@ -1,4 +1,4 @@
-//! Rungs A1, A2 and A3: files that are cut, flipped, zeroed, swapped, mixed up.
+//! Files that are cut, flipped, zeroed, swapped, mixed up.
 
 use super::harness::*;
 use crate::log::LogOptions;
@@ -98,14 +98,14 @@ fn tear_all(behind: Behind) -> Result<(), String> {
 }
 
 #[test]
-fn a1_a_store_torn_at_any_byte_of_its_last_entries_keeps_the_longest_whole_prefix() {
+fn a_store_torn_at_any_byte_of_its_last_entries_keeps_the_longest_whole_prefix() {
     tear_all(Behind::Nothing).unwrap();
     tear_all(Behind::Zeros).unwrap();
 }
 
 /// Negative controls: a recovery that keeps half an entry, and one that drops a whole one.
 #[test]
-fn a1_a_recovery_that_keeps_more_or_less_than_the_whole_prefix_is_caught() {
+fn a_recovery_that_keeps_more_or_less_than_the_whole_prefix_is_caught() {
     let kept = with_injected(InjectedBug::IgnoreChecksums, || tear_all(Behind::Zeros));
     assert!(kept.is_err());
     for behind in [Behind::Nothing, Behind::Zeros] {
@@ -130,7 +130,7 @@ fn cut_indexes(files: &Files, model: &Model, options: &LogOptions) -> Result<(),
 }
 
 #[test]
-fn a1_an_index_cut_at_any_byte_or_gone_loses_nothing() {
+fn an_index_cut_at_any_byte_or_gone_loses_nothing() {
     let (files, model, options) = segments(60);
     cut_indexes(&files, &model, &options).unwrap();
     for name in files.keys().filter(|name| name.ends_with(".index")) {
@@ -162,7 +162,7 @@ fn an_index_whose_places_no_file_can_have_loses_nothing() {
 
 /// Negative control: a recovery that trusts an index that ends early must be seen to lose entries.
 #[test]
-fn a1_a_recovery_that_trusts_a_cut_index_is_caught() {
+fn a_recovery_that_trusts_a_cut_index_is_caught() {
     let (files, model, options) = segments(60);
     let outcome =
         with_injected(InjectedBug::TrustShortIndex, || cut_indexes(&files, &model, &options));
@@ -170,7 +170,7 @@ fn a1_a_recovery_that_trusts_a_cut_index_is_caught() {
 }
 
 #[test]
-fn a1_a_store_cut_below_its_checkpoint_is_refused() {
+fn a_store_cut_below_its_checkpoint_is_refused() {
     let (files, model, options) = one_segment(12);
     let files = closed(&files, &options);
     let end = *frame_places(&files[&store(0)]).last().unwrap();
@@ -208,7 +208,7 @@ fn flip_all(
 }
 
 #[test]
-fn a2_after_a_crash_each_flipped_bit_is_corruption_but_in_the_last_entry_which_is_cut() {
+fn after_a_crash_each_flipped_bit_is_corruption_but_in_the_last_entry_which_is_cut() {
     let (files, model, options) = one_segment(14);
     let places = frame_places(&files[&store(0)]);
     let (last, end) = (places[places.len() - 2], places[places.len() - 1]);
@@ -223,7 +223,7 @@ fn a2_after_a_crash_each_flipped_bit_is_corruption_but_in_the_last_entry_which_i
 }
 
 #[test]
-fn a2_after_an_orderly_stop_no_flipped_bit_shows_wrong_bytes_or_cuts_anything() {
+fn after_an_orderly_stop_no_flipped_bit_shows_wrong_bytes_or_cuts_anything() {
     let (files, model, options) = one_segment(14);
     let files = closed(&files, &options);
     let end = *frame_places(&files[&store(0)]).last().unwrap();
@@ -234,7 +234,7 @@ fn a2_after_an_orderly_stop_no_flipped_bit_shows_wrong_bytes_or_cuts_anything() 
 }
 
 #[test]
-fn a2_ten_thousand_flipped_bits_anywhere_in_a_log_of_several_segments_are_found() {
+fn ten_thousand_flipped_bits_anywhere_in_a_log_of_several_segments_are_found() {
     const FLIPS: usize = 10_000;
     let (files, model, options) = segments(30);
     let mut dice = Chance::new(77);
@@ -254,7 +254,7 @@ fn a2_ten_thousand_flipped_bits_anywhere_in_a_log_of_several_segments_are_found(
 }
 
 #[test]
-fn a2_a_flipped_bit_in_an_index_or_a_time_index_changes_nothing_that_is_read() {
+fn a_flipped_bit_in_an_index_or_a_time_index_changes_nothing_that_is_read() {
     let (files, model, options) = segments(36);
     for files in [files.clone(), closed(&files, &options)] {
         for name in files.keys().filter(|n| n.ends_with(".index") || n.ends_with(".time")) {
@@ -268,7 +268,7 @@ fn a2_a_flipped_bit_in_an_index_or_a_time_index_changes_nothing_that_is_read() {
 }
 
 #[test]
-fn a2_each_flipped_bit_of_the_checkpoint_is_refused() {
+fn each_flipped_bit_of_the_checkpoint_is_refused() {
     let (files, model, options) = one_segment(6);
     let files = closed(&files, &options);
     let bits = 0..files["checkpoint"].len() * 8;
@@ -278,7 +278,7 @@ fn a2_each_flipped_bit_of_the_checkpoint_is_refused() {
 
 /// Negative control: with checksums ignored, the sweep must find wrong bytes.
 #[test]
-fn a2_a_recovery_that_ignores_checksums_is_caught() {
+fn a_recovery_that_ignores_checksums_is_caught() {
     let (files, model, options) = one_segment(14);
     let places = frame_places(&files[&store(0)]);
     let bits = (places[8] * 8..places[11] * 8).step_by(5);
@@ -339,7 +339,7 @@ fn mix_all(files: &Files, model: &Model, options: &LogOptions) -> Result<(), Str
 }
 
 #[test]
-fn a3_zeroed_swapped_and_doubled_blocks_are_never_taken_for_data() {
+fn zeroed_swapped_and_doubled_blocks_are_never_taken_for_data() {
     let (files, model, options) = one_segment(40);
     mix_all(&files, &model, &options).unwrap();
     let files = closed(&files, &options);
@@ -355,7 +355,7 @@ fn a3_zeroed_swapped_and_doubled_blocks_are_never_taken_for_data() {
 
 /// Negative controls: a recovery that truncates at any damage, and one that accepts damaged data.
 #[test]
-fn a3_a_recovery_that_cuts_what_was_durable_or_ignores_checksums_is_caught() {
+fn a_recovery_that_cuts_what_was_durable_or_ignores_checksums_is_caught() {
     let (files, model, options) = one_segment(40);
     for bug in [InjectedBug::StopAtDamage, InjectedBug::IgnoreChecksums] {
         let outcome = with_injected(bug, || mix_all(&files, &model, &options));
@@ -381,14 +381,14 @@ fn repeat_all(files: &Files, model: &Model, options: &LogOptions) -> Result<(), 
 }
 
 #[test]
-fn a3_stale_and_doubled_frames_behind_the_end_are_cut_not_read() {
+fn stale_and_doubled_frames_behind_the_end_are_cut_not_read() {
     let (files, model, options) = one_segment(12);
     repeat_all(&files, &model, &options).unwrap();
 }
 
 /// Negative control: a recovery that checks only checksums must be seen to accept stale frames.
 #[test]
-fn a3_a_recovery_that_takes_stale_frames_is_caught() {
+fn a_recovery_that_takes_stale_frames_is_caught() {
     let (files, model, options) = one_segment(12);
     let outcome =
         with_injected(InjectedBug::TakeStaleFrames, || repeat_all(&files, &model, &options));
@@ -396,7 +396,7 @@ fn a3_a_recovery_that_takes_stale_frames_is_caught() {
 }
 
 #[test]
-fn a3_zeros_behind_the_end_are_the_end() {
+fn zeros_behind_the_end_are_the_end() {
     let (files, model, options) = one_segment(12);
     for extra in [1, 100, 4096, 1 << 20] {
         let mut longer = files.clone();
@@ -411,7 +411,7 @@ fn a3_zeros_behind_the_end_are_the_end() {
 }
 
 #[test]
-fn a3_a_segment_that_is_missing_empty_or_another_is_refused() {
+fn a_segment_that_is_missing_empty_or_another_is_refused() {
     let (files, model, options) = segments(60);
     let stores: Vec<String> =
         files.keys().filter(|name| name.ends_with(".store")).cloned().collect();
@@ -456,7 +456,7 @@ fn a3_a_segment_that_is_missing_empty_or_another_is_refused() {
 
 /// A record may hold a whole log; a torn write of it must not make recovery see its frames.
 #[test]
-fn a3_a_log_stored_as_a_record_is_not_taken_for_frames_of_this_log() {
+fn a_log_stored_as_a_record_is_not_taken_for_frames_of_this_log() {
     let (inner, _, _) = one_segment(40);
     let inner = inner[&store(0)].clone();
     // This log was created at another time than the inner one.

@@ -1,4 +1,4 @@
-//! Rungs A6, A7 and A9: calls that fail, disks that fill up, reads that go wrong.
+//! Calls that fail, disks that fill up, reads that go wrong.
 
 use super::harness::*;
 use crate::log::control::{InjectedBug, with_injected};
@@ -128,7 +128,7 @@ const CHANGES: [DiskCall; 11] = [
 ];
 
 #[test]
-fn a6_a_call_that_fails_is_never_acknowledged_nor_retried_and_recovery_finds_all_that_was() {
+fn a_call_that_fails_is_never_acknowledged_nor_retried_and_recovery_finds_all_that_was() {
     let mut met = 0;
     for call in CHANGES {
         for n in 1..=50 {
@@ -144,7 +144,7 @@ fn a6_a_call_that_fails_is_never_acknowledged_nor_retried_and_recovery_finds_all
 }
 
 #[test]
-fn a6_a_file_system_that_turns_read_only_stops_writes_and_not_reads() {
+fn a_file_system_that_turns_read_only_stops_writes_and_not_reads() {
     for call in [DiskCall::Write, DiskCall::Create, DiskCall::SetLen] {
         for n in [1, 4, 9] {
             let fault = Fault::every(call).during(n..u64::MAX).with(Errno::ReadOnly);
@@ -155,7 +155,7 @@ fn a6_a_file_system_that_turns_read_only_stops_writes_and_not_reads() {
 
 /// Negative control: an acknowledgement in spite of a failed sync must be caught.
 #[test]
-fn a6_an_acknowledgement_in_spite_of_a_failed_sync_is_caught() {
+fn an_acknowledgement_in_spite_of_a_failed_sync_is_caught() {
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &small()).unwrap();
     let mut model = Model { term: 1, ..Model::default() };
@@ -184,7 +184,7 @@ fn full_disks(call: DiskCall) -> Result<u64, String> {
 }
 
 #[test]
-fn a7_each_allocation_may_meet_a_full_disk_and_the_next_append_goes_on() {
+fn each_allocation_may_meet_a_full_disk_and_the_next_append_goes_on() {
     let allocating = [DiskCall::Write, DiskCall::Allocate, DiskCall::Create];
     let met: u64 = allocating.map(|call| full_disks(call).unwrap()).iter().sum();
     assert!(met > 150, "only {met} full disks were met");
@@ -192,13 +192,13 @@ fn a7_each_allocation_may_meet_a_full_disk_and_the_next_append_goes_on() {
 
 /// Negative control: the remains of a refused write must be seen to come back as entries.
 #[test]
-fn a7_a_writer_that_leaves_half_of_a_refused_write_is_caught() {
+fn a_writer_that_leaves_half_of_a_refused_write_is_caught() {
     let outcome = with_injected(InjectedBug::LeaveHalfAWrite, || full_disks(DiskCall::Write));
     assert!(outcome.is_err(), "{outcome:?}");
 }
 
 #[test]
-fn a7_a_full_disk_refuses_appends_serves_reads_and_takes_up_again_when_space_returns() {
+fn a_full_disk_refuses_appends_serves_reads_and_takes_up_again_when_space_returns() {
     let options = LogOptions { reserve_free_bytes: 8 << 10, ..small() };
     for capacity in (12..=72).step_by(4) {
         let disk = SimDisk::new();
@@ -241,7 +241,7 @@ fn a7_a_full_disk_refuses_appends_serves_reads_and_takes_up_again_when_space_ret
 
 /// Negative control: a writer that acknowledges what a full disk refused must be caught.
 #[test]
-fn a7_an_acknowledgement_in_spite_of_a_full_disk_is_caught() {
+fn an_acknowledgement_in_spite_of_a_full_disk_is_caught() {
     let disk = SimDisk::new();
     disk.set_capacity(64 << 10);
     let (mut log, _) = open(&disk, &small()).unwrap();
@@ -256,7 +256,7 @@ fn a7_an_acknowledgement_in_spite_of_a_full_disk_is_caught() {
 }
 
 #[test]
-fn a7_space_kept_in_reserve_is_not_taken_by_appends() {
+fn space_kept_in_reserve_is_not_taken_by_appends() {
     let segment_bytes_max = 1 << 20;
     let options = LogOptions { reserve_free_bytes: 64 << 10, segment_bytes_max, ..small() };
     let disk = SimDisk::new();
@@ -300,7 +300,7 @@ fn bases(log: &Log) -> Vec<Offset> {
 }
 
 #[test]
-fn a7_retention_makes_room_though_the_disk_is_too_full_to_close_the_aged_segment() {
+fn retention_makes_room_though_the_disk_is_too_full_to_close_the_aged_segment() {
     let disk = SimDisk::new();
     let (mut log, mut model) = expired(&disk);
     let newest = *bases(&log).last().unwrap();
@@ -317,7 +317,7 @@ fn a7_retention_makes_room_though_the_disk_is_too_full_to_close_the_aged_segment
 }
 
 #[test]
-fn a9_a_time_file_that_cannot_be_read_does_not_hold_up_retention() {
+fn a_time_file_that_cannot_be_read_does_not_hold_up_retention() {
     let disk = SimDisk::new();
     let (mut log, _) = expired(&disk);
     let first = Part::Time.path(directory(), bases(&log)[0]);
@@ -329,7 +329,7 @@ fn a9_a_time_file_that_cannot_be_read_does_not_hold_up_retention() {
 }
 
 #[test]
-fn a9_a_segment_that_cannot_be_read_goes_with_the_next_one_that_has_expired() {
+fn a_segment_that_cannot_be_read_goes_with_the_next_one_that_has_expired() {
     let disk = SimDisk::new();
     let (mut log, mut model) = expired(&disk);
     let bases = bases(&log);
@@ -358,7 +358,7 @@ fn a9_a_segment_that_cannot_be_read_goes_with_the_next_one_that_has_expired() {
 }
 
 #[test]
-fn a9_retention_by_size_passes_over_a_segment_that_cannot_be_read() {
+fn retention_by_size_passes_over_a_segment_that_cannot_be_read() {
     let options = LogOptions { retention_bytes_max: Some(1), ..small() };
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &options).unwrap();
@@ -396,7 +396,7 @@ fn show(log: &Log, from: u64) -> Result<u64, LogError> {
 }
 
 #[test]
-fn a9_a_flipped_bit_in_a_read_is_an_error_for_that_record_and_never_wrong_bytes() {
+fn a_flipped_bit_in_a_read_is_an_error_for_that_record_and_never_wrong_bytes() {
     let (disk, log, places) = three();
     for byte in places[1]..places[2] {
         for bit in [0, 3, 7] {
@@ -413,7 +413,7 @@ fn a9_a_flipped_bit_in_a_read_is_an_error_for_that_record_and_never_wrong_bytes(
 }
 
 #[test]
-fn a9_a_read_that_the_disk_refuses_is_an_error_and_the_log_goes_on() {
+fn a_read_that_the_disk_refuses_is_an_error_and_the_log_goes_on() {
     let (disk, mut log, places) = three();
     let damage = ReadDamage::Fail(Errno::Io);
     disk.damage_reads(store_path(0), places[1]..places[2], damage);
@@ -428,7 +428,7 @@ fn a9_a_read_that_the_disk_refuses_is_an_error_and_the_log_goes_on() {
 
 /// Negative control: readers that ignore checksums must be seen to show wrong bytes.
 #[test]
-fn a9_a_reader_that_ignores_checksums_is_caught() {
+fn a_reader_that_ignores_checksums_is_caught() {
     let (disk, log, places) = three();
     disk.damage_reads(store_path(0), places[2] - 9..places[2] - 8, ReadDamage::FlipBit(1));
     let shown = with_injected(InjectedBug::IgnoreChecksums, || read_all_unchecked(&log));

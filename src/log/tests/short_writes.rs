@@ -1,4 +1,4 @@
-//! Rung A8: a device that accepts writes in pieces, and calls that a signal interrupts.
+//! A device that accepts writes in pieces, and calls that a signal interrupts.
 
 use super::crash::{AckPolicy, workload};
 use super::harness::*;
@@ -173,7 +173,7 @@ fn effect_of_stutter(seed: u64, rest: Rest) -> Result<(), String> {
 }
 
 #[test]
-fn a8_short_and_interrupted_writes_leave_the_same_bytes_as_whole_ones() {
+fn short_and_interrupted_writes_leave_the_same_bytes_as_whole_ones() {
     for seed in 1..=20 {
         effect_of_stutter(seed, Rest::Written)
             .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
@@ -182,14 +182,14 @@ fn a8_short_and_interrupted_writes_leave_the_same_bytes_as_whole_ones() {
 
 /// Negative control: a writer that mistakes a short write for a complete one, in every single run.
 #[test]
-fn a8_a_writer_that_leaves_half_a_frame_is_caught() {
+fn a_writer_that_leaves_half_a_frame_is_caught() {
     for seed in 1..=10 {
         assert!(effect_of_stutter(seed, Rest::Forgotten).is_err(), "seed {seed}");
     }
 }
 
 #[test]
-fn a8_a_crash_between_two_pieces_of_a_write_loses_nothing_acknowledged() {
+fn a_crash_between_two_pieces_of_a_write_loses_nothing_acknowledged() {
     for seed in 1..=2 {
         let disk = SimDisk::new();
         run(Arc::new(Stuttering::new(&disk, seed, Rest::Written)), seed).unwrap();
@@ -229,7 +229,7 @@ fn append_all(log: &mut Log, model: &mut Model) -> u64 {
 }
 
 #[test]
-fn a8_a_disk_that_is_full_after_some_pieces_leaves_nothing_of_them() {
+fn a_disk_that_is_full_after_some_pieces_leaves_nothing_of_them() {
     let mut refused = 0;
     for n in 3..=80 {
         let disk = SimDisk::new();

@@ -15,16 +15,10 @@ const VERSION: u32 = 1;
 /// # Errors
 /// As [`stable::read`].
 pub fn floor(disk: &dyn Disk, directory: &Path) -> Result<Option<Offset>, LogError> {
-    let path = directory.join(NAME);
-    let content = match stable::read(disk, &path, MAGIC, VERSION) {
-        Err(LogError::FileMissing { .. }) => return Ok(None),
-        read => read?.1,
-    };
-    let bytes = <[u8; 8]>::try_from(content).map_err(|_| LogError::FileDamaged {
-        file: path.display().to_string(),
-        reason: "it holds no offset".into(),
-    })?;
-    Ok(Some(Offset(u64::from_be_bytes(bytes))))
+    stable::read_optional(disk, &directory.join(NAME), (MAGIC, VERSION), |_, content| {
+        let bytes = content.try_into().map_err(|_| "it holds no offset")?;
+        Ok(Offset(u64::from_be_bytes(bytes)))
+    })
 }
 
 /// Saves the floor, durably. Blocks.

@@ -8,7 +8,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 
+pub use super::Local;
 pub use floor::{floor, save_floor};
 pub use listing::{Listing, Retention};
 pub use object::{Object, conflict_name, partition_prefix, start_name};
-pub use source::Local;

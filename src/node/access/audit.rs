@@ -25,13 +25,8 @@ const COPY_EVERY: Duration = Duration::from_millis(200);
 /// Replication factor of the topic, reached as soon as there are enough nodes.
 const REPLICATION: u32 = 3;
 /// Pauses between tries.
-const PAUSES: RetryPolicy = RetryPolicy {
-    retries_max: u32::MAX,
-    initial: Duration::from_millis(200),
-    factor: 2.0,
-    pause_max: Duration::from_secs(10),
-    jitter: 0.0,
-};
+const PAUSES: RetryPolicy =
+    RetryPolicy::doubling(Duration::from_millis(200), Duration::from_secs(10));
 /// After this many failures in a row, the next one is logged.
 const LOG_AFTER_FAILURES: u32 = 5;
 
@@ -63,7 +58,10 @@ impl AuditCopy {
             let copied = match self.control.node() {
                 // While the policy is not known, access control may be off. Then there must be no topic.
                 Some(me) if !self.gate.is_open() && self.gate.waits_for().is_none() => {
-                    self.copy(me, &mut tail).await
+                    let step = task::Step::named("CopyAudit");
+                    let copied = self.copy(me, &mut tail).await;
+                    step.end(copied.is_ok());
+                    copied
                 }
                 _ => Ok(false),
             };

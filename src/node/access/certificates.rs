@@ -136,7 +136,11 @@ impl Certificates {
     /// Reads the files again if they have changed, or always with `anyway`. If they cannot be used, this is
     /// logged and the current ones stay in force. Blocks briefly.
     pub fn reload(&self, anyway: bool) {
-        match self.tls.reload(anyway) {
+        let reloaded = self.tls.reload(anyway);
+        if !matches!(reloaded, Ok(Reloaded::Unchanged)) {
+            task::Step::named("LoadCertificates").end(reloaded.is_ok());
+        }
+        match reloaded {
             Ok(Reloaded::Unchanged) => {}
             Ok(Reloaded::Changed) => self.log_status(),
             Err(fault) => {

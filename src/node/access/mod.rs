@@ -193,6 +193,7 @@ impl Access {
             let stamps = self.stamps();
             // The catalogue also changes for other reasons, which need no action here.
             if known != Some((state, generation, stamps)) {
+                let step = task::Step::named("LoadPolicy");
                 // The first time too: the files may have changed since they were read at the start.
                 if known.is_none_or(|(_, _, before)| before != stamps) {
                     // The warnings come from here and not from `new` as well, so that there is one of each.
@@ -213,6 +214,7 @@ impl Access {
                         "files" => self.settings.policy_file.is_some());
                 }
                 known = Some((state, generation, stamps));
+                step.end(true);
             } else if has_other_users {
                 // Open streams check their permissions again, and with them their users.
                 self.gate.set(self.policies(state, &catalogue.access.policy, generation));

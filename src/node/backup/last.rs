@@ -1,6 +1,6 @@
 //! When the last backup was made. The client tells every node, and each keeps the time in its data directory.
 
-use crate::actors::log::Compactor;
+use crate::actors::log::Holds;
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
 use crate::model::{Clock, Timestamp};
@@ -19,7 +19,7 @@ pub(crate) struct LastBackup {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     clock: Arc<dyn Clock>,
-    compactor: Arc<Compactor>,
+    holds: Holds,
     at: Mutex<Option<Timestamp>>,
     writing: Mutex<()>,
 }
@@ -30,9 +30,9 @@ impl LastBackup {
         let (disk, path) = (Arc::clone(&context.disk), context.settings.data_dir.join(NAME));
         let read = stable::read(&*disk, &path, MAGIC, VERSION).ok();
         let at = read.and_then(|(_, bytes)| Some(i64::from_be_bytes(bytes.try_into().ok()?)));
-        let (clock, compactor) = (Arc::clone(clock), Arc::clone(&context.compactor));
+        let (clock, holds) = (Arc::clone(clock), context.history.holds.clone());
         let (at, writing) = (Mutex::new(at.map(Timestamp)), Mutex::default());
-        Arc::new(Self { disk, path, clock, compactor, at, writing })
+        Arc::new(Self { disk, path, clock, holds, at, writing })
     }
 
     /// Notes a backup of the state at this time. Blocks.
@@ -45,7 +45,7 @@ impl LastBackup {
     }
 
     pub fn read(&self, snapshot: &mut Snapshot) {
-        snapshot.number(&of::BACKUP_HOLDS, &[], self.compactor.holds() as f64);
+        snapshot.number(&of::BACKUP_HOLDS, &[], self.holds.count() as f64);
         if let Some(at) = *self.at.lock() {
             let age_ms = self.clock.wall().0.saturating_sub(at.0).max(0);
             snapshot.number(&of::BACKUP_AGE, &[], age_ms as f64 / 1000.0);

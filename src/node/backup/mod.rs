@@ -11,7 +11,7 @@ use super::partitions::topics::NodeTopics;
 use super::services::transactions::{NodeTransactions, Pause};
 use super::task::blocking;
 use crate::actors::handle::PartitionHandle;
-use crate::actors::log::{Compactor, RecordsHold};
+use crate::actors::log::{Holds, RecordsHold};
 use crate::api::confirm::confirm_leadership;
 use crate::api::partition::PartitionApi;
 use crate::api::schemas;
@@ -44,7 +44,7 @@ pub(crate) struct NodeBackups(Arc<Inner>);
 struct Inner {
     topics: NodeTopics,
     transactions: NodeTransactions,
-    compactor: Arc<Compactor>,
+    holds: Holds,
     last: Arc<LastBackup>,
     noted: NotedCuts,
     access: pb::AccessSetting,
@@ -63,7 +63,7 @@ impl fmt::Debug for NodeBackups {
 
 impl NodeBackups {
     pub fn new(
-        PartitionContext { settings, disk, compactor, .. }: &PartitionContext,
+        PartitionContext { settings, disk, history, .. }: &PartitionContext,
         topics: NodeTopics,
         transactions: NodeTransactions,
         last: Arc<LastBackup>,
@@ -72,7 +72,7 @@ impl NodeBackups {
         Self(Arc::new(Inner {
             topics,
             transactions,
-            compactor: Arc::clone(compactor),
+            holds: history.holds.clone(),
             last,
             noted: NotedCuts::default(),
             access: match settings.access.policy_file {
@@ -219,7 +219,7 @@ async fn cut_of(
 
 impl BackupApi for NodeBackups {
     fn hold(&self) -> Box<dyn HeldNode> {
-        Box::new(Held { node: self.clone(), _records: self.0.compactor.hold(), pause: None })
+        Box::new(Held { node: self.clone(), _records: self.0.holds.take(), pause: None })
     }
 
     fn read<'a>(

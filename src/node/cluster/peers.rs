@@ -5,6 +5,7 @@ use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
 use crate::api::addresses::{Addresses, NodeLocation};
 use crate::model::NodeId;
+use crate::node::task::Step;
 use crate::ops::data_dir::write_whole;
 use crate::supervision::{
     ActorThread, Exhausted, Intensity, Order, Strategy, Supervisor, SupervisorSpec, TreeError,
@@ -111,7 +112,10 @@ pub async fn follow_members(
                 saved.clone_from(&members);
             }
             let others: BTreeSet<NodeId> = members.into_keys().filter(|node| *node != me).collect();
-            match peers.set(&others, &parent, &place, &parts).await {
+            let step = Step::named("FollowMembers");
+            let followed = peers.set(&others, &parent, &place, &parts).await;
+            step.end(followed.is_ok());
+            match followed {
                 Ok(()) => debug!(logger, "peers"; "nodes" => ?peers.nodes()),
                 Err(TreeError::Ended) => return,
                 Err(error) => warn!(logger, "a replicator is not as it should be";

@@ -103,7 +103,7 @@ impl Target {
     /// `None` until its log was opened.
     fn files(&self) -> Option<Files> {
         let published = self.handle.as_ref()?.published();
-        Some(Files { log: published.view()?, cold: published.cold().store() })
+        Some(Files { log: published.view()?, cold: published.history().store() })
     }
 
     /// Asks for a checkpoint. If that is refused, the one after the next write does the same.

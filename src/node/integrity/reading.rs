@@ -4,7 +4,7 @@ use super::record::Finding;
 use super::{Checker, Target};
 use crate::api::partition::PartitionState;
 use crate::log::scrub::{FileCheck, Files, Listed, Step, Verdict};
-use crate::node::task::blocking;
+use crate::node::task::{self, blocking};
 use crate::ops::settings::ByteSize;
 use futures_util::future::LocalBoxFuture;
 use slog::{error, info, warn};
@@ -43,42 +43,57 @@ impl Checker {
         count: &'a dyn Fn(u64),
     ) -> LocalBoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            for _ in 0..ATTEMPTS_MAX {
-                let Some(files) = self.files_of(target).await? else { return Ok(()) };
-                let Some(check) = files.check(&file.name) else { return Ok(()) };
-                let (verdict, check) = self.read(check, rate, count).await;
-                // A recovery may have changed the files without the view from before it knowing.
-                let now = self.current(target).filter(is_steady);
-                let is_same =
-                    |now: &Target| now.files().is_some_and(|it| Arc::ptr_eq(&it.log, &files.log));
-                let Some(now) = now.filter(is_same) else { continue };
-                let found = match verdict {
-                    Verdict::Replaced => continue,
-                    Verdict::Damaged { .. } if !check.is_current() => continue,
-                    Verdict::Unknown(why) => return Err(why),
-                    Verdict::Intact if check.has_rebuilt_times() => {
-                        info!(self.logger, "a time index was incomplete, as after a power cut, and \
-                            is written again"; "partition" => now.name(), "file" => &file.name);
-                        now.checkpoint();
-                        None
-                    }
-                    Verdict::Intact => None,
-                    Verdict::IndexDamaged => {
-                        warn!(self.logger, "an index was damaged, and is written again";
-                            "partition" => now.name(), "file" => &file.name);
-                        now.checkpoint();
-                        None
-                    }
-                    Verdict::Damaged { offset, reason } => {
-                        let (name, end) = (file.name.clone(), file.offsets.end.max(offset));
-                        Some(Finding { replica: now.key, name, offset, end, reason })
-                    }
-                };
-                self.note(&now, &file.name, found).await;
-                return Ok(());
-            }
-            Err(format!("{} kept changing while it was read", file.name))
+            let step = task::Step::begin("CheckFile", || {
+                format!("CheckFile({}, {})", target.name(), file.name)
+            });
+            let checked = self.check_with_retries(target, file, rate, count).await;
+            step.end(checked.is_ok());
+            checked
         })
+    }
+
+    async fn check_with_retries(
+        &self,
+        target: &Target,
+        file: &Listed,
+        rate: ByteSize,
+        count: &dyn Fn(u64),
+    ) -> Result<(), String> {
+        for _ in 0..ATTEMPTS_MAX {
+            let Some(files) = self.files_of(target).await? else { return Ok(()) };
+            let Some(check) = files.check(&file.name) else { return Ok(()) };
+            let (verdict, check) = self.read(check, rate, count).await;
+            // A recovery may have changed the files without the view from before it knowing.
+            let now = self.current(target).filter(is_steady);
+            let is_same =
+                |now: &Target| now.files().is_some_and(|it| Arc::ptr_eq(&it.log, &files.log));
+            let Some(now) = now.filter(is_same) else { continue };
+            let found = match verdict {
+                Verdict::Replaced => continue,
+                Verdict::Damaged { .. } if !check.is_current() => continue,
+                Verdict::Unknown(why) => return Err(why),
+                Verdict::Intact if check.has_rebuilt_times() => {
+                    info!(self.logger, "a time index was incomplete, as after a power cut, and \
+                            is written again"; "partition" => now.name(), "file" => &file.name);
+                    now.checkpoint();
+                    None
+                }
+                Verdict::Intact => None,
+                Verdict::IndexDamaged => {
+                    warn!(self.logger, "an index was damaged, and is written again";
+                            "partition" => now.name(), "file" => &file.name);
+                    now.checkpoint();
+                    None
+                }
+                Verdict::Damaged { offset, reason } => {
+                    let (name, end) = (file.name.clone(), file.offsets.end.max(offset));
+                    Some(Finding { replica: now.key, name, offset, end, reason })
+                }
+            };
+            self.note(&now, &file.name, found).await;
+            return Ok(());
+        }
+        Err(format!("{} kept changing while it was read", file.name))
     }
 
     async fn read(
@@ -126,9 +141,10 @@ impl Checker {
 /// Whether neither a recovery nor a reset changes the replica's files now.
 fn is_steady(target: &Target) -> bool {
     match target.state().0 {
-        PartitionState::Serving => {
-            !target.handle.as_ref().is_some_and(|handle| handle.published().cold().is_installing())
-        }
+        PartitionState::Serving => !target
+            .handle
+            .as_ref()
+            .is_some_and(|handle| handle.published().history().is_installing()),
         state => state == PartitionState::Quarantined,
     }
 }

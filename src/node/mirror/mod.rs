@@ -16,7 +16,7 @@ use super::partitions::partition::{PartitionContext, PartitionPlan, log_options}
 use super::partitions::{Registry, plan_from};
 use super::task::{blocking, until_stopped};
 use super::{CLOSE_GRACE, supervisor};
-use crate::actors::frontend::{self, FrontendActor, Serve};
+use crate::actors::task::{self as task_actor, Serve, TaskActor};
 use crate::guards::tls::ExpectedServer;
 use crate::guards::{
     Breaker, BreakerOptions, Classify, ErrorClass, Guarded, GuardedError, RetryPolicy,
@@ -202,10 +202,10 @@ impl Mirror {
             until_stopped(draining, async { Err(run.await) })
         });
         let own = supervisor("mirror", Strategy::OneForOne, Exhausted::Quarantine, &settings);
-        let spec = frontend::spec("topic", CLOSE_GRACE).named(name);
-        let _ = root.supervisor(own).child(spec, ActorThread::Control, move |_, env| {
-            FrontendActor::new(env, serve.clone())
-        });
+        let spec = task_actor::spec("topic", CLOSE_GRACE).named(name);
+        let _ = root
+            .supervisor(own)
+            .child(spec, ActorThread::Control, move |_, env| TaskActor::new(env, serve.clone()));
     }
 
     /// Copies until an operator must act, and returns the reason.

@@ -1,10 +1,14 @@
-//! How a replica makes cold files, and how large its files get, by the settings of its topic.
+//! What becomes of a replica's old records, and how large its files get, by the settings of its topic.
 
-use crate::actors::log::{ColdPlan, Compactor};
+use super::partition::{PartitionContext, PartitionPlan};
+use crate::actors::log::ColdPlan;
 use crate::actors::published::Published;
-use crate::cluster::TopicSettings;
+use crate::actors::tier::Tier;
+use crate::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
+use crate::history::{History, Policy, TierState};
 use crate::log::LogOptions;
 use crate::log::compact::{Mode, Rules};
+use crate::log::tier::Retention;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,20 +21,62 @@ const FILES_PER_RETENTION: u64 = 4;
 /// No segment is closed for it below this size, the lowest `log.segment_bytes_max`.
 const EARLY_ROLL_BYTES_MIN: u64 = 64 << 10;
 
+/// An idle replica with a time below this in its settings is looked at in every round of housekeeping.
+const SHORT: Duration = Duration::from_secs(600);
+
 /// The size at which new segments are closed for the sake of the topic's `retention_bytes`, if they are.
 pub(super) fn early_roll_bytes(topic: &TopicSettings, options: &LogOptions) -> Option<u64> {
     let limit = options.retention_bytes_max.filter(|_| topic.rolls_early())?;
     Some((limit / FILES_PER_RETENTION).max(EARLY_ROLL_BYTES_MIN).min(options.segment_bytes_max))
 }
 
-/// If all segments become cold files, this also gives them a maximum age, and publishes that.
+/// Publishes the first state of the replica's history. In a tiered topic, the limits in `options` become the local
+/// ones. If all segments become cold files, they get a maximum age.
 pub(super) fn cold_plan(
-    topic: &TopicSettings,
+    wanted: &PartitionPlan,
     options: &mut LogOptions,
     early_roll_bytes: Option<u64>,
-    compactor: &Arc<Compactor>,
+    context: &PartitionContext,
     published: &Published,
 ) -> ColdPlan {
+    let tier = tier(wanted, options, context, published);
+    let rules = rules(&wanted.settings, options, early_roll_bytes);
+    let plan = ColdPlan { rules, node: Arc::clone(&context.history) };
+    let (rules, has_passes) = (&plan.rules, plan.has_passes());
+    if has_passes {
+        let by_retention = options.retention_age_max.map_or(SEGMENT_AGE, |age| age / 2);
+        options.segment_age_max.get_or_insert(by_retention.min(SEGMENT_AGE));
+    }
+    let lag_min = Some(rules.lag_min).filter(|lag| !lag.is_zero());
+    let (tombstones, segments) = (Some(rules.tombstone_retention), options.segment_age_max);
+    let times = [lag_min, rules.lag_max, tombstones, segments, rules.retention_age_max];
+    let policy = Policy {
+        has_passes,
+        tombstone_retention: tombstones.filter(|_| rules.mode == Mode::ByKey),
+        has_short_times: has_passes && times.into_iter().flatten().any(|time| time < SHORT),
+    };
+    published.history().begin(History::new(policy, tier));
+    plan
+}
+
+fn tier(
+    PartitionPlan { group, place, settings, .. }: &PartitionPlan,
+    options: &mut LogOptions,
+    context: &PartitionContext,
+    published: &Published,
+) -> Option<TierState> {
+    let place = place.as_ref().filter(|_| settings.is_tiered())?;
+    let (age_max, bytes_max) = (options.retention_age_max, options.retention_bytes_max);
+    options.retention_age_max = age_max.into_iter().chain(settings.duration(LOCAL_RETENTION)).min();
+    let local_bytes = settings.bytes(LOCAL_RETENTION_BYTES);
+    options.retention_bytes_max = bytes_max.into_iter().chain(local_bytes).min();
+    let (retention, segment_bytes) = (Retention { age_max, bytes_max }, options.segment_bytes_max);
+    let access = context.store.clone();
+    published.set_tier(Tier::new(*group, place, settings, retention, segment_bytes, access));
+    Some(TierState::new(retention, context.store.is_some()))
+}
+
+fn rules(topic: &TopicSettings, options: &LogOptions, early_roll_bytes: Option<u64>) -> Rules {
     let mut rules = match (topic.compaction(), topic.record_bytes()) {
         (Some(own), _) => {
             let kafka = Rules::new(Mode::ByKey);
@@ -52,11 +98,5 @@ pub(super) fn cold_plan(
         let share = (bytes / FILES_PER_RETENTION).max(segment_bytes);
         rules.file_bytes_max = rules.file_bytes_max.min(share);
     }
-    let plan = ColdPlan { rules, compactor: Arc::clone(compactor) };
-    if plan.has_passes() {
-        published.cold().expect_passes();
-        let by_retention = options.retention_age_max.map_or(SEGMENT_AGE, |age| age / 2);
-        options.segment_age_max.get_or_insert(by_retention.min(SEGMENT_AGE));
-    }
-    plan
+    rules
 }

@@ -2,28 +2,22 @@
 
 use super::topics::NodeTopics;
 use super::{LocalReplica, ReplicaSlot, tombstones};
-use crate::actors::log::{ColdPeers, ColdSource, RunRetention};
+use crate::actors::log::{ColdPeers, RunRetention};
 use crate::api::partition::PartitionState;
 use crate::api::topics::TopicsApi;
 use crate::cluster::Topic;
 use crate::frontends::compaction::{CompactionApi, to_pb};
-use crate::frontends::links::{NodeLinks, OWN};
+use crate::frontends::links::NodeLinks;
+use crate::history::ColdSource;
 use crate::model::{GroupId, NodeId, TopicId, TopicName, with_causes};
 use crate::node::task::blocking;
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use pb::peer_client::PeerClient;
-use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// How long another node may take to report on its replicas.
-const REPORT_MAX: Duration = Duration::from_secs(2);
-/// How long it may take to send a part of a cold file.
-const PART_MAX: Duration = Duration::from_secs(20);
-/// The size of such a part.
+/// How much of a cold file is sent at a time.
 const PART_BYTES: usize = 1 << 20;
 /// How many parts a node asks for at a time, and how many it reads for others.
 const PARTS_MAX: usize = 4;
@@ -46,26 +40,17 @@ impl NodeCompaction {
         }
     }
 
-    fn cluster_id(&self) -> String {
-        self.topics.control().catalogue().cluster_id.clone()
-    }
-
     /// What a node says of its replicas.
     async fn ask(
         &self,
         node: NodeId,
-        request: pb::CompactRequest,
+        (name, id): (&TopicName, TopicId),
+        start: bool,
     ) -> Result<Vec<pb::ReplicaCompaction>, String> {
         if self.topics.control().node() == Some(node) {
-            return Ok(self.here(&request.topic, TopicId(request.topic_id), request.start));
+            return Ok(self.here(name.as_str(), id, start));
         }
-        let address = self.topics.address_of(node);
-        let answer = self.links.ask(&address, REPORT_MAX, OWN, request, |to, request| async {
-            PeerClient::new(to).compact(request).await
-        });
-        let answer = answer.await.map_err(|error| error.to_string())?;
-        let decoded = pb::TopicCompaction::decode(answer.replicas);
-        decoded.map(|all| all.replicas).map_err(|error| error.to_string())
+        self.topics.other(node, &self.links).compaction((name, id), start).await
     }
 }
 
@@ -78,7 +63,7 @@ fn report(local: &LocalReplica, start: bool) -> Result<Option<pb::Compaction>, S
         return Err(format!("the replica is {}: {reason}", state.name()));
     };
     if start {
-        if !started.handle.published().cold().request_pass() {
+        if !started.handle.published().history().request_pass() {
             return Err("the replica does not have the topic's new settings yet; try again".into());
         }
         // A log that is down finds the request at its first housekeeping.
@@ -117,10 +102,8 @@ impl CompactionApi for NodeCompaction {
                 places.extend(placement.replicas.iter().map(|one| (partition, one.id.node())));
             }
             let nodes: BTreeSet<NodeId> = places.iter().map(|(_, node)| *node).collect();
-            let (cluster_id, topic_id) = (self.cluster_id(), topic.id.0);
-            let request =
-                pb::CompactRequest { cluster_id, topic: name.to_string(), topic_id, start };
-            let answers = join_all(nodes.iter().map(|node| self.ask(*node, request.clone()))).await;
+            let answers =
+                join_all(nodes.iter().map(|node| self.ask(*node, (name, topic.id), start))).await;
             let answers: BTreeMap<_, _> = nodes.into_iter().zip(answers).collect();
             let replicas = places.into_iter().map(|(partition, node)| {
                 let error = match &answers[&node] {
@@ -145,7 +128,7 @@ impl CompactionApi for NodeCompaction {
         Box::pin(async move {
             let local = self.topics.partitions.of_group(group);
             let started = local.as_ref().and_then(|local| local.started());
-            let open = started.and_then(|it| Some((it, it.handle.published().cold().store()?)));
+            let open = started.and_then(|it| Some((it, it.handle.published().history().store()?)));
             let (started, store) = open.ok_or("it has no open replica of this partition")?;
             let (damage, path) =
                 (started.handle.published().damage(), started.plan.directory.join(&file));
@@ -175,13 +158,7 @@ impl ColdPeers for NodeCompaction {
     ) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
             let _turn = self.asking.acquire().await;
-            let (address, cluster_id) = (self.topics.address_of(node), self.cluster_id());
-            let request =
-                pb::ReadColdRequest { cluster_id, group: group.raw(), file, position_bytes };
-            let answer = self.links.ask(&address, PART_MAX, OWN, request, |to, request| async {
-                PeerClient::new(to).read_cold(request).await
-            });
-            Ok(answer.await.map_err(|error| error.to_string())?.content)
+            self.topics.other(node, &self.links).read_cold(group, file, position_bytes).await
         })
     }
 }

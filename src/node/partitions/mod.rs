@@ -15,7 +15,6 @@ mod readers;
 pub(super) mod reconcile;
 mod registry;
 mod slots;
-pub(super) mod tiering;
 pub(super) mod tombstones;
 pub(super) mod topic_settings;
 pub(super) mod topics;
@@ -241,7 +240,7 @@ impl Partitions {
             self.0.context.io_pool.journal().inspect(|journal| journal.allow());
         }
         if catalogue.protocol >= crate::model::COLD_FILES_SINCE {
-            self.0.context.compactor.allow();
+            self.0.context.history.allow();
         }
         let restarted = self.restart_changed(changed).await;
         let mut failed = dropped.and(restarted);
@@ -426,7 +425,7 @@ impl Partitions {
             let Some(started) = local.started() else { continue };
             // Held by a thread that works on the log as well.
             let plan = Arc::downgrade(&started.plan);
-            traces.push(("the log's plan, or a flush thread", plan as _));
+            traces.push(("the log's plan, or a thread of the pool", plan as _));
             let published = Arc::downgrade(started.handle.published());
             traces.push(("what the partition published, or a handle on it", published as _));
         }

@@ -8,11 +8,14 @@ use super::topic_settings::overridden;
 use crate::actors::gather::GatherOptions;
 use crate::actors::groups::{Groups, LocalReplica, Wanted};
 use crate::actors::handle::PartitionHandle;
-use crate::actors::log::{self as log_actor, Compactor, IoPool, LogActor, LogPlan, SharedLogState};
+use crate::actors::log::{
+    self as log_actor, HistoryContext, IoPool, LogActor, LogPlan, SharedLogState,
+};
 use crate::actors::peers::PeerPost;
 use crate::actors::plugins::Plugins;
 use crate::actors::published::Published;
 use crate::actors::raft::{self as raft_actor, RaftActor, RaftOptions, RaftPlan};
+use crate::actors::tier::StoreAccess;
 use crate::api::leadership::Leadership;
 use crate::cluster::{INTERNAL, TopicSettings};
 use crate::guards::tls::ClientTls;
@@ -59,9 +62,9 @@ pub(crate) struct PartitionContext {
     pub shard: ActorThread,
     pub shards: Arc<Shards>,
     pub io_pool: Arc<IoPool>,
-    pub compactor: Arc<Compactor>,
-    /// The cache of the store's objects; `None` on a node without a store.
-    pub objects: Option<Arc<crate::actors::tier::Cache>>,
+    pub history: Arc<HistoryContext>,
+    /// `None` on a node without a store.
+    pub store: Option<Arc<StoreAccess>>,
     pub suspects: Arc<Suspects>,
     pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
@@ -183,8 +186,7 @@ impl Partition {
         let mut options = log_options(&log_settings);
         let (limits, published) = (options.batch, Arc::new(Published::default()));
         let roll = early_roll_bytes(&wanted.settings, &options);
-        super::tiering::prepare(wanted, &mut options, context, &published);
-        let cold = cold_plan(&wanted.settings, &mut options, roll, &context.compactor, &published);
+        let cold = cold_plan(wanted, &mut options, roll, context, &published);
         published.damage().connect(&context.suspects);
         let metrics = Arc::new(LogMetrics::default());
         let plan = Arc::new(LogPlan {

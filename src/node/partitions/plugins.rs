@@ -2,9 +2,9 @@
 
 use super::partition::{PartitionContext, PartitionPlan, admission};
 use crate::access::AUDIT_TOPIC;
-use crate::actors::frontend::{self, FrontendActor, Serve};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::plugins::{Chain, PluginQueue, Plugins, Program};
+use crate::actors::task::{self as task_actor, Serve, TaskActor};
 use crate::log::batch::BatchLimits;
 use crate::node::task::until_stopped;
 use crate::node::{CLOSE_GRACE, supervisor};
@@ -27,7 +27,7 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
     let parent = root.supervisor(spec);
     let add = |name: &str, serve: Serve| {
         let _ = parent.child(Program::spec(name), ActorThread::Control, move |_, env| {
-            FrontendActor::new(env, serve.clone())
+            TaskActor::new(env, serve.clone())
         });
     };
     for (name, command) in &wanted.programs.0 {
@@ -76,10 +76,10 @@ pub(crate) fn guard(
     let serve = Serve::new(move |draining| {
         until_stopped(draining, Arc::clone(&queue).serve(partition.clone()).map(Ok))
     });
-    let spec = frontend::spec("transform", CLOSE_GRACE);
+    let spec = task_actor::spec("transform", CLOSE_GRACE);
     parent
         .try_child(spec, context.shards.of_replica(plan), move |_, env| {
-            FrontendActor::new(env, serve.clone())
+            TaskActor::new(env, serve.clone())
         })
         .map(drop)
 }

@@ -32,10 +32,12 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
     loop {
         let catalogue = catalogues.borrow_and_update().clone();
         let me = control.node();
+        let step = task::Step::named("FollowCatalogue");
         let followed = match me {
             Some(me) => partitions.follow_since(before.as_deref(), &catalogue, me).await,
             None => Ok(()),
         };
+        step.end(followed.is_ok());
         before = (me.is_some() && followed.is_ok()).then_some(catalogue);
         let again = async {
             match &followed {

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 const STATE_LOOK_INTERVAL: Duration = Duration::from_micros(500);
 
@@ -24,6 +25,8 @@ pub(crate) struct Registry(Arc<Shared>);
 struct Shared {
     table: ArcSwap<Table>,
     by_group: RwLock<BTreeMap<GroupId, Arc<LocalReplica>>>,
+    /// Notified when replicas are added.
+    added: Notify,
     /// See [`Registry::has_recovered`].
     has_recovered: AtomicBool,
 }
@@ -152,6 +155,18 @@ impl Registry {
             }
             table
         });
+        self.0.added.notify_waiters();
+    }
+
+    /// Waits until the group's replica on this node is started.
+    pub async fn until_started(&self, group: GroupId) -> PartitionHandle {
+        loop {
+            let added = self.0.added.notified();
+            if let Some(started) = self.of_group(group).as_ref().and_then(|it| it.started()) {
+                return started.handle.clone();
+            }
+            added.await;
+        }
     }
 
     pub fn take(&self, gone: &[RegistryEntry]) {

@@ -2,10 +2,12 @@
 
 use super::partition::Partition;
 use super::topics::NodeTopics;
-use crate::actors::log::{Compactor, ExpiryLimit, RunRetention};
+use crate::actors::log::HistoryContext;
+use crate::actors::task::Step;
 use crate::api::topics::TopicsApi;
 use crate::cluster::{Catalogue, Topic};
 use crate::frontends::compaction::CompactionApi;
+use crate::history::{Event, ExpiryLimit};
 use crate::model::{NodeId, Offset, TopicName};
 use crate::node::cluster::group_health::name_of;
 use crate::node::task;
@@ -27,21 +29,21 @@ pub(crate) fn spawn(
     root: &Supervisor,
     topics: NodeTopics,
     compaction: Arc<dyn CompactionApi>,
-    compactor: Arc<Compactor>,
+    history: Arc<HistoryContext>,
 ) {
     task::spawn(root, "tombstones", move || {
-        run(topics.clone(), Arc::clone(&compaction), Arc::clone(&compactor))
+        run(topics.clone(), Arc::clone(&compaction), Arc::clone(&history))
     });
 }
 
 /// What a replica reports to the others: below this offset it needs no replica to keep a tombstone.
 pub(super) fn due_before(replica: &Partition) -> Offset {
     let (retention, now) = (replica.plan.shared.tombstone_retention(), replica.plan.clock.wall());
-    let store = replica.handle.published().cold().store();
+    let store = replica.handle.published().history().store();
     store.map_or(Offset(0), |store| store.view().list().tombstones_due_before(retention, now))
 }
 
-async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, compactor: Arc<Compactor>) {
+async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Arc<HistoryContext>) {
     let mut catalogues = topics.control().watch();
     loop {
         // Before the catalogue is taken, which may become current at any moment.
@@ -55,7 +57,7 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, compactor: 
             .await;
         tokio::select! {
             changed = catalogues.changed() => if changed.is_err() { return },
-            () = compactor.expiry_asked.notified() => {}
+            () = history.expiry_asked.notified() => {}
             () = tokio::time::sleep(CURRENT_LOOK), if !is_current => {}
         }
         tokio::time::sleep(GATHER).await;
@@ -76,22 +78,26 @@ async fn answer(
         let replicas: Vec<_> = placement.replicas.iter().map(|replica| replica.id).collect();
         // Else it belongs to an earlier topic of this name, or has left.
         if replicas.contains(&local.plan.me) {
-            let mut expiry = started.handle.published().cold().expiry();
-            expiry.replicas_are(replicas, started.plan.clock.monotonic());
-            asking.extend(expiry.is_asked().then(|| (number, started.clone())));
+            let history = started.handle.published().history();
+            let state = history.state();
+            if state.expiry().replicas() != replicas {
+                history.tell(Event::ReplicasAre(replicas.clone()));
+            }
+            asking.extend(state.expiry().is_asked().then(|| (number, started.clone(), replicas)));
         }
     }
     if asking.is_empty() {
         return;
     }
+    let step = Step::begin("AskReplicas", || format!("AskReplicas({name})"));
     let reports = compaction.everywhere(name, topic, false).await;
-    for (number, replica) in asking {
+    step.end(true);
+    for (number, replica, replicas) in asking {
         let first = reports.partition_point(|one| one.partition < number);
         let same = reports[first..].iter().take_while(|one| one.partition == number);
         let limit = limit(catalogue, same.filter(|one| one.node != replica.plan.me.node().0));
-        replica.handle.published().cold().expiry().answer(limit, replica.plan.clock.monotonic());
         // A log that is down asks again.
-        let _ = replica.log.tell(RunRetention);
+        replica.handle.published().history().tell(Event::ExpiryAllowed(limit, replicas));
     }
 }
 

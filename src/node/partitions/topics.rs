@@ -13,6 +13,8 @@ use crate::api::topics::{
     ClusterView, Elsewhere, Found, NodeAt, PartitionView, TopicError, TopicView, TopicsApi,
 };
 use crate::cluster::{Catalogue, NodeState, Topic};
+use crate::frontends::links::NodeLinks;
+use crate::frontends::peer_calls::OtherNode;
 use crate::model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use crate::node::cluster::group_health::GroupHealth;
 use std::sync::Arc;
@@ -29,6 +31,12 @@ pub struct NodeTopics {
 impl NodeTopics {
     pub fn control(&self) -> &dyn ControlApi {
         &*self.groups.view.control
+    }
+
+    /// For calls to another node.
+    pub(crate) fn other<'l>(&self, node: NodeId, links: &'l NodeLinks) -> OtherNode<'l> {
+        let cluster_id = self.control().catalogue().cluster_id.clone();
+        OtherNode { links, address: self.address_of(node), cluster_id }
     }
 
     /// The group of a partition: from the catalogue or, if that does not list it, from the replica here.

@@ -93,7 +93,9 @@ async fn watch(
             continue;
         }
         seen = now;
-        match read(&path) {
+        let (step, loaded) = (task::Step::named("LoadRecords"), read(&path));
+        step.end(loaded.is_ok());
+        match loaded {
             Ok(changed) => {
                 log_warnings(&changed, &path, &logger);
                 records.store(Arc::new(changed));

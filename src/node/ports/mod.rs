@@ -18,7 +18,7 @@ pub(super) use context::RequestedFaults;
 use super::partitions::topics::NodeTopics;
 use super::shards::Shards;
 use super::{CLOSE_GRACE, NodeError};
-use crate::actors::frontend::{self, FrontendActor, Serve};
+use crate::actors::task::{self as task_actor, Serve, TaskActor};
 use crate::frontends::backend::Backend;
 use crate::guards::OpenFiles;
 use crate::net::drain::Drain;
@@ -174,11 +174,11 @@ impl Ports {
                 counters.deal_to(&shards.view.pool);
             }
             let spec =
-                frontend::spec(port.protocol.name, context.settings.shutdown.grace + CLOSE_GRACE);
+                task_actor::spec(port.protocol.name, context.settings.shutdown.grace + CLOSE_GRACE);
             // Other nodes need gRPC, and so does the command that releases a part.
             let is_vital = port.section == grpc::PORT.section;
             let parent = if is_vital { frontends.vital() } else { frontends.clone() };
-            let _ = parent.child(spec, place, move |_, env| FrontendActor::new(env, serve.clone()));
+            let _ = parent.child(spec, place, move |_, env| TaskActor::new(env, serve.clone()));
         }
     }
 }
@@ -195,10 +195,10 @@ impl slog::KV for Ports {
 
 /// Connects a front end with its actor: when the actor is to stop, the front end drains.
 fn serve_until<F: Future<Output = io::Result<()>> + 'static>(
-    mut draining: frontend::Draining,
+    mut draining: task_actor::Draining,
     socket: io::Result<TcpListener>,
     serve: impl FnOnce(TcpListener, Drain) -> F + 'static,
-) -> frontend::Serving {
+) -> task_actor::Serving {
     Box::pin(async move {
         let socket =
             socket.map_err(|error| format!("cannot reuse the listening socket: {error}"))?;

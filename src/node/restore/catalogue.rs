@@ -6,22 +6,19 @@ use crate::cluster::{
     Catalogue, Command, GroupMembers, Node, NodeState, PROTOCOL, Placement, Replica, ReplicaState,
     Topic,
 };
-use crate::model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, Term, TopicName};
-use crate::node::services::{coordinator, transactions};
+use crate::model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicName};
+use crate::node::services::{groups, transactions};
 use crate::ops::build_info;
 use std::collections::BTreeMap;
 
 /// The only node of the new cluster.
 pub(super) const NODE: NodeId = NodeId(1);
-/// Terms are Kafka's leader epochs, which stay in batches and committed positions. Clients ignore a leader whose epoch
-/// is below one that they have seen. So the new cluster begins at the next multiple of this.
-pub const TERM_STEP: u64 = 1_000_000;
 
 /// Whether a topic gets its records. No names choose all topics.
 pub(super) fn keeps_records(name: &TopicName, topic: &Topic, chosen: &[TopicName]) -> bool {
     match topic.internal() {
         Some(transactions::SERVICE) => false,
-        Some(coordinator::SERVICE | schemas::SERVICE) => true,
+        Some(groups::SERVICE | schemas::SERVICE) => true,
         _ => chosen.is_empty() || chosen.contains(name),
     }
 }

@@ -20,7 +20,7 @@ use crate::model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use crate::node::access::MARK;
 use crate::node::offline::{CONTROLLER, PARTITIONS};
 use crate::node::partitions::files::Mark;
-use crate::node::services::coordinator;
+use crate::node::services::groups;
 use crate::ops::data_dir;
 use duramen_store::{Store, StoreError};
 use parking_lot::Mutex;
@@ -210,9 +210,7 @@ impl<'s> Survivor<'s> {
             ends.entry(name.clone()).or_insert((topic.id, Vec::new())).1.push(Offset(one.end));
         }
         let mut lowered_positions = Vec::new();
-        for one in
-            partitions.iter().filter(|it| it.service.as_deref() == Some(coordinator::SERVICE))
-        {
+        for one in partitions.iter().filter(|it| it.service.as_deref() == Some(groups::SERVICE)) {
             let Some(log) = self.log(one.group, &one.topic, one.partition)? else { continue };
             let mut corrections = Corrections::default();
             let read = log.read_all(&mut |batches| corrections.note(batches, &ends));

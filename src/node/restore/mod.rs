@@ -16,9 +16,9 @@ mod positions;
 mod replica;
 mod target;
 
-pub use access::RestoredAccess;
 #[doc(hidden)]
-pub use catalogue::TERM_STEP;
+pub use crate::model::TERM_STEP;
+pub use access::RestoredAccess;
 pub use error::RestoreError;
 pub use from_backup::{end_retention, restore};
 pub use from_survivor::{Findings, FoundPartition, Survivor, Tier};

@@ -13,7 +13,7 @@ use crate::cluster::{Catalogue, CatalogueRecord, INTERNAL, Users};
 use crate::model::{Clock, GroupId, Offset, Record, ReplicaId, SystemClock, Term, TopicName};
 use crate::node::access::set_mark;
 use crate::node::offline::{CONTROLLER, PARTITIONS};
-use crate::node::services::coordinator;
+use crate::node::services::groups;
 use crate::ops::data_dir::{Cluster, DataDir, FORMAT_VERSION, ReplicaRecord, Replicas};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -142,7 +142,7 @@ impl<'n> NewNode<'n> {
         in_parallel(WAITING_THREADS, all.len(), &|number| {
             let (replica, mut corrections) = (all[number], Corrections::default());
             let service = replica.record.settings.get(INTERNAL);
-            if service.is_some_and(|service| service == coordinator::SERVICE) {
+            if service.is_some_and(|service| service == groups::SERVICE) {
                 replica.read(&mut |batches| corrections.note(batches, &ends))?;
             }
             let (records, positions) = corrections.finish();

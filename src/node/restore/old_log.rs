@@ -2,11 +2,11 @@
 
 use super::overlay::Overlay;
 use super::replica::{STEP_BYTES, TakeBatches};
-use crate::log::batch::{self, BatchHeader, producer_batches};
+use crate::log::batch::{BatchHeader, producer_batches};
 use crate::log::cold::{ColdFile, ColdStore};
 use crate::log::journal::{JournalFiles, LogKey};
 use crate::log::producers::{self, TransactionView};
-use crate::log::{Log, LogError, LogOptions, LogView, ReadMode, ReadOutcome};
+use crate::log::{Local, Log, LogError, LogOptions, LogView};
 use crate::model::{Offset, SystemClock, Term};
 use bytes::Bytes;
 use std::ops::Range;
@@ -85,17 +85,20 @@ impl OldLog {
     pub fn read_all(&self, take: TakeBatches<'_>) -> Result<(), LogError> {
         let (mut from, end) = (self.offsets.start, self.cold.view().end());
         while from < end
-            && let ReadOutcome::Chunk(chunk) =
-                self.cold.read(from, end, STEP_BYTES, ReadMode::Blocking)?
+            && let Some(batches) = self.local().reader().read(from, STEP_BYTES)?
         {
-            take(&chunk.batches)?;
-            from = chunk.next;
+            take(&batches.bytes)?;
+            from = batches.offsets.end;
         }
         let mut from = self.after_cold();
         while let Some(batches) = self.next_batches(&mut from)? {
             batches.iter().try_for_each(|(_, batch)| take(batch))?;
         }
         Ok(())
+    }
+
+    fn local(&self) -> Local {
+        Local { log: Arc::clone(&self.view), cold: self.cold.view() }
     }
 
     /// The first offset that is read from the segments.
@@ -109,20 +112,14 @@ impl OldLog {
         &self,
         from: &mut Offset,
     ) -> Result<Option<Vec<(BatchHeader, Bytes)>>, LogError> {
-        let (offset, end) = (*from, self.view.next_offset());
-        if offset >= end {
+        if *from >= self.view.next_offset() {
             return Ok(None);
         }
-        let ReadOutcome::Chunk(chunk) =
-            self.view.read(offset, end, STEP_BYTES, ReadMode::Blocking)?
-        else {
-            return Ok(None);
-        };
+        let Some(batches) = self.local().reader().read(*from, STEP_BYTES)? else { return Ok(None) };
         let TransactionView { open, aborted, .. } = &self.transactions;
-        let (aborted, mut kept) = (aborted.within(chunk.base..chunk.next), Vec::new());
-        for read in batch::batches(&chunk.batches) {
-            let (header, batch) =
-                read.map_err(|source| LogError::Undecodable { offset, source })?;
+        let (aborted, mut kept) = (aborted.within(batches.offsets.clone()), Vec::new());
+        for read in batches.each() {
+            let (header, batch) = read?;
             let own = open.binary_search_by_key(&header.producer_id, |open| open.producer_id);
             let is_open = header.is_transactional()
                 && own.is_ok_and(|own| open[own].first_offset <= header.base_offset);
@@ -130,7 +127,7 @@ impl OldLog {
                 kept.push((header, batch));
             }
         }
-        *from = chunk.next;
+        *from = batches.offsets.end;
         Ok(Some(kept))
     }
 }

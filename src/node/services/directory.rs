@@ -1,6 +1,6 @@
 //! The services of users on this node. The registrations are in an internal topic, which most nodes have a copy of.
 
-use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated};
+use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated, Place};
 use crate::api::directory::{
     DIRECTORY_TOPIC, DirectoryAnswer, DirectoryApi, DirectoryError, DirectoryRequest, Registration,
 };
@@ -49,9 +49,9 @@ impl NodeDirectory {
     }
 
     /// Runs the service below `root`.
-    pub fn spawn(&self, root: &Supervisor) {
+    pub fn spawn(&self, root: &Supervisor, place: Place) {
         let hosts = Arc::clone(&self.hosts);
-        task::spawn(root, "directory", move || Arc::clone(&hosts).run());
+        task::spawn(root, "directory", move || Arc::clone(&hosts).run(place.clone()));
     }
 
     /// The internal topic, if there is one.

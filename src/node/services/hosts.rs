@@ -1,21 +1,33 @@
 //! Runs a service on this node: one host for each replica of the internal topics that hold the service's state.
+//!
+//! Each host is an actor below `services`, so a panic restarts only that one. It serves only while the service's task
+//! runs: taking the task out of service takes all its hosts out.
 
+use crate::actors::task::recorder;
 use crate::api::control::ControlError;
 use crate::cluster::{
     Catalogue, Command, INTERNAL, INTERNAL_SINCE, OnBehalf, RejectionKind, Topic, TopicSettings,
 };
-use crate::model::{Clock, TopicId, TopicName};
+use crate::model::{Clock, GroupId, TopicId, TopicName, with_causes};
 use crate::node::partitions::topics::NodeTopics;
+use crate::node::task::{self, Step};
 use crate::services::fold::Service;
 use crate::services::host::{self, ServiceHandle};
+use crate::supervision::{ActorPath, ActorThread, Shard, Supervisor};
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use slog::{Logger, warn};
 use std::collections::BTreeMap;
-use std::panic::resume_unwind;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::task::JoinSet;
+use tokio::sync::watch;
 
-/// Pause before a replica that was not there is looked for again.
+/// Replicas of each partition of a topic that is created on demand, as far as there are nodes.
+const REPLICATION_FACTOR: u32 = 3;
+/// Pause after such a topic could not be created. Clients ask for it all the time.
+const REJECTED_PAUSE: Duration = Duration::from_secs(5);
+/// Pause after a replica has ended. It stays in the node's table for a moment.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// Pause before a new topic is looked for again.
@@ -39,6 +51,38 @@ pub(crate) enum NotCreated {
 type HostedPartition = (TopicId, u32);
 type Running<S> = BTreeMap<HostedPartition, ServiceHandle<S>>;
 
+/// Where the hosts of a service run.
+#[derive(Debug, Clone)]
+pub(crate) struct Place {
+    parent: Supervisor,
+    /// `None` for the control thread. Weak, because a task on the shard has this, and a shard runs while it is held.
+    shard: Option<Weak<Shard>>,
+}
+
+impl Place {
+    pub fn new(parent: Supervisor, thread: &ActorThread) -> Self {
+        let shard = match thread {
+            ActorThread::Control => None,
+            ActorThread::Shard(shard) => Some(Arc::downgrade(shard)),
+        };
+        Self { parent, shard }
+    }
+
+    /// The shard is gone only when the node is.
+    pub fn thread(&self) -> ActorThread {
+        self.shard.as_ref().and_then(Weak::upgrade).map_or(ActorThread::Control, ActorThread::Shard)
+    }
+}
+
+/// Runs a function when it is dropped, also by a panic or the end of an actor.
+struct OnDrop<F: FnMut()>(F);
+
+impl<F: FnMut()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        (self.0)();
+    }
+}
+
 pub(crate) struct Hosts<S: Service> {
     /// Marks the topics of the service.
     service: &'static str,
@@ -47,6 +91,11 @@ pub(crate) struct Hosts<S: Service> {
     /// Makes the empty service for a partition, at each start.
     create: Box<dyn Fn(TopicId, u32) -> S + Send + Sync>,
     running: ArcSwap<Running<S>>,
+    /// The hosts in the tree. They stay there while the task restarts.
+    actors: Mutex<BTreeMap<HostedPartition, ActorPath>>,
+    /// Which start of the task runs, if any.
+    task: watch::Sender<Option<u64>>,
+    task_starts: AtomicU64,
 }
 
 impl<S: Service> Hosts<S> {
@@ -57,7 +106,8 @@ impl<S: Service> Hosts<S> {
         create: impl Fn(TopicId, u32) -> S + Send + Sync + 'static,
     ) -> Arc<Self> {
         let (create, running) = (Box::new(create), ArcSwap::default());
-        Arc::new(Self { service, topics, clock, create, running })
+        let (actors, task, task_starts) = Default::default();
+        Arc::new(Self { service, topics, clock, create, running, actors, task, task_starts })
     }
 
     /// The service on a partition, if a replica is here.
@@ -110,76 +160,123 @@ impl<S: Service> Hosts<S> {
                 created?;
             }
         }
-        loop {
-            if let Some(topic) = control.catalogue().topics.get(&name) {
-                let is_ours = topic.internal() == Some(self.service);
-                return is_ours.then_some(topic.id).ok_or(NotCreated::NameTaken);
-            }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+        let mut catalogues = control.watch();
+        let Ok(catalogue) =
+            catalogues.wait_for(|it| it.topics.contains_key(&name)).await.map(|it| Arc::clone(&it))
+        else {
+            // The node is stopping.
+            return std::future::pending().await;
+        };
+        let topic = catalogue.topics.get(&name).filter(|it| it.internal() == Some(self.service));
+        topic.map(|topic| topic.id).ok_or(NotCreated::NameTaken)
+    }
+
+    /// Creates the service's one topic unless it exists, under the first of `names` that users do not own, or else the
+    /// last with a number. A failure is logged as that of `what`.
+    pub async fn create_missing(
+        &self,
+        names: &[&str],
+        partitions: u32,
+        what: &str,
+        logger: &Logger,
+    ) {
+        let (knows_all, catalogue) = (self.knows_all(), self.topics.control().catalogue());
+        if !knows_all || self.topics_in(&catalogue).next().is_some() {
+            return;
+        }
+        let numbered =
+            names.last().into_iter().flat_map(|last| (2..).map(move |n| format!("{last}_{n}")));
+        let names = names.iter().map(|name| (*name).to_owned()).chain(numbered);
+        let mut names = names.filter_map(|name| TopicName::new(&name).ok());
+        let Some(name) = names.find(|name| !catalogue.topics.contains_key(name)) else { return };
+        let step = Step::begin("CreateTopic", || format!("CreateTopic({name})"));
+        let created = self.create_topic(name, partitions, REPLICATION_FACTOR, None).await;
+        step.end(created.is_ok());
+        if let Err(error) = created {
+            warn!(logger, "{what} cannot be used: their topic was not created"; "error" => with_causes(&error));
+            tokio::time::sleep(REJECTED_PAUSE).await;
         }
     }
 
-    /// Follows the catalogue until the node stops.
-    pub async fn run(self: Arc<Self>) {
-        self.running.store(Arc::default());
-        let (mut catalogues, mut hosts) = (self.topics.control().watch(), JoinSet::new());
+    /// Keeps a host for each replica that the catalogue places here, until the node stops.
+    pub async fn run(self: Arc<Self>, place: Place) {
+        let start = self.task_starts.fetch_add(1, Ordering::Relaxed);
+        self.task.send_replace(Some(start));
+        // A task on a thread that has hung ends long after its successor has started.
+        let _running = OnDrop(|| {
+            self.task.send_if_modified(|task| task.take_if(|it| *it == start).is_some());
+        });
+        let mut catalogues = self.topics.control().watch();
         loop {
             let catalogue = catalogues.borrow_and_update().clone();
-            let is_complete = self.start_missing(&catalogue, &mut hosts);
+            let is_complete = self.follow(&catalogue, &place).await;
             tokio::select! {
                 changed = catalogues.changed() => if changed.is_err() { return },
-                // A replica left this node, or was started again with other settings.
-                Some(ended) = hosts.join_next() => {
-                    let hosted = match ended {
-                        Ok(hosted) => hosted,
-                        // The supervisor reports the panic, and starts the service on all partitions again.
-                        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-                        Err(_) => return,
-                    };
-                    self.update(|running| drop(running.remove(&hosted)));
-                    tokio::time::sleep(AGAIN_AFTER).await;
-                }
                 () = tokio::time::sleep(AGAIN_AFTER), if !is_complete => {}
             }
         }
     }
 
-    fn update(&self, change: impl FnOnce(&mut Running<S>)) {
-        let mut running = Running::clone(&self.running.load());
-        change(&mut running);
-        self.running.store(Arc::new(running));
-    }
-
-    /// Starts the service on each replica that has none. Returns false if replicas are still missing.
-    fn start_missing(
-        self: &Arc<Self>,
-        catalogue: &Catalogue,
-        hosts: &mut JoinSet<HostedPartition>,
-    ) -> bool {
-        let me = self.topics.control().node();
-        let mut is_complete = true;
+    /// Returns false if a host is missing, because one of another service still has its name.
+    async fn follow(self: &Arc<Self>, catalogue: &Catalogue, place: &Place) -> bool {
+        let parent = &place.parent;
+        let (me, mut wanted) = (self.topics.control().node(), BTreeMap::new());
         for (name, topic) in self.topics_in(catalogue) {
-            for (partition, placement) in (0..).zip(&topic.partitions) {
-                let hosted = (topic.id, partition);
-                let mut replicas = placement.replicas.iter();
-                let is_here = replicas.any(|replica| Some(replica.id.node()) == me);
-                if !is_here || self.running.load().contains_key(&hosted) {
-                    continue;
-                }
-                let Some(replica) = self.topics.partitions.get(name.as_str(), partition) else {
-                    is_complete = false;
-                    continue;
-                };
-                let (handle, requests) = host::channel();
-                let (this, clock) = (Arc::clone(self), Arc::clone(&self.clock));
-                hosts.spawn(async move {
-                    let create = || (this.create)(hosted.0, hosted.1);
-                    host::run(replica, create, requests, clock).await;
-                    hosted
-                });
-                self.update(|running| drop(running.insert(hosted, handle)));
+            let here = (0..)
+                .zip(&topic.partitions)
+                .filter(|(_, it)| me.is_some_and(|me| it.on(me).is_some()));
+            wanted.extend(here.map(|(partition, _)| ((topic.id, partition), name)));
+        }
+        let known = self.actors.lock().clone();
+        // First, because a new topic may have the name of a deleted one.
+        for (hosted, path) in known.iter().filter(|(hosted, _)| !wanted.contains_key(hosted)) {
+            // It fails if an earlier start of the task has removed it, or the node is stopping.
+            let _ = parent.handle().remove(path).await;
+            self.actors.lock().remove(hosted);
+        }
+        for (hosted, topic) in wanted.iter().filter(|(hosted, _)| !known.contains_key(hosted)) {
+            // Not `TOPIC/N`, which commands take as the short name of a partition.
+            let (name, hosted, this) = (format!("{topic}-{}", hosted.1), *hosted, Arc::clone(self));
+            let path = parent.path().child(&name);
+            if task::try_spawn(parent, name, place.thread(), move || Arc::clone(&this).host(hosted))
+                .is_ok()
+            {
+                self.actors.lock().insert(hosted, path);
             }
         }
-        is_complete
+        self.actors.lock().len() == wanted.len()
+    }
+
+    /// Serves one partition whenever the task runs and the replica is here.
+    async fn host(self: Arc<Self>, hosted: HostedPartition) {
+        let mut task = self.task.subscribe();
+        while task.wait_for(Option::is_some).await.is_ok() {
+            tokio::select! {
+                biased;
+                _ = task.changed() => {}
+                // The replica has left this node, or starts again with other settings.
+                () = self.serve(hosted) => tokio::time::sleep(AGAIN_AFTER).await,
+            }
+        }
+    }
+
+    async fn serve(&self, hosted: HostedPartition) {
+        let replica =
+            self.topics.partitions.until_started(GroupId::partition_of(hosted.0, hosted.1)).await;
+        let (handle, requests) = host::channel(recorder());
+        self.update(|running| drop(running.insert(hosted, handle.clone())));
+        let _listed = OnDrop(|| {
+            self.update(|running| running.retain(|_, listed| *listed != handle));
+        });
+        let create = || (self.create)(hosted.0, hosted.1);
+        host::run(replica, create, requests, Arc::clone(&self.clock)).await;
+    }
+
+    fn update(&self, change: impl Fn(&mut Running<S>)) {
+        self.running.rcu(|running| {
+            let mut running = Running::clone(running);
+            change(&mut running);
+            running
+        });
     }
 }

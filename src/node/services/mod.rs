@@ -1,10 +1,10 @@
 //! Runs the replicated services on this node: consumer groups, transactions, the work queue and the directory of users' services.
 //! Their logic is in `crate::services`; these modules connect it to internal topics and to the front ends.
 
-pub(super) mod coordinator;
 pub(super) mod directory;
+pub(super) mod groups;
 pub(super) mod headroom;
-mod hosts;
+pub(super) mod hosts;
 pub(super) mod queue_failures;
 mod queue_results;
 pub(super) mod queues;

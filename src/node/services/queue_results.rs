@@ -12,7 +12,9 @@ use crate::log::batch::BatchBuilder;
 use crate::model::{Chance, Clock, Record, TopicName, with_causes};
 use crate::node::partitions::topics::NodeTopics;
 use crate::services::host::ServiceHandle;
-use crate::services::queue::{Answer, Cause, Outgoing, Progress, Refused, Request, Shard, Target};
+use crate::services::queue::{
+    Answer, Cause, Outgoing, Progress, QueueShard, Refused, Request, Target,
+};
 use futures_util::future::join_all;
 use slog::{Logger, warn};
 use std::borrow::Cow;
@@ -40,7 +42,7 @@ const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait fo
 
 #[derive(Clone)]
 pub(crate) struct QueueResults {
-    pub hosts: Arc<Hosts<Shard>>,
+    pub hosts: Arc<Hosts<QueueShard>>,
     pub route: Route<NodeTopics>,
     /// A message was finished with a result.
     pub wanted: Arc<Notify>,
@@ -52,7 +54,7 @@ pub(crate) struct QueueResults {
 /// Appends the results of one shard to one partition.
 struct Appender {
     results: QueueResults,
-    host: ServiceHandle<Shard>,
+    host: ServiceHandle<QueueShard>,
     asking: Arc<Semaphore>,
     shard: u32,
     target: Target,

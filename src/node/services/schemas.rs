@@ -1,6 +1,6 @@
 //! The schema registry on this node. Its internal topic is created with the first change.
 
-use super::hosts::{Hosts, NotCreated};
+use super::hosts::{Hosts, NotCreated, Place};
 use crate::api::control::ControlError;
 use crate::api::schemas::{Answering, Edit, Registry, SERVICE, SchemasApi, SchemasError};
 use crate::api::topics::TopicsApi;
@@ -35,10 +35,15 @@ impl fmt::Debug for NodeSchemas {
 
 impl NodeSchemas {
     /// Runs the service below `root`.
-    pub fn spawn(root: &Supervisor, topics: NodeTopics, clock: Arc<dyn Clock>) -> Self {
+    pub fn spawn(
+        root: &Supervisor,
+        place: Place,
+        topics: NodeTopics,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
         let hosts = Hosts::new(SERVICE, topics.clone(), clock, |_, _| Schemas::default());
         let of_task = Arc::clone(&hosts);
-        task::spawn(root, "schemas", move || Arc::clone(&of_task).run());
+        task::spawn(root, "schemas", move || Arc::clone(&of_task).run(place.clone()));
         Self { topics, hosts }
     }
 

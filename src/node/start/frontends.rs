@@ -53,9 +53,9 @@ impl Base {
         metrics: &NodeMetrics,
     ) -> (Arc<dyn CompactionApi>, Arc<dyn IntegrityApi>) {
         let compaction = Arc::new(NodeCompaction::new(topics.clone(), self.links.clone()));
-        let compactor = Arc::clone(&self.partition_context.compactor);
-        compactor.connect(Arc::downgrade(&compaction) as _);
-        tombstones::spawn(&self.root, topics.clone(), Arc::clone(&compaction) as _, compactor);
+        let history = Arc::clone(&self.partition_context.history);
+        history.connect(Arc::downgrade(&compaction) as _);
+        tombstones::spawn(&self.root, topics.clone(), Arc::clone(&compaction) as _, history);
         let checker = Arc::clone(&metrics.checker);
         (compaction, Arc::new(NodeIntegrity::new(checker, topics.clone(), self.links.clone())))
     }

@@ -52,12 +52,9 @@ pub fn expected_logs(
 /// Decodes the vote of a log. A replica that has not voted yet has none.
 pub fn check_vote(log: &Path) -> Result<(), LogError> {
     let path = log.join(HARD_STATE_FILE);
-    let (version, bytes) =
-        match stable::read(&RealDisk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
-            Err(LogError::FileMissing { .. }) => return Ok(()),
-            read => read?,
-        };
-    HardState::decode(version, ReplicaId::FIRST, &bytes).map(drop).map_err(|error| {
-        LogError::FileDamaged { file: path.display().to_string(), reason: error.to_string() }
-    })
+    let decode = |version, bytes: &[u8]| {
+        HardState::decode(version, ReplicaId::FIRST, bytes).map_err(|error| error.to_string())
+    };
+    stable::read_optional(&RealDisk, &path, (HARD_STATE_MAGIC, HARD_STATE_VERSION), decode)
+        .map(drop)
 }

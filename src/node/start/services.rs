@@ -1,6 +1,7 @@
 //! Starts the replicated services. A new service is a function here.
 
 use super::Base;
+use crate::actors::tier::Tiering;
 use crate::api::control::ControlApi;
 use crate::api::directory::DirectoryApi;
 use crate::api::ends::EndsApi;
@@ -13,16 +14,19 @@ use crate::node::backup::NodeBackups;
 use crate::node::metrics::NodeMetrics;
 use crate::node::partitions::Registry;
 use crate::node::partitions::partition::PartitionContext;
-use crate::node::partitions::tiering::Tiering;
 use crate::node::partitions::topics::NodeTopics;
-use crate::node::services::coordinator::NodeGroups;
 use crate::node::services::directory::NodeDirectory;
+use crate::node::services::groups::NodeGroups;
 use crate::node::services::headroom::Headroom;
+use crate::node::services::hosts::Place;
 use crate::node::services::queues::NodeQueues;
 use crate::node::services::schemas::NodeSchemas;
 use crate::node::services::transactions::NodeTransactions;
+use crate::node::supervisor;
+use crate::node::task;
 use crate::ops::settings::Settings;
 use crate::services::groups::Options;
+use crate::supervision::{ActorThread, Exhausted, Order, Shard, Strategy, SupervisorSpec};
 use duramen_store::{Location, Store};
 use std::sync::Arc;
 
@@ -41,20 +45,36 @@ impl Base {
         partitions: &Registry,
         control: &Arc<dyn ControlApi>,
     ) {
-        let PartitionContext { objects, compactor, .. } = &self.partition_context;
-        let Some((store, cache)) = store.zip(objects.clone()) else { return };
+        let PartitionContext { store: access, history, .. } = &self.partition_context;
+        let Some((store, access)) = store.zip(access.clone()) else { return };
+        let partitions = partitions.clone();
+        let replicas = move || {
+            let all = partitions.all().into_iter();
+            all.filter_map(|(_, _, local)| Some(local.started()?.handle.clone())).collect()
+        };
         let tiering = Tiering {
             store,
             is_directory: self.settings.store.url.as_ref().is_some_and(Location::is_directory),
             candidate: Arc::default(),
-            cache,
-            partitions: partitions.clone(),
+            access,
+            replicas: Arc::new(replicas),
             control: Arc::clone(control),
-            compactor: Arc::clone(compactor),
+            holds: history.holds.clone(),
             clock: Arc::clone(&self.clock),
             logger: self.named("node/tiering"),
         };
-        tiering.spawn(&self.root);
+        let thread = ActorThread::Shard(Shard::new("duramen-tiering"));
+        task::spawn_on(&self.root, "tiering", thread, move || tiering.clone().run());
+    }
+
+    /// Where the hosts of a service run. The first call adds their supervisor.
+    fn hosts_on(&self, thread: &ActorThread) -> Place {
+        let parent = self.services.get_or_init(|| {
+            let spec =
+                supervisor("services", Strategy::OneForOne, Exhausted::Quarantine, &self.settings);
+            self.root.supervisor(SupervisorSpec { order: Order::Together, ..spec })
+        });
+        Place::new(parent.clone(), thread)
     }
 
     /// The work queue; a mirror has none.
@@ -71,7 +91,7 @@ impl Base {
         let queues = NodeQueues::new(topics.clone(), headroom, Arc::clone(&self.clock), *seed);
         let (route, actor_logger) = (self.route(topics), self.named("node/queues"));
         let results = queues.results(route, &metrics.queue, Arc::clone(&self.clock), actor_logger);
-        queues.spawn(&self.root, shard.clone(), results, &metrics.queue);
+        queues.spawn(&self.root, self.hosts_on(shard), results, &metrics.queue);
         Some(Arc::new(queues))
     }
 
@@ -97,7 +117,7 @@ impl Base {
         );
         // Also without the Kafka port: another node may have one, and the log of groups has to be kept short.
         if topics.read_only.is_none() {
-            groups.spawn(&self.root, Arc::clone(&ends));
+            groups.spawn(&self.root, self.hosts_on(&ActorThread::Control), Arc::clone(&ends));
         }
         GroupParts { groups: Arc::new(groups), ends, histories: metrics }
     }
@@ -118,7 +138,7 @@ impl Base {
             self.named("node/transactions"),
         );
         if topics.read_only.is_none() {
-            transactions.spawn(&self.root, self.partition_context.shard.clone());
+            transactions.spawn(&self.root, self.hosts_on(&self.partition_context.shard));
         }
         transactions
     }
@@ -141,7 +161,12 @@ impl Base {
         if topics.read_only.is_some() {
             return None;
         }
-        let schemas = NodeSchemas::spawn(&self.root, topics.clone(), Arc::clone(&self.clock));
+        let schemas = NodeSchemas::spawn(
+            &self.root,
+            self.hosts_on(&ActorThread::Control),
+            topics.clone(),
+            Arc::clone(&self.clock),
+        );
         Some(Arc::new(SchemaRegistry::new(Arc::new(schemas), self.links.clone())))
     }
 
@@ -151,7 +176,7 @@ impl Base {
             return None;
         }
         let directory = NodeDirectory::new(topics.clone(), Arc::clone(&self.clock));
-        directory.spawn(&self.root);
+        directory.spawn(&self.root, self.hosts_on(&ActorThread::Control));
         Some(Arc::new(directory))
     }
 }

@@ -5,6 +5,7 @@ mod flood;
 mod injection;
 mod limits;
 mod secrets;
+mod wiretap;
 
 use crate::harness::binary::{Binary, http};
 use duramen::testing::PATIENCE;

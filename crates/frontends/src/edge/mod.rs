@@ -46,7 +46,7 @@ const UNSTORABLE_FOR: Duration = Duration::from_secs(10);
 const UNSTORABLE_BYTES_MAX: u64 = 4 << 20;
 /// Counters of purges. Many URLs share one.
 const PURGE_COUNTERS: usize = 1024;
-/// The most answers in a [`Listing`].
+/// The most answers in a [`CacheListing`].
 const LISTED_MAX: usize = 10_000;
 
 /// The cache of one origin, shared by all connections.
@@ -94,7 +94,7 @@ pub struct Listed {
 
 /// What an edge holds.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Listing {
+pub struct CacheListing {
     /// The answers, by URL.
     pub entries: Vec<Listed>,
     /// Further answers, for which the list has no room.
@@ -140,7 +140,7 @@ impl Edge {
         UNIX_EPOCH + Duration::from_millis(u64::try_from(self.clock.wall().0).unwrap_or(0))
     }
 
-    fn listing(&self) -> Listing {
+    fn listing(&self) -> CacheListing {
         let (mut entries, mut left_out, now) = (Vec::new(), 0, self.now());
         for (url, variants) in self.stored.entries() {
             for stored in variants.all() {
@@ -159,6 +159,6 @@ impl Edge {
             }
         }
         entries.sort_by(|a, b| (&a.url, &a.host).cmp(&(&b.url, &b.host)));
-        Listing { entries, left_out }
+        CacheListing { entries, left_out }
     }
 }

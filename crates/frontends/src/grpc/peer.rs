@@ -15,12 +15,12 @@ use duramen_client::wire::peer::{FRAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN, me
 use duramen_model::{Caller, Clock, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_state::api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
 use duramen_state::api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
-use duramen_state::api::coordinator::TransactionsApi;
 use duramen_state::api::ends::EndsApi;
 use duramen_state::api::groups::GroupsApi;
 use duramen_state::api::groups::TopicPartition;
 use duramen_state::api::leadership::Leadership;
 use duramen_state::api::replicas::Inbox;
+use duramen_state::api::transactions::TransactionsApi;
 use duramen_state::cluster::{NodeReport, Rejection, RejectionKind};
 use parking_lot::Mutex;
 use pb::peer_server::{Peer, PeerServer};
@@ -439,7 +439,7 @@ impl Peer for Serving {
         }
         let groups =
             parts.groups.as_deref().ok_or_else(|| Status::unimplemented("no groups here"))?;
-        crate::share_calls::answer(groups, asked).await.map(Response::new)
+        crate::peer_calls::shares::answer(groups, asked).await.map(Response::new)
     }
 
     async fn enlist(&self, request: Request<pb::EnlistRequest>) -> Answer<pb::EnlistResponse> {

@@ -9,7 +9,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::batch::Marker;
 use duramen_state::access::{ANYONE, Action};
 use duramen_state::api::control::ControlApi;
-use duramen_state::api::coordinator::{
+use duramen_state::api::transactions::{
     Enlist, Filter, Producer, Requester, Scope, TransactionError, TransactionRequest,
     TransactionsApi,
 };

@@ -1,7 +1,7 @@
 //! `CreateAcls`, `DescribeAcls` and `DeleteAcls`: the rules of the cluster's policy that are in Kafka's terms. Other rules
 //! have no exact form in these requests, which neither show nor delete them.
 
-use super::admin::{Refusal, code_and_text};
+use super::admin::{KafkaError, code_and_text};
 use super::errors::{Code, OK};
 use super::operators::refused;
 use super::session::Session;
@@ -47,12 +47,12 @@ fn number_of(resource: Resource) -> i8 {
     }
 }
 
-fn invalid(message: &str) -> Refusal {
+fn invalid(message: &str) -> KafkaError {
     (Code::InvalidRequest, message.into())
 }
 
 /// The rule that stores what a client asks for, if that can be enforced.
-fn rule_of(asked: &AclCreation) -> Result<Rule, Refusal> {
+fn rule_of(asked: &AclCreation) -> Result<Rule, KafkaError> {
     let resource = Resource::ALL.into_iter().find(|one| number_of(*one) == asked.resource_type);
     let resource = resource.ok_or_else(|| {
         invalid("rules are about topics, groups, transactional ids and the cluster")
@@ -108,7 +108,7 @@ fn binding_of(rule: &Rule) -> Option<Binding> {
     Some(binding)
 }
 
-fn check_filter(filter: &Filter) -> Result<(), Refusal> {
+fn check_filter(filter: &Filter) -> Result<(), KafkaError> {
     let is_known = filter.resource_type_filter >= ANY
         && filter.operation >= ANY
         && (ANY..=PREFIXED).contains(&filter.pattern_type_filter)
@@ -159,14 +159,14 @@ impl<T: TopicsApi> Session<T> {
         Ok(())
     }
 
-    async fn find_rules(&self, filter: Filter) -> Result<Vec<Binding>, Refusal> {
+    async fn find_rules(&self, filter: Filter) -> Result<Vec<Binding>, KafkaError> {
         self.may_describe_cluster()?;
         check_filter(&filter)?;
         self.until_confirmed().await?;
         Ok(select(&self.app.control.catalogue().access.policy, &[filter]).1.concat())
     }
 
-    async fn delete_rules(&self, filters: &[Filter]) -> Result<Vec<Vec<Binding>>, Refusal> {
+    async fn delete_rules(&self, filters: &[Filter]) -> Result<Vec<Vec<Binding>>, KafkaError> {
         self.may_administer()?;
         for _ in 0..TRIES_MAX {
             self.until_confirmed().await?;

@@ -43,24 +43,24 @@ pub async fn together<F: Future>(changes: Vec<F>) -> Vec<F::Output> {
 }
 
 /// Why a request was not carried out: for programs, and for people.
-pub type Refusal = (Code, String);
+pub type KafkaError = (Code, String);
 
 /// The code and the text of an outcome.
-pub fn code_and_text<T>(outcome: &Result<T, Refusal>) -> (i16, Option<StrBytes>) {
+pub fn code_and_text<T>(outcome: &Result<T, KafkaError>) -> (i16, Option<StrBytes>) {
     match outcome {
         Ok(_) => (OK, None),
         Err((code, message)) => (code.code(), Some(message.clone().into())),
     }
 }
 
-pub fn refused(error: &ControlError) -> Refusal {
+pub fn refused(error: &ControlError) -> KafkaError {
     (of_control(error), error.to_string())
 }
 
 impl<T: TopicsApi> Session<T> {
     /// Checks that the client may change a topic. Without access control only this machine's clients may, unless the
     /// node's settings say otherwise.
-    pub fn may_change(&self, action: Action, topic: &str) -> Result<TopicName, Refusal> {
+    pub fn may_change(&self, action: Action, topic: &str) -> Result<TopicName, KafkaError> {
         if self.is_stranger() {
             let message =
                 "topics can be changed from the node's own machine, or with a certificate";
@@ -77,7 +77,7 @@ impl<T: TopicsApi> Session<T> {
     }
 
     /// Waits a moment for a node that has just started. What it knows until then may be of any age.
-    pub async fn until_current(&self) -> Result<(), Refusal> {
+    pub async fn until_current(&self) -> Result<(), KafkaError> {
         let control = &self.app.control;
         if wait_until(|| control.is_current() && control.catalogue().is_founded()).await {
             return Ok(());
@@ -97,7 +97,7 @@ impl<T: TopicsApi> Session<T> {
         &self,
         asked: &DeleteTopicState,
         deadline: Deadline,
-    ) -> Result<(String, Uuid), Refusal> {
+    ) -> Result<(String, Uuid), KafkaError> {
         let unknown = |code: Code| (code, code.to_string());
         let name = match &asked.name {
             Some(name) => name.to_string(),

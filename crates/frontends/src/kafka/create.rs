@@ -1,6 +1,6 @@
 //! Requests that create topics and partitions. Any node accepts them.
 
-use super::admin::{Deadline, NAMED_TWICE, Refusal, code_and_text, refused, together};
+use super::admin::{Deadline, KafkaError, NAMED_TWICE, code_and_text, refused, together};
 use super::configs::{Edit, TopicConfigs};
 use super::errors::Code;
 use super::session::Session;
@@ -42,11 +42,11 @@ struct Created {
     settings: TopicSettings,
 }
 
-fn wrong_assignment(message: impl Into<String>) -> Refusal {
+fn wrong_assignment(message: impl Into<String>) -> KafkaError {
     (Code::InvalidReplicaAssignment, message.into())
 }
 
-fn nodes_of(brokers: &[BrokerId]) -> Result<Vec<NodeId>, Refusal> {
+fn nodes_of(brokers: &[BrokerId]) -> Result<Vec<NodeId>, KafkaError> {
     let node = |broker: &BrokerId| {
         let unknown = |_| wrong_assignment(format!("there is no node {}", broker.0));
         u32::try_from(broker.0).map(NodeId).map_err(unknown)
@@ -58,7 +58,7 @@ impl Layout {
     fn counted(
         asked: &CreatableTopic,
         (partitions, replicas): (u32, u32),
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, KafkaError> {
         let or_default = |count: i32, default: u32| match count {
             DEFAULT => Some(default),
             count => u32::try_from(count).ok().filter(|count| *count > 0),
@@ -78,7 +78,7 @@ impl Layout {
         Ok(Self { partitions, replicas, nodes: None })
     }
 
-    fn named(asked: &CreatableTopic, catalogue: &Catalogue) -> Result<Self, Refusal> {
+    fn named(asked: &CreatableTopic, catalogue: &Catalogue) -> Result<Self, KafkaError> {
         if asked.num_partitions != DEFAULT || i32::from(asked.replication_factor) != DEFAULT {
             let message = "the request names replicas and also counts them: give -1 as the number \
                            of partitions and as the replication factor";
@@ -105,7 +105,7 @@ fn if_choice(nodes: Option<Vec<Vec<NodeId>>>, catalogue: &Catalogue) -> Option<V
 }
 
 impl<T: TopicsApi> Session<T> {
-    async fn until_current_within(&self, deadline: Deadline) -> Result<(), Refusal> {
+    async fn until_current_within(&self, deadline: Deadline) -> Result<(), KafkaError> {
         let late = |_| (Code::RequestTimedOut, "this node does not know all topics yet".to_owned());
         tokio::time::timeout(deadline.left(), self.until_current()).await.map_err(late)?
     }
@@ -115,7 +115,7 @@ impl<T: TopicsApi> Session<T> {
         asked: &CreatableTopic,
         is_trial: bool,
         deadline: Deadline,
-    ) -> Result<Created, Refusal> {
+    ) -> Result<Created, KafkaError> {
         let name = self.may_change(Action::Create, &asked.name)?;
         self.until_current_within(deadline).await?;
         let (catalogue, limits) = (self.app.control.catalogue(), &self.app.limits);
@@ -151,7 +151,7 @@ impl<T: TopicsApi> Session<T> {
         asked: &CreatePartitionsTopic,
         is_trial: bool,
         deadline: Deadline,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), KafkaError> {
         let name = self.may_change(Action::Alter, &asked.name)?;
         self.until_current_within(deadline).await?;
         let catalogue = self.app.control.catalogue();
@@ -192,7 +192,7 @@ impl<T: TopicsApi> Session<T> {
         command: Command,
         is_trial: bool,
         deadline: Deadline,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), KafkaError> {
         let known = self.app.control.catalogue().check_protocol(&command);
         known.map_err(|no| (Code::PolicyViolation, format!("named replicas are {no}")))?;
         if is_trial {

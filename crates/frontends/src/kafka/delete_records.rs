@@ -1,6 +1,6 @@
 //! `DeleteRecords`: deletes the first records of partitions. Only a partition's leader accepts it.
 
-use super::admin::Refusal;
+use super::admin::KafkaError;
 use super::errors::{Code, OK, of_control, of_read, of_topic};
 use super::session::Session;
 use crate::cluster::wait_until;
@@ -96,7 +96,7 @@ impl<T: TopicsApi> Session<T> {
         &self,
         name: TopicName,
         before: BTreeMap<u32, Offset>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), KafkaError> {
         let command = Command::DeleteRecords { name: name.clone(), before: before.clone() };
         let deleted = self.change(command).await;
         deleted.map_err(|error| (of_control(&error), error.to_string()))?;

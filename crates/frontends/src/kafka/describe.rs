@@ -1,6 +1,6 @@
 //! Requests that show and change settings, and the one that shows the cluster.
 
-use super::admin::{Refusal, code_and_text};
+use super::admin::{KafkaError, code_and_text};
 use super::configs::{Config, Edit, Edits, TopicConfigs};
 use super::errors::{Code, of_control, of_denied};
 use super::session::Session;
@@ -45,7 +45,7 @@ impl<T: TopicsApi> Session<T> {
         &self,
         topic: &str,
         look: impl FnOnce(TopicConfigs<'_>) -> R,
-    ) -> Result<R, Refusal> {
+    ) -> Result<R, KafkaError> {
         let catalogue = self.app.control.catalogue();
         let unknown = || (Code::UnknownTopicOrPartition, format!("there is no topic {topic:?}"));
         let stored = &catalogue.topics.get(topic).ok_or_else(unknown)?.settings;
@@ -56,11 +56,11 @@ impl<T: TopicsApi> Session<T> {
     }
 
     /// All settings of a topic.
-    pub fn configs_of(&self, topic: &str) -> Result<Vec<Config>, Refusal> {
+    pub fn configs_of(&self, topic: &str) -> Result<Vec<Config>, KafkaError> {
         self.with_configs(topic, |configs| configs.describe())
     }
 
-    async fn configs(&self, kind: i8, name: &str) -> Result<Vec<Config>, Refusal> {
+    async fn configs(&self, kind: i8, name: &str) -> Result<Vec<Config>, KafkaError> {
         let (object, denied) = match kind {
             GROUP => return self.configs_of_group(name).await,
             TOPIC => (name, Code::TopicAuthorizationFailed),
@@ -105,7 +105,7 @@ impl<T: TopicsApi> Session<T> {
         name: &str,
         edits: &Edits<'_>,
         (is_whole, is_trial): (bool, bool),
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), KafkaError> {
         if kind == GROUP {
             return self.alter_group(name, edits, (is_whole, is_trial)).await;
         }

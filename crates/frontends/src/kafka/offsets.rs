@@ -34,12 +34,6 @@ const LATEST_TIERED: i64 = -5;
 const NONE: (i64, i64) = (-1, -1);
 /// The first version of `ListOffsets` whose clients know `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_SINCE: i16 = 5;
-/// Stored batches were checked against their partition's limits, which are below these.
-const STORED_LIMITS: BatchLimits = BatchLimits {
-    batch_bytes_max: 1 << 30,
-    record_bytes_max: 1 << 30,
-    decompressed_bytes_max: 1 << 30,
-};
 
 pub async fn answer<T: TopicsApi>(
     session: &mut Session<T>,
@@ -190,7 +184,7 @@ async fn first_from<P: PartitionApi>(
 ) -> Result<(i64, i64), ReadError> {
     loop {
         let chunk = partition.read_isolated(from, 1, Isolation::Everything).await?;
-        for decoded in batch::records(chunk.batches, STORED_LIMITS) {
+        for decoded in batch::records(chunk.batches, BatchLimits::STORED) {
             let (offset, record) = decoded.map_err(|error| ReadError::Corrupt {
                 message: format!("the batch at offset {from} cannot be decoded: {error}"),
             })?;

@@ -11,7 +11,7 @@ use super::fields::{Unanswerable, Writer};
 use super::frame::{Answer, Request};
 use super::memory::UNRESERVED_BYTES_MAX;
 use super::pipelines::Unanswered;
-use super::refusal::Refusal;
+use super::refusal::NotStored;
 use super::session::Session;
 use super::table::{Answering, Api, Beginning};
 use super::topics::Topic;
@@ -19,9 +19,9 @@ use super::transactions::transactional_producer;
 use bytes::Bytes;
 use duramen_observe::metrics::Outcome;
 use duramen_state::access::Action;
-use duramen_state::api::coordinator::{Enlist, TransactionError};
 use duramen_state::api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
 use duramen_state::api::topics::{Found, TopicsApi};
+use duramen_state::api::transactions::{Enlist, TransactionError};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
 use std::future::{poll_fn, ready};
@@ -58,14 +58,14 @@ struct Part {
     sets_timestamps: bool,
     /// The batches, while they are still to be proposed.
     unsent: Option<Bytes>,
-    proposed: Result<PendingAck, Refusal>,
+    proposed: Result<PendingAck, NotStored>,
     /// Set for an idempotent batch.
     numbered: Option<Unanswered>,
     kind: Kind,
 }
 
 impl Part {
-    fn refuse(&mut self, refusal: Refusal) {
+    fn refuse(&mut self, refusal: NotStored) {
         (self.unsent, self.proposed) = (None, Err(refusal));
     }
 }
@@ -115,13 +115,14 @@ async fn propose_all<T: TopicsApi>(
             partitions.into_iter().map(|(index, batches)| session.part(&topic, index, batches));
         let mut parts: Vec<Part> = parts.collect();
         if let Some(code) = injected.error_for(topic.name().ok()) {
-            let refusal = Refusal::new(code, "a requested fault; see `duramen fault list`".into());
+            let refusal =
+                NotStored::new(code, "a requested fault; see `duramen fault list`".into());
             parts.iter_mut().for_each(|part| part.refuse(refusal.clone()));
         }
         topics.push((topic, parts));
     }
     if !(ACKS_ALL..=ACKS_LEADER).contains(&acks) {
-        let refusal = Refusal::new(Code::InvalidRequiredAcks, "acks is 0, 1 or all (-1)".into());
+        let refusal = NotStored::new(Code::InvalidRequiredAcks, "acks is 0, 1 or all (-1)".into());
         topics
             .iter_mut()
             .flat_map(|(_, parts)| parts)
@@ -205,7 +206,7 @@ impl<T: TopicsApi> Session<T> {
     /// Notes the batches for one partition, which are yet to be proposed.
     fn part(&self, topic: &Topic, index: i32, batches: Bytes) -> Part {
         let numbered = self.pipelines.begin(as_named(topic), index, &batches, Instant::now());
-        let (unsent, proposed) = (Some(batches), Err(Refusal::UNTRIED));
+        let (unsent, proposed) = (Some(batches), Err(NotStored::UNTRIED));
         Part {
             index,
             start: -1,
@@ -239,7 +240,7 @@ impl<T: TopicsApi> Session<T> {
                         waiting.push((part, participant.is_some()));
                         participants.extend(participant);
                     }
-                    Err(code) => part.refuse(Refusal::new(code, code.to_string())),
+                    Err(code) => part.refuse(NotStored::new(code, code.to_string())),
                 }
             }
         }
@@ -250,7 +251,7 @@ impl<T: TopicsApi> Session<T> {
         for (part, is_new) in waiting {
             match &enlisted {
                 Ok(number) => part.kind = Kind::Transactional(number.filter(|_| is_new)),
-                Err((code, message)) => part.refuse(Refusal::new(*code, message.clone())),
+                Err((code, message)) => part.refuse(NotStored::new(*code, message.clone())),
             }
         }
     }
@@ -261,7 +262,7 @@ impl<T: TopicsApi> Session<T> {
         topics: &mut [(Topic, Vec<Part>)],
         throttle_ms: &mut i32,
     ) -> Option<Duration> {
-        let mut overloaded: HashMap<(&[u8], i32), Refusal> = HashMap::new();
+        let mut overloaded: HashMap<(&[u8], i32), NotStored> = HashMap::new();
         for (topic, parts) in topics {
             let topic: &Topic = topic;
             for part in parts {
@@ -300,8 +301,8 @@ impl<T: TopicsApi> Session<T> {
         batches: &Bytes,
         (kind, may_resume): (Kind, bool),
         (start, sets_timestamps): (&mut i64, &mut bool),
-    ) -> Result<PendingAck, Refusal> {
-        let refusal = Refusal::new;
+    ) -> Result<PendingAck, NotStored> {
+        let refusal = NotStored::new;
         let name = topic.name().map_err(|code| refusal(code, code.to_string()))?;
         self.pass.check(Action::Produce, name).map_err(|denied| match topic {
             Topic::Named(_) => refusal(of_denied(&denied), denied.to_string()),
@@ -322,7 +323,7 @@ impl<T: TopicsApi> Session<T> {
                         here.propose_transactional(batches.clone(), number, may_resume)
                     }
                 };
-                proposed.map_err(|error| Refusal::of_batches(error, &here, batches))
+                proposed.map_err(|error| NotStored::of_batches(error, &here, batches))
             }
             Found::Elsewhere(there) => Err(refusal(Code::NotLeaderOrFollower, there.sentence())),
         }
@@ -331,15 +332,15 @@ impl<T: TopicsApi> Session<T> {
 
 /// Waits for the outcome of the batches for one partition. All partitions of a request share one timer.
 async fn stored(
-    proposed: Result<PendingAck, Refusal>,
+    proposed: Result<PendingAck, NotStored>,
     numbered: Option<Unanswered>,
     deadline: Pin<&mut Sleep>,
-) -> Result<Ack, Refusal> {
+) -> Result<Ack, NotStored> {
     let stored = match proposed {
         Ok(mut pending) => tokio::select! {
             biased;
             stored = poll_fn(|cx| pending.poll_with_faults(cx)) => {
-                stored.map_err(|(error, faults)| Refusal::from(error).with_faults(faults))
+                stored.map_err(|(error, faults)| NotStored::from(error).with_faults(faults))
             }
             () = deadline => Err(ProduceError::Deadline.into()),
         },
@@ -365,7 +366,7 @@ async fn no_answer(
                 true => stored(proposed, numbered, deadline.as_mut()).await.err(),
                 false => proposed.err(),
             };
-            if let Some(Refusal { code, message, .. }) = refused {
+            if let Some(NotStored { code, message, .. }) = refused {
                 let message = format!("records that are sent without acks were refused: {message}");
                 let is_transient = matches!(
                     code,

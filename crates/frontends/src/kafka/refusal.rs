@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Why nothing was stored.
 #[derive(Clone)]
-pub struct Refusal {
+pub struct NotStored {
     pub code: Code,
     pub message: String,
     /// Set if the partition only has no room at present: when to look again.
@@ -18,7 +18,7 @@ pub struct Refusal {
     pub faults: Vec<RecordFault>,
 }
 
-impl Refusal {
+impl NotStored {
     /// The state of batches before their first attempt.
     pub const UNTRIED: Self = Self::new(Code::RequestTimedOut, String::new());
 
@@ -61,7 +61,7 @@ impl Refusal {
     }
 }
 
-impl From<ProduceError> for Refusal {
+impl From<ProduceError> for NotStored {
     fn from(error: ProduceError) -> Self {
         let is_overload = matches!(error, ProduceError::Overloaded { .. });
         let room_after = error.retry_after().filter(|_| is_overload);

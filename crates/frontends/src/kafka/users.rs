@@ -1,6 +1,6 @@
 //! `DescribeUserScramCredentials` and `AlterUserScramCredentials`: the users of `duramen user`. Both need `admin`.
 
-use super::admin::{Refusal, code_and_text};
+use super::admin::{KafkaError, code_and_text};
 use super::errors::{Code, of_control};
 use super::session::Session;
 use crate::net::authenticator::alter_user;
@@ -35,7 +35,7 @@ fn number(mechanism: Scram) -> i8 {
     }
 }
 
-fn refused(error: ControlError) -> Refusal {
+fn refused(error: ControlError) -> KafkaError {
     let code = match &error {
         ControlError::Rejected(no) if no.kind == RejectionKind::NotFound => Code::ResourceNotFound,
         ControlError::Rejected(no) if no.kind == RejectionKind::Denied => {
@@ -48,7 +48,7 @@ fn refused(error: ControlError) -> Refusal {
 
 impl<T: TopicsApi> Session<T> {
     /// Without access control only this machine's clients may, unless the node's settings say otherwise.
-    fn may_manage_users(&self) -> Result<(), Refusal> {
+    fn may_manage_users(&self) -> Result<(), KafkaError> {
         let is_stranger = self.auth.caller().proof == Proof::None && !self.is_here();
         if is_stranger && !self.auth.is_judged() && !self.app.limits.anyone_may_act {
             let message = "users can be managed from the node's own machine, or with a certificate";
@@ -147,7 +147,7 @@ pub async fn alter<T: TopicsApi>(
     AlterUserScramCredentialsResponse::default().with_results(results)
 }
 
-fn change(name: &str, wanted: &Wanted<'_>) -> Result<UserChange, Refusal> {
+fn change(name: &str, wanted: &Wanted<'_>) -> Result<UserChange, KafkaError> {
     let unacceptable = |message| (Code::UnacceptableCredential, message);
     check_user_name(name).map_err(|rejection| unacceptable(rejection.message))?;
     let (mut remove, mut set) = (Vec::new(), Vec::new());

@@ -17,14 +17,14 @@ const ANSWER_MAX: Duration = Duration::from_millis(100);
 pub struct ShardPool {
     home: Arc<Lease>,
     /// Shards 1 and up.
-    others: Vec<Shard>,
+    others: Vec<PooledShard>,
     start: Box<dyn Fn(usize) + Send + Sync>,
     /// Changes when a lease ends.
     ended: watch::Sender<()>,
     draws: AtomicU64,
 }
 
-struct Shard {
+struct PooledShard {
     lease: watch::Sender<Option<Arc<Lease>>>,
     /// It has not run yet, and is worth waiting for.
     is_unused: AtomicBool,
@@ -66,7 +66,8 @@ impl ShardPool {
     /// A pool of `count` shards. `start` is called with the number of one that is needed for the first time; that
     /// shard then calls [`ShardPool::lend`].
     pub fn new(count: usize, start: Box<dyn Fn(usize) + Send + Sync>) -> Self {
-        let shard = |_| Shard { lease: watch::Sender::new(None), is_unused: AtomicBool::new(true) };
+        let shard =
+            |_| PooledShard { lease: watch::Sender::new(None), is_unused: AtomicBool::new(true) };
         let (others, ended) = ((1..count).map(shard).collect(), watch::Sender::new(()));
         Self { home: Arc::default(), others, start, ended, draws: AtomicU64::new(0) }
     }

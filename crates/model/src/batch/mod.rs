@@ -66,6 +66,15 @@ pub struct BatchLimits {
     pub decompressed_bytes_max: usize,
 }
 
+impl BatchLimits {
+    /// For batches that a node has stored. It checked their sizes by its own limits, which are below these.
+    pub const STORED: Self = Self {
+        batch_bytes_max: 1 << 30,
+        record_bytes_max: 1 << 30,
+        decompressed_bytes_max: 1 << 30,
+    };
+}
+
 impl Default for BatchLimits {
     fn default() -> Self {
         const MIB: usize = 1024 * 1024;

@@ -19,10 +19,6 @@ pub fn copied(directory: &Path) -> u64 {
 ///
 /// # Errors
 /// The file cannot be written.
-#[allow(clippy::disallowed_methods, reason = "the edge where it is kept what was copied")]
 pub fn set_copied(directory: &Path, number: u64) -> io::Result<()> {
-    let place = directory.join(COPIED);
-    let next = place.with_extension("new");
-    fs::write(&next, format!("{number}\n"))?;
-    fs::rename(next, place)
+    crate::data_dir::write_unsynced(directory, COPIED, format!("{number}\n").as_bytes())
 }

@@ -157,7 +157,6 @@ impl DataDir {
     ///
     /// # Errors
     /// The file cannot be written.
-    #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
     pub fn write_addresses(
         &self,
         addresses: BTreeMap<&str, SocketAddr>,
@@ -167,9 +166,7 @@ impl DataDir {
         let mut text = serde_json::to_vec_pretty(&ports).expect("addresses are plain values");
         text.push(b'\n');
         // Not synced: the file means nothing after a power cut, and clients wait for it.
-        let new = self.path.join(format!("{PORTS}.new"));
-        fs::write(&new, text)
-            .and_then(|()| fs::rename(&new, self.path.join(PORTS)))
+        write_unsynced(&self.path, PORTS, &text)
             .map_err(|source| DataDirError::at(self.path.join(PORTS), source))
     }
 
@@ -373,6 +370,14 @@ fn read_small(file: &Path) -> io::Result<Option<String>> {
     let mut bytes = Vec::new();
     opened.take(4096).read_to_end(&mut bytes)?;
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+/// As [`write_whole`], but only readers see the old or the new file. After a power cut it may be empty.
+#[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
+pub(crate) fn write_unsynced(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let new = directory.join(format!("{name}.new"));
+    fs::write(&new, bytes)?;
+    fs::rename(&new, directory.join(name))
 }
 
 /// Writes a file atomically: after a power cut, either the old or the new one is there.

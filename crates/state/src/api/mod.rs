@@ -7,7 +7,6 @@ pub mod changes;
 pub mod compaction;
 pub mod confirm;
 pub mod control;
-pub mod coordinator;
 pub mod directory;
 pub mod ends;
 pub mod groups;
@@ -31,3 +30,8 @@ pub mod replicas;
 pub mod schemas;
 pub mod tiering;
 pub mod topics;
+pub mod transactions;
+
+// Released types name this path.
+#[doc(hidden)]
+pub use transactions as coordinator;

@@ -169,6 +169,11 @@ pub struct Hosted<'c> {
 }
 
 impl Catalogue {
+    /// The name of the topic with this number, unless it was deleted.
+    pub fn topic_name(&self, number: TopicId) -> Option<&TopicName> {
+        self.topics.iter().find(|(_, topic)| topic.id == number).map(|(name, _)| name)
+    }
+
     /// The replicas that a node is to hold.
     pub fn hosted_by(&self, node: NodeId) -> impl Iterator<Item = Hosted<'_>> {
         self.topics.iter().flat_map(move |(name, topic)| {

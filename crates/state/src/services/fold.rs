@@ -74,6 +74,11 @@ pub trait Service: Send + Sync + 'static {
     /// Does what is due at `now`.
     fn tick(&mut self, now: Moment) -> Step<Self::Answer>;
 
+    /// The name of a request in taps, and whom it concerns. `None` for one that only polls.
+    fn describe(_request: &Self::Request) -> Option<(&'static str, &str)> {
+        Some(("Request", ""))
+    }
+
     /// Whether an answer is only a hint for a task of this node, so that it needs no confirmation of the leader.
     /// Else a task that polls would keep the partition's Raft group from becoming quiet.
     fn is_hint(_answer: &Self::Answer) -> bool {

@@ -3,6 +3,8 @@
 //! The leader works in rounds: it handles all requests that wait, stores their changes with one append, and
 //! answers when that is committed. So each request sees the changes of those before it, and no answer shows
 //! a change that could still be lost. A round without changes is answered when a majority has confirmed the leader.
+//!
+//! Requests, and the rounds that store something, are messages in the recorder of the actor that runs this.
 
 use super::fold::{Change, LiveRecords, Moment, Service, Step, Ticket};
 use crate::api::confirm::{Unconfirmed, confirm_leadership};
@@ -10,6 +12,7 @@ use crate::api::partition::{PartitionApi, ProduceError, ReadError};
 use crate::api::readers::Reader;
 use bytes::Bytes;
 use duramen_model::{Clock, Offset, Record, Term};
+use duramen_observe::{Answer, Handled, MailLoad, MessageFault, Receipt, Recorder, Stamp};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,19 +50,25 @@ pub enum NotServed {
 
 enum Request<S: Service> {
     /// For the service.
-    Ask(S::Request, oneshot::Sender<S::Answer>),
+    Ask(S::Request, Stamp, oneshot::Sender<S::Answer>),
     /// For the service, and the answer needs no confirmation of the leader.
-    Hint(S::Request, oneshot::Sender<S::Answer>),
+    Hint(S::Request, Stamp, oneshot::Sender<S::Answer>),
     /// For the host: where the newest record of each key is.
     Locate(Vec<S::Key>, oneshot::Sender<Vec<Option<Offset>>>),
 }
 
 /// Sends requests to a service on this node. Callable from any thread.
-pub struct ServiceHandle<S: Service>(mpsc::Sender<Request<S>>);
+pub struct ServiceHandle<S: Service>(mpsc::Sender<Request<S>>, Recording);
 
 impl<S: Service> Clone for ServiceHandle<S> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self(self.0.clone(), self.1.clone())
+    }
+}
+
+impl<S: Service> PartialEq for ServiceHandle<S> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.same_channel(&other.0)
     }
 }
 
@@ -70,7 +79,7 @@ impl<S: Service> ServiceHandle<S> {
     /// [`NotServed`].
     pub async fn ask(&self, request: S::Request) -> Result<S::Answer, NotServed> {
         let (answer, answered) = oneshot::channel();
-        self.send(Request::Ask(request, answer))?;
+        self.send(Request::Ask(request, self.1.stamp(), answer))?;
         answered.await.map_err(|_| NotServed::NotLeader)
     }
 
@@ -81,7 +90,7 @@ impl<S: Service> ServiceHandle<S> {
     /// [`NotServed`].
     pub async fn ask_hint(&self, request: S::Request) -> Result<S::Answer, NotServed> {
         let (answer, answered) = oneshot::channel();
-        self.send(Request::Hint(request, answer))?;
+        self.send(Request::Hint(request, self.1.stamp(), answer))?;
         answered.await.map_err(|_| NotServed::NotLeader)
     }
 
@@ -105,13 +114,14 @@ impl<S: Service> ServiceHandle<S> {
 }
 
 /// The receiving end of a [`ServiceHandle`].
-pub struct Requests<S: Service>(mpsc::Receiver<Request<S>>);
+pub struct Requests<S: Service>(mpsc::Receiver<Request<S>>, Recording);
 
 /// Connects front ends with a service.
 #[must_use]
-pub fn channel<S: Service>() -> (ServiceHandle<S>, Requests<S>) {
+pub fn channel<S: Service>(recorder: Option<Arc<Recorder>>) -> (ServiceHandle<S>, Requests<S>) {
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
-    (ServiceHandle(sender), Requests(receiver))
+    let recording = Recording(recorder);
+    (ServiceHandle(sender, recording.clone()), Requests(receiver, recording))
 }
 
 /// Runs a service until its partition leaves this node or all handles are dropped. `create` makes an empty one:
@@ -131,6 +141,8 @@ pub async fn run<P: PartitionApi, S: Service>(
             committed: partition.watch(),
             partition: partition.clone(),
             clock: Arc::clone(&clock),
+            recording: requests.1.clone(),
+            round: None,
         };
         match replica.follow(&mut requests, first.take()).await {
             Followed::ToLead(term, request) => {
@@ -173,6 +185,9 @@ struct Replica<P, S: Service> {
     reader: Option<Reader>,
     committed: watch::Receiver<Offset>,
     clock: Arc<dyn Clock>,
+    recording: Recording,
+    /// The round whose answers are not sent yet, if it has stored anything.
+    round: Option<Receipt>,
 }
 
 impl<P: PartitionApi, S: Service> Replica<P, S> {
@@ -270,7 +285,8 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
     /// are not answered by then are dropped, and their clients are asked to try again.
     async fn lead(&mut self, term: Term, first: Request<S>, requests: &mut Requests<S>) {
         self.service.lead(self.now());
-        let mut waiting = Waiting { next: 0, answers: HashMap::new() };
+        let mut waiting =
+            Waiting { next: 0, answers: HashMap::new(), recording: self.recording.clone() };
         let mut next = Some(first);
         let mut round = Step::default();
         loop {
@@ -279,10 +295,10 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
             while let Some(request) = next.take() {
                 let is_hint = matches!(request, Request::Hint(..));
                 match request {
-                    Request::Ask(request, answer) | Request::Hint(request, answer) => {
-                        let ticket = waiting.add(answer);
+                    Request::Ask(request, stamp, answer)
+                    | Request::Hint(request, stamp, answer) => {
+                        let (ticket, step) = self.handle(request, &stamp, answer, &mut waiting);
                         hints.extend(is_hint.then_some(ticket));
-                        let step = self.service.handle(ticket, request, self.now());
                         bytes += step.bytes();
                         round.add(step);
                     }
@@ -312,7 +328,7 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
                 return;
             }
             round = Step::default();
-            for answer in waiting.answer(answers) {
+            for answer in waiting.answer(answers, self.round.take()) {
                 round.add(self.service.take_back(answer, self.now()));
             }
             if is_tick_deferred || !round.changes.is_empty() || !round.answers.is_empty() {
@@ -331,6 +347,22 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
                 _ = self.committed.changed() => {}
             }
         }
+    }
+
+    fn handle(
+        &mut self,
+        request: S::Request,
+        stamp: &Stamp,
+        answer: oneshot::Sender<S::Answer>,
+        waiting: &mut Waiting<S::Answer>,
+    ) -> (Ticket, Step<S::Answer>) {
+        let handled = S::describe(&request).and_then(|(name, subject)| {
+            let show =
+                || if subject.is_empty() { name.into() } else { format!("{name}({subject:?})") };
+            self.recording.begin(stamp, name, MailLoad::default(), show)
+        });
+        let ticket = waiting.add(answer, handled.as_ref().map(|_| Receipt::of_current()));
+        (ticket, self.service.handle(ticket, request, self.now()))
     }
 
     fn now(&self) -> Moment {
@@ -369,7 +401,20 @@ impl<P: PartitionApi, S: Service> Replica<P, S> {
         }
         let at = self.clock.wall();
         let records = changes.iter().map(|change| change.record(at)).collect();
-        let ack = match async { self.partition.propose_records(records)?.await }.await {
+        let (round, proposed) = {
+            let bytes = changes.iter().map(Change::bytes).sum::<usize>() as u64;
+            let load = MailLoad { items: changes.len() as u32, bytes };
+            let show = || format!("Round({} changes, {bytes}B)", changes.len());
+            let handled = self.recording.begin(&self.recording.stamp(), "Round", load, show);
+            (
+                handled.as_ref().map(|_| Receipt::of_current()),
+                self.partition.propose_records(records),
+            )
+        };
+        let stored = async { proposed?.await }.await;
+        self.recording.answered(round, if stored.is_ok() { Answer::Ok } else { Answer::Unknown });
+        self.round = round;
+        let ack = match stored {
             Ok(ack) if ack.base_offset >= self.live.next() => ack,
             Ok(_) | Err(ProduceError::NotLeader { .. } | ProduceError::Stopped { .. }) => {
                 return false;
@@ -431,24 +476,70 @@ impl Change {
     }
 }
 
+/// Where the messages of a service are recorded, if anywhere.
+#[derive(Clone)]
+struct Recording(Option<Arc<Recorder>>);
+
+impl Recording {
+    fn stamp(&self) -> Stamp {
+        self.0.as_ref().map(|recorder| Stamp::now(&**recorder.clock())).unwrap_or_default()
+    }
+
+    /// # Panics
+    /// If a test injected a panic.
+    fn begin(
+        &self,
+        stamp: &Stamp,
+        name: &'static str,
+        load: MailLoad,
+        show: impl FnOnce() -> String,
+    ) -> Option<Handled<'_>> {
+        let recorder = self.0.as_ref()?;
+        let handled = recorder.begin(stamp, name, load, show);
+        if let Some(MessageFault::Panic(text)) = recorder.mishap(name) {
+            panic!("{text}");
+        }
+        Some(handled)
+    }
+
+    fn answered(&self, receipts: impl IntoIterator<Item = Receipt>, answer: Answer) {
+        if let Some(recorder) = &self.0 {
+            let answers = receipts.into_iter().map(|receipt| (receipt, answer));
+            recorder.answered(recorder.clock().monotonic(), answers);
+        }
+    }
+}
+
 /// Requests that a service has seen and not answered yet.
 struct Waiting<A> {
     next: u64,
-    answers: HashMap<Ticket, oneshot::Sender<A>>,
+    answers: HashMap<Ticket, (oneshot::Sender<A>, Option<Receipt>)>,
+    recording: Recording,
 }
 
 impl<A> Waiting<A> {
-    fn add(&mut self, answer: oneshot::Sender<A>) -> Ticket {
+    fn add(&mut self, answer: oneshot::Sender<A>, receipt: Option<Receipt>) -> Ticket {
         self.next += 1;
-        self.answers.insert(Ticket(self.next), answer);
+        self.answers.insert(Ticket(self.next), (answer, receipt));
         Ticket(self.next)
     }
 
     /// Sends the answers. Returns those whose clients have gone.
-    fn answer(&mut self, answers: Vec<(Ticket, A)>) -> Vec<A> {
+    fn answer(&mut self, answers: Vec<(Ticket, A)>, round: Option<Receipt>) -> Vec<A> {
+        let receipts = answers.iter().filter_map(|(ticket, _)| self.answers.get(ticket)?.1);
+        if let Some((recorder, first)) = self.recording.0.as_ref().zip(receipts.clone().next()) {
+            recorder.answer_after(round.unwrap_or(first), receipts.map(|it| (it, Answer::Ok)));
+        }
         let sent = answers.into_iter().filter_map(|(ticket, answer)| {
-            self.answers.remove(&ticket).and_then(|waiting| waiting.send(answer).err())
+            self.answers.remove(&ticket).and_then(|(waiting, _)| waiting.send(answer).err())
         });
         sent.collect()
+    }
+}
+
+impl<A> Drop for Waiting<A> {
+    fn drop(&mut self) {
+        let receipts = self.answers.values().filter_map(|(_, receipt)| *receipt);
+        self.recording.answered(receipts, Answer::Unknown);
     }
 }

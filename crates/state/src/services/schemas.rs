@@ -32,6 +32,10 @@ impl Service for Schemas {
     type Answer = Answer;
     type Key = Box<[u8]>;
 
+    fn describe(request: &Request) -> Option<(&'static str, &str)> {
+        Some((if matches!(request, Request::Read) { "ReadSchemas" } else { "WriteSchemas" }, ""))
+    }
+
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         if let Some(edit) = edit_of(key, value) {
             Arc::make_mut(&mut self.0).apply(edit);

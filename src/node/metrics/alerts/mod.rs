@@ -55,6 +55,7 @@ impl Alerter {
         let (mut watches, mut reactions) = (BTreeMap::new(), self.reactions());
         loop {
             tokio::time::sleep(self.settings.interval).await;
+            let step = task::Step::named("JudgeAlerts");
             let mut alerts = Alerts::clone(&self.metrics.alerts.load());
             for alert in alerts.update(self.findings(&mut watches), self.clock.wall()) {
                 let (kind, subject) = (alert.worst.cause.kind(), alert.subject());
@@ -73,6 +74,7 @@ impl Alerter {
             for reaction in &mut reactions {
                 reaction.react(&mut alerts.active);
             }
+            step.end(true);
             self.metrics.alerts.store(Arc::new(alerts));
         }
     }

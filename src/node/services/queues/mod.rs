@@ -3,7 +3,7 @@
 mod reads;
 
 use super::headroom::Headroom;
-use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated};
+use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated, Place};
 use super::queue_results::QueueResults;
 use crate::api::confirm::is_confirmed;
 use crate::api::control::ControlError;
@@ -20,8 +20,8 @@ use crate::model::{Clock, TopicId, TopicName};
 use crate::node::metrics::queues::QueueMetrics;
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::task;
-use crate::services::queue::{Answer, Recent, Request, Shard, SweepCursor};
-use crate::supervision::{ActorThread, Supervisor};
+use crate::services::queue::{Answer, QueueShard, Recent, Request, SweepCursor};
+use crate::supervision::Supervisor;
 use parking_lot::Mutex;
 use slog::Logger;
 use std::fmt;
@@ -43,7 +43,7 @@ type ShardAt = (TopicId, u32);
 #[derive(Clone)]
 pub(crate) struct NodeQueues {
     topics: NodeTopics,
-    hosts: Arc<Hosts<Shard>>,
+    hosts: Arc<Hosts<QueueShard>>,
     headroom: Arc<Headroom>,
     /// Messages that were read from the log.
     ahead: Arc<Mutex<Recent>>,
@@ -63,7 +63,7 @@ impl NodeQueues {
         // Each leader in turn needs a seed of its own: ids are made from it.
         let create = move |topic: TopicId, partition| {
             let number = MessageId::shard(topic.0, partition).unwrap_or_default();
-            Shard::new(number, seed ^ u64::from(number) << 32 ^ wall.wall().0 as u64)
+            QueueShard::new(number, seed ^ u64::from(number) << 32 ^ wall.wall().0 as u64)
         };
         let hosts = Hosts::new(SERVICE, topics.clone(), clock, create);
         let headroom = Arc::new(headroom);
@@ -88,18 +88,18 @@ impl NodeQueues {
     pub fn spawn(
         &self,
         root: &Supervisor,
-        shard: ActorThread,
+        place: Place,
         results: QueueResults,
         metrics: &Arc<QueueMetrics>,
     ) {
         let (queues, metrics) = (self.clone(), Arc::clone(metrics));
-        task::spawn_on(root, "queues", shard, move || {
+        task::spawn_on(root, "queues", place.thread(), move || {
             let (queues, metrics) = (queues.clone(), Arc::clone(&metrics));
-            let results = results.clone();
+            let (results, place) = (results.clone(), place.clone());
             async move {
                 tokio::select! {
                     () = results.run() => {}
-                    () = Arc::clone(&queues.hosts).run() => {}
+                    () = Arc::clone(&queues.hosts).run(place) => {}
                     () = metrics.run(&queues) => {}
                     () = queues.retire_drained() => {}
                 }

@@ -1,10 +1,10 @@
 //! Delivers the markers of a transaction: to all its participants at once, and again to those that fail.
 
 use super::NodeTransactions;
-use crate::api::coordinator::{Participant, PositionsRequest};
 use crate::api::partition::PartitionApi;
-use crate::frontends::transaction_calls::CALL_MAX;
-use crate::frontends::transactions::topic_named;
+use crate::api::transactions::{Participant, PositionsRequest};
+use crate::frontends::peer_calls::CALL_MAX;
+use crate::guards::RetryPolicy;
 use crate::log::batch::Marker;
 use crate::model::{GroupId, NodeId, TRANSACTIONS_SINCE};
 use crate::services::host::ServiceHandle;
@@ -15,10 +15,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The first pause before markers are sent again. It doubles …
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// … up to this.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The pauses before markers are sent again.
+const RETRIES: RetryPolicy =
+    RetryPolicy::doubling(Duration::from_millis(10), Duration::from_millis(500));
 /// How long a participant may take. Less than the other node waits, so that it learns which one is slow.
 const MARK_MAX: Duration = CALL_MAX.saturating_sub(Duration::from_secs(1));
 
@@ -38,8 +37,7 @@ impl NodeTransactions {
         Delivery { id, marker, mut participants }: Delivery,
         failed: &mut (dyn FnMut(&Unmarked) -> bool + Send),
     ) {
-        let mut pause = PAUSE_MIN;
-        loop {
+        for failures in 0..u32::MAX {
             let unmarked = self.mark_all(marker, participants).await;
             if unmarked.is_empty() {
                 break;
@@ -48,8 +46,7 @@ impl NodeTransactions {
                 return;
             }
             participants = unmarked.into_iter().map(|(participant, _)| participant).collect();
-            sleep(pause).await;
-            pause = PAUSE_MAX.min(2 * pause);
+            sleep(RETRIES.pause(failures, 0.0)).await;
         }
         // The first poll queues it before the producer's next request. If it is lost, the markers are sent again.
         let _ = host.ask_hint(Request::Marked(id, marker)).now_or_never();
@@ -115,6 +112,6 @@ impl NodeTransactions {
     fn is_deleted(&self, participant: &Participant) -> bool {
         let catalogue = self.0.topics.control().catalogue();
         matches!(participant, Participant::Partition(topic, _)
-            if topic.0 <= catalogue.last_topic && topic_named(&catalogue, *topic).is_none())
+            if topic.0 <= catalogue.last_topic && catalogue.topic_name(*topic).is_none())
     }
 }

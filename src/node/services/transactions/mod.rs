@@ -8,14 +8,13 @@ mod watch;
 pub(crate) use pause::Pause;
 
 use super::hosts::{Hosts, LOOK_INTERVAL};
-use crate::api::coordinator::{
+use crate::api::groups::GroupsApi;
+use crate::api::transactions::{
     Answering, Described, Enlist, Filter, Granted, Marking, Participant, Requester, Scope,
     TransactionError, TransactionRequest, TransactionsApi,
 };
-use crate::api::groups::GroupsApi;
-use crate::api::topics::TopicsApi;
 use crate::frontends::links::NodeLinks;
-use crate::frontends::transaction_calls::OtherNode;
+use crate::frontends::peer_calls::OtherNode;
 use crate::log::batch::Marker;
 use crate::model::{Chance, Clock, GroupId, NodeId, TRANSACTIONS_SINCE, TopicId, TopicName};
 use crate::node::metrics::transactions::TransactionMetrics;
@@ -60,7 +59,7 @@ struct Inner {
 }
 
 /// A partition of the internal topic.
-type Shard = (TopicId, u32);
+type Coordinator = (TopicId, u32);
 
 impl fmt::Debug for NodeTransactions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -124,19 +123,17 @@ impl NodeTransactions {
         Ok(self.topic().map(|(_, topic)| topic))
     }
 
-    fn shard_of(&self, id: &str) -> Result<Shard, TransactionError> {
+    fn shard_of(&self, id: &str) -> Result<Coordinator, TransactionError> {
         Ok((self.usable_topic()?, partition_of(id)))
     }
 
     /// The node that leads a partition, if it is known and can be reached.
-    fn leader(&self, (topic, partition): Shard) -> Option<NodeId> {
+    fn leader(&self, (topic, partition): Coordinator) -> Option<NodeId> {
         self.0.topics.groups.view.leader(GroupId::partition_of(topic, partition)).0
     }
 
     fn other(&self, node: NodeId) -> OtherNode<'_> {
-        let Inner { topics, links, .. } = &*self.0;
-        let cluster_id = topics.control().catalogue().cluster_id.clone();
-        OtherNode { links, address: topics.address_of(node), cluster_id }
+        self.0.topics.other(node, &self.0.links)
     }
 
     fn is_me(&self, node: NodeId) -> bool {
@@ -144,14 +141,14 @@ impl NodeTransactions {
     }
 
     /// The other node that leads a partition of the internal topic; `None` if this one does.
-    fn elsewhere(&self, shard: Shard) -> Result<Option<NodeId>, TransactionError> {
+    fn elsewhere(&self, shard: Coordinator) -> Result<Option<NodeId>, TransactionError> {
         let leader = self.leader(shard).ok_or(TransactionError::Loading)?;
         Ok(Some(leader).filter(|leader| !self.is_me(*leader)))
     }
 
     async fn ask_host(
         &self,
-        (topic, partition): Shard,
+        (topic, partition): Coordinator,
         request: Request,
     ) -> Result<(ServiceHandle<Transactions>, Answer), TransactionError> {
         let host = self.0.hosts.get(topic, partition).ok_or(TransactionError::NotCoordinator)?;
@@ -197,7 +194,7 @@ impl NodeTransactions {
     /// leads it.
     async fn list_shard(
         &self,
-        shard: Shard,
+        shard: Coordinator,
         filter: &Filter,
         scope: Scope,
     ) -> Result<Vec<Described>, TransactionError> {

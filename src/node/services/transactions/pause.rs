@@ -1,11 +1,11 @@
 //! Pauses commits for the cut of a backup. Meanwhile each committed transaction has its marker in all participants, and
 //! each other one has a commit marker in none.
 
-use super::{NodeTransactions, PARTITIONS, Shard};
+use super::{Coordinator, NodeTransactions, PARTITIONS};
 use crate::actors::explain::MarkerFacts;
 use crate::api::confirm::confirm_leadership;
-use crate::api::coordinator::{Described, Filter, Phase};
 use crate::api::partition::PartitionApi;
+use crate::api::transactions::{Described, Filter, Phase};
 use crate::model::escape::one_line;
 use crate::model::{Term, TopicId, TopicName};
 use crate::services::transactions::{Answer, Request};
@@ -77,7 +77,7 @@ impl NodeTransactions {
     }
 
     /// Watches the commits that are decided now, until they have finished, one is known to fail, or the time is up.
-    async fn stuck_at(&self, shard: Shard) -> Vec<String> {
+    async fn stuck_at(&self, shard: Coordinator) -> Vec<String> {
         let until = Instant::now() + PAUSE_MAX;
         let filter = Filter { phases: vec![Phase::Committing], ..Filter::default() };
         let key = |one: &Described| (one.id.clone(), one.producer.id, one.number);

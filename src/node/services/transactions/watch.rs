@@ -2,17 +2,17 @@
 //! and gathers what metrics and `explain` show. Without the topic it does nothing.
 
 use super::markers::Unmarked;
-use super::{NodeTransactions, PARTITIONS, Shard};
+use super::{Coordinator, NodeTransactions, PARTITIONS};
 use crate::actors::explain::MarkerFacts;
-use crate::api::coordinator::{Filter, Participant, Phase, Scope, TransactionsApi};
 use crate::api::partition::PartitionApi;
-use crate::frontends::transactions::topic_named;
+use crate::api::transactions::{Filter, Participant, Phase, Scope, TransactionsApi};
+use crate::model::LogThrottle;
 use crate::model::escape::one_line;
-use crate::model::{LogThrottle, TopicName, with_causes};
-use crate::node::task;
+use crate::node::services::hosts::Place;
+use crate::node::task::{self, Step};
 use crate::services::host::ServiceHandle;
 use crate::services::transactions::{Answer, Delivery, Request, Summary, Transactions};
-use crate::supervision::{ActorThread, Supervisor};
+use crate::supervision::Supervisor;
 use futures_util::future::join_all;
 use slog::warn;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -24,10 +24,6 @@ use tokio::time::{sleep, timeout};
 
 /// The name that Kafka's tools know. If users own it, a number is added.
 const NAME: &str = "__transaction_state";
-/// Replicas of each partition, as far as there are nodes.
-const REPLICATION_FACTOR: u32 = 3;
-/// Pause after the internal topic could not be created.
-const REJECTED_PAUSE: Duration = Duration::from_secs(5);
 /// How often coordinators are polled. A service begins to lead, and so to run its timers, only at a request.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Transactions that the task finishes at a time.
@@ -43,17 +39,17 @@ const NAMED_MAX: usize = 100;
 
 impl NodeTransactions {
     /// Runs the coordinators below `root`, on the thread of the Kafka port.
-    pub fn spawn(&self, root: &Supervisor, shard: ActorThread) {
+    pub fn spawn(&self, root: &Supervisor, place: Place) {
         let this = self.clone();
-        task::spawn_on(root, "transactions", shard, move || {
-            let this = this.clone();
+        task::spawn_on(root, "transactions", place.thread(), move || {
+            let (this, place) = (this.clone(), place.clone());
             async move {
                 let watching = async {
                     this.until_topic().await;
                     tokio::join!(this.finish_overdue(), this.name_open());
                 };
                 tokio::select! {
-                    () = Arc::clone(&this.0.hosts).run() => {}
+                    () = Arc::clone(&this.0.hosts).run(place) => {}
                     () = watching => {}
                 }
             }
@@ -66,28 +62,12 @@ impl NodeTransactions {
         while self.topic().is_none() {
             tokio::select! {
                 changed = catalogues.changed() => if changed.is_err() { std::future::pending().await },
-                () = self.0.wanted.notified() => self.create_topic().await,
+                () = self.0.wanted.notified() => self.0.hosts.create_missing(&[NAME], PARTITIONS, "transactions", &self.0.logger).await,
             }
         }
     }
 
-    async fn create_topic(&self) {
-        let catalogue = self.0.topics.control().catalogue();
-        if self.topic().is_some() || !self.0.hosts.knows_all() {
-            return;
-        }
-        let names = std::iter::once(NAME.to_owned()).chain((2..).map(|n| format!("{NAME}_{n}")));
-        let mut names = names.filter_map(|name| TopicName::new(&name).ok());
-        let Some(name) = names.find(|name| !catalogue.topics.contains_key(name)) else { return };
-        let created = self.0.hosts.create_topic(name, PARTITIONS, REPLICATION_FACTOR, None).await;
-        if let Err(error) = created {
-            warn!(self.0.logger, "transactions cannot be used: their topic was not created";
-                "error" => with_causes(&error));
-            sleep(REJECTED_PAUSE).await;
-        }
-    }
-
-    pub(super) fn leads(&self, shard: Shard) -> bool {
+    pub(super) fn leads(&self, shard: Coordinator) -> bool {
         self.elsewhere(shard) == Ok(None)
     }
 
@@ -120,6 +100,7 @@ impl NodeTransactions {
                 all.oldest = all.oldest.max(summary.oldest);
                 for delivery in overdue {
                     if running.len() < FINISHING_MAX && running.insert(Arc::clone(&delivery.id)) {
+                        Step::named("FinishOverdue").end(true);
                         tasks.spawn(self.clone().finish_while_leading(
                             shard,
                             host.clone(),
@@ -136,7 +117,7 @@ impl NodeTransactions {
     /// Reports a failure that repeats. Returns the transactional id.
     async fn finish_while_leading(
         self,
-        shard: Shard,
+        shard: Coordinator,
         host: ServiceHandle<Transactions>,
         delivery: Delivery,
     ) -> Arc<str> {
@@ -165,7 +146,7 @@ impl NodeTransactions {
     fn named(&self, participant: &Participant) -> String {
         let catalogue = self.0.topics.control().catalogue();
         match participant {
-            Participant::Partition(topic, partition) => match topic_named(&catalogue, *topic) {
+            Participant::Partition(topic, partition) => match catalogue.topic_name(*topic) {
                 Some(name) => format!("partition {name}/{partition}"),
                 None => format!("partition {partition} of topic number {}", topic.0),
             },

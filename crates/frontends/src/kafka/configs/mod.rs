@@ -9,7 +9,7 @@ mod types;
 
 pub use types::ConfigType;
 
-use super::admin::Refusal;
+use super::admin::KafkaError;
 use super::errors::Code;
 use duramen_state::cluster::{
     CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
@@ -124,13 +124,13 @@ impl TopicConfigs<'_> {
 
     /// The settings to store for a new topic. While an upgrade is not finished, values that cannot be stored are left
     /// out if the topic behaves the same without them: applications create their topics when they start.
-    pub fn create(&self, edits: &Edits<'_>) -> Result<TopicSettings, Refusal> {
+    pub fn create(&self, edits: &Edits<'_>) -> Result<TopicSettings, KafkaError> {
         self.store(&self.edit(Values::new(), edits)?)
     }
 
     /// The changes for the catalogue. With `is_whole`, settings that are not named return to their defaults; those that
     /// Kafka's clients do not see, such as plugins, stay.
-    pub fn alter(&self, edits: &Edits<'_>, is_whole: bool) -> Result<TopicSettings, Refusal> {
+    pub fn alter(&self, edits: &Edits<'_>, is_whole: bool) -> Result<TopicSettings, KafkaError> {
         let wanted = self.edit(if is_whole { Values::new() } else { self.own() }, edits)?;
         let after = self.store(&wanted)?;
         let is_named = |name: &str| edits.iter().any(|(named, _)| *named == name);
@@ -181,7 +181,7 @@ impl TopicConfigs<'_> {
         }
     }
 
-    fn edit(&self, mut values: Values, edits: &Edits<'_>) -> Result<Values, Refusal> {
+    fn edit(&self, mut values: Values, edits: &Edits<'_>) -> Result<Values, KafkaError> {
         for (name, edit) in edits {
             let Some(name) = names().find(|known| known == name) else {
                 let name: String = name.chars().take(80).collect();
@@ -216,7 +216,7 @@ impl TopicConfigs<'_> {
     }
 
     /// The stored settings with which clients read `wanted`. A value that they read already is left as it is stored.
-    fn store(&self, wanted: &Values) -> Result<TopicSettings, Refusal> {
+    fn store(&self, wanted: &Values) -> Result<TopicSettings, KafkaError> {
         let (own, mut after) = (self.own(), self.stored.clone());
         for name in names().filter(|name| own.get(name) != wanted.get(name)) {
             after.0.retain(|key, _| key != name && key != key_of(name));
@@ -248,7 +248,11 @@ impl TopicConfigs<'_> {
     }
 
     /// Leaves only settings that nodes of older versions know, with the same effect.
-    fn for_old_nodes(&self, settings: &mut TopicSettings, keeps_all: bool) -> Result<(), Refusal> {
+    fn for_old_nodes(
+        &self,
+        settings: &mut TopicSettings,
+        keeps_all: bool,
+    ) -> Result<(), KafkaError> {
         let rules = settings.record_rules();
         let bytes_max = rules.bytes_max.filter(|max| *max < self.defaults.batch_bytes_max);
         if bytes_max.is_some() {
@@ -264,7 +268,7 @@ impl TopicConfigs<'_> {
         Ok(())
     }
 
-    fn needs_upgrade(&self, what: &str) -> Refusal {
+    fn needs_upgrade(&self, what: &str) -> KafkaError {
         let message = format!(
             "{what} needs protocol {CLEANUP_SINCE} for this topic, and the cluster speaks {}: \
              upgrade all nodes, then type `duramen cluster finish-upgrade`",
@@ -285,7 +289,7 @@ fn key_of(name: &str) -> &str {
     if name == CLEANUP_POLICY { CLEANUP } else { renamed(name).unwrap_or(name) }
 }
 
-fn invalid(message: String) -> Refusal {
+fn invalid(message: String) -> KafkaError {
     (Code::InvalidConfig, message)
 }
 

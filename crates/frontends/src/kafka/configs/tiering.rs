@@ -1,7 +1,7 @@
 //! Kafka's three settings of tiered storage, and our two that have the effect.
 
 use super::numbers::{effect, shown};
-use super::{Refusal, TopicConfigs, TopicDefaults, Values, invalid};
+use super::{KafkaError, TopicConfigs, TopicDefaults, Values, invalid};
 use duramen_state::cluster::{
     LOCAL_RENAMED, LOCAL_RETENTION, NO_STORE, REMOTE_STORAGE, TopicSettings, UNLIMITED,
 };
@@ -38,7 +38,11 @@ fn total_of(local: &str) -> &str {
 
 impl TopicConfigs<'_> {
     /// Gives `after` the effect of the three settings in `wanted`.
-    pub(super) fn tier(&self, wanted: &Values, after: &mut TopicSettings) -> Result<(), Refusal> {
+    pub(super) fn tier(
+        &self,
+        wanted: &Values,
+        after: &mut TopicSettings,
+    ) -> Result<(), KafkaError> {
         if wanted.get(REMOTE_STORAGE).is_none_or(|enable| enable != "true") {
             after.0.retain(|key, _| LOCAL_RENAMED.iter().all(|(_, ours)| ours != key));
             return Ok(());
@@ -69,7 +73,11 @@ impl TopicConfigs<'_> {
 }
 
 /// As in Kafka, the local limit may not be above that for all records.
-fn check_within(name: &str, local: Option<&String>, all: Option<&String>) -> Result<(), Refusal> {
+fn check_within(
+    name: &str,
+    local: Option<&String>,
+    all: Option<&String>,
+) -> Result<(), KafkaError> {
     let number = |value: Option<&String>| value?.parse::<i64>().ok();
     let (local, all) = (number(local).unwrap_or(AS_RETENTION), number(all).unwrap_or(-1));
     if local < AS_RETENTION {

@@ -19,7 +19,7 @@ const READ_ALL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A partition keeps its slot, an index into `parts`, for as long as it is listed.
 #[derive(Debug, Default)]
-pub struct Listing {
+pub struct FetchedPartitions {
     parts: Vec<Option<Part>>,
     free: Vec<u32>,
     /// Empty in a listing that serves only one request.
@@ -118,7 +118,7 @@ impl Part {
     }
 }
 
-impl Listing {
+impl FetchedPartitions {
     /// For a request after which nothing is kept.
     pub fn for_one_request(topics: &[(TopicKey, Vec<Wanted>)]) -> Self {
         let mut listing = Self::default();

@@ -30,7 +30,7 @@ use super::session::Session;
 use super::table::Api;
 use duramen_state::api::partition::Isolation;
 use duramen_state::api::topics::TopicsApi;
-use listing::{Listing, Terms};
+use listing::{FetchedPartitions, Terms};
 use read::Progress;
 use request::{FetchRequest, TopicKey};
 use std::future::poll_fn;
@@ -93,7 +93,7 @@ impl<T: TopicsApi> Session<T> {
     async fn inject_fetch(
         &mut self,
         request: &Request,
-        listing: &Listing,
+        listing: &FetchedPartitions,
     ) -> Result<Injected, Unanswerable> {
         self.client = request.client()?;
         let names =
@@ -111,7 +111,7 @@ impl<T: TopicsApi> Session<T> {
     /// Reads and waits until the answer can be sent.
     async fn collect(
         &mut self,
-        listing: &mut Listing,
+        listing: &mut FetchedPartitions,
         progress: &mut Progress,
         begun: Instant,
         wait: Duration,

@@ -1,6 +1,6 @@
 //! Reads the partitions of a fetch that are due.
 
-use super::listing::{Ends, Found, Listing, Part, Terms};
+use super::listing::{Ends, FetchedPartitions, Found, Part, Terms};
 use super::request::TopicKey;
 use crate::kafka::errors::{Code, OK, of_read};
 use crate::kafka::leader::{NO_EPOCH, check_leads, confirmed_end};
@@ -49,7 +49,11 @@ impl Progress {
 
 impl<T: TopicsApi> Session<T> {
     /// Reads on in the partitions that are due.
-    pub(super) async fn read_due(&mut self, listing: &mut Listing, progress: &mut Progress) {
+    pub(super) async fn read_due(
+        &mut self,
+        listing: &mut FetchedPartitions,
+        progress: &mut Progress,
+    ) {
         for slot in listing.take_due() {
             let Some((part, terms, changes)) = listing.part(slot) else { continue };
             progress.reads += 1;

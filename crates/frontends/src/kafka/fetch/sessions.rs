@@ -3,7 +3,7 @@
 //! A session belongs to its connection, which has at most one. A client without a session that lists many partitions
 //! has its listing kept too, so that only what differs from its last request is read.
 
-use super::listing::Listing;
+use super::listing::FetchedPartitions;
 use super::request::{FetchRequest, NO_SESSION, OPENING_EPOCH, TopicKey};
 use crate::kafka::errors::Code;
 use duramen_observe::metrics::{FetchMetrics, Metrics};
@@ -63,7 +63,7 @@ pub struct KeptFetch(Option<Arc<Idle>>);
 /// The partitions that a request works on.
 #[derive(Debug)]
 pub struct Fetch {
-    pub listing: Listing,
+    pub listing: FetchedPartitions,
     /// Whether the answer has all partitions.
     pub is_full: bool,
     session: Option<FetchSession>,
@@ -173,7 +173,7 @@ impl Fetch {
     }
 
     fn for_one_request(asked: &FetchRequest) -> Self {
-        let listing = Listing::for_one_request(&asked.topics);
+        let listing = FetchedPartitions::for_one_request(&asked.topics);
         Self { listing, is_full: true, session: None, charge: None }
     }
 

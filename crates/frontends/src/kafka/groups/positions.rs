@@ -3,11 +3,11 @@
 use super::assigned::check_epoch;
 use super::{Connection, OK, done, membership, refused};
 use duramen_model::TopicName;
-use duramen_state::api::coordinator::PositionsRequest;
 use duramen_state::api::groups::{
     CommitPositions, GroupAnswer, GroupError, GroupRequest, POSITION_TEXT_BYTES_MAX, Position,
     TopicPartition,
 };
+use duramen_state::api::transactions::PositionsRequest;
 use duramen_state::injected::{InjectedBug, is_injected};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;

@@ -15,7 +15,7 @@ pub use quorum::describe_quorum;
 pub use quotas::{alter_quotas, describe_quotas};
 pub use reassignments::{alter_reassignments, list_reassignments};
 
-use super::admin::Refusal;
+use super::admin::KafkaError;
 use super::errors::{Code, of_control};
 use super::session::Session;
 use duramen_state::access::{ANYONE, Action, Denied};
@@ -23,7 +23,7 @@ use duramen_state::api::control::ControlError;
 use duramen_state::api::topics::TopicsApi;
 
 /// Why the cluster was not changed.
-pub fn refused(error: &ControlError) -> Refusal {
+pub fn refused(error: &ControlError) -> KafkaError {
     let code = match of_control(error) {
         Code::TopicAuthorizationFailed => Code::ClusterAuthorizationFailed,
         code => code,
@@ -32,7 +32,7 @@ pub fn refused(error: &ControlError) -> Refusal {
 }
 
 impl<T: TopicsApi> Session<T> {
-    fn check_cluster(&self, action: Action) -> Result<(), Refusal> {
+    fn check_cluster(&self, action: Action) -> Result<(), KafkaError> {
         self.auth.check(action, ANYONE).map_err(|denied| match denied {
             Denied::NotKnownYet { .. } => (Code::NotController, denied.to_string()),
             denied => (Code::ClusterAuthorizationFailed, denied.to_string()),
@@ -40,7 +40,7 @@ impl<T: TopicsApi> Session<T> {
     }
 
     /// Checks that the client may see the state of the cluster. As in Kafka, one that may change it may.
-    pub(super) fn may_describe_cluster(&self) -> Result<(), Refusal> {
+    pub(super) fn may_describe_cluster(&self) -> Result<(), KafkaError> {
         if self.auth.may(Action::Admin, ANYONE) {
             return Ok(());
         }
@@ -48,7 +48,7 @@ impl<T: TopicsApi> Session<T> {
     }
 
     /// Checks that the client may change the cluster. Without access control the same clients may as change topics.
-    pub(super) fn may_administer(&self) -> Result<(), Refusal> {
+    pub(super) fn may_administer(&self) -> Result<(), KafkaError> {
         if self.is_stranger() {
             let message =
                 "the cluster can be changed from the node's own machine, or with a certificate";
@@ -58,7 +58,7 @@ impl<T: TopicsApi> Session<T> {
     }
 
     /// Waits until this node has applied every change that any node has acknowledged.
-    pub(super) async fn until_confirmed(&self) -> Result<(), Refusal> {
+    pub(super) async fn until_confirmed(&self) -> Result<(), KafkaError> {
         let time = self.app.limits.request_deadline;
         match tokio::time::timeout(time, self.app.control.confirm()).await {
             Ok(confirmed) => confirmed.map_err(|error| refused(&error)),

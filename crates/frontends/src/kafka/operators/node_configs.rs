@@ -1,18 +1,18 @@
 //! This node's settings under the names that Kafka's brokers have for them.
 
 use super::partitions::PARTITIONS_MAX;
-use crate::kafka::admin::Refusal;
+use crate::kafka::admin::KafkaError;
 use crate::kafka::configs::ConfigType::{self, Boolean, Int, List, Text};
 use crate::kafka::configs::{Config, TopicConfigs};
 use crate::kafka::errors::Code;
 use crate::kafka::sasl::mechanisms;
 use crate::kafka::session::Session;
-use duramen_state::api::coordinator::{IDLE_MAX, TIMEOUT_MAX};
 use duramen_state::api::groups::{
     MEMBERS_MAX, POSITION_TEXT_BYTES_MAX, POSITIONS_RETENTION, SESSION_TIMEOUT_MAX,
     SESSION_TIMEOUT_MIN,
 };
 use duramen_state::api::topics::TopicsApi;
+use duramen_state::api::transactions::{IDLE_MAX, TIMEOUT_MAX};
 use duramen_state::cluster::TopicSettings;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ type Setting = (&'static str, ConfigType, String);
 
 impl<T: TopicsApi> Session<T> {
     /// The settings of the node with this number, which only that node knows; without a number, of this one.
-    pub(in crate::kafka) fn configs_of_node(&self, name: &str) -> Result<Vec<Config>, Refusal> {
+    pub(in crate::kafka) fn configs_of_node(&self, name: &str) -> Result<Vec<Config>, KafkaError> {
         let (id, limits) = (self.own_id(), &self.app.limits);
         if !name.is_empty() && name.parse::<i32>() != Ok(id) {
             let message =

@@ -1,6 +1,6 @@
 //! `DescribeQuorum`: the controller's Raft group, which Kafka's tools know as the partition `__cluster_metadata-0`.
 
-use crate::kafka::admin::Refusal;
+use crate::kafka::admin::KafkaError;
 use crate::kafka::brokers::{broker_id, split};
 use crate::kafka::errors::Code;
 use crate::kafka::metadata::epoch;
@@ -19,7 +19,7 @@ const NODES_SINCE: i16 = 2;
 const UNKNOWN: i64 = -1;
 
 impl<T: TopicsApi> Session<T> {
-    async fn quorum(&mut self, asked: &DescribeQuorumRequest) -> Result<PartitionData, Refusal> {
+    async fn quorum(&mut self, asked: &DescribeQuorumRequest) -> Result<PartitionData, KafkaError> {
         self.may_describe_cluster()?;
         let is_it = matches!(&asked.topics[..], [topic] if &**topic.topic_name == TOPIC
             && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));

@@ -12,7 +12,7 @@ use super::read::{Found, Room};
 use super::request::{Limits, Place, ShareRequest};
 use super::response::{self, Head};
 use super::sessions::{CLOSES, OPENS, Visit};
-use crate::kafka::admin::Refusal;
+use crate::kafka::admin::KafkaError;
 use crate::kafka::errors::{Code, of_denied, of_read};
 use crate::kafka::fields::Unanswerable;
 use crate::kafka::frame::{Answer, Request};
@@ -42,9 +42,9 @@ const LATE_EXCHANGES_MAX: u32 = 4;
 #[derive(Debug)]
 pub struct Part {
     pub place: Place,
-    pub fetched: Result<(), Refusal>,
+    pub fetched: Result<(), KafkaError>,
     /// `None`: it has no acknowledgements, or they are still to be sent.
-    pub acked: Option<Result<(), Refusal>>,
+    pub acked: Option<Result<(), KafkaError>>,
     pub batches: Vec<Bytes>,
     pub acquired: Vec<Acquired>,
     /// What the next exchange is to say of it; `None` if the client may not ask.
@@ -70,7 +70,7 @@ struct Led<P> {
     changes: watch::Receiver<Offset>,
 }
 
-fn refusal(code: Code) -> Refusal {
+fn refusal(code: Code) -> KafkaError {
     (code, code.to_string())
 }
 
@@ -94,7 +94,7 @@ impl<T: TopicsApi> Session<T> {
     async fn serve_share(
         &mut self,
         mut asked: ShareRequest,
-    ) -> Result<(Terms, Vec<Part>), Refusal> {
+    ) -> Result<(Terms, Vec<Part>), KafkaError> {
         self.check_group(Action::Consume, &asked.group)?;
         let limits = asked.limits.filter(|it| it.records_max > 0 && asked.epoch != CLOSES);
         if asked.renews && limits.is_some() {
@@ -385,7 +385,7 @@ impl Part {
     }
 }
 
-fn ack_refusal(error: AckError, is_repeated: bool) -> Refusal {
+fn ack_refusal(error: AckError, is_repeated: bool) -> KafkaError {
     match error {
         AckError::NotLocked if is_repeated => {
             let why =
@@ -400,6 +400,6 @@ fn ack_refusal(error: AckError, is_repeated: bool) -> Refusal {
     }
 }
 
-fn read_refusal(error: &ReadError) -> Refusal {
+fn read_refusal(error: &ReadError) -> KafkaError {
     (of_read(error), error.to_string())
 }

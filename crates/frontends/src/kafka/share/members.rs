@@ -1,7 +1,7 @@
 //! Joining a share group, and looking at its members.
 
 use super::{refusal, unexpected};
-use crate::kafka::admin::Refusal;
+use crate::kafka::admin::KafkaError;
 use crate::kafka::groups::{Connection, client_host};
 use crate::kafka::session::Session;
 use duramen_model::{TopicId, TopicName};
@@ -73,7 +73,7 @@ pub async fn describe<T: TopicsApi>(
 }
 
 impl<T: TopicsApi> Session<T> {
-    pub(super) async fn share_group(&self, id: &str) -> Result<ShareGroup, Refusal> {
+    pub(super) async fn share_group(&self, id: &str) -> Result<ShareGroup, KafkaError> {
         match self.groups().ask_share(id, ShareRequest::Describe, self.asker()).await {
             Ok(ShareAnswer::Described(group)) => Ok(*group),
             Ok(_) => Err(unexpected()),
@@ -82,7 +82,7 @@ impl<T: TopicsApi> Session<T> {
     }
 
     /// Whether answers may name this topic.
-    pub(super) fn shows(&self, topic: &TopicName) -> Result<bool, Refusal> {
+    pub(super) fn shows(&self, topic: &TopicName) -> Result<bool, KafkaError> {
         self.may_consume(Some(topic.as_str())).map_err(|code| (code, code.to_string()))
     }
 
@@ -96,7 +96,7 @@ impl<T: TopicsApi> Session<T> {
         told::Assignment::default().with_topic_partitions(topics.collect())
     }
 
-    fn shown_share_group(&self, share: ShareGroup) -> Result<shown::DescribedGroup, Refusal> {
+    fn shown_share_group(&self, share: ShareGroup) -> Result<shown::DescribedGroup, KafkaError> {
         let ShareGroup { group, members, .. } = share;
         let members = group.members.into_iter().zip(members);
         let members = members.map(|(member, details)| self.shown_share_member(member, details));
@@ -113,7 +113,7 @@ impl<T: TopicsApi> Session<T> {
         &self,
         member: DescribedMember,
         details: ShareMember,
-    ) -> Result<shown::Member, Refusal> {
+    ) -> Result<shown::Member, KafkaError> {
         let name = |topic: TopicName| Name(String::from(topic).into());
         let (mut names, mut assigned) = (Vec::new(), Vec::new());
         for topic in details.names {

@@ -26,7 +26,7 @@ pub use members::{describe, heartbeat};
 pub use offsets::{alter_offsets, delete_offsets, describe_offsets};
 pub use sessions::{OpenedSessions, ShareSessions};
 
-use super::admin::Refusal;
+use super::admin::KafkaError;
 use super::errors::Code;
 use super::groups::{Connection, code};
 use super::session::Session;
@@ -76,13 +76,13 @@ impl<T: TopicsApi> Session<T> {
     }
 
     /// Checks the rules for a group.
-    fn check_group(&self, action: Action, group: &str) -> Result<(), Refusal> {
+    fn check_group(&self, action: Action, group: &str) -> Result<(), KafkaError> {
         let checked = self.asker().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
         checked.map_err(|error| refusal(&error.into()))
     }
 }
 
-fn refusal(error: &ShareError) -> Refusal {
+fn refusal(error: &ShareError) -> KafkaError {
     let code = match error {
         ShareError::Group(error) => code(error),
         ShareError::OtherType => Code::GroupIdNotFound,
@@ -94,6 +94,6 @@ fn refusal(error: &ShareError) -> Refusal {
 }
 
 /// For an answer of the wrong kind.
-fn unexpected() -> Refusal {
+fn unexpected() -> KafkaError {
     (Code::UnknownServerError, "the coordinator gave another answer than was asked for".into())
 }

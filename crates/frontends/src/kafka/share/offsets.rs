@@ -1,7 +1,7 @@
 //! A share group's start offsets: those before which all records are settled.
 
 use super::{refusal, unexpected};
-use crate::kafka::admin::{Refusal, code_and_text};
+use crate::kafka::admin::{KafkaError, code_and_text};
 use crate::kafka::errors::Code;
 use crate::kafka::fields::{Reader, Unanswerable, Writer};
 use crate::kafka::frame::{Answer, Request};
@@ -84,7 +84,7 @@ fn all_of(starts: &Starts) -> Asked {
 
 impl<T: TopicsApi> Session<T> {
     /// In the topics that the client may consume. As in Kafka, a group that does not exist has none.
-    async fn starts(&self, group: &str, with_lag: bool) -> Result<Starts, Refusal> {
+    async fn starts(&self, group: &str, with_lag: bool) -> Result<Starts, KafkaError> {
         let all = match self.share_group(group).await {
             Err((Code::GroupIdNotFound, _)) => Vec::new(),
             found => found?.partitions,
@@ -141,7 +141,7 @@ impl<T: TopicsApi> Session<T> {
     }
 
     /// A partition that exists, and that the client may consume.
-    fn share_partition(&self, topic: &str, partition: i32) -> Result<TopicPartition, Refusal> {
+    fn share_partition(&self, topic: &str, partition: i32) -> Result<TopicPartition, KafkaError> {
         let found = self.check_consume(topic).and_then(|()| {
             let partition = u32::try_from(partition).map_err(|_| Code::UnknownTopicOrPartition)?;
             self.check_partition(topic, partition)?;
@@ -157,7 +157,7 @@ impl<T: TopicsApi> Session<T> {
         group: &str,
         request: ShareRequest,
         what: &str,
-    ) -> Result<ShareAnswer, Refusal> {
+    ) -> Result<ShareAnswer, KafkaError> {
         let answer = self.groups().ask_share(group, request, self.asker()).await;
         let outcome = answer.as_ref().map_or_else(ToString::to_string, |_| "done".into());
         self.auth.changed(format!("{what} of the share group {group:?}"), outcome);

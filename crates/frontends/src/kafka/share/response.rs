@@ -2,7 +2,7 @@
 
 use super::fetch::Part;
 use super::request::RENEWS_SINCE;
-use crate::kafka::admin::{Refusal, code_and_text};
+use crate::kafka::admin::{KafkaError, code_and_text};
 use crate::kafka::errors::{Code, outcome_of};
 use crate::kafka::fields::Writer;
 use crate::kafka::frame::{Answer, Request};
@@ -14,11 +14,11 @@ use std::time::Duration;
 pub struct Head {
     pub is_fetch: bool,
     pub throttle_ms: i32,
-    pub outcome: Result<(), Refusal>,
+    pub outcome: Result<(), KafkaError>,
     pub lock: Duration,
 }
 
-fn write_outcome(answer: &mut Writer, outcome: &Result<(), Refusal>) -> i16 {
+fn write_outcome(answer: &mut Writer, outcome: &Result<(), KafkaError>) -> i16 {
     let (code, why) = code_and_text(outcome);
     answer.i16(code);
     answer.text(why.as_deref());

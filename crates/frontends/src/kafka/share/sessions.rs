@@ -2,7 +2,7 @@
 //! the connection that opened it, though others may use it.
 
 use super::request::{Place, ShareRequest};
-use crate::kafka::admin::Refusal;
+use crate::kafka::admin::KafkaError;
 use crate::kafka::errors::Code;
 use duramen_model::{NodeId, Timestamp};
 use duramen_state::api::groups::share::{Fetcher, PARTITIONS_MAX};
@@ -73,7 +73,7 @@ impl Table {
     }
 
     /// Takes out the session that a request continues, or makes the one that it opens.
-    fn take(&mut self, key: &Key, asked: &ShareRequest, stamp: u64) -> Result<Kept, Refusal> {
+    fn take(&mut self, key: &Key, asked: &ShareRequest, stamp: u64) -> Result<Kept, KafkaError> {
         let unknown = || (Code::ShareSessionNotFound, "there is no such share session".into());
         let wrong = |why: &str| Err((Code::InvalidShareSessionEpoch, why.into()));
         match asked.epoch {
@@ -112,7 +112,7 @@ impl OpenedSessions {
         principal: Option<Arc<str>>,
         asked: &ShareRequest,
         (node, now): (NodeId, Timestamp),
-    ) -> Result<Visit, Refusal> {
+    ) -> Result<Visit, KafkaError> {
         if [&asked.group, &asked.member].iter().any(|it| !(1..=NAME_BYTES_MAX).contains(&it.len()))
         {
             let why = format!("the ids of group and member have 1 to {NAME_BYTES_MAX} bytes");

@@ -1,7 +1,7 @@
 //! The settings of groups, as a resource of the configuration requests. Any node answers; the coordinator stores them.
 
 use super::unexpected;
-use crate::kafka::admin::Refusal;
+use crate::kafka::admin::KafkaError;
 use crate::kafka::configs::{Config, ConfigType, Edit, Edits};
 use crate::kafka::errors::Code;
 use crate::kafka::groups::Connection;
@@ -16,7 +16,7 @@ use duramen_state::api::topics::TopicsApi;
 /// Changes in one request, and bytes in each name and value.
 const EDITS_MAX: usize = 256;
 
-fn refusal(error: RelayError) -> Refusal {
+fn refusal(error: RelayError) -> KafkaError {
     let code = match error {
         RelayError::InvalidSetting(_) => Code::InvalidConfig,
         RelayError::Unavailable => Code::RequestTimedOut,
@@ -30,7 +30,7 @@ impl<T: TopicsApi> Session<T> {
     async fn group_settings(
         &self,
         group: &str,
-    ) -> Result<(ShareSettings, Vec<TopicName>), Refusal> {
+    ) -> Result<(ShareSettings, Vec<TopicName>), KafkaError> {
         match self.relay(group, Relayed::Settings).await.0.map_err(refusal)? {
             RelayedAnswer::Settings(settings, topics) => Ok((settings, topics)),
             _ => Err(unexpected()),
@@ -41,7 +41,7 @@ impl<T: TopicsApi> Session<T> {
     pub(in crate::kafka) async fn configs_of_group(
         &self,
         group: &str,
-    ) -> Result<Vec<Config>, Refusal> {
+    ) -> Result<Vec<Config>, KafkaError> {
         self.check_group(Action::Describe, group)?;
         let (ShareSettings(own), _) = self.group_settings(group).await?;
         let configs = SHARE_SETTINGS.iter().map(|setting| Config {
@@ -65,7 +65,7 @@ impl<T: TopicsApi> Session<T> {
         group: &str,
         edits: &Edits<'_>,
         (is_whole, is_trial): (bool, bool),
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), KafkaError> {
         if self.is_stranger() {
             let why = "settings can be changed from the node's own machine, or with a certificate";
             return Err((Code::GroupAuthorizationFailed, why.into()));
@@ -88,7 +88,7 @@ impl<T: TopicsApi> Session<T> {
             Edit::Set(_) => Err((Code::InvalidConfig, "no setting of a group is so long".into())),
             _ => Err((Code::InvalidConfig, "no setting of a group is a list".into())),
         });
-        let edits: Vec<_> = edits.collect::<Result<_, Refusal>>()?;
+        let edits: Vec<_> = edits.collect::<Result<_, KafkaError>>()?;
         let what = format!("change settings of the group {group:?}: {edits:?}");
         let (done, _) = self.relay(group, Relayed::Configure { edits, is_whole, is_trial }).await;
         if !is_trial {

@@ -4,13 +4,13 @@ use super::code;
 use crate::kafka::errors::{Code, OK};
 use crate::kafka::session::Session;
 use crate::refusal::Refusal;
-use crate::transactions::{audit_abort, topic_named};
+use crate::transactions::audit_abort;
 use duramen_state::access::{ANYONE, Action, Denied, Named};
-use duramen_state::api::coordinator::{
-    Described, Filter, Participant, Phase, Scope, TransactionError,
-};
 use duramen_state::api::partition::PartitionApi;
 use duramen_state::api::topics::{Found, TopicsApi};
+use duramen_state::api::transactions::{
+    Described, Filter, Participant, Phase, Scope, TransactionError,
+};
 use kafka_protocol::messages::describe_transactions_response::{self, TopicData};
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kafka_protocol::messages::write_txn_markers_response::{
@@ -151,7 +151,7 @@ fn topics<T: TopicsApi>(session: &Session<T>, participants: &[Participant]) -> V
     let (partitions, catalogue): (Vec<_>, _) =
         (partitions.collect(), session.app.control.catalogue());
     let topics = partitions.chunk_by(|a, b| a.0 == b.0).filter_map(|some| {
-        let name = topic_named(&catalogue, some.first()?.0)?.as_str();
+        let name = catalogue.topic_name(some.first()?.0)?.as_str();
         let topic = TopicData::default().with_topic(StrBytes::from(name.to_owned()).into());
         let topic = topic.with_partitions(some.iter().map(|(_, index)| *index).collect());
         session.auth.sees(name).is_ok_and(|sees| sees).then_some(topic)

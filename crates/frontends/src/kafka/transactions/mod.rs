@@ -17,11 +17,11 @@ use super::errors::{Code, OK, of_topic};
 use super::groups::{self, Connection};
 use super::session::{App, Session};
 use duramen_state::access::{Action, Denied, Named};
-use duramen_state::api::coordinator::{
+use duramen_state::api::topics::TopicsApi;
+use duramen_state::api::transactions::{
     End, EndGuard, Enlist, Granted, Participant, Producer, Requester, TransactionError,
     TransactionRequest, TransactionsApi,
 };
-use duramen_state::api::topics::TopicsApi;
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
 };

@@ -9,7 +9,7 @@ pub mod consumer;
 mod denial;
 pub mod share;
 
-use super::coordinator::PositionsRequest;
+use super::transactions::PositionsRequest;
 use crate::access::{Action, Named};
 use assigned::{ConsumerAnswering, ConsumerRequest, GroupType};
 use duramen_model::{NodeId, Payload, TopicName};

@@ -76,6 +76,16 @@ impl Service for Directory {
     type Answer = DirectoryAnswer;
     type Key = Box<[u8]>;
 
+    fn describe(request: &DirectoryRequest) -> Option<(&'static str, &str)> {
+        Some(match request {
+            DirectoryRequest::Register { service, .. } => ("Register", service),
+            DirectoryRequest::Deregister { service, .. } => ("Deregister", service),
+            DirectoryRequest::List { service } => {
+                ("ListServices", service.as_deref().unwrap_or(""))
+            }
+        })
+    }
+
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         let key = String::from_utf8_lossy(key).into_owned();
         match value.and_then(|value| value.try_into().ok()) {

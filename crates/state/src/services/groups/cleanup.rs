@@ -2,7 +2,7 @@
 //! the groups in steps of limited size.
 
 use super::Groups;
-use super::turn::Turn;
+use super::turn::GroupStep;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl Cleanup {
 
 impl Groups {
     /// Does a step of what is due.
-    pub(super) fn clean(&mut self, turn: &mut Turn) {
+    pub(super) fn clean(&mut self, turn: &mut GroupStep) {
         if self.cleanup.next.is_none() && self.cleanup.due <= turn.now.monotonic {
             self.cleanup =
                 Cleanup { due: turn.now.monotonic + EVERY, next: Some(Bound::Unbounded) };

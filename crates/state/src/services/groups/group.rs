@@ -5,7 +5,7 @@ use super::member::Member;
 use super::positions::Committed;
 use super::stored::{self, Unreadable};
 use super::topics::TopicsVersion;
-use super::turn::Turn;
+use super::turn::GroupStep;
 use crate::api::groups::assigned::GroupType;
 use crate::api::groups::{
     DescribedGroup, DescribedMember, GroupAnswer, GroupError, GroupState, LeavingMember,
@@ -103,7 +103,7 @@ impl Group {
     }
 
     /// Stores generation, members and assignments.
-    pub fn store(&mut self, turn: &mut Turn) {
+    pub fn store(&mut self, turn: &mut GroupStep) {
         self.stored_at = turn.now.wall;
         let record = stored::group(self);
         self.record = Some(record.clone());
@@ -149,7 +149,11 @@ impl Group {
             .map(|m| m.0)
     }
 
-    pub fn heartbeat(&mut self, by: &Membership, turn: &Turn) -> Result<GroupAnswer, GroupError> {
+    pub fn heartbeat(
+        &mut self,
+        by: &Membership,
+        turn: &GroupStep,
+    ) -> Result<GroupAnswer, GroupError> {
         self.check_generation(by)?;
         self.renew(&by.member, turn);
         match self.phase {
@@ -159,13 +163,13 @@ impl Group {
     }
 
     /// The member has shown life.
-    pub fn renew(&mut self, member: &str, turn: &Turn) {
+    pub fn renew(&mut self, member: &str, turn: &GroupStep) {
         if let Some(member) = self.members.get_mut(member) {
             member.renew(turn.now.monotonic);
         }
     }
 
-    pub fn leave(&mut self, members: Vec<LeavingMember>, turn: &mut Turn) -> GroupAnswer {
+    pub fn leave(&mut self, members: Vec<LeavingMember>, turn: &mut GroupStep) -> GroupAnswer {
         let mut cause = None;
         let mut left = Vec::with_capacity(members.len());
         for LeavingMember { member, instance, reason } in members {
@@ -201,14 +205,14 @@ impl Group {
         Ok(Some(member))
     }
 
-    fn remove(&mut self, id: &str, turn: &mut Turn) {
+    fn remove(&mut self, id: &str, turn: &mut GroupStep) {
         if let Some(waits) = self.members.remove(id).and_then(|member| member.waits) {
             turn.answer(waits.ticket(), Err(GroupError::UnknownMember));
         }
     }
 
     /// The others share what removed members had. If none was removed, a rebalance may still wait for one member less.
-    fn after_removal(&mut self, cause: Option<String>, turn: &mut Turn) {
+    fn after_removal(&mut self, cause: Option<String>, turn: &mut GroupStep) {
         match cause {
             Some(cause) => self.rebalance(cause, turn),
             None => self.try_complete(turn),
@@ -216,7 +220,7 @@ impl Group {
     }
 
     /// Removes members whose time is up, and ends a rebalance that has waited long enough.
-    pub fn tick(&mut self, turn: &mut Turn) {
+    pub fn tick(&mut self, turn: &mut GroupStep) {
         if self.consumers.is_some() {
             return self.tick_consumers(turn);
         }

@@ -3,7 +3,7 @@
 
 use super::group::{Group, Phase, because};
 use super::member::{Member, Waits, bytes_of};
-use super::turn::Turn;
+use super::turn::GroupStep;
 use crate::api::groups::{GROUP_BYTES_MAX, GroupAnswer, GroupError, JoinGroup, MEMBERS_MAX};
 use crate::services::fold::Ticket;
 
@@ -16,7 +16,7 @@ impl Group {
         &mut self,
         ticket: Ticket,
         join: JoinGroup,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<Option<GroupAnswer>, GroupError> {
         self.become_classic()?;
         self.check_fit(&join)?;
@@ -69,7 +69,7 @@ impl Group {
         &mut self,
         ticket: Ticket,
         join: JoinGroup,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<Option<GroupAnswer>, GroupError> {
         let name = join.instance.as_ref().unwrap_or(&join.client);
         let name: String = name.chars().take(ID_CLIENT_CHARS_MAX).collect();
@@ -98,7 +98,7 @@ impl Group {
         id: String,
         ticket: Ticket,
         join: JoinGroup,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Option<GroupAnswer> {
         let mut earlier = self.members.remove(old)?;
         if let Some(waits) = earlier.waits.take() {
@@ -144,7 +144,7 @@ impl Group {
         earlier: Option<Member>,
         ticket: Ticket,
         join: JoinGroup,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) {
         let is_new = earlier.is_none();
         let what = if is_new { "joined" } else { "joined again" };

@@ -18,6 +18,7 @@ mod consumer;
 mod group;
 mod join;
 mod member;
+mod names;
 mod pending;
 mod permission;
 mod positions;
@@ -37,7 +38,6 @@ pub use topics::{Topics, TopicsVersion};
 pub use turn::Options;
 
 use super::fold::{Moment, Service, Step, Ticket};
-use crate::api::coordinator::PositionsRequest;
 use crate::api::groups::assigned::{ConsumerAnswer, ConsumerError, ConsumerRequest, GroupType};
 use crate::api::groups::share::{
     RelayError, Relayed, RelayedAnswer, ShareAnswer, ShareError, ShareRequest,
@@ -46,6 +46,7 @@ use crate::api::groups::{
     CallerPermissions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest,
     ListedGroup, TopicPartition,
 };
+use crate::api::transactions::PositionsRequest;
 use bytes::Bytes;
 use cleanup::Cleanup;
 use duramen_model::Chance;
@@ -55,7 +56,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use stored::Key;
-use turn::Turn;
+use turn::GroupStep;
 
 /// Groups whose timers are handled at a time, so that requests in between do not wait for long.
 const TICKED_MAX: usize = 1_000;
@@ -158,13 +159,13 @@ impl Groups {
         }
     }
 
-    fn turn(&mut self, now: Moment) -> Turn {
+    fn turn(&mut self, now: Moment) -> GroupStep {
         let fresh = u128::from(self.chance.next_u64()) << 64 | u128::from(self.chance.next_u64());
         let topics = Arc::clone(&self.topics);
         if let Some(new) = self.topic_list.as_ref().and_then(|known| topics.list(known)) {
             self.topic_list = Some(Arc::new(new));
         }
-        Turn {
+        GroupStep {
             topic_list: self.topic_list.clone().unwrap_or_default(),
             now,
             options: self.options,
@@ -178,7 +179,7 @@ impl Groups {
         }
     }
 
-    fn finish(&self, turn: Turn) -> Step<Answer> {
+    fn finish(&self, turn: GroupStep) -> Step<Answer> {
         self.rebalances.add(turn.generations);
         turn.step
     }
@@ -189,7 +190,7 @@ impl Groups {
         id: &str,
         request: GroupRequest,
         by: &CallerPermissions,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) {
         if self.shares.has(id) {
             let answer = self.ask_as_classic(id, request, by.as_deref(), turn);
@@ -244,7 +245,7 @@ fn ask(
     ticket: Ticket,
     request: GroupRequest,
     by: &CallerPermissions,
-    turn: &mut Turn,
+    turn: &mut GroupStep,
 ) -> Result<Option<GroupAnswer>, GroupError> {
     if group.is_unreadable {
         return Err(GroupError::Newer);
@@ -277,6 +278,10 @@ impl Service for Groups {
     type Request = Request;
     type Answer = Answer;
     type Key = Box<[u8]>;
+
+    fn describe(request: &Request) -> Option<(&'static str, &str)> {
+        request.describe()
+    }
 
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.unreadable.remove(key);

@@ -4,13 +4,13 @@
 use super::group::Group;
 use super::permission::check_all;
 use super::positions::Committed;
-use super::turn::Turn;
+use super::turn::GroupStep;
 use super::{Groups, stored};
-use crate::api::coordinator::PositionsRequest;
 use crate::api::groups::{
     CallerPermissions, CommitPositions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError,
     GroupRequest, TopicPartition,
 };
+use crate::api::transactions::PositionsRequest;
 use bytes::{Buf, BufMut, Bytes};
 use duramen_model::batch::Marker;
 use duramen_model::{Timestamp, TopicName};
@@ -97,7 +97,7 @@ impl Pending {
         Some(value.into())
     }
 
-    fn store(&self, key: &Key, turn: &mut Turn) {
+    fn store(&self, key: &Key, turn: &mut GroupStep) {
         let (group, producer) = (key.0.as_bytes(), key.1.to_be_bytes());
         turn.change([&[KIND][..], &producer, group].concat().into(), self.value(key));
     }
@@ -124,7 +124,7 @@ impl Pending {
         &mut self,
         group: &mut Group,
         by: &CallerPermissions,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<GroupAnswer, GroupError> {
         let held = self.partitions(&group.id);
         if let Some(client) = by {
@@ -142,7 +142,7 @@ impl Pending {
         &mut self,
         group: &mut Group,
         partitions: Vec<TopicPartition>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<GroupAnswer, GroupError> {
         if group.is_nothing() && self.partitions(&group.id).is_empty() {
             return Err(GroupError::UnknownGroup);
@@ -160,7 +160,7 @@ impl Pending {
         &mut self,
         id: &str,
         is_removed: impl Fn(&TopicPartition) -> bool,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) {
         let mut changed = Vec::new();
         for (key, (_, all)) in self.open.range_mut((id.into(), i64::MIN)..=(id.into(), i64::MAX)) {
@@ -177,7 +177,7 @@ impl Pending {
     }
 
     /// Removes some of the old markers' numbers, if that is due.
-    pub fn tick(&mut self, turn: &mut Turn) {
+    pub fn tick(&mut self, turn: &mut GroupStep) {
         if turn.now.monotonic < self.expiry_due {
             return;
         }
@@ -211,7 +211,7 @@ impl Groups {
         id: &str,
         request: PositionsRequest,
         by: &CallerPermissions,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<Vec<TopicPartition>, GroupError> {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId);
@@ -245,7 +245,7 @@ impl Groups {
         number: u32,
         commit: CommitPositions,
         by: &CallerPermissions,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<(), GroupError> {
         let (pending, id) = (&mut self.pending, key.0.as_str());
         let is_known = pending.open.contains_key(&key) || pending.ended.contains_key(&key);
@@ -287,7 +287,7 @@ impl Groups {
         Ok(())
     }
 
-    fn mark(&mut self, key: Key, marker: Marker, turn: &mut Turn) {
+    fn mark(&mut self, key: Key, marker: Marker, turn: &mut GroupStep) {
         if self.pending.has_ended(&key, marker.number) {
             return;
         }

@@ -2,7 +2,7 @@
 
 use super::group::{Group, Phase};
 use super::stored;
-use super::turn::Turn;
+use super::turn::GroupStep;
 use crate::api::groups::assigned::ConsumerError;
 use crate::api::groups::{
     COMMIT_BYTES_MAX, CommitPositions, GroupAnswer, GroupError, POSITION_TEXT_BYTES_MAX,
@@ -29,7 +29,7 @@ impl Group {
     pub fn commit(
         &mut self,
         commit: CommitPositions,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<GroupAnswer, GroupError> {
         self.check_committer(&commit, turn)?;
         let has_members = self.has_members();
@@ -73,7 +73,7 @@ impl Group {
     pub fn check_committer(
         &mut self,
         commit: &CommitPositions,
-        turn: &Turn,
+        turn: &GroupStep,
     ) -> Result<(), GroupError> {
         let Some(by) = &commit.by else {
             return if self.has_members() { Err(GroupError::UnknownMember) } else { Ok(()) };
@@ -105,7 +105,7 @@ impl Group {
     }
 
     /// Removes what is stored of a group without members.
-    pub fn delete(&mut self, turn: &mut Turn) -> Result<GroupAnswer, GroupError> {
+    pub fn delete(&mut self, turn: &mut GroupStep) -> Result<GroupAnswer, GroupError> {
         self.check_empty()?;
         self.remove_positions(|_, _| true, turn);
         self.remove_record(turn);
@@ -133,7 +133,7 @@ impl Group {
 
     /// Removes positions that were not committed for the whole retention time: of topics that no member reads, or all
     /// if the group had no members during that time. When none is left, such a group goes too.
-    pub fn expire(&mut self, turn: &mut Turn) {
+    pub fn expire(&mut self, turn: &mut GroupStep) {
         let retention = i64::try_from(turn.options.retention.as_millis()).unwrap_or(i64::MAX);
         let oldest = Timestamp(turn.now.wall.0.saturating_sub(retention));
         if self.has_members() {
@@ -156,7 +156,7 @@ impl Group {
     pub fn remove_positions(
         &mut self,
         is_removed: impl Fn(&TopicPartition, &Committed) -> bool,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) {
         let id = &self.id;
         self.positions.retain(|partition, committed| {
@@ -168,7 +168,7 @@ impl Group {
         });
     }
 
-    fn remove_record(&mut self, turn: &mut Turn) {
+    fn remove_record(&mut self, turn: &mut GroupStep) {
         self.consumers = None;
         if self.record.take().is_some() {
             turn.change(stored::group_key(&self.id), None);

@@ -2,7 +2,7 @@
 
 use super::group::{Group, Phase};
 use super::member::{Member, Waits};
-use super::turn::Turn;
+use super::turn::GroupStep;
 use crate::api::groups::{
     GROUP_BYTES_MAX, GroupAnswer, GroupError, Joined, JoinedMember, SyncGroup, Synced,
 };
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 impl Group {
     /// Has all members join again, unless they already are.
-    pub fn rebalance(&mut self, cause: String, turn: &mut Turn) {
+    pub fn rebalance(&mut self, cause: String, turn: &mut GroupStep) {
         let since = turn.now.monotonic;
         if !matches!(self.phase, Phase::Preparing { .. }) {
             let gathers_until = (self.phase == Phase::Empty).then(|| since + turn.options.gather);
@@ -45,7 +45,7 @@ impl Group {
     }
 
     /// Begins the next generation if all members have joined, or the time for it is up.
-    pub fn try_complete(&mut self, turn: &mut Turn) {
+    pub fn try_complete(&mut self, turn: &mut GroupStep) {
         let Phase::Preparing { gathers_until, .. } = self.phase else { return };
         let has_all = self.promised.is_empty() && self.members.values().all(Member::has_joined);
         let is_over = self.joining_ends().is_some_and(|end| end <= turn.now.monotonic);
@@ -55,7 +55,7 @@ impl Group {
     }
 
     /// Goes on with the members that have joined. Of the others only those with an instance id stay.
-    fn next_generation(&mut self, turn: &mut Turn) {
+    fn next_generation(&mut self, turn: &mut GroupStep) {
         self.members.retain(|_, member| member.has_joined() || member.instance.is_some());
         let joined = self.members.iter().find(|(_, member)| member.has_joined());
         let Some(first) = joined.map(|(id, _)| id.clone()) else {
@@ -86,7 +86,7 @@ impl Group {
 
     /// Nobody has joined. If members are left that may come back, the group waits until one does, or until
     /// the sessions of all have ended.
-    fn without_joined(&mut self, turn: &mut Turn) {
+    fn without_joined(&mut self, turn: &mut GroupStep) {
         if !self.members.is_empty() {
             self.phase = Phase::Preparing { since: turn.now.monotonic, gathers_until: None };
             return;
@@ -139,7 +139,7 @@ impl Group {
         &mut self,
         ticket: Ticket,
         sync: SyncGroup,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<Option<GroupAnswer>, GroupError> {
         let SyncGroup { by, protocol_type, protocol, assignments } = sync;
         self.check_generation(&by)?;
@@ -188,7 +188,7 @@ impl Group {
     }
 
     /// Stores the assignments, and answers the members that wait for them.
-    fn stabilize(&mut self, turn: &mut Turn) {
+    fn stabilize(&mut self, turn: &mut GroupStep) {
         self.phase = Phase::Stable;
         self.unsettled_since = None;
         self.store(turn);

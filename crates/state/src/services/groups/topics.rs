@@ -4,7 +4,7 @@
 use super::TopicList;
 use super::group::Group;
 use super::stored;
-use super::turn::Turn;
+use super::turn::GroupStep;
 use crate::injected::{InjectedBug, is_injected};
 use duramen_model::{TopicId, TopicName};
 use std::fmt;
@@ -38,7 +38,7 @@ pub struct TopicsVersion {
 impl Group {
     /// Removes the positions of deleted topics. One that was stored without a number is taken to belong to the topic
     /// that has its name, once the catalogue is confirmed: an older one may lack that topic.
-    pub fn reconcile(&mut self, turn: &mut Turn) {
+    pub fn reconcile(&mut self, turn: &mut GroupStep) {
         self.update_topic_list(turn);
         let topics = Arc::clone(&turn.topics);
         let version = topics.version();
@@ -61,7 +61,7 @@ impl Group {
     }
 
     /// Stores up to `count` older positions again, with the number of their topic. Returns whether none is left.
-    pub fn store_numbers(&mut self, count: usize, turn: &mut Turn) -> bool {
+    pub fn store_numbers(&mut self, count: usize, turn: &mut GroupStep) -> bool {
         if !turn.topics.version().stores_numbers {
             return true;
         }

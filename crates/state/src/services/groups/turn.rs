@@ -36,7 +36,7 @@ impl Default for Options {
 
 /// One request or timer.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct GroupStep {
     pub now: Moment,
     pub options: Options,
     pub topics: Arc<dyn Topics>,
@@ -55,7 +55,7 @@ pub(super) struct Turn {
     pub changed_bytes: usize,
 }
 
-impl Turn {
+impl GroupStep {
     pub fn answer(&mut self, ticket: Ticket, answer: Result<GroupAnswer, GroupError>) {
         self.step.answers.push((ticket, Answer::Group(answer)));
     }

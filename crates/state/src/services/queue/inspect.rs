@@ -1,7 +1,7 @@
 //! Shows messages without leasing them: one by its id, or the delayed or leased ones of a queue.
 
 use super::stored::StoredState as State;
-use super::{Answer, Leased, Shard};
+use super::{Answer, Leased, QueueShard};
 use crate::api::queue::{ANSWER_BYTES_MAX, ListCursor, ListRequest, MessageRef, QueueError};
 
 /// Timers that a list looks at in one step: those of all queues lie among each other.
@@ -9,7 +9,7 @@ const STEP_TIMERS_MAX: usize = 50_000;
 /// Room in an answer for the position at which the list continues (unit: bytes).
 const CURSOR_BYTES: usize = 64;
 
-impl Shard {
+impl QueueShard {
     /// The message in this place, to be read from the log.
     pub(super) fn shown(&self, at: u32) -> Leased {
         let (message, status) = (self.messages.get(at), self.messages.status(at));

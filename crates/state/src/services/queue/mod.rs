@@ -53,7 +53,7 @@ const BACKLOG_KEPT_MAX: usize = 10_000;
 const STEP_MESSAGES_MAX: usize = 10_000;
 
 #[derive(Debug)]
-pub struct Shard {
+pub struct QueueShard {
     number: u32,
     messages: Messages,
     /// Each with its limit and its lease.
@@ -81,7 +81,7 @@ fn after(now: i64, time: Duration) -> i64 {
     now.saturating_add(i64::try_from(time.as_micros()).unwrap_or(i64::MAX))
 }
 
-impl Shard {
+impl QueueShard {
     /// An empty shard; `number` is as in [`MessageId::shard`]. Every leader needs a seed of its own, so that no two
     /// messages get the same id.
     pub fn new(number: u32, seed: u64) -> Self {
@@ -276,10 +276,14 @@ impl Shard {
     }
 }
 
-impl Service for Shard {
+impl Service for QueueShard {
     type Request = Request;
     type Answer = Answer;
     type Key = Xid;
+
+    fn describe(request: &Request) -> Option<(&'static str, &str)> {
+        request.describe()
+    }
 
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         let Some(value) = value else {

@@ -110,3 +110,23 @@ impl Leased {
         Some(Delivery { id: self.id, attempt: self.attempt, enqueued, message, status })
     }
 }
+
+impl Request {
+    /// See [`Service::describe`](crate::services::fold::Service::describe).
+    pub(super) fn describe(&self) -> Option<(&'static str, &str)> {
+        Some(match self {
+            Self::Enqueue(..) => ("Enqueue", ""),
+            Self::Seal(_) => ("Seal", ""),
+            Self::Look(_) => ("Offer", ""),
+            Self::Dequeue(_) => ("Dequeue", ""),
+            Self::Settle(_) => ("Settle", ""),
+            Self::Undelivered(_) => ("Undelivered", ""),
+            Self::Appended(_) => ("ResultsAppended", ""),
+            Self::Peek(queue, _) => ("Peek", queue),
+            Self::Sweep(queue, ..) => ("Sweep", queue),
+            Self::SweepMessage(..) => ("Sweep", ""),
+            Self::Show(_) | Self::List(_) => ("ShowMessages", ""),
+            Self::Queues | Self::Targets => return None,
+        })
+    }
+}

@@ -3,13 +3,13 @@
 use super::changes::{add, note, removal};
 use super::failures::shortened;
 use super::stored::{Event, Note, StoredFailure, StoredState as State};
-use super::{Answer, Shard, after};
+use super::{Answer, QueueShard, after};
 use crate::api::queue::{QueueError, Settle, Verdict, Xid};
 use crate::services::fold::Step;
 use duramen_model::Timestamp;
 use std::collections::HashSet;
 
-impl Shard {
+impl QueueShard {
     pub(super) fn settle(
         &mut self,
         settled: &[Settle],

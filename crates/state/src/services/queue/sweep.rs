@@ -2,7 +2,7 @@
 
 use super::changes::{note, removal, seal};
 use super::stored::{Event, StoredState as State};
-use super::{Answer, STEP_MESSAGES_MAX, Shard};
+use super::{Answer, QueueShard, STEP_MESSAGES_MAX};
 use crate::api::queue::{DEAD_SUFFIX, MessageRef, QueueError, Sweep};
 use crate::services::fold::Step;
 
@@ -17,7 +17,7 @@ pub struct SweepCursor {
     place: usize,
 }
 
-impl Shard {
+impl QueueShard {
     pub(super) fn seal(&mut self, generation: u64, step: &mut Step<Answer>) -> bool {
         let is_empty = self.messages.len() == 0;
         if is_empty {

@@ -1,11 +1,11 @@
 //! One transactional id: its producer, and its open or last transaction. A request that is refused changes nothing.
 
 use super::{Delivery, stored};
-use crate::api::coordinator::{
+use crate::api::groups::GROUP_ID_BYTES_MAX;
+use crate::api::transactions::{
     Described, End, EndGuard, Enlist, GROUPS_MAX, PARTITIONS_MAX, Participant, Phase, Producer,
     Requester, TIMEOUT_MAX, TransactionError,
 };
-use crate::api::groups::GROUP_ID_BYTES_MAX;
 use crate::injected::{InjectedBug, is_injected};
 use crate::services::fold::Change;
 use duramen_model::Timestamp;

@@ -19,7 +19,7 @@ mod tests;
 pub use stored::reencode;
 
 use super::fold::{Change, Moment, Service, Step, Ticket};
-use crate::api::coordinator::{
+use crate::api::transactions::{
     Described, Filter, Granted, ID_BYTES_MAX, IDLE_MAX, IDS_MAX, Participant, Phase, Requester,
     TransactionError, TransactionRequest,
 };
@@ -286,6 +286,20 @@ impl Service for Transactions {
     type Request = Request;
     type Answer = Answer;
     type Key = Box<[u8]>;
+
+    /// Without the id: taps need only the permission `observe`, which lists no transactions.
+    fn describe(request: &Request) -> Option<(&'static str, &str)> {
+        let name = match request {
+            Request::Id(_, TransactionRequest::Init { .. }, _) => "InitProducer",
+            Request::Id(_, TransactionRequest::Enlist(_), _) => "Enlist",
+            Request::Id(_, TransactionRequest::End(end), _) if end.is_commit => "CommitTransaction",
+            Request::Id(..) => "AbortTransaction",
+            Request::Marked(..) => "MarkersStored",
+            Request::List(_) => "ListTransactions",
+            Request::Poll => return None,
+        };
+        Some((name, ""))
+    }
 
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.unreadable.remove(key);

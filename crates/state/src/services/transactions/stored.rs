@@ -2,7 +2,7 @@
 //! value with its version. A change of any field takes the next version.
 
 use super::entry::Entry;
-use crate::api::coordinator::{Participant, Phase, Producer};
+use crate::api::transactions::{Participant, Phase, Producer};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_model::{Timestamp, TopicId};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The coordinator with its log and a clock that is moved by hand.
 
 use super::*;
-use crate::api::coordinator::{End, EndGuard, Enlist, PARTITIONS_MAX, Producer, TIMEOUT_MAX};
+use crate::api::transactions::{End, EndGuard, Enlist, PARTITIONS_MAX, Producer, TIMEOUT_MAX};
 use TransactionError::{Fenced, NotOpen, Unconfirmed, UnknownProducer};
 use duramen_model::TopicId;
 

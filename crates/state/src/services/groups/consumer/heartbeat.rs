@@ -10,7 +10,7 @@ use crate::api::groups::{
     GroupAnswer, GroupError, LeavingMember, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, Permissions,
     SESSION_TIMEOUT_MIN,
 };
-use crate::services::groups::turn::Turn;
+use crate::services::groups::turn::GroupStep;
 use std::time::Duration;
 
 /// Heartbeats in one session timeout …
@@ -52,7 +52,7 @@ impl Consumers {
         &mut self,
         beat: &Heartbeat,
         client: Option<&dyn Permissions>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<Assigned, ConsumerError> {
         if let Some(client) = client {
             self.authorize_heartbeat(beat, client)?;
@@ -134,7 +134,7 @@ impl Consumers {
     }
 
     /// Adds a member. If it was known, as `before`, it reads nothing now and is given the same partitions again.
-    fn join(&mut self, id: &str, before: Option<&str>, beat: &Heartbeat, turn: &mut Turn) {
+    fn join(&mut self, id: &str, before: Option<&str>, beat: &Heartbeat, turn: &mut GroupStep) {
         let now = turn.now.monotonic;
         let mut member = before.and_then(|id| self.members.remove(id)).unwrap_or_else(|| {
             self.outdate(format!("member {id} joined"), now);
@@ -165,7 +165,7 @@ impl Consumers {
         id: &str,
         beat: &Heartbeat,
         subscription: Option<Subscription>,
-        turn: &Turn,
+        turn: &GroupStep,
     ) -> Changed {
         let Some(member) = self.members.get(id) else { return Changed::Nothing };
         let kept = member.assignor.filter(|_| beat.epoch != JOINS);
@@ -206,7 +206,7 @@ impl Consumers {
         if is_changed { Changed::Record } else { Changed::Nothing }
     }
 
-    fn answer(&self, id: String, member: &Member, beat: &Heartbeat, turn: &Turn) -> Assigned {
+    fn answer(&self, id: String, member: &Member, beat: &Heartbeat, turn: &GroupStep) -> Assigned {
         let is_settled = !self.is_outdated && member.is_settled();
         let longest = if is_settled { INTERVAL_MAX } else { UNSETTLED_INTERVAL_MAX };
         // After an error clients send all that they know, and expect the same.
@@ -221,7 +221,7 @@ impl Consumers {
         }
     }
 
-    fn leave(&mut self, beat: &Heartbeat, turn: &mut Turn) {
+    fn leave(&mut self, beat: &Heartbeat, turn: &mut GroupStep) {
         if beat.epoch == LEAVES {
             return self.remove(&beat.member, "left", turn);
         }
@@ -234,7 +234,11 @@ impl Consumers {
     }
 
     /// Removes members at an operator's request, which is the classic one for leaving.
-    pub(super) fn expel(&mut self, members: Vec<LeavingMember>, turn: &mut Turn) -> GroupAnswer {
+    pub(super) fn expel(
+        &mut self,
+        members: Vec<LeavingMember>,
+        turn: &mut GroupStep,
+    ) -> GroupAnswer {
         let left = members.into_iter().map(|LeavingMember { member, instance, .. }| {
             let found = match &instance {
                 Some(instance) => self.member_of(Some(instance)),

@@ -28,7 +28,7 @@ pub use stored::reencode_member;
 pub use topic_list::{ListedTopic, TopicList};
 
 use super::stored::member_key;
-use super::turn::Turn;
+use super::turn::GroupStep;
 use crate::api::groups::assigned::{ConsumerError, Partitions};
 use crate::api::groups::{GroupError, GroupState, Membership, Position, TopicPartition};
 use assignors::Assignor;
@@ -119,7 +119,7 @@ impl Consumers {
     }
 
     /// Removes members whose time is up, and computes targets if that is due.
-    fn tick(&mut self, turn: &mut Turn) {
+    fn tick(&mut self, turn: &mut GroupStep) {
         let (now, session) = (turn.now.monotonic, turn.options.session_timeout);
         if self.checks_at.is_some_and(|at| at <= now) {
             let gone = self.members.iter().filter(|(_, one)| one.removed_at(session) <= now);
@@ -149,7 +149,7 @@ impl Consumers {
     }
 
     /// Removes a member, which frees its partitions.
-    fn remove(&mut self, id: &str, what: &str, turn: &mut Turn) {
+    fn remove(&mut self, id: &str, what: &str, turn: &mut GroupStep) {
         self.outdate(format!("member {id} {what}"), turn.now.monotonic);
         let Some(member) = self.members.remove(id) else { return };
         for at in member.assigned.iter().chain(&member.revoking) {
@@ -165,7 +165,7 @@ impl Consumers {
         }
     }
 
-    fn store(&self, id: &str, turn: &mut Turn) {
+    fn store(&self, id: &str, turn: &mut GroupStep) {
         turn.change(member_key(&self.group, id), self.members.get(id).map(stored::member));
     }
 }

@@ -4,7 +4,7 @@ use super::assignors::{Assignor, Reader};
 use super::member::{CONFIRMATION_WAIT, Member};
 use super::{ASSIGN_INTERVAL, Consumers};
 use crate::api::groups::assigned::Partitions;
-use crate::services::groups::turn::Turn;
+use crate::services::groups::turn::GroupStep;
 use duramen_model::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(super) enum Changed {
 
 impl Consumers {
     /// Computes the targets if members or topics have changed, unless that was done a moment ago.
-    pub(super) fn assign_if_due(&mut self, turn: &mut Turn) {
+    pub(super) fn assign_if_due(&mut self, turn: &mut GroupStep) {
         let (list, now) = (Arc::clone(&self.list), turn.now.monotonic);
         if list.newest() < self.newest_topic {
             // An earlier coordinator knew topics that this node would take for deleted.
@@ -88,7 +88,7 @@ impl Consumers {
         &mut self,
         member: &mut Member,
         owned: Option<&Partitions>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Changed {
         let (list, now) = (Arc::clone(&self.list), turn.now.monotonic);
         let is_deleted = |at: &(TopicId, u32)| list.get(at.0).is_none();
@@ -140,7 +140,7 @@ impl Consumers {
     }
 
     /// A paused member reads nothing, so the partitions that it must give up need not wait for it.
-    fn take_from_paused(&mut self, taker: &Member, turn: &mut Turn) {
+    fn take_from_paused(&mut self, taker: &Member, turn: &mut GroupStep) {
         let paused = self.members.iter_mut().filter(|(_, member)| member.is_paused);
         let givers = paused.filter(|(_, member)| !member.assigned.is_disjoint(&taker.target));
         let mut changed = Vec::new();

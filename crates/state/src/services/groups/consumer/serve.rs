@@ -12,7 +12,7 @@ use crate::services::fold::Step;
 use crate::services::groups::Groups;
 use crate::services::groups::group::{Group, Phase};
 use crate::services::groups::stored::{Unreadable, group_key};
-use crate::services::groups::turn::Turn;
+use crate::services::groups::turn::GroupStep;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ impl Groups {
         id: &str,
         request: ConsumerRequest,
         client: Option<&dyn Permissions>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<ConsumerAnswer, ConsumerError> {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
@@ -56,7 +56,7 @@ impl Group {
         &mut self,
         request: ConsumerRequest,
         client: Option<&dyn Permissions>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<ConsumerAnswer, ConsumerError> {
         if self.is_unreadable {
             return Err(GroupError::Newer.into());
@@ -85,7 +85,7 @@ impl Group {
         &mut self,
         beat: &Heartbeat,
         client: Option<&dyn Permissions>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<Assigned, ConsumerError> {
         heartbeat::check(beat)?;
         let answer = match &mut self.consumers {
@@ -120,7 +120,11 @@ impl Group {
     }
 
     /// Removes members of either type.
-    pub fn remove_members(&mut self, members: Vec<LeavingMember>, turn: &mut Turn) -> GroupAnswer {
+    pub fn remove_members(
+        &mut self,
+        members: Vec<LeavingMember>,
+        turn: &mut GroupStep,
+    ) -> GroupAnswer {
         let Some(consumers) = &mut self.consumers else { return self.leave(members, turn) };
         let answer = consumers.expel(members, turn);
         self.store_consumers(turn);
@@ -128,18 +132,18 @@ impl Group {
     }
 
     /// Gives it the current topics.
-    pub fn update_topic_list(&mut self, turn: &Turn) {
+    pub fn update_topic_list(&mut self, turn: &GroupStep) {
         self.consumers.iter_mut().for_each(|all| all.list = Arc::clone(&turn.topic_list));
     }
 
-    pub fn tick_consumers(&mut self, turn: &mut Turn) {
+    pub fn tick_consumers(&mut self, turn: &mut GroupStep) {
         self.update_topic_list(turn);
         self.consumers.iter_mut().for_each(|consumers| consumers.tick(turn));
         self.store_consumers(turn);
     }
 
     /// Stores the group's own record, if that has changed.
-    fn store_consumers(&mut self, turn: &mut Turn) {
+    fn store_consumers(&mut self, turn: &mut GroupStep) {
         let Some(consumers) = self.consumers.as_mut().filter(|all| all.is_record_due) else {
             return;
         };

@@ -8,7 +8,7 @@ use crate::api::groups::Permissions;
 use crate::api::groups::assigned::{
     ConsumerError, Heartbeat, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
 };
-use crate::services::groups::turn::Turn;
+use crate::services::groups::turn::GroupStep;
 use duramen_model::{TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,7 +60,7 @@ impl Consumers {
         id: Option<&str>,
         beat: &Heartbeat,
         client: Option<&dyn Permissions>,
-        turn: &Turn,
+        turn: &GroupStep,
     ) -> Result<Option<Subscription>, ConsumerError> {
         let list = &*Arc::clone(&self.list);
         let member = id.and_then(|id| self.members.get(id));

@@ -13,7 +13,7 @@ use crate::api::groups::{
     TopicPartition,
 };
 use crate::services::groups::permission::check_all;
-use crate::services::groups::turn::Turn;
+use crate::services::groups::turn::GroupStep;
 use duramen_model::{Payload, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl Share {
         ListedGroup { group, protocol_type, state: self.state(), members: self.members.len() }
     }
 
-    pub(super) fn described(&self, turn: &Turn) -> Result<ShareGroup, GroupError> {
+    pub(super) fn described(&self, turn: &GroupStep) -> Result<ShareGroup, GroupError> {
         let (now, list) = (turn.now.monotonic, &turn.topic_list);
         let members = self.members.iter().map(|(id, member)| DescribedMember {
             member: id.clone(),
@@ -72,7 +72,7 @@ impl Share {
         })
     }
 
-    fn described_partitions(&self, turn: &Turn) -> Vec<SharePartition> {
+    fn described_partitions(&self, turn: &GroupStep) -> Vec<SharePartition> {
         let subscribed: BTreeSet<_> = self.members.values().flat_map(|it| &it.names).collect();
         let mut all = BTreeMap::new();
         let mut add =
@@ -127,7 +127,7 @@ impl Share {
         &mut self,
         starts: Vec<(TopicPartition, u64)>,
         client: Option<&dyn Permissions>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<(), ShareError> {
         self.check_idle(starts.iter().map(|(at, _)| &at.topic), client)?;
         // The topic may have been deleted since the front end found it.
@@ -153,7 +153,7 @@ impl Share {
         &mut self,
         topics: &[TopicName],
         client: Option<&dyn Permissions>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<Vec<TopicName>, GroupError> {
         self.epoch.ok_or(GroupError::UnknownGroup)?;
         self.check_idle(topics, client)?;
@@ -165,7 +165,7 @@ impl Share {
     pub(super) fn delete(
         &mut self,
         client: Option<&dyn Permissions>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<(), GroupError> {
         self.check_idle(self.partitions.values().map(|known| &known.topic), client)?;
         self.remove_partitions(|_, _, _| true, turn);
@@ -177,8 +177,8 @@ impl Share {
     /// Returns the topics concerned.
     pub(super) fn remove_partitions(
         &mut self,
-        is_removed: impl Fn(TopicId, &TopicName, &Turn) -> bool,
-        turn: &mut Turn,
+        is_removed: impl Fn(TopicId, &TopicName, &GroupStep) -> bool,
+        turn: &mut GroupStep,
     ) -> Vec<TopicName> {
         let removed = self.partitions.extract_if(.., |key, it| is_removed(key.0, &it.topic, turn));
         let (keys, mut topics): (Vec<_>, Vec<_>) = removed.map(|(key, it)| (key, it.topic)).unzip();
@@ -193,7 +193,7 @@ impl Share {
         &mut self,
         edits: Vec<(String, Option<String>)>,
         (is_whole, is_trial): (bool, bool),
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<(), RelayError> {
         let mut settings = if is_whole { Default::default() } else { self.settings.clone() };
         for (name, value) in edits {

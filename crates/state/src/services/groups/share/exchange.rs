@@ -10,7 +10,7 @@ use crate::api::groups::share::{
 use crate::injected::{InjectedBug, is_injected};
 use crate::services::fold::Ticket;
 use crate::services::groups::Answer;
-use crate::services::groups::turn::Turn;
+use crate::services::groups::turn::GroupStep;
 use duramen_model::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,13 +29,13 @@ pub(super) struct Waiter {
 }
 
 impl Waiter {
-    fn wake(self, turn: &mut Turn) {
+    fn wake(self, turn: &mut GroupStep) {
         turn.step.answers.push((self.ticket, Answer::Relayed(Ok(RelayedAnswer::Woken))));
     }
 }
 
 impl Share {
-    pub(super) fn exchange(&mut self, asked: Exchange, turn: &mut Turn) -> Exchanged {
+    pub(super) fn exchange(&mut self, asked: Exchange, turn: &mut GroupStep) -> Exchanged {
         let (terms, by) = (self.terms, Arc::new(asked.by));
         let at = At { terms: &terms, now: turn.now.monotonic };
         // A request that is repeated gets what it has locked, and no more.
@@ -84,7 +84,7 @@ impl Share {
     }
 
     /// Begins to read a partition, unless the group does so already. Returns false if that needs [`Offer::begin`].
-    fn begin(&mut self, one: &PartitionExchange, offer: Offer, turn: &Turn) -> bool {
+    fn begin(&mut self, one: &PartitionExchange, offer: Offer, turn: &GroupStep) -> bool {
         let key = (one.topic, one.partition);
         if self.partitions.contains_key(&key)
             || self.partitions.len() >= PARTITIONS_MAX
@@ -103,7 +103,7 @@ impl Share {
     }
 
     /// Stores a partition's deliveries if they have changed, and wakes the fetches that can get records now.
-    pub(super) fn store_deliveries(&mut self, key: (TopicId, u32), turn: &mut Turn) {
+    pub(super) fn store_deliveries(&mut self, key: (TopicId, u32), turn: &mut GroupStep) {
         let Some(known) = self.partitions.get_mut(&key).filter(|known| known.is_changed) else {
             return;
         };
@@ -117,7 +117,7 @@ impl Share {
     }
 
     /// Answers now or later. A session has one waiter: an earlier one has lost its caller.
-    pub(super) fn wait(&mut self, ticket: Ticket, wait: Wait, turn: &mut Turn) {
+    pub(super) fn wait(&mut self, ticket: Ticket, wait: Wait, turn: &mut GroupStep) {
         let Wait { by, partitions, at_most } = wait;
         let names = self.members.get(&by.member).map(|member| &member.names);
         let ends = partitions.into_iter().map(|(topic, partition, end)| ((topic, partition), end));
@@ -134,7 +134,7 @@ impl Share {
     }
 
     /// Releases the locks of a session.
-    pub(super) fn close(&mut self, by: &Fetcher, turn: &mut Turn) {
+    pub(super) fn close(&mut self, by: &Fetcher, turn: &mut GroupStep) {
         let runs = self.partitions.values_mut().flat_map(|known| &mut known.runs);
         runs.filter_map(|run| run.lock.as_mut())
             .filter(|lock| lock.by.session == by.session && lock.by.member == by.member)
@@ -143,7 +143,7 @@ impl Share {
     }
 
     /// Ends the locks and the waits whose time is over. What does not fit into the turn stays due.
-    pub(super) fn expire(&mut self, turn: &mut Turn) {
+    pub(super) fn expire(&mut self, turn: &mut GroupStep) {
         let (terms, now) = (self.terms, turn.now.monotonic);
         let due =
             self.partitions.iter().filter(|(_, it)| it.next_due().is_some_and(|at| at <= now));

@@ -6,7 +6,7 @@ use crate::api::groups::assigned::{Assigned, JOINS, LEAVES};
 use crate::api::groups::share::{PARTITIONS_MAX, ShareError, ShareHeartbeat, TOPICS_MAX};
 use crate::api::groups::{GroupError, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, Permissions};
 use crate::services::groups::permission::check_all;
-use crate::services::groups::turn::Turn;
+use crate::services::groups::turn::GroupStep;
 use duramen_model::{TopicId, TopicName};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl Share {
         &mut self,
         beat: ShareHeartbeat,
         client: Option<&dyn Permissions>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<Assigned, ShareError> {
         check(&beat)?;
         let known = self.members.get(&beat.member);
@@ -106,7 +106,7 @@ impl Share {
     }
 
     /// Raises the group's epoch, which also creates the group.
-    pub(super) fn next_epoch(&mut self, turn: &mut Turn) -> i32 {
+    pub(super) fn next_epoch(&mut self, turn: &mut GroupStep) -> i32 {
         let epoch = self.epoch.map_or(1, |epoch| epoch.saturating_add(1));
         self.epoch = Some(epoch);
         turn.change(stored::key(&self.id, Part::Group), Some(stored::group(epoch)));
@@ -114,7 +114,7 @@ impl Share {
     }
 
     /// Its locks stay: a client leaves while its last acknowledgements are on their way.
-    pub(super) fn remove_member(&mut self, id: &str, turn: &mut Turn) {
+    pub(super) fn remove_member(&mut self, id: &str, turn: &mut GroupStep) {
         self.members.remove(id);
         turn.change(stored::key(&self.id, Part::Member(id)), None);
         self.next_epoch(turn);

@@ -21,7 +21,7 @@ pub use stored::reencode_share;
 
 use super::TopicsVersion;
 use super::stored::Unreadable;
-use super::turn::Turn;
+use super::turn::GroupStep;
 use crate::api::groups::ListedGroup;
 use crate::api::groups::assigned::GroupType;
 use crate::api::groups::share::{ShareSettings, Terms};
@@ -64,7 +64,7 @@ struct Share {
 }
 
 /// An earlier coordinator, or a partition's leader, may know topics that this node has yet to read of.
-fn is_deleted(topic: TopicId, name: &TopicName, turn: &Turn) -> bool {
+fn is_deleted(topic: TopicId, name: &TopicName, turn: &GroupStep) -> bool {
     let newest = turn.topics.version().newest;
     topic <= newest && turn.topics.number(name) != Some(topic)
 }
@@ -80,7 +80,7 @@ impl Share {
     }
 
     /// Forgets the partitions of deleted topics.
-    fn reconcile(&mut self, turn: &mut Turn) {
+    fn reconcile(&mut self, turn: &mut GroupStep) {
         let version = Some(turn.topics.version());
         if std::mem::replace(&mut self.reconciled, version) != version {
             self.remove_partitions(is_deleted, turn);
@@ -98,7 +98,7 @@ impl Share {
         sessions.chain(locks).chain(waits).chain(reconciles).min()
     }
 
-    fn tick(&mut self, turn: &mut Turn) {
+    fn tick(&mut self, turn: &mut GroupStep) {
         self.reconcile(turn);
         let is_over = |it: &Member| it.heard_at + self.terms.session_timeout <= turn.now.monotonic;
         let silent = self.members.iter().filter(|(_, member)| is_over(member));
@@ -222,7 +222,7 @@ impl Shares {
         self.timers.first().map(|(due, _)| *due)
     }
 
-    pub fn tick(&mut self, turn: &mut Turn) {
+    pub fn tick(&mut self, turn: &mut GroupStep) {
         for _ in 0..super::TICKED_MAX {
             let due = self.timers.first().filter(|(due, _)| *due <= turn.now.monotonic);
             let Some(id) = due.filter(|_| !turn.is_full()).map(|it| Arc::clone(&it.1)) else {

@@ -9,7 +9,7 @@ use crate::api::groups::{
 };
 use crate::services::fold::Ticket;
 use crate::services::groups::Groups;
-use crate::services::groups::turn::Turn;
+use crate::services::groups::turn::GroupStep;
 
 impl Groups {
     /// Lets a share group act, which may not exist yet. `creates`: the request can make something of it.
@@ -17,8 +17,8 @@ impl Groups {
         &mut self,
         id: &str,
         creates: bool,
-        turn: &mut Turn,
-        act: impl FnOnce(&mut Share, &mut Turn) -> Result<A, E>,
+        turn: &mut GroupStep,
+        act: impl FnOnce(&mut Share, &mut GroupStep) -> Result<A, E>,
     ) -> Result<A, E> {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
@@ -41,7 +41,7 @@ impl Groups {
         id: &str,
         request: ShareRequest,
         client: Option<&dyn Permissions>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<ShareAnswer, ShareError> {
         if !self.shares.has(id) && (self.groups.contains_key(id) || self.pending.has(id)) {
             return Err(ShareError::OtherType);
@@ -72,7 +72,7 @@ impl Groups {
         ticket: Ticket,
         id: &str,
         request: Relayed,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<Option<RelayedAnswer>, RelayError> {
         if let Relayed::Configured(_) = request {
             let all = self.shares.all.values().filter(|share| !share.settings.0.is_empty());
@@ -111,7 +111,7 @@ impl Groups {
         id: &str,
         request: GroupRequest,
         client: Option<&dyn Permissions>,
-        turn: &mut Turn,
+        turn: &mut GroupStep,
     ) -> Result<GroupAnswer, GroupError> {
         match request {
             GroupRequest::Delete => {

@@ -1,8 +1,8 @@
 //! Positions inside transactions.
 
 use super::world::*;
-use crate::api::coordinator::PositionsRequest;
 use crate::api::groups::*;
+use crate::api::transactions::PositionsRequest;
 use crate::services::groups::{Answer, Request};
 use duramen_model::batch::Marker;
 

@@ -2,7 +2,7 @@
 
 use crate::api::queue::*;
 use crate::services::fold::{Change, LiveRecords, Moment, Service, Step, Ticket};
-use crate::services::queue::{Answer, Leased, Request, Shard, SweepCursor};
+use crate::services::queue::{Answer, Leased, QueueShard, Request, SweepCursor};
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use std::time::Duration;
 pub const NUMBER: u32 = 7 << 8;
 
 pub struct World {
-    pub shard: Shard,
+    pub shard: QueueShard,
     pub now: Duration,
     pub log: BTreeMap<Offset, Change>,
     live: LiveRecords<Xid>,
@@ -30,7 +30,7 @@ pub fn message(queue: &str, payload: &'static str) -> NewMessage {
 impl World {
     pub fn new() -> Self {
         Self {
-            shard: Shard::new(NUMBER, 1),
+            shard: QueueShard::new(NUMBER, 1),
             now: seconds(1_000_000),
             log: BTreeMap::new(),
             live: LiveRecords::from(Offset(0)),
@@ -167,7 +167,7 @@ impl World {
     /// Another replica begins to lead, with what the log holds.
     pub fn change_leader(&mut self) {
         self.asked += 1;
-        self.shard = Shard::new(NUMBER, self.asked);
+        self.shard = QueueShard::new(NUMBER, self.asked);
         for change in self.log.values() {
             self.shard.apply(&change.key, change.value.as_deref());
         }

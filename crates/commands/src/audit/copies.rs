@@ -1,0 +1,346 @@
+//! Reads all nodes' copies of their audit logs from the cluster's topic,
+//! and checks that each node's lines form one chain without gaps.
+
+use super::CUT_OFF;
+use crate::{Class, ClusterAddress, Failure};
+use duramen_client::{Chunk, Consistency, FetchOptions, Position, Target};
+use duramen_model::TERM_STEP;
+use duramen_model::batch::{BatchLimits, batches, records, verify_crc};
+use duramen_model::{Offset, Payload, escape};
+use duramen_state::access::{AUDIT_TOPIC, AuditEntry, verify_line};
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::time::Duration;
+
+/// How long to retry while no node answers.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The most nodes whose lines are checked. A cluster may have had more over time; those are reported as faults.
+const NODES_MAX: usize = 10_000;
+/// The most faults that are reported in full.
+const FAULTS_MAX: usize = 20;
+
+/// The lines that were read, by the node that wrote them.
+#[derive(Debug, Default)]
+pub(super) struct Copies {
+    nodes: BTreeMap<String, Lines>,
+    /// The nodes of the clusters from which this one was restored. They had the same numbers, and other logs.
+    earlier: Vec<(String, Lines)>,
+    /// How many restores lie before the last batch, by its term. A node cannot choose the term of its copies.
+    restores: u64,
+    faults: Vec<String>,
+    more_faults: u64,
+}
+
+/// The lines of one node.
+#[derive(Debug, Default)]
+struct Lines {
+    first: u64,
+    /// A `mark` of each line's hash, from the first line on without a gap.
+    marks: Vec<u64>,
+    last_hash: String,
+}
+
+impl Lines {
+    fn last(&self) -> u64 {
+        self.first + self.marks.len() as u64 - 1
+    }
+
+    /// Forgets the lines from this one on.
+    fn begin_anew(&mut self, number: u64) {
+        let kept = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
+        self.marks.truncate(kept);
+        self.first = self.first.min(number);
+    }
+
+    fn mark(&self, number: u64) -> Option<u64> {
+        let at = usize::try_from(number.checked_sub(self.first)?).ok()?;
+        self.marks.get(at).copied()
+    }
+}
+
+/// A short form of a hash, enough to distinguish two lines.
+pub(super) fn mark(hash: &str) -> u64 {
+    hash.bytes().take(10).fold(0, |mark, byte| mark << 6 ^ u64::from(byte))
+}
+
+impl Copies {
+    /// Reads all copies, and passes each line once to `each`, with the node that wrote it.
+    ///
+    /// # Errors
+    /// The topic cannot be read. Wrong lines are no error here: [`Copies::report`] lists them.
+    pub async fn read(
+        &mut self,
+        address: &ClusterAddress,
+        mut each: impl FnMut(&str, AuditEntry),
+    ) -> Result<(), Failure> {
+        let cluster = address.connect(None).await?;
+        let options = FetchOptions {
+            position: Position::Start,
+            chunk_bytes_max: 0,
+            records_max: None,
+            follow: false,
+            consistency: Consistency::Linearizable,
+        };
+        let target = Target { topic: AUDIT_TOPIC.into(), partition: 0 };
+        let mut chunks = cluster.fetch(&target, options, PATIENCE).await?;
+        while let Some(chunk) = chunks.next().await? {
+            self.take(&chunk, &mut each)?;
+        }
+        Ok(())
+    }
+
+    fn take(
+        &mut self,
+        chunk: &Chunk,
+        each: &mut impl FnMut(&str, AuditEntry),
+    ) -> Result<(), Failure> {
+        let damaged = |what: String| Failure::new(Class::Io, format!("{AUDIT_TOPIC}/0: {what}"));
+        for batch in batches(&chunk.batches) {
+            let (header, batch) = batch.map_err(|error| damaged(error.to_string()))?;
+            verify_crc(&batch).map_err(|error| damaged(error.to_string()))?;
+            self.enter_term(header.leader_epoch);
+            for record in records(batch, BatchLimits::STORED) {
+                let (offset, record) = record.map_err(|error| damaged(error.to_string()))?;
+                let text = |bytes: Option<Payload>| {
+                    let bytes = bytes.map(|bytes| bytes.0).unwrap_or_default();
+                    String::from_utf8_lossy(&bytes).into_owned()
+                };
+                let (node, line) = (text(record.key), text(record.value));
+                if let Some(entry) = self.line(offset, &node, &line) {
+                    each(&node, entry);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins new chains if the term shows that the cluster was restored or recovered.
+    fn enter_term(&mut self, term: u32) {
+        let restores = u64::from(term) / TERM_STEP;
+        if restores > self.restores {
+            self.restores = restores;
+            self.earlier.extend(std::mem::take(&mut self.nodes));
+        }
+    }
+
+    /// Checks one line. Returns its entry, unless it is damaged or was copied before.
+    fn line(&mut self, offset: Offset, node: &str, line: &str) -> Option<AuditEntry> {
+        let node_shown = escape::one_line(node);
+        let mut chain = None;
+        let entry = match verify_line(&mut chain, line) {
+            Ok(entry) => entry,
+            Err(fault) => {
+                self.fault(format!("offset {offset}, of {node_shown}: {fault}"));
+                return None;
+            }
+        };
+        let hash = chain.map(|chain| chain.hash).unwrap_or_default();
+        if self.nodes.len() >= NODES_MAX && !self.nodes.contains_key(node) {
+            self.fault(format!(
+                "offset {offset}: the topic has lines of more than {NODES_MAX} nodes"
+            ));
+            return None;
+        }
+        let known = self.nodes.entry(node.to_owned()).or_default();
+        let number = entry.number;
+        if known.marks.is_empty() {
+            known.first = number;
+        } else if known.mark(number) == Some(mark(&hash)) {
+            return None;
+        } else if number <= known.last() {
+            // Later lines must follow this one.
+            let last = known.last();
+            known.begin_anew(number);
+            self.fault(format!(
+                "offset {offset}: line {number} of {node_shown} comes after line {last} and \
+                 differs from its first copy: the node's file was truncated, restored from an \
+                 older copy or rewritten"
+            ));
+        } else if number != known.last() + 1 {
+            let (from, to) = (known.last() + 1, number - 1);
+            *known = Lines { first: number, ..Lines::default() };
+            self.fault(format!("lines {from} to {to} of {node_shown} were not copied"));
+        } else if entry.previous != known.last_hash {
+            self.fault(format!(
+                "offset {offset}: line {number} of {node_shown} does not contain the hash of the \
+                 line before it"
+            ));
+        }
+        let known = self.nodes.entry(node.to_owned()).or_default();
+        known.marks.push(mark(&hash));
+        known.last_hash = hash;
+        Some(entry)
+    }
+
+    fn fault(&mut self, what: String) {
+        if self.faults.len() < FAULTS_MAX {
+            self.faults.push(what);
+        } else {
+            self.more_faults += 1;
+        }
+    }
+
+    /// Lists the lines of each node.
+    ///
+    /// # Errors
+    /// A line is missing, damaged or out of order.
+    pub fn report(&self) -> Result<String, Failure> {
+        if !self.faults.is_empty() {
+            let more = match self.more_faults {
+                0 => String::new(),
+                more => format!("; and {more} more"),
+            };
+            let faults = format!("{}{more}", self.faults.join("; "));
+            return Err(Failure::new(
+                Class::Io,
+                "the copies in the topic _audit are not consistent",
+            )
+            .cause(faults)
+            .advice("compare with the nodes' own files: duramen audit verify --data-dir DIR"));
+        }
+        let mut text = String::new();
+        let earlier = self.earlier.iter().map(|(node, lines)| (node, " before a restore", lines));
+        let current = self.nodes.iter().map(|(node, lines)| (node, "", lines));
+        for (node, when, lines) in earlier.chain(current) {
+            let (count, first, last) = (lines.marks.len(), lines.first, lines.last());
+            let node = escape::one_line(node);
+            // Writing to a text cannot fail.
+            let _ = writeln!(
+                text,
+                "{node}{when}: {count} lines, numbers {first} to {last}: each follows the one before"
+            );
+        }
+        if text.is_empty() {
+            text.push_str("nothing was copied yet\n");
+        }
+        Ok(text)
+    }
+
+    /// Compares a node's own lines (number, [`mark`]) with the copies.
+    /// Returns the node that copied them, and how many lines are equal.
+    ///
+    /// # Errors
+    /// A line differs from its copy; no node copied any of the lines; more lines were copied than there are.
+    pub fn compare(&self, own: &[(u64, u64)]) -> Result<(String, u64), Failure> {
+        let of = |lines: &Lines| {
+            own.iter().filter(|(number, mark)| lines.mark(*number) == Some(*mark)).count() as u64
+        };
+        let nodes = self.nodes.iter().map(|(node, lines)| (of(lines), node, lines));
+        let earlier = self.earlier.iter().map(|(node, lines)| (of(lines), node, lines));
+        let nodes = earlier.filter(|(same, ..)| *same > 0).chain(nodes);
+        let Some((same, node, lines)) = nodes.max_by_key(|(same, ..)| *same) else {
+            return Err(Failure::new(Class::Io, "nothing was copied yet"));
+        };
+        let changed = own
+            .iter()
+            .find(|(number, mark)| lines.mark(*number).is_some_and(|copied| copied != *mark));
+        let end = own.last().map_or(0, |(number, _)| *number);
+        match changed {
+            Some((number, _)) => Err(Failure::new(
+                Class::Io,
+                format!("line {number} differs from the copy of {}", escape::one_line(node)),
+            )
+            .cause("the file was rewritten, or belongs to another node")),
+            None if same == 0 => {
+                Err(Failure::new(Class::Io, "no node copied any line of this directory"))
+            }
+            None if end < lines.last() => {
+                let (node, last) = (escape::one_line(node), lines.last());
+                let error =
+                    format!("the log ends with line {end}, but {node} copied lines up to {last}");
+                Err(Failure::new(Class::Io, error).cause(CUT_OFF))
+            }
+            None => Ok((escape::one_line(node).to_string(), same)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_state::access::Chain;
+
+    fn entry(what: &str) -> AuditEntry {
+        AuditEntry {
+            number: 0,
+            at_ms: 1,
+            kind: "denied".into(),
+            subject: None,
+            peer: "127.0.0.1".into(),
+            call: "/x/Y".into(),
+            what: what.into(),
+            outcome: "denied".into(),
+            times: 1,
+            previous: String::new(),
+        }
+    }
+
+    /// Appends lines to a chain.
+    fn lines(chain: &mut Chain, count: u64, what: &str) -> Vec<String> {
+        (0..count).map(|_| chain.append(entry(what))).collect()
+    }
+
+    /// Reads lines as copies of node n1. Returns the numbers of the new ones.
+    fn take(copies: &mut Copies, lines: &[String]) -> Vec<u64> {
+        let new = lines.iter().filter_map(|line| copies.line(Offset(0), "n1", line));
+        new.map(|entry| entry.number).collect()
+    }
+
+    /// A node's own lines, as `compare` takes them.
+    fn own(lines: &[String]) -> Vec<(u64, u64)> {
+        let mut chain = Some(Chain::default());
+        let mut own = Vec::new();
+        for line in lines {
+            verify_line(&mut chain, line).unwrap();
+            let Chain { number, hash } = chain.as_ref().unwrap();
+            own.push((*number, mark(hash)));
+        }
+        own
+    }
+
+    #[test]
+    fn a_log_that_ends_before_its_copies_shows_and_one_that_is_ahead_of_them_is_right() {
+        let mut chain = Chain::default();
+        let (copied, next) = (lines(&mut chain, 41, "a"), lines(&mut chain, 2, "a"));
+        let mut copies = Copies::default();
+        assert_eq!(take(&mut copies, &copied).len(), 41);
+        assert_eq!(copies.compare(&own(&copied)).unwrap(), ("n1".into(), 41));
+        assert_eq!(copies.compare(&own(&[copied.clone(), next].concat())).unwrap().1, 41);
+        let refused = copies.compare(&own(&copied[..30])).unwrap_err();
+        assert_eq!(refused.error, "the log ends with line 30, but n1 copied lines up to 41");
+        assert!(copies.compare(&[]).unwrap_err().error.contains("no node copied any line"));
+    }
+
+    #[test]
+    fn a_log_that_went_on_from_before_what_was_copied_is_one_fault_and_its_lines_are_shown() {
+        let mut before = Chain::default();
+        let kept = lines(&mut before, 20, "a");
+        let (gone, anew) = (lines(&mut before.clone(), 21, "a"), lines(&mut before, 30, "b"));
+        let mut copies = Copies::default();
+        take(&mut copies, &[&kept[..], &gone[..]].concat());
+        assert_eq!(take(&mut copies, &anew), (21..=50).collect::<Vec<_>>());
+        assert!(take(&mut copies, &anew[25..]).is_empty(), "copied twice after a crash");
+        assert_eq!(copies.compare(&own(&[kept, anew].concat())).unwrap().1, 50);
+        let cause = copies.report().unwrap_err().cause.unwrap();
+        assert!(
+            cause.starts_with(
+                "offset 0: line 21 of n1 comes after line 41 and differs from its first copy"
+            ) && !cause.contains("; "),
+            "{cause}"
+        );
+    }
+
+    #[test]
+    fn a_log_that_began_anew_where_its_first_copies_are_gone_is_one_fault() {
+        let mut copies = Copies::default();
+        take(&mut copies, &lines(&mut Chain::default(), 9, "a")[4..]);
+        let anew = lines(&mut Chain::default(), 3, "b");
+        assert_eq!(take(&mut copies, &anew), [1, 2, 3]);
+        assert_eq!(copies.compare(&own(&anew)).unwrap().1, 3);
+        let cause = copies.report().unwrap_err().cause.unwrap();
+        assert!(
+            cause.contains("line 1 of n1 comes after line 9") && !cause.contains("; "),
+            "{cause}"
+        );
+    }
+}

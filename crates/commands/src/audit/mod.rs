@@ -1,0 +1,195 @@
+//! `duramen audit`: shows and checks the audit log, which records denied requests and administrative acts.
+//! Reads one node's log from its data directory, running or not, or all nodes' copies from the topic `_audit`.
+
+mod copies;
+
+use super::shape::json_line;
+use super::{Class, ClusterAddress, Failure, NodeDirectory, block_on, stdout};
+use clap::{Args, Subcommand};
+use copies::{Copies, mark};
+use duramen_model::{Timestamp, escape};
+use duramen_ops::audit;
+use duramen_state::access::{AuditEntry, Chain};
+use serde::Serialize;
+use std::collections::VecDeque;
+use std::path::PathBuf;
+
+/// Why a log may end before its last copied line.
+const CUT_OFF: &str = "lines were removed at the end, or the log was restored from an older copy";
+
+/// A file that is in the data directory of every node.
+const OF_EVERY_NODE: &str = "VERSION";
+
+/// Arguments of `duramen audit`.
+#[derive(Debug, Args)]
+pub struct AuditArgs {
+    #[command(subcommand)]
+    act: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// Print the last lines.
+    Tail {
+        /// Number of lines to print.
+        #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
+        lines: usize,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+        /// Print the lines of all nodes, from the topic _audit.
+        #[arg(long)]
+        cluster: bool,
+        #[command(flatten)]
+        place: AuditDirArgs,
+        #[command(flatten)]
+        address: ClusterAddress,
+    },
+    /// Check that no line was changed, inserted or removed.
+    ///
+    /// Lines that were removed at the end are only detected if they had been copied to the topic
+    /// _audit: by this command until the node restarts, and by --cluster after that. Someone who
+    /// can write to the data directory could also rewrite all lines; --cluster with --data-dir
+    /// detects that, as far as the lines had been copied.
+    Verify {
+        /// Check the copies of all nodes in the topic _audit. With --data-dir, also check that the
+        /// node's own lines match its copies, and that none is missing at the end.
+        #[arg(long)]
+        cluster: bool,
+        #[command(flatten)]
+        place: AuditDirArgs,
+        #[command(flatten)]
+        address: ClusterAddress,
+    },
+}
+
+#[derive(Debug, Args)]
+struct AuditDirArgs {
+    #[command(flatten)]
+    of: NodeDirectory,
+}
+
+impl AuditDirArgs {
+    fn directory(&self) -> Result<PathBuf, Failure> {
+        let data_dir = self.of.path()?;
+        let directory = data_dir.join(audit::DIRECTORY);
+        // A node makes the directory with its first line.
+        if !directory.is_dir() && !data_dir.join(OF_EVERY_NODE).is_file() {
+            let error = format!("{} is not the data directory of a node", data_dir.display());
+            return Err(Failure::new(Class::BadInput, error)
+                .advice("give the node's data directory with --data-dir DIR"));
+        }
+        Ok(directory)
+    }
+
+    fn read(&self, each: impl FnMut(AuditEntry)) -> Result<Chain, Failure> {
+        let directory = self.directory()?;
+        if !directory.is_dir() {
+            return Ok(Chain::default());
+        }
+        audit::read(&directory, each).map_err(|(file, line, what)| {
+            Failure::new(Class::Io, format!("{} line {line}: {what}", file.display()))
+                .cause("the lines before it are unchanged")
+        })
+    }
+}
+
+/// Runs the subcommand.
+pub fn run(args: AuditArgs) -> Result<(), Failure> {
+    match args.act {
+        Act::Tail { lines, json, cluster, place, address } => {
+            tail(lines, json, &place, cluster.then_some(&address))
+        }
+        Act::Verify { cluster: true, place, address } => {
+            let mut copies = Copies::default();
+            block_on(copies.read(&address, |_, _| {}))?;
+            let mut same = String::new();
+            // Compare first: the report fails on any past fault, for as long as its copies are kept.
+            if place.of.data_dir.is_some() {
+                let mut own = Vec::new();
+                let end =
+                    place.read(|entry| own.push((entry.number - 1, mark(&entry.previous))))?;
+                own.push((end.number, mark(&end.hash)));
+                let (node, lines) = copies.compare(&own)?;
+                same = format!("{lines} lines of this directory match the copies of {node}\n");
+            }
+            stdout::write((copies.report()? + same.as_str()).as_bytes())
+        }
+        Act::Verify { cluster: false, place, .. } => {
+            // Read this before the lines: a running node writes a line first, and copies it then.
+            let copied = audit::copied(&place.directory()?);
+            let (mut first, mut count) = (None, 0u64);
+            let Chain { number: last, .. } = place.read(|entry| {
+                first.get_or_insert(entry.number);
+                count += 1;
+            })?;
+            if last < copied {
+                let error =
+                    format!("the log ends with line {last}, but line {copied} was already copied");
+                return Err(Failure::new(Class::Io, error).cause(CUT_OFF).advice(
+                    "compare with the copies: duramen audit verify --cluster --data-dir DIR",
+                ));
+            }
+            let Some(first) = first else {
+                return stdout::write(b"no lines: nothing was recorded yet\n");
+            };
+            stdout::write(
+                format!("{count} lines, numbers {first} to {last}: each follows the one before\n")
+                    .as_bytes(),
+            )
+        }
+    }
+}
+
+/// Prints the last lines: of all nodes if `cluster` is given, else of one directory.
+fn tail(
+    lines: usize,
+    json: bool,
+    place: &AuditDirArgs,
+    cluster: Option<&ClusterAddress>,
+) -> Result<(), Failure> {
+    let mut last = VecDeque::new();
+    let mut keep = |node: Option<String>, entry: AuditEntry| {
+        last.push_back((node, entry));
+        if last.len() > lines {
+            last.pop_front();
+        }
+    };
+    let read = if let Some(address) = cluster {
+        let mut copies = Copies::default();
+        block_on(copies.read(address, |node, entry| keep(Some(node.into()), entry)))
+    } else {
+        place.read(|entry| keep(None, entry)).map(drop)
+    };
+    if last.is_empty() && lines > 0 && cluster.is_none() && read.is_ok() {
+        eprintln!(
+            "note: no lines in {}; --data-dir DIR reads another node's, --cluster those of all nodes",
+            place.directory()?.display()
+        );
+    }
+    let shown = last.iter().map(|(node, entry)| match (json, node) {
+        (true, None) => json_line(entry),
+        (true, Some(node)) => json_line(&Copied { node, entry }),
+        (false, None) => line(entry),
+        (false, Some(node)) => format!("{node} {}", line(entry)),
+    });
+    stdout::write(shown.collect::<String>().as_bytes())?;
+    read
+}
+
+/// An entry with the node that wrote it.
+#[derive(Serialize)]
+struct Copied<'a> {
+    node: &'a str,
+    #[serde(flatten)]
+    entry: &'a AuditEntry,
+}
+
+fn line(entry: &AuditEntry) -> String {
+    let AuditEntry { number, at_ms, kind, subject, peer, call, what, outcome, times, .. } = entry;
+    let at = Timestamp(*at_ms).rfc3339();
+    let name = subject.as_deref().unwrap_or("nobody");
+    let often = if *times > 1 { format!(" ({times} times)") } else { String::new() };
+    let text = format!("{number} {at} {kind}{often} {name} from {peer} {call}: {what}: {outcome}");
+    format!("{}\n", escape::one_line(&text))
+}

@@ -1,0 +1,121 @@
+//! The commands that administer a cluster: topics, nodes and its
+//! state. They use `duramen.v1.Admin`, which every node serves.
+//!
+//! On a terminal they print tables, elsewhere JSON with the field names of `proto/duramen/v1/admin.proto`.
+
+pub mod acl;
+mod compact;
+pub mod consent;
+pub mod getservers;
+pub mod group;
+pub mod node;
+pub mod partition;
+pub mod queue;
+pub mod service;
+mod share_group;
+pub mod status;
+#[cfg(test)]
+mod tests;
+pub mod topic;
+pub mod transaction;
+pub mod user;
+
+use super::shape::Shape;
+use super::table::{align, dash};
+use super::{Class, ClusterAddress, Failure, block_on, stdout};
+use clap::Args;
+use consent::Consent;
+use duramen_client::{Admin, ClientError, ClusterClient};
+use duramen_guards::RetryPolicy;
+use std::time::Duration;
+use tonic::Code;
+
+/// How long a change may take: a majority of the controller's nodes must commit it.
+const ANSWER_MAX: Duration = Duration::from_secs(30);
+
+/// What these commands take beside what they are about.
+#[derive(Debug, Args)]
+pub struct About {
+    #[command(flatten)]
+    pub shape: Shape,
+    #[command(flatten)]
+    cluster: ClusterAddress,
+}
+
+impl About {
+    /// Sends one request to any node, and waits for a limited time.
+    fn ask<T>(
+        &self,
+        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
+    ) -> Result<T, Failure> {
+        block_on(self.asked(question))
+    }
+
+    async fn asked<T>(
+        &self,
+        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
+    ) -> Result<T, Failure> {
+        self.asked_of_cluster(async |cluster| question(&mut cluster.admin().await?).await).await
+    }
+
+    /// As `asked`, for requests that only certain nodes answer.
+    async fn asked_of_cluster<T>(
+        &self,
+        question: impl AsyncFnOnce(&ClusterClient) -> Result<T, ClientError>,
+    ) -> Result<T, Failure> {
+        // The time that a person takes to type a password does not count.
+        self.cluster.read_password()?;
+        let asked = async {
+            let cluster = self.cluster.connect(None).await?;
+            question(&cluster).await.map_err(failed)
+        };
+        in_time(asked).await
+    }
+}
+
+/// Limits the wait for an answer.
+async fn in_time<T>(asked: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    tokio::time::timeout(ANSWER_MAX, asked).await.unwrap_or_else(|_| {
+        let error = format!("no answer within {} s", ANSWER_MAX.as_secs());
+        Err(Failure::new(Class::Temporary, error)
+            .cause("it is not known whether the request was carried out")
+            .advice("`duramen cluster health` lists the problems"))
+    })
+}
+
+/// Converts an error. The advice differs from that of the commands that move records.
+pub fn failed(error: ClientError) -> Failure {
+    let code = error.code();
+    let failure = Failure::from(error);
+    match code {
+        Some(Code::NotFound) => {
+            failure.advice("`duramen topic list` and `duramen node list` show all topics and nodes")
+        }
+        Some(Code::AlreadyExists) => Failure { class: Class::BadInput, ..failure }
+            .advice("`duramen topic describe NAME` shows it, `duramen topic alter` changes it"),
+        Some(Code::InvalidArgument) => failure.advice("see also --help"),
+        Some(Code::FailedPrecondition) => {
+            failure.advice("`duramen cluster status` shows the reason")
+        }
+        Some(Code::Unimplemented) => Failure { class: Class::Unavailable, ..failure }
+            .advice("compare `duramen version` here and on the node"),
+        Some(Code::Unavailable | Code::DeadlineExceeded | Code::Aborted) => {
+            Failure { class: Class::Temporary, ..failure }
+                .advice("retry a little later; `duramen cluster health` shows the reason")
+        }
+        _ => failure,
+    }
+}
+
+/// A node's number for people; a dash for 0.
+fn node_name(node: u32) -> String {
+    if node == 0 { dash() } else { node.to_string() }
+}
+
+/// Waits between two questions about the progress of long work, each time twice as long. Counts the question.
+async fn pause_after(looks: &mut u32) {
+    const PAUSES: RetryPolicy =
+        RetryPolicy::doubling(Duration::from_millis(20), Duration::from_millis(500));
+    tokio::time::sleep(PAUSES.pause(*looks, 0.0)).await;
+    *looks = looks.saturating_add(1);
+}

@@ -1,0 +1,220 @@
+//! One run of the command for one message: its environment, input, time limit and outcome.
+
+use super::children::Child;
+use super::guard::{Guard, ProcessGroup};
+use bytes::Bytes;
+use duramen_client::Job;
+use rustix::process::Signal;
+use std::ffi::{OsStr, OsString};
+use std::future::pending;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
+use tempfile::{NamedTempFile, TempPath};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::unix::pipe;
+use tokio::process::{ChildStderr, ChildStdin};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+/// Time between SIGTERM and SIGKILL at the time limit.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+/// The end of standard error that is kept. With the exit status it fits the 1,024 bytes that a node stores.
+const TAIL_BYTES_MAX: usize = 900;
+/// Linux starts no program with a variable above 128 KiB.
+const VARIABLE_BYTES_MAX: usize = 64 << 10;
+/// How much of standard error is read at once.
+const PIECE_BYTES: usize = 64 << 10;
+/// After the command's end, a process that has left its group may keep standard error open. So that is read only
+/// until it pauses this long, and only so many more times; they cover the largest buffer of a pipe.
+const LATE_PAUSE_MAX: Duration = Duration::from_millis(200);
+const LATE_PIECES_MAX: usize = 17;
+/// Standard output that reports nothing for this long is full, so it still has a reader.
+const OUTPUT_CHECK_MAX: Duration = Duration::from_millis(100);
+
+/// What is run for each message.
+pub struct Program {
+    pub name: OsString,
+    pub arguments: Vec<OsString>,
+    pub time_limit: Option<Duration>,
+    pub guard: Guard,
+}
+
+/// A command that was started.
+pub struct Running {
+    child: Child,
+    group: ProcessGroup,
+    payload: Bytes,
+    time_limit: Option<Duration>,
+    metadata_file: Option<TempPath>,
+}
+
+impl Program {
+    /// Starts the command for a message. No content of a message makes this fail, or one message would end all workers.
+    pub fn start(&self, job: &Job) -> io::Result<Running> {
+        let mut command = Command::new(&self.name);
+        command.args(&self.arguments).stdin(Stdio::piped()).stderr(Stdio::piped());
+        command.env("DURAMEN_MESSAGE_ID", &job.id);
+        command.env("DURAMEN_MESSAGE_ATTEMPT", job.attempt.to_string());
+        let metadata_file = match as_variable(&job.metadata) {
+            Some(_) => None,
+            None => Some(saved(&job.metadata)?),
+        };
+        for (name, value) in [
+            ("DURAMEN_MESSAGE_METADATA", as_variable(&job.metadata)),
+            ("DURAMEN_MESSAGE_METADATA_FILE", metadata_file.as_ref().map(|path| path.as_os_str())),
+            ("TRACEPARENT", as_variable(job.traceparent.as_bytes()).filter(|it| !it.is_empty())),
+        ] {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        let (child, group) = self.guard.spawn(&mut command)?;
+        let (payload, time_limit) = (job.payload.clone(), self.time_limit);
+        Ok(Running { child, group, payload, time_limit, metadata_file })
+    }
+}
+
+fn as_variable(bytes: &[u8]) -> Option<&OsStr> {
+    (bytes.len() <= VARIABLE_BYTES_MAX && !bytes.contains(&0)).then(|| OsStr::from_bytes(bytes))
+}
+
+fn saved(metadata: &[u8]) -> io::Result<TempPath> {
+    let save = || {
+        let mut file = NamedTempFile::with_prefix("duramen-metadata-")?;
+        file.write_all(metadata).map(|()| file.into_temp_path())
+    };
+    save().map_err(|error| io::Error::other(format!("cannot save the metadata in TMPDIR: {error}")))
+}
+
+/// Why a command has failed.
+pub struct Failed {
+    /// How it ended.
+    pub status: String,
+    /// Whether it ended by itself, and was not stopped by the worker.
+    pub is_own_end: bool,
+    /// The end of its standard error.
+    tail: Vec<u8>,
+}
+
+impl Failed {
+    /// The error that is stored with the message.
+    pub fn text(&self) -> String {
+        let tail = String::from_utf8_lossy(&self.tail);
+        // The cut may have split a character.
+        match tail.trim_start_matches(char::REPLACEMENT_CHARACTER).trim() {
+            "" => self.status.clone(),
+            tail => format!("{}: {tail}", self.status),
+        }
+    }
+}
+
+/// Why the worker has stopped a command.
+struct Stopped(String);
+
+impl Running {
+    /// Waits for the command's end, and kills what it has left running. When `kill` resolves, the command is killed.
+    pub async fn finish(self, kill: impl Future<Output = ()>) -> Result<(), Failed> {
+        let Self { mut child, group, payload, time_limit, metadata_file: _kept } = self;
+        let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
+        let has_ended = watch::Sender::new(false);
+        let wait = async {
+            let outcome = tokio::select! {
+                biased;
+                outcome = wait_within(&mut child, &group, time_limit) => outcome,
+                () = kill => Err(Stopped("killed, because the worker was stopped".into())),
+                never = feed(stdin, &payload) => match never {},
+            };
+            drop(group);
+            // It may have moved to another group.
+            child.kill();
+            child.wait().await;
+            has_ended.send_replace(true);
+            outcome
+        };
+        let (outcome, tail) = tokio::join!(wait, pass_on(stderr, has_ended.subscribe()));
+        match outcome {
+            Ok(exit) => verdict(exit).map_err(|status| Failed { status, is_own_end: true, tail }),
+            Err(Stopped(status)) => Err(Failed { status, is_own_end: false, tail }),
+        }
+    }
+}
+
+async fn feed(stdin: Option<ChildStdin>, payload: &[u8]) -> std::convert::Infallible {
+    if let Some(mut stdin) = stdin {
+        // A command need not read its input.
+        let _ = stdin.write_all(payload).await;
+    }
+    pending().await
+}
+
+async fn wait_within(
+    child: &mut Child,
+    group: &ProcessGroup,
+    limit: Option<Duration>,
+) -> Result<Option<ExitStatus>, Stopped> {
+    let Some(limit) = limit else { return Ok(child.wait().await) };
+    if let Ok(status) = timeout(limit, child.wait()).await {
+        return Ok(status);
+    }
+    group.signal(Signal::TERM);
+    // A shell ends at once, while the programs that it has started still clean up.
+    let ended = async { tokio::join!(child.wait(), group.emptied()) };
+    // Its exit code no longer counts: many programs answer SIGTERM with 0.
+    let _ = timeout(STOP_GRACE, ended).await;
+    Err(Stopped(format!("timed out after {limit:?}")))
+}
+
+fn verdict(status: Option<ExitStatus>) -> Result<(), String> {
+    let status = status.ok_or("its exit status is not known")?;
+    match (status.code(), status.signal()) {
+        (Some(0), _) => Ok(()),
+        (Some(code), _) => Err(format!("exit code {code}")),
+        (None, signal) => Err(format!("killed by signal {}", signal.unwrap_or_default())),
+    }
+}
+
+/// Copies the command's standard error to the worker's, and returns its end.
+async fn pass_on(stderr: Option<ChildStderr>, mut has_ended: watch::Receiver<bool>) -> Vec<u8> {
+    let (mut tail, mut late_pieces) = (Vec::new(), 0);
+    let Some(mut stderr) = stderr else { return tail };
+    while late_pieces < LATE_PIECES_MAX {
+        let mut piece = Vec::with_capacity(PIECE_BYTES);
+        let paused = async {
+            let _ = has_ended.wait_for(|has_ended| *has_ended).await;
+            sleep(LATE_PAUSE_MAX).await;
+        };
+        let read = tokio::select! {
+            biased;
+            read = stderr.read_buf(&mut piece) => read.unwrap_or(0),
+            () = paused => 0,
+        };
+        if read == 0 {
+            break;
+        }
+        late_pieces += usize::from(*has_ended.borrow());
+        tail.extend_from_slice(&piece);
+        tail.drain(..tail.len().saturating_sub(TAIL_BYTES_MAX));
+        write_stderr(piece).await;
+    }
+    tail
+}
+
+/// Whether standard output, which the commands share, has lost its reader.
+pub async fn is_output_closed() -> bool {
+    let output = io::stdout().as_fd().try_clone_to_owned();
+    // Files cannot be watched, and have no reader to lose.
+    let watched = output.and_then(pipe::Sender::from_owned_fd_unchecked);
+    let Ok(output) = watched else { return false };
+    let state = timeout(OUTPUT_CHECK_MAX, output.ready(Interest::WRITABLE)).await;
+    matches!(state, Ok(Ok(state)) if state.is_write_closed())
+}
+
+/// Writes on another thread, so that leases are extended and signals handled while the reader is slow.
+pub async fn write_stderr(bytes: Vec<u8>) {
+    let _ = tokio::task::spawn_blocking(move || io::stderr().write_all(&bytes)).await;
+}

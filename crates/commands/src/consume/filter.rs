@@ -1,0 +1,66 @@
+//! Chooses records by key and value. Pure.
+
+use clap::Args;
+use duramen_model::Record;
+use regex::bytes::Regex;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
+/// Which records are printed. The default is all.
+#[derive(Debug, Clone, Default, Args)]
+pub struct Filter {
+    /// Print only records with exactly this key. Repeat it for several keys.
+    #[arg(long = "where-key", value_name = "KEY", allow_negative_numbers = true)]
+    keys: Vec<OsString>,
+    /// Print only records whose value contains a match of this regular expression; '(?i)error' ignores
+    /// case. Repeat it for alternatives. --count counts printed records; a group's positions pass the others too.
+    #[arg(long = "grep", value_name = "PATTERN", value_parser = Regex::new)]
+    patterns: Vec<Regex>,
+}
+
+impl Filter {
+    /// Whether the record has one of the keys, and matches one of the patterns. Null equals no key and matches
+    /// no pattern, not even an empty one.
+    pub fn accepts(&self, record: &Record) -> bool {
+        let is_wanted = |key: &[u8]| self.keys.iter().any(|wanted| wanted.as_bytes() == key);
+        let matches = |value: &[u8]| self.patterns.iter().any(|pattern| pattern.is_match(value));
+        (self.keys.is_empty() || record.key.as_deref().is_some_and(is_wanted))
+            && (self.patterns.is_empty() || record.value.as_deref().is_some_and(matches))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_model::Timestamp;
+
+    fn accepts(keys: &[&str], patterns: &[&str], key: Option<&str>, value: Option<&[u8]>) -> bool {
+        let filter = Filter {
+            keys: keys.iter().map(OsString::from).collect(),
+            patterns: patterns.iter().map(|pattern| Regex::new(pattern).unwrap()).collect(),
+        };
+        filter.accepts(&Record {
+            key: key.map(|key| key.as_bytes().to_vec().into()),
+            value: value.map(|value| value.to_vec().into()),
+            headers: Vec::new(),
+            timestamp: Timestamp(0),
+        })
+    }
+
+    #[test]
+    fn a_record_needs_one_of_the_keys_and_one_of_the_patterns() {
+        let (keys, patterns) = (["ada", "bob"], ["^paid", "(?i)sent"]);
+        assert!(accepts(&keys, &patterns, Some("bob"), Some(b"\xff SENT")));
+        assert!(!accepts(&keys, &patterns, Some("adam"), Some(b"paid")));
+        assert!(!accepts(&keys, &patterns, Some("ada"), Some(b"unpaid")));
+        assert!(accepts(&[], &[r"(?-u)\xff"], None, Some(b"\xff")));
+    }
+
+    #[test]
+    fn null_is_not_empty() {
+        assert!(accepts(&[], &[], None, None));
+        assert!(accepts(&[""], &[""], Some(""), Some(b"")));
+        assert!(!accepts(&[""], &[], None, Some(b"")));
+        assert!(!accepts(&[], &[""], Some(""), None));
+    }
+}

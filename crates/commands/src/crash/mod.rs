@@ -1,0 +1,177 @@
+//! `duramen crash`: the reports of crashes in a data directory, whether its node runs or not.
+
+mod show;
+
+use super::shape::Shape;
+use super::stdout;
+use super::table::align;
+use super::{Class, Failure, NodeDirectory};
+use clap::{Args, Subcommand};
+use duramen_model::escape;
+use duramen_ops::crash::{self, CrashFileError, LATEST, Summary};
+use duramen_ops::settings::ByteSize;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+/// The longest reason shown in the list.
+const REASON_CHARS_MAX: usize = 72;
+
+/// Arguments of `duramen crash`.
+#[derive(Debug, Args)]
+pub struct CrashArgs {
+    #[command(subcommand)]
+    command: CrashCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum CrashCommand {
+    /// List the crash reports, the oldest first.
+    List {
+        #[command(flatten)]
+        place: CrashDirArgs,
+    },
+    /// Show a crash report: the reason, the last messages and the backtrace.
+    Show {
+        /// The name of a report, as `duramen crash list` prints it, or latest.
+        #[arg(default_value = LATEST)]
+        name: String,
+        /// Number of messages to show for each actor.
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        messages: usize,
+        #[command(flatten)]
+        place: CrashDirArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+struct CrashDirArgs {
+    #[command(flatten)]
+    of: NodeDirectory,
+    #[command(flatten)]
+    shape: Shape,
+}
+
+impl CrashDirArgs {
+    /// Where the reports are.
+    fn directory(&self) -> Result<PathBuf, Failure> {
+        let data_dir = self.of.path()?;
+        if !data_dir.is_dir() {
+            let error = format!("there is no data directory {}", data_dir.display());
+            return Err(Failure::new(Class::BadInput, error)
+                .advice("give the node's data directory with --data-dir DIR"));
+        }
+        Ok(crash::directory(&data_dir))
+    }
+}
+
+impl From<CrashFileError> for Failure {
+    fn from(error: CrashFileError) -> Self {
+        match &error {
+            CrashFileError::Io { source, .. } => Self::io(error.to_string(), source),
+            CrashFileError::NotAName { .. }
+            | CrashFileError::Missing { .. }
+            | CrashFileError::NoReports { .. }
+            | CrashFileError::TooLarge { .. } => Self::new(Class::BadInput, error.to_string()),
+        }
+    }
+}
+
+/// Runs the subcommand. Blocks.
+pub fn run(args: &CrashArgs) -> Result<(), Failure> {
+    let text = match &args.command {
+        CrashCommand::List { place } => {
+            let directory = place.directory()?;
+            let listed = crash::list(&directory)?;
+            if place.shape.is_json() { list_json(&listed) } else { list_table(&listed, &directory) }
+        }
+        CrashCommand::Show { name, messages, place } => {
+            let text = crash::read(&place.directory()?, name)?;
+            if place.shape.is_json() {
+                text
+            } else {
+                show::text(&text, *messages).map_err(|error| {
+                    Failure::new(Class::Io, "the crash report is incomplete")
+                        .cause(error.to_string())
+                        .advice("--json prints the file as it is")
+                })?
+            }
+        }
+    };
+    stdout::write_text(&text)
+}
+
+fn list_json(listed: &[Summary]) -> String {
+    let report = |summary: &Summary| {
+        json!({
+            "name": summary.name,
+            "bytes": summary.bytes,
+            "at": summary.at,
+            "path": summary.path,
+            "event": summary.event,
+            "generation": summary.generation,
+            "kind": summary.kind,
+            "reason": summary.reason,
+            "suppressed": summary.suppressed,
+        })
+    };
+    let reports: Vec<_> = listed.iter().map(report).collect();
+    format!("{}\n", json!({ "reports": reports }))
+}
+
+fn list_table(listed: &[Summary], directory: &Path) -> String {
+    if listed.is_empty() {
+        return format!("no crash reports in {}\n", directory.display());
+    }
+    let mut rows = vec![["NAME", "SIZE", "LIFE", "KIND", "REASON"].map(String::from).into()];
+    for summary in listed {
+        let mut reason = escape::one_line(&summary.reason).into_owned();
+        if let Some((end, _)) = reason.char_indices().nth(REASON_CHARS_MAX) {
+            reason.truncate(end);
+            reason.push('…');
+        }
+        rows.push(vec![
+            summary.name.trim_end_matches(".json").to_owned(),
+            ByteSize(summary.bytes).approximate(),
+            summary.generation.to_string(),
+            summary.kind.clone(),
+            reason,
+        ]);
+    }
+    align(&rows) + "\n`duramen crash show NAME` prints a report; without a name, the latest.\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listed() -> Vec<Summary> {
+        vec![
+            Summary {
+                name: "20261121T100000.001Z-node-http.json".into(),
+                bytes: 3 << 20,
+                kind: "panic".into(),
+                reason: format!("two\nlines{}", "x".repeat(100)),
+                ..Summary::default()
+            },
+            Summary { name: "20261121T100000.002Z-x.json".into(), ..Summary::default() },
+        ]
+    }
+
+    #[test]
+    fn the_list_is_aligned_and_each_report_is_a_line() {
+        let text = list_table(&listed(), Path::new("d/crash"));
+        let lines: Vec<_> = text.lines().collect();
+        assert_eq!(lines.len(), 5, "{text}");
+        assert_eq!(lines[0].find("KIND"), lines[1].find("panic"), "{text}");
+        assert!(lines[1].contains("3.0 MiB") && lines[1].contains("two\\nlinesxxx"), "{text}");
+        assert!(lines[1].ends_with('…'), "{text}");
+        assert_eq!(list_table(&[], Path::new("d/crash")), "no crash reports in d/crash\n");
+    }
+
+    #[test]
+    fn the_list_as_json_has_whole_reasons() {
+        let object: serde_json::Value = serde_json::from_str(&list_json(&listed())).unwrap();
+        assert_eq!(object["reports"][0]["reason"].as_str().unwrap().len(), 109);
+        assert_eq!(object["reports"][1]["name"], "20261121T100000.002Z-x.json");
+    }
+}

@@ -1,0 +1,228 @@
+//! `duramen describe`: the state of a log on a running node, as a table or as JSON.
+
+use super::{ClusterAddress, Failure, block_on, stdout};
+use clap::Args;
+use duramen_client::wire::convert::durability_from_wire;
+use duramen_client::wire::pb::duramen::v1::{DescribeResponse, Partition, ReplicaProgress};
+use duramen_ops::settings::ByteSize;
+use serde_json::json;
+use std::fmt::Write;
+
+/// Arguments of `duramen describe`.
+#[derive(Debug, Args)]
+pub struct DescribeArgs {
+    /// The topic.
+    #[arg(default_value = "log")]
+    topic: String,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterAddress,
+}
+
+/// Asks the node and prints the answer.
+pub fn run(args: &DescribeArgs) -> Result<(), Failure> {
+    let described =
+        block_on(async { Ok(args.cluster.connect(None).await?.describe(&args.topic).await?) })?;
+    let text = if args.json { as_json(&described) } else { as_table(&described) };
+    stdout::write_text(&text)
+}
+
+fn durability(partition: &Partition) -> &'static str {
+    durability_from_wire(partition.durability).map_or("unknown", |durability| durability.name())
+}
+
+/// The leader's node, if a leader is known.
+fn leader(partition: &Partition) -> Option<u32> {
+    partition.leader.as_ref().map(|leader| leader.node).filter(|node| *node != 0)
+}
+
+/// Records of the source that a mirror lacks.
+fn lag(partition: &Partition) -> Option<u64> {
+    partition.source_end.map(|end| end.saturating_sub(partition.high_watermark))
+}
+
+fn replica(replica: &ReplicaProgress) -> serde_json::Value {
+    json!({
+        "node": replica.node,
+        "incarnation": replica.incarnation,
+        "role": replica.role,
+        "matched": replica.matched,
+        "lag": replica.lag,
+        "active": replica.active,
+    })
+}
+
+fn as_json(described: &DescribeResponse) -> String {
+    let partition = |partition: &Partition| {
+        json!({
+            "id": partition.id,
+            "state": partition.state,
+            "reason": partition.reason,
+            "start_offset": partition.start_offset,
+            "high_watermark": partition.high_watermark,
+            "stable_offset": partition.stable_offset.unwrap_or(partition.high_watermark),
+            "oldest_transaction": partition.oldest_transaction.map(|open| json!({
+                "producer_id": open.producer_id,
+                "producer_epoch": open.producer_epoch,
+                "first_offset": open.first_offset,
+                "since_ms": open.since_ms,
+            })),
+            "size_bytes": partition.size_bytes,
+            "segments": partition.segments,
+            "term": partition.term,
+            "durability": durability(partition),
+            "flushes": partition.flushes,
+            "refused": partition.refused,
+            "restarts": partition.restarts,
+            "role": partition.role,
+            "leader": leader(partition),
+            "source_end": partition.source_end,
+            "lag": lag(partition),
+            "compaction": partition.compaction,
+            "tiering": partition.tiering,
+            "replicas": partition.replicas.iter().map(replica).collect::<Vec<_>>(),
+        })
+    };
+    let partitions: Vec<_> = described.partitions.iter().map(partition).collect();
+    let object = json!({
+        "topic": described.topic,
+        "node_id": described.node_id,
+        "version": described.version,
+        "partitions": partitions,
+    });
+    format!("{object}\n")
+}
+
+fn as_table(described: &DescribeResponse) -> String {
+    let mut rows = vec![
+        [
+            "PARTITION",
+            "STATE",
+            "LEADER",
+            "START",
+            "END",
+            "SIZE",
+            "SEGMENTS",
+            "TERM",
+            "DURABILITY",
+            "FLUSHES",
+            "REFUSED",
+            "RESTARTS",
+        ]
+        .map(String::from),
+    ];
+    for partition in &described.partitions {
+        rows.push([
+            partition.id.to_string(),
+            partition.state.clone(),
+            leader(partition).map_or_else(|| "-".into(), |node| node.to_string()),
+            partition.start_offset.to_string(),
+            partition.high_watermark.to_string(),
+            ByteSize(partition.size_bytes).approximate(),
+            partition.segments.to_string(),
+            partition.term.to_string(),
+            durability(partition).to_owned(),
+            partition.flushes.to_string(),
+            partition.refused.to_string(),
+            partition.restarts.to_string(),
+        ]);
+    }
+    let mut text = format!(
+        "topic {} on node {} (duramen {})\n\n",
+        described.topic, described.node_id, described.version
+    );
+    for row in &rows {
+        let mut line = String::new();
+        for (column, cell) in row.iter().enumerate() {
+            let width = rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+            write!(line, "{cell:<width$}  ").expect("a string accepts any text");
+        }
+        text.push_str(line.trim_end());
+        text.push('\n');
+    }
+    text + remarks(described).as_str()
+}
+
+/// What the table has no column for.
+fn remarks(described: &DescribeResponse) -> String {
+    let mut text = String::new();
+    for partition in &described.partitions {
+        if let Some(lag) = lag(partition) {
+            let end = partition.source_end.unwrap_or_default();
+            writeln!(
+                text,
+                "\npartition {}: this copy lacks {lag} records; the source ends at {end}",
+                partition.id
+            )
+            .expect("a string accepts any text");
+        }
+    }
+    for partition in &described.partitions {
+        if let Some(open) = &partition.oldest_transaction {
+            text += &format!(
+                "\npartition {}: readers stop at offset {}, where a transaction of producer {} is open\n",
+                partition.id, open.first_offset, open.producer_id
+            );
+        }
+        if let Some(known) = &partition.tiering {
+            let (id, bytes) = (partition.id, ByteSize(known.stored_bytes).approximate());
+            text += &format!("\npartition {id}: {bytes} in the object store; {}\n", known.reason);
+        }
+        if let Some(known) = &partition.compaction {
+            let (id, bytes) = (partition.id, ByteSize(known.reclaimed_bytes).approximate());
+            text +=
+                &format!("\npartition {id}: compaction has reclaimed {bytes}; {}\n", known.reason);
+        }
+    }
+    for partition in described.partitions.iter().filter(|partition| !partition.reason.is_empty()) {
+        writeln!(text, "\npartition {}: {}", partition.id, partition.reason)
+            .expect("a string accepts any text");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn described() -> DescribeResponse {
+        let partition = Partition {
+            state: "quarantined".into(),
+            reason: "fsync failed".into(),
+            high_watermark: 1_234_567,
+            size_bytes: 3 << 20,
+            durability: 3,
+            ..Default::default()
+        };
+        DescribeResponse { topic: "log".into(), partitions: vec![partition], ..Default::default() }
+    }
+
+    #[test]
+    fn the_table_is_aligned_and_says_why_a_partition_does_not_serve() {
+        let text = as_table(&described());
+        let lines: Vec<_> = text.lines().collect();
+        assert_eq!(lines[2].find("END"), lines[3].find("1234567"), "{text}");
+        assert!(lines[3].contains("3.0 MiB"), "{text}");
+        assert!(text.ends_with("\npartition 0: fsync failed\n"), "{text}");
+    }
+
+    #[test]
+    fn a_copy_says_how_far_it_is_behind_its_source() {
+        let mut described = described();
+        described.partitions[0].source_end = Some(1_234_600);
+        let text = as_table(&described);
+        let expected = "partition 0: this copy lacks 33 records; the source ends at 1234600\n";
+        assert!(text.contains(expected), "{text}");
+        let object: serde_json::Value = serde_json::from_str(&as_json(&described)).unwrap();
+        assert_eq!(object["partitions"][0]["lag"], 33);
+    }
+
+    #[test]
+    fn the_json_has_the_durability_by_name() {
+        let object: serde_json::Value = serde_json::from_str(&as_json(&described())).unwrap();
+        assert_eq!(object["partitions"][0]["durability"], "fsync");
+        assert_eq!(object["partitions"][0]["high_watermark"], 1_234_567);
+    }
+}

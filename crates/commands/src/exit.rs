@@ -1,0 +1,430 @@
+//! The failures of commands: what happened, why, what to try, and an exit code that scripts can test.
+
+use super::misdirected;
+use duramen_client::{ClientError, Refusal, TlsRejection};
+use duramen_guards::tls::TlsError;
+use duramen_model::escape;
+use duramen_ops::data_dir::DataDirError;
+use duramen_ops::settings::{Fault, SettingsError};
+use duramen_ops::signals::StopSignal;
+use std::error::Error;
+use std::fmt;
+use std::io;
+use tonic::Code;
+
+/// The exit codes. 0 is success; for wrong usage clap exits with 2.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Class {
+    /// 1: it failed while it ran.
+    Runtime,
+    /// 64: the input is wrong.
+    BadInput,
+    /// 69: the node cannot be reached, or a port is in use.
+    Unavailable,
+    /// 73: the data directory is in use, or a file cannot be created.
+    CannotCreate,
+    /// 74: reading or writing failed.
+    Io,
+    /// 75: the same may succeed later.
+    Temporary,
+    /// 77: not allowed.
+    Permission,
+    /// 78: the configuration is wrong, or does not fit the data.
+    Config,
+    /// 130 or 143: a signal ended it before it was done.
+    Signal(StopSignal),
+}
+
+impl Class {
+    /// The exit code.
+    pub const fn code(self) -> u8 {
+        match self {
+            Self::Runtime => 1,
+            Self::BadInput => 64,
+            Self::Unavailable => 69,
+            Self::CannotCreate => 73,
+            Self::Io => 74,
+            Self::Temporary => 75,
+            Self::Permission => 77,
+            Self::Config => 78,
+            Self::Signal(signal) => signal.exit_code(),
+        }
+    }
+}
+
+/// Why a subcommand failed, in three parts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// Which exit code.
+    pub class: Class,
+    /// What happened.
+    pub error: String,
+    /// Why, if it is known.
+    pub cause: Option<String>,
+    /// What the user can do, if anything.
+    pub advice: Option<String>,
+}
+
+impl Failure {
+    /// A failure without cause and advice.
+    pub fn new(class: Class, error: impl Into<String>) -> Self {
+        Self { class, error: error.into(), cause: None, advice: None }
+    }
+
+    /// Adds the cause.
+    #[must_use]
+    pub fn cause(self, cause: impl Into<String>) -> Self {
+        Self { cause: Some(cause.into()), ..self }
+    }
+
+    /// Adds the advice.
+    #[must_use]
+    pub fn advice(self, advice: impl Into<String>) -> Self {
+        Self { advice: Some(advice.into()), ..self }
+    }
+
+    /// Reading or writing failed.
+    pub fn io(what: impl Into<String>, error: &io::Error) -> Self {
+        let class = match error.kind() {
+            // Another file was meant: this one does not exist, is a directory, or is not text.
+            io::ErrorKind::NotFound | io::ErrorKind::IsADirectory | io::ErrorKind::InvalidData => {
+                Class::BadInput
+            }
+            io::ErrorKind::PermissionDenied => Class::Permission,
+            _ => Class::Io,
+        };
+        Self::new(class, what).cause(error.to_string())
+    }
+}
+
+/// `error: …`, `cause: …`, `try: …`. Continued lines are indented, control characters escaped.
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let set_in = |text: &str| escape::lines(text).replace('\n', "\n       ");
+        write!(f, "error: {}", set_in(&self.error))?;
+        if let Some(cause) = &self.cause {
+            write!(f, "\ncause: {}", set_in(cause))?;
+        }
+        if let Some(advice) = &self.advice {
+            write!(f, "\ntry:   {}", set_in(advice))?;
+        }
+        Ok(())
+    }
+}
+
+impl Error for Failure {}
+
+/// The causes of an error, outermost first, without repeated text.
+pub fn causes(error: &dyn Error) -> Option<String> {
+    let mut texts: Vec<String> = Vec::new();
+    let mut source = error.source();
+    while let Some(below) = source {
+        let text = below.to_string();
+        if texts.last().is_none_or(|last| !last.contains(&text)) {
+            texts.push(text);
+        }
+        source = below.source();
+    }
+    (!texts.is_empty()).then(|| texts.join(": "))
+}
+
+impl From<SettingsError> for Failure {
+    fn from(error: SettingsError) -> Self {
+        let unreadable = |fault: &Fault| matches!(fault, Fault::Unreadable { .. });
+        let advice = if error.faults.iter().any(unreadable) {
+            "give the configuration file with --config or DURAMEN_CONFIG; `duramen config sample` \
+             prints an example"
+        } else {
+            "`duramen config sample` shows every setting with its limits and default"
+        };
+        Self::new(Class::Config, "the configuration is not valid")
+            .cause(error.to_string())
+            .advice(advice)
+    }
+}
+
+impl From<DataDirError> for Failure {
+    fn from(error: DataDirError) -> Self {
+        let class = match &error {
+            DataDirError::Locked { .. }
+            | DataDirError::NotADirectory { .. }
+            | DataDirError::Link { .. }
+            | DataDirError::Foreign { .. }
+            | DataDirError::NotWritable { .. } => Class::CannotCreate,
+            DataDirError::TooNew { .. }
+            | DataDirError::OtherCluster { .. }
+            | DataDirError::OfAMirror { .. }
+            | DataDirError::OfANode { .. } => Class::Config,
+            DataDirError::Permission { .. } => Class::Permission,
+            DataDirError::Damaged { .. } | DataDirError::Wiped { .. } | DataDirError::Io { .. } => {
+                Class::Io
+            }
+        };
+        let advice = error.advice();
+        Self { cause: causes(&error), ..Self::new(class, error.to_string()).advice(advice) }
+    }
+}
+
+impl From<TlsError> for Failure {
+    fn from(error: TlsError) -> Self {
+        let class = match &error {
+            TlsError::Read { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
+                Class::Permission
+            }
+            TlsError::Read { .. } | TlsError::Content { .. } => Class::Config,
+        };
+        Self::new(class, format!("certificates cannot be used: {error}")).advice(
+            "check them with `duramen tls verify DIR`; create new ones with `duramen tls init`",
+        )
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        let failure = |class| Self { cause: causes(&error), ..Self::new(class, error.to_string()) };
+        match &error {
+            _ if let Some(failure) = misdirected::http_port_within_tls(&error) => failure,
+            ClientError::Address { .. } => {
+                failure(Class::BadInput).advice("give the node's address as --addr HOST:PORT")
+            }
+            _ if let Some(turned_away) = error.turned_away() => failure(Class::Unavailable)
+                .cause(turned_away.to_string())
+                .advice(way_in(&turned_away)),
+            ClientError::Unavailable { .. } => failure(Class::Unavailable).advice(
+                "start a node with `duramen`, or give another address with --addr HOST:PORT",
+            ),
+            ClientError::Lost { .. } => failure(Class::Unavailable)
+                .advice("check whether the node still runs; its log shows rejected clients"),
+            ClientError::Deadline { definite: true, .. } => failure(Class::Temporary)
+                .advice("`duramen cluster health` lists the problems; retry when they are solved"),
+            ClientError::Deadline { .. } => {
+                failure(Class::Unavailable).advice("`duramen cluster health` lists the problems")
+            }
+            ClientError::Protocol { .. } => {
+                failure(Class::Runtime).advice("compare `duramen version` here and on the node")
+            }
+            ClientError::Refused(refusal) => refused(refusal),
+        }
+    }
+}
+
+/// What to try where the handshake with a node has failed.
+fn way_in(turned_away: &TlsRejection) -> &'static str {
+    match turned_away {
+        TlsRejection::NeedsTls => {
+            "--tls-dir DIR with the certificate of a client: `duramen tls client NAME` makes one; or \
+             --ca FILE, if the node needs none"
+        }
+        TlsRejection::NoTls => "remove --tls-dir and DURAMEN_TLS_DIR, or check the address",
+        TlsRejection::Shown(_) if turned_away.is_the_nodes_word() => {
+            "check this client's certificate with `duramen tls verify DIR`; the node's log shows why it \
+             rejects a client"
+        }
+        TlsRejection::Shown(_) => {
+            "check the node's certificate with `duramen tls show DIR` where the node runs: it must be \
+             valid, name this address, and be signed by a CA that this client trusts (--tls-dir, --ca)"
+        }
+    }
+}
+
+/// The failure of a request that a node has refused.
+fn refused(refusal: &Refusal) -> Failure {
+    let class = match refusal.code {
+        Code::InvalidArgument | Code::NotFound | Code::OutOfRange => Class::BadInput,
+        Code::PermissionDenied | Code::Unauthenticated => Class::Permission,
+        Code::Unavailable | Code::ResourceExhausted => Class::Temporary,
+        Code::DataLoss => Class::Io,
+        _ => Class::Runtime,
+    };
+    let cause = format!("{} ({})", refusal.message, code_name(refusal.code));
+    let what = match refusal {
+        _ if refusal.is_outcome_unknown() => "the outcome is unknown",
+        _ if refusal.may_be_interrupted() => "the request failed",
+        _ => "the node refused",
+    };
+    let failure = Failure::new(class, what).cause(cause);
+    match &refusal.leader {
+        Some(leader) => {
+            failure.advice(format!("repeat the command with --addr {}, the leader", leader.address))
+        }
+        None => Failure { advice: way_on(refusal, class).map(Into::into), ..failure },
+    }
+}
+
+/// What to try after a refusal; `None` if its message says that already.
+fn way_on(refusal: &Refusal, class: Class) -> Option<&'static str> {
+    Some(match refusal.code {
+        Code::Unauthenticated if is_of_a_token(&refusal.message) => {
+            "create another one with `duramen token new`; its key, issuer and audience must match the \
+             nodes' settings"
+        }
+        Code::Unauthenticated if refusal.message.contains("the password") => {
+            "check --user and the password; `duramen user add NAME` sets a new one"
+        }
+        Code::Unauthenticated => {
+            "authenticate with --user NAME or --token-file FILE; `duramen user add` creates a user, \
+             `duramen token new` a token"
+        }
+        Code::PermissionDenied if is_for_want_of_a_rule(&refusal.message) => {
+            "`duramen acl explain` shows why; `duramen acl add` adds a permission"
+        }
+        Code::PermissionDenied => return None,
+        Code::NotFound if refusal.message.starts_with("there is no topic") => {
+            "`duramen topic list` shows all topics, `duramen topic create NAME` creates one"
+        }
+        Code::NotFound => "`duramen topic describe NAME` shows all partitions",
+        Code::OutOfRange => "`duramen describe` shows the first and last offsets",
+        Code::InvalidArgument if refusal.message.starts_with("the plugin ") => {
+            "correct the records; `duramen plugin doc NAME` says what the plugin expects"
+        }
+        _ if class == Class::Temporary => "retry a little later",
+        _ => "`duramen describe` shows the state of the topic",
+    })
+}
+
+/// Whether only a missing rule was the reason. The refusal names any other reason after a colon.
+fn is_for_want_of_a_rule(refusal: &str) -> bool {
+    refusal.split_once(" not permitted to ").is_some_and(|(_, asked)| !asked.contains(": "))
+}
+
+/// Whether the node rejected a token. Such a user needs no advice to send one.
+fn is_of_a_token(refusal: &str) -> bool {
+    refusal.starts_with("the token")
+}
+
+/// A code as the gRPC documents write it.
+fn code_name(code: Code) -> String {
+    let mut name = String::new();
+    for (position, c) in format!("{code:?}").chars().enumerate() {
+        if c.is_uppercase() && position > 0 {
+            name.push('_');
+        }
+        name.push(c.to_ascii_uppercase());
+    }
+    name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_three_lines() {
+        let failure =
+            Failure::new(Class::Io, "it \x1b[2Jbroke").cause("it\nwas old").advice("a new one");
+        assert_eq!(
+            failure.to_string(),
+            "error: it \\u{1b}[2Jbroke\ncause: it\n       was old\ntry:   a new one"
+        );
+    }
+
+    #[test]
+    fn a_busy_data_directory_and_one_of_tomorrow_have_codes_of_their_own() {
+        let path = std::path::PathBuf::from("d");
+        let locked = DataDirError::Locked { path: path.clone(), pid: "7".into(), host: "h".into() };
+        assert_eq!(Failure::from(locked).class.code(), 73);
+        let failure = Failure::from(DataDirError::TooNew { path, version: 2, readable: 1 });
+        assert_eq!(failure.class.code(), 78);
+        assert!(failure.advice.is_some_and(|advice| advice.contains("format version 2")));
+    }
+
+    #[test]
+    fn temporary_and_permanent_refusals_have_different_classes() {
+        let refused = |code| {
+            let message = "no".into();
+            Failure::from(ClientError::Refused(Refusal {
+                code,
+                message,
+                retry_after: None,
+                definite: true,
+                leader: None,
+            }))
+        };
+        assert_eq!(refused(Code::ResourceExhausted).class.code(), 75);
+        assert_eq!(refused(Code::OutOfRange).class.code(), 64);
+        let cause = refused(Code::OutOfRange).cause;
+        assert_eq!(cause.as_deref(), Some("no (OUT_OF_RANGE)"));
+    }
+
+    #[test]
+    fn an_unknown_outcome_is_not_called_a_refusal() {
+        let codes = [Code::Unknown, Code::Unavailable, Code::ResourceExhausted];
+        for (code, is_refused) in codes.into_iter().zip([false, false, true]) {
+            let (message, retry_after, leader) = ("no".into(), None, None);
+            let refusal = Refusal { code, message, retry_after, definite: false, leader };
+            for text in [refusal.to_string(), format!("{:?}", refused(&refusal))] {
+                assert_eq!(text.contains("refused"), is_refused, "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn rules_are_advised_only_where_a_rule_would_help() {
+        use duramen_state::access::{Action, Denied};
+        let advice = |reason: Option<&str>| {
+            let denied = Denied::Forbidden {
+                subject: "ada".into(),
+                action: Action::Produce,
+                object: "log".into(),
+                reason: reason.map(Into::into),
+            };
+            let (code, message) = (Code::PermissionDenied, denied.to_string());
+            let (retry_after, definite, leader) = (None, true, None);
+            let refused = Refusal { code, message, retry_after, definite, leader };
+            Failure::from(ClientError::Refused(refused)).advice
+        };
+        assert!(advice(None).unwrap().contains("duramen acl add"));
+        assert_eq!(advice(Some("the audit log is written by nodes only")), None);
+    }
+
+    #[test]
+    fn a_client_that_sent_a_token_is_not_advised_to_send_one() {
+        use duramen_state::access::TokenError;
+        let advice = |message: String| {
+            let (code, retry_after, definite, leader) = (Code::Unauthenticated, None, true, None);
+            let refused = Refusal { code, message, retry_after, definite, leader };
+            Failure::from(ClientError::Refused(refused)).advice.unwrap()
+        };
+        for error in [TokenError::Unreadable, TokenError::UnknownKey, TokenError::Expired] {
+            let advice = advice(error.to_string());
+            assert!(advice.contains("another one with `duramen token new`"), "{error}: {advice}");
+        }
+        assert!(advice("no transport security being used".into()).contains("--token-file"));
+    }
+
+    #[test]
+    fn the_advice_for_an_untrusted_node_is_about_its_certificate_and_not_the_clients() {
+        let advice = |why: &str| {
+            let source = Box::new(TlsRejection::Shown(why.into()));
+            Failure::from(ClientError::Unavailable { address: "n:1".into(), source })
+                .advice
+                .unwrap()
+        };
+        let stranger = advice("its certificate is of a CA that is not trusted here");
+        assert!(stranger.contains("where the node runs"), "{stranger}");
+        let revoked = advice("it refuses the connection: the certificate shown to it is revoked");
+        assert!(revoked.contains("this client's certificate"), "{revoked}");
+    }
+
+    #[test]
+    fn the_advice_for_an_unknown_topic_says_how_to_create_it() {
+        let of = |message: &str| {
+            let (code, message) = (Code::NotFound, message.to_owned());
+            let (retry_after, definite, leader) = (None, true, None);
+            let refused = Refusal { code, message, retry_after, definite, leader };
+            Failure::from(ClientError::Refused(refused)).advice.unwrap()
+        };
+        use duramen_state::api::topics::TopicError;
+        let topic = TopicError::unknown_topic("orders", std::iter::once("log")).to_string();
+        assert!(of(&topic).contains("duramen topic create"), "{topic}");
+        let partition =
+            TopicError::UnknownPartition { topic: "log".into(), partition: 7, partitions: 3 };
+        assert!(of(&partition.to_string()).starts_with("`duramen topic describe"));
+    }
+
+    #[test]
+    fn signals_end_as_shells_expect() {
+        assert_eq!(Class::Signal(StopSignal::Interrupt).code(), 130);
+        assert_eq!(Class::Signal(StopSignal::Terminate).code(), 143);
+    }
+}

@@ -1,0 +1,217 @@
+//! The outcome of everything that was sent, in the order of the input. Pure.
+//!
+//! Invariant: the totals count acknowledged lines from the first on,
+//! without a gap. So their last line is the one after which to continue.
+
+use super::encode::{Encoded, Largest};
+use duramen_client::{ClientError, Delivered};
+use duramen_model::{Durability, Offset};
+
+/// What was acknowledged so far.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Records, from the first line on, without a gap.
+    pub records: u64,
+    /// Their size in the input (unit: bytes).
+    pub input_bytes: u64,
+    /// The last one's last line.
+    pub last_line: u64,
+    /// The first one's offset.
+    pub first: Option<Offset>,
+    /// The last one's offset, in its partition.
+    pub last: Option<Offset>,
+    /// The last one's partition.
+    pub partition: Option<u32>,
+    /// They are in several partitions, so `first` and `last` form no range.
+    pub is_spread: bool,
+    /// The weakest durability among them.
+    pub durability: Option<Durability>,
+}
+
+/// The size of a run, until its outcome is known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sent {
+    records: u64,
+    input_bytes: u64,
+    largest: Largest,
+    last_line: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Ledger {
+    totals: Totals,
+    /// Records without an answer, or whose outcome is unknown.
+    open_records: u64,
+    /// Records that were stored after a failed one. No total counts them.
+    overtaking_records: u64,
+    failure: Option<Failed>,
+}
+
+/// The first run that failed.
+#[derive(Debug)]
+pub struct Failed {
+    pub error: ClientError,
+    /// A later run was stored.
+    pub is_overtaken: bool,
+    /// Its largest line.
+    pub largest: Largest,
+}
+
+impl Ledger {
+    /// What is acknowledged without a gap.
+    pub fn totals(&self) -> Totals {
+        self.totals
+    }
+
+    /// Records whose outcome is not known, or that were stored after a gap.
+    pub fn unanswered_records(&self) -> u64 {
+        self.open_records + self.overtaking_records
+    }
+
+    /// Whether a run failed. Nothing more must be sent then.
+    pub fn has_failed(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    /// The first failure. It can be taken only once.
+    pub fn failure(&mut self) -> Option<Failed> {
+        let is_overtaken = self.overtaking_records > 0;
+        self.failure.take().map(|failed| Failed { is_overtaken, ..failed })
+    }
+
+    /// Notes that a run is sent, after all others.
+    pub fn sent(&mut self, encoded: &Encoded) -> Sent {
+        self.open_records += encoded.records;
+        let Encoded { records, input_bytes, largest, last_line, .. } = *encoded;
+        Sent { records, input_bytes, largest, last_line }
+    }
+
+    /// Notes the outcome of a run, after those of all earlier runs.
+    /// Returns its records and bytes if all was acknowledged.
+    pub fn settle(
+        &mut self,
+        sent: Sent,
+        fates: Vec<Result<Delivered, ClientError>>,
+    ) -> Option<(u64, u64)> {
+        let is_stored = fates.iter().any(Result::is_ok);
+        let delivered: Result<Vec<Delivered>, ClientError> = fates.into_iter().collect();
+        let delivered = match delivered {
+            Ok(delivered) => delivered,
+            Err(error) => {
+                // Stored parts of this run follow a gap, so they stay open.
+                if error.is_definite() && !is_stored {
+                    self.open_records -= sent.records;
+                }
+                let largest = sent.largest;
+                self.failure.get_or_insert(Failed { error, is_overtaken: false, largest });
+                return None;
+            }
+        };
+        self.open_records -= sent.records;
+        if self.failure.is_some() {
+            self.overtaking_records += sent.records;
+            return None;
+        }
+        let totals = &mut self.totals;
+        totals.records += sent.records;
+        totals.input_bytes += sent.input_bytes;
+        totals.last_line = sent.last_line;
+        for Delivered { ack, partition } in delivered {
+            totals.is_spread |= totals.partition.is_some_and(|known| known != partition);
+            totals.partition = Some(partition);
+            totals.first = totals.first.or(Some(ack.base_offset));
+            totals.last = Some(Offset(ack.base_offset.0 + sent.records.saturating_sub(1)));
+            let weakest = totals.durability.map_or(ack.durability, |w| w.min(ack.durability));
+            totals.durability = Some(weakest);
+        }
+        Some((sent.records, sent.input_bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use duramen_client::Ack;
+    use duramen_model::Timestamp;
+    use std::time::Duration;
+
+    fn batch(records: u64) -> Encoded {
+        let batches = vec![(None, Bytes::from_static(b"batch"))];
+        let largest = Largest { line: records, bytes: 10 };
+        Encoded { batches, records, input_bytes: records * 10, largest, last_line: records }
+    }
+
+    fn stored(base: u64, durability: Durability) -> Result<Delivered, ClientError> {
+        stored_in(0, base, durability)
+    }
+
+    fn stored_in(
+        partition: u32,
+        base: u64,
+        durability: Durability,
+    ) -> Result<Delivered, ClientError> {
+        let ack = Ack {
+            correlation_id: 0,
+            base_offset: Offset(base),
+            record_count: 0,
+            timestamp: Timestamp(0),
+            durability,
+        };
+        Ok(Delivered { partition, ack })
+    }
+
+    fn failed(definite: bool) -> Result<Delivered, ClientError> {
+        Err(ClientError::Deadline { after: Duration::ZERO, definite, source: None })
+    }
+
+    #[test]
+    fn acknowledged_batches_add_up_to_the_line_to_resume_behind() {
+        let mut ledger = Ledger::default();
+        let (first, second) = (ledger.sent(&batch(5)), ledger.sent(&batch(3)));
+        assert_eq!(ledger.settle(first, vec![stored(100, Durability::Fsync)]), Some((5, 50)));
+        assert_eq!((ledger.totals().records, ledger.unanswered_records()), (5, 3));
+        ledger.settle(second, vec![stored(105, Durability::Os)]);
+        let totals = ledger.totals();
+        assert_eq!((totals.records, totals.input_bytes), (8, 80));
+        assert_eq!((totals.first, totals.last), (Some(Offset(100)), Some(Offset(107))));
+        assert_eq!(totals.durability, Some(Durability::Os), "the weakest");
+        assert!(ledger.failure().is_none() && ledger.unanswered_records() == 0);
+    }
+
+    #[test]
+    fn offsets_of_several_partitions_are_not_reported_as_those_of_one() {
+        let mut ledger = Ledger::default();
+        let sent: Vec<Sent> = [1, 1, 1].map(|records| ledger.sent(&batch(records))).into();
+        ledger.settle(sent[0], vec![stored_in(1, 0, Durability::Fsync)]);
+        ledger.settle(sent[1], vec![stored_in(1, 1, Durability::Fsync)]);
+        assert!(!ledger.totals().is_spread);
+        ledger.settle(sent[2], vec![stored_in(2, 0, Durability::Fsync)]);
+        assert!(ledger.totals().is_spread);
+    }
+
+    #[test]
+    fn nothing_counts_after_a_failed_batch_and_what_may_be_stored_is_reported() {
+        let mut ledger = Ledger::default();
+        let sent: Vec<Sent> = [1, 2, 4].map(|records| ledger.sent(&batch(records))).into();
+        ledger.settle(sent[0], vec![failed(true)]);
+        ledger.settle(sent[1], vec![failed(false)]);
+        assert!(ledger.has_failed());
+        assert_eq!(ledger.settle(sent[2], vec![stored(0, Durability::Fsync)]), None);
+        assert_eq!((ledger.totals().records, ledger.unanswered_records()), (0, 6));
+        let failed = ledger.failure().unwrap();
+        assert!(failed.error.is_definite() && failed.is_overtaken, "the first one is why");
+        assert_eq!(failed.largest.line, 1);
+    }
+
+    #[test]
+    fn a_run_counts_only_when_all_of_its_batches_are_stored() {
+        let mut ledger = Ledger::default();
+        let (first, second) = (ledger.sent(&batch(5)), ledger.sent(&batch(3)));
+        let stored = |partition| stored_in(partition, 0, Durability::Fsync);
+        assert_eq!(ledger.settle(first, vec![stored(0), stored(1)]), Some((5, 50)));
+        assert!(ledger.totals().is_spread);
+        assert_eq!(ledger.settle(second, vec![stored(0), failed(true)]), None);
+        assert_eq!((ledger.totals().records, ledger.unanswered_records()), (5, 3));
+    }
+}

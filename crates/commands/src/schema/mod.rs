@@ -1,0 +1,328 @@
+//! `duramen schema`: the subjects of the cluster's schema registry.
+
+mod file;
+mod import;
+mod registry;
+
+pub use registry::{Registry, RegistryArgs};
+
+use super::cluster::consent::Consent;
+use super::path::path;
+use super::shape::Shape;
+use super::table::align;
+use super::{Class, ClusterAddress, Failure, stdout};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use duramen_model::escape::one_line;
+use duramen_schemas::{Definition, Format};
+use file::SchemaFile;
+use http::Method;
+use registry::{Rejection, escaped};
+use serde_json::{Value, json};
+use std::io::IsTerminal;
+use std::path::PathBuf;
+
+/// Arguments of `duramen schema`.
+#[derive(Debug, Args)]
+pub struct SchemaArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Args)]
+struct About {
+    #[command(flatten)]
+    shape: Shape,
+    #[command(flatten)]
+    cluster: ClusterAddress,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List the subjects, each with its latest version.
+    List {
+        /// Also those that are deleted, but not permanently.
+        #[arg(long)]
+        deleted: bool,
+        #[command(flatten)]
+        about: About,
+    },
+    /// Show a version of a subject, or the schema with an id.
+    Show(Show),
+    /// Register a schema as the next version of a subject, unless the subject has it already.
+    Add {
+        /// The subject; TOPIC-value for the values of a topic, TOPIC-key for its keys.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        subject: String,
+        #[command(flatten)]
+        file: SchemaFile,
+        #[command(flatten)]
+        about: About,
+    },
+    /// Check that a schema could be added. If it is not compatible, name the fields and exit with 1.
+    Check {
+        /// The subject.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        subject: String,
+        #[command(flatten)]
+        file: SchemaFile,
+        #[command(flatten)]
+        about: About,
+    },
+    /// Show or set how a new version must fit the earlier ones.
+    Level {
+        /// The subject; without it, all that have no level of their own.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        subject: Option<String>,
+        /// NONE, BACKWARD, FORWARD or FULL; the last three also with _TRANSITIVE.
+        #[arg(long, value_name = "LEVEL")]
+        set: Option<String>,
+        #[command(flatten)]
+        about: About,
+    },
+    /// Delete a subject, or one version. Its records can still be decoded, unless --permanent is given.
+    Delete(Delete),
+    /// Copy all subjects of another registry, with their ids and levels. Repeat it to copy what is new.
+    Import {
+        /// The other registry. Its USER:PASSWORD is in DURAMEN_REGISTRY_AUTH, or in the URL.
+        #[arg(long, value_name = "URL")]
+        from: String,
+        /// The CA that signed its certificate [default: those of this machine].
+        #[arg(long, value_name = "FILE", value_parser = path())]
+        from_ca: Option<PathBuf>,
+        #[command(flatten)]
+        about: About,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Show {
+    /// The subject.
+    #[arg(required_unless_present = "id")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    subject: Option<String>,
+    /// Its version [default: the latest].
+    #[arg(long, value_name = "N")]
+    version: Option<u32>,
+    /// The id that records name, in place of a subject.
+    #[arg(long, value_name = "N", conflicts_with_all = ["subject", "version"])]
+    id: Option<u32>,
+    /// Print only the schema, as for a file.
+    #[arg(long, conflicts_with_all = ["json", "table"])]
+    raw: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Delete {
+    /// The subject.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    subject: String,
+    /// Only this version.
+    #[arg(long, value_name = "N")]
+    version: Option<u32>,
+    /// Also forget the schemas that no other version has. Their records can then no longer be decoded.
+    #[arg(long)]
+    permanent: bool,
+    /// Do not ask.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+impl About {
+    fn registry(&self) -> Result<Registry, Failure> {
+        Registry::of_cluster(&self.cluster)
+    }
+}
+
+/// Runs the subcommand.
+pub fn run(args: SchemaArgs) -> Result<(), Failure> {
+    match args.verb {
+        Verb::List { deleted, about } => list(deleted, &about),
+        Verb::Show(args) => show(&args),
+        Verb::Add { subject, file, about } => {
+            let (target, schema) =
+                (format!("/subjects/{}/versions", escaped(&subject)), json!(file.read()?));
+            let mut added: Value = about.registry()?.ask(Method::POST, &target, &schema)?;
+            added["subject"] = subject.as_str().into();
+            about.shape.print(&added, |it| {
+                format!("version {} of {subject} has the id {}\n", it["version"], it["id"])
+            })
+        }
+        Verb::Check { subject, file, about } => check(&subject, &file.read()?, &about),
+        Verb::Level { subject, set, about } => {
+            let target = format!("/config/{}", escaped(subject.as_deref().unwrap_or_default()));
+            let level = match set {
+                Some(level) => about.registry()?.ask::<Value>(
+                    Method::PUT,
+                    &target,
+                    &json!({"compatibility": level}),
+                )?["compatibility"]
+                    .take(),
+                None => about
+                    .registry()?
+                    .get::<Value>(&format!("{target}?defaultToGlobal=true"))?["compatibilityLevel"]
+                    .take(),
+            };
+            about
+                .shape
+                .print(&json!({"compatibilityLevel": level}), |_| format!("{}\n", cell(&level)))
+        }
+        Verb::Delete(args) => delete(&args),
+        Verb::Import { from, from_ca, about } => {
+            let imported =
+                import::run(&Registry::at(&from, from_ca.as_deref())?, &about.registry()?)?;
+            about.shape.print(&imported, |it| {
+                format!("imported {} subjects with {} versions\n", it.subjects, it.versions)
+            })
+        }
+    }
+}
+
+fn cell(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn list(with_deleted: bool, about: &About) -> Result<(), Failure> {
+    let subjects: Vec<Value> =
+        about.registry()?.get(&format!("/v1/schemas?deleted={with_deleted}"))?;
+    about.shape.print(&json!({"subjects": subjects}), |_| {
+        if subjects.is_empty() {
+            return "there is no subject; `duramen schema add SUBJECT FILE` adds one\n".into();
+        }
+        let row = |of: &Value| {
+            let cells = ["subject", "schemaType", "version", "id", "compatibilityLevel"]
+                .map(|name| cell(&of[name]));
+            cells.into_iter().chain((of["deleted"] == true).then(|| "deleted".into())).collect()
+        };
+        let head = ["SUBJECT", "FORMAT", "VERSION", "ID", "LEVEL"].map(str::to_owned).to_vec();
+        align(&std::iter::once(head).chain(subjects.iter().map(row)).collect::<Vec<_>>())
+    })
+}
+
+fn show(Show { subject, version, id, raw, about }: &Show) -> Result<(), Failure> {
+    let registry = about.registry()?;
+    let (shown, head, definition) = if let Some(id) = id {
+        let definition: Definition = registry.get(&format!("/schemas/ids/{id}"))?;
+        let mut shown = json!(definition);
+        shown["id"] = (*id).into();
+        (shown, format!("id {id}"), definition)
+    } else {
+        let which = version.map_or_else(|| "latest".into(), |number| number.to_string());
+        let found =
+            registry.version(subject.as_deref().unwrap_or_default(), &which, version.is_some())?;
+        (
+            json!(found),
+            format!("version {} of {}, id {}", found.version, found.subject, found.id),
+            found.definition,
+        )
+    };
+    let Definition { format, text, references } = definition;
+    let text = if format == Format::Protobuf { text } else { indented(&text) };
+    let text = format!("{}\n", text.trim_end());
+    if *raw {
+        return if std::io::stdout().is_terminal() {
+            stdout::write_text(&text)
+        } else {
+            stdout::write(text.as_bytes())
+        };
+    }
+    about.shape.print(&shown, |_| {
+        let line = |it: &duramen_schemas::Reference| {
+            format!("{} is version {} of {}\n", one_line(&it.name), it.version, it.subject)
+        };
+        format!("{head}, {format}\n{}\n{text}", references.iter().map(line).collect::<String>())
+    })
+}
+
+/// Indents JSON that has no white space. Parsing and printing it would reorder its keys.
+fn indented(json: &str) -> String {
+    let (mut text, mut depth, mut is_quoted, mut is_escaped) =
+        (String::new(), 0_usize, false, false);
+    for c in json.chars() {
+        if !is_quoted && "]}".contains(c) {
+            depth = depth.saturating_sub(1);
+            text.truncate(text.trim_end().len());
+            if !text.ends_with(['[', '{']) {
+                text.extend(["\n", &"  ".repeat(depth)]);
+            }
+        }
+        text.push(c);
+        is_quoted ^= c == '"' && !is_escaped;
+        is_escaped = is_quoted && c == '\\' && !is_escaped;
+        match c {
+            _ if is_quoted => {}
+            ':' => text.push(' '),
+            '[' | '{' | ',' => {
+                depth += usize::from(c != ',');
+                text.extend(["\n", &"  ".repeat(depth)]);
+            }
+            _ => {}
+        }
+    }
+    text
+}
+
+fn check(subject: &str, definition: &Definition, about: &About) -> Result<(), Failure> {
+    let target = format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
+    let registry = about.registry()?;
+    let verdict: Value = registry.ask(Method::POST, &target, &json!(definition))?;
+    if verdict["is_compatible"] == true {
+        // A pipeline with a misspelt subject would pass for ever.
+        let versions = registry.send::<Value>(
+            Method::GET,
+            &format!("/subjects/{}/versions", escaped(subject)),
+            &Value::Null,
+        )?;
+        if versions.is_err() {
+            eprintln!("note: {} has no version yet, so any valid schema fits", one_line(subject));
+        }
+        return about.shape.print(&verdict, |_| format!("it is compatible with {subject}\n"));
+    }
+    about.shape.print(&verdict, |_| String::new())?;
+    let reasons: Vec<_> = verdict["messages"].as_array().into_iter().flatten().map(cell).collect();
+    let failure = Failure::from(Rejection {
+        code: 409,
+        message: format!("the schema is not compatible with {subject}"),
+    });
+    Err(failure.cause(reasons.join("\n")))
+}
+
+fn delete(Delete { subject, version, permanent, yes, about }: &Delete) -> Result<(), Failure> {
+    let (what, path) = match version {
+        Some(number) => (
+            format!("version {number} of {subject}"),
+            format!("/subjects/{}/versions/{number}", escaped(subject)),
+        ),
+        None => (format!("the subject {subject}"), format!("/subjects/{}", escaped(subject))),
+    };
+    let consequence = format!("records that need {what} can then no longer be decoded");
+    let consent = Consent::to(&consequence, subject, *yes || !permanent)?;
+    let registry = about.registry()?;
+    let deleted: Value = match registry.send(Method::DELETE, &path, &Value::Null)? {
+        Ok(_) | Err(Rejection { code: 40404 | 40406, .. }) if *permanent => {
+            registry.ask(Method::DELETE, &format!("{path}?permanent=true"), &Value::Null)?
+        }
+        Err(Rejection { code: 40404 | 40406, .. }) => {
+            return Err(Failure::new(Class::BadInput, format!("{what} is deleted already"))
+                .advice("--permanent also forgets its schemas"));
+        }
+        answer => answer?,
+    };
+    consent.tell(&format!("{what} is deleted permanently"));
+    let versions = if deleted.is_array() { deleted } else { json!([deleted]) };
+    let answer = json!({"subject": subject, "versions": versions, "permanent": permanent});
+    about.shape.print(&answer, |_| format!("deleted {what}\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn indenting_keeps_strings_and_the_order_of_keys() {
+        let indented = super::indented(r#"{"z":[],"a":["x, \"{:\\",1]}"#);
+        assert_eq!(indented, "{\n  \"z\": [],\n  \"a\": [\n    \"x, \\\"{:\\\\\",\n    1\n  ]\n}");
+    }
+}

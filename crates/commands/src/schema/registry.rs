@@ -1,0 +1,288 @@
+//! A client of a schema registry: the cluster's by gRPC, or any other by HTTP. It blocks.
+
+use crate::path::path;
+use crate::{Class, ClusterAddress, Failure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use clap::Args;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Client, ClusterClient};
+use duramen_frontends::edge::origin::Origin;
+use duramen_model::with_causes;
+use duramen_schemas::{Definition, Reference, Schema};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use http::{Method, Uri};
+use http_body_util::{BodyExt, Full, Limited};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::runtime::Runtime;
+use tokio::sync::OnceCell;
+
+/// How long a request is repeated while no node answers, and how long it may take in all.
+const PATIENCE: Duration = Duration::from_secs(20);
+const ANSWER_MAX: Duration = Duration::from_secs(40);
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+const JSON: &str = "application/vnd.schemaregistry.v1+json";
+/// `USER:PASSWORD` for another registry. Other users of the machine can see a URL in the arguments.
+const AUTH_VARIABLE: &str = "DURAMEN_REGISTRY_AUTH";
+
+/// Which registry has the schemas of records.
+#[derive(Debug, Clone, Args)]
+pub struct RegistryArgs {
+    /// Take schemas from this registry, and not from the cluster's. Its USER:PASSWORD is in
+    /// DURAMEN_REGISTRY_AUTH, or in the URL.
+    #[arg(long, value_name = "URL")]
+    registry: Option<String>,
+    /// The CA that signed that registry's certificate [default: those of this machine].
+    #[arg(long, value_name = "FILE", requires = "registry", value_parser = path())]
+    registry_ca: Option<PathBuf>,
+}
+
+impl RegistryArgs {
+    /// The registry, if it is needed. `flag` is what makes it so.
+    pub fn open(
+        &self,
+        cluster: &ClusterAddress,
+        is_needed: bool,
+        flag: &str,
+    ) -> Result<Option<Registry>, Failure> {
+        match (&self.registry, is_needed) {
+            (None, false) => Ok(None),
+            (None, true) => Registry::of_cluster(cluster).map(Some),
+            (Some(url), true) => Registry::at(url, self.registry_ca.as_deref()).map(Some),
+            (Some(_), false) => {
+                Err(Failure::new(Class::BadInput, format!("--registry applies only to {flag}"))
+                    .advice(format!("add {flag}")))
+            }
+        }
+    }
+}
+
+enum Transport {
+    Cluster(ClusterAddress, OnceCell<ClusterClient>),
+    Http { origin: Origin, prefix: String, authorization: Option<String> },
+}
+
+/// Not for asynchronous code: it has a runtime of its own.
+pub struct Registry {
+    transport: Transport,
+    /// `None` only while it is dropped.
+    runtime: Option<Runtime>,
+}
+
+/// An error that the registry has answered with.
+#[derive(Debug, Deserialize)]
+pub struct Rejection {
+    #[serde(rename = "error_code")]
+    pub code: u32,
+    pub message: String,
+}
+
+/// A version of a subject.
+#[derive(Debug, Deserialize, serde::Serialize)]
+pub struct Versioned {
+    pub subject: String,
+    pub version: i32,
+    pub id: u32,
+    #[serde(flatten)]
+    pub definition: Definition,
+}
+
+/// A subject as a part of a path.
+pub fn escaped(subject: &str) -> String {
+    const RESERVED: &percent_encoding::AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    utf8_percent_encode(subject, RESERVED).to_string()
+}
+
+impl From<Rejection> for Failure {
+    fn from(Rejection { code, message }: Rejection) -> Self {
+        let failure = |class| Self::new(class, &message);
+        match if code < 1_000 { code } else { code / 100 } {
+            401 | 403 => failure(Class::Permission)
+                .advice(format!("give the registry's USER:PASSWORD in {AUTH_VARIABLE}")),
+            404 => failure(Class::BadInput).advice("`duramen schema list` shows the subjects"),
+            409 => failure(Class::Runtime).advice(
+                "change the schema, or the level with `duramen schema level SUBJECT --set LEVEL`",
+            ),
+            408 | 429 | 500.. => failure(Class::Temporary),
+            _ => failure(Class::BadInput),
+        }
+    }
+}
+
+impl From<duramen_schemas::Error> for Failure {
+    fn from(error: duramen_schemas::Error) -> Self {
+        Self::new(Class::BadInput, "the schema cannot be used").cause(error.to_string())
+    }
+}
+
+impl Registry {
+    fn new(transport: Transport) -> Result<Self, Failure> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::io("cannot start the runtime", &error))?;
+        Ok(Self { transport, runtime: Some(runtime) })
+    }
+
+    /// Connects at the first request.
+    pub fn of_cluster(cluster: &ClusterAddress) -> Result<Self, Failure> {
+        cluster.read_password()?;
+        Self::new(Transport::Cluster(cluster.clone(), OnceCell::new()))
+    }
+
+    /// Errors never show the URL's password.
+    pub fn at(url: &str, ca: Option<&Path>) -> Result<Self, Failure> {
+        let wrong = || {
+            Failure::new(Class::BadInput, "the registry's URL is not valid")
+                .advice("write it as https://HOST:PORT")
+        };
+        let (scheme, rest) = url
+            .split_once("://")
+            .filter(|it| matches!(it.0, "http" | "https"))
+            .ok_or_else(wrong)?;
+        let (user, rest) =
+            rest.rsplit_once('@').map_or((None, rest), |(user, rest)| (Some(user), rest));
+        let uri: Uri = format!("{scheme}://{rest}").parse().map_err(|_| wrong())?;
+        let user = user.map(|user| percent_decode_str(user).collect::<Vec<u8>>());
+        let user = user.or_else(|| std::env::var(AUTH_VARIABLE).ok().map(String::into_bytes));
+        let authorization =
+            user.filter(|it| !it.is_empty()).map(|it| format!("Basic {}", STANDARD.encode(it)));
+        let prefix = uri.path().trim_end_matches('/').to_owned();
+        let origin = Origin::new(uri, ca)
+            .map_err(|error| Failure::io("cannot read the registry's CA", &error))?;
+        Self::new(Transport::Http { origin, prefix, authorization })
+    }
+
+    /// The outer error: there is no answer, or the cluster has denied the request. A body of null is none.
+    pub fn send<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        target: &str,
+        body: &Value,
+    ) -> Result<Result<T, Rejection>, Failure> {
+        let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
+        let runtime = self.runtime.as_ref().expect("it is not dropped yet");
+        let sent = async {
+            tokio::time::timeout(ANSWER_MAX, self.transport.send(method, target, body)).await
+        };
+        let silent = |_| {
+            Failure::new(
+                Class::Temporary,
+                format!("the schema registry has not answered within {ANSWER_MAX:?}"),
+            )
+        };
+        let (status, body) = runtime.block_on(Box::pin(sent)).map_err(silent)??;
+        let read = match status {
+            200 => serde_json::from_slice(&body).map(Ok),
+            _ => serde_json::from_slice(&body).map(Err),
+        };
+        read.or_else(|error| match status {
+            401 | 403 | 408 | 429 | 500.. => {
+                Ok(Err(Rejection { code: status, message: format!("HTTP status {status}") }))
+            }
+            _ => Err(Failure::new(
+                Class::Unavailable,
+                format!("the answer (HTTP status {status}) is not that of a schema registry"),
+            )
+            .cause(error.to_string())),
+        })
+    }
+
+    pub fn ask<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        target: &str,
+        body: &Value,
+    ) -> Result<T, Failure> {
+        Ok(self.send(method, target, body)??)
+    }
+
+    pub fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T, Failure> {
+        self.ask(Method::GET, target, &Value::Null)
+    }
+
+    /// `version`: a number, or `latest`.
+    pub fn version(
+        &self,
+        subject: &str,
+        version: &str,
+        with_deleted: bool,
+    ) -> Result<Versioned, Failure> {
+        self.get(&format!(
+            "/subjects/{}/versions/{version}?deleted={with_deleted}",
+            escaped(subject)
+        ))
+    }
+
+    /// Fetches what a schema refers to, and parses it.
+    pub fn parse(&self, definition: &Definition) -> Result<Schema, Failure> {
+        let imports =
+            duramen_schemas::imports(definition, &mut |Reference { subject, version, .. }| {
+                self.version(subject, &version.to_string(), true).map(|found| found.definition)
+            })?;
+        Ok(Schema::parse(definition.format, &definition.text, &imports)?)
+    }
+}
+
+impl Drop for Registry {
+    /// Dropping a runtime waits, which asynchronous code must not.
+    fn drop(&mut self) {
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+impl Transport {
+    async fn send(
+        &self,
+        method: Method,
+        target: &str,
+        body: Bytes,
+    ) -> Result<(u32, Bytes), Failure> {
+        match self {
+            Self::Cluster(address, connected) => {
+                let cluster = connected.get_or_try_init(|| address.connect(None)).await?;
+                let request =
+                    pb::SchemaRequest { method: method.to_string(), target: target.into(), body };
+                let send = async |client: &Client| client.schemas(request.clone()).await;
+                let answer =
+                    cluster.ask_any(PATIENCE, send).await.map_err(crate::cluster::failed)?;
+                Ok((answer.status, answer.body))
+            }
+            Self::Http { origin, prefix, authorization } => {
+                let unreachable = |cause: String| {
+                    let host = origin.address().authority().map_or("", |it| it.as_str());
+                    Failure::new(
+                        Class::Unavailable,
+                        format!("the schema registry at {host} cannot be reached"),
+                    )
+                    .cause(cause)
+                };
+                let mut request =
+                    http::Request::builder().method(method).uri(format!("{prefix}{target}"));
+                request = request.header(ACCEPT, JSON).header(CONTENT_TYPE, JSON);
+                if let Some(authorization) = authorization {
+                    request = request.header(AUTHORIZATION, authorization);
+                }
+                let request =
+                    request.body(Full::new(body).map_err(|never| match never {}).boxed_unsync());
+                let answer = origin
+                    .ask(request.map_err(|error| unreachable(error.to_string()))?, PATIENCE)
+                    .await;
+                let answer = answer.map_err(|error| {
+                    unreachable(
+                        std::error::Error::source(&error)
+                            .map_or_else(|| "it does not answer".into(), with_causes),
+                    )
+                })?;
+                let status = answer.status().as_u16().into();
+                let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
+                Ok((status, body.map_err(|error| unreachable(error.to_string()))?.to_bytes()))
+            }
+        }
+    }
+}

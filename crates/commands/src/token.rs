@@ -1,0 +1,166 @@
+//! `duramen token`: creates tokens, and the keys that sign and verify them. Needs no node.
+
+use super::path::path;
+use super::{Class, Failure, stdout};
+use clap::{Args, Subcommand, ValueEnum};
+use duramen_model::{Clock, SystemClock, text_of};
+use duramen_ops::settings::parse_duration;
+use duramen_state::access::{KeyKind, Secret, TokenTerms, new_token};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Arguments of `duramen token`.
+#[derive(Debug, Args)]
+pub struct TokenCommands {
+    #[command(subcommand)]
+    act: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// Print a new access token for a client.
+    New(New),
+    /// Create a key for tokens, or print the part of it that nodes need.
+    Keys(Keys),
+}
+
+#[derive(Debug, Args)]
+struct New {
+    /// The client's name.
+    #[arg(long, value_name = "NAME")]
+    subject: String,
+    /// How long the token is valid.
+    #[arg(long, value_name = "TIME", default_value = "1h")]
+    ttl: String,
+    /// The file of the key that signs the token. Of several keys in it, the last one is used.
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    key: PathBuf,
+    /// The issuer; must be the nodes' access.token_issuer.
+    #[arg(long, default_value = "duramen")]
+    issuer: String,
+    /// The audience; must be the nodes' access.token_audience.
+    #[arg(long, default_value = "duramen")]
+    audience: String,
+}
+
+#[derive(Debug, Args)]
+struct Keys {
+    /// Create a key in a new file that only its owner can read.
+    #[arg(long, value_name = "FILE", conflicts_with = "public", value_parser = path())]
+    new: Option<PathBuf>,
+    /// The new key's name (kid), which no other key in use may have [default: a random one].
+    #[arg(long, value_name = "NAME", requires = "new")]
+    kid: Option<String>,
+    /// The type of the new key.
+    #[arg(long, value_enum, default_value_t = Kind::Eddsa)]
+    kind: Kind,
+    /// Print the keys in these files as nodes need them for --token-keys-file.
+    #[arg(long, value_name = "FILE", num_args = 1.., value_parser = path())]
+    public: Vec<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Kind {
+    /// Ed25519: nodes only have the public key, and cannot create tokens.
+    Eddsa,
+    /// A secret that the nodes have too: anyone with it can create tokens.
+    Hs256,
+}
+
+fn odd(error: impl Into<String>) -> Failure {
+    Failure::new(Class::BadInput, error.into())
+}
+
+/// Runs the subcommand.
+pub fn run(commands: TokenCommands) -> Result<(), Failure> {
+    match commands.act {
+        Act::New(new) => token(&new),
+        Act::Keys(Keys { new: Some(file), kid, kind, .. }) => make(&file, kid, kind),
+        Act::Keys(Keys { public, .. }) if !public.is_empty() => {
+            let sets = public.iter().map(|file| read(file)).collect::<Result<Vec<_>, _>>()?;
+            let all = Secret::together(sets).map_err(|error| odd(error.to_string()))?;
+            stdout::write(format!("{}\n", all.for_nodes()).as_bytes())
+        }
+        Act::Keys(_) => Err(odd("give --new or --public")
+            .advice("`duramen token keys --new FILE`, then `duramen token keys --public FILE`")),
+    }
+}
+
+fn token(new: &New) -> Result<(), Failure> {
+    let ttl = parse_duration(&new.ttl).filter(|ttl| *ttl >= Duration::from_secs(1));
+    let ttl = ttl.ok_or_else(|| {
+        odd("--ttl is not a time of at least a second, such as 30s, 15m, 12h or 7d")
+    })?;
+    let terms = TokenTerms {
+        issuer: new.issuer.clone(),
+        audience: new.audience.clone(),
+        ..TokenTerms::default()
+    };
+    let now = SystemClock::new().wall();
+    let token = new_token(&read(&new.key)?, &new.subject, &terms, now, ttl);
+    let token = token.map_err(|error| odd(error.to_string()))?;
+    stdout::write(format!("{token}\n").as_bytes())
+}
+
+#[allow(clippy::disallowed_methods, reason = "the edge where keys of tokens are read")]
+fn read(file: &Path) -> Result<Secret, Failure> {
+    let what = || format!("cannot read the keys from {}", file.display());
+    let text = fs::read(file).and_then(text_of).map_err(|error| Failure::io(what(), &error))?;
+    Secret::read(&text).map_err(|error| odd(format!("{}: {error}", file.display())))
+}
+
+#[allow(clippy::disallowed_methods, reason = "the edge where keys of tokens are written")]
+fn make(file: &Path, kid: Option<String>, kind: Kind) -> Result<(), Failure> {
+    let kind = match kind {
+        Kind::Eddsa => KeyKind::EdDsa,
+        Kind::Hs256 => KeyKind::Hs256,
+    };
+    let kid = kid.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
+    let secret = Secret::generate(kind, &kid).map_err(|error| odd(error.to_string()))?;
+    let written =
+        File::options().write(true).create_new(true).mode(0o600).open(file).and_then(|mut file| {
+            file.write_all(secret.text().as_bytes()).and_then(|()| file.sync_all())
+        });
+    written.map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => {
+            Failure::new(Class::CannotCreate, format!("{} already exists", file.display()))
+                .cause("keys are never overwritten; nothing was changed")
+                .advice("move it, or choose another file")
+        }
+        _ => Failure::io(format!("cannot write the key to {}", file.display()), &error),
+    })?;
+    eprintln!(
+        "key {kid} is in {}; keep it where only the issuer of tokens can read it",
+        file.display()
+    );
+    eprintln!("for the nodes: `duramen token keys --public {}`", file.display());
+    Ok(())
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "tests look at files")]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_key_is_its_owners_only_and_is_never_overwritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("key.json");
+        make(&file, Some("k1".into()), Kind::Eddsa).unwrap();
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+        let before = fs::read(&file).unwrap();
+        assert_eq!(make(&file, None, Kind::Hs256).unwrap_err().class, Class::CannotCreate);
+        assert_eq!(fs::read(&file).unwrap(), before);
+        let other = directory.path().join("other.json");
+        assert_eq!(
+            make(&other, Some(String::new()), Kind::Eddsa).unwrap_err().class,
+            Class::BadInput
+        );
+        assert!(!other.exists());
+        assert!(!read(&file).unwrap().for_nodes().contains("\"d\""));
+    }
+}

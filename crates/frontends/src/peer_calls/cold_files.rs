@@ -1,0 +1,48 @@
+//! Calls for the compaction of another node's replicas, and for their cold files.
+
+use super::OtherNode;
+use crate::links::OWN;
+use bytes::Bytes;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{GroupId, TopicId, TopicName};
+use pb::peer_client::PeerClient;
+use prost::Message;
+use std::time::Duration;
+
+/// How long the node may take to report on its replicas.
+const REPORT_MAX: Duration = Duration::from_secs(2);
+/// How long it may take to send a part of a cold file.
+const PART_MAX: Duration = Duration::from_secs(20);
+
+impl OtherNode<'_> {
+    /// What the node says of its replicas of a topic. `start` asks them for a pass.
+    pub async fn compaction(
+        &self,
+        (name, id): (&TopicName, TopicId),
+        start: bool,
+    ) -> Result<Vec<pb::ReplicaCompaction>, String> {
+        let (cluster_id, topic) = (self.cluster_id.clone(), name.to_string());
+        let request = pb::CompactRequest { cluster_id, topic, topic_id: id.0, start };
+        let answer = self.links.ask(&self.address, REPORT_MAX, OWN, request, |to, request| async {
+            PeerClient::new(to).compact(request).await
+        });
+        let answer = answer.await.map_err(|error| error.to_string())?;
+        let decoded = pb::TopicCompaction::decode(answer.replicas);
+        decoded.map(|all| all.replicas).map_err(|error| error.to_string())
+    }
+
+    /// A part of a cold file; nothing at its end.
+    pub async fn read_cold(
+        &self,
+        group: GroupId,
+        file: String,
+        position_bytes: u64,
+    ) -> Result<Bytes, String> {
+        let (cluster_id, group) = (self.cluster_id.clone(), group.raw());
+        let request = pb::ReadColdRequest { cluster_id, group, file, position_bytes };
+        let answer = self.links.ask(&self.address, PART_MAX, OWN, request, |to, request| async {
+            PeerClient::new(to).read_cold(request).await
+        });
+        Ok(answer.await.map_err(|error| error.to_string())?.content)
+    }
+}

@@ -1,0 +1,41 @@
+//! `Peer.Share`: a request to the coordinator of a share group on another node, at both ends.
+
+use super::{CALL_MAX, OtherNode};
+use crate::links::OWN;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::FRAME_BYTES_MAX;
+use duramen_state::api::groups::GroupsApi;
+use duramen_state::api::groups::share::{RelayError, Relayed, RelayedAnswer};
+use pb::peer_client::PeerClient;
+use tonic::Status;
+
+impl OtherNode<'_> {
+    /// Asks once: the caller has to know whether a request was repeated.
+    pub async fn share(&self, group: String, asked: &Relayed) -> Result<RelayedAnswer, RelayError> {
+        let time = match asked {
+            Relayed::Wait(wait) => CALL_MAX + wait.at_most,
+            _ => CALL_MAX,
+        };
+        let json =
+            serde_json::to_vec(asked).map_err(|error| RelayError::Impossible(error.to_string()))?;
+        let request =
+            pb::ShareRequest { cluster_id: self.cluster_id.clone(), group, json: json.into() };
+        let answer = self.links.call(&self.address, time, OWN, request, |channel, request| async {
+            PeerClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX).share(request).await
+        });
+        let answer = answer.await.map_err(|_| RelayError::Unavailable)?;
+        serde_json::from_slice(&answer.json).unwrap_or(Err(RelayError::Unavailable))
+    }
+}
+
+/// Answers another node of this cluster.
+pub(crate) async fn answer(
+    groups: &dyn GroupsApi,
+    asked: pb::ShareRequest,
+) -> Result<pb::ShareResponse, Status> {
+    let request = serde_json::from_slice(&asked.json);
+    let request = request.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let answer = groups.relay_here(&asked.group, request).await;
+    let json = serde_json::to_vec(&answer).map_err(|error| Status::internal(error.to_string()))?;
+    Ok(pb::ShareResponse { json: json.into() })
+}

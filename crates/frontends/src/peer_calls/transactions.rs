@@ -1,0 +1,107 @@
+//! Calls to the coordinators of transactions, and to their participants, on another node.
+
+use super::{CALL_MAX, OtherNode};
+use crate::links::{CallError, OWN};
+use crate::transactions::{described_from_pb, enlisted_from_pb, participant_to_pb};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::FRAME_BYTES_MAX;
+use duramen_model::batch::Marker;
+use duramen_state::api::transactions::{
+    Described, Enlist, Filter, Participant, Requester, TransactionError,
+};
+use pb::peer_client::PeerClient;
+use pb::transactions_client::TransactionsClient;
+use tonic::Code;
+
+impl OtherNode<'_> {
+    pub async fn enlist(
+        &self,
+        id: String,
+        Enlist { producer, participants, adds }: Enlist,
+        by: Requester,
+    ) -> Result<u32, TransactionError> {
+        let request = pb::EnlistRequest {
+            cluster_id: self.cluster_id.clone(),
+            participants: participants.iter().map(participant_to_pb).collect(),
+            id,
+            producer_id: producer.id,
+            epoch: producer.epoch.into(),
+            adds,
+            subject: by.subject,
+            granted: by.is_granted,
+        };
+        let answer =
+            self.links.ask(&self.address, CALL_MAX, OWN, request, |channel, request| async {
+                PeerClient::new(channel).enlist(request).await
+            });
+        enlisted_from_pb(answer.await.map_err(|_| TransactionError::Loading)?)
+    }
+
+    /// For each participant, why it may not have the marker.
+    pub async fn mark(&self, marker: Marker, participants: &[Participant]) -> Vec<Option<String>> {
+        let request = pb::MarkRequest {
+            cluster_id: self.cluster_id.clone(),
+            participants: participants.iter().map(participant_to_pb).collect(),
+            producer_id: marker.producer_id,
+            epoch: marker.epoch.into(),
+            number: marker.number,
+            commit: marker.is_commit,
+        };
+        let answer =
+            self.links.ask(&self.address, CALL_MAX, OWN, request, |channel, request| async {
+                PeerClient::new(channel).mark(request).await
+            });
+        let why = match answer.await {
+            Ok(pb::MarkResponse { errors }) if errors.len() == participants.len() => {
+                let errors = errors.into_iter();
+                return errors.map(|error| Some(error).filter(|why| !why.is_empty())).collect();
+            }
+            Ok(_) => format!("the answer of the node at {} is incomplete", self.address),
+            Err(error) => error.to_string(),
+        };
+        vec![Some(format!("its leader: {why}")); participants.len()]
+    }
+
+    pub async fn list(
+        &self,
+        partition: u32,
+        filter: &Filter,
+    ) -> Result<Vec<Described>, TransactionError> {
+        let request = pb::ListTransactionsRequest {
+            id: filter.id.clone(),
+            states: filter.phases.iter().map(|phase| phase.name().to_owned()).collect(),
+            producer_ids: filter.producers.clone(),
+            coordinator: Some(partition),
+        };
+        let answer =
+            self.links.ask(&self.address, CALL_MAX, OWN, request, |channel, request| async {
+                let client = TransactionsClient::new(channel);
+                client.max_decoding_message_size(FRAME_BYTES_MAX).list_transactions(request).await
+            });
+        let listed = answer.await.map_err(|error| failed(&error))?.transactions;
+        let listed = listed.into_iter().map(described_from_pb);
+        listed.collect::<Option<_>>().ok_or(TransactionError::Newer)
+    }
+
+    pub async fn abort(&self, id: String, number: Option<u32>) -> Result<(), TransactionError> {
+        let request = pb::AbortTransactionRequest { id, number, forwarded: true };
+        let answer =
+            self.links.call(&self.address, CALL_MAX, OWN, request, |channel, request| async {
+                TransactionsClient::new(channel).abort_transaction(request).await
+            });
+        answer.await.map(drop).map_err(|error| match error.code() {
+            Some(Code::InvalidArgument) => TransactionError::InvalidId,
+            Some(Code::NotFound) => TransactionError::UnknownId,
+            Some(Code::FailedPrecondition) => TransactionError::NotOpen,
+            _ => failed(&error),
+        })
+    }
+}
+
+/// Asking again helps, unless the other node denies this one.
+fn failed(error: &CallError) -> TransactionError {
+    match error.code() {
+        Some(Code::PermissionDenied | Code::Unauthenticated) => TransactionError::NodeDenied,
+        _ => TransactionError::Loading,
+    }
+}

@@ -1,0 +1,138 @@
+//! Copies the cold files that a leader's snapshot names. A copy that is interrupted goes on where it was.
+
+use super::{ColdPeers, Session};
+use crate::history::{ColdSource, CopyOutcome, Event};
+use crate::log::LogError;
+use crate::log::cold::ColdFile;
+use crate::log::compact::Progress;
+use slog::info;
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
+
+pub(in crate::actors::log) struct CopyTask {
+    pub(super) session: Arc<Session>,
+    pub(super) cancel: Arc<AtomicBool>,
+    pub(super) peers: Arc<dyn ColdPeers>,
+    pub(super) source: Arc<ColdSource>,
+}
+
+impl fmt::Debug for CopyTask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.source.fmt(f)
+    }
+}
+
+/// Why a copy has ended early.
+enum Interrupted {
+    /// Other files are wanted, or none, or the log has ended.
+    Unwanted,
+    /// The other node did not send a part.
+    Unsent(String),
+    Failed(LogError),
+}
+
+impl CopyTask {
+    /// Runs as work of the log actor, which a panic in it crashes.
+    pub async fn run(self) {
+        let mut task = pin!(self.copy());
+        poll_fn(|context| {
+            let mut polled = Poll::Ready(());
+            self.session.worker.run(|| {
+                polled = task.as_mut().poll(context);
+                Ok(())
+            });
+            polled
+        })
+        .await;
+    }
+
+    async fn copy(&self) {
+        let outcome = match self.copy_missing().await {
+            Ok(()) => CopyOutcome::Copied(Arc::clone(&self.source)),
+            Err(Interrupted::Unwanted) => CopyOutcome::Cancelled,
+            Err(Interrupted::Unsent(why)) => CopyOutcome::Unsent(why),
+            Err(Interrupted::Failed(error)) => {
+                let what = format!("the copy of cold files from node {}", self.source.node);
+                CopyOutcome::Failed(self.session.trouble(&what, &error))
+            }
+        };
+        self.session.report(Event::CopyEnded(outcome));
+    }
+
+    async fn copy_missing(&self) -> Result<(), Interrupted> {
+        let (source, wanted) = (&self.source, Arc::clone(&self.source));
+        let missing = self.blocking(move |session| {
+            session.store.discard_copies(&wanted.list)?;
+            // Own files of the same name are checked, and copied only if they are damaged.
+            let (mut files, own) = (session.store.missing(&wanted.list)?, session.store.view());
+            files.extend(own.list().files.iter().filter(|file| wanted.list.files.contains(file)));
+            Ok(files)
+        });
+        let missing = missing.await?;
+        let total_bytes = source.list.size_bytes();
+        let missing_bytes: u64 = missing.iter().map(|file| file.bytes).sum();
+        let mut done_bytes = total_bytes.saturating_sub(missing_bytes);
+        for file in missing {
+            self.copy_file(file, Progress { done_bytes, total_bytes }).await?;
+            done_bytes += file.bytes;
+        }
+        info!(self.session.worker.plan.logger, "the leader's cold files are here";
+            "peer" => %source.node, "files" => source.list.files.len(),
+            "copied_bytes" => missing_bytes);
+        Ok(())
+    }
+
+    async fn copy_file(&self, file: ColdFile, before: Progress) -> Result<(), Interrupted> {
+        let read =
+            |position| self.peers.read(self.source.node, self.source.group, file.name(), position);
+        let mut incoming = self.blocking(move |session| session.store.receive(&file)).await?;
+        while !incoming.is_complete() {
+            let position_bytes = incoming.position_bytes();
+            let done_bytes = before.done_bytes + position_bytes;
+            self.session.published().progressed(Progress { done_bytes, ..before });
+            let part = read(position_bytes).await.map_err(Interrupted::Unsent)?;
+            if part.is_empty() {
+                return Err(Interrupted::Unsent(format!("its file {} ends early", file.name())));
+            }
+            let written = self.blocking(move |session| {
+                incoming.write(&part, session.worker.plan.options.reserve_free_bytes)?;
+                Ok(incoming)
+            });
+            incoming = written.await?;
+        }
+        let finished = self.blocking(move |_| incoming.finish()).await;
+        if matches!(finished, Err(Interrupted::Failed(LogError::Corrupt { .. }))) {
+            // The sender does not check what it sends. If it misses this, the next attempt tells it again.
+            let _ = read(ColdSource::ARRIVED_DAMAGED).await;
+        }
+        finished
+    }
+
+    /// Works on the replica's directory, inside the fence and off the runtime, if the files are still wanted.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Session) -> Result<T, LogError> + Send + 'static,
+    ) -> Result<T, Interrupted> {
+        if self.cancel.load(Ordering::SeqCst) {
+            return Err(Interrupted::Unwanted);
+        }
+        let session = Arc::clone(&self.session);
+        let done = tokio::task::spawn_blocking(move || {
+            // After a panic the log ends.
+            let mut done = Err(Interrupted::Unwanted);
+            session.worker.run(|| {
+                if let Some(_inside) = session.enter() {
+                    done = work(&session).map_err(Interrupted::Failed);
+                }
+                Ok(())
+            });
+            done
+        });
+        // An error means that the runtime is ending.
+        done.await.unwrap_or(Err(Interrupted::Unwanted))
+    }
+}

@@ -1,0 +1,110 @@
+//! The changes of a replica's list of cold files. All are made by jobs of the log, inside the fence.
+
+use super::WrittenFile;
+use crate::actors::log::open_log::OpenLog;
+use crate::actors::log::worker::Stop;
+use crate::history::{Event, Removal};
+use crate::log::cold::{Change, ColdList};
+use crate::log::{LogError, Removed, ResetTo};
+use crate::model::{Disposition, Offset};
+use crate::observe::Wait;
+use slog::info;
+
+impl OpenLog {
+    /// Lists the file that a pass has written, unless a backup has begun.
+    pub(in crate::actors::log) fn switch_cold(&self, written: &WrittenFile) -> Result<(), Stop> {
+        let _fenced = self.fence.enter()?;
+        self.waits(Wait::Tend);
+        let change = written.change.lock().take_if(|_| !self.cold.is_held());
+        let start = self.log.view().start();
+        match change.map_or(Ok(false), |change| self.cold.store.switch(change, start)) {
+            Err(error) if error.disposition() != Disposition::TellCaller => Err(error.into()),
+            outcome => {
+                // The pass stops waiting when the log ends.
+                let _ = written.answer.send(outcome);
+                Ok(())
+            }
+        }
+    }
+
+    /// Removes the cold records below `deleted`, and those that retention no longer allows. Returns up to where
+    /// retention would remove them, if the store had them.
+    pub(in crate::actors::log) fn trim_cold(
+        &self,
+        deleted: Offset,
+        removal: Removal,
+    ) -> Result<Option<Offset>, LogError> {
+        if removal.keeps_list || self.cold.store.view().is_empty() {
+            return Ok(None);
+        }
+        self.remove_cold(self.cold.store.view().remove_before(deleted))?;
+        if removal.is_passing {
+            return Ok(None);
+        }
+        let (options, log_bytes) = (&self.plan.options, self.log.view().size_bytes());
+        let (age_max, bytes_max) = (options.retention_age_max, options.retention_bytes_max);
+        let now = self.plan.clock.wall();
+        let view = self.cold.store.view();
+        let change = view.retain(age_max, bytes_max, log_bytes, now);
+        let Some(granted) = removal.granted else { return self.remove_cold(change).map(|()| None) };
+        let wanted = change.map_or(view.start(), |change| change.list().start);
+        self.remove_cold(view.remove_before(wanted.min(granted)))?;
+        Ok(Some(wanted))
+    }
+
+    fn remove_cold(&self, change: Option<Change>) -> Result<(), LogError> {
+        let Some(change) = change else { return Ok(()) };
+        let (store, log_start) = (&self.cold.store, self.log.view().start());
+        let bytes = store.view().size_bytes().saturating_sub(change.list().size_bytes());
+        let switched = self.unless_fatal(store.switch(change, log_start), "cold files stay")?;
+        if switched == Some(true) && bytes > 0 {
+            self.plan.metrics.retired_bytes.add(bytes);
+            info!(self.plan.logger, "retention removed cold files"; "bytes" => bytes,
+                "log_start" => store.view().start_with(log_start).0);
+        }
+        Ok(())
+    }
+
+    /// In place of `Log::retain`: removes the segments below `removable` that the cold files cover.
+    pub(in crate::actors::log) fn release_to_cold(
+        &mut self,
+        removable: Offset,
+    ) -> Result<Removed, LogError> {
+        if self.log.is_aged() {
+            let closed = self.log.close_segment();
+            self.unless_fatal(closed, "an old segment stays open")?;
+        }
+        let view = self.cold.store.view();
+        self.log.keep_after(self.plan.published.committed_index());
+        self.log.truncate_before(if view.is_empty() {
+            Offset(0)
+        } else {
+            view.end().min(removable)
+        })
+    }
+
+    /// Resets the log, and replaces all cold files by those of `list`, which are here.
+    pub(in crate::actors::log) fn reset_with_cold(
+        &mut self,
+        start: ResetTo,
+        list: &ColdList,
+        is_copying: bool,
+    ) -> Result<(), LogError> {
+        let (store, state) = (&self.cold.store, self.cold.published());
+        // A copy for another snapshot removes files that it does not need. The leader sends a snapshot again.
+        if is_copying || !store.missing(list)?.is_empty() {
+            let file = self.plan.directory.display().to_string();
+            let source = std::io::Error::other("the snapshot's cold files are not all here");
+            return Err(LogError::ReadFailed { file, position_bytes: 0, source });
+        }
+        store.save_ahead(&list.taken_at(self.plan.clock.wall()))?;
+        state.set_installing(true);
+        // If anything but a full disk fails from here on, recovery publishes the list.
+        self.log.reset(start).inspect_err(|error| state.set_installing(!error.is_disk_full()))?;
+        // The log is reset, so no error may count as a refused append.
+        store.reload().map_err(|error| LogError::Poisoned { cause: error.to_string() })?;
+        state.set_installing(false);
+        self.cold.report(Event::Reset);
+        Ok(())
+    }
+}

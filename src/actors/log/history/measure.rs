@@ -1,0 +1,67 @@
+//! The part of a housekeeping that prepares a pass: it closes the open segment where needed, and measures the backlog.
+
+use crate::actors::log::open_log::OpenLog;
+use crate::history::{Housekeeping, Housekept, Measure, Measured};
+use crate::log::LogError;
+use crate::log::compact::{Backlog, Verdict, Wait};
+use crate::model::Offset;
+
+impl OpenLog {
+    /// # Errors
+    /// The log cannot go on.
+    pub(in crate::actors::log) fn prepare_pass(
+        &mut self,
+        plan: &Housekeeping,
+        done: &mut Housekept,
+    ) -> Result<(), LogError> {
+        if plan.closes_segment {
+            let end = self.log.next_offset();
+            match self.log.close_segment() {
+                Ok(()) => done.closed_at = Some(end),
+                Err(error) if error.is_disk_full() => {
+                    done.trouble = Some(self.cold.trouble("the pass", &error));
+                    return Ok(());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        // Aborted transactions are counted until the log has released their records.
+        let is_released = self.cold.store.view().end() <= self.log.view().start();
+        let is_needed =
+            self.cold.plan().has_passes() || is_released && self.plan.published.wants_purge();
+        match plan.measure.filter(|_| is_needed).map(|measure| self.measure(measure)) {
+            None => {}
+            Some(Ok(measured)) => done.measured = Some(Box::new(measured)),
+            Some(Err(error)) if self.log.is_poisoned() => return Err(error),
+            Some(Err(error)) => done.trouble = Some(self.cold.trouble("the pass", &error)),
+        }
+        Ok(())
+    }
+
+    fn measure(&mut self, Measure { kept_from, follower }: Measure) -> Result<Measured, LogError> {
+        let (plan, settled) = (&self.plan.shared.cold, self.plan.published.settled());
+        let (stable, committed) = (settled.stable, settled.high_watermark);
+        let (log, cold, now) = (self.log.view(), self.cold.store.view(), self.plan.clock.wall());
+        // A follower may have written an entry before its leader has.
+        let follower = follower.map(|(node, last)| (node, log.end_of(last.min(log.last_index()))));
+        // What a follower lacks stays in the log. While it copies the cold files, they stay too.
+        let needed = follower.map_or(committed, |(_, end)| end.unwrap_or(Offset(0)));
+        let bound = stable.min(needed).max(log.start());
+        let due = cold.list().oldest_due(plan.rules.tombstone_retention, now);
+        let measure = || {
+            let backlog = Backlog::measure(&log, &cold, &plan.rules, bound, now)?;
+            let may_expire = due.is_some_and(|due| due <= kept_from);
+            let tombstones_since = backlog.tombstones_since.filter(|_| may_expire);
+            Ok::<_, LogError>(Backlog { tombstones_since, ..backlog })
+        };
+        let mut backlog = measure()?;
+        let verdict = backlog.verdict(&plan.rules, now);
+        let is_open = matches!(verdict, Verdict::Wait(Wait::OpenSegment { .. }));
+        if verdict == Verdict::CloseSegment || is_open && !plan.has_passes() {
+            self.log.close_segment()?;
+            backlog = measure()?;
+        }
+        let (verdict, log_end) = (backlog.verdict(&plan.rules, now), log.next_offset());
+        Ok(Measured { backlog, verdict, stable, committed, log_end, follower })
+    }
+}

@@ -1,0 +1,124 @@
+//! Runs one pass of a replica on the compactor's thread.
+
+use super::Session;
+use crate::actors::log::jobs::Report;
+use crate::actors::log::worker::Stop;
+use crate::history::{Event, PassOutcome};
+use crate::log::cold::Change;
+use crate::log::compact::{Pass, Step};
+use crate::log::producers::Aborted;
+use crate::log::{LogError, LogView};
+use crate::model::Offset;
+use parking_lot::Mutex;
+use slog::info;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::time::Duration;
+
+/// How often a pass that waits for its job checks whether the log has ended. A thread that hangs keeps the job.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A pass waits until this change is listed, or this is dropped.
+#[derive(Debug)]
+pub(crate) struct WrittenFile {
+    /// The pass takes back what is left here: dropping a change removes its file, which must happen inside the fence.
+    pub(super) change: Arc<Mutex<Option<Change>>>,
+    /// Whether it was listed.
+    pub(super) answer: SyncSender<Result<bool, LogError>>,
+}
+
+/// A pass that waits for the compactor.
+pub(super) struct PassTask {
+    pub session: Arc<Session>,
+    pub cancel: Arc<AtomicBool>,
+    pub log: Arc<LogView>,
+    /// It reads the log up to here. No transaction before this offset is open.
+    pub until: Offset,
+    /// No tombstone from this offset on expires.
+    pub kept_from: Offset,
+    pub aborted: Aborted,
+}
+
+impl PassTask {
+    /// Blocks. A panic restarts the partition.
+    pub fn run(self) {
+        self.session.worker.run(|| -> Result<(), Stop> {
+            if let Some(_inside) = self.session.enter() {
+                self.session.report(Event::PassEnded(self.run_inside()));
+            }
+            Ok(())
+        });
+    }
+
+    fn run_inside(&self) -> PassOutcome {
+        let (plan, before) = (&self.session.worker.plan, self.extent());
+        let begun = plan.clock.monotonic();
+        let outcome = if self.is_wanted() { self.steps() } else { Ok(false) };
+        let has_changed = self.extent() != before;
+        match if self.is_wanted() { outcome } else { Ok(false) } {
+            Ok(true) => {
+                let (took, (end, _, bytes)) =
+                    (plan.clock.monotonic().saturating_sub(begun), self.extent());
+                info!(plan.logger, "a pass ended"; "cold_end" => end.0, "cold_bytes" => bytes,
+                    "elapsed_ms" => took.as_millis() as u64);
+                PassOutcome::Finished { took, has_changed }
+            }
+            Ok(false) => PassOutcome::Abandoned { has_changed },
+            Err(error) => PassOutcome::Failed(self.session.trouble("the pass", &error)),
+        }
+    }
+
+    /// What every pass with an effect changes.
+    fn extent(&self) -> (Offset, Offset, u64) {
+        let view = self.session.store.view();
+        (view.end(), view.list().compacted, view.size_bytes())
+    }
+
+    fn is_wanted(&self) -> bool {
+        !(self.session.is_over() || self.session.is_held() || self.cancel.load(Ordering::SeqCst))
+    }
+
+    /// Returns whether the pass has reached its end.
+    fn steps(&self) -> Result<bool, LogError> {
+        let session = &*self.session;
+        session.report(Event::PassBegan);
+        let (log, store) = (Arc::clone(&self.log), Arc::clone(&session.store));
+        let aborted = self.aborted.within(log.start()..self.until);
+        let pass = Pass::new(log, store, session.plan().rules.clone(), self.until);
+        let mut pass = pass.keeping_tombstones_from(self.kept_from);
+        let mut go_on = |progress| {
+            session.published().progressed(progress);
+            self.is_wanted()
+        };
+        loop {
+            let now = session.worker.plan.clock.wall();
+            match pass.step(now, &|header| aborted.holds(header), &mut go_on)? {
+                Step::Switch(change) => {
+                    if !self.switch(change)? {
+                        return Ok(false);
+                    }
+                }
+                Step::Finished => return Ok(true),
+                Step::Cancelled | Step::Superseded => return Ok(false),
+            }
+        }
+    }
+
+    /// Has the open log list a change. Returns whether it did.
+    fn switch(&self, change: Change) -> Result<bool, LogError> {
+        let (change, (answer, answered)) = (Arc::new(Mutex::new(Some(change))), sync_channel(1));
+        let written = WrittenFile { change: Arc::clone(&change), answer };
+        self.session.worker.reports.log.complete(Report::ColdFileWritten(written));
+        let outcome = loop {
+            match answered.recv_timeout(LOOK_INTERVAL) {
+                Ok(outcome) => break outcome,
+                Err(RecvTimeoutError::Timeout) if !self.session.is_over() => {}
+                Err(_) => break Ok(false),
+            }
+        };
+        let unlisted = change.lock().take();
+        drop(unlisted);
+        outcome
+    }
+}

@@ -1,0 +1,134 @@
+//! What a replica publishes about its old records. It outlives restarts of the replica's actors.
+
+use super::HistoryEvent;
+use crate::actors::log::LogActor;
+use crate::actors::published::Published;
+use crate::api::compaction::{CompactionState, CompactionStatus};
+use crate::history::{Event, History};
+use crate::log::Local;
+use crate::log::cold::{ColdStore, ColdView};
+use crate::log::compact::Progress;
+use crate::model::Offset;
+use crate::supervision::ActorRef;
+use arc_swap::ArcSwapOption;
+use parking_lot::RwLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+#[derive(Debug, Default)]
+pub(crate) struct PublishedHistory {
+    store: ArcSwapOption<ColdStore>,
+    has_passes: AtomicBool,
+    /// The log is being reset, so its start and the list may not fit together.
+    is_installing: AtomicBool,
+    /// How often clients have asked for a pass. A log that is down finds the request at its first housekeeping.
+    requests: AtomicU64,
+    /// The bytes that the running pass or copy has done, and all of them.
+    progress: [AtomicU64; 2],
+    /// The state after the newest event, and the actor that alone replaces it.
+    current: RwLock<(Arc<History>, Weak<ActorRef<LogActor>>)>,
+}
+
+impl PublishedHistory {
+    /// Called once, before the log is opened.
+    pub fn begin(&self, history: History) {
+        self.has_passes.store(history.policy().has_passes, Ordering::Relaxed);
+        self.current.write().0 = Arc::new(history);
+    }
+
+    pub fn state(&self) -> Arc<History> {
+        Arc::clone(&self.current.read().0)
+    }
+
+    /// Sends the log actor an event. It is lost if that is down or overloaded.
+    pub fn tell(&self, event: Event) {
+        let actor = self.current.read().1.upgrade();
+        let _ = actor.map(|actor| actor.tell(HistoryEvent(event)));
+    }
+
+    /// The cold files; `None` until the log was recovered once.
+    pub fn store(&self) -> Option<Arc<ColdStore>> {
+        self.store.load_full()
+    }
+
+    /// The listed files; `None` if they cover no offset.
+    pub fn view(&self) -> Option<Arc<ColdView>> {
+        self.store.load().as_ref().map(|store| store.view()).filter(|view| !view.is_empty())
+    }
+
+    /// The start of a partition whose log starts at `log_start`.
+    pub fn start_with(&self, log_start: Offset) -> Offset {
+        self.store.load().as_ref().map_or(log_start, |store| store.view().start_with(log_start))
+    }
+
+    /// Whether the list is being replaced by the leader's.
+    pub fn is_installing(&self) -> bool {
+        self.is_installing.load(Ordering::SeqCst)
+    }
+
+    /// Whether the replica has cold files, or makes them.
+    pub fn is_in_use(&self) -> bool {
+        self.has_passes.load(Ordering::Relaxed) || self.view().is_some()
+    }
+
+    /// Asks for a pass at the next housekeeping. False if the replica has no passes.
+    pub fn request_pass(&self) -> bool {
+        let has_passes = self.has_passes.load(Ordering::Relaxed);
+        self.requests.fetch_add(u64::from(has_passes), Ordering::SeqCst);
+        has_passes
+    }
+
+    /// `None` if the replica has no cold files, makes none and copies none.
+    pub fn status(&self) -> Option<CompactionStatus> {
+        // In this order, so that the list is at least as new as a state that calls a pass ended.
+        let (requests, state) = (self.requests(), self.state());
+        let view = self.store().map(|store| store.view());
+        let mut status = state.status(view.as_ref().map(|view| view.list()), requests)?;
+        if matches!(status.state, CompactionState::Running | CompactionState::Copying) {
+            [status.done_bytes, status.total_bytes] =
+                self.progress.each_ref().map(|bytes| bytes.load(Ordering::Relaxed));
+        }
+        Some(status)
+    }
+
+    pub(super) fn requests(&self) -> u64 {
+        self.requests.load(Ordering::SeqCst)
+    }
+
+    /// Gives the state to a new generation of the log actor.
+    pub(super) fn take_over(&self, actor: &Arc<ActorRef<LogActor>>) -> Arc<History> {
+        let mut current = self.current.write();
+        *current = (Arc::new(current.0.restarted()), Arc::downgrade(actor));
+        Arc::clone(&current.0)
+    }
+
+    /// Ignores an actor on a thread that has hung, and was replaced.
+    pub(super) fn publish(&self, actor: &Arc<ActorRef<LogActor>>, state: &Arc<History>) {
+        let mut current = self.current.write();
+        if current.1.as_ptr() == Arc::as_ptr(actor) {
+            current.0 = Arc::clone(state);
+        }
+    }
+
+    /// A new generation of the log has opened the files.
+    pub(super) fn opened(&self, store: Arc<ColdStore>) {
+        self.store.store(Some(store));
+        self.set_installing(false);
+    }
+
+    pub(super) fn set_installing(&self, is_installing: bool) {
+        self.is_installing.store(is_installing, Ordering::SeqCst);
+    }
+
+    pub(super) fn progressed(&self, Progress { done_bytes, total_bytes }: Progress) {
+        self.progress[1].store(total_bytes, Ordering::Relaxed);
+        self.progress[0].store(done_bytes, Ordering::Relaxed);
+    }
+}
+
+impl Published {
+    /// The records on this replica's disk; `None` until the log was recovered once.
+    pub(crate) fn local(&self) -> Option<Local> {
+        Some(Local { log: self.view()?, cold: self.history().store()?.view() })
+    }
+}

@@ -1,0 +1,297 @@
+//! Runs the state machine in the log actor: gathers the facts for each event, publishes the state, and starts the work.
+
+use super::pass::PassTask;
+use super::{CopyTask, Session, WrittenFile};
+use crate::actors::log::jobs::Job;
+use crate::actors::log::{LogActor, LogPlan};
+use crate::actors::published::Phase;
+use crate::actors::tier::{Order, StoreAccess};
+use crate::history::{
+    ColdSource, Command, CopyOutcome, Event, Facts, Followers, History, Housekeeping, LocalRecords,
+    Note, PassOutcome, StoreRequest, TierState,
+};
+use crate::log::LogError;
+use crate::log::cold::ColdList;
+use crate::log::compact::Progress;
+use crate::model::Offset;
+use crate::observe::Mail;
+use crate::supervision::{ActorEnv, ActorRef, receives};
+use actix::prelude::*;
+use slog::{error, info, warn};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// An event of the state machine as a message, which taps show by the event's name.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct HistoryEvent(pub Event);
+
+impl Mail for HistoryEvent {
+    const NAME: &'static str = "HistoryEvent";
+
+    fn name(&self) -> &'static str {
+        self.0.name()
+    }
+}
+
+impl fmt::Debug for HistoryEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Event::Store(answer) => answer.fmt(f),
+            Event::Offered(source) => write!(f, "CopyCold({source:?})"),
+            event => event.fmt(f),
+        }
+    }
+}
+
+receives!(LogActor: HistoryEvent);
+
+impl Handler<HistoryEvent> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, HistoryEvent(event): HistoryEvent, context: &mut Self::Context) {
+        // The leader sends its snapshot again.
+        if !matches!(event, Event::Offered(_)) || self.plan.shared.cold.node.peers().is_some() {
+            self.step(event, context);
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(in crate::actors::log) struct Runner {
+    state: Arc<History>,
+    me: Arc<ActorRef<LogActor>>,
+    /// Set once the log is open.
+    session: Option<Arc<Session>>,
+    /// Ends the pass or the copy; there is one of them at most.
+    cancel: Option<Arc<AtomicBool>>,
+    /// The room for requests to the store that the current turn has got.
+    room: Vec<Arc<OwnedSemaphorePermit>>,
+    /// The timer for [`Event::Look`], and the time that it was set to.
+    look: Option<(SpawnHandle, Duration)>,
+}
+
+impl Runner {
+    pub fn new(plan: &LogPlan, env: &ActorEnv<LogActor>) -> Self {
+        let me = Arc::new(env.me().clone());
+        let state = plan.published.history().take_over(&me);
+        Self { state, me, session: None, cancel: None, room: Vec::new(), look: None }
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.session.is_some()
+    }
+}
+
+impl LogActor {
+    pub(in crate::actors::log) fn step(&mut self, event: Event, context: &mut Context<Self>) {
+        let commands = self.decide(|history, facts| history.step(event, facts));
+        self.carry_out(commands, context);
+    }
+
+    pub(in crate::actors::log) fn history_opened(
+        &mut self,
+        session: Arc<Session>,
+        context: &mut Context<Self>,
+    ) {
+        let floor = self.history.session.insert(session).floor;
+        self.step(Event::Opened { floor }, context);
+    }
+
+    pub(in crate::actors::log) fn plan_housekeeping(
+        &mut self,
+        followers: &Followers,
+        context: &mut Context<Self>,
+    ) -> Housekeeping {
+        let (plan, commands) = self.decide(|history, facts| history.housekeeping(followers, facts));
+        self.carry_out(commands, context);
+        plan
+    }
+
+    /// Called before an append is queued. Returns whether a copy of cold files still runs, if it resets the log.
+    pub(in crate::actors::log) fn before_append(
+        &mut self,
+        resets: bool,
+        context: &mut Context<Self>,
+    ) -> bool {
+        if resets {
+            self.step(Event::Resetting, context);
+        }
+        // It may close a segment, or be the first entry of a new leader.
+        if self.history.look.is_some() {
+            self.look_in(TierState::LOOK_SOON, context);
+        }
+        resets && self.history.state.is_copying()
+    }
+
+    pub(in crate::actors::log) fn has_waiting_request(&self) -> bool {
+        self.history.state.has_waiting_request(self.plan.published.history().requests())
+    }
+
+    pub(in crate::actors::log) fn cold_file_written(&mut self, written: WrittenFile) {
+        // Dropping it tells the pass that the file is not listed.
+        if self.history.state.may_list() {
+            self.send(Job::SwitchCold(written));
+            // Saves the table of producers, and releases the segments that the file covers.
+            self.run_retention();
+        }
+    }
+
+    fn decide<T>(&mut self, decide: impl FnOnce(&mut History, &Facts<'_>) -> T) -> T {
+        let (plan, published) = (&self.plan, &self.plan.published);
+        let (node, local, no_files) =
+            (&plan.shared.cold.node, published.local(), ColdList::default());
+        let facts = Facts {
+            now: plan.clock.monotonic(),
+            wall: plan.clock.wall(),
+            instant: tokio::time::Instant::now().into_std(),
+            is_held: node.holds.is_held(),
+            is_current: node.peers().is_some_and(|peers| peers.is_current()),
+            requests: published.history().requests(),
+            wants_purge: published.wants_purge(),
+            cold: local.as_ref().map_or(&no_files, |local| local.cold.list()),
+            local: local.as_ref().map(|local| local as &dyn LocalRecords),
+            stable: published.settled().stable,
+            deleted: published.deleted_before(),
+            // What an earlier raft actor has published outlives it.
+            led: published.leads().filter(|_| {
+                !matches!(*published.phase(), Phase::Recovering { .. } | Phase::Down { .. })
+            }),
+        };
+        let Runner { state, me, .. } = &mut self.history;
+        let decided = decide(Arc::make_mut(state), &facts);
+        published.history().publish(me, state);
+        if let Some((tier, start)) = published.tier().zip(state.tier().and_then(TierState::start)) {
+            tier.set_start(start);
+        }
+        decided
+    }
+
+    fn carry_out(&mut self, commands: Vec<Command>, context: &mut Context<Self>) {
+        for command in commands {
+            match command {
+                Command::Housekeep => self.run_retention(),
+                Command::AskReplicas => self.plan.shared.cold.node.expiry_asked.notify_one(),
+                Command::Pass { until, kept_from } => self.queue_pass(until, kept_from, context),
+                Command::Copy(source) => self.queue_copy(source, context),
+                Command::CancelPass | Command::CancelCopy => self.cancel(context),
+                Command::LookIn(time) => self.look_in(time, context),
+                Command::AwaitTurn { may_upload } => self.await_turn(may_upload, context),
+                Command::Store(request) => self.order(request),
+                Command::EndTurn => self.history.room.clear(),
+                Command::WakeReaders => self.plan.published.readers().changed(),
+                Command::Note(note) => self.note(note),
+            }
+        }
+    }
+
+    /// What a new pass or copy needs.
+    fn begin_work(&mut self) -> Option<(Arc<Session>, Arc<AtomicBool>)> {
+        self.plan.published.history().progressed(Progress::default());
+        let cancel = Arc::clone(self.history.cancel.insert(Arc::default()));
+        Some((self.history.session.clone()?, cancel))
+    }
+
+    fn queue_pass(&mut self, until: Offset, kept_from: Offset, context: &mut Context<Self>) {
+        let Some(((session, cancel), log)) = self.begin_work().zip(self.plan.published.view())
+        else {
+            return self.end_pass(context);
+        };
+        // Taken before the pass reads the log: it knows how all transactions below `until` ended.
+        let aborted = self.plan.published.settled().aborted;
+        let task =
+            PassTask { session: Arc::clone(&session), cancel, log, until, kept_from, aborted };
+        if let Err(source) = session.plan().node.compactor.submit(task) {
+            let file = self.plan.directory.display().to_string();
+            let error = LogError::WriteFailed { action: "start of a thread", file, source };
+            let outcome = PassOutcome::Failed(session.trouble("the pass", &error));
+            session.report(Event::PassEnded(outcome));
+        }
+    }
+
+    fn end_pass(&self, context: &mut Context<Self>) {
+        let outcome = PassOutcome::Abandoned { has_changed: false };
+        self.env.notify(context, HistoryEvent(Event::PassEnded(outcome)));
+    }
+
+    /// The copy begins as a job, so after all changes of the list that were decided before.
+    fn queue_copy(&mut self, source: Arc<ColdSource>, context: &mut Context<Self>) {
+        match self.begin_work().zip(self.plan.shared.cold.node.peers()) {
+            Some(((session, cancel), peers)) => {
+                let task = CopyTask { session, cancel, peers, source };
+                self.send(Job::CopyCold(Box::new(task), Handle::current()));
+            }
+            None => {
+                let ended = Event::CopyEnded(CopyOutcome::Cancelled);
+                self.env.notify(context, HistoryEvent(ended));
+            }
+        }
+    }
+
+    fn cancel(&mut self, context: &mut Context<Self>) {
+        let Some(cancel) = &self.history.cancel else { return };
+        cancel.store(true, Ordering::SeqCst);
+        // A copy must not wait for the passes of other partitions.
+        if self.plan.shared.cold.node.compactor.withdraw(cancel) {
+            self.end_pass(context);
+        }
+    }
+
+    fn look_in(&mut self, time: Duration, context: &mut Context<Self>) {
+        if self.history.look.is_some_and(|(_, set_to)| set_to <= time) {
+            return;
+        }
+        let timer = context.run_later(time, |actor, context| {
+            actor.history.look = None;
+            actor.step(Event::Look, context);
+        });
+        if let Some((later, _)) = self.history.look.replace((timer, time)) {
+            context.cancel_future(later);
+        }
+    }
+
+    fn store_access(&self) -> Option<&Arc<StoreAccess>> {
+        self.plan.published.tier()?.access.as_ref()
+    }
+
+    fn await_turn(&mut self, may_upload: bool, context: &mut Context<Self>) {
+        let Some(room) = self.store_access().map(|access| access.room(may_upload)) else { return };
+        context.spawn(room.into_actor(self).map(move |room, actor, context| {
+            actor.history.room.extend(room.map(Arc::new));
+            actor.step(Event::StoreTurn { may_upload }, context);
+        }));
+    }
+
+    fn order(&self, request: StoreRequest) {
+        let Some((access, session)) = self.store_access().zip(self.history.session.as_ref()) else {
+            return;
+        };
+        let (reports, published) = (&session.worker.reports, &self.plan.published);
+        let (to, is_over) = (reports.log.clone(), Arc::clone(&reports.is_over));
+        access.order(request, Order::new(published, to, is_over, self.history.room.clone()));
+    }
+
+    fn note(&self, note: Note) {
+        let logger = &self.plan.logger;
+        let partition = self.plan.published.tier().map_or("", |tier| &tier.name);
+        match note {
+            Note::Failing(why) => {
+                warn!(logger, "tiering fails; no local record is removed meanwhile";
+                "partition" => partition, "error" => why)
+            }
+            Note::Working => info!(logger, "tiering works again"; "partition" => partition),
+            Note::Damaged(why) => error!(logger, "the store lacks records, or has wrong ones";
+                "partition" => partition, "error" => why),
+            Note::LoadFailed(why) => warn!(logger, "old records cannot be fetched"; "error" => why),
+            Note::ObjectDamaged(why) => {
+                error!(logger, "an object in the store is damaged"; "error" => why);
+            }
+            Note::Starts(start) => info!(logger, "the records in the store start later";
+                "partition" => partition, "log_start" => start.0),
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! What one generation of an open log gives the passes and copies that work on its directory.
+
+use super::{ColdPlan, HistoryEvent, PublishedHistory};
+use crate::actors::log::plan::{Counted, LogPlan};
+use crate::actors::log::worker::Worker;
+use crate::history::{Event, Trouble};
+use crate::log::LogError;
+use crate::log::cold::ColdStore;
+use crate::log::tier::{floor, save_floor};
+use crate::model::{Offset, with_causes};
+use crate::supervision::{FenceGuard, FencePass};
+use slog::warn;
+use std::fmt;
+use std::sync::Arc;
+
+pub(crate) struct Session {
+    pub(super) worker: Worker,
+    fence: FencePass,
+    pub store: Arc<ColdStore>,
+    /// See [`Event::Opened`].
+    pub(super) floor: Option<Offset>,
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Session")
+    }
+}
+
+impl Session {
+    /// Opens the cold files and publishes them. Blocks; call it inside the fence, after the log is open.
+    pub(in crate::actors::log) fn open(
+        worker: &Worker,
+        fence: &FencePass,
+        log_start: Offset,
+    ) -> Result<Arc<Self>, LogError> {
+        let plan = &worker.plan;
+        let store = Arc::new(ColdStore::open(Arc::clone(&plan.disk), &plan.directory)?);
+        let floor = load_floor(plan, store.view().start_with(log_start));
+        plan.published.history().opened(Arc::clone(&store));
+        Ok(Arc::new(Self { worker: worker.clone(), fence: fence.clone(), store, floor }))
+    }
+
+    /// Whether a backup reads. The state machine knew when it decided; work asks again before it removes anything.
+    pub fn is_held(&self) -> bool {
+        self.plan().node.holds.is_held()
+    }
+
+    pub(super) fn plan(&self) -> &ColdPlan {
+        &self.worker.plan.shared.cold
+    }
+
+    pub(super) fn published(&self) -> &PublishedHistory {
+        self.worker.plan.published.history()
+    }
+
+    pub(super) fn report(&self, event: Event) {
+        self.worker.reports.log.complete(HistoryEvent(event));
+    }
+
+    /// Whether the log's actor has ended.
+    pub(super) fn is_over(&self) -> bool {
+        self.worker.reports.is_over()
+    }
+
+    /// Permits writing to the replica's directory; `None` if this generation has ended. The log counts as open
+    /// meanwhile, so that the directory is neither deleted nor given to a replica with another fence.
+    pub(super) fn enter(&self) -> Option<(FenceGuard<'_>, Counted)> {
+        // Counted first: the log is closed only after its actor has ended.
+        let open = self.worker.plan.opened();
+        let fenced = self.fence.enter().ok().filter(|_| !self.is_over())?;
+        Some((fenced, open))
+    }
+
+    /// Logs a failure of `what`, and has damaged files checked.
+    pub(super) fn trouble(&self, what: &str, error: &LogError) -> Trouble {
+        self.worker.plan.published.damage().note(error);
+        warn!(self.worker.plan.logger, "{what} failed"; "error" => with_causes(error));
+        Trouble::of(what, error)
+    }
+}
+
+/// The floor of a tiered replica, which is `local_start` at its first start as such. A failure does not stop the
+/// replica: tiering may be what frees its full disk.
+fn load_floor(plan: &LogPlan, local_start: Offset) -> Option<Offset> {
+    plan.published.tier()?;
+    let (disk, directory, mut found) = (&*plan.disk, &plan.directory, None);
+    let outcome = floor(disk, directory).and_then(|saved| {
+        found = Some(saved.unwrap_or(local_start));
+        saved.map_or_else(|| save_floor(disk, directory, local_start), |_| Ok(()))
+    });
+    if let Err(error) = outcome {
+        warn!(plan.logger, "where tiering began is not on disk"; "error" => with_causes(&error));
+    }
+    found
+}

@@ -1,0 +1,285 @@
+//! Decides which work a thread of the pool takes, and when a thread is woken, added or ended. Pure.
+//!
+//! One thread takes log after log without sleeping. Small appends only reach the page cache and the journal's next
+//! round; when no log is left, the same thread syncs that round. A thread that is about to wait for the disk by itself
+//! says so, and another one takes over. So does one when a task has waited [`WAIT_MAX`]: a log that hangs holds up only
+//! itself.
+
+use duramen_state::injected;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+/// How many logs are worked on at a time.
+pub(super) const THREADS_MAX: usize = 32;
+/// How long an idle thread stays, and how often a log is tried again that could not be opened.
+pub(super) const LINGER: Duration = Duration::from_millis(250);
+/// How long a task waits for a thread that is at work before another one is added.
+pub(super) const WAIT_MAX: Duration = Duration::from_millis(10);
+/// With so many logs a round is synced although other tasks wait.
+const ROUND_LOGS_ENOUGH: usize = 256;
+
+/// The order in which tasks are done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    /// The whole cluster waits for the controller's log.
+    Controller,
+    /// A raft actor waits for it. So open partitions elect their leaders while others are still being opened.
+    Awaited,
+    /// Opening, closing and housekeeping, which come for hundreds of logs at once.
+    Other,
+}
+
+/// `T` is a task, `L` a log that waits for a round, and `W` what wakes a thread.
+pub(super) struct Scheduler<T, L, W> {
+    /// For each [`Rank`], with the times of their arrival.
+    tasks: [VecDeque<(Instant, T)>; 3],
+    /// Logs that could not be opened, and when they are tried again.
+    put_off: Vec<(Rank, T)>,
+    retry_at: Option<Instant>,
+    /// Logs that wait for the journal's next round, and since when the first one does.
+    round: Vec<L>,
+    round_since: Option<Instant>,
+    is_round_running: bool,
+    threads: usize,
+    /// The one that slept last is woken first, so that spare threads end.
+    idle: Vec<W>,
+    /// Threads that are awake, and expected to come for a task soon.
+    running: usize,
+    /// Raised when the threads that were running are no longer counted, because they took too long.
+    epoch: u64,
+    has_alarm: bool,
+}
+
+/// The epoch in which a thread counts as running.
+#[derive(Debug)]
+pub(super) struct Counted(Option<u64>);
+
+pub(super) enum Work<T, L> {
+    Task(T),
+    Round(Vec<L>),
+}
+
+/// What the caller must do so that a thread comes for the work that waits.
+#[must_use]
+pub(super) enum Action<W> {
+    Nothing,
+    Wake(W),
+    /// Start a thread, or call [`Scheduler::not_started`].
+    Start(Counted),
+    /// Call [`Scheduler::alarm`] at this time.
+    Alarm(Instant),
+}
+
+/// What a thread does that has slept.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum AfterSleep {
+    Sleep,
+    Work,
+    End,
+}
+
+impl<T, L, W> Default for Scheduler<T, L, W> {
+    fn default() -> Self {
+        Self {
+            tasks: Default::default(),
+            put_off: Vec::new(),
+            retry_at: None,
+            round: Vec::new(),
+            round_since: None,
+            is_round_running: false,
+            threads: 0,
+            idle: Vec::new(),
+            running: 0,
+            epoch: 0,
+            has_alarm: false,
+        }
+    }
+}
+
+impl Counted {
+    pub fn is_running(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
+impl<T, L, W> Scheduler<T, L, W> {
+    pub fn threads(&self) -> usize {
+        self.threads
+    }
+
+    pub fn waiting(&self) -> usize {
+        self.tasks.iter().map(VecDeque::len).sum()
+    }
+
+    pub fn put_off_tasks(&self) -> impl Iterator<Item = &T> {
+        self.put_off.iter().map(|(_, task)| task)
+    }
+
+    pub fn submit(&mut self, rank: Rank, task: T, now: Instant) -> Action<W> {
+        self.tasks[rank as usize].push_back((now, task));
+        self.dispatch(now)
+    }
+
+    /// A thread gives back a task, to be tried again after [`LINGER`].
+    pub fn put_off(&mut self, rank: Rank, task: T, now: Instant) {
+        self.put_off.push((rank, task));
+        self.retry_at.get_or_insert(now + LINGER);
+        self.check();
+    }
+
+    /// A thread lets a log wait for the journal's next round.
+    pub fn join_round(&mut self, log: L, now: impl FnOnce() -> Instant) {
+        self.round_since.get_or_insert_with(now);
+        self.round.push(log);
+        self.check();
+    }
+
+    pub fn round_ended(&mut self) {
+        self.is_round_running = false;
+        self.check();
+    }
+
+    /// A thread may wait for the disk.
+    pub fn may_block(&mut self, thread: &mut Counted, now: Instant) -> Action<W> {
+        self.leave(thread);
+        self.dispatch(now)
+    }
+
+    /// Adds a thread if work has waited too long for those that run.
+    pub fn alarm(&mut self, now: Instant) -> Action<W> {
+        self.has_alarm = false;
+        if self.waiting_since().is_some_and(|since| since + WAIT_MAX <= now) {
+            (self.running, self.epoch) = (0, self.epoch + 1);
+        }
+        self.dispatch(now)
+    }
+
+    /// The thread of an [`Action::Start`] could not be started. Nothing else was called in between.
+    pub fn not_started(&mut self, now: Instant) -> Action<W> {
+        (self.threads, self.running) = (self.threads - 1, 0);
+        let action = self.set_alarm(now);
+        self.check();
+        action
+    }
+
+    /// The next work of a thread. Without any, it counts as asleep.
+    pub fn next(
+        &mut self,
+        thread: &mut Counted,
+        waker: impl FnOnce() -> W,
+        now: Instant,
+    ) -> Option<(Work<T, L>, Action<W>)> {
+        if thread.0.replace(self.epoch) != Some(self.epoch) {
+            self.running += 1;
+        }
+        let Some(work) = self.take(now) else {
+            self.leave(thread);
+            self.idle.push(waker());
+            self.check();
+            return None;
+        };
+        if matches!(work, Work::Round(_)) && self.waiting() > 0 {
+            self.leave(thread);
+        }
+        Some((work, self.dispatch(now)))
+    }
+
+    /// A thread that counts as asleep has woken, perhaps without a reason. `has_lingered`: it slept for [`LINGER`].
+    pub fn woke(
+        &mut self,
+        thread: &mut Counted,
+        is_mine: impl FnMut(&W) -> bool,
+        has_lingered: bool,
+    ) -> AfterSleep {
+        let next = match self.idle.iter().rposition(is_mine) {
+            None => {
+                // It was counted when it was woken.
+                thread.0 = (self.running > 0).then_some(self.epoch);
+                AfterSleep::Work
+            }
+            Some(_) if !has_lingered => AfterSleep::Sleep,
+            Some(place) => {
+                self.idle.remove(place);
+                let is_spare = self.put_off.is_empty() && self.waiting_since().is_none();
+                self.threads -= usize::from(is_spare);
+                if is_spare { AfterSleep::End } else { AfterSleep::Work }
+            }
+        };
+        self.check();
+        next
+    }
+
+    fn leave(&mut self, thread: &mut Counted) {
+        if thread.0.take() == Some(self.epoch) {
+            self.running = self.running.saturating_sub(1);
+        }
+    }
+
+    /// Since when the oldest work waits that a thread could take.
+    fn waiting_since(&self) -> Option<Instant> {
+        let oldest = self.tasks.iter().filter_map(|tasks| Some(tasks.front()?.0));
+        oldest.chain(self.round_since.filter(|_| !self.is_round_running)).min()
+    }
+
+    fn take(&mut self, now: Instant) -> Option<Work<T, L>> {
+        if let Some(due) = self.retry_at.take_if(|at| *at <= now) {
+            for (rank, task) in self.put_off.drain(..) {
+                self.tasks[rank as usize].push_back((due, task));
+            }
+        }
+        let is_late = self.round_since.is_some_and(|since| now > since + WAIT_MAX);
+        let is_next = self.waiting() == self.tasks[Rank::Other as usize].len();
+        if !self.is_round_running
+            && !self.round.is_empty()
+            && (is_next || self.round.len() >= ROUND_LOGS_ENOUGH || is_late)
+        {
+            (self.is_round_running, self.round_since) = (true, None);
+            return Some(Work::Round(std::mem::take(&mut self.round)));
+        }
+        self.tasks.iter_mut().find_map(VecDeque::pop_front).map(|(_, task)| Work::Task(task))
+    }
+
+    fn dispatch(&mut self, now: Instant) -> Action<W> {
+        let action = if self.waiting_since().is_none() {
+            Action::Nothing
+        } else if self.running > 0 {
+            self.set_alarm(now)
+        } else if let Some(thread) = self.idle.pop() {
+            self.running = 1;
+            Action::Wake(thread)
+        } else if self.threads < THREADS_MAX {
+            (self.threads, self.running) = (self.threads + 1, 1);
+            Action::Start(Counted(Some(self.epoch)))
+        } else {
+            Action::Nothing
+        };
+        self.check();
+        action
+    }
+
+    fn set_alarm(&mut self, now: Instant) -> Action<W> {
+        match self.waiting_since().filter(|_| !std::mem::replace(&mut self.has_alarm, true)) {
+            Some(since) => Action::Alarm((since + WAIT_MAX).max(now + WAIT_MAX / 2)),
+            None => Action::Nothing,
+        }
+    }
+
+    /// The invariants of the pool.
+    fn check(&self) {
+        injected::check_invariants(|| {
+            let awake = self.threads.saturating_sub(self.idle.len());
+            let is_served = self.waiting_since().is_none() || awake > 0 || self.has_alarm;
+            [
+                (is_served, "work that waits has a thread that is awake, or an alarm"),
+                (self.put_off.is_empty() || self.threads > 0, "a thread stays for put off tasks"),
+                (
+                    self.idle.len() <= self.threads && self.threads <= THREADS_MAX,
+                    "threads are bounded",
+                ),
+                (self.running <= awake, "only threads that are awake count as running"),
+                (self.round.is_empty() == self.round_since.is_none(), "a round has a beginning"),
+                (self.put_off.is_empty() == self.retry_at.is_none(), "put off tasks have a time"),
+            ]
+        });
+    }
+}

@@ -1,0 +1,149 @@
+//! The actor that runs one future: a front end, or a background task. It owns the future's lifetime, the future owns
+//! everything else. A task makes its work visible as [`Step`]s.
+//!
+//! A front end's listening socket outlives the actor, so a restart loses no client in its backlog. A panic in a connection
+//! ends only that connection. A crash of this actor closes them all, and clients reconnect to its successor.
+
+use crate::model::Disposition;
+use crate::observe::{Answer, MailLoad, MessageFault, Receipt, Recorder, Stamp};
+use crate::supervision::{ActorEnv, Backoff, ChildSpec, Restart};
+use actix::prelude::*;
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Restart policy: always. It holds no state, so a restart costs nothing.
+pub fn spec(name: &'static str, drain: Duration) -> ChildSpec {
+    ChildSpec {
+        restart: Restart::Permanent,
+        backoff: Backoff {
+            min: Duration::from_millis(10),
+            max: Duration::from_secs(2),
+            jitter: 0.2,
+        },
+        shutdown_grace: drain,
+        ..ChildSpec::new(name)
+    }
+}
+
+/// Becomes true when the front end must accept no more connections and let the open ones finish.
+pub type Draining = watch::Receiver<bool>;
+/// A running front end: ends when it has drained, or with the reason why it cannot go on.
+pub type Serving = Pin<Box<dyn Future<Output = Result<(), String>>>>;
+
+/// Starts a front end, again at each restart.
+#[derive(Clone)]
+pub struct Serve {
+    serve: Arc<dyn Fn(Draining) -> Serving + Send + Sync>,
+    at_failure: Disposition,
+}
+
+impl Serve {
+    /// Wraps the function that serves. It is called on the actor's thread.
+    pub fn new(serve: impl Fn(Draining) -> Serving + Send + Sync + 'static) -> Self {
+        Self { serve: Arc::new(serve), at_failure: Disposition::RebuildActor }
+    }
+
+    /// As [`Serve::new`], but a failure is not retried: the actor is quarantined until an operator acts.
+    pub fn or_out_of_service(serve: impl Fn(Draining) -> Serving + Send + Sync + 'static) -> Self {
+        Self { serve: Arc::new(serve), at_failure: Disposition::Quarantine }
+    }
+}
+
+impl fmt::Debug for Serve {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Serve")
+    }
+}
+
+#[derive(Debug)]
+pub struct TaskActor {
+    env: ActorEnv<Self>,
+    serve: Serve,
+    drain: watch::Sender<bool>,
+    finished: bool,
+}
+
+impl TaskActor {
+    pub fn new(env: ActorEnv<Self>, serve: Serve) -> Self {
+        Self { env, serve, drain: watch::channel(false).0, finished: false }
+    }
+}
+
+impl Actor for TaskActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Self::Context) {
+        let serving = (self.serve.serve)(self.drain.subscribe());
+        let serving = RECORDER.scope(Arc::clone(self.env.recorder()), serving).into_actor(self);
+        context.spawn(serving.map(|outcome, actor, context: &mut Context<Self>| {
+            actor.finished = true;
+            if let Err(reason) = outcome {
+                actor.env.fail(reason, actor.serve.at_failure);
+            }
+            context.stop();
+        }));
+    }
+
+    /// Begins the drain. The actor stops when the drain has ended.
+    fn stopping(&mut self, _: &mut Self::Context) -> Running {
+        if self.finished {
+            return Running::Stop;
+        }
+        self.drain.send_replace(true);
+        Running::Continue
+    }
+}
+
+tokio::task_local! {
+    static RECORDER: Arc<Recorder>;
+}
+
+/// The recorder of the task that calls this.
+pub fn recorder() -> Option<Arc<Recorder>> {
+    RECORDER.try_with(Arc::clone).ok()
+}
+
+/// A step of a task. Taps and crash reports show it as a message to the task, and its end as the answer.
+#[derive(Debug)]
+#[must_use = "a step that is dropped stays without an answer"]
+pub struct Step(Option<(Arc<Recorder>, Receipt)>);
+
+impl Step {
+    /// `show` is called only while somebody looks. Outside a task's own future, nothing is recorded.
+    ///
+    /// # Panics
+    /// If a test injected a panic.
+    pub fn begin(name: &'static str, show: impl FnOnce() -> String) -> Self {
+        Self(recorder().map(|recorder| {
+            let stamp = Stamp::now(&**recorder.clock());
+            let handled = recorder.begin(&stamp, name, MailLoad::default(), show);
+            if let Some(MessageFault::Panic(text)) = recorder.mishap(name) {
+                panic!("{text}");
+            }
+            let receipt = Receipt::of_current();
+            drop(handled);
+            (recorder, receipt)
+        }))
+    }
+
+    pub fn named(name: &'static str) -> Self {
+        Self::begin(name, || name.to_owned())
+    }
+
+    pub fn end(self, has_succeeded: bool) {
+        let answer = if has_succeeded { Answer::Ok } else { Answer::Refused };
+        if let Some((recorder, receipt)) = self.0 {
+            recorder.answer_after(receipt, [(receipt, answer)]);
+        }
+    }
+}
+
+/// Does work that blocks, on a thread of its own.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}

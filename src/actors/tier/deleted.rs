@@ -1,0 +1,115 @@
+//! Deletes the objects of deleted topics, a week after the controller's leader has first found them.
+
+use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
+use crate::actors::task::Step;
+use crate::cluster::Catalogue;
+use crate::model::Timestamp;
+use bytes::Bytes;
+use duramen_store::Store;
+use slog::{info, warn};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// For how long the objects of a deleted topic stay.
+const KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+/// How often the store is searched for them.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
+/// How often a node looks whether it leads the controller.
+const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Tiering {
+    pub(super) async fn remove_deleted_topics(&self, cluster: &str) {
+        let mut due = Instant::now();
+        loop {
+            sleep(LOOK_INTERVAL).await;
+            let leads = self.control.node().is_some_and(|me| self.control.leader() == Some(me));
+            if !leads || Instant::now() < due || self.holds.is_held() {
+                continue;
+            }
+            due = Instant::now() + SEARCH_INTERVAL;
+            let swept = async {
+                self.check_store(cluster).await?;
+                sweep(&self.store, cluster, &self.control.catalogue(), self.clock.wall()).await
+            };
+            let step = Step::named("SweepDeletedTopics");
+            let swept = swept.await;
+            step.end(swept.is_ok());
+            match swept {
+                Ok(0) => {}
+                Ok(topics) => {
+                    info!(self.logger, "removed the objects of deleted topics"; "topics" => topics);
+                }
+                Err(why) => warn!(self.logger, "objects of deleted topics stay"; "error" => why),
+            }
+        }
+    }
+}
+
+/// Returns how many topics it has removed. The catalogue may be old: numbers of topics are never used again.
+async fn sweep(
+    store: &Store,
+    cluster: &str,
+    catalogue: &Catalogue,
+    now: Timestamp,
+) -> Result<u32, String> {
+    let mut removed = 0;
+    for prefix in request(LONG_REQUEST_MAX, Box::pin(store.list_prefixes(cluster))).await? {
+        let Some(number) = last_number::<u32>(&prefix) else { continue };
+        let is_live = catalogue.topics.values().any(|topic| topic.id.0 == number);
+        if is_live || number > catalogue.last_topic {
+            continue;
+        }
+        let (topic, marks) = (format!("{cluster}/{number}"), format!("{cluster}/{number}/deleted"));
+        let marked = request(REQUEST_MAX, Box::pin(store.list(&marks))).await?;
+        let since = marked.iter().filter_map(|mark| last_number::<i64>(&mark.key)).max();
+        if since.is_some_and(|since| now.0.saturating_sub(since) < KEPT_MS) {
+            continue;
+        }
+        let objects = request(LONG_REQUEST_MAX, Box::pin(store.list(&topic))).await?;
+        if since.is_some() {
+            // The mark sorts after the partitions, so it goes last.
+            for object in &objects {
+                request(REQUEST_MAX, Box::pin(store.delete(&object.key))).await?;
+            }
+            removed += 1;
+        } else if !objects.is_empty() {
+            let mark = format!("{marks}/{}", now.0);
+            request(REQUEST_MAX, Box::pin(store.put(&mark, Bytes::new()))).await?;
+        }
+    }
+    Ok(removed)
+}
+
+fn last_number<N: std::str::FromStr>(key: &str) -> Option<N> {
+    key.trim_end_matches('/').rsplit('/').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{Topic, TopicSettings};
+    use crate::model::{TopicId, TopicName};
+
+    #[tokio::test]
+    async fn only_the_objects_of_a_deleted_topic_go_and_only_after_a_week() {
+        let (store, _) = Store::in_memory();
+        let all = ["c/1/0/a", "c/1/1/a", "c/10/0/a", "c/11/0/a", "other/1/0/a"];
+        for key in all {
+            store.put(key, Bytes::new()).await.unwrap();
+        }
+        let live = Topic {
+            id: TopicId(10),
+            replication_factor: 1,
+            settings: TopicSettings::default(),
+            partitions: Vec::new(),
+            resized: None,
+        };
+        let topics = [(TopicName::new("t").unwrap(), live)].into();
+        let catalogue = Catalogue { last_topic: 10, topics, ..Catalogue::default() };
+        for (now, removed) in [(5, 0), (KEPT_MS + 4, 0), (KEPT_MS + 5, 1), (9 * KEPT_MS, 0)] {
+            assert_eq!(sweep(&store, "c", &catalogue, Timestamp(now)).await, Ok(removed));
+        }
+        let left = store.list("").await.unwrap();
+        assert_eq!(left.iter().map(|object| &*object.key).collect::<Vec<_>>(), all[2..]);
+    }
+}

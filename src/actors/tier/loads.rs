@@ -1,0 +1,117 @@
+//! Fetches the parts of objects that readers wait for.
+
+use super::task::{REQUEST_MAX, Tiering, request};
+use super::{Load, PART_BYTES, Piece, Tier};
+use crate::actors::published::Published;
+use crate::actors::task::Step;
+use crate::api::partition::ReadError;
+use crate::history::Event;
+use crate::log::LogError;
+use crate::log::cold::ColdIndex;
+use crate::log::tier::{Object, partition_prefix};
+use crate::model::with_causes;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Loads at a time.
+const LOADS_MAX: usize = 16;
+/// How often a load that waits looks for room in the cache.
+const ROOM_INTERVAL: Duration = Duration::from_millis(10);
+/// How often unused parts are dropped.
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+
+enum Failure {
+    Store(String),
+    Damage(String),
+}
+
+impl From<LogError> for Failure {
+    fn from(error: LogError) -> Self {
+        Self::Damage(with_causes(&error))
+    }
+}
+
+impl Tiering {
+    pub(super) async fn serve_loads(&self, cluster: &str) {
+        self.access.cache.restart();
+        let mut running = FuturesUnordered::new();
+        loop {
+            while running.len() < LOADS_MAX
+                && let Some((load, index)) = self.access.cache.begin()
+            {
+                running.push(self.load(cluster, load, index));
+            }
+            let pause = if self.access.cache.has_waiting() { ROOM_INTERVAL } else { IDLE_INTERVAL };
+            tokio::select! {
+                Some(()) = running.next() => {}
+                () = self.access.cache.asked.notified() => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    async fn load(&self, cluster: &str, load: Load, index: Option<Arc<ColdIndex>>) {
+        let key = format!("{}/{}", partition_prefix(cluster, load.group), load.object.name());
+        let step = Step::begin("LoadObject", || format!("LoadObject({key}, from {})", load.from));
+        let outcome = self.fetch(&key, &load, index).await;
+        step.end(outcome.is_ok());
+        if let Some(published) = load.published.upgrade() {
+            report(&published, &load, &outcome);
+        }
+        let outcome = outcome.map_err(|failure| match failure {
+            // Also for an object that is gone: the next listing shows whether retention has removed it.
+            Failure::Store(why) => Tier::not_now(&why),
+            Failure::Damage(message) => ReadError::Corrupt { message },
+        });
+        self.access.cache.end(&load, outcome);
+    }
+
+    async fn fetch(
+        &self,
+        key: &str,
+        load: &Load,
+        index: Option<Arc<ColdIndex>>,
+    ) -> Result<Piece, Failure> {
+        let index = match index {
+            Some(index) => index,
+            None => Arc::new(self.index(key, load.object).await?),
+        };
+        let part = index.part(load.offset(&index), PART_BYTES);
+        let reader = index.reader(&part, self.range(key, part.bytes.clone()).await?);
+        Ok(Piece { index, part, reader })
+    }
+
+    async fn index(&self, key: &str, object: Object) -> Result<ColdIndex, Failure> {
+        let header = match object.bytes < ColdIndex::HEADER.end {
+            true => Bytes::new(),
+            false => self.range(key, ColdIndex::HEADER).await?,
+        };
+        let (file, table) = ColdIndex::header(key, &header, object.bytes)?;
+        if Object::of(&file) != Some(object) {
+            return Err(Failure::Damage(format!("the object {key} has the content of another")));
+        }
+        Ok(ColdIndex::new(key, file, &self.range(key, table).await?)?)
+    }
+
+    async fn range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure> {
+        request(REQUEST_MAX, Box::pin(self.store.get_range(key, range)))
+            .await
+            .map_err(Failure::Store)
+    }
+}
+
+fn report(published: &Published, load: &Load, outcome: &Result<Piece, Failure>) {
+    if let Some((tier, Piece { part, .. })) = published.tier().zip(outcome.as_ref().ok()) {
+        tier.downloaded_bytes.fetch_add(part.bytes.end - part.bytes.start, Ordering::Relaxed);
+    }
+    published.report_of_store(match outcome {
+        Ok(_) => Event::ObjectLoaded(None),
+        Err(Failure::Store(why)) => Event::ObjectLoaded(Some(why.clone())),
+        Err(Failure::Damage(why)) => Event::ObjectRead(load.from, Some(why.clone())),
+    });
+}

@@ -1,0 +1,163 @@
+//! Makes sure that `store.url` leads to the cluster's store: marks that once, and looks for the marker from then on.
+//!
+//! The marker is stored before the catalogue learns its id. So a store that lacks it is never the right one.
+
+use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
+use super::{Marker, list_objects};
+use crate::api::partition::PartitionState;
+use crate::cluster::{Command, STORE_MARKER_SINCE};
+use crate::guards::RetryPolicy;
+use crate::history::TierState;
+use crate::log::tier::Listing;
+use crate::model::{TIERING_SINCE, with_causes};
+use bytes::Bytes;
+use slog::{info, warn};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// How often a replica is looked at until it has recovered.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// Between the tries of a store that cannot be used.
+const RETRIES: RetryPolicy = RetryPolicy::doubling(LOOK_INTERVAL, Duration::from_secs(16));
+
+/// The id that this node proposes for the marker. Locked while it does so.
+#[derive(Debug)]
+pub(crate) struct Candidate(tokio::sync::Mutex<String>);
+
+impl Default for Candidate {
+    fn default() -> Self {
+        Self(uuid::Uuid::new_v4().to_string().into())
+    }
+}
+
+impl Tiering {
+    /// A catalogue that is older than the node's start may only seem to have no marker.
+    pub(super) async fn until_marker_is_known(&self) {
+        while !self.control.is_current() && self.control.catalogue().store_marker().is_none() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Fails unless the store is the cluster's. Before the upgrade is finished, any store counts as that.
+    pub(super) async fn check_store(&self, cluster: &str) -> Result<(), String> {
+        let catalogue = self.control.catalogue();
+        if catalogue.protocol < STORE_MARKER_SINCE {
+            return Ok(());
+        }
+        let id = match catalogue.store_marker() {
+            Some(id) => id.to_owned(),
+            None => self.mark(cluster).await?,
+        };
+        let marker = Marker::new(cluster, &id);
+        match request(REQUEST_MAX, Box::pin(marker.is_in(&self.store))).await? {
+            true => Ok(()),
+            false => Err(marker.missing_from(&self.store)),
+        }
+    }
+
+    /// Tries the store at the node's start and at the end of an upgrade, also if no topic needs it yet.
+    pub(super) async fn try_store(&self, cluster: &str) {
+        let mut catalogues = self.control.watch();
+        let mut tried = 0;
+        for protocol in [TIERING_SINCE, STORE_MARKER_SINCE] {
+            let reached = catalogues.wait_for(|catalogue| catalogue.protocol >= protocol).await;
+            let Ok(reached) = reached.map(|catalogue| catalogue.protocol) else { return };
+            if std::mem::replace(&mut tried, reached) < protocol {
+                self.until_usable(cluster).await;
+            }
+        }
+    }
+
+    async fn until_usable(&self, cluster: &str) {
+        let mut failures = 0;
+        while let Err(why) = self.check_usable(cluster).await {
+            if failures == 0 {
+                warn!(self.logger, "the object store cannot be used; no record moves there meanwhile";
+                    "error" => why, "advice" => self.advice());
+            }
+            sleep(RETRIES.pause(failures, 0.0)).await;
+            failures = failures.saturating_add(1);
+        }
+        if failures > 0 {
+            info!(self.logger, "the object store can be used now");
+        }
+    }
+
+    async fn check_usable(&self, cluster: &str) -> Result<(), String> {
+        self.check_store(cluster).await?;
+        // A bucket may keep each version of an object, or forbid its deletion.
+        if self.is_directory {
+            let key = format!("{cluster}/probe-{}", self.control.node().map_or(0, |node| node.0));
+            request(REQUEST_MAX, Box::pin(self.store.put(&key, Bytes::new()))).await?;
+            request(REQUEST_MAX, Box::pin(self.store.delete(&key))).await?;
+        }
+        Ok(())
+    }
+
+    fn advice(&self) -> String {
+        if !self.is_directory {
+            return "check the store, and this node's settings in section store".into();
+        }
+        format!(
+            "the directory must be mounted, and the node's user must be able to read and write it; \
+             the systemd unit allows that only with ReadWritePaths={} (docs/tiering.md)",
+            self.store
+        )
+    }
+
+    /// Stores a marker, unless another node is first. Returns the id of the one that counts.
+    async fn mark(&self, cluster: &str) -> Result<String, String> {
+        let own = self.candidate.0.lock().await;
+        let kept = || self.control.catalogue().store_marker().map(str::to_owned);
+        let unanswered = || "the controller has not confirmed the store's marker".to_owned();
+        if kept().is_none() && timeout(REQUEST_MAX, self.control.confirm()).await != Ok(Ok(())) {
+            return Err(unanswered());
+        }
+        if let Some(id) = kept() {
+            return Ok(id);
+        }
+        self.check_earlier_objects(cluster).await?;
+        let marker = Marker::new(cluster, &own);
+        request(REQUEST_MAX, Box::pin(marker.write(&self.store))).await?;
+        let changed = self.control.change(Command::keep_store_marker(&own)).await;
+        changed.map_err(|error| format!("{}: {}", unanswered(), with_causes(&error)))?;
+        let id = kept().ok_or_else(unanswered)?;
+        if id == *own {
+            info!(self.logger, "the object store is marked as this cluster's"; "marker" => &id);
+        } else {
+            // A marker that stays does no harm.
+            let _ = request(REQUEST_MAX, Box::pin(marker.delete(&self.store))).await;
+        }
+        Ok(id)
+    }
+
+    /// Earlier versions stored no marker. If records have left this node, only a store with objects of such a
+    /// partition can be theirs.
+    async fn check_earlier_objects(&self, cluster: &str) -> Result<(), String> {
+        let mut lacking = None;
+        for replica in (self.replicas)() {
+            let published = replica.published();
+            let Some(tier) = published.tier() else { continue };
+            let is_open = || published.history().state().tier().is_some_and(TierState::is_open);
+            while !is_open() && replica.state().0 == PartitionState::Recovering {
+                sleep(LOOK_INTERVAL).await;
+            }
+            let (state, deleted) = (published.history().state(), published.deleted_before());
+            let known = state.tier().zip(published.local());
+            if known.is_some_and(|(state, local)| state.expects_objects(local.start(), deleted)) {
+                let listed = list_objects(&self.store, cluster, tier.group);
+                if request(LONG_REQUEST_MAX, Box::pin(listed)).await? != Listing::default() {
+                    return Ok(());
+                }
+                lacking = Some(tier.name.clone());
+            }
+        }
+        lacking.map_or(Ok(()), |partition| {
+            Err(format!(
+                "{} has no object of {partition}, whose old records were moved to the store: \
+                 mount its disk, or correct store.url",
+                self.store
+            ))
+        })
+    }
+}

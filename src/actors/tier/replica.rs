@@ -1,0 +1,111 @@
+//! A tiered replica as its readers and the task `tiering` see it.
+
+use super::StoreAccess;
+use crate::actors::published::Published;
+use crate::api::partition::ReadError;
+use crate::api::tiering::TieringStatus;
+use crate::cluster::TopicSettings;
+use crate::history::{Event, LocalRecords};
+use crate::log::tier::{Object, Retention};
+use crate::model::{GroupId, Offset, TopicName};
+use crate::wire::client::Refusal;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The size at which an object ends, unless segments are smaller. An upload holds its object in memory.
+const OBJECT_BYTES_MAX: u64 = 32 << 20;
+/// When readers should try again.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+const UNKNOWN: u64 = u64::MAX;
+
+#[derive(Debug)]
+pub(crate) struct Tier {
+    pub group: GroupId,
+    /// As `TOPIC/N`.
+    pub name: String,
+    /// The topic, and the settings that the replica was started with.
+    pub(super) topic: (TopicName, TopicSettings),
+    pub retention: Retention,
+    pub(super) object_bytes_max: u64,
+    /// `None` on a node without a store.
+    pub access: Option<Arc<StoreAccess>>,
+    pub(super) uploaded_bytes: AtomicU64,
+    pub(super) downloaded_bytes: AtomicU64,
+    /// A copy from the published state, because every read needs it.
+    start: AtomicU64,
+}
+
+impl Tier {
+    pub fn new(
+        group: GroupId,
+        (topic, partition): &(TopicName, u32),
+        settings: &TopicSettings,
+        retention: Retention,
+        segment_bytes_max: u64,
+        access: Option<Arc<StoreAccess>>,
+    ) -> Self {
+        Self {
+            group,
+            name: format!("{topic}/{partition}"),
+            topic: (topic.clone(), settings.clone()),
+            retention,
+            object_bytes_max: segment_bytes_max.min(OBJECT_BYTES_MAX),
+            access,
+            uploaded_bytes: AtomicU64::new(0),
+            downloaded_bytes: AtomicU64::new(0),
+            start: AtomicU64::new(UNKNOWN),
+        }
+    }
+
+    /// Where the partition starts, apart from what clients have deleted; `None` before the first listing.
+    pub fn start(&self) -> Option<Offset> {
+        Some(self.start.load(Ordering::Acquire)).filter(|start| *start != UNKNOWN).map(Offset)
+    }
+
+    pub fn set_start(&self, start: Offset) {
+        self.start.store(start.0, Ordering::Release);
+    }
+
+    /// The error for old records that clients retry.
+    pub fn not_now(why: &str) -> ReadError {
+        let message = format!("{}, and {why}", Refusal::IN_STORE);
+        ReadError::Unavailable { message, retry_after: RETRY_AFTER }
+    }
+}
+
+impl Published {
+    /// `None` if the topic is not tiered.
+    pub(crate) fn tiering(&self) -> Option<TieringStatus> {
+        let (tier, state, local) = (self.tier()?, self.history().state(), self.local());
+        let (local, now) = (local.as_ref(), tokio::time::Instant::now().into_std());
+        let local = local.map(|local| local as &dyn LocalRecords);
+        let mut status = state.tier()?.status(local, self.deleted_before(), now);
+        status.uploaded_bytes = tier.uploaded_bytes.load(Ordering::Relaxed);
+        status.downloaded_bytes = tier.downloaded_bytes.load(Ordering::Relaxed);
+        Some(status)
+    }
+
+    /// The object with an offset that is below the local start, and not below the partition's.
+    pub(crate) fn object_holding(&self, offset: Offset) -> Result<Object, ReadError> {
+        let state = self.history().state();
+        if let Some(object) = state.tier().and_then(|tier| tier.holding(offset)) {
+            return Ok(object);
+        }
+        self.report_of_store(Event::ObjectUnlisted);
+        let lost = state.tier().and_then(|tier| tier.lost(offset));
+        Err(lost.map_or_else(|| self.not_listed(), |message| ReadError::Corrupt { message }))
+    }
+
+    /// Why a reader cannot be told where the old records are.
+    pub(crate) fn not_listed(&self) -> ReadError {
+        Tier::not_now(self.history().state().tier().map_or("", |tier| tier.why_unlisted()))
+    }
+
+    /// Tells the log actor what a reader has found, unless it knows.
+    pub(crate) fn report_of_store(&self, event: Event) {
+        if self.history().state().tier().is_some_and(|tier| tier.is_news(&event)) {
+            self.history().tell(event);
+        }
+    }
+}

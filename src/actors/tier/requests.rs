@@ -1,0 +1,164 @@
+//! Makes the requests that the replicas have ordered, and answers them.
+
+use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
+use super::{Order, Tier, list_again};
+use crate::actors::published::Published;
+use crate::actors::task::{Step, blocking};
+use crate::api::partition::PartitionApi;
+use crate::history::{StoreAnswer, StoreRequest};
+use crate::log::tier::{Listing, Object, conflict_name, partition_prefix, start_name};
+use crate::model::{Offset, with_causes};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long the controller or a majority may take to confirm what this node knows.
+const CONFIRM_MAX: Duration = Duration::from_secs(2);
+
+impl Tiering {
+    pub(super) async fn serve_orders(&self, cluster: &str) {
+        let mut running = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                Some(()) = running.next() => {}
+                (asked, order) = self.access.next_order() => {
+                    running.push(self.serve(cluster, asked, order));
+                }
+            }
+        }
+    }
+
+    async fn serve(&self, cluster: &str, asked: StoreRequest, order: Order) {
+        let Some(published) = order.replica() else { return };
+        let Some(tier) = published.tier() else { return };
+        let step = Step::begin(asked.name(), || format!("{asked:?} for {}", tier.name));
+        let answer = Work { node: self, cluster, published: &published, tier }.make(asked).await;
+        step.end(answer.is_ok());
+        order.answer(answer.unwrap_or_else(StoreAnswer::Failed));
+    }
+}
+
+struct Work<'w> {
+    node: &'w Tiering,
+    cluster: &'w str,
+    published: &'w Arc<Published>,
+    tier: &'w Tier,
+}
+
+impl Work<'_> {
+    async fn make(&self, asked: StoreRequest) -> Result<StoreAnswer, String> {
+        Ok(match asked {
+            StoreRequest::Check => {
+                self.node.check_store(self.cluster).await?;
+                StoreAnswer::Checked
+            }
+            StoreRequest::List { known, from, leads } => {
+                StoreAnswer::Listed(Box::new(self.list(&known, from, leads).await?))
+            }
+            StoreRequest::Confirm => StoreAnswer::Confirmed(self.has_current_settings().await),
+            // A backup may have begun since these were decided.
+            StoreRequest::StartAt(_) | StoreRequest::Delete(_) if self.is_too_late(&asked) => {
+                StoreAnswer::Unanswered
+            }
+            StoreRequest::StartAt(start) => {
+                self.put_empty(&start_name(start)).await?;
+                StoreAnswer::Started(start)
+            }
+            StoreRequest::Delete(names) => {
+                for name in &names {
+                    request(REQUEST_MAX, Box::pin(self.node.store.delete(&self.key(name)))).await?;
+                }
+                StoreAnswer::Deleted(names)
+            }
+            StoreRequest::Upload(offsets) => self.upload(offsets).await?,
+        })
+    }
+
+    /// Whether the request would remove records that a backup holds.
+    fn is_too_late(&self, asked: &StoreRequest) -> bool {
+        let removes = !matches!(asked, StoreRequest::StartAt(at) if Some(*at) <= self.tier.start());
+        removes && self.node.holds.is_held()
+    }
+
+    fn key(&self, name: &str) -> String {
+        format!("{}/{name}", partition_prefix(self.cluster, self.tier.group))
+    }
+
+    async fn put_empty(&self, name: &str) -> Result<(), String> {
+        request(REQUEST_MAX, Box::pin(self.node.store.put(&self.key(name), Bytes::new()))).await
+    }
+
+    async fn list(
+        &self,
+        known: &Listing,
+        from: Option<Offset>,
+        leads: bool,
+    ) -> Result<Listing, String> {
+        let listed = list_again(&self.node.store, self.cluster, self.tier.group, known, from);
+        let listing = request(LONG_REQUEST_MAX, Box::pin(listed)).await?;
+        // Again, because records leave the node on this listing's word.
+        self.node.check_store(self.cluster).await?;
+        if leads && listing.conflict().is_none() {
+            self.check_not_ahead(&listing).await?;
+        }
+        Ok(listing)
+    }
+
+    /// A store that has more than was committed means that the nodes were started from an older copy of their
+    /// directories. Their new records would count as stored, and be removed. The conflict is noted in the store, because
+    /// followers cannot tell it from their own lag, and it no longer shows once the log has grown.
+    async fn check_not_ahead(&self, listing: &Listing) -> Result<(), String> {
+        if listing.end() <= self.published.high_watermark() {
+            return Ok(());
+        }
+        let unconfirmed = || "no majority has confirmed where the partition ends".to_owned();
+        let mut replicas = (self.node.replicas)().into_iter();
+        let handle = replicas.find(|handle| Arc::ptr_eq(handle.published(), self.published));
+        let handle = handle.ok_or_else(unconfirmed)?;
+        let Ok(Ok(end)) = timeout(CONFIRM_MAX, Box::pin(handle.read_index())).await else {
+            return Err(unconfirmed());
+        };
+        if listing.end() <= end {
+            return Ok(());
+        }
+        self.put_empty(&conflict_name(end)).await?;
+        Err(format!(
+            "the store has records up to {}, but the partition ends at {end}",
+            listing.end()
+        ))
+    }
+
+    async fn has_current_settings(&self) -> bool {
+        let (control, (topic, settings)) = (&self.node.control, &self.tier.topic);
+        if timeout(CONFIRM_MAX, control.confirm()).await != Ok(Ok(())) {
+            return false;
+        }
+        let catalogue = control.catalogue();
+        let topic = catalogue.topics.get(topic);
+        topic.is_some_and(|topic| topic.settings.for_replica(catalogue.protocol) == *settings)
+    }
+
+    async fn upload(&self, offsets: Range<Offset>) -> Result<StoreAnswer, String> {
+        // Taken before the log is read: it then knows how all transactions below its stable offset ended.
+        let aborted = self.published.settled().aborted;
+        let Some(local) = self.published.local() else { return Ok(StoreAnswer::Unanswered) };
+        let (end, bytes_max, now) =
+            (offsets.end, self.tier.object_bytes_max, self.node.clock.wall());
+        let made = blocking(move || local.object(offsets, &aborted, bytes_max, now)).await;
+        let made = made.map_err(|error| {
+            self.published.damage().note(&error);
+            format!("local records cannot be read for the store: {}", with_causes(&error))
+        })?;
+        let made = made.and_then(|(file, bytes)| Some((Object::of(&file)?, Bytes::from(bytes))));
+        let Some((object, bytes)) = made else { return Ok(StoreAnswer::Searched(end)) };
+        let key = self.key(&object.name());
+        request(LONG_REQUEST_MAX, Box::pin(self.node.store.put(&key, bytes))).await?;
+        self.tier.uploaded_bytes.fetch_add(object.bytes, Ordering::Relaxed);
+        Ok(StoreAnswer::Uploaded(object))
+    }
+}

@@ -1,0 +1,61 @@
+//! The task `tiering`, which makes all requests of a node to its object store. It has a thread of its own, and exists
+//! only on a node with a store.
+
+use super::StoreAccess;
+use super::marking::Candidate;
+use crate::actors::handle::PartitionHandle;
+use crate::actors::log::Holds;
+use crate::api::control::ControlApi;
+use crate::model::{Clock, with_causes};
+use duramen_store::{Store, StoreError};
+use futures_util::future::BoxFuture;
+use slog::Logger;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a listing or an upload may take.
+pub(super) const LONG_REQUEST_MAX: Duration = Duration::from_secs(300);
+/// How long any other request may take.
+pub(super) const REQUEST_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Clone)]
+pub(crate) struct Tiering {
+    pub store: Store,
+    pub is_directory: bool,
+    pub candidate: Arc<Candidate>,
+    pub access: Arc<StoreAccess>,
+    /// Lists the replicas that run on this node.
+    pub replicas: Arc<dyn Fn() -> Vec<PartitionHandle> + Send + Sync>,
+    pub control: Arc<dyn ControlApi>,
+    pub holds: Holds,
+    pub clock: Arc<dyn Clock>,
+    pub logger: Logger,
+}
+
+impl Tiering {
+    pub async fn run(self) {
+        let mut catalogues = self.control.watch();
+        let founded = catalogues.wait_for(|catalogue| catalogue.is_founded()).await;
+        let Ok(cluster) = founded.map(|catalogue| catalogue.cluster_id.clone()) else { return };
+        self.until_marker_is_known().await;
+        tokio::join!(
+            self.try_store(&cluster),
+            self.serve_orders(&cluster),
+            self.serve_loads(&cluster),
+            self.remove_deleted_topics(&cluster),
+        );
+    }
+}
+
+/// Makes a request to the store. The error is the end of a sentence for people.
+pub(super) async fn request<T>(
+    time: Duration,
+    request: BoxFuture<'_, Result<T, StoreError>>,
+) -> Result<T, String> {
+    match tokio::time::timeout(time, request).await {
+        Ok(answer) => {
+            answer.map_err(|no| format!("a request to the store failed: {}", with_causes(&no)))
+        }
+        Err(_) => Err(format!("the store did not answer within {} s", time.as_secs())),
+    }
+}

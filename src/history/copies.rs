@@ -1,0 +1,119 @@
+//! When a follower copies the cold files that its leader's snapshot names. The raft actor drops the snapshot until all
+//! of them are here, and the leader sends it again and again.
+
+use super::{Command, Facts, History, Trouble};
+use crate::api::compaction::CompactionState;
+use crate::log::cold::ColdList;
+use crate::model::{GroupId, NodeId};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Copies are removed if no snapshot has named them for this long.
+const OFFER_PATIENCE: Duration = Duration::from_secs(60);
+
+/// Cold files of a replica on another node.
+#[derive(PartialEq, Eq)]
+pub struct ColdSource {
+    pub node: NodeId,
+    pub group: GroupId,
+    pub list: ColdList,
+}
+
+impl ColdSource {
+    /// In place of a position: asks the sender to check the file.
+    pub const ARRIVED_DAMAGED: u64 = u64::MAX;
+}
+
+impl fmt::Debug for ColdSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} cold files of node {}", self.list.files.len(), self.node)
+    }
+}
+
+#[derive(Debug)]
+pub enum CopyOutcome {
+    /// All these files are here, and synced.
+    Copied(Arc<ColdSource>),
+    Cancelled,
+    /// Why the other node did not send a part.
+    Unsent(String),
+    Failed(Trouble),
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Wanted {
+    source: Arc<ColdSource>,
+    pub is_copied: bool,
+    /// When a snapshot named the files last.
+    offered_at: Duration,
+}
+
+impl History {
+    /// Whether all files of a snapshot are here.
+    pub fn has_copied(&self, list: &ColdList) -> bool {
+        self.wanted.as_ref().is_some_and(|it| it.is_copied && it.source.list == *list)
+    }
+
+    pub fn is_copying(&self) -> bool {
+        self.is_copying
+    }
+
+    pub(super) fn offered(
+        &mut self,
+        source: Arc<ColdSource>,
+        facts: &Facts<'_>,
+        out: &mut Vec<Command>,
+    ) {
+        let is_copied = self.has_copied(&source.list);
+        let is_known = self.wanted.as_ref().is_some_and(|wanted| wanted.source == source);
+        let wanted = Some(Wanted { source: Arc::clone(&source), is_copied, offered_at: facts.now });
+        match is_known {
+            true => self.wanted = wanted,
+            false => self.want(wanted, out),
+        }
+        self.wants_reminder = true;
+        // A cancelled pass or copy ends soon. The next snapshot starts this copy then.
+        if is_copied || self.is_copying || self.pass.is_some() || facts.now < self.retry_at {
+            return;
+        }
+        self.is_copying = true;
+        let reason = format!("the replica copies the cold files of node {}", source.node);
+        self.enter(CompactionState::Copying, reason);
+        out.push(Command::Copy(source));
+    }
+
+    /// Ends all work for the list of cold files that is about to be replaced.
+    pub(super) fn want(&mut self, wanted: Option<Wanted>, out: &mut Vec<Command>) {
+        (self.wanted, self.measuring) = (wanted, None);
+        if let Some(pass) = self.pass.as_mut().filter(|pass| !pass.is_cancelled) {
+            pass.is_cancelled = true;
+            out.push(Command::CancelPass);
+        }
+        out.extend(self.is_copying.then_some(Command::CancelCopy));
+    }
+
+    pub(super) fn copy_ended(&mut self, outcome: CopyOutcome, facts: &Facts<'_>) {
+        self.is_copying = false;
+        match (outcome, &mut self.wanted) {
+            (CopyOutcome::Failed(trouble), _) => self.failed(trouble, facts.now),
+            (CopyOutcome::Copied(source), Some(wanted)) => {
+                wanted.is_copied = wanted.source.list == source.list;
+            }
+            (CopyOutcome::Unsent(why), Some(Wanted { source, .. })) => {
+                let reason =
+                    format!("the copy of cold files waits for node {}: {why}", source.node);
+                self.enter(CompactionState::Copying, reason);
+            }
+            _ => {}
+        }
+    }
+
+    /// Gives up the copies for a snapshot that is no longer sent, as when another leader has the entries. Returns
+    /// whether they are to be removed.
+    pub(super) fn forget_stale_copies(&mut self, now: Duration) -> bool {
+        let is_quiet = !self.is_copying && self.pass.is_none();
+        let is_stale = |it: &mut Wanted| now.saturating_sub(it.offered_at) >= OFFER_PATIENCE;
+        self.wanted.take_if(|wanted| is_quiet && is_stale(wanted)).is_some()
+    }
+}

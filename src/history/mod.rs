@@ -1,0 +1,212 @@
+//! Decides what becomes of a replica's old records: passes, copies of a leader's cold files, uploads to the store,
+//! deletions there, and how they all wait for backups. Pure: events in, commands out.
+//!
+//! The log actor runs it, because its commands need one order with the log's appends and resets. After each event the
+//! actor publishes a copy, from which readers and reports answer.
+
+mod copies;
+mod events;
+mod expiry;
+mod followers;
+mod passes;
+#[cfg(test)]
+mod tests;
+mod tier;
+
+pub use copies::{ColdSource, CopyOutcome};
+pub use events::{Command, Event, Facts, LocalRecords, Trouble};
+pub use expiry::{Expiry, ExpiryLimit};
+pub use followers::Followers;
+pub use passes::{Housekeeping, Housekept, Measure, Measured, PassOutcome, Removal};
+pub use tier::{Note, StoreAnswer, StoreRequest, TierState};
+
+use crate::api::compaction::{CompactionState, CompactionStatus};
+use crate::log::cold::ColdList;
+use copies::Wanted;
+use duramen_state::injected;
+use passes::{Measuring, PassState, Request};
+use std::time::Duration;
+
+/// How long after a failure no pass or copy starts by itself.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+
+/// What a topic's settings say about passes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Policy {
+    /// Whether all closed segments become cold files. Else there is a pass only for too many aborted transactions.
+    pub has_passes: bool,
+    /// How long tombstones stay; `None` unless the topic is compacted by key.
+    pub tombstone_retention: Option<Duration>,
+    /// Whether time alone may soon make a pass due.
+    pub has_short_times: bool,
+}
+
+/// The state of one replica. Times are monotonic.
+#[derive(Debug, Clone, Default)]
+pub struct History {
+    policy: Policy,
+    /// Without what the list of cold files says.
+    status: CompactionStatus,
+    /// Set while a housekeeping measures the backlog, and the result will still hold.
+    measuring: Option<Measuring>,
+    pass: Option<PassState>,
+    request: Request,
+    /// How many of the clients' requests for a pass have been taken up.
+    requests_taken: u64,
+    /// The leader's files that are wanted here. Meanwhile the own list stays as it is: it may name some of them.
+    wanted: Option<Wanted>,
+    is_copying: bool,
+    /// After a failure: when to try again.
+    retry_at: Duration,
+    /// After a pass that changed nothing: when the next may start. Else one would follow another without end.
+    pause_until: Duration,
+    /// What a reader found wrong with a cold file. It names the file.
+    damage: Option<String>,
+    wants_reminder: bool,
+    expiry: Expiry,
+    tier: Option<TierState>,
+}
+
+impl History {
+    pub fn new(policy: Policy, tier: Option<TierState>) -> Self {
+        Self { policy, tier, ..Self::default() }
+    }
+
+    /// The state for a new generation of the log actor. No work of an earlier one goes on.
+    pub fn restarted(&self) -> Self {
+        Self {
+            status: self.status.clone(),
+            request: self.request,
+            requests_taken: self.requests_taken,
+            damage: self.damage.clone(),
+            expiry: self.expiry.clone(),
+            ..Self::new(self.policy, self.tier.as_ref().map(TierState::restarted))
+        }
+    }
+
+    pub fn step(&mut self, event: Event, facts: &Facts<'_>) -> Vec<Command> {
+        let mut commands = Vec::new();
+        let out = &mut commands;
+        match event {
+            Event::Opened { floor } => {
+                self.start_clean(facts);
+                self.with_tier(|tier| tier.opened(floor, facts, out));
+            }
+            Event::Housekept(done) => {
+                self.with_tier(|tier| tier.housekept(done.wanted, facts, out));
+                self.housekept(done, facts, out);
+            }
+            Event::PassBegan => self.pass_began(),
+            Event::PassEnded(outcome) => self.pass_ended(outcome, facts, out),
+            Event::Offered(source) => self.offered(source, facts, out),
+            Event::CopyEnded(outcome) => self.copy_ended(outcome, facts),
+            Event::Resetting => self.want(None, out),
+            Event::Reset => {
+                self.damage = None;
+                if self.wanted.is_none() {
+                    self.start_clean(facts);
+                }
+            }
+            Event::ColdFileDamaged(reason) => self.damage = Some(reason),
+            Event::ReplicasAre(replicas) => self.expiry.replicas_are(replicas, facts.now),
+            Event::ExpiryAllowed(limit, replicas) => {
+                self.expiry.replicas_are(replicas, facts.now);
+                self.expiry.answer(limit, facts.now);
+                out.push(Command::Housekeep);
+            }
+            Event::Look => self.with_tier(|tier| tier.look(facts, out)),
+            Event::StoreTurn { may_upload } => {
+                self.with_tier(|tier| tier.begin_turn(may_upload, facts, out));
+            }
+            Event::Store(answer) => self.with_tier(|tier| tier.answered(answer, facts, out)),
+            Event::ObjectUnlisted => self.with_tier(|tier| tier.doubt(facts, out)),
+            Event::ObjectLoaded(failure) => self.with_tier(|tier| tier.loaded(failure, facts, out)),
+            Event::ObjectRead(at, damage) => self.with_tier(|tier| tier.checked(at, damage, out)),
+        }
+        injected::check_invariants(|| self.invariants());
+        commands
+    }
+
+    fn invariants(&self) -> [(bool, &'static str); 4] {
+        let is_copied = self.wanted.as_ref().is_some_and(|wanted| wanted.is_copied);
+        [
+            (self.pass.is_none() || !self.is_copying, "a pass and a copy never run together"),
+            (self.wanted.is_none() || !self.may_list(), "no pass changes a list that is replaced"),
+            (self.measuring.is_none() || !self.is_busy(), "only an idle replica measures"),
+            (!is_copied || !self.is_copying, "no copy runs for files that are all here"),
+        ]
+    }
+
+    fn with_tier(&mut self, change: impl FnOnce(&mut TierState)) {
+        if let Some(tier) = &mut self.tier {
+            change(tier);
+        }
+    }
+
+    fn start_clean(&mut self, facts: &Facts<'_>) {
+        self.wants_reminder = self.policy.has_passes || !facts.cold.is_empty();
+        self.enter(CompactionState::Clean, String::new());
+    }
+
+    fn enter(&mut self, state: CompactionState, reason: impl Into<String>) {
+        (self.status.state, self.status.reason) = (state, reason.into());
+    }
+
+    /// Reports a failure, which has changed nothing, and puts off the next attempt.
+    fn failed(&mut self, Trouble { state, reason }: Trouble, now: Duration) {
+        (self.retry_at, self.wants_reminder) = (now + RETRY_AFTER, true);
+        self.enter(state, reason);
+    }
+
+    pub fn policy(&self) -> Policy {
+        self.policy
+    }
+
+    /// What the replica knows of its objects; `None` if its topic is not tiered.
+    pub fn tier(&self) -> Option<&TierState> {
+        self.tier.as_ref()
+    }
+
+    pub fn expiry(&self) -> &Expiry {
+        &self.expiry
+    }
+
+    /// Whether housekeeping should come in every round, also without writes.
+    pub fn wants_reminder(&self) -> bool {
+        self.wants_reminder
+    }
+
+    /// Whether this damage of a cold file is known.
+    pub fn knows_damage(&self, reason: &str) -> bool {
+        self.damage.as_deref() == Some(reason)
+    }
+
+    /// `None` if the replica has no cold files, makes none and copies none. `requests`: see [`Facts::requests`].
+    pub fn status(&self, list: Option<&ColdList>, requests: u64) -> Option<CompactionStatus> {
+        let is_in_use = self.policy.has_passes || list.is_some_and(|list| !list.is_empty());
+        if !is_in_use && matches!(self.status.state, CompactionState::Clean | CompactionState::Off)
+        {
+            return None;
+        }
+        let is_requested = self.is_requested(requests);
+        let mut status = CompactionStatus { is_requested, ..self.status.clone() };
+        if status.reason.is_empty() {
+            status.reason = "the replica has not looked at its segments yet".into();
+        }
+        // Also an empty list has the counters, which must not fall.
+        let Some(list) = list else { return Some(status) };
+        let is_listed = |damage: &&String| list.files.iter().any(|it| damage.contains(&it.name()));
+        if let Some(damage) = self.damage.as_ref().filter(is_listed) {
+            (status.state, status.reason) = (CompactionState::Damaged, events::with_repair(damage));
+        }
+        Some(CompactionStatus {
+            cold_bytes: list.size_bytes(),
+            cold_files: u32::try_from(list.files.len()).unwrap_or(u32::MAX),
+            cold_end: list.end,
+            reclaimed_bytes: list.reclaimed_bytes,
+            reclaimed_records: list.removed_records,
+            last_pass: status.last_pass.or(list.compacted_at),
+            ..status
+        })
+    }
+}

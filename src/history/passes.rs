@@ -1,0 +1,345 @@
+//! What a housekeeping may remove, whether a replica needs a pass, and why it gets none.
+
+use super::{Command, ExpiryLimit, Facts, Followers, History, TierState, Trouble};
+use crate::api::compaction::CompactionState as State;
+use crate::log::compact::{Backlog, Verdict, Wait};
+use crate::model::{NodeId, Offset, RaftIndex};
+use std::time::Duration;
+
+/// The pause after a pass that changed nothing.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// What the open log does at a housekeeping, in this order.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Housekeeping {
+    /// Remove all cold files that are not listed.
+    pub discards_copies: bool,
+    /// `None` while a backup reads.
+    pub removal: Option<Removal>,
+    /// Close the open segment, for a client's request.
+    pub closes_segment: bool,
+    pub measure: Option<Measure>,
+}
+
+/// What limits the removal of old records.
+#[derive(Debug, Clone, Copy)]
+pub struct Removal {
+    /// The list of cold files must stay as it is.
+    pub keeps_list: bool,
+    /// Retention would leave a gap behind the files that a pass writes. It also removes no cold file meanwhile, or
+    /// the pass of a busy topic might never end. A queued pass counts too: it may begin during the housekeeping.
+    pub is_passing: bool,
+    /// In a tiered replica: the store is known to have the records below this offset.
+    pub granted: Option<Offset>,
+}
+
+/// How the backlog is measured.
+#[derive(Debug, Clone, Copy)]
+pub struct Measure {
+    /// No tombstone from this offset on expires.
+    pub kept_from: Offset,
+    /// The follower that is furthest behind, and its last entry.
+    pub follower: Option<(NodeId, RaftIndex)>,
+}
+
+/// What a housekeeping has found.
+#[derive(Debug, Default)]
+pub struct Housekept {
+    /// It removed nothing, because a backup reads.
+    pub is_held: bool,
+    /// In a tiered replica: local retention would remove the records below this offset.
+    pub wanted: Option<Offset>,
+    /// Where the log ended when the open segment was closed for a request.
+    pub closed_at: Option<Offset>,
+    /// `None` if the replica needs no pass at all.
+    pub measured: Option<Box<Measured>>,
+    pub trouble: Option<Trouble>,
+}
+
+#[derive(Debug)]
+pub struct Measured {
+    pub backlog: Backlog,
+    pub verdict: Verdict,
+    pub stable: Offset,
+    pub committed: Offset,
+    pub log_end: Offset,
+    /// The follower of [`Measure`], and where its log ends; `None` for one that needs the cold files.
+    pub follower: Option<(NodeId, Option<Offset>)>,
+}
+
+#[derive(Debug)]
+pub enum PassOutcome {
+    Finished {
+        took: Duration,
+        has_changed: bool,
+    },
+    /// It was cancelled, a backup began, or the list had changed.
+    Abandoned {
+        has_changed: bool,
+    },
+    Failed(Trouble),
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Measuring {
+    kept_from: Offset,
+    /// Why tombstones stay that are old enough here.
+    held: Option<String>,
+}
+
+/// A pass that is queued or runs.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PassState {
+    /// Whether it is the one that a client asked for.
+    is_requested: bool,
+    pub is_cancelled: bool,
+}
+
+/// A client's request for a pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Request {
+    #[default]
+    None,
+    /// The open segment is not closed yet.
+    New,
+    /// It was closed at this offset.
+    Upto(Offset),
+    /// Its pass has ended. The next housekeeping releases the log.
+    Passed,
+}
+
+impl History {
+    /// Plans a housekeeping. [`Event::Housekept`](super::Event::Housekept) comes before the next one.
+    pub fn housekeeping(
+        &mut self,
+        followers: &Followers,
+        facts: &Facts<'_>,
+    ) -> (Housekeeping, Vec<Command>) {
+        let (mut plan, mut commands) = (Housekeeping::default(), Vec::new());
+        if facts.is_held {
+            return (plan, commands);
+        }
+        plan.discards_copies = self.forget_stale_copies(facts.now);
+        plan.removal = Some(Removal {
+            keeps_list: self.wanted.is_some() || self.is_copying,
+            is_passing: self.pass.is_some(),
+            granted: self.tier.as_ref().map(TierState::granted),
+        });
+        if !self.is_busy() {
+            self.take_request(facts.requests);
+            plan.closes_segment = self.request == Request::New;
+            plan.measure = self.plan_measure(followers, facts, &mut commands);
+        }
+        (plan, commands)
+    }
+
+    /// Whether the file that a pass has written may be listed.
+    pub fn may_list(&self) -> bool {
+        self.pass.is_some_and(|pass| !pass.is_cancelled)
+    }
+
+    /// Whether a requested pass is neither queued nor running.
+    pub fn has_waiting_request(&self, requests: u64) -> bool {
+        self.is_requested(requests) && !matches!(self.status.state, State::Queued | State::Running)
+    }
+
+    pub(super) fn is_requested(&self, requests: u64) -> bool {
+        self.request != Request::None || requests > self.requests_taken
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.pass.is_some() || self.wanted.is_some() || self.is_copying
+    }
+
+    /// A request that comes during a pass gets a pass of its own.
+    fn take_request(&mut self, requests: u64) {
+        if requests > self.requests_taken {
+            (self.request, self.requests_taken) = (Request::New, requests);
+            self.expiry.forget_answer();
+        } else if self.request == Request::Passed && self.status.state.is_trouble() {
+            // Its pass has failed. The status says so, and stays.
+            self.request = Request::None;
+        }
+    }
+
+    fn plan_measure(
+        &mut self,
+        followers: &Followers,
+        facts: &Facts<'_>,
+        out: &mut Vec<Command>,
+    ) -> Option<Measure> {
+        if !matches!(self.request, Request::New | Request::Upto(_)) && facts.now < self.retry_at {
+            return None;
+        }
+        let Some(measuring) = self.tombstones_kept(facts, out) else {
+            // The answer starts another housekeeping.
+            self.wants_reminder = true;
+            return None;
+        };
+        if !(self.policy.has_passes || facts.wants_purge) {
+            self.wait(not_compacted(), measuring.held);
+            return None;
+        }
+        if !facts.is_current {
+            let reason = "passes wait until the node has caught up with its cluster's catalogue";
+            self.wait((State::Queued, reason.into()), measuring.held);
+            return None;
+        }
+        let follower = followers.last(self.request != Request::None, facts.now);
+        Some(Measure { kept_from: self.measuring.insert(measuring).kept_from, follower })
+    }
+
+    /// `None` while the other replicas are asked.
+    fn tombstones_kept(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) -> Option<Measuring> {
+        let due = |retention| Some((retention, facts.cold.oldest_due(retention, facts.wall)?));
+        let Some((retention, due)) = self.policy.tombstone_retention.and_then(due) else {
+            return Some(Measuring { kept_from: Offset(0), held: None });
+        };
+        let limit = self.expiry.take(retention, facts.now);
+        out.extend(self.expiry.is_asked().then_some(Command::AskReplicas));
+        let ExpiryLimit { kept_from, reason } = limit?;
+        Some(Measuring { kept_from, held: (kept_from < due).then_some(reason) })
+    }
+
+    pub(super) fn housekept(&mut self, done: Housekept, facts: &Facts<'_>, out: &mut Vec<Command>) {
+        let measuring = self.measuring.take();
+        if let Some(end) = done.closed_at {
+            self.request = Request::Upto(end);
+        }
+        if let Some(trouble) = done.trouble {
+            self.request = Request::None;
+            return self.failed(trouble, facts.now);
+        }
+        if done.is_held || facts.is_held {
+            return self.wait_for_backup();
+        }
+        let Some(Measuring { kept_from, held }) = measuring else { return };
+        let decided = done.measured.ok_or_else(not_compacted);
+        match decided.and_then(|measured| self.decide(&measured, facts.now)) {
+            Ok((until, is_requested)) => {
+                self.pass = Some(PassState { is_requested, is_cancelled: false });
+                self.retry_at = Duration::ZERO;
+                self.enter(State::Queued, "a pass waits for those of other partitions");
+                self.end_request();
+                out.push(Command::Pass { until, kept_from });
+            }
+            Err(why) => self.wait(why, held),
+        }
+    }
+
+    /// The offset up to which a pass is due, and whether it is the one that a client asked for; or why there is none.
+    fn decide(&mut self, it: &Measured, now: Duration) -> Result<(Offset, bool), (State, String)> {
+        let backlog = &it.backlog;
+        self.status.dirty_bytes =
+            backlog.dirty_bytes + backlog.young_bytes + backlog.unstable_bytes;
+        self.status.open_bytes = backlog.open_bytes;
+        let needed = match it.follower {
+            Some((node, None)) => {
+                return Err(waits_for(node, "copies the cold files, or is about to"));
+            }
+            Some((_, Some(end))) => end,
+            None => it.committed,
+        };
+        let held_by = it.follower.filter(|_| needed < it.stable).map(|(node, _)| node);
+        // The end of the log may have been truncated since the request.
+        if matches!(self.request, Request::Upto(end) if end.min(it.log_end) <= it.committed.min(needed))
+        {
+            return Ok((backlog.until, true));
+        }
+        Err(match (it.verdict, held_by) {
+            (Verdict::Due, _) if now >= self.pause_until => return Ok((backlog.until, false)),
+            (Verdict::Due, _) => {
+                (State::Queued, "a pass changed nothing; the next follows soon".into())
+            }
+            (_, Some(node)) if backlog.unstable_bytes > 0 => {
+                waits_for(node, "still needs records of closed segments")
+            }
+            (Verdict::Wait(wait), _) => (state_of(&wait), wait.to_string()),
+            (Verdict::CloseSegment, _) => {
+                (State::OpenSegment, "the open segment is about to be closed".into())
+            }
+        })
+    }
+
+    /// Notes why there is no pass, and why tombstones stay if other replicas hold them back.
+    fn wait(&mut self, (state, reason): (State, String), held: Option<String>) {
+        let is_soon = matches!(state, State::Follower | State::Transaction | State::Queued);
+        self.wants_reminder = is_soon || self.policy.has_short_times;
+        match (state, held) {
+            (_, None) => self.enter(state, reason),
+            (State::Clean, Some(held)) => {
+                self.enter(State::Tombstones, format!("tombstones stay because {held}"));
+            }
+            (_, Some(held)) => {
+                self.enter(state, format!("{reason}; tombstones stay because {held}"));
+            }
+        }
+        self.end_request();
+    }
+
+    /// Housekeeping was put off, so it comes again without new writes.
+    fn wait_for_backup(&mut self) {
+        self.wants_reminder = true;
+        if self.policy.has_passes && !self.status.state.is_trouble() {
+            self.enter(State::Queued, "passes wait until a backup has ended");
+        }
+    }
+
+    fn end_request(&mut self) {
+        if self.request == Request::Passed {
+            self.request = Request::None;
+        }
+    }
+
+    pub(super) fn pass_began(&mut self) {
+        if self.may_list() {
+            self.enter(State::Running, "a pass runs");
+        }
+    }
+
+    pub(super) fn pass_ended(
+        &mut self,
+        outcome: PassOutcome,
+        facts: &Facts<'_>,
+        out: &mut Vec<Command>,
+    ) {
+        let Some(pass) = self.pass.take() else { return };
+        let (has_ended, has_changed) = match outcome {
+            PassOutcome::Finished { took, has_changed } => {
+                self.status.passes += 1;
+                (self.status.last_pass, self.status.last_pass_took) = (Some(facts.wall), took);
+                (true, has_changed)
+            }
+            PassOutcome::Abandoned { has_changed } => (false, has_changed),
+            PassOutcome::Failed(trouble) => {
+                self.failed(trouble, facts.now);
+                (true, true)
+            }
+        };
+        if !has_changed {
+            self.pause_until = facts.now + PAUSE;
+        }
+        if pass.is_requested && has_ended {
+            self.request = Request::Passed;
+        }
+        out.push(Command::Housekeep);
+    }
+}
+
+fn not_compacted() -> (State, String) {
+    (State::Off, "the topic is not compacted".into())
+}
+
+fn waits_for(node: NodeId, why: &str) -> (State, String) {
+    (State::Follower, format!("passes wait for the follower on node {node}, which {why}"))
+}
+
+const fn state_of(wait: &Wait) -> State {
+    match wait {
+        Wait::NothingNew => State::Clean,
+        Wait::OpenSegment { .. } => State::OpenSegment,
+        Wait::OpenTransaction { .. } => State::Transaction,
+        Wait::TooYoung { .. } => State::MinLag,
+        Wait::BelowRatio { .. } => State::DirtyRatio,
+    }
+}

@@ -1,0 +1,288 @@
+//! The state machine under seeded schedules: work ends in any order and with any outcome, beside snapshots, backups,
+//! restarts and a store that fails.
+
+use super::*;
+use crate::log::LogError;
+use crate::log::compact::{Backlog, Verdict, Wait};
+use crate::log::tier::{Listing, Object, Retention};
+use crate::model::{Chance, GroupId, NodeId, Offset, Term, Timestamp};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Records in a segment, and in an object.
+const SEGMENT: u64 = 10;
+
+struct Disk {
+    start: Offset,
+    closed_end: Offset,
+}
+
+impl LocalRecords for Disk {
+    fn start(&self) -> Offset {
+        self.start
+    }
+
+    fn closed_end(&self) -> Offset {
+        self.closed_end
+    }
+
+    fn bytes_from(&self, from: Offset) -> u64 {
+        self.closed_end.0.saturating_sub(from.0)
+    }
+}
+
+/// The work that commands have started.
+#[derive(Default)]
+struct Running {
+    housekeeping: Option<Housekeeping>,
+    pass: bool,
+    copy: Option<Arc<ColdSource>>,
+    turns: Vec<bool>,
+    request: Option<StoreRequest>,
+}
+
+struct World {
+    history: History,
+    running: Running,
+    disk: Disk,
+    store: Listing,
+    is_held: bool,
+    leads: bool,
+    requests: u64,
+    has_faults: bool,
+    now: Duration,
+    began: Instant,
+    chance: Chance,
+    counts: BTreeMap<&'static str, u32>,
+}
+
+impl World {
+    fn new(seed: u64, is_tiered: bool) -> Self {
+        let retention = Retention { age_max: None, bytes_max: Some(5 * SEGMENT) };
+        let policy = Policy { has_passes: !is_tiered, ..Policy::default() };
+        let mut world = Self {
+            history: History::new(policy, is_tiered.then(|| TierState::new(retention, true))),
+            running: Running::default(),
+            disk: Disk { start: Offset(0), closed_end: Offset(0) },
+            store: Listing::default(),
+            is_held: false,
+            leads: true,
+            requests: 0,
+            has_faults: true,
+            now: Duration::ZERO,
+            began: some_instant(),
+            chance: Chance::new(seed),
+            counts: BTreeMap::new(),
+        };
+        world.tell(Event::Opened { floor: Some(Offset(0)) });
+        world
+    }
+
+    fn decide<T>(&mut self, decide: impl FnOnce(&mut History, &Facts<'_>) -> T) -> T {
+        let facts = Facts {
+            now: self.now,
+            wall: Timestamp(0),
+            instant: self.began + self.now,
+            is_held: self.is_held,
+            is_current: true,
+            requests: self.requests,
+            wants_purge: false,
+            cold: &ColdList::default(),
+            local: Some(&self.disk),
+            stable: self.disk.closed_end,
+            deleted: Offset(0),
+            led: self.leads.then_some(Term(1)),
+        };
+        decide(&mut self.history, &facts)
+    }
+
+    fn tell(&mut self, event: Event) {
+        *self.counts.entry(event.name()).or_default() += 1;
+        for command in self.decide(|history, facts| history.step(event, facts)) {
+            let running = &mut self.running;
+            match command {
+                Command::Pass { .. } => {
+                    assert!(!running.pass && running.copy.is_none() && !self.is_held);
+                    running.pass = true;
+                }
+                Command::Copy(source) => {
+                    assert!(running.copy.replace(source).is_none() && !running.pass);
+                }
+                Command::AwaitTurn { may_upload } => {
+                    assert!(!running.turns.contains(&may_upload));
+                    running.turns.push(may_upload);
+                }
+                Command::Store(request) => {
+                    let removes =
+                        matches!(request, StoreRequest::StartAt(_) | StoreRequest::Delete(_));
+                    assert!(!(removes && self.is_held), "{request:?} during a backup");
+                    let writes = removes || matches!(request, StoreRequest::Upload(_));
+                    assert!(self.leads || !writes, "{request:?} by a follower");
+                    assert!(running.request.replace(request).is_none(), "one request at a time");
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn fault(&mut self, one_in: u64) -> bool {
+        self.has_faults && self.chance.below(one_in) == 0
+    }
+
+    fn trouble() -> Trouble {
+        Trouble::of("the work", &LogError::FileMissing { file: "x".into() })
+    }
+
+    /// What comes from outside.
+    fn disturb(&mut self) {
+        match self.chance.below(40) {
+            0 => self.is_held = self.chance.below(3) == 0,
+            1 => self.leads = self.chance.below(3) > 0,
+            2 => self.requests += u64::from(self.history.policy.has_passes),
+            3 if self.fault(4) => {
+                let mut list = ColdList::default();
+                list.end = Offset(1 + self.chance.below(2));
+                let source = ColdSource { node: NodeId(2), group: GroupId::CONTROLLER, list };
+                self.tell(Event::Offered(Arc::new(source)));
+            }
+            4 if self.fault(2) => self.tell(Event::Resetting),
+            5 if self.fault(10) => {
+                (self.history, self.running) = (self.history.restarted(), Running::default());
+                self.tell(Event::Opened { floor: None });
+            }
+            6..=8 => self.disk.closed_end.0 += SEGMENT,
+            _ => {}
+        }
+    }
+
+    /// Lets time pass, and one piece of work begin or end.
+    fn step(&mut self) {
+        self.now += Duration::from_millis(self.chance.below(1_000));
+        let event = match self.chance.below(6) {
+            0 => self.housekeep(),
+            1 => std::mem::take(&mut self.running.pass)
+                .then(|| Event::PassEnded(self.pass_outcome())),
+            2 => self.running.copy.take().map(|source| match self.fault(3) {
+                true => Event::CopyEnded(CopyOutcome::Failed(Self::trouble())),
+                false => Event::CopyEnded(CopyOutcome::Copied(source)),
+            }),
+            3 => self.running.turns.pop().map(|may_upload| Event::StoreTurn { may_upload }),
+            4 => self.running.request.take().map(|request| Event::Store(self.answer(request))),
+            _ => Some(Event::Look),
+        };
+        event.into_iter().for_each(|event| self.tell(event));
+    }
+
+    fn pass_outcome(&mut self) -> PassOutcome {
+        match self.history.may_list() {
+            true if self.fault(5) => PassOutcome::Failed(Self::trouble()),
+            true => PassOutcome::Finished { took: Duration::ZERO, has_changed: true },
+            false => PassOutcome::Abandoned { has_changed: false },
+        }
+    }
+
+    fn housekeep(&mut self) -> Option<Event> {
+        let Some(plan) = self.running.housekeeping.take() else {
+            let followers = Followers::default();
+            let (plan, _) = self.decide(|history, facts| history.housekeeping(&followers, facts));
+            assert_eq!(plan.removal.is_none(), self.is_held);
+            assert!(plan.removal.is_none_or(|it| it.is_passing == self.running.pass));
+            let is_copying = self.running.copy.is_some();
+            assert!(
+                !is_copying || !plan.discards_copies && plan.removal.is_none_or(|it| it.keeps_list)
+            );
+            self.running.housekeeping = Some(plan);
+            return None;
+        };
+        let (end, granted) = (self.disk.closed_end, plan.removal.and_then(|it| it.granted));
+        if let Some(granted) = granted {
+            assert!(granted <= self.store.reach(self.store.start()), "records are lost");
+            self.disk.start = self.disk.start.max(granted);
+        }
+        let verdict = if self.fault(2) { Verdict::Due } else { Verdict::Wait(Wait::NothingNew) };
+        let (backlog, follower) = (Backlog::default(), None);
+        let measured =
+            Measured { backlog, verdict, stable: end, committed: end, log_end: end, follower };
+        Some(Event::Housekept(Housekept {
+            is_held: plan.removal.is_none(),
+            wanted: granted.map(|_| end),
+            closed_at: plan.closes_segment.then_some(end),
+            measured: plan.measure.map(|_| Box::new(measured)),
+            trouble: None,
+        }))
+    }
+
+    fn answer(&mut self, request: StoreRequest) -> StoreAnswer {
+        if self.fault(10) {
+            return StoreAnswer::Unanswered;
+        }
+        let (store, answer) = match request {
+            StoreRequest::Check => (self.store.clone(), StoreAnswer::Checked),
+            StoreRequest::Confirm => (self.store.clone(), StoreAnswer::Confirmed(!self.fault(3))),
+            StoreRequest::List { .. } => {
+                (self.store.clone(), StoreAnswer::Listed(Box::new(self.store.clone())))
+            }
+            StoreRequest::StartAt(at) => (self.store.starting_at(at), StoreAnswer::Started(at)),
+            StoreRequest::Delete(names) => {
+                (self.store.without(&names), StoreAnswer::Deleted(names))
+            }
+            StoreRequest::Upload(offsets) => {
+                let base = offsets.start.0;
+                let name = format!("{base:020}-{:020}-7-0123abcd.cold", base + SEGMENT);
+                let object = Object::parse(&name, SEGMENT).unwrap();
+                (self.store.with(object), StoreAnswer::Uploaded(object))
+            }
+        };
+        // A request that fails may have had its effect.
+        let has_failed = self.fault(8);
+        if !has_failed || self.chance.coin() {
+            self.store = store;
+        }
+        if has_failed { StoreAnswer::Failed("no".into()) } else { answer }
+    }
+
+    /// Runs with faults, and then without any until `is_done`.
+    fn run(&mut self, is_done: impl Fn(&Self) -> bool) -> bool {
+        for _ in 0..1_500 {
+            self.disturb();
+            self.step();
+        }
+        (self.has_faults, self.is_held, self.leads) = (false, false, true);
+        (0..20_000).any(|_| {
+            self.step();
+            is_done(self)
+        })
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "only differences to it are used")]
+fn some_instant() -> Instant {
+    Instant::now()
+}
+
+fn search(is_tiered: bool, seen: &[&str], is_done: impl Fn(&World) -> bool) {
+    let mut counts = BTreeMap::<_, u32>::new();
+    for seed in 0..100 {
+        let mut world = World::new(seed, is_tiered);
+        assert!(world.run(&is_done), "seed {seed}: {:#?}", world.history);
+        world.counts.into_iter().for_each(|(name, n)| *counts.entry(name).or_default() += n);
+    }
+    assert!(seen.iter().all(|name| counts.get(name) > Some(&100)), "{counts:?}");
+}
+
+#[test]
+fn passes_and_copies_never_meet_and_every_request_ends() {
+    search(false, &["PassEnded", "CopyEnded", "Resetting"], |world| {
+        !world.history.is_requested(world.requests) && !world.history.is_busy()
+    });
+}
+
+#[test]
+fn local_records_go_only_when_stored_and_the_store_ends_within_its_limit() {
+    search(true, &["Uploaded", "ObjectsDeleted", "StoreFailed"], |world| {
+        let World { store, disk, .. } = world;
+        let is_tidy = store.bytes() <= 5 * SEGMENT && store.needless(1).is_empty();
+        is_tidy && store.end() == disk.closed_end && disk.start == disk.closed_end
+    });
+}

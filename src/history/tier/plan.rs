@@ -1,0 +1,129 @@
+//! Decides which requests to the store a replica needs now.
+
+use super::{PAUSE_MIN, TierState};
+use crate::history::{Command, Facts};
+use crate::model::Offset;
+use std::ops::Range;
+use std::time::Duration;
+
+/// How often the objects are listed without a reason, which finds those that are lost.
+const REFRESH: Duration = Duration::from_secs(600);
+/// How often they are listed while some are missing.
+const REFRESH_WITH_GAP: Duration = Duration::from_secs(15);
+/// So many objects fill a page of a listing. With more, only the newest are listed between two refreshes.
+const PAGE_OBJECTS: usize = 1000;
+/// How often a replica at rest looks for work.
+const LOOK_AT_REST: Duration = Duration::from_secs(5);
+
+/// What is to be done. A listing comes first, and may change the rest. Only a leader changes the store.
+#[derive(Debug, Default)]
+pub(super) struct Due {
+    pub lists: bool,
+    /// The start to store because the records before it were gone when tiering began.
+    pub begins_at: Option<Offset>,
+    /// The start that retention or a client asks for.
+    pub starts_at: Option<Offset>,
+    /// Whether objects lie before the start.
+    pub deletes: bool,
+    /// The closed, stable records that the store lacks.
+    pub uploads: Option<Range<Offset>>,
+    /// Whether nothing will be due soon, unless something is appended or read.
+    is_at_rest: bool,
+}
+
+impl Due {
+    /// Whether there is more to do than an upload.
+    pub fn has_upkeep(&self) -> bool {
+        self.lists || self.deletes || self.begins_at.or(self.starts_at).is_some()
+    }
+}
+
+impl TierState {
+    /// How soon after an append, and how often while work is near, a replica looks for work.
+    pub const LOOK_SOON: Duration = Duration::from_millis(500);
+
+    /// Asks for the turns that the replica needs.
+    pub(in crate::history) fn look(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) {
+        if !self.has_store || !self.is_open {
+            return;
+        }
+        let due = self.due(facts);
+        let needs = [due.has_upkeep(), due.uploads.is_some()];
+        for may_upload in [false, true].into_iter().filter(|_| self.turn.is_none()) {
+            let kind = usize::from(may_upload);
+            if needs[kind] && !std::mem::replace(&mut self.awaited[kind], true) {
+                out.push(Command::AwaitTurn { may_upload });
+            }
+        }
+        let is_at_rest = due.is_at_rest && needs == [false; 2];
+        out.push(Command::LookIn(if is_at_rest { LOOK_AT_REST } else { Self::LOOK_SOON }));
+    }
+
+    /// The offset at which the next listing begins: that of the oldest object whose records are also local. `None` if
+    /// it must show all objects.
+    pub(super) fn begin_listing(&mut self, local: Offset, facts: &Facts<'_>) -> Option<Offset> {
+        let is_routine = self.listed_whole.is_some_and(|at| facts.instant - at < REFRESH)
+            && self.listed.is_some_and(|(_, listed_as)| listed_as == facts.led)
+            && !self.is_doubted
+            && self.suspected.is_none()
+            && self.failure.is_none();
+        let long = Some(&self.listing).filter(|it| is_routine && it.objects().len() > PAGE_OBJECTS);
+        let first = long.and_then(|it| it.holding(local).or(it.objects().last().copied()));
+        if first.is_none() {
+            self.listed_whole = Some(facts.instant);
+        }
+        first.map(|object| object.base)
+    }
+
+    pub(super) fn due(&self, facts: &Facts<'_>) -> Due {
+        let (Facts { instant: now, deleted, led, .. }, listing) = (*facts, &self.listing);
+        let Some(local) = facts.local.filter(|_| self.retry_at.is_none_or(|at| at <= now)) else {
+            return Due::default();
+        };
+        let (Some((listed_at, listed_as)), Some(start)) = (self.listed, self.start) else {
+            return Due { lists: true, ..Due::default() };
+        };
+        if listing.conflict().is_some() {
+            return Due { lists: now - listed_at >= REFRESH_WITH_GAP, ..Due::default() };
+        }
+        let first = start.max(deleted);
+        let (covered, from) = (listing.reach(first), listing.reach(first.max(local.start())));
+        let pending = self.retention.bytes_max.map_or(0, |_| local.bytes_from(from));
+        // An object that one listing lacks may exist, and be younger than those after it.
+        let seen = if self.gap.is_some() { listing.end() } else { covered };
+        let retained = listing.retained(self.retention, pending, facts.wall).min(seen).max(deleted);
+        let awaits_leader = led.is_none() && (self.wanted > covered || retained > first);
+        let pause = self.pause(covered, local.start(), awaits_leader);
+        let lists =
+            now - listed_at >= pause || self.listed_whole.is_some_and(|at| now - at >= REFRESH);
+        let is_at_rest = pause == REFRESH && self.retention.age_max.is_none_or(|age| age > REFRESH);
+        if led.is_none() {
+            return Due { lists, is_at_rest, ..Due::default() };
+        }
+        let (until, reached) = (local.closed_end().min(facts.stable), from.max(self.searched));
+        Due {
+            lists: lists || listed_as != led,
+            begins_at: Some(start).filter(|start| *start > listing.start()),
+            starts_at: Some(retained).filter(|retained| *retained > start),
+            deletes: !listing.needless(1).is_empty(),
+            uploads: (until > reached).then_some(from..until),
+            is_at_rest: is_at_rest && local.closed_end() <= reached,
+        }
+    }
+
+    /// How long after the last listing the next one is due.
+    fn pause(&self, covered: Offset, local_start: Offset, awaits_leader: bool) -> Duration {
+        // Local records go only by a new listing, so none goes while the store is away.
+        let may_release = self.wanted.min(covered) > self.granted.max(local_start);
+        let is_behind = covered < local_start && self.gap.is_none();
+        if may_release || is_behind || self.is_doubted || self.failure.is_some() {
+            PAUSE_MIN
+        } else if self.gap.is_some() {
+            REFRESH_WITH_GAP
+        } else if awaits_leader {
+            self.poll.max(PAUSE_MIN)
+        } else {
+            REFRESH
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! What readers, `describe`, `explain` and metrics learn of a replica's objects.
+
+use super::TierState;
+use crate::api::tiering::{TieringState as State, TieringStatus};
+use crate::history::{Event, LocalRecords};
+use crate::log::tier::Object;
+use crate::model::Offset;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+/// For how long a failed load is reported, if no other follows.
+const LOAD_FAILURE_SHOWN: Duration = Duration::from_secs(30);
+const REPAIR: &str = "docs/tiering.md (\"An object is missing or damaged\") says what to do";
+
+fn lacks(gap: &Range<Offset>) -> String {
+    format!(
+        "the object store lacks the records {} to {}: an object was lost or is not listed, or \
+         store.url differs between the nodes; {REPAIR}",
+        gap.start,
+        gap.end.0 - 1
+    )
+}
+
+impl TierState {
+    /// The object with an offset that is below the local start, and not below the partition's.
+    pub fn holding(&self, offset: Offset) -> Option<Object> {
+        self.listing.holding(offset)
+    }
+
+    /// The error for an offset without an object, if that is surely lost.
+    pub fn lost(&self, offset: Offset) -> Option<String> {
+        // The last listings before a failure may have been incomplete.
+        let is_sure = self.gap.is_some() && self.failure.is_none();
+        self.listing.gap(offset..self.judged_end).filter(|_| is_sure).map(|gap| lacks(&gap))
+    }
+
+    /// Why a reader cannot be told where the old records are.
+    pub fn why_unlisted(&self) -> &str {
+        match &self.failure {
+            _ if !self.has_store => "this node has no store.url",
+            Some(failure) => failure,
+            None => "this node has not listed them yet",
+        }
+    }
+
+    /// Whether a reader's report would change anything.
+    pub fn is_news(&self, report: &Event) -> bool {
+        let damaged_at = self.damage.as_ref().map(|(at, _)| *at);
+        match report {
+            Event::ObjectUnlisted => !self.is_doubted,
+            Event::ObjectLoaded(None) => self.load_failure.is_some(),
+            Event::ObjectRead(at, damage) => damage.is_some() != (damaged_at == Some(*at)),
+            _ => true,
+        }
+    }
+
+    /// What the listings show to be wrong with the store.
+    pub(super) fn damage_in_store(&self, deleted: Offset) -> Option<String> {
+        if let Some(end) = self.listing.conflict() {
+            return Some(format!(
+                "from offset {end} on, the object store has other records than the partition, so \
+                 tiering has stopped; docs/tiering.md (\"The store is ahead of the nodes\") says \
+                 what to do"
+            ));
+        }
+        let first = self.start.unwrap_or_default().max(deleted);
+        self.gap.as_ref().filter(|gap| gap.end > first).map(lacks)
+    }
+
+    /// Without the counters of bytes that were moved.
+    pub fn status(
+        &self,
+        local: Option<&dyn LocalRecords>,
+        deleted: Offset,
+        now: Instant,
+    ) -> TieringStatus {
+        let local_start = local.map_or(Offset(0), |local| local.start());
+        let first = self.start.unwrap_or_default().max(deleted);
+        let stored_end = self.listing.reach(first);
+        let damage = self.damage.as_ref().filter(|(offset, _)| *offset >= first);
+        let load = self.load_failure.as_ref().filter(|(at, _)| now - *at < LOAD_FAILURE_SHOWN);
+        let (state, reason) = if !self.has_store {
+            (State::NoStore, "this node has no store.url".into())
+        } else if let Some(damage) = self.damage_in_store(deleted) {
+            (State::Damaged, damage)
+        } else if let Some((_, damage)) = damage {
+            (State::Damaged, format!("{damage}; {REPAIR}"))
+        } else if let Some(failure) = self.failure.as_ref().or(load.map(|(_, why)| why)) {
+            (State::Failing, failure.clone())
+        } else if self.start.is_none() {
+            (State::Listing, "this node has not listed the partition's objects yet".into())
+        } else if stored_end == first {
+            (State::Working, "no record is in the store yet; segments go there when closed".into())
+        } else {
+            let reason = format!(
+                "the store has the records before offset {stored_end}, this node those from \
+                 {local_start} on"
+            );
+            (State::Working, reason)
+        };
+        let mut status = TieringStatus::new(state, reason);
+        status.is_start_known = self.start.is_some() || local.is_some() && local_start <= deleted;
+        (status.local_start, status.stored_end) = (local_start, stored_end);
+        status.stored_bytes = self.listing.bytes();
+        let from = self.listing.reach(first.max(local_start));
+        status.pending_bytes = local.map_or(0, |local| local.bytes_from(from));
+        status
+    }
+}

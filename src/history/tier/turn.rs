@@ -1,0 +1,264 @@
+//! One turn of a replica: it lists its objects, and if it leads, moves the start, deletes, and uploads one object.
+
+use super::{Note, PAUSE_MIN, TierState};
+use crate::guards::RetryPolicy;
+use crate::history::{Command, Facts};
+use crate::log::tier::{Listing, Object};
+use crate::model::{Offset, Term};
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Objects that one turn deletes.
+const DELETIONS_MAX: usize = 64;
+const RETRIES: RetryPolicy = RetryPolicy::doubling(PAUSE_MIN, Duration::from_secs(16));
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Turn {
+    may_upload: bool,
+    /// The local start when its listing began, and the term in which the replica led.
+    before: (Offset, Option<Term>),
+}
+
+pub enum StoreRequest {
+    /// Make sure that the store is the cluster's.
+    Check,
+    /// List the objects from `from` on, or all. For a leader, also make sure that they end within the partition.
+    List {
+        known: Arc<Listing>,
+        from: Option<Offset>,
+        leads: bool,
+    },
+    /// Have the controller confirm the topic's settings. The store has the only copy, so a node that may have missed a
+    /// longer retention removes nothing.
+    Confirm,
+    /// Store a new start. This comes before any deletion, so that no listing takes that for a loss.
+    StartAt(Offset),
+    Delete(Vec<String>),
+    /// Upload the first of these records as one object.
+    Upload(Range<Offset>),
+}
+
+pub enum StoreAnswer {
+    Checked,
+    Listed(Box<Listing>),
+    Confirmed(bool),
+    Started(Offset),
+    Deleted(Vec<String>),
+    Uploaded(Object),
+    /// Only aborted records wait for an upload, up to this offset.
+    Searched(Offset),
+    /// The end of a sentence for people.
+    Failed(String),
+    /// It says nothing about the store: the task has ended, or a backup has begun.
+    Unanswered,
+}
+
+impl StoreRequest {
+    /// Its name in taps.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Check => "CheckStore",
+            Self::List { .. } => "ListObjects",
+            Self::Confirm => "ConfirmSettings",
+            Self::StartAt(_) => "StoreStart",
+            Self::Delete(_) => "DeleteObjects",
+            Self::Upload(_) => "Upload",
+        }
+    }
+}
+
+impl fmt::Debug for StoreRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())?;
+        match self {
+            Self::List { from: Some(at), .. } | Self::StartAt(at) => write!(f, "(from {at})"),
+            Self::Delete(names) => write!(f, "({})", names.len()),
+            Self::Upload(offsets) => write!(f, "(offsets {}..{})", offsets.start, offsets.end),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl StoreAnswer {
+    /// Its name in taps.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Checked => "StoreChecked",
+            Self::Listed(_) => "ObjectsListed",
+            Self::Confirmed(_) => "SettingsConfirmed",
+            Self::Started(_) => "StartStored",
+            Self::Deleted(_) => "ObjectsDeleted",
+            Self::Uploaded(_) => "Uploaded",
+            Self::Searched(_) => "NothingToUpload",
+            Self::Failed(_) => "StoreFailed",
+            Self::Unanswered => "Unanswered",
+        }
+    }
+}
+
+impl fmt::Debug for StoreAnswer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())?;
+        match self {
+            Self::Checked | Self::Unanswered => Ok(()),
+            Self::Listed(it) => write!(f, "({} objects, to {})", it.objects().len(), it.end()),
+            Self::Confirmed(is_so) => write!(f, "({is_so})"),
+            Self::Started(at) | Self::Searched(at) => write!(f, "({at})"),
+            Self::Deleted(names) => write!(f, "({})", names.len()),
+            Self::Uploaded(it) => write!(f, "(offsets {}..{}, {}B)", it.base, it.end, it.bytes),
+            Self::Failed(why) => write!(f, "({why})"),
+        }
+    }
+}
+
+impl TierState {
+    pub(in crate::history) fn begin_turn(
+        &mut self,
+        may_upload: bool,
+        facts: &Facts<'_>,
+        out: &mut Vec<Command>,
+    ) {
+        self.awaited[usize::from(may_upload)] = false;
+        let due = self.due(facts);
+        if let Some(turn) = &mut self.turn {
+            turn.may_upload |= may_upload;
+        } else if due.has_upkeep() || may_upload && due.uploads.is_some() {
+            self.turn = Some(Turn { may_upload, before: (Offset(0), None) });
+            out.push(Command::Store(StoreRequest::Check));
+        } else {
+            out.push(Command::EndTurn);
+        }
+    }
+
+    pub(in crate::history) fn answered(
+        &mut self,
+        answer: StoreAnswer,
+        facts: &Facts<'_>,
+        out: &mut Vec<Command>,
+    ) {
+        let Some(turn) = self.turn else { return };
+        let has_uploaded = matches!(answer, StoreAnswer::Uploaded(_) | StoreAnswer::Searched(_));
+        let is_unanswered = matches!(answer, StoreAnswer::Unanswered);
+        let failure = match self.next_request(answer, turn, facts, out) {
+            // If uploads fail, only an upload can show that they work again.
+            Ok(Some(StoreRequest::Upload(_))) if !turn.may_upload => return self.break_off(out),
+            Ok(None) if is_unanswered => return self.break_off(out),
+            Ok(Some(request)) => return out.push(Command::Store(request)),
+            Ok(None) => None,
+            Err(why) => Some(why),
+        };
+        self.end_turn(failure, facts, out);
+        // Without a pause, upkeep that stays due would ask the store without end.
+        match has_uploaded {
+            true => self.look(facts, out),
+            false => out.push(Command::LookIn(Self::LOOK_SOON)),
+        }
+    }
+
+    /// `None` ends the turn.
+    fn next_request(
+        &mut self,
+        answer: StoreAnswer,
+        turn: Turn,
+        facts: &Facts<'_>,
+        out: &mut Vec<Command>,
+    ) -> Result<Option<StoreRequest>, String> {
+        Ok(match answer {
+            StoreAnswer::Checked => self.list(turn, facts).or_else(|| self.confirm(facts)),
+            StoreAnswer::Listed(listing) => {
+                self.listed(*listing, turn, facts, out)?;
+                self.confirm(facts)
+            }
+            StoreAnswer::Confirmed(is_so) => self.move_start(is_so && !facts.is_held, facts),
+            StoreAnswer::Started(start) => {
+                self.set_listing(self.listing.starting_at(start));
+                out.extend([Command::WakeReaders, Command::Note(Note::Starts(start))]);
+                self.delete(facts)
+            }
+            StoreAnswer::Deleted(names) => {
+                self.set_listing(self.listing.without(&names));
+                self.upload(facts)
+            }
+            StoreAnswer::Uploaded(object) => {
+                self.set_listing(self.listing.with(object));
+                None
+            }
+            StoreAnswer::Searched(end) => {
+                self.searched = end;
+                None
+            }
+            StoreAnswer::Failed(why) => return Err(why),
+            StoreAnswer::Unanswered => None,
+        })
+    }
+
+    fn list(&mut self, turn: Turn, facts: &Facts<'_>) -> Option<StoreRequest> {
+        let local_start = facts.local.filter(|_| self.due(facts).lists)?.start();
+        self.turn = Some(Turn { before: (local_start, facts.led), ..turn });
+        let (known, from) = (Arc::clone(&self.listing), self.begin_listing(local_start, facts));
+        Some(StoreRequest::List { known, from, leads: facts.led.is_some() })
+    }
+
+    fn listed(
+        &mut self,
+        listing: Listing,
+        turn: Turn,
+        facts: &Facts<'_>,
+        out: &mut Vec<Command>,
+    ) -> Result<(), String> {
+        // SeaweedFS lists nothing while it shuts down. Taken for damage, that would end consumers.
+        if listing == Listing::default() && self.expects_objects(turn.before.0, facts.deleted) {
+            let why = "the store lists no object of this partition: it is starting or stopping, \
+                       has lost them, or store.url is wrong";
+            return Err(why.into());
+        }
+        let was_whole = self.damage_in_store(facts.deleted).is_none();
+        out.extend(self.take_listing(listing, turn.before, facts).then_some(Command::Housekeep));
+        let damage = self.damage_in_store(facts.deleted).filter(|_| was_whole);
+        out.extend(damage.map(|why| Command::Note(Note::Damaged(why))));
+        out.push(Command::WakeReaders);
+        Ok(())
+    }
+
+    fn confirm(&self, facts: &Facts<'_>) -> Option<StoreRequest> {
+        match self.due(facts).starts_at.is_some() && !facts.is_held {
+            true => Some(StoreRequest::Confirm),
+            false => self.move_start(false, facts),
+        }
+    }
+
+    fn move_start(&self, may_remove: bool, facts: &Facts<'_>) -> Option<StoreRequest> {
+        let due = self.due(facts);
+        let start = due.starts_at.filter(|_| may_remove).or(due.begins_at);
+        start.map(StoreRequest::StartAt).or_else(|| self.delete(facts))
+    }
+
+    fn delete(&self, facts: &Facts<'_>) -> Option<StoreRequest> {
+        match self.due(facts).deletes && !facts.is_held {
+            true => Some(StoreRequest::Delete(self.listing.needless(DELETIONS_MAX))),
+            false => self.upload(facts),
+        }
+    }
+
+    fn upload(&self, facts: &Facts<'_>) -> Option<StoreRequest> {
+        self.due(facts).uploads.map(StoreRequest::Upload)
+    }
+
+    /// Ends a turn that has neither failed nor succeeded.
+    fn break_off(&mut self, out: &mut Vec<Command>) {
+        self.turn = None;
+        out.extend([Command::EndTurn, Command::LookIn(Self::LOOK_SOON)]);
+    }
+
+    fn end_turn(&mut self, failure: Option<String>, facts: &Facts<'_>, out: &mut Vec<Command>) {
+        if failure.is_some() != self.failure.is_some() {
+            out.push(Command::Note(failure.clone().map_or(Note::Working, Note::Failing)));
+        }
+        self.retry_at = failure.as_ref().map(|_| facts.instant + RETRIES.pause(self.failures, 0.0));
+        self.failures = failure.as_ref().map_or(0, |_| self.failures.saturating_add(1));
+        (self.failure, self.turn) = (failure, None);
+        out.push(Command::EndTurn);
+    }
+}

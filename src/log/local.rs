@@ -1,0 +1,92 @@
+//! The records on a replica's own disk: the log, and the cold files before it. Only here does work that may block
+//! choose between the two.
+
+use super::batch::{self, BatchHeader};
+use super::cold::ColdView;
+use super::{LogError, LogView, ReadMode, ReadOutcome};
+use crate::model::Offset;
+use bytes::Bytes;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The records on a replica's own disk.
+#[derive(Debug, Clone)]
+pub struct Local {
+    /// The log.
+    pub log: Arc<LogView>,
+    /// The cold files before it.
+    pub cold: Arc<ColdView>,
+}
+
+impl Local {
+    /// The first offset that is here.
+    pub fn start(&self) -> Offset {
+        self.cold.start_with(self.log.start())
+    }
+
+    /// Where the open segment begins.
+    pub fn closed_end(&self) -> Offset {
+        self.log.segments.load().last().map_or(Offset(0), |open| open.base)
+    }
+
+    /// About how many bytes lie at and after an offset.
+    pub fn bytes_from(&self, from: Offset) -> u64 {
+        let files = self.cold.list().files.iter();
+        let cold: u64 = files.map(|file| bytes_from(from, file.base..file.end, file.bytes)).sum();
+        let (from, segments) = (from.max(self.cold.end()), self.log.segments.load());
+        let log = segments.iter().map(|segment| {
+            let extent = segment.extent();
+            bytes_from(from, segment.base..extent.next, extent.bytes)
+        });
+        cold + log.sum::<u64>()
+    }
+
+    pub(crate) fn reader(&self) -> LocalReader<'_> {
+        LocalReader { log: &self.log, cold: &self.cold }
+    }
+}
+
+/// Reads from the cold files below their end, and from the log after it. Blocks.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LocalReader<'l> {
+    pub log: &'l LogView,
+    pub cold: &'l ColdView,
+}
+
+/// Batches that were read, and the offsets that they cover.
+pub(crate) struct Batches {
+    pub offsets: Range<Offset>,
+    pub bytes: Bytes,
+}
+
+impl LocalReader<'_> {
+    /// The batches from the one that holds `from`, of about `bytes_max`; none at a hole. `None` at the end.
+    pub fn read(self, from: Offset, bytes_max: usize) -> Result<Option<Batches>, LogError> {
+        // The log would leave out a whole frame for a bound between its batches.
+        let outcome = match from < self.cold.end() {
+            true => self.cold.read(from, self.cold.end(), bytes_max, ReadMode::Blocking),
+            false => self.log.read(from, Offset(u64::MAX), bytes_max, ReadMode::Blocking),
+        };
+        let ReadOutcome::Chunk(chunk) = outcome? else { return Ok(None) };
+        Ok(Some(Batches { offsets: chunk.base..chunk.next, bytes: chunk.batches }))
+    }
+}
+
+impl Batches {
+    /// Each batch with its header.
+    pub fn each(&self) -> impl Iterator<Item = Result<(BatchHeader, Bytes), LogError>> {
+        let mut offset = self.offsets.start;
+        batch::batches(&self.bytes).map(move |one| {
+            let one = one.map_err(|source| LogError::Undecodable { offset, source })?;
+            offset = one.0.next_offset();
+            Ok(one)
+        })
+    }
+}
+
+/// About how many of the `bytes` that hold `offsets` lie from `from` on; zero only if no offset does.
+pub(super) fn bytes_from(from: Offset, offsets: Range<Offset>, bytes: u64) -> u64 {
+    let after = offsets.end.0.saturating_sub(from.max(offsets.start).0);
+    let all = (offsets.end.0 - offsets.start.0).max(1);
+    (u128::from(bytes) * u128::from(after)).div_ceil(u128::from(all)) as u64
+}

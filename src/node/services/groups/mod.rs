@@ -1,0 +1,450 @@
+//! Consumer groups on this node. Each group belongs to a partition of an internal topic, and the node that leads
+//! the partition coordinates the group. The topic is created when a client first asks for a group.
+
+mod share;
+
+use super::hosts::{Hosts, LOOK_INTERVAL, Place};
+use crate::access::{Action, Named};
+use crate::api::ends::EndsApi;
+use crate::api::groups::assigned::{ConsumerAnswering, ConsumerError, ConsumerRequest, GroupType};
+use crate::api::groups::share::{Relayed, Relaying, ShareAnswering, ShareRequest};
+use crate::api::groups::{
+    Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
+    TopicPartition,
+};
+use crate::api::partition::{LeaderHint, PartitionApi};
+use crate::api::topics::TopicsApi;
+use crate::api::transactions::PositionsRequest;
+use crate::cluster::{Catalogue, INTERNAL_SINCE, Topic};
+use crate::frontends::links::NodeLinks;
+use crate::model::{
+    ASSIGNMENT_EPOCHS_SINCE, Clock, GroupId, NodeId, Term, TopicId, TopicName, USERS_SINCE,
+};
+use crate::node::metrics::groups::GroupMetrics;
+use crate::node::partitions::topics::NodeTopics;
+use crate::node::task;
+use crate::services::groups::{Answer, Groups, Options, Request, TopicList, Topics, TopicsVersion};
+use crate::services::host::{NotServed, ServiceHandle};
+use crate::supervision::Supervisor;
+use futures_util::future::join_all;
+use slog::Logger;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Names for the internal topic. Users may own the first one, which Kafka's tools know.
+const NAMES: [&str; 2] = ["__consumer_offsets", "__duramen_groups"];
+/// Marks the internal topic as the one of consumer groups.
+pub(in crate::node) const SERVICE: &str = "groups";
+/// Partitions of the internal topic. They decide which group belongs where, so their number never changes.
+const PARTITIONS: u32 = 8;
+/// The first protocol whose nodes read positions with the number of their topic.
+const NUMBERED_SINCE: u32 = 7;
+/// How long a list of groups waits for coordinators that are loading or being elected …
+const LOADING_MAX: Duration = Duration::from_secs(1);
+/// … and how often it asks them meanwhile.
+const LOADING_LOOK: Duration = Duration::from_millis(50);
+/// How long to wait for the controller to confirm the catalogue.
+const CONFIRM_MAX: Duration = Duration::from_secs(1);
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct NodeGroups(Arc<Inner>);
+
+struct Inner {
+    topics: NodeTopics,
+    links: NodeLinks,
+    logger: Logger,
+    /// The coordinators on this node.
+    hosts: Arc<Hosts<Groups>>,
+    /// A client has asked for a group, and there is no internal topic yet.
+    wanted: Notify,
+    metrics: Arc<GroupMetrics>,
+}
+
+/// Whether a coordinator confirms that it leads before it answers.
+#[derive(Clone, Copy)]
+enum Confirmation {
+    Needed,
+    /// For metrics, which must not wake the partition's Raft group.
+    Skipped,
+}
+
+impl Confirmation {
+    async fn ask(
+        self,
+        host: &ServiceHandle<Groups>,
+        request: Request,
+    ) -> Result<Answer, NotServed> {
+        match self {
+            Self::Needed => host.ask(request).await,
+            Self::Skipped => host.ask_hint(request).await,
+        }
+    }
+}
+
+impl fmt::Debug for NodeGroups {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "NodeGroups({} partitions)", self.0.hosts.all().len())
+    }
+}
+
+impl NodeGroups {
+    pub fn new(
+        topics: NodeTopics,
+        links: NodeLinks,
+        clock: Arc<dyn Clock>,
+        seed: u64,
+        options: Options,
+        logger: Logger,
+        metrics: Arc<GroupMetrics>,
+    ) -> Self {
+        let (wall, rebalances) = (Arc::clone(&clock), Arc::clone(&metrics.rebalances));
+        let known: Arc<dyn Topics> = Arc::new(topics.clone());
+        // Each coordinator in turn needs a seed of its own: member ids are made from it.
+        let create = move |_, partition: u32| {
+            let seed = seed ^ u64::from(partition) ^ wall.wall().0 as u64;
+            Groups::new(options, Arc::clone(&known), seed, Arc::clone(&rebalances))
+        };
+        let hosts = Hosts::new(SERVICE, topics.clone(), clock, create);
+        Self(Arc::new(Inner { topics, links, logger, hosts, wanted: Notify::new(), metrics }))
+    }
+
+    /// Runs the coordinators below `root`. `ends` is for their metrics.
+    pub fn spawn(&self, root: &Supervisor, place: Place, ends: Arc<dyn EndsApi>) {
+        let groups = self.clone();
+        task::spawn(root, "coordinator", move || {
+            let (groups, place, ends) = (groups.clone(), place.clone(), Arc::clone(&ends));
+            async move {
+                let metrics = groups.0.metrics.run(&groups, &*ends);
+                tokio::select! {
+                    () = Arc::clone(&groups.0.hosts).run(place) => {}
+                    () = groups.clone().run() => {}
+                    () = metrics => {}
+                }
+            }
+        });
+    }
+
+    /// Creates the internal topic when it is needed. Has the coordinators clean up when they begin to lead, and when
+    /// topics are deleted.
+    async fn run(self) {
+        let Inner { topics, hosts, wanted, logger, .. } = &*self.0;
+        let mut catalogues = topics.control().watch();
+        let mut leaders = topics.groups.view.leadership.changes();
+        let mut cleaned = None;
+        loop {
+            let catalogue = catalogues.borrow_and_update().clone();
+            leaders.mark_unchanged();
+            let TopicsVersion { deleted, stores_numbers, .. } = topics.version();
+            let now = (self.led_here(&catalogue), deleted, stores_numbers);
+            let is_clean = cleaned.as_ref() == Some(&now) || self.clean_up(&now.0).await;
+            cleaned = is_clean.then_some(now);
+            tokio::select! {
+                changed = catalogues.changed() => if changed.is_err() { return },
+                changed = leaders.changed() => if changed.is_err() { return },
+                () = wanted.notified() => hosts.create_missing(&NAMES, PARTITIONS, "consumer groups", logger).await,
+                () = sleep(CONFIRM_MAX), if !is_clean => {}
+            }
+        }
+    }
+
+    /// The partitions of the internal topic that this node leads, with the terms.
+    fn led_here(&self, catalogue: &Catalogue) -> Vec<(TopicId, u32, Term)> {
+        let Some((_, topic)) = self.topic(catalogue) else { return Vec::new() };
+        let leadership = &self.0.topics.groups.view.leadership;
+        let led = (0..topic.partitions.len() as u32).filter_map(|partition| {
+            let known = leadership.of(GroupId::partition_of(topic.id, partition))?;
+            known.led_here.is_some().then_some((topic.id, partition, known.term))
+        });
+        led.collect()
+    }
+
+    /// Has the catalogue confirmed, and these coordinators compare their groups with it. Returns whether all do.
+    async fn clean_up(&self, led: &[(TopicId, u32, Term)]) -> bool {
+        let Inner { topics, hosts, .. } = &*self.0;
+        if led.is_empty() {
+            return true;
+        }
+        if !matches!(timeout(CONFIRM_MAX, topics.control().confirm()).await, Ok(Ok(()))) {
+            return false;
+        }
+        let asked = led.iter().map(|&(topic, partition, _)| async move {
+            hosts.get(topic, partition)?.ask(Request::CleanUp).await.ok()
+        });
+        join_all(asked).await.iter().all(Option::is_some)
+    }
+
+    /// The groups that this node coordinates, and whether these are all: each partition with a replica here has
+    /// answered, or is led by another node.
+    async fn listed(&self, confirmation: Confirmation) -> (Vec<(ListedGroup, GroupType)>, bool) {
+        let Inner { topics, hosts, .. } = &*self.0;
+        if topics.read_only.is_some() || !hosts.knows_all() {
+            return (Vec::new(), topics.read_only.is_some());
+        }
+        let (catalogue, me) = (topics.control().catalogue(), topics.control().node());
+        let Some((_, topic)) = self.topic(&catalogue) else { return (Vec::new(), true) };
+        let mut asked = Vec::new();
+        for (partition, placement) in (0..).zip(&topic.partitions) {
+            if me.is_some_and(|me| placement.on(me).is_some()) {
+                asked.push(self.listed_in(topic.id, partition, confirmation));
+            }
+        }
+        let answers = join_all(asked).await;
+        let is_whole = answers.iter().all(Option::is_some);
+        (answers.into_iter().flatten().flatten().collect(), is_whole)
+    }
+
+    /// The groups of a partition that this node coordinates; `None` if it may be about to.
+    async fn listed_in(
+        &self,
+        topic: TopicId,
+        partition: u32,
+        confirmation: Confirmation,
+    ) -> Option<Vec<(ListedGroup, GroupType)>> {
+        let Inner { topics, hosts, .. } = &*self.0;
+        if let Some(coordinator) = hosts.get(topic, partition)
+            && let Ok(Answer::Groups(groups)) = confirmation.ask(&coordinator, Request::List).await
+        {
+            return Some(groups);
+        }
+        let (leader, _) = topics.groups.view.leader(GroupId::partition_of(topic, partition));
+        (leader.is_some() && leader != topics.control().node()).then(Vec::new)
+    }
+
+    /// Why this node will not find a coordinator however often it is asked, if that is so.
+    fn never(&self) -> Option<GroupError> {
+        let (catalogue, read_only) =
+            (self.0.topics.control().catalogue(), &self.0.topics.read_only);
+        let is_known = self.0.hosts.knows_all();
+        let why = match () {
+            () if read_only.is_some() => "a mirror has no consumer groups: use those of its source",
+            () if is_known && catalogue.protocol < INTERNAL_SINCE => {
+                "consumer groups cannot be used yet: upgrade all nodes, then type `duramen cluster \
+                 finish-upgrade`"
+            }
+            () => return None,
+        };
+        Some(GroupError::NoGroups { why })
+    }
+
+    fn topic<'c>(&self, catalogue: &'c Catalogue) -> Option<(&'c TopicName, &'c Topic)> {
+        self.0.hosts.topics_in(catalogue).next()
+    }
+
+    /// The partition of the internal topic that the group belongs to.
+    fn partition_of(&self, group: &str) -> Option<(TopicName, TopicId, u32)> {
+        let catalogue = self.0.topics.control().catalogue();
+        let Some((name, topic)) = self.topic(&catalogue) else {
+            self.0.wanted.notify_one();
+            return None;
+        };
+        let partitions = topic.partitions.len().max(1) as u32;
+        Some((name.clone(), topic.id, crc32c::crc32c(group.as_bytes()) % partitions))
+    }
+
+    /// The group's coordinator, if this node may be it.
+    fn host_of(&self, group: &str) -> Result<ServiceHandle<Groups>, GroupError> {
+        let Some((_, topic, partition)) = self.partition_of(group) else {
+            return Err(self.never().unwrap_or(GroupError::Loading));
+        };
+        let host = self.0.hosts.get(topic, partition).ok_or(GroupError::NotCoordinator)?;
+        if self.0.hosts.knows_all() {
+            return Ok(host);
+        }
+        // A coordinator with an old catalogue would take topics for deleted.
+        Err(match self.coordinator(group) {
+            node if node.is_some() && node == self.0.topics.control().node() => GroupError::Loading,
+            _ => GroupError::NotCoordinator,
+        })
+    }
+
+    /// Whether clients are sent to this node for the group, which it has yet to serve.
+    fn is_starting(&self, group: &str) -> bool {
+        let Inner { topics, hosts, .. } = &*self.0;
+        let Some((name, topic, partition)) = self.partition_of(group) else { return false };
+        let leads = topics.partitions.get(name.as_str(), partition).and_then(|here| here.leads());
+        let is_me = |leader: LeaderHint| Some(leader.node) == topics.control().node();
+        (leads.is_none() || hosts.get(topic, partition).is_none())
+            && topics.leader(name.as_str(), partition).is_some_and(is_me)
+    }
+
+    /// As [`NodeGroups::host_of`], after a wait for its start: librdkafka's admin client does not ask again.
+    async fn started_host_of(&self, group: &str) -> Result<ServiceHandle<Groups>, GroupError> {
+        let until = Instant::now() + LOADING_MAX;
+        while self.is_starting(group) && Instant::now() < until {
+            sleep(LOOK_INTERVAL).await;
+        }
+        self.host_of(group)
+    }
+
+    fn ask_coordinator(
+        &self,
+        group: &str,
+        request: GroupRequest,
+        by: CallerPermissions,
+        confirmation: Confirmation,
+    ) -> Answering<GroupAnswer> {
+        let (this, group, control) = (self.clone(), group.to_owned(), self.0.topics.control());
+        // The topic may have been created anew just now. Without a controller that cannot happen, and consumers go on.
+        let confirmed = matches!(request, GroupRequest::Fetch(Some(_))).then(|| control.confirm());
+        Box::pin(async move {
+            let coordinator = this.started_host_of(&group).await?;
+            if let Some(confirmed) = confirmed {
+                let _ = timeout(CONFIRM_MAX, confirmed).await;
+            }
+            match confirmation.ask(&coordinator, Request::Group { group, request, by }).await {
+                Ok(Answer::Group(answer)) => answer,
+                Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator),
+                Err(NotServed::Busy) => Err(GroupError::Loading),
+            }
+        })
+    }
+}
+
+impl GroupsApi for NodeGroups {
+    fn ask(
+        &self,
+        group: &str,
+        request: GroupRequest,
+        by: CallerPermissions,
+    ) -> Answering<GroupAnswer> {
+        let action = match request {
+            GroupRequest::Fetch(_) | GroupRequest::Describe => Action::Describe,
+            GroupRequest::Delete | GroupRequest::DeletePositions(_) => Action::Delete,
+            _ => Action::Consume,
+        };
+        if let Some(Err(denied)) = by.as_ref().map(|by| by.check_named(action, Named::Group, group))
+        {
+            return Box::pin(std::future::ready(Err(denied)));
+        }
+        self.ask_coordinator(group, request, by, Confirmation::Needed)
+    }
+
+    fn ask_transactional(
+        &self,
+        group: &str,
+        request: PositionsRequest,
+        by: CallerPermissions,
+    ) -> Answering<Vec<TopicPartition>> {
+        let reads = matches!(request, PositionsRequest::Pending);
+        let action = if reads { Action::Describe } else { Action::Consume };
+        let permitted =
+            by.as_ref().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
+        let coordinator = permitted.and_then(|()| self.host_of(group));
+        let request = Request::Transactional(group.to_owned(), request, by);
+        Box::pin(async move {
+            match coordinator?.ask(request).await {
+                Ok(Answer::Transactional(answer)) => answer,
+                Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator),
+                Err(NotServed::Busy) => Err(GroupError::Loading),
+            }
+        })
+    }
+
+    fn positions_hint(&self, group: &str) -> Answering<GroupAnswer> {
+        self.ask_coordinator(group, GroupRequest::Fetch(None), None, Confirmation::Skipped)
+    }
+
+    fn describe_hint(&self, group: &str) -> Answering<GroupAnswer> {
+        self.ask_coordinator(group, GroupRequest::Describe, None, Confirmation::Skipped)
+    }
+
+    fn ask_consumer(
+        &self,
+        group: &str,
+        request: ConsumerRequest,
+        by: CallerPermissions,
+    ) -> ConsumerAnswering {
+        let is_heartbeat = matches!(request, ConsumerRequest::Heartbeat(_));
+        let action = if is_heartbeat { Action::Consume } else { Action::Describe };
+        let permitted =
+            by.as_ref().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
+        let coordinator = permitted.and_then(|()| self.host_of(group));
+        let is_early = is_heartbeat && self.0.topics.control().catalogue().protocol < USERS_SINCE;
+        let request = Request::Consumer { group: group.to_owned(), request, by };
+        Box::pin(async move {
+            let coordinator = coordinator?;
+            if is_early {
+                return Err(ConsumerError::NotUpgraded);
+            }
+            match coordinator.ask(request).await {
+                Ok(Answer::Consumer(answer)) => answer,
+                Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator.into()),
+                Err(NotServed::Busy) => Err(GroupError::Loading.into()),
+            }
+        })
+    }
+
+    fn ask_share(
+        &self,
+        group: &str,
+        request: ShareRequest,
+        by: CallerPermissions,
+    ) -> ShareAnswering {
+        Box::pin(self.clone().share(group.into(), request, by))
+    }
+
+    fn relay(&self, group: &str, request: Relayed) -> Relaying {
+        Box::pin(self.clone().relayed(group.into(), request))
+    }
+
+    fn relay_here(&self, group: &str, request: Relayed) -> Relaying {
+        Box::pin(self.clone().relayed_here(group.into(), request))
+    }
+
+    fn list(&self) -> Answering<Vec<ListedGroup>> {
+        let listed = self.list_with_types();
+        Box::pin(async move { Ok(without_types(listed.await?)) })
+    }
+
+    fn list_with_types(&self) -> Answering<Vec<(ListedGroup, GroupType)>> {
+        let groups = self.clone();
+        Box::pin(async move {
+            let until = Instant::now() + LOADING_MAX;
+            loop {
+                match groups.listed(Confirmation::Needed).await {
+                    (listed, true) => return Ok(listed),
+                    _ if Instant::now() >= until => return Err(GroupError::Loading),
+                    _ => sleep(LOADING_LOOK).await,
+                }
+            }
+        })
+    }
+
+    fn list_loaded(&self) -> Answering<Vec<ListedGroup>> {
+        let groups = self.clone();
+        Box::pin(async move { Ok(without_types(groups.listed(Confirmation::Skipped).await.0)) })
+    }
+
+    fn coordinator(&self, group: &str) -> Option<NodeId> {
+        let (name, _, partition) = self.partition_of(group)?;
+        self.0.topics.leader(name.as_str(), partition).map(|leader| leader.node)
+    }
+}
+
+fn without_types(listed: Vec<(ListedGroup, GroupType)>) -> Vec<ListedGroup> {
+    listed.into_iter().map(|(group, _)| group).collect()
+}
+
+impl Topics for NodeTopics {
+    fn list(&self, known: &TopicList) -> Option<TopicList> {
+        known.renewed(&self.control().catalogue())
+    }
+
+    fn number(&self, name: &TopicName) -> Option<TopicId> {
+        self.control().catalogue().topics.get(name).map(|topic| topic.id)
+    }
+
+    fn version(&self) -> TopicsVersion {
+        let catalogue = self.control().catalogue();
+        TopicsVersion {
+            newest: TopicId(catalogue.last_topic),
+            deleted: (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len()),
+            stores_numbers: catalogue.protocol >= NUMBERED_SINCE,
+            stores_epochs: catalogue.protocol >= ASSIGNMENT_EPOCHS_SINCE,
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Brings requests to the coordinators of share groups, on this node or on another.
+
+use super::{Confirmation, Inner, NodeGroups};
+use crate::access::{Action, Named};
+use crate::api::groups::share::{
+    RelayError, Relayed, RelayedAnswer, ShareAnswer, ShareError, ShareRequest,
+};
+use crate::api::groups::{CallerPermissions, GroupError, GroupsApi};
+use crate::api::topics::TopicsApi;
+use crate::model::NodeId;
+use crate::services::groups::{Answer, Request};
+use crate::services::host::NotServed;
+use duramen_model::SHARE_GROUPS_SINCE;
+use futures_util::future::try_join_all;
+
+impl NodeGroups {
+    /// Whether the cluster has nodes that may not know share groups.
+    fn is_before_shares(&self) -> bool {
+        self.0.hosts.knows_all()
+            && self.0.topics.control().catalogue().protocol < SHARE_GROUPS_SINCE
+    }
+
+    pub(super) async fn share(
+        self,
+        group: String,
+        request: ShareRequest,
+        by: CallerPermissions,
+    ) -> Result<ShareAnswer, ShareError> {
+        let (action, confirmation) = match request {
+            ShareRequest::Describe => (Action::Describe, Confirmation::Needed),
+            ShareRequest::DescribeHint => (Action::Describe, Confirmation::Skipped),
+            ShareRequest::Forget(_) => (Action::Delete, Confirmation::Needed),
+            _ => (Action::Consume, Confirmation::Needed),
+        };
+        by.iter().try_for_each(|by| by.check_named(action, Named::Group, &group))?;
+        let coordinator = self.host_of(&group)?;
+        if action == Action::Consume && self.is_before_shares() {
+            return Err(ShareError::NotUpgraded);
+        }
+        match confirmation.ask(&coordinator, Request::Share(group, request, by)).await {
+            Ok(Answer::Share(answer)) => answer,
+            Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator.into()),
+            Err(NotServed::Busy) => Err(GroupError::Loading.into()),
+        }
+    }
+
+    pub(super) async fn relayed(
+        self,
+        group: String,
+        request: Relayed,
+    ) -> Result<RelayedAnswer, RelayError> {
+        if self.is_before_shares() {
+            return Err(RelayError::not_upgraded());
+        }
+        if request == Relayed::Configured(None) {
+            return self.configured().await;
+        }
+        let coordinator = self.coordinator(&group);
+        self.relayed_to(coordinator, group, request).await
+    }
+
+    async fn relayed_to(
+        &self,
+        node: Option<NodeId>,
+        group: String,
+        request: Relayed,
+    ) -> Result<RelayedAnswer, RelayError> {
+        let Inner { topics, links, .. } = &*self.0;
+        let node = node.ok_or_else(|| self.never().unwrap_or(GroupError::Loading))?;
+        if topics.control().node() == Some(node) {
+            return self.clone().relayed_here(group, request).await;
+        }
+        topics.other(node, links).share(group, &request).await
+    }
+
+    /// The groups with settings, from all coordinators.
+    async fn configured(&self) -> Result<RelayedAnswer, RelayError> {
+        let catalogue = self.0.topics.control().catalogue();
+        let partitions = self.topic(&catalogue).into_iter().flat_map(|(name, topic)| {
+            (0..topic.partitions.len() as u32).map(move |partition| (name, partition))
+        });
+        let asked: Vec<_> = partitions
+            .map(|(name, partition)| {
+                let leader =
+                    self.0.topics.leader(name.as_str(), partition).map(|leader| leader.node);
+                self.relayed_to(leader, String::new(), Relayed::Configured(Some(partition)))
+            })
+            .collect();
+        let mut all = Vec::new();
+        for answer in try_join_all(asked).await? {
+            let RelayedAnswer::Names(names) = answer else { return Err(RelayError::Unavailable) };
+            all.extend(names);
+        }
+        all.sort_unstable();
+        Ok(RelayedAnswer::Names(all))
+    }
+
+    pub(super) async fn relayed_here(
+        self,
+        group: String,
+        request: Relayed,
+    ) -> Result<RelayedAnswer, RelayError> {
+        let coordinator = match request {
+            Relayed::Configured(Some(partition)) => {
+                let catalogue = self.0.topics.control().catalogue();
+                let host =
+                    self.topic(&catalogue).and_then(|(_, it)| self.0.hosts.get(it.id, partition));
+                host.ok_or(RelayError::Unavailable)?
+            }
+            _ => self.host_of(&group)?,
+        };
+        match coordinator.ask(Request::Relayed(group, request)).await {
+            Ok(Answer::Relayed(answer)) => answer,
+            _ => Err(RelayError::Unavailable),
+        }
+    }
+}
