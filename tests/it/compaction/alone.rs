@@ -98,7 +98,9 @@ fn a_damaged_cold_file_is_not_served_and_explain_names_it() {
     let partition = node.partition(TOPIC, 0);
     let read = block_on(partition.read_batches(Offset(0), 1 << 20));
     assert!(matches!(read, Err(ReadError::Corrupt { .. })), "{read:?}");
-    assert_eq!(partition.compaction().unwrap().state, CompactionState::Damaged);
+    node.until("the reader's report has reached the log actor", |_| {
+        partition.compaction().unwrap().state == CompactionState::Damaged
+    });
     let explain = ["explain", "partition", "t/0", "--addr", &node.rpc_addr().to_string()];
     let explained = String::from_utf8(run(&explain, b"").stdout).unwrap();
     assert!(explained.contains(file.file_name().unwrap().to_str().unwrap()), "{explained}");
