@@ -146,12 +146,14 @@ impl Outputs {
         assert!(seen.iter().all(|(_, place)| place.ends_with(".store")), "{seen:?}");
     }
 
-    /// Fails if a marker is found where it may not be. Records may be in segments.
+    /// Fails if a marker is found where it may not be. Records may be in segments, and in the journal if the audit
+    /// log was written at the same time.
     fn assert_clean(&self, markers: &[Marker]) {
         let is_own = |(name, place): &(&str, &str)| {
             // A client that sends an invalid record is shown it in the response, and nobody else.
             let is_answered = *place == "POST /v1/topics/log/records";
-            *name == "record" && (place.ends_with(".store") || is_answered)
+            let is_stored = place.ends_with(".store") || place.ends_with(".journal");
+            *name == "record" && (is_stored || is_answered)
         };
         let seen: Vec<_> = self.seen(markers).into_iter().filter(|seen| !is_own(seen)).collect();
         assert!(seen.is_empty(), "{seen:?}");
