@@ -102,11 +102,10 @@ impl Published {
     }
 
     /// Whether so many aborted transactions end below the stable offset that their records should be removed.
-    pub fn wants_purge(&self) -> bool {
-        let Settled { stable, aborted, .. } = self.settled();
+    pub fn wants_purge(&self, Settled { stable, aborted, .. }: &Settled) -> bool {
         // Those below the log's start are about to be dropped.
         let start = self.view().map_or(Offset(0), |view| view.start());
-        aborted.count_before(stable).saturating_sub(aborted.count_before(start)) > ABORTED_KEPT
+        aborted.count_before(*stable).saturating_sub(aborted.count_before(start)) > ABORTED_KEPT
     }
 }
 

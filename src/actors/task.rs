@@ -5,7 +5,7 @@
 //! ends only that connection. A crash of this actor closes them all, and clients reconnect to its successor.
 
 use crate::model::Disposition;
-use crate::observe::{Answer, MailLoad, MessageFault, Receipt, Recorder, Stamp};
+use crate::observe::{Answer, MailLoad, Receipt, Recorder, Stamp};
 use crate::supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use actix::prelude::*;
 use std::fmt;
@@ -120,10 +120,7 @@ impl Step {
     pub fn begin(name: &'static str, show: impl FnOnce() -> String) -> Self {
         Self(recorder().map(|recorder| {
             let stamp = Stamp::now(&**recorder.clock());
-            let handled = recorder.begin(&stamp, name, MailLoad::default(), show);
-            if let Some(MessageFault::Panic(text)) = recorder.mishap(name) {
-                panic!("{text}");
-            }
+            let handled = recorder.begin_work(&stamp, name, MailLoad::default(), show);
             let receipt = Receipt::of_current();
             drop(handled);
             (recorder, receipt)
@@ -134,8 +131,9 @@ impl Step {
         Self::begin(name, || name.to_owned())
     }
 
+    /// A step that has failed may have had its effect.
     pub fn end(self, has_succeeded: bool) {
-        let answer = if has_succeeded { Answer::Ok } else { Answer::Refused };
+        let answer = if has_succeeded { Answer::Ok } else { Answer::Unknown };
         if let Some((recorder, receipt)) = self.0 {
             recorder.answer_after(receipt, [(receipt, answer)]);
         }

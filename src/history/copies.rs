@@ -88,9 +88,9 @@ impl History {
         (self.wanted, self.measuring) = (wanted, None);
         if let Some(pass) = self.pass.as_mut().filter(|pass| !pass.is_cancelled) {
             pass.is_cancelled = true;
-            out.push(Command::CancelPass);
+            out.push(Command::Cancel);
         }
-        out.extend(self.is_copying.then_some(Command::CancelCopy));
+        out.extend(self.is_copying.then_some(Command::Cancel));
     }
 
     pub(super) fn copy_ended(&mut self, outcome: CopyOutcome, facts: &Facts<'_>) {

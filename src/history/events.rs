@@ -84,11 +84,9 @@ pub enum Command {
         until: Offset,
         kept_from: Offset,
     },
-    /// [`Event::PassEnded`] still follows.
-    CancelPass,
     Copy(Arc<ColdSource>),
-    /// [`Event::CopyEnded`] still follows.
-    CancelCopy,
+    /// End the pass or the copy. [`Event::PassEnded`] or [`Event::CopyEnded`] still follows.
+    Cancel,
     /// Send [`Event::Look`] after this time at the latest.
     LookIn(Duration),
     /// Wait until the node has room for this replica's requests to the store.

@@ -291,6 +291,27 @@ impl Recorder {
         Handled { at, recorder: self, _scope: scope }
     }
 
+    /// As [`Recorder::begin`], for work that cannot be skipped. Carries out a fault that a test has planned for it,
+    /// except [`MessageFault::Drop`]: whoever waits for the work would hang.
+    ///
+    /// # Panics
+    /// If a test injected a panic.
+    pub fn begin_work(
+        &self,
+        stamp: &Stamp,
+        message: &'static str,
+        load: MailLoad,
+        show: impl FnOnce() -> String,
+    ) -> Handled<'_> {
+        let handled = self.begin(stamp, message, load, show);
+        match self.mishap(message) {
+            Some(MessageFault::Panic(text)) => panic!("{text}"),
+            Some(MessageFault::Delay(time)) => std::thread::sleep(time),
+            Some(MessageFault::Drop) | None => {}
+        }
+        handled
+    }
+
     /// Records the answers to requests, all given at `now` (monotonic time).
     pub fn answered(&self, now: Duration, answers: impl IntoIterator<Item = (Receipt, Answer)>) {
         let now_ns = nanos(now);

@@ -9,7 +9,7 @@ use crate::history::{Housekeeping, Housekept};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
 use crate::model::{Disposition, RaftIndex};
-use crate::observe::{Handled, Mail, MailLoad, Mailbox, MessageFault, Posted, Recorder, Stamp};
+use crate::observe::{Handled, Mail, MailLoad, Mailbox, Posted, Recorder, Stamp};
 use crate::supervision::mail;
 use actix::Message;
 use std::fmt;
@@ -137,13 +137,7 @@ impl QueuedJob {
             Job::SwitchCold(_) | Job::CopyCold(..) => name.to_owned(),
             job => format!("{job:?}"),
         };
-        let handled = recorder.begin(&stamp, name, job.load(), show);
-        match recorder.mishap(name) {
-            Some(MessageFault::Panic(text)) => panic!("{text}"),
-            Some(MessageFault::Delay(time)) => std::thread::sleep(time),
-            // An injected loss is ignored: it would hang the actor, as bad as a panic and harder to see.
-            Some(MessageFault::Drop) | None => {}
-        }
+        let handled = recorder.begin_work(&stamp, name, job.load(), show);
         (job, handled)
     }
 

@@ -12,7 +12,7 @@ use crate::api::partition::{PartitionApi, ProduceError, ReadError};
 use crate::api::readers::Reader;
 use bytes::Bytes;
 use duramen_model::{Clock, Offset, Record, Term};
-use duramen_observe::{Answer, Handled, MailLoad, MessageFault, Receipt, Recorder, Stamp};
+use duramen_observe::{Answer, Handled, MailLoad, Receipt, Recorder, Stamp};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -494,12 +494,7 @@ impl Recording {
         load: MailLoad,
         show: impl FnOnce() -> String,
     ) -> Option<Handled<'_>> {
-        let recorder = self.0.as_ref()?;
-        let handled = recorder.begin(stamp, name, load, show);
-        if let Some(MessageFault::Panic(text)) = recorder.mishap(name) {
-            panic!("{text}");
-        }
-        Some(handled)
+        Some(self.0.as_ref()?.begin_work(stamp, name, load, show))
     }
 
     fn answered(&self, receipts: impl IntoIterator<Item = Receipt>, answer: Answer) {

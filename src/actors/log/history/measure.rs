@@ -27,8 +27,9 @@ impl OpenLog {
         }
         // Aborted transactions are counted until the log has released their records.
         let is_released = self.cold.store.view().end() <= self.log.view().start();
-        let is_needed =
-            self.cold.plan().has_passes() || is_released && self.plan.published.wants_purge();
+        let published = &self.plan.published;
+        let is_needed = self.cold.plan().has_passes()
+            || is_released && published.wants_purge(&published.settled());
         match plan.measure.filter(|_| is_needed).map(|measure| self.measure(measure)) {
             None => {}
             Some(Ok(measured)) => done.measured = Some(Box::new(measured)),

@@ -145,6 +145,7 @@ impl LogActor {
         let (plan, published) = (&self.plan, &self.plan.published);
         let (node, local, no_files) =
             (&plan.shared.cold.node, published.local(), ColdList::default());
+        let settled = published.settled();
         let facts = Facts {
             now: plan.clock.monotonic(),
             wall: plan.clock.wall(),
@@ -152,10 +153,10 @@ impl LogActor {
             is_held: node.holds.is_held(),
             is_current: node.peers().is_some_and(|peers| peers.is_current()),
             requests: published.history().requests(),
-            wants_purge: published.wants_purge(),
+            wants_purge: published.wants_purge(&settled),
             cold: local.as_ref().map_or(&no_files, |local| local.cold.list()),
             local: local.as_ref().map(|local| local as &dyn LocalRecords),
-            stable: published.settled().stable,
+            stable: settled.stable,
             deleted: published.deleted_before(),
             // What an earlier raft actor has published outlives it.
             led: published.leads().filter(|_| {
@@ -178,7 +179,7 @@ impl LogActor {
                 Command::AskReplicas => self.plan.shared.cold.node.expiry_asked.notify_one(),
                 Command::Pass { until, kept_from } => self.queue_pass(until, kept_from, context),
                 Command::Copy(source) => self.queue_copy(source, context),
-                Command::CancelPass | Command::CancelCopy => self.cancel(context),
+                Command::Cancel => self.cancel(context),
                 Command::LookIn(time) => self.look_in(time, context),
                 Command::AwaitTurn { may_upload } => self.await_turn(may_upload, context),
                 Command::Store(request) => self.order(request),
