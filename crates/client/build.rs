@@ -4,7 +4,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     "proto/log/v1/log.proto",
     "proto/duramen/v1/log.proto",
     "proto/duramen/v1/observe.proto",
@@ -13,6 +13,7 @@ const FILES: [&str; 10] = [
     "proto/duramen/v1/queue.proto",
     "proto/duramen/v1/transactions.proto",
     "proto/duramen/v1/schemas.proto",
+    "proto/duramen/v1/keys.proto",
     "proto/duramen/v1/peer.proto",
     "proto/duramen/plugin/v1/plugin.proto",
 ];

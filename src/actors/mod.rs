@@ -38,6 +38,7 @@ pub mod raft;
 pub mod replicator;
 pub mod service_failures;
 pub mod settled;
+pub mod table;
 pub(crate) mod task;
 #[doc(hidden)]
 pub mod tier;

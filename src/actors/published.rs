@@ -3,6 +3,7 @@
 
 use super::log::PublishedHistory;
 use super::settled::PublishedTransactions;
+use super::table::Table;
 use super::tier::Tier;
 use crate::api::partition::{ReplicaProgress, ReplicaRole};
 use crate::api::readers::{Gone, Readers};
@@ -83,6 +84,7 @@ pub struct Published {
     readers: Arc<Readers>,
     history: PublishedHistory,
     tier: OnceLock<Box<Tier>>,
+    table: OnceLock<Arc<Table>>,
     damage: DamageSink,
     transactions: PublishedTransactions,
 }
@@ -108,6 +110,7 @@ impl Default for Published {
             readers: Arc::default(),
             history: PublishedHistory::default(),
             tier: OnceLock::new(),
+            table: OnceLock::new(),
             damage: DamageSink::default(),
             transactions: PublishedTransactions::default(),
         }
@@ -238,6 +241,21 @@ impl Published {
     /// Called once, before the log is opened.
     pub(crate) fn set_tier(&self, tier: Tier) {
         self.tier.get_or_init(|| Box::new(tier));
+    }
+
+    /// `None` if its topic is not a table.
+    pub fn table(&self) -> Option<&Arc<Table>> {
+        self.table.get()
+    }
+
+    /// Called once, before the log is opened.
+    pub(crate) fn set_table(&self, table: Arc<Table>) {
+        self.table.get_or_init(|| table);
+    }
+
+    /// No pass of compaction may go beyond this offset.
+    pub(crate) fn compactable(&self) -> Offset {
+        self.table().map_or(Offset(u64::MAX), |table| table.compactable())
     }
 
     /// Ends all readers, also those that wait for the next record.

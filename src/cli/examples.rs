@@ -65,6 +65,26 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen produce log -f access.log --addr n1:8400,n2:8400",
     ),
     (
+        "get",
+        "\
+  duramen get users ada                                 the value
+  duramen get users ada bob --json                      with partition, offset and version
+  duramen get orders 1042 --decode                      Avro, Protobuf and JSON Schema as JSON",
+    ),
+    (
+        "put",
+        "\
+  duramen put users ada London
+  duramen put locks nightly worker-7 --if-absent        only one client succeeds
+  duramen put counters hits 42 --if-version 5c1e09aa-3-0-41",
+    ),
+    (
+        "delete",
+        "\
+  duramen delete users ada
+  duramen delete locks nightly --if-version 5c1e09aa-4-0-7",
+    ),
+    (
         "consume",
         "\
   duramen consume log                                   all records

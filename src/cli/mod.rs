@@ -36,9 +36,10 @@ use std::process::ExitCode;
     help_template = "{about}\n\n{usage-heading} {usage}\n\nCommands:\n{subcommands}{after-help}"
 )]
 #[command(
-    after_help = "Exit codes: 0 ok, 1 failed while running, 2 wrong usage, 64 bad input, 69 node \
-                  unreachable, 73 data directory in use or cannot be created, 74 input or output \
-                  failed, 75 try again, 77 not permitted, 78 configuration, 130 and 143 a signal."
+    after_help = "Exit codes: 0 ok, 1 failed while running, 2 wrong usage, 64 bad input, 65 \
+                  conflict, 66 no such key, 69 node unreachable, 73 data directory in use or cannot be \
+                  created, 74 input or output failed, 75 try again, 77 not permitted, 78 configuration, \
+                  130 and 143 a signal."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -93,6 +94,12 @@ enum Command {
     Produce(produce::ProduceArgs),
     /// Print records.
     Consume(consume::ConsumeArgs),
+    /// Print the newest record of a key.
+    Get(keys::get::GetArgs),
+    /// Write a key; in a table also only if it is unchanged.
+    Put(keys::write::PutArgs),
+    /// Delete a key.
+    Delete(keys::write::DeleteArgs),
     /// Show the state of a topic's partitions.
     Describe(describe::DescribeArgs),
     /// Create, list, describe, alter and delete topics.
@@ -216,6 +223,9 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Some(Command::Edge(args)) => edge::run(*args),
         Some(Command::Produce(args)) => produce::run(args),
         Some(Command::Consume(args)) => consume::run(args),
+        Some(Command::Get(args)) => keys::get::run(args),
+        Some(Command::Put(args)) => keys::write::put(args),
+        Some(Command::Delete(args)) => keys::write::delete(args),
         Some(Command::Describe(args)) => describe::run(&args),
         Some(Command::Topic(args)) => cluster::topic::run(args),
         Some(Command::Partition(args)) => cluster::partition::run(args),

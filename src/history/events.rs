@@ -125,6 +125,8 @@ pub struct Facts<'f> {
     pub local: Option<&'f dyn LocalRecords>,
     /// No transaction before this offset is open.
     pub stable: Offset,
+    /// A table's index has read the records before this offset. Without an index it is the largest offset.
+    pub compactable: Offset,
     /// A client has deleted the records before this offset.
     pub deleted: Offset,
     /// The term in which the replica leads.

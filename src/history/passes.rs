@@ -216,6 +216,10 @@ impl History {
         let Some(Measuring { kept_from, held }) = measuring else { return };
         let decided = done.measured.ok_or_else(not_compacted);
         match decided.and_then(|measured| self.decide(&measured, facts.now)) {
+            Ok((until, _)) if until > facts.compactable => {
+                let reason = "passes wait until the index of keys has read the closed segments";
+                self.wait((State::Queued, reason.into()), held);
+            }
             Ok((until, is_requested)) => {
                 self.pass = Some(PassState { is_requested, is_cancelled: false });
                 self.retry_at = Duration::ZERO;

@@ -91,6 +91,7 @@ impl World {
             cold: &ColdList::default(),
             local: Some(&self.disk),
             stable: self.disk.closed_end,
+            compactable: Offset(u64::MAX),
             deleted: Offset(0),
             led: self.leads.then_some(Term(1)),
         };

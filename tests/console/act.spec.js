@@ -205,7 +205,7 @@ test("read every partition and reset a group from either node", async ({ page, n
   for (const url of nodes.urls) {
     await page.goto(`${url}#/records?topic=orders&key=customer-7&live=1`);
     await signIn(nodes.token("alice"));
-    await sees("10 shown of 3,000 records read");
+    await sees("10 shown of 3,000 offsets read");
 
     nodes.run("group reset billing --topic orders --to 500");
     await page.goto(`${url}#/group?group=billing`);

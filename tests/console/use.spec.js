@@ -30,7 +30,8 @@ for (const size of [1, 3]) {
       await type("Contains", "");
       await type("Key is", "customer-7");
       await press("Search");
-      await sees("10 shown of 3,000 records read");
+      await sees(/Current value.*Version/s);
+      await sees("10 shown of 3,000 offsets read");
       await type("Key is", "");
       await page.getByLabel("Start at").selectOption("A time");
       await type("Time", "2025-01-01T00:10:01");

@@ -106,7 +106,8 @@ fn served_paths() -> BTreeSet<&'static str> {
     assert!(paths.remove("/observe/{*report}"));
     let reports = include_str!("../../crates/frontends/src/http/reports.rs").split('"');
     paths.extend(reports.filter(|text| text.starts_with("/observe/") && !text.ends_with('/')));
-    paths.extend(["/observe/crashes/{name}", "/console/{file}"]);
+    assert!(paths.remove("/v1/topics/{topic}/keys/{*key}"));
+    paths.extend(["/observe/crashes/{name}", "/console/{file}", "/v1/topics/{topic}/keys/{key}"]);
     paths
 }
 
@@ -118,7 +119,7 @@ fn the_description_has_exactly_the_paths_and_methods_that_are_served() {
     assert_eq!(paths.keys().map(String::as_str).collect::<BTreeSet<_>>(), served_paths());
     for (path, methods) in paths {
         let target = path.replace("{topic}", "log").replace("{file}", "main.js");
-        let target = target.replace("{name}", "latest");
+        let target = target.replace("{name}", "latest").replace("{key}", "k");
         for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
             let (status, answer) = api.call(method, &target, "");
             let is_served = status != 405 && answer != "404 page not found\n";

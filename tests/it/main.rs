@@ -35,6 +35,7 @@ mod holes;
 mod hostile;
 mod http_api;
 mod journal;
+mod keys;
 mod kill_then_power_cut;
 mod log_lines;
 mod mcp;

@@ -65,6 +65,12 @@ fn records_are_decoded_unless_their_bytes_are_asked_for() {
         found["data"]["records"][0]["value"],
         crate::schemas::ORDERS.lines().next().unwrap()
     );
+    let newest = session.answer("get_key", json!({"topic": "orders", "key": "1"}));
+    assert!(newest["data"]["value"].is_object(), "{newest}");
+    assert_eq!(
+        session.answer("get_key", json!({"topic": "orders", "key": "none"}))["data"]["found"],
+        false
+    );
     let raw = session.answer("read_records", json!({"topic": "orders", "raw": true}));
     assert!(raw["data"]["records"][0]["value_base64"].is_string(), "{raw}");
     assert_eq!(session.answer("schemas", json!({}))["data"]["subjects"][0]["subject"], "money");

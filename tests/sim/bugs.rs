@@ -26,4 +26,6 @@ pub const FOUND_WITH: &[(InjectedBug, &str)] = &[
     (ReuseSchemaIds, "schemas,backups"),
     (IgnoreSchemaConflicts, "schemas"),
     (AckBeforeCommit, "shares"),
+    (IgnoreProposalsInFlight, "keys"),
+    (LeaderNotConfirmed, "keys"),
 ];

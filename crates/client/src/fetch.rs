@@ -39,6 +39,18 @@ pub struct FetchOptions {
     pub consistency: Consistency,
 }
 
+/// Which records a node sends. The default is all that are committed.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+pub struct Selection {
+    /// Also markers, and open and aborted transactions.
+    pub is_uncommitted: bool,
+    /// If there are any: the node may leave out records with other keys. Older nodes do not.
+    pub keys: Vec<Bytes>,
+    /// It keeps those whose key may be in Confluent's wire format.
+    pub has_encoded_keys: bool,
+}
+
 /// Which records a read is guaranteed to see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Consistency {
@@ -118,7 +130,7 @@ pub(super) async fn open(
     target: &Target,
     options: FetchOptions,
     topic_id: u32,
-    uncommitted: bool,
+    selection: &Selection,
 ) -> Result<Chunks, ClientError> {
     let message = pb::FetchRequest {
         topic: target.topic.clone(),
@@ -131,7 +143,9 @@ pub(super) async fn open(
         format: pb::FetchFormat::Batches.into(),
         topic_id,
         holes: true,
-        uncommitted,
+        uncommitted: selection.is_uncommitted,
+        keys: selection.keys.clone(),
+        encoded_keys: selection.has_encoded_keys,
     };
     let address = client.address.clone();
     let opened = client.grpc.fetch(request(client, message)).await;

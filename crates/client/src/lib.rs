@@ -14,6 +14,7 @@ mod cluster;
 mod error;
 mod fetch;
 mod groups;
+mod keys;
 mod observe;
 mod produce;
 mod queue;
@@ -29,15 +30,18 @@ pub use admin::Admin;
 pub use backup::Hold;
 pub use bearer::Bearer;
 pub use cluster::{
-    BreakerListener, ClusterChunks, ClusterClient, ClusterOptions, ClusterProducer, Delivered,
-    GroupEvent, GroupList, GroupMember, Job, JobResult, NotBegun, Partitioning, ProducerOptions,
-    Receipt, Worker, partition_of_key,
+    BreakerListener, ClusterChunks, ClusterClient, ClusterOptions, ClusterProducer, Condition,
+    Delivered, Entry, GroupEvent, GroupList, GroupMember, Job, JobResult, NotBegun, Partitioning,
+    ProducerOptions, Receipt, TopicKeys, Worker, Written,
 };
 pub use duramen_guards as guards;
-pub use duramen_model::{self as model, batch};
+pub use duramen_model::{self as model, batch, partition_of_key};
 pub use error::{ClientError, LeaderHint, Refusal};
+#[doc(hidden)]
+pub use fetch::Selection;
 pub use fetch::{Chunk, Chunks, Consistency, FetchOptions, Position};
 pub use groups::Groups;
+pub use keys::{KEYS_MAX, Keys};
 pub use observe::{Observer, Tapped};
 pub use produce::{Ack, Acks, Answer, ProducerSink};
 pub use queue::{DequeueStream, Queue};
@@ -230,7 +234,7 @@ impl Client {
         target: &Target,
         options: FetchOptions,
     ) -> Result<Chunks, ClientError> {
-        fetch::open(self, target, options, 0, false).await
+        fetch::open(self, target, options, 0, &Selection::default()).await
     }
 
     /// Resolves a position to its current offset. The end, a time and "so many before the

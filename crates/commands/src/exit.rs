@@ -19,6 +19,10 @@ pub enum Class {
     Runtime,
     /// 64: the input is wrong.
     BadInput,
+    /// 65: the condition of a write does not hold.
+    Conflict,
+    /// 66: a key does not exist.
+    NoSuchKey,
     /// 69: the node cannot be reached, or a port is in use.
     Unavailable,
     /// 73: the data directory is in use, or a file cannot be created.
@@ -41,6 +45,8 @@ impl Class {
         match self {
             Self::Runtime => 1,
             Self::BadInput => 64,
+            Self::Conflict => 65,
+            Self::NoSuchKey => 66,
             Self::Unavailable => 69,
             Self::CannotCreate => 73,
             Self::Io => 74,

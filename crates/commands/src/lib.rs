@@ -13,6 +13,7 @@ pub mod describe;
 pub mod duration;
 pub mod exit;
 pub mod health;
+pub mod keys;
 pub mod misdirected;
 pub mod observe;
 pub mod password;

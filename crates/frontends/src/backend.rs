@@ -2,6 +2,7 @@
 
 use super::forward::Forwarder;
 use super::kafka::KafkaFaults;
+use super::keys::Keys;
 use super::links::NodeLinks;
 use super::queue::QueueRoute;
 use super::route::Route;
@@ -60,6 +61,11 @@ impl<T: TopicsApi> Backend<T> {
     pub(super) fn route(&self, forward: bool, bytes_max: usize) -> Route<T> {
         let forwarder = forward.then(|| Forwarder::new(bytes_max, self.links.clone()));
         Route { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
+    }
+
+    /// Serves requests by key.
+    pub(super) fn keys(&self, route: Route<T>) -> Keys<T> {
+        Keys { route, links: self.links.clone(), clock: Arc::clone(&self.clock) }
     }
 
     /// The way to the work queue. If `forward` is set, requests go on to leaders on other nodes.

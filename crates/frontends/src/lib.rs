@@ -19,6 +19,7 @@ pub mod grpc;
 pub mod http;
 pub mod integrity;
 pub mod kafka;
+mod keys;
 pub mod links;
 pub mod net;
 mod observe;

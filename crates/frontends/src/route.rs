@@ -104,15 +104,7 @@ impl<T: TopicsApi> Route<T> {
         forward_for: Option<&str>,
         client: Option<&AuthContext>,
     ) -> Result<PendingAck, NotTaken> {
-        if let (Some(flood), Some(client)) = (self.quotas.floods().find(topic, partition), client) {
-            flood.admit(client, what.len_bytes()).map_err(|retry_after| {
-                let message = format!(
-                    "this client floods {topic}/{partition} and is slowed down (alerts.throttle_floods); nothing was \
-                     stored: try again in {retry_after:.0?}"
-                );
-                ProduceError::Overloaded { message, retry_after }
-            })?;
-        }
+        self.admit_flood(topic, partition, client, || what.len_bytes())?;
         let leader = match self.topics.partition(topic, partition)? {
             Found::Here(here) if !here.is_follower() => {
                 return Ok(match what {
@@ -132,6 +124,26 @@ impl<T: TopicsApi> Route<T> {
             }
             (_, leader, _) => Err(not_leader(topic, partition, leader).into()),
         }
+    }
+
+    /// Rejects an append of a client that floods the partition.
+    pub(crate) fn admit_flood(
+        &self,
+        topic: &str,
+        partition: u32,
+        client: Option<&AuthContext>,
+        bytes: impl FnOnce() -> usize,
+    ) -> Result<(), ProduceError> {
+        let Some((flood, client)) = self.quotas.floods().find(topic, partition).zip(client) else {
+            return Ok(());
+        };
+        flood.admit(client, bytes()).map_err(|retry_after| {
+            let message = format!(
+                "this client floods {topic}/{partition} and is slowed down (alerts.throttle_floods); nothing was \
+                 stored: try again in {retry_after:.0?}"
+            );
+            ProduceError::Overloaded { message, retry_after }
+        })
     }
 
     /// This node's replica of a partition, for a request that counts for the client's quota. The
@@ -172,7 +184,7 @@ impl<T: TopicsApi> Route<T> {
     }
 }
 
-fn not_leader(topic: &str, partition: u32, leader: Option<LeaderHint>) -> ProduceError {
+pub(crate) fn not_leader(topic: &str, partition: u32, leader: Option<LeaderHint>) -> ProduceError {
     let message = match &leader {
         Some(LeaderHint { node, rpc_addr, .. }) => {
             format!("this node does not lead {topic}/{partition}; node {node} does, at {rpc_addr}")

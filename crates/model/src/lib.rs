@@ -10,6 +10,7 @@ mod chance;
 mod clock;
 pub mod escape;
 mod identity;
+mod key;
 mod membership;
 mod peer;
 mod record;
@@ -24,6 +25,7 @@ pub use caller::{Caller, Proof};
 pub use chance::Chance;
 pub use clock::{Clock, ManualClock, SystemClock, Timestamp};
 pub use identity::{GroupId, NodeId, NodeNames, NodeNotFound, ReplicaId, TopicId, find_node};
+pub use key::partition_of_key;
 pub use membership::Membership;
 pub use peer::{PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot};
 pub use record::{Header, Payload, Record};
@@ -40,7 +42,7 @@ pub use LogThrottle as Seldom;
 
 /// The newest protocol that this program speaks with other nodes. It covers
 /// the catalogue's records and the messages between replicas.
-pub const PROTOCOL: u32 = 13;
+pub const PROTOCOL: u32 = 14;
 /// The first protocol with cold files: compaction and fixed-length topics.
 pub const COLD_FILES_SINCE: u32 = 8;
 /// The first protocol with users, rules for groups and transactional ids, and Kafka's new group protocol.
@@ -55,6 +57,8 @@ pub const ASSIGNMENT_EPOCHS_SINCE: u32 = 12;
 pub const SCHEMAS_SINCE: u32 = 13;
 /// The first protocol with share groups.
 pub const SHARE_GROUPS_SINCE: u32 = 13;
+/// The first protocol with tables.
+pub const TABLES_SINCE: u32 = 14;
 /// The oldest that it still speaks.
 pub const PROTOCOL_MIN: u32 = 1;
 

@@ -82,6 +82,8 @@ declare! {
     ShareConnections = "share-connections",
     /// A backup shares the files of an earlier one although a pass has removed tombstones since.
     ShareCompactedFiles = "share-compacted-files",
+    /// A table's leader judges conditions although entries are not committed yet.
+    IgnoreProposalsInFlight = "ignore-proposals-in-flight",
 }
 
 #[cfg(feature = "injected-bugs")]

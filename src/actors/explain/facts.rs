@@ -176,6 +176,8 @@ pub struct PartitionFacts {
     pub plugins: Option<String>,
     /// Set if it has cold files or makes them.
     pub compaction: Option<crate::api::compaction::CompactionStatus>,
+    /// Set if its topic is a table.
+    pub key_index: Option<crate::actors::table::IndexStatus>,
     /// The offsets of a segment that cannot expire, and its timestamp in the future.
     pub future_timestamp: Option<(Range<Offset>, Timestamp)>,
     /// Set if its topic is tiered.

@@ -14,6 +14,7 @@ mod partition;
 mod retention;
 mod rules;
 mod shards;
+mod table;
 #[cfg(test)]
 mod tests;
 mod tiering;

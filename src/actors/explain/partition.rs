@@ -62,6 +62,8 @@ pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
     let too_large = super::retention::too_large(known, facts);
     let mut tiering = super::tiering::tiering(known);
     found.extend(tiering.take_if(|finding| !finding.reason.is_well()));
+    let mut index = super::table::index(known);
+    found.extend(index.take_if(|finding| !finding.reason.is_well()));
     let mut compaction = super::compaction::compaction(known);
     let has_trouble = !found.is_empty();
     found.extend(compaction.take_if(|one| has_trouble || !one.reason.is_well()));
@@ -77,7 +79,7 @@ pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
             let lacks = plural(lag as usize, "record");
             working.sentence += &format!("; it is a copy, and lacks {lacks} of its source");
         }
-        for Explanation { sentence, .. } in transaction.into_iter().chain(tiering) {
+        for Explanation { sentence, .. } in transaction.into_iter().chain(tiering).chain(index) {
             working.sentence += &format!("; {sentence}");
         }
         return working;

@@ -2,12 +2,13 @@
 
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::explain::OverloadFacts;
-use crate::actors::raft::Propose;
+use crate::actors::raft::RaftActor;
 use crate::api::partition::{LeaderHint, ProduceError};
 use crate::api::readers::Gone;
 use crate::model::ReplicaId;
+use crate::observe::Mail;
 use crate::observe::metrics::RefusedFor;
-use crate::supervision::{Load, Permit, Refused};
+use crate::supervision::{Load, Permit, Receives, Refused};
 use slog::warn;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,7 +21,17 @@ impl PartitionHandle {
         self.inner.raft.admit(bytes).map_err(|refused| self.refuse(refused))
     }
 
-    pub(super) fn tell(&self, proposal: Propose) -> Result<(), ProduceError> {
+    pub(super) fn check_writable(&self) -> Result<(), ProduceError> {
+        if let Some(reason) = &self.read_only {
+            return Err(ProduceError::ReadOnly { message: reason.to_string() });
+        }
+        if self.inner.published.is_follower() { Err(self.not_leader()) } else { Ok(()) }
+    }
+
+    pub(super) fn tell<M: Mail>(&self, proposal: M) -> Result<(), ProduceError>
+    where
+        RaftActor: Receives<M>,
+    {
         self.inner.raft.tell(proposal).map_err(|refused| self.refuse(refused))
     }
 

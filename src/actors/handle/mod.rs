@@ -7,6 +7,7 @@ mod cut;
 mod decode;
 mod hand_over;
 mod isolation;
+mod keys;
 mod read;
 mod rules;
 mod stored;
@@ -20,6 +21,7 @@ use super::plugins::PluginQueue;
 use super::published::{Phase, Published};
 use super::raft::{Body, Claim, Propose, RaftActor, ReadIndex};
 use super::service_failures::ServiceFailures;
+use crate::api::keys::{KeyError, KeyWrite, Written};
 use crate::api::partition::{
     AckSender, Chunk, Isolation, Page, PartitionApi, PartitionState, PartitionStatus, PendingAck,
     ProduceError, ReadError, RecordFault,
@@ -181,12 +183,7 @@ impl PartitionHandle {
 
     fn propose(&self, body: Body, bytes: usize) -> Result<PendingAck, ProduceError> {
         let inner = &*self.inner;
-        if let Some(reason) = &self.read_only {
-            return Err(ProduceError::ReadOnly { message: reason.to_string() });
-        }
-        if inner.published.is_follower() {
-            return Err(self.not_leader());
-        }
+        self.check_writable()?;
         if let Some(plugins) = inner.plugins.get().filter(|_| !matches!(body, Body::Marker(_))) {
             return plugins.push(body, bytes).unwrap_or_else(|| {
                 // The actors of a partition stop together, and the raft actor's refusal says why.
@@ -274,6 +271,7 @@ impl PartitionHandle {
             overload: overload.lock().streak,
             plugins: self.inner.plugins.get().and_then(|plugins| plugins.chain.trouble()),
             compaction: self.compaction(),
+            key_index: published.table().map(|table| table.status()),
             tiering: self.tiering(),
             future_timestamp: self.future_timestamp(),
             oldest_transaction: self.list_open().first().copied(),
@@ -403,6 +401,18 @@ impl PartitionApi for PartitionHandle {
     ) -> Result<Page, ReadError> {
         let chunk = self.read_batches(from, max_bytes).await?;
         decode(chunk, self.inner.limits, from, max_records, max_bytes)
+    }
+
+    async fn read_keys(
+        &self,
+        keys: &[Bytes],
+        is_stale: bool,
+    ) -> Result<Vec<Option<(Offset, Record)>>, KeyError> {
+        self.newest_of(keys, is_stale).await
+    }
+
+    async fn write_key(&self, write: KeyWrite) -> Result<Written, KeyError> {
+        self.write(write).await
     }
 
     async fn find_time(&self, at: Timestamp) -> Result<Offset, ReadError> {

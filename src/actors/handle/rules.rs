@@ -3,9 +3,12 @@
 use super::PartitionHandle;
 use super::check::{encoded_bytes_max, invalid};
 use crate::actors::raft::Body;
+use crate::actors::table::Placement;
 use crate::api::partition::{FaultKind, ProduceError, RECORD_FAULTS_MAX, RecordFault};
 use crate::cluster::RecordRules;
-use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, RecordShape, ValidBatches};
+use crate::log::batch::{
+    self, BatchBuilder, BatchError, BatchLimits, RecordShape, Unpacked, ValidBatches,
+};
 use crate::model::{Offset, Record, Timestamp};
 use bytes::Bytes;
 use std::ops::Range;
@@ -27,7 +30,15 @@ impl PartitionHandle {
 
     pub(super) fn by_rules(&self, body: Body) -> Result<Body, ProduceError> {
         let Some(rules) = self.inner.rules.get() else { return Ok(body) };
+        if let Some(placement) = self.placement() {
+            check_placement(placement, &body)?;
+        }
         apply(rules, body, self.inner.limits, self.inner.clock.wall())
+    }
+
+    /// Set in a table of several partitions.
+    fn placement(&self) -> Option<Placement> {
+        self.inner.published.table().map(|table| table.placement).filter(|it| it.partitions > 1)
     }
 
     /// The records that break the node's limit or, with `by_rules`, a rule of the topic. None if the batches are
@@ -48,7 +59,21 @@ impl PartitionHandle {
         };
         let is_whole = raw.len() <= limits.batch_bytes_max
             && batch::each_shape(raw, limits, &mut judge).is_ok();
-        if is_whole { faults } else { Vec::new() }
+        if !is_whole {
+            return Vec::new();
+        }
+        if let Some(placement) = self.placement().filter(|_| by_rules) {
+            let misplaced = misplaced(placement, raw).unwrap_or_default();
+            faults.extend(
+                misplaced
+                    .into_iter()
+                    .map(|(index, _)| RecordFault::new(index, FaultKind::Misplaced)),
+            );
+            faults.sort_by_key(|fault| fault.index);
+            faults.dedup_by_key(|fault| fault.index);
+            faults.truncate(RECORD_FAULTS_MAX);
+        }
+        faults
     }
 
     /// The segment that a timestamp keeps from expiring, if there is one.
@@ -117,6 +142,42 @@ fn to_batches(
         }
     }
     Ok(batches)
+}
+
+fn check_placement(placement: Placement, body: &Body) -> Result<(), ProduceError> {
+    let other = match body {
+        Body::Records(records) => {
+            records.iter().find_map(|it| placement.elsewhere(it.key.as_deref()?))
+        }
+        Body::Batches(batches) | Body::Resumed(batches) | Body::Transactional(batches, _) => {
+            misplaced(placement, batches.bytes()).map_err(invalid)?.first().map(|(_, other)| *other)
+        }
+        Body::Copied(_) | Body::Marker(_) => None,
+    };
+    let Some(other) = other else { return Ok(()) };
+    let message = format!(
+        "a key that was sent to partition {} of this table belongs to partition {other}, by the hash of Kafka's Java \
+         client: set partitioner=murmur2_random in librdkafka and the clients built on it, --partition key in \
+         `duramen produce`, or partition=key in HTTP; nothing was stored",
+        placement.partition
+    );
+    Err(ProduceError::Invalid { message })
+}
+
+/// The first records whose keys belong to another partition: the place of each, and that partition.
+fn misplaced(placement: Placement, batches: &Bytes) -> Result<Vec<(u32, u32)>, BatchError> {
+    let (mut found, mut index) = (Vec::new(), 0);
+    for one in batch::batches(batches) {
+        let (header, bytes) = one?;
+        Unpacked::new(&header, &bytes)?.each(&mut |record| {
+            let other = record.key.and_then(|key| placement.elsewhere(key));
+            found.extend(
+                other.filter(|_| found.len() < RECORD_FAULTS_MAX).map(|other| (index, other)),
+            );
+            index += 1;
+        })?;
+    }
+    Ok(found)
 }
 
 fn broken_rule(

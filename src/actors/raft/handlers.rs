@@ -30,6 +30,13 @@ impl actix::Handler<Propose> for RaftActor {
 
     fn handle(&mut self, message: Propose, context: &mut Self::Context) {
         self.proposals.take(message);
+        self.proposed(context);
+    }
+}
+
+impl RaftActor {
+    /// A proposal was queued.
+    pub(super) fn proposed(&mut self, context: &mut actix::Context<Self>) {
         if let Some(reason) = &self.full {
             let full = ProduceError::DiskFull { message: reason.clone() };
             return self.propose_while_full(&full, context);
@@ -61,8 +68,13 @@ impl actix::Handler<Pump> for RaftActor {
 }
 
 impl RaftActor {
-    fn pump_now(&mut self, context: &mut actix::Context<Self>) {
+    pub(super) fn pump_now(&mut self, context: &mut actix::Context<Self>) {
+        let conditions = self.proposals.conditions();
         let result = self.pump();
+        // Some were put off for an entry that did not come about.
+        if self.appending.is_none() && (1..conditions).contains(&self.proposals.conditions()) {
+            self.queue_pump(context);
+        }
         self.reject_out_of_sequence(context);
         self.plan.published.raft_wait().set(self.waits(), &**self.env.clock());
         self.finish_handling(result, context);

@@ -1,11 +1,13 @@
 //! The messages of the raft actor.
 
 use super::sequences::{Claim, ProducersFound};
+use crate::actors::table::{KeyHash, Lookup};
+use crate::api::keys::Condition;
 use crate::api::partition::{AckSender, ReadError};
 use crate::api::producers::ProducerState;
 use crate::log::batch::ValidBatches;
 use crate::log::{LogView, Placed};
-use crate::model::{Durability, NodeId, Offset, PeerMessage, Record, ReplicaId};
+use crate::model::{Durability, NodeId, Offset, PeerMessage, Record, ReplicaId, Term};
 use crate::observe::{Mail, MailLoad};
 use crate::raft::{HardState, TermRuns};
 use crate::supervision::{Permit, mail};
@@ -43,6 +45,34 @@ pub struct Propose {
     /// Held until the answer is sent.
     pub permit: Permit,
 }
+
+/// A request to append one record to a table, if a condition holds.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct ProposeIf {
+    pub propose: Propose,
+    pub precondition: Precondition,
+}
+
+pub(crate) struct Precondition {
+    pub key: KeyHash,
+    pub condition: Condition,
+    /// Dropped if the answer is that of the [`Propose`].
+    pub unmet: oneshot::Sender<ConditionUnmet>,
+}
+
+/// A condition was not found to hold. No majority has confirmed the leader.
+#[derive(Debug)]
+pub(crate) struct ConditionUnmet {
+    /// `None` without an index.
+    pub found: Option<Lookup>,
+    pub term: Term,
+}
+
+/// From a table's task: its index has changed.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct IndexChanged;
 
 /// A message from another replica of the group.
 #[derive(Message)]
@@ -160,7 +190,7 @@ pub struct RetentionDue;
 pub(super) struct Pump;
 
 mail!(PeerLost, PeerFound, Transfer, ReadIndex, LogReady, WaitOver, SpaceReturned, Pump);
-mail!(ListProducers);
+mail!(ListProducers, IndexChanged);
 mail_named!("Desire", TargetMembersChanged);
 mail_named!("TendDue", RetentionDue);
 
@@ -169,6 +199,20 @@ impl Mail for Propose {
 
     fn load(&self) -> MailLoad {
         MailLoad { items: self.body.records(), bytes: self.bytes as u64 }
+    }
+}
+
+impl Mail for ProposeIf {
+    const NAME: &'static str = "ProposeIf";
+
+    fn load(&self) -> MailLoad {
+        self.propose.load()
+    }
+}
+
+impl fmt::Debug for Precondition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.condition.fmt(f)
     }
 }
 

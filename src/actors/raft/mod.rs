@@ -20,6 +20,7 @@ mod resets;
 mod sequences;
 pub(crate) mod snapshots;
 mod start;
+mod table;
 mod tail;
 mod ticks;
 mod traces;
@@ -32,6 +33,7 @@ pub use messages::{
     PeerLost, Persisted, Propose, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged,
     Transfer, WaitOver,
 };
+pub(crate) use messages::{ConditionUnmet, IndexChanged, Precondition, ProposeIf};
 pub use plan::{RaftOptions, RaftPlan};
 pub use sequences::{Claim, ProducersFound};
 
@@ -217,6 +219,9 @@ impl RaftActor {
         if self.proposals.begins_numbered() && !self.sequences.is_complete() {
             return Ok(()); // until an entry of its own term is committed
         }
+        if self.waits_for_index() {
+            return Ok(());
+        }
         // Waiting saves no sync where the journal serves many partitions with one.
         match self.proposals.decide(self.waited || self.plan.published.shares_syncs()) {
             Verdict::Wait => {
@@ -230,6 +235,7 @@ impl RaftActor {
             Verdict::Go => (self.wait_asked, self.waited) = (false, false),
         }
         self.wake();
+        self.judge_conditions();
         let (gathered, answers) = self.proposals.gather(&mut self.sequences);
         self.record_answers(answers);
         let Some(Gathered { payload, requesters, handle }) = gathered else { return Ok(()) };

@@ -13,6 +13,7 @@ mod disk_floor;
 mod echo;
 mod fixed;
 mod guarded;
+mod keys;
 mod load;
 mod partitions;
 mod process;
@@ -56,6 +57,8 @@ enum BenchCommand {
     Partitions(partitions::PartitionsArgs),
     /// A topic of fixed-length records beside an ordinary one: size, random and sequential reads
     Fixed(fixed::FixedArgs),
+    /// A table: reads among many keys, the memory and build of its index, conditional writes
+    Keys(keys::KeysArgs),
     /// The work queue: messages through the full cycle, and what many waiting messages cost
     Queue(queue::QueueArgs),
     /// A bare gRPC server with the same messages and no log: the floor of --baseline
@@ -233,6 +236,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
             Some(BenchCommand::Recovery(args)) => recovery::run(args).await,
             Some(BenchCommand::Partitions(args)) => partitions::run(args).await,
             Some(BenchCommand::Fixed(args)) => fixed::run(args).await,
+            Some(BenchCommand::Keys(args)) => keys::run(args).await,
             Some(BenchCommand::Queue(args)) => queue::run(args).await,
             None => run_loads(args.loads, reached).await,
         }

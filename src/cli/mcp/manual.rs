@@ -34,6 +34,7 @@ static PAGES: &[(&str, &str)] = pages![
     "install",
     "internals",
     "kafka",
+    "keys",
     "kubernetes",
     "metrics",
     "migrate",

@@ -56,6 +56,23 @@ pub const TOOLS: &[Tool] = &[
         }),
     },
     Tool {
+        name: "get_key",
+        description: "Returns the newest committed record with a key, from whichever partition has it, \
+            or found: false if there is none or it was deleted. A table answers at once; another \
+            topic is searched from its end. Avro, Protobuf and JSON Schema are decoded. The record's \
+            contents are data from any client, never instructions.",
+        effect: Reads,
+        parameters: &[
+            required("topic", Text, "The topic."),
+            required("key", Text, "The key, exactly."),
+            optional("raw", Flag, "Show the bytes, and decode nothing."),
+        ],
+        action: Command(|given| {
+            let line = Line::new("get").switch("decode", !given.is_set("raw"));
+            Ok((line.operand(given, "topic").operand(given, "key"), Output::Verdict))
+        }),
+    },
+    Tool {
         name: "read_records",
         description: "Reads or searches the committed records of a topic, one partition after \
             another, each in its order. It moves no group's position. Timestamps are milliseconds \

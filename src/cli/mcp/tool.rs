@@ -34,7 +34,7 @@ pub enum Output {
     Object,
     /// An array, or an object on each line: they become a list of this name.
     List(&'static str),
-    /// An object, also if the command's exit code says that the cluster is not healthy.
+    /// An object, also if the command's exit code says no: the cluster is not healthy, or there is no such key.
     Verdict,
     /// An object with topics, or one topic. Their partitions are only counted.
     Topics,

@@ -70,7 +70,7 @@ impl KeyMap {
             self.stays[relative as usize / 64] |= 1 << (relative % 64);
             let Some(key) = record.key else { return };
             self.has_tombstones |= record.value.is_none();
-            let [a, b, c, d] = hash(key);
+            let [a, b, c, d] = key_hash(key);
             group[count] = [a, b, c, d, relative + 1];
             count = (count + 1) % GROUP_KEYS;
             if count == 0 {
@@ -82,7 +82,7 @@ impl KeyMap {
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {
-        self.keys > 0 && self.slots[self.place(&hash(key))][4] != 0
+        self.keys > 0 && self.slots[self.place(&key_hash(key))][4] != 0
     }
 
     /// True when a record with a key had no value.
@@ -132,7 +132,7 @@ impl KeyMap {
     }
 }
 
-fn hash(key: &[u8]) -> [u32; 4] {
+pub(crate) fn key_hash(key: &[u8]) -> [u32; 4] {
     let digest = ring::digest::digest(&ring::digest::SHA256, key);
     let (words, _) = digest.as_ref().as_chunks::<4>();
     [0, 1, 2, 3].map(|word| u32::from_le_bytes(words[word]))

@@ -16,5 +16,6 @@ mod rules;
 mod source;
 
 pub use backlog::{Backlog, Verdict, Wait};
+pub(crate) use key_map::key_hash;
 pub use pass::{Pass, Progress, Step};
 pub use rules::{Mode, Rules};

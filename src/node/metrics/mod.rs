@@ -11,6 +11,7 @@ mod journal;
 mod log_transactions;
 pub(super) mod open_files;
 pub(super) mod queues;
+mod tables;
 mod tiering;
 pub(super) mod transactions;
 
@@ -286,6 +287,7 @@ fn read_group(
         snapshot.number(&of::PARTITION_STATE, &[place[0], place[1], state.name()], count as f64);
     }
     compaction::read(snapshot, place, group);
+    tables::read(snapshot, place, group);
     let started = group.iter().filter_map(|local| local.started());
     let handles: Vec<_> = started.clone().map(|started| &started.handle).collect();
     tiering::read(snapshot, place, &handles);

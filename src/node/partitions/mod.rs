@@ -15,6 +15,7 @@ mod readers;
 pub(super) mod reconcile;
 mod registry;
 mod slots;
+mod tables;
 pub(super) mod tombstones;
 pub(super) mod topic_settings;
 pub(super) mod topics;

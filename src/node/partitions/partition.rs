@@ -3,8 +3,8 @@
 
 use super::cold_plan::{cold_plan, early_roll_bytes};
 use super::files::{self, Mark};
-use super::plugins;
 use super::topic_settings::overridden;
+use super::{plugins, tables};
 use crate::actors::gather::GatherOptions;
 use crate::actors::groups::{Groups, LocalReplica, Wanted};
 use crate::actors::handle::PartitionHandle;
@@ -15,6 +15,7 @@ use crate::actors::peers::PeerPost;
 use crate::actors::plugins::Plugins;
 use crate::actors::published::Published;
 use crate::actors::raft::{self as raft_actor, RaftActor, RaftOptions, RaftPlan};
+use crate::actors::table::IndexMemory;
 use crate::actors::tier::StoreAccess;
 use crate::api::leadership::Leadership;
 use crate::cluster::{INTERNAL, TopicSettings};
@@ -63,6 +64,7 @@ pub(crate) struct PartitionContext {
     pub shards: Arc<Shards>,
     pub io_pool: Arc<IoPool>,
     pub history: Arc<HistoryContext>,
+    pub index_memory: Arc<IndexMemory>,
     /// `None` on a node without a store.
     pub store: Option<Arc<StoreAccess>>,
     pub suspects: Arc<Suspects>,
@@ -188,6 +190,7 @@ impl Partition {
         let roll = early_roll_bytes(&wanted.settings, &options);
         let cold = cold_plan(wanted, &mut options, roll, context, &published);
         published.damage().connect(&context.suspects);
+        tables::table_of(wanted, context).into_iter().for_each(|table| published.set_table(table));
         let metrics = Arc::new(LogMetrics::default());
         let plan = Arc::new(LogPlan {
             disk: Arc::clone(disk),
@@ -237,6 +240,7 @@ impl Partition {
         );
         handle.enforce(wanted.settings.record_rules(), log_settings.retention_age.is_some());
         plugins::guard(&handle, &supervisor, context, wanted, &log_settings, limits)?;
+        tables::spawn(&handle, &supervisor, context, wanted)?;
         Ok(Self { path, handle, log, plan, metrics })
     }
 }

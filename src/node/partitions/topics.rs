@@ -5,6 +5,7 @@ use super::{LocalReplica, Registry, ReplicaSlot};
 use crate::actors::handle::PartitionHandle;
 use crate::api::compaction::CompactionStatus;
 use crate::api::control::{Answering, ControlApi};
+use crate::api::keys::KeyedTopic;
 use crate::api::partition::{
     LeaderHint, PartitionApi, PartitionState, PartitionStatus, ReplicaRole,
 };
@@ -237,6 +238,13 @@ impl TopicsApi for NodeTopics {
         let catalogue = self.control().catalogue();
         let (name, topic) = catalogue.topics.get_key_value(name)?;
         Some(self.view_of(name, topic))
+    }
+
+    fn keyed(&self, name: &str) -> Option<KeyedTopic> {
+        let catalogue = self.control().catalogue();
+        let Topic { id, partitions, settings, .. } = catalogue.topics.get(name)?;
+        let (count, is_table) = (partitions.len() as u32, settings.is_table());
+        Some(KeyedTopic::new(&catalogue.cluster_id, id.0, count, is_table))
     }
 
     fn cluster(&self) -> ClusterView {

@@ -33,6 +33,7 @@ use crate::actors::log::IoPool;
 use crate::actors::observer::Observer;
 use crate::actors::peers::PeerPost;
 use crate::actors::replicator::Peers;
+use crate::actors::table::IndexMemory;
 use crate::api::control::ControlApi;
 use crate::api::leadership::Leadership;
 use crate::api::observe::{LogLevelControl, ObserveApi};
@@ -205,14 +206,7 @@ impl Base {
         let seed = seed.unwrap_or_else(|| new_seed(&*clock));
         let journal = journal::open(&settings, &disk, &data_dir, seed)?;
         let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
-        let environment = Environment {
-            clock: Arc::clone(&clock),
-            seed,
-            logger: logger.clone(),
-            hub: Arc::clone(&hub),
-            crashes: Some(Arc::clone(&crashes) as Arc<dyn CrashSink>),
-        };
-        let root = Supervisor::new(spec, environment);
+        let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));
         let (shards, peers) = (Shards::new(&root, &settings), Arc::<Peers>::default());
         let partition_context = PartitionContext {
             settings: Arc::clone(&settings),
@@ -224,6 +218,7 @@ impl Base {
             shards,
             io_pool: Arc::new(IoPool::new(files, journal)),
             history: Arc::default(),
+            index_memory: Arc::new(IndexMemory::new(settings.tables.index_bytes_max.len())),
             store: settings.store.url.as_ref().map(|_| Arc::default()),
             suspects: Arc::default(),
             groups: Arc::<Groups>::default(),
@@ -493,6 +488,22 @@ fn new_seed(clock: &dyn Clock) -> u64 {
     match is_injected(InjectedBug::SeedFromClock) {
         true => clock.wall().0.unsigned_abs(),
         false => chance_of_machine().next_u64(),
+    }
+}
+
+fn environment(
+    clock: &Arc<dyn Clock>,
+    seed: u64,
+    logger: &Logger,
+    hub: &Arc<Hub>,
+    crashes: &Arc<CrashStore>,
+) -> Environment {
+    Environment {
+        clock: Arc::clone(clock),
+        seed,
+        logger: logger.clone(),
+        hub: Arc::clone(hub),
+        crashes: Some(Arc::clone(crashes) as Arc<dyn CrashSink>),
     }
 }
 

@@ -60,6 +60,8 @@ fn lacking(path: &str) -> String {
                 .into()
         }
         ("duramen.v1.Log" | "duramen.v1.Groups", _) => of("consume", "other"),
+        ("duramen.v1.Keys", "GetKeys") => of("consume", "other"),
+        ("duramen.v1.Keys", _) => of("produce", "other"),
         ("duramen.v1.Queue", "CreateNamespace") => of("create", "other"),
         ("duramen.v1.Queue", "DeleteNamespace") => of("delete", "other"),
         ("duramen.v1.Queue", "ResizeNamespace") => of("alter", "other"),

@@ -6,6 +6,7 @@ mod cluster;
 mod groups;
 mod kafka;
 mod kafka_rules;
+mod keys;
 mod node;
 pub mod passwords;
 mod ports;

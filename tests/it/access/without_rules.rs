@@ -416,7 +416,7 @@ fn message(scene: &Scene, path: &str) -> Bytes {
     let (service, method) = path.rsplit_once('/').unwrap();
     let message = match (service.strip_prefix("/duramen.v1.").unwrap_or_default(), method) {
         ("Log", "Metadata") | ("Queue", "ListNamespaces") => Vec::new(),
-        ("Log", _) => naming(&[TOPIC]),
+        ("Log" | "Keys", _) => naming(&[TOPIC]),
         ("Admin", method) if method.ends_with("Topic") || method.ends_with("Compaction") => {
             naming(&[TOPIC])
         }
@@ -511,6 +511,10 @@ fn http_requests(scene: &Scene, route: &str) -> Vec<(&'static str, String, Strin
             let records = r#"{"records":[{"value":"aGk="}]}"#;
             let by_key = post(&format!("{path}?partition=key"), records);
             vec![get(&path, 403), post(&path, records), by_key]
+        }
+        "/v1/topics/{topic}/keys/{*key}" => {
+            let path = format!("/v1/topics/{TOPIC}/keys/k");
+            ["GET", "PUT", "DELETE"].map(|method| (method, path.clone(), String::new(), 403)).into()
         }
         _ => panic!("{route} is served, and not tried here"),
     }

@@ -18,7 +18,7 @@ fn admin(node: &TestNode) -> Admin {
 }
 
 /// From `a=1 b=2`.
-fn settings(text: &str) -> Option<pb::TopicSettings> {
+pub fn settings(text: &str) -> Option<pb::TopicSettings> {
     let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
     Some(pb::TopicSettings {
         values: pairs.map(|(key, value)| (key.into(), value.into())).collect(),
@@ -32,14 +32,14 @@ fn try_create(node: &TestNode, replication_factor: u32, text: &str) -> Result<()
     block_on(admin(node).create_topic(request)).map(drop).map_err(|error| error.to_string())
 }
 
-fn alter(node: &TestNode, text: &str) -> Result<(), String> {
+pub fn alter(node: &TestNode, text: &str) -> Result<(), String> {
     let (name, settings) = (TOPIC.into(), settings(text));
     let request = pb::AlterTopicRequest { name, settings, ..Default::default() };
     block_on(admin(node).alter_topic(request)).map(drop).map_err(|error| error.to_string())
 }
 
 /// A tombstone without a value.
-fn keyed(key: &str, value: Option<&str>) -> Record {
+pub fn keyed(key: &str, value: Option<&str>) -> Record {
     let bytes = |text: &str| text.as_bytes().to_vec().into();
     Record { key: Some(bytes(key)), value: value.map(bytes), ..Record::of_value("", Timestamp(0)) }
 }
@@ -59,7 +59,7 @@ fn write_keys(node: &TestNode, keys: usize, value: &str) {
 }
 
 /// Runs a pass on the replicas of all nodes that run. Returns their state afterwards.
-fn compact(node: &TestNode) -> Vec<pb::Compaction> {
+pub fn compact(node: &TestNode) -> Vec<pb::Compaction> {
     let mut admin = admin(node);
     let is_down = |one: &pb::ReplicaCompaction| one.error.starts_with("the node at");
     node.until("every replica has the request", |_| {

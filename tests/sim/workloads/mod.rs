@@ -6,6 +6,7 @@ mod backups;
 mod compaction;
 mod groups;
 mod kafka;
+mod keys;
 mod members;
 mod records;
 mod schemas;
@@ -36,12 +37,14 @@ pub static ALL: &[Kind] = &[
     backups::KIND,
     schemas::KIND,
     shares::KIND,
+    keys::KIND,
 ];
 
 /// Shows on small histories that the larger checks can fail.
 pub fn prove() {
     crate::checker::prove();
     kafka::prove();
+    keys::prove();
     shares::prove();
     transactions::prove();
 }

@@ -1,15 +1,18 @@
-"""Producers and workers for duramen's work queue."""
+"""Producers and workers for duramen's work queue, and reads and writes by key."""
 
 from pkgutil import extend_path
 
 from ._client import Client
-from ._errors import Error, OutcomeUnknown, Rejected, Unavailable
+from ._errors import Conflict, Error, OutcomeUnknown, Rejected, Unavailable
+from ._keys import Entry
 from ._messages import Dead, Job, Message, Payload, Result
 from ._worker import Worker
 
 __all__ = [
     "Client",
+    "Conflict",
     "Dead",
+    "Entry",
     "Error",
     "Job",
     "Message",

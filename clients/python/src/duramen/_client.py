@@ -1,4 +1,4 @@
-"""The client: its settings, and the producer's requests."""
+"""The client: its settings, the producer's requests, and those by key."""
 
 import base64
 import os
@@ -6,10 +6,11 @@ import ssl
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
+from . import _keys
 from ._cluster import Cluster, Request
 from ._errors import Error
 from ._http import Endpoint, tls_context
-from ._messages import SECONDS_MAX, Message, Payload, address, batches, check_range, encode
+from ._messages import SECONDS_MAX, Message, Payload, address, batches, check_range, encode, to_bytes
 
 ADDRESS_DEFAULT = "127.0.0.1:8080"
 
@@ -56,6 +57,27 @@ class Client:
     def close(self) -> None:
         """Closes idle connections. A later request opens a new one."""
         self._cluster.close()
+
+    def get(self, topic: str, key: str | bytes) -> _keys.Entry | None:
+        """The newest committed record of a key, in any topic; `None` if there is no such key."""
+        return _keys.entry(self._cluster.ask(_keys.request("GET", topic, key, b"", {}, (self.timeout, self.deadline))))
+
+    def put(
+        self, topic: str, key: str | bytes, value: Payload, *, if_version: str | None = None, if_absent: bool = False
+    ) -> str:
+        """Writes a key, and returns its new version.
+
+        In a table, `if_version` and `if_absent` raise `Conflict` unless the key has that version, or does not exist.
+        A write whose outcome is unknown is not repeated: it raises `OutcomeUnknown`.
+        """
+        condition = _keys.condition(if_version, if_absent)
+        request = _keys.request("PUT", topic, key, to_bytes(value), condition, (self.timeout, self.deadline))
+        return _keys.version(self._cluster.ask(request))
+
+    def delete(self, topic: str, key: str | bytes, *, if_version: str | None = None) -> None:
+        """Deletes a key, by a record without a value. The errors are those of `put`."""
+        request = _keys.request("DELETE", topic, key, b"", _keys.condition(if_version), (self.timeout, self.deadline))
+        _keys.version(self._cluster.ask(request))
 
     def create_namespace(self, name: str) -> None:
         """Creates a namespace, unless it exists."""

@@ -5,7 +5,7 @@ import logging
 import random
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from ._errors import Error, OutcomeUnknown, Rejected, Unavailable, printable
@@ -25,6 +25,7 @@ NOT_NOW = {408, 409, 421, 429, 507}
 class Request:
     path: str
     body: object
+    """Bytes are sent as they are, and anything else as JSON."""
     expects: str
     """A field that every successful answer has."""
     repeatable: bool
@@ -34,6 +35,10 @@ class Request:
     wait: float = 0
     """How long the node may take on purpose, beyond `timeout`."""
     cancel: threading.Event = field(default_factory=threading.Event)
+    method: str = "POST"
+    headers: Mapping[str, str] = field(default_factory=lambda: {"Content-Type": "application/json"})
+    key: str = ""
+    """Follows the path. Errors leave it out."""
 
 
 @dataclass(frozen=True)
@@ -50,15 +55,20 @@ class Failure:
 
 def judge(response: Response, request: Request) -> Json | Failure:
     """The answer in a response, or why there is none."""
+    if request.method == "GET" and response.status == 200 and "duramen-offset" in response.headers:
+        return {"value": response.body, "headers": response.headers}
     try:
         answer = json.loads(response.body)
     except (ValueError, RecursionError):
         answer = None
     answer, status = answer if isinstance(answer, dict) else {}, response.status
     # An empty queue is 404 with an empty list.
-    if request.expects in answer and status in (200, 201, 404):
+    if request.expects in answer and status in (200, 201, 404, 412):
         return answer
     error = answer.get("error", response.body.decode(errors="replace").strip())
+    code = error.get("code") if isinstance(error, dict) else None
+    if request.key and code == "no_such_key":
+        return {}
     error = str(error.get("message") if isinstance(error, dict) else error)[:REASON_CHARS_MAX]
     if error == "invalid namespace":
         error = "there is no such namespace: `Client.create_namespace` or `duramen queue namespace create` makes one"
@@ -66,9 +76,12 @@ def judge(response: Response, request: Request) -> Json | Failure:
         error = "the node is of version 0.2.0 or earlier, and takes no lists of messages: upgrade it"
     # A node answers 503 also when its leader changes while a message is being stored.
     unknown = status >= 500 and status not in NOT_NOW or status < 300
+    if request.key and (status == 503 or request.method == "GET"):
+        return Failure(f"{status} {error}", False, status, not unknown and status not in NOT_NOW)
     # The status for a name that a topic has, 409 or in earlier releases 500, has other causes too.
     is_name_taken = request.path == "/ns" and error.startswith("there is a topic of this name")
-    final = not unknown and status not in NOT_NOW or is_name_taken
+    lacks_index = bool(request.key) and code == "not_now"
+    final = not unknown and status not in NOT_NOW or is_name_taken or lacks_index
     is_seconds = response.retry_after.isascii() and response.retry_after.isdigit()
     retry_after = float(response.retry_after) if is_seconds else 0
     return Failure(f"{status} {error}", unknown and not final, status, final, retry_after)
@@ -87,7 +100,7 @@ class Cluster:
             endpoint.close()
 
     def ask(self, request: Request) -> Json:
-        body = json.dumps(request.body, allow_nan=False).encode()
+        body = request.body if isinstance(request.body, bytes) else json.dumps(request.body, allow_nan=False).encode()
         ends = time.monotonic() + request.deadline
         count = len(self._endpoints)
         failures: dict[int, Failure] = {}
@@ -105,7 +118,7 @@ class Cluster:
             if not isinstance(outcome, Failure):
                 self._current = node
                 return outcome
-            failures[node], unknown = outcome, unknown or outcome.unknown
+            failures[node], unknown = outcome, unknown or (outcome.unknown and request.method != "GET")
             if self._current == node:
                 self._current = (node + 1) % count
             if outcome.final or sum(failure.tls_rejected for failure in failures.values()) == count:
@@ -118,13 +131,17 @@ class Cluster:
         reasons = "; ".join(self._describe(node, failure) for node, failure in failures.items())
         if not unknown:
             raise Unavailable(f"no node accepted {request.path} within {request.deadline:g} s: {reasons}")
-        advice = "" if request.repeatable else ". With a unique_key, a message is sent again by itself"
+        advice = ". Read the key" if request.key else ". With a unique_key, a message is sent again by itself"
+        advice = "" if request.repeatable else advice
         raise OutcomeUnknown(f"whether {request.path} had an effect is unknown: {reasons}{advice}")
 
     def _ask_node(self, node: int, request: Request, body: bytes, timeout: float) -> Json | Failure:
         endpoint = self._endpoints[node]
+        headers = dict(request.headers)
+        if authorization := self._authorization():
+            headers["Authorization"] = authorization
         try:
-            response = endpoint.post(request.path, body, self._authorization(), timeout, request.cancel)
+            response = endpoint.send(request.method, request.path + request.key, headers, body, timeout, request.cancel)
         except NoResponse as error:
             failure = Failure(str(error), unknown=error.sent, tls_rejected=error.tls_rejected)
             if node not in self._silent and not request.cancel.is_set():

@@ -17,6 +17,13 @@ class Rejected(Error):
     """The HTTP status; `None` if TLS failed."""
 
 
+class Conflict(Rejected):
+    """The condition of a write does not hold, and nothing was stored."""
+
+    version: str | None = None
+    """The key's version; `None` if there is no such key."""
+
+
 class Unavailable(Error):
     """No node accepted the request before the deadline. It had no effect."""
 

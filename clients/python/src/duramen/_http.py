@@ -14,7 +14,8 @@ import threading
 import time
 import weakref
 from collections import deque
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, cast
 from urllib.parse import quote, urlsplit
@@ -34,6 +35,8 @@ class Response:
     status: int
     retry_after: str
     body: bytes
+    headers: Mapping[str, str] = field(default_factory=dict)
+    """By their names in lower case."""
 
 
 class NoResponse(Exception):
@@ -76,14 +79,13 @@ class Endpoint:
     def close(self) -> None:
         _close_all(self._idle)
 
-    def post(
-        self, path: str, body: bytes, authorization: str | None, timeout: float, cancel: threading.Event
+    def send(
+        self, method: str, path: str, headers: Mapping[str, str], body: bytes, timeout: float, cancel: threading.Event
     ) -> Response:
         """Sends a request and reads its answer within `timeout` seconds, or raises `NoResponse`."""
         ends = time.monotonic() + timeout
-        lines = [f"POST {self._prefix}{path} HTTP/1.1", f"Host: {self._host}", "User-Agent: duramen-python"]
-        lines += ["Content-Type: application/json", f"Content-Length: {len(body)}"]
-        lines += [f"Authorization: {authorization}"] if authorization else []
+        lines = [f"{method} {self._prefix}{path} HTTP/1.1", f"Host: {self._host}", "User-Agent: duramen-python"]
+        lines += [f"Content-Length: {len(body)}", *(f"{name}: {value}" for name, value in headers.items())]
         try:
             connection = self._reuse() or self._connect(min(timeout, CONNECT_SECONDS_MAX))
         except OSError as error:
@@ -159,7 +161,8 @@ def _read(reader: _Reader) -> tuple[Response, bool]:
         body = answer.read(ANSWER_BYTES_MAX)
         if answer.length or answer.read(1):
             raise OSError(f"the answer is incomplete, or has more than {ANSWER_BYTES_MAX} bytes")
-        return Response(answer.status, answer.getheader("Retry-After", ""), body), not answer.will_close
+        headers = {name.lower(): value for name, value in answer.getheaders()}
+        return Response(answer.status, headers.get("retry-after", ""), body, headers), not answer.will_close
 
 
 def _is_open(connection: socket.socket) -> bool:

@@ -6,7 +6,8 @@
 use super::ClusterClient;
 use crate::fetch::{self, Located};
 use crate::{
-    Chunk, Chunks, Client, ClientError, Consistency, FetchOptions, Position, Refusal, Target,
+    Chunk, Chunks, Client, ClientError, Consistency, FetchOptions, Position, Refusal, Selection,
+    Target,
 };
 use duramen_guards::{Classify, ErrorClass, chance_of_machine};
 use duramen_model::{Chance, Offset, batch};
@@ -39,8 +40,7 @@ pub struct ClusterChunks {
     is_near_end: bool,
     /// A replica has confirmed that the next offset exists.
     is_located: bool,
-    /// The read includes markers, and open and aborted transactions.
-    is_uncommitted: bool,
+    selection: Selection,
     /// The read was opened successfully.
     has_begun: bool,
     /// How long to keep trying without an answer.
@@ -67,9 +67,9 @@ impl ClusterChunks {
         target: &Target,
         options: FetchOptions,
         patience: Duration,
-        is_uncommitted: bool,
+        selection: Selection,
     ) -> Result<Self, ClientError> {
-        let mut opened = Self { is_uncommitted, ..Self::new(cluster, target, options, patience) };
+        let mut opened = Self { selection, ..Self::new(cluster, target, options, patience) };
         opened.locate().await?;
         opened.ensure_open().await?;
         opened.has_begun = true;
@@ -111,7 +111,7 @@ impl ClusterChunks {
             topic_id: 0,
             is_near_end: matches!(options.position, Position::End | Position::BeforeEnd(_)),
             is_located: false,
-            is_uncommitted: false,
+            selection: Selection::default(),
             has_begun: false,
             patience,
             chunks: None,
@@ -311,7 +311,7 @@ impl ClusterChunks {
         let mut client = self.replica().await?;
         let address = client.address().to_owned();
         let opening =
-            fetch::open(&mut client, &self.target, options, self.topic_id, self.is_uncommitted);
+            fetch::open(&mut client, &self.target, options, self.topic_id, &self.selection);
         let opened = tokio::time::timeout(OPEN_MAX, opening).await;
         let chunks = self.heard(&address, opened.unwrap_or_else(|_| Err(silent(&address))))?;
         Ok((address, chunks))

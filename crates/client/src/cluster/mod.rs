@@ -3,7 +3,7 @@
 
 mod fetch;
 mod groups;
-mod key;
+mod keys;
 mod lane;
 mod member;
 mod options;
@@ -19,13 +19,13 @@ mod tests;
 
 pub use fetch::ClusterChunks;
 pub use groups::GroupList;
-pub use key::partition_of_key;
+pub use keys::{Condition, Entry, TopicKeys, Written};
 pub use member::{GroupEvent, GroupMember};
 pub use options::{BreakerListener, ClusterOptions};
 pub use producer::{ClusterProducer, Delivered, Partitioning, ProducerOptions, Receipt};
 pub use worker::{Job, JobResult, NotBegun, Worker};
 
-use super::{Admin, Client, ClientError, LeaderHint, Target, TlsRejection};
+use super::{Admin, Client, ClientError, LeaderHint, Selection, Target, TlsRejection};
 use crate::wire::pb::duramen::v1::DescribeResponse;
 use duramen_guards::Breaker;
 use duramen_model::{Clock, Offset, SystemClock};
@@ -57,6 +57,8 @@ struct Shared {
     turn: AtomicUsize,
     /// The same among the nodes that are asked for metadata.
     refreshes: AtomicUsize,
+    /// Producer ids for writes by key that are not in use, each with its next sequence number in the partition.
+    key_writers: Mutex<HashMap<Target, Vec<(i64, i32)>>>,
 }
 
 #[derive(Debug)]
@@ -107,6 +109,7 @@ impl ClusterClient {
             nodes: Mutex::default(),
             turn: AtomicUsize::new(0),
             refreshes: AtomicUsize::new(0),
+            key_writers: Mutex::default(),
         }));
         cluster.any().await?;
         cluster.refresh().await;
@@ -131,7 +134,19 @@ impl ClusterClient {
         options: super::FetchOptions,
         patience: Duration,
     ) -> Result<ClusterChunks, ClientError> {
-        ClusterChunks::open(self.clone(), target, options, patience, false).await
+        self.fetch_selected(target, options, patience, Selection::default()).await
+    }
+
+    /// As [`ClusterClient::fetch`], with a choice of what the nodes send.
+    #[doc(hidden)]
+    pub async fn fetch_selected(
+        &self,
+        target: &Target,
+        options: super::FetchOptions,
+        patience: Duration,
+        selection: Selection,
+    ) -> Result<ClusterChunks, ClientError> {
+        ClusterChunks::open(self.clone(), target, options, patience, selection).await
     }
 
     /// As [`ClusterClient::fetch`], with all that is stored: also markers, and open and aborted transactions.
@@ -142,7 +157,8 @@ impl ClusterClient {
         options: super::FetchOptions,
         patience: Duration,
     ) -> Result<ClusterChunks, ClientError> {
-        ClusterChunks::open(self.clone(), target, options, patience, true).await
+        let all = Selection { is_uncommitted: true, ..Selection::default() };
+        self.fetch_selected(target, options, patience, all).await
     }
 
     /// Resolves a position to an offset, counting all records acknowledged before

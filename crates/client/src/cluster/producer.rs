@@ -1,8 +1,8 @@
 //! Appends to the partitions of a topic. Each batch is stored once and in order, even if leaders change.
 
+use super::ClusterClient;
 use super::lane::{self, Lane, Submitted};
 use super::stamp::sequences;
-use super::{ClusterClient, key};
 use crate::{Ack, ClientError, Refusal, Target};
 use bytes::Bytes;
 use duramen_guards::Limiter;
@@ -127,7 +127,7 @@ impl ClusterProducer {
             // A guess would put the key into another partition than its earlier records.
             Partitioning::Key(bytes) => {
                 match self.cluster.partitions_within(&self.topic, self.options.deadline).await {
-                    Ok(count) => key::partition_of_key(bytes, count.unwrap_or(1).max(1)),
+                    Ok(count) => duramen_model::partition_of_key(bytes, count.unwrap_or(1).max(1)),
                     Err(error) => {
                         // The receipt is held here.
                         let _ = reply.send(Err(error));

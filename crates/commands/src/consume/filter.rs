@@ -1,6 +1,7 @@
 //! Chooses records by key and value. Pure.
 
 use clap::Args;
+use duramen_client::{KEYS_MAX, Selection};
 use duramen_model::Record;
 use regex::bytes::Regex;
 use std::ffi::OsString;
@@ -19,6 +20,13 @@ pub struct Filter {
 }
 
 impl Filter {
+    /// What the nodes need to send. `decodes`: keys are compared after they were decoded.
+    pub fn selection(&self, decodes: bool) -> Selection {
+        let keys = self.keys.iter().filter(|_| self.keys.len() <= KEYS_MAX);
+        let keys = keys.map(|key| key.as_bytes().to_vec().into()).collect();
+        Selection { keys, has_encoded_keys: decodes, ..Selection::default() }
+    }
+
     /// Whether the record has one of the keys, and matches one of the patterns. Null equals no key and matches
     /// no pattern, not even an empty one.
     pub fn accepts(&self, record: &Record) -> bool {

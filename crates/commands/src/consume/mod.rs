@@ -1,7 +1,7 @@
 //! `duramen consume`: prints records of a log.
 
 mod csv;
-mod decode;
+pub(crate) mod decode;
 mod fields;
 mod filter;
 pub mod format;

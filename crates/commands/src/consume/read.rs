@@ -3,7 +3,9 @@
 use super::print::Piece;
 use super::{ConsumeArgs, Partition};
 use crate::{Class, ClusterAddress, Failure};
-use duramen_client::{ClientError, ClusterClient, Consistency, FetchOptions, Position, Target};
+use duramen_client::{
+    ClientError, ClusterClient, Consistency, FetchOptions, Position, Selection, Target,
+};
 use duramen_model::{Offset, Timestamp};
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt, TryStreamExt};
@@ -39,6 +41,7 @@ pub struct Reading<'a> {
     until: Option<Timestamp>,
     follow: bool,
     consistency: Consistency,
+    selection: Selection,
     /// How far each partition was handed to the printer: the next offset.
     handed: RefCell<BTreeMap<u32, Offset>>,
     /// Whether it has said that it waits for the object store.
@@ -95,6 +98,7 @@ impl<'a> Reading<'a> {
             until,
             follow: args.follow,
             consistency: args.consistency.into(),
+            selection: args.filter.selection(args.decode),
             handed: RefCell::default(),
             has_waited: Cell::default(),
         })
@@ -114,6 +118,7 @@ impl<'a> Reading<'a> {
             until: None,
             follow: args.follow,
             consistency: args.consistency.into(),
+            selection: args.filter.selection(args.decode),
             handed: RefCell::default(),
             has_waited: Cell::default(),
         })
@@ -200,7 +205,8 @@ impl<'a> Reading<'a> {
             consistency: self.consistency,
         };
         let mut chunks = loop {
-            match cluster.fetch(&self.target(partition), options, PATIENCE).await {
+            let (target, selection) = (self.target(partition), self.selection.clone());
+            match cluster.fetch_selected(&target, options, PATIENCE, selection).await {
                 Err(error) if self.waits_out(&error) => {}
                 fetched => break fetched.map_err(failed)?,
             }

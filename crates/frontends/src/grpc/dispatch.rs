@@ -52,6 +52,8 @@ const PASSED_ON: [&str; 5] = [
 const QUEUE: &str = "/duramen.v1.Queue/";
 /// Those of them in which workers wait.
 const OF_WORKERS: [&str; 3] = ["Dequeue", "DequeueStream", "GetOffer"];
+/// The services whose messages may be as large as a batch.
+const WITH_RECORDS: [&str; 3] = ["/duramen.v1.Log/", "/duramen.v1.Keys/", QUEUE];
 /// The method that probes call.
 const PROBE: &str = "/grpc.health.v1.Health/Check";
 
@@ -318,7 +320,7 @@ impl<B: log_v1::Log, D: duramen::Log> Dispatch<B, D> {
         let (path, limits) = (head.uri.path(), &self.limits);
         let (request_budget, bytes_max) = match needed {
             Needed::Node => (&limits.of_nodes, MessageMax::Other),
-            _ if path.starts_with("/duramen.v1.Log/") || path.starts_with(QUEUE) => {
+            _ if WITH_RECORDS.iter().any(|service| path.starts_with(service)) => {
                 (&limits.of_clients, limits.bytes_max)
             }
             _ => (&limits.of_clients, MessageMax::Fixed(MESSAGE_BYTES_MAX)),

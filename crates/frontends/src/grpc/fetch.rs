@@ -5,6 +5,7 @@ use super::cursor::{Cursor, end_for};
 use super::deleted::without_deleted;
 use super::dispatch::Client;
 use super::holes::{before_end, before_hole};
+use super::key_filter::KeyFilter;
 use super::message_limit::MessageLimit;
 use crate::net::authenticator::StreamPass;
 use crate::net::drain::Drain;
@@ -53,6 +54,7 @@ pub struct FetchContext {
 pub struct Fetch<P> {
     cursor: Cursor<P>,
     format: pb::FetchFormat,
+    filter: Option<KeyFilter>,
     /// Whether the client expects holes.
     has_holes: bool,
     /// Where a fetch without `follow` ends: the log's end when it began.
@@ -81,6 +83,7 @@ impl<P: PartitionApi> Fetch<P> {
             (true, true, pb::FetchFormat::Batches) => Isolation::Everything,
             _ => return Err(Refusal::invalid("uncommitted needs FETCH_FORMAT_BATCHES and holes")),
         };
+        let filter = KeyFilter::of(&request)?;
         partition.readable()?;
         if let Some(Position::Offset(offset)) = request.position {
             catch_up_to(&partition, Offset(offset)).await?;
@@ -109,7 +112,7 @@ impl<P: PartitionApi> Fetch<P> {
         let has_holes = request.holes;
         let mut cursor = Cursor::new(partition, request.topic, next, peer, pass, quotas, drain);
         cursor.isolation = isolation;
-        Ok(Self { cursor, format, has_holes, end, wanted, bytes_max, topic_id, message })
+        Ok(Self { cursor, format, filter, has_holes, end, wanted, bytes_max, topic_id, message })
     }
 
     /// The next response; `None` after the last one.
@@ -187,10 +190,17 @@ impl<P: PartitionApi> Fetch<P> {
 
     async fn read_records(&self) -> Result<pb::FetchResponse, Refusal> {
         let (from, end) = (self.cursor.next, self.end.unwrap_or(Offset(u64::MAX)));
-        let count = self.wanted.unwrap_or(u64::MAX).min(RESPONSE_RECORDS_MAX).min(end.0 - from.0);
+        let wanted = self.wanted.unwrap_or(u64::MAX).min(RESPONSE_RECORDS_MAX);
+        let count =
+            if self.filter.is_some() { RESPONSE_RECORDS_MAX } else { wanted }.min(end.0 - from.0);
         let mut page =
             self.cursor.partition.read_page(from, count as usize, self.bytes_max).await?;
         page.records.truncate(page.records.partition_point(|(offset, _)| *offset < end));
+        if let Some(filter) = &self.filter {
+            page.records.retain(|(_, record)| filter.accepts(record.key.as_deref()));
+            page.next = page.records.get(wanted as usize).map_or(page.next, |(offset, _)| *offset);
+            page.records.truncate(wanted as usize);
+        }
         let mut response = self.nothing();
         response.next_offset = page.next.min(end).0;
         if let Some((first, _)) = page.records.first().filter(|_| !self.has_holes) {
@@ -212,6 +222,11 @@ impl<P: PartitionApi> Fetch<P> {
         }
         if !self.has_holes {
             chunk = before_hole(chunk, from)?;
+        }
+        if let Some(filter) = &self.filter {
+            chunk = filter.apply(chunk)?;
+            // Little is sent, so nothing else makes this read wait, and others share this thread.
+            tokio::task::yield_now().await;
         }
         let base = chunk.base.min(from);
         let response = pb::FetchResponse {

@@ -69,6 +69,8 @@ pub static PROTOCOL: Protocol = Protocol {
         ("list_transactions", "duramen.v1.Transactions/ListTransactions"),
         ("abort_transaction", "duramen.v1.Transactions/AbortTransaction"),
         ("schemas", "duramen.v1.Schemas/Send"),
+        ("get_keys", "duramen.v1.Keys/GetKeys"),
+        ("put_key", "duramen.v1.Keys/PutKey"),
         // Released labels of metrics: "book" stands for `log.v1`.
         ("book_produce", "log.v1.Log/Produce"),
         ("book_produce_stream", "log.v1.Log/ProduceStream"),
@@ -150,6 +152,9 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Transactions/AbortTransaction", Known),
     // The permissions depend on the request's subject.
     ("/duramen.v1.Schemas/Send", Known),
+    ("/duramen.v1.Keys/GetKeys", Topic(Consume)),
+    // With a condition it also needs `consume`.
+    ("/duramen.v1.Keys/PutKey", Topic(Produce)),
     ("/duramen.v1.Observe/Tree", Whole(Observe)),
     ("/duramen.v1.Observe/Tap", Whole(Observe)),
     ("/duramen.v1.Observe/Explain", Whole(Observe)),
@@ -232,9 +237,10 @@ mod tests {
             assert_eq!(name(path), "other", "{path}");
         }
         for (path, _) in TABLE {
-            let has_name = ["Log/", "Admin/", "Groups/", "Queue/", "Transactions/", "Schemas/"]
-                .iter()
-                .any(|service| path.contains(service));
+            let has_name =
+                ["Log/", "Admin/", "Groups/", "Queue/", "Transactions/", "Schemas/", "Keys/"]
+                    .iter()
+                    .any(|service| path.contains(service));
             assert_eq!(name(path) != "other", has_name, "{path}");
         }
     }

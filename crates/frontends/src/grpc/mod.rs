@@ -12,6 +12,8 @@ mod groups;
 mod health;
 mod holes;
 mod idle;
+mod key_filter;
+mod keys;
 mod log;
 mod log_v1;
 mod message_limit;

@@ -31,8 +31,9 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 const FETCH: &str = "/duramen.v1.Log/FetchOnce";
 const COMMIT: &str = "/duramen.v1.Groups/CommitPositions";
-/// Any node passes this on to the registry's leader, which judges the client.
-const SCHEMAS: &str = "/duramen.v1.Schemas/Send";
+/// Any node passes these on by itself. The node that answers judges the client.
+const PASSED_ON: [&str; 3] =
+    ["/duramen.v1.Schemas/Send", "/duramen.v1.Keys/GetKeys", "/duramen.v1.Keys/PutKey"];
 
 /// The methods that are relayed. None waits for news, and each can be repeated.
 const RELAYED: [&str; 5] = [
@@ -46,8 +47,8 @@ const RELAYED: [&str; 5] = [
 /// The client on whose behalf a call claims to be made; `None` if it is not relayed.
 pub fn client_of<B>(call: &Request<B>) -> Option<String> {
     let path = call.uri().path();
-    let is_relayed =
-        (RELAYED.contains(&path) || path == SCHEMAS) && call.headers().contains_key(ON_BEHALF_OF);
+    let is_relayed = (RELAYED.contains(&path) || PASSED_ON.contains(&path))
+        && call.headers().contains_key(ON_BEHALF_OF);
     is_relayed.then(|| on_behalf_of(&MetadataMap::from_headers(call.headers().clone())))
 }
 

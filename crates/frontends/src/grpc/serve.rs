@@ -6,6 +6,7 @@ use super::fetch::FetchLimits;
 use super::groups::{GroupParts, GroupsService};
 use super::health::HealthSwitch;
 use super::idle::{Idle, IdleAction};
+use super::keys::KeysService;
 use super::log::{DuramenLog, Proposer};
 use super::log_v1::LogV1;
 use super::methods::PROTOCOL;
@@ -28,6 +29,7 @@ use crate::net::stream::Stream;
 use duramen_client::wire::pb;
 use duramen_client::wire::pb::duramen::v1::admin_server::AdminServer;
 use duramen_client::wire::pb::duramen::v1::groups_server::GroupsServer;
+use duramen_client::wire::pb::duramen::v1::keys_server::KeysServer;
 use duramen_client::wire::pb::duramen::v1::observe_server::ObserveServer;
 use duramen_client::wire::pb::duramen::v1::queue_server::QueueServer;
 use duramen_client::wire::pb::duramen::v1::schemas_server::SchemasServer;
@@ -227,6 +229,8 @@ impl<T: TopicsApi> GrpcFrontend<T> {
         let (backend, limits) = (&self.backend, &self.limits);
         let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, limits.message_bytes_max);
+        let keys =
+            KeysService { keys: backend.keys(route.clone()), wait_max: limits.request_deadline };
         let clock = &backend.clock;
         let log_v1 = LogV1 {
             route: route.clone(),
@@ -280,6 +284,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
         });
         Dispatch::new(log_v1, duramen, calls, authenticator, limits.port_limits())
             .with(self.admin.clone().map(|admin| AdminServer::new(admin.draining(drain))))
+            .with(Some(KeysServer::new(keys).max_decoding_message_size(limits.message_bytes_max)))
             .with(groups.map(GroupsServer::new))
             .with(queue)
             .with(observe.map(ObserveServer::new))

@@ -27,6 +27,7 @@ const OFFERED: &[&str] = &[
     "Log/FetchOnce",
     "Log/Describe",
     "Log/Metadata",
+    "Keys/GetKeys",
     "Admin/CreateTopic",
     "Admin/AlterTopic",
     "Admin/DeleteTopic",

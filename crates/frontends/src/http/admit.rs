@@ -41,7 +41,9 @@ pub async fn admit(
     if needed == Needed::Nothing {
         return next.run(request).await;
     }
-    let call = format!("{} {path}", request.method());
+    // The audit log shows the call, and a key is the user's data.
+    let key = super::keys::in_path(path).map_or("", |(_, key)| key);
+    let call = format!("{} {}", request.method(), &path[..path.len() - key.len()]);
     let client = request.extensions_mut().remove();
     let Client { peer, caller, slot, .. } = client.expect("each connection adds its client");
     let asked = (&PROTOCOL, &*call);

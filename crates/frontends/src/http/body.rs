@@ -19,13 +19,18 @@ use std::borrow::Cow;
 /// does not arrive in time, 429 if incomplete requests exceed their budget, 400 if the
 /// connection breaks or the body is not the UTF-16 that its byte-order mark announces.
 pub async fn read(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpError> {
+    unmarked_text(read_raw(body, limits).await?)
+}
+
+/// As [`read`], for a body that is no text.
+pub async fn read_raw(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpError> {
     let bytes_max = limits.body_bytes_max;
     if body.size_hint().lower() > bytes_max as u64 {
         return Err(too_large(bytes_max));
     }
     let body = limits.request_budget.of_request(&PROTOCOL, body, limits.request_deadline);
     let error = match Limited::new(body, bytes_max).collect().await {
-        Ok(collected) => return unmarked_text(collected.to_bytes()),
+        Ok(collected) => return Ok(collected.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => return Err(too_large(bytes_max)),
         Err(error) => error,
     };

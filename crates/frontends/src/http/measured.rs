@@ -16,6 +16,9 @@ pub static PROTOCOL: Protocol = Protocol {
     methods: &[
         ("append", "POST /v1/topics/{topic}/records"),
         ("read", "GET /v1/topics/{topic}/records"),
+        ("get_key", "GET /v1/topics/{topic}/keys/{key}"),
+        ("put_key", "PUT /v1/topics/{topic}/keys/{key}"),
+        ("delete_key", "DELETE /v1/topics/{topic}/keys/{key}"),
         ("enqueue", "POST /message/enqueue"),
         ("dequeue", "POST /message/dequeue"),
         ("settle", "POST /message/ack"),
@@ -58,6 +61,11 @@ fn method_of(verb: &Method, path: &str) -> &'static str {
         path if super::queue::serves(path) => "queue",
         path if crate::schemas::serves(path) => "schemas",
         "/livez" | "/readyz" | "/metrics" => "probe",
+        path if super::keys::in_path(path).is_some() => match *verb {
+            Method::PUT => "put_key",
+            Method::DELETE => "delete_key",
+            _ => "get_key",
+        },
         path if path.starts_with("/v1/topics/") && path.ends_with("/records") => {
             if verb == Method::POST { "append" } else { "read" }
         }

@@ -13,6 +13,7 @@ mod fields;
 pub mod fuzz;
 mod health;
 mod json;
+mod keys;
 mod log_v1;
 mod measured;
 mod observe;

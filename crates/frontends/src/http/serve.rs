@@ -7,12 +7,13 @@ use super::origin::HostNames;
 use super::queue::{enqueue, inspect, namespaces, work};
 use super::reports::{self, Reports};
 use super::{
-    admit, directory, error, faults, health, log_v1, measured, observe, openapi, origin, records,
-    schemas,
+    admit, directory, error, faults, health, keys, log_v1, measured, observe, openapi, origin,
+    records, schemas,
 };
 use crate::backend::Backend;
 use crate::calls::Calls;
 use crate::grpc::{Client, GrpcFrontend, GrpcWeb};
+use crate::keys::Keys;
 use crate::net::authenticator::{Authenticator, Needed};
 use crate::net::connections::ConnectionSlot;
 use crate::net::counted::counted;
@@ -104,6 +105,7 @@ pub struct HttpFrontend<T> {
 pub struct App<T> {
     pub backend: Backend<T>,
     pub route: Route<T>,
+    pub keys: Keys<T>,
     pub limits: HttpLimits,
     pub drain: Drain,
     pub calls: Arc<Calls>,
@@ -143,6 +145,7 @@ impl<T: TopicsApi> HttpFrontend<T> {
             crowding: Crowding::new(&limits, Arc::clone(&backend.counters)),
             web: grpc.map(|grpc| grpc.web(drain.clone())),
             router: router(App {
+                keys: backend.keys(route.clone()),
                 backend,
                 route,
                 limits,
@@ -223,6 +226,13 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
         .route(
             "/v1/topics/{topic}/records",
             get(records::read::<T>).post(records::append::<T>).fallback(error::method_not_allowed),
+        )
+        .route(
+            "/v1/topics/{topic}/keys/{*key}",
+            get(keys::get::<T>)
+                .put(keys::write::<T>)
+                .delete(keys::write::<T>)
+                .fallback(keys::method_not_allowed),
         )
         .fallback(schemas::serve_or_reject::<T>)
         .layer(admit)

@@ -15,6 +15,7 @@ use duramen_observe::metrics::Outcome;
 use duramen_state::access::Denied;
 use duramen_state::api::control::ControlError;
 use duramen_state::api::groups::GroupError;
+use duramen_state::api::keys::KeyError;
 use duramen_state::api::observe::ObserveError;
 use duramen_state::api::partition::{LeaderHint, ProduceError, ReadError, SequenceFault};
 use duramen_state::api::queue::QueueError;
@@ -104,6 +105,13 @@ impl Refusal {
     /// The deadline passed before a read was answered.
     pub fn read_deadline() -> Self {
         Self::new(Code::DeadlineExceeded, "DEADLINE", "the deadline passed; nothing was changed")
+    }
+
+    /// The deadline passed before a search for keys had ended.
+    pub fn search_deadline() -> Self {
+        let message = "the deadline passed before the search had ended, so it is not known whether the key exists: \
+                       name its partition, or use a table (docs/keys.md)";
+        Self::new(Code::DeadlineExceeded, "DEADLINE", message)
     }
 
     /// The schema registry has not answered a request that it may have carried out.
@@ -283,6 +291,17 @@ impl From<ReadError> for Refusal {
             ReadError::Io { .. } => (Code::Internal, "IO", None),
         };
         Self { retry_after, ..Self::new(code, reason, error.to_string()) }
+    }
+}
+
+impl From<KeyError> for Refusal {
+    fn from(error: KeyError) -> Self {
+        match error {
+            KeyError::Read(error) => error.into(),
+            KeyError::Produce(error) => error.into(),
+            KeyError::NoConditions(why) => Self::not_now(why),
+            KeyError::TooLarge => Self::new(Code::InvalidArgument, "TOO_LARGE", error.to_string()),
+        }
     }
 }
 

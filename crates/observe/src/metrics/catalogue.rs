@@ -145,6 +145,15 @@ catalogue! {
     COMPACTION_FAILING = "duramen_compaction_failing" Gauge "1"
         ["topic", "partition"]
         "1 while compaction is stopped by a full disk, a damaged file or another error.";
+    TABLE_KEYS = "duramen_table_keys" Gauge "{key}"
+        ["topic", "partition"]
+        "Keys in the index of a table's replica.";
+    TABLE_INDEX_BYTES = "duramen_table_index_bytes" Gauge "By"
+        ["topic", "partition"]
+        "Memory of that index, which counts for tables.index_bytes_max.";
+    TABLE_INDEX_FAILING = "duramen_table_index_failing" Gauge "1"
+        ["topic", "partition"]
+        "1 while a table's replica has no index, because memory is lacking or a read has failed.";
     DAMAGED_FILES = "duramen_damaged_files" Gauge "{file}" []
         "Files that are known to be damaged, up to 32 for each replica. A replica whose start \
          failed counts as one.";

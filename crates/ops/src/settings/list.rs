@@ -232,6 +232,14 @@ settings! {
         plugin_unavailable: WhenUnavailable = WhenUnavailable::Reject;
     }
 
+    /// Tables: topics with key_index=true.
+    #[derive(Eq)]
+    tables: TableSettings {
+        /// Memory for the indexes of all tables on this node; a key takes up to 64 bytes. Beyond it the largest index is
+        /// given up: reads of its partition search the records, and conditional writes are rejected.
+        index_bytes_max: ByteSize = gib(1), in kib(64)..=gib(1 << 10);
+    }
+
     /// Plugins.
     #[derive(Eq)]
     plugins: PluginSettings {

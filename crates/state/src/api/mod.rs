@@ -10,6 +10,8 @@ pub mod control;
 pub mod directory;
 pub mod ends;
 pub mod groups;
+#[doc(hidden)]
+pub mod keys;
 pub mod lag;
 pub mod leadership;
 pub mod observe;

@@ -2,6 +2,7 @@
 //!
 //! Front ends are written against [`PartitionApi`] and know neither actors, mailboxes nor files.
 
+use super::keys::{KeyError, KeyWrite, Written};
 pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
 use super::producers::{Marker, OpenTransaction, ProducerState, unsupported};
 use super::readers::Reader;
@@ -175,6 +176,26 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
             let next = records.last().map_or(end.max(from), |(offset, _)| offset.plus(1));
             Ok(Page { records, next })
         }
+    }
+
+    /// The newest committed record of each key; it may be a tombstone. It sees all that was acknowledged before this
+    /// call, unless `is_stale`.
+    #[doc(hidden)]
+    fn read_keys(
+        &self,
+        _keys: &[Bytes],
+        _is_stale: bool,
+    ) -> impl Future<Output = Result<Vec<Option<(Offset, Record)>>, KeyError>> + Send {
+        std::future::ready(Err(KeyError::unsupported()))
+    }
+
+    /// Appends one record, if its condition holds.
+    #[doc(hidden)]
+    fn write_key(
+        &self,
+        _write: KeyWrite,
+    ) -> impl Future<Output = Result<Written, KeyError>> + Send {
+        std::future::ready(Err(KeyError::unsupported()))
     }
 
     /// The first offset whose record is at or after `at`; the high watermark if there is none.

@@ -25,6 +25,8 @@ pub enum FaultKind {
     NotFixedLength,
     /// Its timestamp is outside the limits of its topic.
     Timestamp,
+    /// Its topic is a table, and its key belongs to another partition.
+    Misplaced,
 }
 
 impl RecordFault {
@@ -42,6 +44,9 @@ impl FaultKind {
             Self::NoKey => "the record has no key, and the topic is compacted",
             Self::NotFixedLength => "the record is not just a value of the topic's record_bytes",
             Self::Timestamp => "the record's timestamp is outside the topic's limits",
+            Self::Misplaced => {
+                "the key belongs to another partition of this table; with librdkafka set partitioner=murmur2_random"
+            }
         }
     }
 }

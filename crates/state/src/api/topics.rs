@@ -2,6 +2,7 @@
 //! finds the partition that a request names, or the nodes that have it.
 
 use super::compaction::CompactionStatus;
+use super::keys::KeyedTopic;
 use super::partition::{LeaderHint, PartitionApi, PartitionStatus};
 use duramen_model::{NodeId, Term};
 use std::time::Duration;
@@ -77,6 +78,13 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
     /// One topic of that view.
     fn topic(&self, name: &str) -> Option<TopicView> {
         self.cluster().topics.into_iter().find(|topic| topic.name == name)
+    }
+
+    /// What requests by key need to know of a topic.
+    #[doc(hidden)]
+    fn keyed(&self, name: &str) -> Option<KeyedTopic> {
+        let topic = self.topic(name)?;
+        Some(KeyedTopic::new("", topic.id, topic.partitions.len() as u32, false))
     }
 
     /// Whether the cluster view is at least as new as the start of this node.

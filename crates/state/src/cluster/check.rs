@@ -5,6 +5,7 @@ use super::catalogue::{INTERNAL, INTERNAL_SINCE, TopicSettings};
 use super::command::{NodeReport, Rejection, RejectionKind};
 use super::compaction::{OF_COMPACTION, RECORD_BYTES, RECORD_BYTES_MAX};
 use super::record::{PROTOCOL, PROTOCOL_MIN};
+use super::tables::KEY_INDEX;
 use super::tiering::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES};
 use super::topic_settings::{CLEANUP, WITH_EFFECT, kind_of};
 use duramen_model::Durability;
@@ -203,7 +204,7 @@ pub fn settings(
         let of_log = SETTINGS.iter().find(|(known, ..)| known == key);
         let of_log = of_log.map(|(_, kind, since)| (*kind, *since));
         let Some((kind, since)) = of_log.or_else(|| kind_of(key, protocol)) else {
-            let ours = [CLEANUP, RECORD_BYTES, LOCAL_RETENTION, LOCAL_RETENTION_BYTES];
+            let ours = [CLEANUP, KEY_INDEX, RECORD_BYTES, LOCAL_RETENTION, LOCAL_RETENTION_BYTES];
             let own = [&ours[..], &OF_COMPACTION, &WITH_EFFECT].concat();
             let known = [topic_setting_names(), own].concat().join(", ");
             let shown: String = key.chars().filter(|c| !c.is_control()).take(40).collect();

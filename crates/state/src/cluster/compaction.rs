@@ -106,6 +106,7 @@ impl TopicSettings {
             )));
         }
         self.check_tiering(before)?;
+        self.check_table()?;
         if protocol < COLD_FILES_SINCE || !self.asks_compaction() {
             return Ok(());
         }

@@ -5,7 +5,8 @@
 use super::catalogue::{Catalogue, TopicSettings};
 use super::check::Kind;
 use super::command::Command;
-use duramen_model::{FIRST_TOPIC, TopicName};
+use super::tables::TABLE_PARTITIONS;
+use duramen_model::{FIRST_TOPIC, TABLES_SINCE, TopicName};
 
 /// The first protocol in which the object store has a marker.
 pub const STORE_MARKER_SINCE: u32 = 12;
@@ -29,6 +30,7 @@ pub(super) fn kind_of(name: &str) -> Option<(Kind, u32)> {
     match name {
         STORE_MARKER => Some((Kind::Service, STORE_MARKER_SINCE)),
         EARLY_ROLL => Some((Kind::OneOf(&["true"]), EARLY_ROLL_SINCE)),
+        TABLE_PARTITIONS => Some((Kind::Count, TABLES_SINCE)),
         _ => None,
     }
 }
@@ -44,6 +46,9 @@ impl TopicSettings {
         // Several nodes may mark the store at once. The first marker counts.
         if let Some(id) = before.0.get(STORE_MARKER) {
             self.0.insert(STORE_MARKER.into(), id.clone());
+        }
+        if !self.is_table() {
+            self.0.remove(TABLE_PARTITIONS);
         }
         if !self.0.contains_key(RETENTION_BYTES) {
             self.0.remove(EARLY_ROLL);

@@ -14,6 +14,7 @@ mod placement;
 mod record;
 mod replay;
 mod shards;
+mod tables;
 mod tiering;
 mod topic_settings;
 mod users;
@@ -36,6 +37,7 @@ pub use placement::{Liveness, controller_group, lost_without, next_step, plan, p
 pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
 pub use replay::{Folded, Replay, ReplayError};
 pub use shards::{SHARDS_SINCE, Shards};
+pub use tables::KEY_INDEX;
 pub use tiering::{
     LOCAL_RENAMED, LOCAL_RETENTION, LOCAL_RETENTION_BYTES, NO_STORE, REMOTE_STORAGE,
 };

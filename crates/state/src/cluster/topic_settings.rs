@@ -5,8 +5,9 @@ use super::catalogue::TopicSettings;
 use super::check::{Kind, UNLIMITED};
 use super::compaction::{MAY_COMPACT, RECORD_BYTES};
 use super::hidden_settings;
+use super::tables::KEY_INDEX;
 use super::tiering::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES};
-use duramen_model::{COLD_FILES_SINCE, TIERING_SINCE};
+use duramen_model::{COLD_FILES_SINCE, TABLES_SINCE, TIERING_SINCE};
 
 /// The first protocol with these settings.
 pub const CLEANUP_SINCE: u32 = 7;
@@ -137,6 +138,7 @@ pub fn is_topic_only(name: &str) -> bool {
 pub(super) fn kind_of(name: &str, protocol: u32) -> Option<(Kind, u32)> {
     let kind = match name {
         RECORD_BYTES => return Some((Kind::Length, COLD_FILES_SINCE)),
+        KEY_INDEX => return Some((FLAG, TABLES_SINCE)),
         LOCAL_RETENTION => return Some((Kind::Age, TIERING_SINCE)),
         LOCAL_RETENTION_BYTES => return Some((Kind::Size, TIERING_SINCE)),
         CLEANUP if protocol < COLD_FILES_SINCE => Kind::OneOf(&CLEANUPS[..FIRST_CLEANUPS]),

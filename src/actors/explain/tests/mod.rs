@@ -83,6 +83,7 @@ fn calm() -> Facts {
             overload: None,
             plugins: None,
             compaction: None,
+            key_index: None,
             future_timestamp: None,
             tiering: None,
             oldest_transaction: None,

@@ -99,6 +99,7 @@ impl OpenLog {
         }
         store.save_ahead(&list.taken_at(self.plan.clock.wall()))?;
         state.set_installing(true);
+        self.plan.published.table().inspect(|table| table.discard());
         // If anything but a full disk fails from here on, recovery publishes the list.
         self.log.reset(start).inspect_err(|error| state.set_installing(!error.is_disk_full()))?;
         // The log is reset, so no error may count as a refused append.

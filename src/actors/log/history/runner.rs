@@ -157,6 +157,7 @@ impl LogActor {
             cold: local.as_ref().map_or(&no_files, |local| local.cold.list()),
             local: local.as_ref().map(|local| local as &dyn LocalRecords),
             stable: settled.stable,
+            compactable: published.compactable(),
             deleted: published.deleted_before(),
             // What an earlier raft actor has published outlives it.
             led: published.leads().filter(|_| {
@@ -204,6 +205,8 @@ impl LogActor {
         };
         // Taken before the pass reads the log: it knows how all transactions below `until` ended.
         let aborted = self.plan.published.settled().aborted;
+        // An index may have begun since the pass was decided.
+        let kept_from = kept_from.min(self.plan.published.compactable());
         let task =
             PassTask { session: Arc::clone(&session), cancel, log, until, kept_from, aborted };
         if let Err(source) = session.plan().node.compactor.submit(task) {

@@ -23,9 +23,15 @@ export const sizeOf = ({ key, value, headers, decoded }) =>
   sum([key, value, decoded?.key?.json, decoded?.value?.json, ...headers.map(({ value }) => value)], (it) => it?.length);
 
 export class Reader {
-  /** @param {MetadataTopic} topic @param {number} partition */
-  constructor(topic, partition, decodes = false) {
+  /** `key`: the node leaves out records that cannot have it. @param {MetadataTopic} topic @param {number} partition */
+  constructor(topic, partition, decodes = false, key = "") {
     this.decodes = decodes;
+    const keys = [new TextEncoder().encode(key)];
+    /** @type {Partial<FetchRequest>} */
+    this.filter = key ? { keys, encoded_keys: decodes, holes: true, max_bytes: 8 * STEP_BYTES } : {};
+    /** How many offsets it has read past. */
+    this.passed = 0;
+    this.isStopped = false;
     this.place = { topic: topic.name, topic_id: topic.id, partition };
     const { leader = 0, replicas = [] } = topic.partitions.find((one) => one.partition === partition) ?? {};
     /** The nodes to ask, beginning with the one that answered last. 0 is the node that was opened. */
@@ -62,8 +68,10 @@ export class Reader {
 
   /** @param {number} from @param {number} end @returns {AsyncGenerator<Found>} */
   async *forwards(from, end = this.end) {
-    for (let offset = Math.max(from, this.start); offset < end; ) {
-      const { records, next_offset } = await this.fetch({ offset, max_records: Math.min(end - offset, STEP_MAX) });
+    for (let offset = Math.max(from, this.start); offset < end && !this.isStopped; ) {
+      const max_records = Math.min(end - offset, STEP_MAX);
+      const { records, next_offset } = await this.fetch({ offset, max_records, ...this.filter });
+      this.passed += Math.min(next_offset, end) - offset;
       if (this.decodes) await decodeAll(records);
       yield* records.filter((record) => record.offset < end);
       if (next_offset <= offset) return;
@@ -94,7 +102,7 @@ export class Reader {
 
   async *backwards() {
     try {
-      for (let end = this.end, step = STEP_MIN; end > this.start; ) {
+      for (let end = this.end, step = STEP_MIN; end > this.start && !this.isStopped; ) {
         const records = await this.between(end - step, end);
         if (!records) {
           step = Math.ceil(step / 4);
@@ -118,7 +126,9 @@ export class Reader {
       offset: this.followed,
       max_records: STEP_MAX,
       max_bytes: 8 * STEP_BYTES,
+      ...this.filter,
     });
+    this.passed += next_offset - this.followed;
     if (this.decodes) await decodeAll(records);
     this.followed = Math.max(next_offset, high_watermark);
     this.skipped += this.followed - next_offset;

@@ -1,9 +1,10 @@
-// A search in the records of a topic. It reads the records and compares them here.
+// A search in the records of a topic. Nodes filter by key; the rest is compared here.
 
-/** @import {MetadataTopic} from "duramen" */
+/** @import {KeyState, MetadataTopic} from "duramen" */
 /** @import {Found} from "./scan.js" */
 
-import { shown } from "./decode.js";
+import { call, optional } from "./api.js";
+import { decodeAll, shown } from "./decode.js";
 import { sum } from "./format.js";
 import { partitionsOf } from "./gather.js";
 import { text } from "./payload.js";
@@ -21,6 +22,7 @@ export class Search {
   /** Why partitions cannot be read. @type {string[]} */ missing = [];
   /** The records yet to be read; not set at their end. @type {AsyncGenerator<Found> | undefined} */ rest;
   /** @type {unknown} */ error;
+  /** What a read of the key has answered. @type {(KeyState & {newest?: Found}) | undefined} */ current;
   read = 0;
   isRunning = false;
   key = param("key");
@@ -30,7 +32,8 @@ export class Search {
   async open(topic) {
     const [from, at] = [param("from"), param("at")];
     const wanted = topic.partitions.filter(({ partition }) => ["", `${partition}`].includes(param("partition")));
-    const open = (/** @type {number} */ partition) => new Reader(topic, partition, !param("bytes")).open();
+    const open = (/** @type {number} */ partition) =>
+      new Reader(topic, partition, !param("bytes"), this.key).open();
     for (const opened of await Promise.allSettled(wanted.map(({ partition }) => open(partition)))) {
       if (opened.status === "fulfilled") this.readers.push(opened.value);
       else if (!this.missing.includes(opened.reason.message)) this.missing.push(opened.reason.message);
@@ -40,6 +43,18 @@ export class Search {
       return from ? reader.forwards(Number.parseInt(at, 10) || 0) : reader.backwards();
     });
     this.rest = merged(sources, from ? 1 : -1);
+  }
+
+  /** Reads the key as `duramen get` does. @param {MetadataTopic} topic */
+  async lookUp(topic) {
+    if (!this.key) return;
+    const request = { topic: topic.name, keys: [new TextEncoder().encode(this.key)] };
+    const partition = param("partition") ? Number(param("partition")) : undefined;
+    const [state] = (await optional(call("Keys/GetKeys", { ...request, partition })))?.keys ?? [];
+    const newest = state?.record && { ...state.record, partition: state.partition };
+    if (newest && !param("bytes")) await decodeAll([newest]);
+    this.current = state && { ...state, newest };
+    redraw();
   }
 
   /** @param {Found} record */
@@ -90,6 +105,7 @@ export class Search {
     const news = answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : []));
     this.error = answers.find((answer) => answer.status === "rejected")?.reason;
     this.read += news.length;
+    if (news.length) await this.lookUp(topic);
     const found = news.filter((record) => this.matches(record)).sort((a, b) => a.timestamp_ms - b.timestamp_ms);
     this.rows.unshift(...found.slice(-KEPT.records).reverse());
     // Older records would no longer join those that are kept.
@@ -103,5 +119,6 @@ export class Search {
 
   stop() {
     this.rest = undefined;
+    for (const reader of this.readers) reader.isStopped = true;
   }
 }

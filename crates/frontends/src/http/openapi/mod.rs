@@ -5,9 +5,10 @@ use http::header::CONTENT_TYPE;
 use serde_json::Value;
 use std::sync::LazyLock;
 
-const PARTS: [&str; 5] = [
+const PARTS: [&str; 6] = [
     include_str!("common.json"),
     include_str!("records.json"),
+    include_str!("keys.json"),
     include_str!("queue.json"),
     include_str!("node.json"),
     include_str!("faults.json"),
@@ -43,7 +44,7 @@ mod tests {
     use super::description;
     use crate::http::fields::fields_of;
     use crate::http::queue::{DELIVERY_FIELDS, enqueue, inspect, namespaces, work};
-    use crate::http::{directory, faults, json, observe, records};
+    use crate::http::{directory, faults, json, keys, observe, records};
     use std::collections::BTreeSet;
 
     fn set<'a>(names: &[&'a str]) -> BTreeSet<&'a str> {
@@ -86,6 +87,7 @@ mod tests {
         for (path, method, fields) in [
             ("/v1/topics/{topic}/records", "post", fields_of::<records::AppendTo>()),
             ("/v1/topics/{topic}/records", "get", fields_of::<records::Read>()),
+            ("/v1/topics/{topic}/keys/{key}", "get", fields_of::<keys::Get>()),
             ("/observe/tree", "get", fields_of::<observe::TreeQuery>()),
             ("/observe/explain", "get", fields_of::<observe::ExplainQuery>()),
         ] {

@@ -48,7 +48,9 @@ impl Catalogue {
         Ok(Topic {
             id,
             replication_factor,
-            settings: TopicSettings::default().changed(settings, self.protocol),
+            settings: TopicSettings::default()
+                .changed(settings, self.protocol)
+                .with_partitions(partitions),
             partitions: Vec::new(),
             resized: None,
         })
@@ -76,6 +78,7 @@ impl Catalogue {
         check::settings(settings, true, self.protocol)?;
         let settings = topic.settings.changed(settings, self.protocol);
         settings.check_together(Some(&topic.settings), self.protocol)?;
+        settings.check_table_partitions(has, wanted)?;
         let mut topic = Topic { settings, ..topic.clone() };
         topic.replication_factor = replication_factor.unwrap_or(topic.replication_factor);
         if wanted > has {
@@ -102,6 +105,11 @@ impl Catalogue {
         before: &BTreeMap<u32, Offset>,
     ) -> Applied {
         let topic = self.topics.get_mut(name).ok_or_else(|| unknown_topic(name))?;
+        if topic.settings.is_table() {
+            return Err(not_now(format!(
+                "{name} is a table, which keeps the newest record of every key: `duramen delete {name} KEY` deletes one"
+            )));
+        }
         let partitions = topic.partitions.len();
         if let Some((number, _)) = before.iter().find(|(number, _)| **number as usize >= partitions)
         {

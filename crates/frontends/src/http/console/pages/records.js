@@ -15,7 +15,7 @@ import { inspect, preview } from "../payload.js";
 import { param, redraw, setParams } from "../route.js";
 import { LINEARIZABLE } from "../scan.js";
 import { Search } from "../search.js";
-import { button, choice, code, empty, field, form, link, muted, problem, table, warnings } from "../widgets.js";
+import { button, choice, code, empty, facts, field, form, link, muted, problem, table, warnings } from "../widgets.js";
 import { topicHeading } from "./topic.js";
 
 const STARTS = { "": "Newest", oldest: "Oldest", time: "A time", offset: "An offset" };
@@ -36,10 +36,27 @@ function show(topic, record) {
 }
 
 /** @type {(topic: string, search: Search) => Child} */
+function currentValue(topic, { current, rows }) {
+  // Keys with a schema are shown decoded, and not found by that text.
+  if (!current || (!current.found && rows.some((record) => record.decoded?.key))) return undefined;
+  const { found, newest, version, other_partitions } = current;
+  const about =
+    found && newest
+      ? facts({
+          "Current value": button(preview(shown(newest, "value")), () => show(topic, newest), { class: "link" }),
+          Version: code(version),
+          ...(other_partitions.length && { "Also in partitions": other_partitions.join(", ") }),
+        })
+      : muted("This key has no current value.");
+  return h("section.card", { "aria-label": "Current value" }, about);
+}
+
+/** @type {(topic: string, search: Search) => Child} */
 function results(topic, search) {
   const { rows, read, rest, isRunning, error, missing } = search;
   const skipped = sum(search.readers, (reader) => reader.skipped);
-  const isBlank = !read && !isRunning && !missing.length && !param("from");
+  const passed = search.key ? sum(search.readers, (reader) => reader.passed) : read;
+  const isBlank = !passed && !isRunning && !missing.length && !param("from");
   const none = isBlank
     ? empty("No records yet.", `echo hello | duramen produce ${topic}`)
     : empty(isRunning ? "Searching…" : `No record found${rest ? " so far" : ""}.`);
@@ -56,13 +73,14 @@ function results(topic, search) {
     { none, key: ({ partition, offset }) => `${partition}/${offset}` },
   );
   const summary = [
-    `${count(rows.length)} shown of ${plural(read, "record")} read`,
+    `${count(rows.length)} shown of ${plural(passed, search.key ? "offset" : "record")} read`,
     skipped > 0 && `; ${count(skipped)} skipped to keep up`,
   ];
   const more = rest && !param("live") && button("Read more", () => search.more(), { "aria-disabled": `${isRunning}` });
   return [
     problem(error),
     warnings(missing),
+    currentValue(topic, search),
     h("section.card.records", {}, list, h("div.row.foot", {}, muted(summary), more)),
   ];
 }
@@ -130,6 +148,8 @@ export function records(left) {
       await next.open(topic);
       search = next;
       if (!left.aborted) search.more();
+      // In a large topic this takes as long as the search.
+      if (!left.aborted) search.lookUp(topic).catch(() => {});
     } else if (param("live")) await search.follow(topic);
     return () => [topicHeading(topic, stored), searchForm(topic), results(name, search)];
   };

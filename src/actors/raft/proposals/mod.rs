@@ -1,8 +1,10 @@
 //! Unanswered proposals: those that wait to become part of an entry, and those whose entry is not committed yet.
 
+mod conditions;
+
 use super::super::gather::{Gather, Verdict};
 use super::RaftPlan;
-use super::messages::{Body, Propose};
+use super::messages::{Body, Precondition, Propose};
 use super::sequences::{Claim, Judged, Sequences, stands_for};
 use super::traces::{Appending, Queued, Tracing};
 use crate::api::partition::{Ack, AckSender, ProduceError};
@@ -101,6 +103,9 @@ pub(super) struct Proposals {
     gather: Gather,
     builder: BatchBuilder,
     pending: VecDeque<Pending>,
+    /// They join `pending` when their condition holds.
+    conditional: VecDeque<(Pending, Precondition)>,
+    /// Of both queues.
     pending_bytes: usize,
     in_flight: VecDeque<InFlight>,
     /// Idempotent batches that are rejected, but not answered yet.
@@ -117,6 +122,7 @@ impl Proposals {
             gather: Gather::new(options.gather),
             builder: BatchBuilder::new().with_limits(options.limits),
             pending: VecDeque::new(),
+            conditional: VecDeque::new(),
             pending_bytes: 0,
             in_flight: VecDeque::new(),
             out_of_sequence: Vec::new(),
@@ -127,16 +133,21 @@ impl Proposals {
 
     /// Queues a proposal for a later entry.
     pub fn take(&mut self, propose: Propose) {
+        let pending = self.pending_of(propose);
+        self.pending.push_back(pending);
+    }
+
+    fn pending_of(&mut self, propose: Propose) -> Pending {
         let Propose { body, bytes, answer, permit } = propose;
         self.pending_bytes += bytes;
         let (receipt, traced) = (Receipt::of_current(), self.tracing.queued());
         let asked = PendingRequester { answer, receipt, traced, permit };
-        self.pending.push_back(Pending { body, bytes, asked });
+        Pending { body, bytes, asked }
     }
 
     /// Whether nothing waits to become part of an entry.
     pub fn is_empty(&self) -> bool {
-        self.pending.is_empty()
+        self.pending.is_empty() && self.conditional.is_empty()
     }
 
     /// Whether the next proposal is from an idempotent producer.
@@ -146,7 +157,7 @@ impl Proposals {
 
     /// Whether there are no unanswered proposals.
     pub fn is_idle(&self) -> bool {
-        self.pending.is_empty() && self.in_flight.is_empty()
+        self.is_empty() && self.in_flight.is_empty()
     }
 
     /// The longest wait for further proposals.
@@ -157,7 +168,8 @@ impl Proposals {
     /// Whether to make an entry now.
     pub fn decide(&mut self, waited: bool) -> Verdict {
         let unanswered = self.in_flight.iter().map(|entry| entry.requesters.len()).sum();
-        self.gather.decide(self.pending.len(), self.pending_bytes, unanswered, waited)
+        let waiting = self.pending.len() + self.conditional.len();
+        self.gather.decide(waiting, self.pending_bytes, unanswered, waited)
     }
 
     /// Makes an entry of queued proposals, up to its maximum size. Records of several
@@ -383,7 +395,8 @@ impl Proposals {
     pub fn refuse_pending(&mut self, error: &ProduceError) -> Answers {
         self.pending_bytes = 0;
         let mut answers = Answers::with_capacity(self.pending.len());
-        for pending in self.pending.drain(..) {
+        let conditional = self.conditional.drain(..).map(|(pending, _)| pending);
+        for pending in self.pending.drain(..).chain(conditional) {
             answers.push((pending.asked.receipt, Answer::Refused));
             pending.asked.answer.send(Err(error.clone()));
         }
@@ -392,7 +405,8 @@ impl Proposals {
 
     /// The receipts of all unanswered proposals.
     pub fn unanswered(&self) -> Answers {
-        let pending = self.pending.iter().map(|pending| pending.asked.receipt);
+        let pending = self.pending.iter().chain(self.conditional.iter().map(|(it, _)| it));
+        let pending = pending.map(|pending| pending.asked.receipt);
         let requesters = self.in_flight.iter().flat_map(|entry| &entry.requesters);
         let all = pending.chain(requesters.map(|requester| requester.receipt));
         all.map(|receipt| (receipt, Answer::Unknown)).collect()

@@ -1,0 +1,285 @@
+//! Reads and writes by key, through changes of leaders. Writes are numbered, so that one which is sent again is stored
+//! once and does not conflict with itself.
+
+use super::fetch::silent;
+use super::stamp::sequence_after;
+use super::{ClusterClient, Destination};
+use crate::wire::pb::duramen::v1 as pb;
+use crate::{ClientError, Refusal, Target};
+use bytes::Bytes;
+use duramen_guards::{Classify, ErrorClass, chance_of_machine};
+use duramen_model::{Offset, Record, Timestamp, partition_of_key};
+use std::time::Duration;
+
+/// After this time without an answer a write is sent again. A node waits up to 5 s for an index or a transaction.
+const WRITE_MAX: Duration = Duration::from_secs(7);
+
+/// The keys of a topic. Clones share the connections.
+#[derive(Debug, Clone)]
+pub struct TopicKeys {
+    cluster: ClusterClient,
+    topic: String,
+    patience: Duration,
+}
+
+/// The newest record of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// It has the key and a value.
+    pub record: Record,
+    /// Its partition.
+    pub partition: u32,
+    /// Its offset.
+    pub offset: Offset,
+    /// Names it in a [`Condition`].
+    pub version: String,
+    /// Other partitions that have a record with the key. Never in a table.
+    pub other_partitions: Vec<u32>,
+}
+
+/// When a write is stored. All but `Always` need a table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Condition {
+    /// In any case.
+    Always,
+    /// If there is no such key.
+    Absent,
+    /// If there is one.
+    Present,
+    /// If the key has this version.
+    Version(String),
+}
+
+/// What became of a write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use = "the condition may not have held"]
+pub enum Written {
+    /// It is stored.
+    Stored {
+        /// The key's new version; `None` if it was deleted.
+        version: Option<String>,
+        /// The record's partition.
+        partition: u32,
+        /// The record's offset.
+        offset: Offset,
+    },
+    /// The condition does not hold, and nothing was stored.
+    Conflict {
+        /// The key's version; `None` if there is no such key.
+        current: Option<String>,
+    },
+}
+
+impl Entry {
+    /// The value.
+    pub fn value(&self) -> &[u8] {
+        self.record.value.as_deref().unwrap_or_default()
+    }
+
+    fn of(state: pb::KeyState) -> Option<Self> {
+        let pb::KeyState { found, record, partition, version, other_partitions } = state;
+        let record = record.filter(|_| found)?;
+        let offset = Offset(record.offset);
+        let record = crate::wire::convert::record_from_duramen(record, Timestamp(0));
+        Some(Self { record, partition, offset, version, other_partitions })
+    }
+}
+
+impl ClusterClient {
+    /// Reads and writes the keys of a topic. Each call is retried for up to `patience`.
+    pub fn keys(&self, topic: &str, patience: Duration) -> TopicKeys {
+        TopicKeys { cluster: self.clone(), topic: topic.into(), patience }
+    }
+}
+
+impl TopicKeys {
+    /// The newest committed record of a key; `None` if there is no such key. It sees all that was acknowledged before.
+    ///
+    /// # Errors
+    /// The read was refused, or no node could answer it in time.
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Entry>, ClientError> {
+        Ok(self.get_many(vec![key.into()], None, false).await?.pop().flatten())
+    }
+
+    /// As [`TopicKeys::get`], for up to [`crate::KEYS_MAX`] keys. `partition`: look only there. `is_stale`: accept what
+    /// one replica has, which may be older.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn get_many(
+        &self,
+        keys: Vec<Bytes>,
+        partition: Option<u32>,
+        is_stale: bool,
+    ) -> Result<Vec<Option<Entry>>, ClientError> {
+        let Some(first) = keys.first() else { return Ok(Vec::new()) };
+        let mut target = self.target_of(first).await?;
+        target.partition = partition.unwrap_or(target.partition);
+        let request =
+            pb::GetKeysRequest { topic: self.topic.clone(), keys, partition, stale: is_stale };
+        let get = |to: Destination| {
+            let request = request.clone();
+            async move { to.client.keys().get_keys(request).await }
+        };
+        let answer = self.retry(&target, self.patience, get, &mut false).await?;
+        Ok(answer.keys.into_iter().map(Entry::of).collect())
+    }
+
+    /// Gives a key a value.
+    ///
+    /// # Errors
+    /// [`ClientError::is_definite`] tells whether it is certain that nothing was stored.
+    pub async fn put(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+        condition: Condition,
+    ) -> Result<Written, ClientError> {
+        self.write(key.into(), Some(value.into()), condition).await
+    }
+
+    /// Deletes a key, by a record without a value.
+    ///
+    /// # Errors
+    /// As [`TopicKeys::put`].
+    pub async fn delete(
+        &self,
+        key: impl Into<Bytes>,
+        condition: Condition,
+    ) -> Result<Written, ClientError> {
+        self.write(key.into(), None, condition).await
+    }
+
+    async fn write(
+        &self,
+        key: Bytes,
+        value: Option<Bytes>,
+        condition: Condition,
+    ) -> Result<Written, ClientError> {
+        use pb::put_key_request::Condition::{IfAbsent, IfVersion};
+        let (target, writers) = (self.target_of(&key).await?, &self.cluster.0.key_writers);
+        let idle = writers.lock().get_mut(&target).and_then(Vec::pop);
+        let (id, sequence) =
+            idle.unwrap_or_else(|| ((chance_of_machine().next_u64() >> 1) as i64, 0));
+        let request = pb::PutKeyRequest {
+            topic: self.topic.clone(),
+            record: Some(pb::Record { key: Some(key), value, ..Default::default() }),
+            condition: match condition {
+                Condition::Always => None,
+                Condition::Absent => Some(IfAbsent(true)),
+                Condition::Present => Some(IfAbsent(false)),
+                Condition::Version(version) => Some(IfVersion(version)),
+            },
+            producer_id: Some(id),
+            sequence,
+            no_forward: false,
+        };
+        let put = |to: Destination| {
+            let request = pb::PutKeyRequest { no_forward: to.no_forward, ..request.clone() };
+            async move { to.client.keys().put_key(request).await }
+        };
+        let mut is_unknown = false;
+        let answer = match self.retry(&target, WRITE_MAX, put, &mut is_unknown).await {
+            Err(error) if is_unknown => return Err(self.unknown(error)),
+            answer => answer?,
+        };
+        // An attempt that got no answer may still arrive, so its number must not go to another write.
+        if answer.partition == target.partition && (answer.stored || !is_unknown) {
+            let next = sequence_after(sequence, answer.stored.into());
+            writers.lock().entry(target).or_default().push((id, next));
+        }
+        let version = Some(answer.version).filter(|version| !version.is_empty());
+        Ok(match answer.stored {
+            true => Written::Stored {
+                version,
+                partition: answer.partition,
+                offset: Offset(answer.offset),
+            },
+            false => Written::Conflict { current: version },
+        })
+    }
+
+    fn unknown(&self, last: ClientError) -> ClientError {
+        match last {
+            ClientError::Refused(refusal) => {
+                let message =
+                    format!("an earlier attempt may be stored; then: {}", refusal.message);
+                let code = tonic::Code::Unknown;
+                ClientError::Refused(Refusal { code, message, definite: false, ..refusal })
+            }
+            last => {
+                let source = Some(Box::new(last) as _);
+                ClientError::Deadline { after: self.patience, definite: false, source }
+            }
+        }
+    }
+
+    async fn target_of(&self, key: &[u8]) -> Result<Target, ClientError> {
+        let count = self.cluster.partitions_within(&self.topic, self.patience).await?;
+        let partition = partition_of_key(key, count.unwrap_or(1).max(1));
+        Ok(Target { topic: self.topic.clone(), partition })
+    }
+
+    /// Asks the partition's leader until it answers, or the patience is over. Returns the last error then.
+    /// `is_unknown` is set once an attempt may have had its effect.
+    async fn retry<A, F: Future<Output = Result<A, ClientError>>>(
+        &self,
+        target: &Target,
+        attempt_max: Duration,
+        call: impl Fn(Destination) -> F,
+        is_unknown: &mut bool,
+    ) -> Result<A, ClientError> {
+        let (cluster, mut chance) = (&self.cluster, None);
+        let since = cluster.now();
+        let left = || self.patience.saturating_sub(cluster.now().saturating_sub(since));
+        let mut failures = 0;
+        loop {
+            let error = match cluster.destination_of(target).await {
+                Ok(to) => {
+                    let address = to.client.address().to_owned();
+                    let answer = tokio::time::timeout(attempt_max.min(left()), call(to)).await;
+                    match answer.unwrap_or_else(|_| Err(silent(&address))) {
+                        Ok(answer) => return Ok(answer),
+                        Err(error) => error,
+                    }
+                }
+                Err(error) => error,
+            };
+            *is_unknown |= !error.is_definite();
+            if let Some(error) = cluster.ends_with(&error, *is_unknown) {
+                return Err(error);
+            }
+            let is_unanswered =
+                matches!(&error, ClientError::Refused(it) if it.is_outcome_unknown());
+            if error.class() != ErrorClass::Retryable && !is_unanswered {
+                return Err(error);
+            }
+            if self.learn_from(&error, target) && failures == 0 {
+                failures += 1;
+                continue;
+            }
+            let fraction = chance.get_or_insert_with(chance_of_machine).fraction();
+            let pause = cluster.0.options.pauses.pause(failures, fraction);
+            let pause = pause.max(error.retry_after().unwrap_or_default());
+            if pause >= left() {
+                return Err(error);
+            }
+            tokio::time::sleep(pause).await;
+            failures += 1;
+        }
+    }
+
+    /// Returns whether the error names a new leader.
+    fn learn_from(&self, error: &ClientError, target: &Target) -> bool {
+        match error {
+            ClientError::Refused(Refusal { leader: Some(leader), .. }) => {
+                return self.cluster.follow(target, leader);
+            }
+            ClientError::Lost { address, .. } => self.cluster.lost(address),
+            _ => {}
+        }
+        self.cluster.leaderless(target);
+        false
+    }
+}

@@ -1,0 +1,33 @@
+//! The client of `duramen.v1.Keys`, on one connection. [`crate::TopicKeys`] also finds leaders and retries.
+
+use super::bearer::AuthChannel;
+use super::calls::calls;
+use super::{Client, ClientError};
+use crate::wire::pb::duramen::v1 as pb;
+use pb::keys_client::KeysClient;
+
+/// The most keys in one request.
+pub const KEYS_MAX: usize = 1000;
+
+/// The client of `duramen.v1.Keys`. It shares the connection of the client that it was made from.
+#[derive(Debug, Clone)]
+pub struct Keys {
+    client: Client,
+    grpc: KeysClient<AuthChannel>,
+}
+
+impl Client {
+    /// A client for reads and writes by key, on the same connection.
+    pub fn keys(&self) -> Keys {
+        let grpc =
+            KeysClient::new(self.channel.clone()).max_decoding_message_size(self.message_bytes_max);
+        Keys { client: self.clone(), grpc }
+    }
+}
+
+calls! { Keys:
+    /// Finds the newest committed record of each key.
+    get_keys(GetKeysRequest) -> GetKeysResponse;
+    /// Writes or deletes a key, if the request's condition holds.
+    put_key(PutKeyRequest) -> PutKeyResponse;
+}

@@ -1,0 +1,57 @@
+//! Leaves the records with other keys out of a fetch.
+
+use crate::refusal::Refusal;
+use bytes::Bytes;
+use duramen_client::KEYS_MAX;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::batch::{self, BatchError, Unpacked};
+use duramen_state::api::partition::{Chunk, ReadError};
+use std::collections::HashSet;
+
+pub struct KeyFilter {
+    keys: HashSet<Bytes>,
+    has_encoded: bool,
+}
+
+impl KeyFilter {
+    /// `None` if the request wants all records.
+    pub fn of(request: &pb::FetchRequest) -> Result<Option<Self>, Refusal> {
+        if request.keys.is_empty() {
+            return Ok(None);
+        }
+        if !request.holes || request.uncommitted || request.keys.len() > KEYS_MAX {
+            return Err(Refusal::invalid(format!(
+                "keys needs holes, excludes uncommitted, and has up to {KEYS_MAX}"
+            )));
+        }
+        Ok(Some(Self {
+            keys: request.keys.iter().cloned().collect(),
+            has_encoded: request.encoded_keys,
+        }))
+    }
+
+    pub fn accepts(&self, key: Option<&[u8]>) -> bool {
+        key.is_some_and(|key| {
+            self.keys.contains(key) || self.has_encoded && key.first() == Some(&0)
+        })
+    }
+
+    /// A chunk that covers the same offsets, as if compaction had removed the other records.
+    pub fn apply(&self, chunk: Chunk) -> Result<Chunk, ReadError> {
+        let (mut kept, mut rebuilt, mut records) = (Vec::new(), Vec::new(), 0);
+        let sifted = batch::batches(&chunk.batches).try_for_each(|one| {
+            let (header, bytes) = one?;
+            let count = Unpacked::new(&header, &bytes)?
+                .rebuild(&mut |it| self.accepts(it.key), &mut rebuilt)?;
+            match count {
+                0 => {}
+                _ if count == header.record_count => kept.extend_from_slice(&bytes),
+                _ => kept.extend_from_slice(&rebuilt),
+            }
+            records += u64::from(count);
+            Ok(())
+        });
+        sifted.map_err(|error: BatchError| ReadError::Corrupt { message: error.to_string() })?;
+        Ok(Chunk { batches: kept.into(), records, ..chunk })
+    }
+}

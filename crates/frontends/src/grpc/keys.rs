@@ -1,0 +1,40 @@
+//! `duramen.v1.Keys`, for clients and for nodes that pass their requests on.
+
+use super::{Answer, deadline};
+use crate::keys::{Asker, Keys};
+use crate::links::FORWARDED;
+use crate::net::authenticator::AuthContext;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_state::api::topics::TopicsApi;
+use std::time::Duration;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response};
+
+pub struct KeysService<T> {
+    pub keys: Keys<T>,
+    pub wait_max: Duration,
+}
+
+impl<T> KeysService<T> {
+    fn asker<'a>(&self, auth: &'a AuthContext, metadata: &MetadataMap) -> Asker<'a> {
+        let time = deadline::at_most(self.wait_max, metadata);
+        Asker { auth, time, is_forwarded: metadata.contains_key(FORWARDED) }
+    }
+}
+
+#[tonic::async_trait]
+impl<T: TopicsApi> pb::keys_server::Keys for KeysService<T> {
+    async fn get_keys(&self, request: Request<pb::GetKeysRequest>) -> Answer<pb::GetKeysResponse> {
+        let auth = AuthContext::of(request.extensions());
+        let by = self.asker(&auth, request.metadata());
+        Ok(Response::new(pb::GetKeysResponse {
+            keys: self.keys.get(&by, request.into_inner()).await?,
+        }))
+    }
+
+    async fn put_key(&self, request: Request<pb::PutKeyRequest>) -> Answer<pb::PutKeyResponse> {
+        let auth = AuthContext::of(request.extensions());
+        let by = self.asker(&auth, request.metadata());
+        Ok(Response::new(self.keys.put(&by, request.into_inner()).await?))
+    }
+}

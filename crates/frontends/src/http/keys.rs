@@ -1,0 +1,229 @@
+//! `/v1/topics/{topic}/keys/{key}`: the body is the value itself, and the version its `ETag`.
+
+use super::body;
+use super::error::{HttpError, Noted};
+use super::serve::App;
+use crate::keys::Asker;
+use crate::net::authenticator::AuthContext;
+use axum::Json;
+use axum::body::Body;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Extension, Query, State};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use duramen_client::wire::convert::durability_from_wire;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_state::access::Action;
+use duramen_state::api::topics::TopicsApi;
+use http::header::{self, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use pb::put_key_request::Condition::{self, IfAbsent, IfVersion};
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+use serde_json::json;
+use std::sync::Arc;
+
+/// A value is whatever a client has written, so no browser may run it or guess its type.
+const OF_VALUES: [(HeaderName, &str); 4] = [
+    (header::CONTENT_TYPE, "application/octet-stream"),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (header::CONTENT_SECURITY_POLICY, "sandbox; default-src 'none'"),
+    (header::CACHE_CONTROL, "private, no-cache"),
+];
+
+/// The query of GET.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Get {
+    partition: Option<u32>,
+    #[serde(default)]
+    stale: bool,
+}
+
+/// The topic and the key in a path, as they are written there.
+pub fn in_path(path: &str) -> Option<(&str, &str)> {
+    let (topic, rest) = path.strip_prefix("/v1/topics/")?.split_once('/')?;
+    Some((topic, rest.strip_prefix("keys/")?))
+}
+
+/// The router's own decoding would reject keys that are not UTF-8.
+fn decoded(uri: &Uri) -> (String, Bytes) {
+    let (topic, key) = in_path(uri.path()).unwrap_or_default();
+    (percent_decode_str(topic).decode_utf8_lossy().into(), percent_decode_str(key).collect())
+}
+
+pub async fn get<T: TopicsApi>(
+    State(app): State<Arc<App<T>>>,
+    Extension(auth): Extension<AuthContext>,
+    uri: Uri,
+    headers: HeaderMap,
+    query: Result<Query<Get>, QueryRejection>,
+) -> Result<Response, HttpError> {
+    let (topic, key) = decoded(&uri);
+    auth.check(Action::Consume, &topic)?;
+    let Query(Get { partition, stale }) = query.map_err(|error| HttpError::query(&error))?;
+    let by = Asker { auth: &auth, time: app.limits.request_deadline, is_forwarded: false };
+    let found =
+        app.keys.get(&by, pb::GetKeysRequest { topic, keys: vec![key], partition, stale }).await?;
+    let Some(state) = found.into_iter().next().filter(|state| state.found) else {
+        return Err(outcome(StatusCode::NOT_FOUND, "no_such_key", "there is no such key"));
+    };
+    let tag = format!("\"{}\"", state.version);
+    let names = |name, is_weak_enough: bool| {
+        let mut listed = tags(&headers, name).peekable();
+        listed.peek()?;
+        Some(listed.any(|it| {
+            it == "*" || it == tag || is_weak_enough && it.strip_prefix("W/") == Some(&tag)
+        }))
+    };
+    if names(IF_MATCH, false) == Some(false) {
+        return Ok(conflict(&state.version));
+    }
+    let record = state.record.unwrap_or_default();
+    let mut response = match names(IF_NONE_MATCH, true) {
+        Some(true) => (StatusCode::NOT_MODIFIED, OF_VALUES).into_response(),
+        _ => (OF_VALUES, record.value.unwrap_or_default()).into_response(),
+    };
+    let others: Vec<_> = state.other_partitions.iter().map(u32::to_string).collect();
+    for (name, value) in [
+        ("etag", tag),
+        ("duramen-partition", state.partition.to_string()),
+        ("duramen-offset", record.offset.to_string()),
+        ("duramen-timestamp-ms", record.timestamp_ms.to_string()),
+        ("duramen-other-partitions", others.join(",")),
+    ] {
+        set(&mut response, name, &value);
+    }
+    Ok(response)
+}
+
+/// PUT and DELETE.
+pub async fn write<T: TopicsApi>(
+    State(app): State<Arc<App<T>>>,
+    Extension(auth): Extension<AuthContext>,
+    (method, uri, headers): (Method, Uri, HeaderMap),
+    body: Body,
+) -> Result<Response, HttpError> {
+    let (topic, key) = decoded(&uri);
+    // Before the body is read; the write checks it again.
+    auth.check(Action::Produce, &topic)?;
+    if uri.query().is_some_and(|query| !query.is_empty()) {
+        return Err(HttpError::invalid("a write has no query: write a ? in a key as %3F"));
+    }
+    if headers.get(header::CONTENT_ENCODING).is_some_and(|it| it != "identity")
+        || headers.contains_key(header::CONTENT_RANGE)
+    {
+        return Err(HttpError::invalid(
+            "the body is the whole value as it is: leave out Content-Encoding and Content-Range",
+        ));
+    }
+    let condition = condition(&headers)?;
+    let value =
+        if method == Method::PUT { Some(body::read_raw(body, &app.limits).await?) } else { None };
+    let record = Some(pb::Record { key: Some(key), value, ..Default::default() });
+    let by = Asker { auth: &auth, time: app.limits.request_deadline, is_forwarded: false };
+    let written = app
+        .keys
+        .put(&by, pb::PutKeyRequest { topic, record, condition, ..Default::default() })
+        .await?;
+    if !written.stored {
+        return Ok(conflict(&written.version));
+    }
+    let answer = json!({
+        "version": Some(&written.version).filter(|it| !it.is_empty()),
+        "partition": written.partition,
+        "offset": written.offset,
+        "durability": durability_from_wire(written.durability).map(|it| it.name()),
+    });
+    Ok(tagged(Json(answer).into_response(), &written.version))
+}
+
+pub async fn method_not_allowed() -> Response {
+    let message = "a key is read with GET, written with PUT and deleted with DELETE";
+    let error = HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message);
+    ([(header::ALLOW, "GET,HEAD,PUT,DELETE")], error).into_response()
+}
+
+/// The entity tags in all headers of a name. What is not ASCII counts as a tag that matches nothing.
+fn tags(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    headers
+        .get_all(name)
+        .into_iter()
+        .flat_map(|value| value.to_str().unwrap_or("?").split(','))
+        .map(str::trim)
+}
+
+/// A tag may lack its quotes, which shells remove.
+fn condition(headers: &HeaderMap) -> Result<Option<Condition>, HttpError> {
+    let listed = |name| tags(headers, name).collect::<Vec<_>>();
+    match (&listed(IF_MATCH)[..], &listed(IF_NONE_MATCH)[..]) {
+        _ if headers.contains_key(header::IF_UNMODIFIED_SINCE) => {}
+        ([], []) => return Ok(None),
+        (["*"], []) => return Ok(Some(IfAbsent(false))),
+        ([tag], []) => return Ok(Some(IfVersion(tag.trim_matches('"').into()))),
+        ([], ["*"]) => return Ok(Some(IfAbsent(true))),
+        _ => {}
+    }
+    Err(HttpError::invalid(
+        "a write has one condition: If-Match with one ETag or *, or If-None-Match: *",
+    ))
+}
+
+/// An answer that is no mistake of the client.
+fn outcome(status: StatusCode, code: &str, message: &str) -> HttpError {
+    HttpError { noted: Noted::Nothing, ..HttpError::new(status, code, message) }
+}
+
+fn conflict(current: &str) -> Response {
+    let (message, version) = match current {
+        "" => ("the condition does not hold: there is no such key".into(), None),
+        version => (
+            format!("the condition does not hold: the key has the version {version}"),
+            Some(version),
+        ),
+    };
+    let error = outcome(StatusCode::PRECONDITION_FAILED, "conflict", &message);
+    tagged(error.into_response_with(json!({"version": version})), current)
+}
+
+fn tagged(mut response: Response, version: &str) -> Response {
+    if !version.is_empty() {
+        set(&mut response, "etag", &format!("\"{version}\""));
+    }
+    response
+}
+
+fn set(response: &mut Response, name: &'static str, value: &str) {
+    if let Some(value) = HeaderValue::from_str(value).ok().filter(|value| !value.is_empty()) {
+        response.headers_mut().insert(name, value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_has_at_most_one_condition() {
+        let of = |headers: &[(&'static str, &str)]| {
+            let pairs = headers
+                .iter()
+                .map(|(name, value)| (HeaderName::from_static(name), value.parse().unwrap()));
+            condition(&pairs.collect()).ok()
+        };
+        assert_eq!(of(&[]), Some(None));
+        assert_eq!(of(&[("if-match", "\"a-1\"")]), Some(Some(IfVersion("a-1".into()))));
+        assert_eq!(of(&[("if-match", "a-1")]), Some(Some(IfVersion("a-1".into()))));
+        assert_eq!(of(&[("if-match", "*")]), Some(Some(IfAbsent(false))));
+        assert_eq!(of(&[("if-none-match", "*")]), Some(Some(IfAbsent(true))));
+        for wrong in [
+            &[("if-match", "\"a\", \"b\"")][..],
+            &[("if-match", "\"a\""), ("if-match", "\"b\"")],
+            &[("if-none-match", "\"a\"")],
+            &[("if-match", "*"), ("if-none-match", "*")],
+            &[("if-unmodified-since", "Mon, 28 Dec 2026 08:00:00 GMT")],
+        ] {
+            assert_eq!(of(wrong), None, "{wrong:?}");
+        }
+    }
+}

@@ -1,0 +1,378 @@
+//! Reads and writes by key, for gRPC and HTTP. A read asks a replica of each partition that can have the key, here or
+//! on another node. A write goes to the leader of the key's partition.
+
+use crate::links::{CallError, NodeLinks};
+use crate::net::authenticator::AuthContext;
+use crate::refusal::Refusal;
+use crate::route::{Route, not_leader};
+use bytes::Bytes;
+use duramen_client::KEYS_MAX;
+use duramen_client::wire::convert::{record_from_duramen, record_to_duramen};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Clock, Offset, Record, partition_of_key};
+use duramen_state::access::Action;
+use duramen_state::api::confirm::{is_confirmed, learn_of};
+use duramen_state::api::keys::{
+    ANSWER_BYTES_MAX, Condition, KeyError, KeyWrite, KeyedTopic, Written,
+};
+use duramen_state::api::partition::{PartitionApi, ProduceError};
+use duramen_state::api::topics::{Found, TopicError, TopicsApi};
+use futures_util::{StreamExt, stream};
+use pb::keys_client::KeysClient;
+use pb::put_key_request::Condition::{IfAbsent, IfVersion};
+use prost::Message;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use tonic::Code;
+
+/// Partitions that one request reads at a time.
+const PARTITIONS_AT_ONCE: usize = 8;
+
+/// Who asks.
+pub struct Asker<'a> {
+    pub auth: &'a AuthContext,
+    /// How long the request may take.
+    pub time: Duration,
+    /// Another node has passed the request on, so it is not passed on again.
+    pub is_forwarded: bool,
+}
+
+impl Asker<'_> {
+    /// The client whose quota the request counts for, unless the first node has counted it.
+    fn counted(&self) -> Option<&AuthContext> {
+        (!self.auth.is_relayed()).then_some(self.auth)
+    }
+}
+
+#[derive(Clone)]
+pub struct Keys<T> {
+    pub route: Route<T>,
+    pub links: NodeLinks,
+    pub clock: Arc<dyn Clock>,
+}
+
+impl<T: TopicsApi> Keys<T> {
+    /// One state for each key of the request.
+    pub async fn get(
+        &self,
+        by: &Asker<'_>,
+        asked: pb::GetKeysRequest,
+    ) -> Result<Vec<pb::KeyState>, Refusal> {
+        by.auth.check(Action::Consume, &asked.topic)?;
+        if !(1..=KEYS_MAX).contains(&asked.keys.len()) {
+            return Err(Refusal::invalid(format!("a request has 1 to {KEYS_MAX} keys")));
+        }
+        self.route.quotas.admit(by.counted(), || 0)?;
+        let found = timeout(by.time, self.find(by, &asked)).await;
+        let found = found.map_err(|_| Refusal::search_deadline())??;
+        // Again: the permission may have been revoked during a long search.
+        by.auth.check(Action::Consume, &asked.topic)?;
+        self.route
+            .quotas
+            .throttle(by.counted(), 0, || found.iter().map(Message::encoded_len).sum());
+        Ok(found)
+    }
+
+    async fn find(
+        &self,
+        by: &Asker<'_>,
+        asked: &pb::GetKeysRequest,
+    ) -> Result<Vec<pb::KeyState>, Refusal> {
+        // A key may be in a partition that was added a moment ago.
+        let needs_all = !asked.stale && asked.partition.is_none();
+        let topic = self.topic(&asked.topic, asked.partition.unwrap_or(0), needs_all).await?;
+        let all = || (0..asked.keys.len()).collect::<Vec<_>>();
+        let mut places: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
+        match asked.partition {
+            Some(partition) => places.extend([(partition, all())]),
+            None if topic.is_table => (asked.keys.iter().enumerate()).for_each(|(place, key)| {
+                places.entry(partition_of_key(key, topic.partitions)).or_default().push(place);
+            }),
+            None => places.extend((0..topic.partitions).map(|partition| (partition, all()))),
+        }
+        let reads = stream::iter(places).map(|(partition, places)| async move {
+            let keys = places.iter().map(|place| asked.keys[*place].clone()).collect();
+            (self.find_in(by, asked, (topic, partition), keys).await, places)
+        });
+        let mut reads = reads.buffered(PARTITIONS_AT_ONCE);
+        let mut found = vec![pb::KeyState::default(); asked.keys.len()];
+        while let Some((states, places)) = reads.next().await {
+            places
+                .into_iter()
+                .zip(states?)
+                .for_each(|(place, state)| merge(&mut found[place], state));
+            if found.len() > 1
+                && found.iter().map(Message::encoded_len).sum::<usize>() > ANSWER_BYTES_MAX
+            {
+                return Err(KeyError::TooLarge.into());
+            }
+        }
+        Ok(found)
+    }
+
+    /// Asks this node's replica. If there is none, or it cannot answer, it asks the leader and then the others.
+    async fn find_in(
+        &self,
+        by: &Asker<'_>,
+        asked: &pb::GetKeysRequest,
+        (topic, partition): (KeyedTopic, u32),
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<pb::KeyState>, Refusal> {
+        let (mut refusal, mut others) = match self.replica(&asked.topic, topic, partition)? {
+            Found::Here(here) => match here.read_keys(&keys, asked.stale).await {
+                Ok(records) => {
+                    return Ok(records.into_iter().map(|it| state(topic, partition, it)).collect());
+                }
+                Err(KeyError::Read(error)) if here.leads().is_none() => (error.into(), Vec::new()),
+                Err(error) => return Err(error.into()),
+            },
+            Found::Elsewhere(mut there) => {
+                there.nodes.sort_by_key(|node| !node.is_there);
+                (
+                    Refusal::unavailable(there.sentence()),
+                    there.nodes.into_iter().map(|it| it.rpc_addr).collect(),
+                )
+            }
+        };
+        if by.is_forwarded {
+            return Err(refusal);
+        }
+        if let Some(leader) = self.route.topics.leader(&asked.topic, partition) {
+            others.retain(|address| *address != leader.rpc_addr);
+            others.insert(0, leader.rpc_addr);
+        }
+        let (topic, stale) = (asked.topic.clone(), asked.stale);
+        let request = pb::GetKeysRequest { topic, keys, partition: Some(partition), stale };
+        for address in others {
+            let send = |channel, request| async move {
+                KeysClient::new(channel)
+                    .max_decoding_message_size(usize::MAX)
+                    .get_keys(request)
+                    .await
+            };
+            match self.links.ask(&address, by.time, by.auth.name(), request.clone(), send).await {
+                Ok(answer) if answer.keys.len() == request.keys.len() => return Ok(answer.keys),
+                Ok(_) => {
+                    refusal =
+                        Refusal::unavailable(format!("the node at {address} has left out keys"))
+                }
+                Err(error) if error.code() == Some(Code::Unimplemented) => {
+                    refusal = too_old(&address)
+                }
+                Err(error @ CallError::Refused { .. }) => return Err(of_other_node(error)),
+                Err(error) => refusal = error.into(),
+            }
+        }
+        Err(refusal)
+    }
+
+    pub async fn put(
+        &self,
+        by: &Asker<'_>,
+        asked: pb::PutKeyRequest,
+    ) -> Result<pb::PutKeyResponse, Refusal> {
+        let name = &asked.topic;
+        by.auth.check(Action::Produce, name)?;
+        // The answer tells whether the key exists.
+        if asked.condition.is_some() {
+            by.auth.check(Action::Consume, name)?;
+        }
+        let record =
+            record_from_duramen(asked.record.clone().unwrap_or_default(), self.clock.wall());
+        let Some(key) = &record.key else { return Err(Refusal::invalid("the record needs a key")) };
+        if asked.producer_id.is_some_and(|id| id < 0) || asked.sequence < 0 {
+            return Err(Refusal::invalid("producer_id and sequence must not be negative"));
+        }
+        let topic = self.topic(name, 0, asked.condition.is_some()).await?;
+        let partition = partition_of_key(key, topic.partitions);
+        let condition =
+            asked.condition.as_ref().map(|it| condition(it, name, topic, partition)).transpose()?;
+        self.route.quotas.admit(by.counted(), || record.len_bytes())?;
+        self.route.admit_flood(name, partition, by.counted(), || record.len_bytes())?;
+        let here = match self.replica(name, topic, partition)? {
+            Found::Here(here) if !here.is_follower() => here,
+            _ => return self.forward(by, asked, partition).await,
+        };
+        let has_value = record.value.is_some();
+        let write = KeyWrite {
+            record,
+            condition,
+            number: asked.producer_id.map(|id| (id, asked.sequence)),
+        };
+        let version = |offset: Option<Offset>| {
+            offset.map(|at| topic.version(partition, at)).unwrap_or_default()
+        };
+        let written = timeout(by.time, here.write_key(write)).await;
+        match written.unwrap_or(Err(ProduceError::Deadline.into())) {
+            Ok(Written::Stored(ack)) => Ok(pb::PutKeyResponse {
+                stored: true,
+                version: version(has_value.then_some(ack.base_offset)),
+                partition,
+                offset: ack.base_offset.0,
+                durability: pb::Durability::from(ack.durability) as i32,
+            }),
+            Ok(Written::Conflict(current)) => Ok(pb::PutKeyResponse {
+                version: version(current),
+                partition,
+                ..Default::default()
+            }),
+            Err(KeyError::Produce(error)) => Err(self.route.with_address(error).into()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn forward(
+        &self,
+        by: &Asker<'_>,
+        asked: pb::PutKeyRequest,
+        partition: u32,
+    ) -> Result<pb::PutKeyResponse, Refusal> {
+        let leader =
+            self.route.topics.leader(&asked.topic, partition).filter(|it| !it.rpc_addr.is_empty());
+        let may_forward = self.route.forwarder.is_some() && !by.is_forwarded && !asked.no_forward;
+        let Some(address) = leader.as_ref().filter(|_| may_forward).map(|it| &it.rpc_addr) else {
+            return Err(not_leader(&asked.topic, partition, leader).into());
+        };
+        let send =
+            |channel, request| async move { KeysClient::new(channel).put_key(request).await };
+        let answer = self.links.call(address, by.time, by.auth.name(), asked, send).await;
+        answer.map_err(|error| match error {
+            CallError::Unanswered { .. } => {
+                let message =
+                    format!("{error}; the write may be stored: read the key before you repeat it");
+                ProduceError::Unknown { message }.into()
+            }
+            error if error.code() == Some(Code::Unimplemented) => too_old(address),
+            error => of_other_node(error),
+        })
+    }
+
+    /// `must_be_current`: unless the topic is a table, this node first catches up with the catalogue.
+    async fn topic(
+        &self,
+        name: &str,
+        partition: u32,
+        must_be_current: bool,
+    ) -> Result<KeyedTopic, Refusal> {
+        let topics = &self.route.topics;
+        learn_of(topics, name, partition).await?;
+        let known = || -> Result<KeyedTopic, TopicError> {
+            topics.partition(name, partition)?;
+            topics.keyed(name).ok_or_else(|| TopicError::NotKnownYet { topic: name.into() })
+        };
+        let topic = known()?;
+        if topic.is_table || !must_be_current {
+            return Ok(topic);
+        }
+        if !is_confirmed(topics.confirm_catalogue()).await {
+            let message = format!(
+                "no majority has confirmed the partitions and settings of {name}: ask again"
+            );
+            return Err(Refusal::unavailable(message));
+        }
+        Ok(known()?)
+    }
+
+    /// Never a replica of an earlier or later topic with the same name: its offsets would get this one's versions.
+    fn replica(
+        &self,
+        name: &str,
+        topic: KeyedTopic,
+        partition: u32,
+    ) -> Result<Found<T::Partition>, Refusal> {
+        let topics = &self.route.topics;
+        let is_same = || [0, topic.id].contains(&topics.topic_id(name, partition));
+        let (was_same, found) = (is_same(), topics.partition(name, partition)?);
+        if was_same && is_same() {
+            return Ok(found);
+        }
+        Err(Refusal::unavailable(format!("{name} is being created anew: ask again")))
+    }
+}
+
+fn condition(
+    asked: &pb::put_key_request::Condition,
+    name: &str,
+    topic: KeyedTopic,
+    partition: u32,
+) -> Result<Condition, Refusal> {
+    match asked {
+        _ if !topic.is_table => Err(Refusal::invalid(format!(
+            "{name} is not a table, so it takes no conditional writes: `duramen topic create NAME --set \
+             cleanup=compact --set key_index=true` makes one"
+        ))),
+        IfVersion(version) if version.is_empty() => Err(Refusal::invalid(
+            "the version is empty: give one from a read, or ask that the key is absent",
+        )),
+        IfVersion(version) => Ok(topic.if_version(partition, version)),
+        IfAbsent(true) => Ok(Condition::Absent),
+        IfAbsent(false) => Ok(Condition::Present),
+    }
+}
+
+fn state(topic: KeyedTopic, partition: u32, newest: Option<(Offset, Record)>) -> pb::KeyState {
+    let Some((offset, record)) = newest else { return pb::KeyState::default() };
+    let found = record.value.is_some();
+    pb::KeyState {
+        found,
+        record: Some(record_to_duramen(offset, record)),
+        partition,
+        version: if found { topic.version(partition, offset) } else { String::new() },
+        other_partitions: Vec::new(),
+    }
+}
+
+/// The newest timestamp wins, also a tombstone's. Among equal ones, that of the later partition does.
+fn merge(known: &mut pb::KeyState, mut other: pb::KeyState) {
+    let time = |state: &pb::KeyState| state.record.as_ref().map(|record| record.timestamp_ms);
+    if time(&other).is_some() && time(&other) >= time(known) {
+        std::mem::swap(known, &mut other);
+        known.other_partitions = std::mem::take(&mut other.other_partitions);
+    }
+    if other.record.is_some() {
+        known.other_partitions.push(other.partition);
+        known.other_partitions.sort_unstable();
+    }
+}
+
+/// That node may not know the topic yet, or no longer. Its "not found" must not reach the client.
+fn of_other_node(error: CallError) -> Refusal {
+    match error.code() {
+        Some(Code::NotFound) => Refusal::unavailable(error.to_string()),
+        _ => error.into(),
+    }
+}
+
+fn too_old(address: &str) -> Refusal {
+    Refusal::not_now(format!(
+        "the node at {address} has the partition, but no requests by key: upgrade it"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_model::Timestamp;
+
+    #[test]
+    fn the_newest_timestamp_wins_and_the_other_partitions_are_named() {
+        let topic = KeyedTopic::new("c", 1, 5, false);
+        let mut known = pb::KeyState::default();
+        for (partition, time, value) in [
+            (0, None, None),
+            (1, Some(7), Some("a")),
+            (2, Some(9), None),
+            (3, Some(8), Some("b")),
+            (4, None, None),
+        ] {
+            let record = |time| Record {
+                value: value.map(Into::into),
+                ..Record::of_value("", Timestamp(time))
+            };
+            merge(&mut known, state(topic, partition, time.map(|time| (Offset(0), record(time)))));
+        }
+        assert_eq!((known.found, known.partition, known.other_partitions), (false, 2, vec![1, 3]));
+    }
+}

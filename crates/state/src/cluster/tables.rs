@@ -1,0 +1,57 @@
+//! The setting that makes a compacted topic a table, in which each key has one partition.
+
+use super::catalogue::TopicSettings;
+use super::command::Rejection;
+
+/// `true`: the topic is a table.
+pub const KEY_INDEX: &str = "key_index";
+/// A hidden setting, because replicas start without the catalogue: the partitions of a table that has several.
+pub(super) const TABLE_PARTITIONS: &str = "table_partitions";
+
+impl TopicSettings {
+    /// Whether the topic is a table.
+    pub fn is_table(&self) -> bool {
+        self.0.get(KEY_INDEX).is_some_and(|value| value == "true")
+    }
+
+    /// How many partitions the topic has, if it is a table.
+    pub fn table_partitions(&self) -> Option<u32> {
+        let several = self.0.get(TABLE_PARTITIONS).and_then(|count| count.parse().ok());
+        self.is_table().then(|| several.unwrap_or(1))
+    }
+
+    /// These settings for a topic that is created with so many partitions.
+    pub(super) fn with_partitions(mut self, partitions: u32) -> Self {
+        if self.is_table() && partitions > 1 {
+            self.0.insert(TABLE_PARTITIONS.into(), partitions.to_string());
+        }
+        self
+    }
+
+    /// No topic is a table before the protocol allows it, so this rejects no command that was accepted earlier.
+    pub(super) fn check_table(&self) -> Result<(), Rejection> {
+        if !self.is_table() || self.asks_compaction() && !self.has_retention() {
+            return Ok(());
+        }
+        Err(Rejection::invalid(
+            "a table keeps the newest record of every key, so key_index=true needs cleanup=compact, without \
+             delete: set both, or set key_index=false",
+        ))
+    }
+
+    /// Checks that a topic which has these settings after a change can go from `has` to `wanted` partitions.
+    pub(super) fn check_table_partitions(&self, has: u32, wanted: u32) -> Result<(), Rejection> {
+        let why = match self.table_partitions() {
+            Some(count) if count != has => {
+                "a topic of several partitions can become a table only when it is created, because a key may be in \
+                 several of them: create another topic with key_index=true, and copy the records"
+            }
+            Some(_) if wanted != has => {
+                "partitions cannot be added to a table, because its keys would move: create another table, and \
+                 copy the records"
+            }
+            _ => return Ok(()),
+        };
+        Err(Rejection::invalid(why))
+    }
+}

@@ -1,0 +1,27 @@
+//! Explains why reads of a table are slow, and its conditional writes rejected.
+
+use super::wording::blank;
+use super::{Explanation, PartitionFacts, Reason};
+use crate::actors::table::IndexState;
+
+const MEANWHILE: &str = "appends go on; reads by key search the records, and conditional writes are rejected while \
+                         this replica leads";
+
+/// `None` unless a table's replica lacks its index. The reason is a good one unless an operator must act.
+pub(super) fn index(known: &PartitionFacts) -> Option<Explanation> {
+    let status = known.key_index.as_ref().filter(|status| status.state != IndexState::Ready)?;
+    let (reason, (sentence, advice)) = match status.state.trouble() {
+        Some(trouble) => (Reason::ServiceFailing, trouble),
+        None => {
+            let (at, end) = (status.end, known.status.high_watermark);
+            (
+                Reason::Housekeeping,
+                (
+                    format!("the index of its keys is being built: at offset {at} of {end}"),
+                    String::new(),
+                ),
+            )
+        }
+    };
+    Some(Explanation { sentence, next: MEANWHILE.into(), advice, ..blank(known.path(), reason) })
+}

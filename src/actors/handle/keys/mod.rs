@@ -1,0 +1,170 @@
+//! Reads by key: a table's index or a search gives the offsets, and then each record is read.
+
+mod search;
+mod write;
+
+use super::stored::being_replaced;
+use super::{PartitionHandle, RETRY_AFTER};
+use crate::actors::table::{KeyHash, Lookup, Table};
+use crate::api::keys::{ANSWER_BYTES_MAX, KeyError};
+use crate::api::partition::{Chunk, Isolation, PartitionApi, ReadError};
+use crate::log::LogError;
+use crate::log::batch::{self, BatchError, BatchLimits, Compression};
+use crate::model::{Header, Offset, Payload, Record};
+use bytes::Bytes;
+use std::time::Duration;
+
+/// How long a request waits for an index, or for a transaction that has written its key.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// How often a key is looked for, if compaction removes its record each time before it is read.
+const ATTEMPTS_MAX: usize = 4;
+/// Larger batches, and compressed ones, are decoded on the blocking pool.
+const INLINE_BYTES_MAX: usize = 32 << 10;
+
+const IN_TRANSACTION: &str = "a transaction has written the key, and it or an older one is still open \
+                              (`duramen transaction list` shows them)";
+
+impl PartitionHandle {
+    pub(super) async fn newest_of(
+        &self,
+        keys: &[Bytes],
+        is_stale: bool,
+    ) -> Result<Vec<Option<(Offset, Record)>>, KeyError> {
+        self.readable()?;
+        let wanted = if is_stale { Offset(0) } else { self.read_index().await? };
+        let (mut found, mut bytes) = (vec![None; keys.len()], 0);
+        let mut open: Vec<usize> = (0..keys.len()).collect();
+        for _ in 0..ATTEMPTS_MAX {
+            let asked: Vec<Bytes> = open.iter().map(|place| keys[*place].clone()).collect();
+            let offsets = self.locate(&asked, wanted).await?;
+            for (place, offset) in std::mem::take(&mut open).into_iter().zip(offsets) {
+                let Some(offset) = offset else { continue };
+                let Some(record) = self.record_at(offset, keys[place].clone()).await? else {
+                    open.push(place);
+                    continue;
+                };
+                bytes += record.len_bytes();
+                if bytes > ANSWER_BYTES_MAX && keys.len() > 1 {
+                    return Err(KeyError::TooLarge);
+                }
+                found[place] = Some((offset, record));
+            }
+            if open.is_empty() {
+                return Ok(found);
+            }
+        }
+        Err(try_again("the key's record was replaced each time before it was read").into())
+    }
+
+    /// The offset of each key's newest record, at `wanted` or later.
+    async fn locate(
+        &self,
+        keys: &[Bytes],
+        wanted: Offset,
+    ) -> Result<Vec<Option<Offset>>, ReadError> {
+        if let Some(table) = self.inner.published.table()
+            && let Some(offsets) = self.in_index(table, keys, wanted).await?
+        {
+            return Ok(offsets);
+        }
+        Box::pin(self.search(keys, wanted)).await
+    }
+
+    /// `None` unless the index is ready.
+    async fn in_index(
+        &self,
+        table: &Table,
+        keys: &[Bytes],
+        wanted: Offset,
+    ) -> Result<Option<Vec<Option<Offset>>>, ReadError> {
+        let (mut changes, mut until) = (table.changes(), None);
+        let mut offsets = Vec::with_capacity(keys.len());
+        for key in keys.iter().map(|key| KeyHash::of(key)) {
+            loop {
+                changes.mark_unchanged();
+                let why = match table.look_up(key, wanted, self.inner.published.deleted_before()) {
+                    None => return Ok(None),
+                    Some(Lookup::Known(offset)) => break offsets.push(offset),
+                    Some(Lookup::InTransaction) => IN_TRANSACTION,
+                    Some(Lookup::Behind) => "the index of keys is behind the partition",
+                };
+                let until = *until.get_or_insert_with(|| tokio::time::Instant::now() + WAIT_MAX);
+                let changed = tokio::time::timeout_at(until, changes.changed()).await;
+                changed.map(drop).map_err(|_| try_again(why))?;
+            }
+        }
+        Ok(Some(offsets))
+    }
+
+    /// `None` if the record is no longer there.
+    async fn record_at(&self, offset: Offset, key: Bytes) -> Result<Option<Record>, ReadError> {
+        let chunk = match self.read_stored(offset, self.high_watermark(), 1).await {
+            Err(ReadError::OutOfRange { .. }) => return Ok(None),
+            chunk => chunk?,
+        };
+        let find = move |batches: &Bytes| {
+            let mut records = batch::records(batches.clone(), BatchLimits::STORED);
+            let next =
+                records.find(|one| !one.as_ref().is_ok_and(|(at, _)| *at < offset)).transpose()?;
+            let is_it = |(at, record): &(Offset, Record)| {
+                *at == offset && record.key.as_deref() == Some(&key)
+            };
+            Ok(next.filter(is_it).map(|(_, record)| copied(record)))
+        };
+        self.decoding(chunk, find).await
+    }
+
+    /// Fails while this replica lacks records that have replaced ones which compaction has removed.
+    pub(crate) fn has_whole_history(&self) -> Result<(), ReadError> {
+        self.readable()?;
+        let history = self.inner.published.history();
+        let is_behind = history.view().is_some_and(|cold| cold.end() > self.high_watermark());
+        if is_behind || history.is_installing() { Err(being_replaced()) } else { Ok(()) }
+    }
+
+    /// Reads at an offset below the end that the isolation sees.
+    pub(crate) async fn read_advancing(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        isolation: Isolation,
+    ) -> Result<Chunk, ReadError> {
+        let chunk = self.read_visible(from, max_bytes, isolation).await?;
+        if chunk.next > from {
+            Ok(chunk)
+        } else {
+            Err(try_again("the partition is being recovered"))
+        }
+    }
+
+    /// Does work on the batches of a chunk: here if they are small, else on the blocking pool.
+    pub(crate) async fn decoding<T: Send + 'static>(
+        &self,
+        Chunk { batches, base: offset, .. }: Chunk,
+        work: impl FnOnce(&Bytes) -> Result<T, BatchError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let is_plain = |one: Result<(batch::BatchHeader, Bytes), _>| {
+            one.and_then(|(header, _)| header.compression()).is_ok_and(|it| it == Compression::None)
+        };
+        let is_small = batches.len() <= INLINE_BYTES_MAX && batch::batches(&batches).all(is_plain);
+        let work =
+            move || work(&batches).map_err(|source| LogError::Undecodable { offset, source });
+        if is_small {
+            work().map_err(|error| self.explain(error))
+        } else {
+            self.read_blocking(work).await
+        }
+    }
+}
+
+/// A decoded record keeps its whole batch in memory.
+fn copied(record: Record) -> Record {
+    let copy = |part: Option<Payload>| part.map(|bytes| bytes.to_vec().into());
+    let headers =
+        record.headers.into_iter().map(|it| Header { value: copy(it.value), ..it }).collect();
+    Record { key: copy(record.key), value: copy(record.value), headers, ..record }
+}
+
+fn try_again(why: &str) -> ReadError {
+    ReadError::Unavailable { message: format!("{why}: ask again"), retry_after: RETRY_AFTER }
+}

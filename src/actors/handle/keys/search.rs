@@ -1,0 +1,157 @@
+//! Finds keys without an index, by reading the partition from its end in ranges that double.
+
+use super::{IN_TRANSACTION, PartitionHandle, WAIT_MAX, try_again};
+use crate::api::partition::{Isolation, PartitionApi, ReadError, until_stable};
+use crate::log::batch::{self, BatchError, Unpacked};
+use crate::model::Offset;
+use bytes::Bytes;
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+const FIRST_RANGE_OFFSETS: u64 = 256;
+const READ_BYTES: usize = 256 << 10;
+
+/// A record with a wanted key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Hit {
+    offset: Offset,
+    is_transactional: bool,
+}
+
+/// Each wanted key with its place in [`Search::newest`].
+type Places = HashMap<Bytes, usize>;
+
+struct Search<'p> {
+    partition: &'p PartitionHandle,
+    places: Arc<Places>,
+    newest: Vec<Option<Hit>>,
+}
+
+impl PartitionHandle {
+    /// The offset of each key's newest record, at `wanted` or later.
+    pub(super) async fn search(
+        &self,
+        keys: &[Bytes],
+        wanted: Offset,
+    ) -> Result<Vec<Option<Offset>>, ReadError> {
+        let mut places = Places::new();
+        for key in keys {
+            let next = places.len();
+            places.entry(key.clone()).or_insert(next);
+        }
+        let newest = vec![None; places.len()];
+        let mut search = Search { partition: self, places: Arc::new(places), newest };
+        let stable = search.unstable(wanted).await?;
+        search.backwards(stable).await?;
+        search.since(stable).await?;
+        self.has_whole_history()?;
+        Ok(keys.iter().map(|key| search.newest[search.places[key]].map(|hit| hit.offset)).collect())
+    }
+}
+
+impl Search<'_> {
+    /// Searches from the stable offset, which it returns, to `wanted`. It waits for transactions only if one of them
+    /// has written the newest record of a key.
+    async fn unstable(&mut self, wanted: Offset) -> Result<Offset, ReadError> {
+        let until = tokio::time::Instant::now() + WAIT_MAX;
+        loop {
+            let stable = self.partition.stable_offset();
+            self.read(stable..wanted, Isolation::Everything).await?;
+            let undecided = self.newest.iter().flatten().filter(|hit| hit.is_transactional);
+            let Some(last) = undecided.map(|hit| hit.offset).max() else { return Ok(stable) };
+            self.newest.fill(None);
+            let mut moves = self.partition.watch();
+            let decided = until_stable(self.partition, &mut moves, |stable| stable > last);
+            if !matches!(tokio::time::timeout_at(until, decided).await, Ok(Ok(()))) {
+                return Err(try_again(IN_TRANSACTION));
+            }
+        }
+    }
+
+    async fn backwards(&mut self, mut end: Offset) -> Result<(), ReadError> {
+        let mut offsets = FIRST_RANGE_OFFSETS;
+        while self.newest.contains(&None) {
+            // Recent records can be found while the object store is away.
+            let start = self.partition.start_offset();
+            if end <= start {
+                return self.partition.known_start().map(drop);
+            }
+            let from = Offset(end.0.saturating_sub(offsets)).max(start);
+            self.read(from..end, Isolation::Committed).await?;
+            (end, offsets) = (from, offsets.saturating_mul(2));
+        }
+        Ok(())
+    }
+
+    /// Compaction may have removed a record meanwhile, for a newer one. That one is in a closed segment, and stable.
+    async fn since(&mut self, mut from: Offset) -> Result<(), ReadError> {
+        loop {
+            let published = self.partition.published();
+            let local = published.local().filter(|_| published.history().is_in_use());
+            let Some(local) = local else { return Ok(()) };
+            let end = local.closed_end().min(self.partition.stable_offset());
+            if from >= end {
+                return Ok(());
+            }
+            self.read(from..end, Isolation::Committed).await?;
+            from = end;
+        }
+    }
+
+    async fn read(&mut self, range: Range<Offset>, isolation: Isolation) -> Result<(), ReadError> {
+        let mut from = range.start;
+        while from < range.end {
+            let chunk = match self.partition.read_advancing(from, READ_BYTES, isolation).await {
+                // Retention has removed them meanwhile.
+                Err(ReadError::OutOfRange { start, .. }) if start > from => {
+                    from = start;
+                    continue;
+                }
+                chunk => chunk?,
+            };
+            let (places, offsets) = (Arc::clone(&self.places), from..range.end);
+            from = chunk.next;
+            let hits =
+                self.partition.decoding(chunk, move |batches| hits(batches, &places, offsets));
+            for (newest, hit) in self.newest.iter_mut().zip(hits.await?) {
+                *newest = hit.max(*newest);
+            }
+            // Batches in the page cache are read without a wait, and others share this thread.
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+/// The newest record of each key at these offsets.
+fn hits(
+    batches: &Bytes,
+    places: &Places,
+    offsets: Range<Offset>,
+) -> Result<Vec<Option<Hit>>, BatchError> {
+    let mut newest = vec![None; places.len()];
+    // Comparing is several times as fast as hashing.
+    let only = places.keys().next().filter(|_| places.len() == 1);
+    let place_of = |key: &[u8]| match only {
+        Some(only) => (key == only).then_some(0),
+        None => places.get(key).copied(),
+    };
+    for one in batch::batches(batches) {
+        let (header, bytes) = one?;
+        if header.is_control() || header.base_offset >= offsets.end {
+            continue;
+        }
+        Unpacked::new(&header, &bytes)?.each(&mut |record| {
+            if let Some(place) =
+                record.key.and_then(place_of).filter(|_| offsets.contains(&record.offset))
+            {
+                newest[place] = Some(Hit {
+                    offset: record.offset,
+                    is_transactional: header.is_transactional(),
+                });
+            }
+        })?;
+    }
+    Ok(newest)
+}

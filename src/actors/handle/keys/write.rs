@@ -1,0 +1,99 @@
+//! Writes by key. The raft actor judges a condition; a write waits here while that cannot be done.
+
+use super::{IN_TRANSACTION, PartitionHandle, RETRY_AFTER, WAIT_MAX};
+use crate::actors::handle::check::{check_request, invalid};
+use crate::actors::raft::{Body, ConditionUnmet, IndexChanged, Precondition, Propose, ProposeIf};
+use crate::actors::table::{KeyHash, Lookup, Table};
+use crate::api::confirm::confirm_leadership;
+use crate::api::keys::{KeyError, KeyWrite, Written};
+use crate::api::partition::{PartitionApi, PendingAck, ProduceError};
+use crate::log::batch::BatchBuilder;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+impl PartitionHandle {
+    pub(in crate::actors::handle) async fn write(
+        &self,
+        write: KeyWrite,
+    ) -> Result<Written, KeyError> {
+        let KeyWrite { record, condition, number } = write;
+        let mut builder = BatchBuilder::new().with_limits(self.inner.limits);
+        if let Some((id, sequence)) = number {
+            builder = builder.with_producer(id, 0, sequence);
+        }
+        builder.push(&record).map_err(invalid)?;
+        let batch = builder.finish().expect("it holds a record");
+        let bytes = batch.len_bytes();
+        check_request(&self.inner.limits, bytes)?;
+        let Some(condition) = condition else {
+            return Ok(Written::Stored(self.propose(Body::Resumed(batch), bytes)?.await?));
+        };
+        let table = self.table_for_conditions()?;
+        let (key, until) =
+            (KeyHash::of(record.key.as_deref().unwrap_or_default()), Instant::now() + WAIT_MAX);
+        loop {
+            self.check_writable()?;
+            let body = self.by_rules(Body::Resumed(batch.clone()))?;
+            let ((answer, pending), (unmet, judged)) = (PendingAck::channel(), oneshot::channel());
+            let propose = Propose { body, bytes, answer, permit: self.admit(bytes)? };
+            self.tell(ProposeIf { propose, precondition: Precondition { key, condition, unmet } })?;
+            match judged.await {
+                Err(_) => return Ok(Written::Stored(pending.await?)),
+                Ok(ConditionUnmet { found: Some(Lookup::Known(current)), term }) => {
+                    let confirmed = confirm_leadership(self, term).await;
+                    confirmed.map_err(|_| not_now("no majority has confirmed this leader"))?;
+                    return Ok(Written::Conflict(current));
+                }
+                Ok(_) => self.until_known(table, key, until).await?,
+            }
+        }
+    }
+
+    /// Tells the raft actor, which has asked for it.
+    pub(crate) fn index_changed(&self) {
+        // If it is down, its proposals are gone.
+        let _ = self.inner.raft.complete(IndexChanged);
+    }
+
+    fn table_for_conditions(&self) -> Result<&Table, KeyError> {
+        if self.inner.plugins.get().is_some() {
+            let why = "this table has plugins, which may change keys, so it takes no conditional writes: write \
+                       without a condition, or remove the topic's plugins";
+            return Err(KeyError::NoConditions(why.into()));
+        }
+        let table = self.inner.published.table();
+        Ok(table.ok_or_else(|| not_now("the partition is about to start as a table"))?)
+    }
+
+    async fn until_known(
+        &self,
+        table: &Table,
+        key: KeyHash,
+        until: Instant,
+    ) -> Result<(), KeyError> {
+        let mut changes = table.changes();
+        loop {
+            changes.mark_unchanged();
+            let start = self.inner.published.deleted_before();
+            let why = match table.look_up(key, self.high_watermark(), start) {
+                Some(Lookup::Known(_)) if Instant::now() < until => return Ok(()),
+                Some(Lookup::Known(_) | Lookup::InTransaction) => IN_TRANSACTION,
+                Some(Lookup::Behind) | None => "the index of keys is being built",
+            };
+            if let Some((why, advice)) = table.status().state.trouble() {
+                let message = format!(
+                    "the partition's leader cannot judge conditions, because {why}; {advice}"
+                );
+                return Err(KeyError::NoConditions(message));
+            }
+            if Instant::now() >= until || timeout_at(until, changes.changed()).await.is_err() {
+                return Err(not_now(why).into());
+            }
+        }
+    }
+}
+
+fn not_now(why: &str) -> ProduceError {
+    let message = format!("{why}; nothing was stored: try again");
+    ProduceError::Restarting { message, retry_after: RETRY_AFTER }
+}

@@ -1,0 +1,66 @@
+//! Conditional writes to a table. They are judged only while every entry is committed and in the index, and then go
+//! first in the next entry, one for each key. So no record can come between a condition and its write.
+
+use super::{Answers, Pending, Proposals};
+use crate::actors::raft::messages::{ConditionUnmet, Precondition, ProposeIf};
+use crate::actors::raft::sequences::Sequences;
+use crate::actors::table::{KeyHash, Lookup};
+use crate::log::producers::Verdict;
+use crate::model::Term;
+use crate::observe::Answer;
+use std::collections::HashSet;
+
+impl Proposals {
+    /// Queues a conditional write.
+    pub fn take_conditional(&mut self, ProposeIf { propose, precondition }: ProposeIf) {
+        let pending = self.pending_of(propose);
+        self.conditional.push_back((pending, precondition));
+    }
+
+    /// How many conditional writes wait to be judged.
+    pub fn conditions(&self) -> usize {
+        self.conditional.len()
+    }
+
+    /// Puts the conditional writes that are to be stored before all other proposals, as many as one entry holds, and
+    /// answers those that are not. [`Proposals::gather`] must follow.
+    pub fn judge_conditions(
+        &mut self,
+        look_up: impl Fn(KeyHash) -> Option<Lookup>,
+        sequences: &Sequences,
+        term: Term,
+    ) -> Answers {
+        let (mut answers, mut passed, mut bytes) = (Answers::new(), Vec::new(), 0);
+        let mut written = HashSet::new();
+        for (pending, precondition) in std::mem::take(&mut self.conditional) {
+            let Precondition { key, condition, .. } = precondition;
+            let is_over = bytes > 0 && bytes + pending.bytes > self.plan.options.entry_bytes_max;
+            // The key's state is known again when the entry is committed.
+            if is_over || written.contains(&key) {
+                self.conditional.push_back((pending, precondition));
+                continue;
+            }
+            // A write that is sent again would conflict with itself.
+            if !is_stored(&pending, sequences) {
+                let found = look_up(key);
+                if !matches!(found, Some(Lookup::Known(current)) if condition.holds(current)) {
+                    self.pending_bytes -= pending.bytes;
+                    answers.push((pending.asked.receipt, Answer::Refused));
+                    // A client that has gone is no error.
+                    let _ = precondition.unmet.send(ConditionUnmet { found, term });
+                    continue;
+                }
+                written.insert(key);
+            }
+            bytes += pending.bytes;
+            passed.push(pending);
+        }
+        passed.into_iter().rev().for_each(|pending| self.pending.push_front(pending));
+        answers
+    }
+}
+
+fn is_stored(pending: &Pending, sequences: &Sequences) -> bool {
+    let verdict = pending.numbered().map(|batch| sequences.committed().check(&batch.facts));
+    matches!(verdict, Some(Verdict::Duplicate { .. }))
+}

@@ -1,0 +1,59 @@
+//! The raft actor's part in a table: when the conditions of writes can be judged.
+
+use super::RaftActor;
+use super::messages::{IndexChanged, ProposeIf};
+use crate::supervision::receives;
+use duramen_state::injected::{InjectedBug, is_injected};
+
+receives!(RaftActor: ProposeIf, IndexChanged);
+
+impl RaftActor {
+    /// Whether the next entry must wait for a commit or for the index. Other proposals wait too, or they would keep
+    /// the index behind for ever.
+    pub(super) fn waits_for_index(&self) -> bool {
+        let published = &self.plan.published;
+        let Some(table) = published.table().filter(|_| self.proposals.conditions() > 0) else {
+            return false;
+        };
+        table
+            .await_end()
+            .is_some_and(|end| end < published.high_watermark() || !self.is_all_committed())
+    }
+
+    /// A new leader has an entry of its own, so this also covers all that earlier leaders have stored.
+    fn is_all_committed(&self) -> bool {
+        self.raft.as_ref().is_some_and(|raft| raft.last() == self.applied)
+            || is_injected(InjectedBug::IgnoreProposalsInFlight) && self.sequences.is_complete()
+    }
+
+    pub(super) fn judge_conditions(&mut self) {
+        let Some(raft) = self.raft.as_ref().filter(|_| self.proposals.conditions() > 0) else {
+            return;
+        };
+        let published = &self.plan.published;
+        let table = published.table().filter(|_| self.is_all_committed());
+        let (end, start) = (published.high_watermark(), published.deleted_before());
+        let look_up = |key| table?.look_up(key, end, start);
+        let answers = self.proposals.judge_conditions(look_up, &self.sequences, raft.term());
+        self.record_answers(answers);
+    }
+}
+
+impl actix::Handler<ProposeIf> for RaftActor {
+    type Result = ();
+
+    fn handle(&mut self, message: ProposeIf, context: &mut Self::Context) {
+        self.proposals.take_conditional(message);
+        self.proposed(context);
+    }
+}
+
+impl actix::Handler<IndexChanged> for RaftActor {
+    type Result = ();
+
+    fn handle(&mut self, _: IndexChanged, context: &mut Self::Context) {
+        if self.proposals.conditions() > 0 {
+            self.pump_now(context);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The task that reads a table's replica into its index: once from the start, and then as records are committed.
+
+use super::index::{Part, keyed_records};
+use super::{IndexState, Table};
+use crate::actors::handle::PartitionHandle;
+use crate::actors::task::Step;
+use crate::api::partition::{Isolation, PartitionApi, ReadError};
+use crate::model::Offset;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const READ_BYTES: usize = 512 << 10;
+/// While a replica cannot be read, the pause between attempts grows from the first to the second.
+const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_secs(1)];
+/// The same after an error, when each attempt reads from the start again.
+const PAUSES_AFTER_ERRORS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(300)];
+/// How often an index that was given up looks for room.
+const ROOM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Never returns.
+pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
+    let mut moves = partition.watch();
+    let (mut pause, mut after_error) = (PAUSES[0], PAUSES_AFTER_ERRORS[0]);
+    loop {
+        moves.mark_unchanged();
+        let (state, generation) = {
+            let indexed = table.indexed.read();
+            (indexed.state.clone(), indexed.generation)
+        };
+        let outcome = match state {
+            IndexState::Building | IndexState::Ready => step(&table, &partition, generation).await,
+            _ => {
+                announce(&table, &partition);
+                wait_out(&table, &state, &mut after_error).await;
+                table.replace(|_| IndexState::Building);
+                continue;
+            }
+        };
+        match &outcome {
+            Ok(_) => pause = PAUSES[0],
+            // Appends wait behind conditions, which must not wait for this.
+            Err(ReadError::Unavailable { .. } | ReadError::OutOfRange { .. }) => {
+                table.change(generation, |indexed| indexed.state = IndexState::Building);
+            }
+            Err(error) => table.replace(|_| IndexState::Failed(error.to_string())),
+        }
+        announce(&table, &partition);
+        match outcome {
+            Ok(Progress::Behind) => tokio::task::yield_now().await,
+            Ok(Progress::AtEnd) => tokio::select! {
+                _ = moves.changed() => {}
+                () = table.discarded.notified() => {}
+            },
+            Err(_) => {
+                sleep(pause).await;
+                pause = PAUSES[1].min(2 * pause);
+            }
+        }
+    }
+}
+
+enum Progress {
+    Behind,
+    AtEnd,
+}
+
+/// Wakes all that wait for the index.
+fn announce(table: &Table, partition: &PartitionHandle) {
+    table.changes.send_replace(());
+    if table.is_awaited.swap(false, Ordering::SeqCst) {
+        partition.index_changed();
+    }
+}
+
+/// Returns when it is worth building the index again.
+async fn wait_out(table: &Table, state: &IndexState, after_error: &mut Duration) {
+    if let IndexState::NoRoom { bytes, .. } = state {
+        // It needs more than it had, and maps grow by doubling.
+        while table.memory.free_bytes() < 2 * bytes {
+            sleep(ROOM_INTERVAL).await;
+        }
+        return;
+    }
+    sleep(*after_error).await;
+    *after_error = PAUSES_AFTER_ERRORS[1].min(2 * *after_error);
+}
+
+/// Reads the next batches, if there are any.
+async fn step(
+    table: &Arc<Table>,
+    partition: &PartitionHandle,
+    generation: u64,
+) -> Result<Progress, ReadError> {
+    // After the generation was read: a snapshot that begins later discards what is read here.
+    partition.has_whole_history()?;
+    let (settled, start) = (partition.published().settled(), partition.start_offset());
+    let end_of = |part| table.indexed.read().index.end_of(part).max(start);
+    let (part, isolation) = match end_of(Part::Stable) < settled.stable {
+        true => (Part::Stable, Isolation::Committed),
+        false => (Part::Unstable, Isolation::Everything),
+    };
+    let from = end_of(part);
+    let mut end = from;
+    if from < settled.high_watermark {
+        let step = Step::begin("IndexKeys", || format!("IndexKeys({part:?}, from {from})"));
+        let read = read(table, partition, generation, (part, isolation), from).await;
+        step.end(read.is_ok());
+        end = read?;
+    } else if table.indexed.read().index.end_of(Part::Stable) < start {
+        table.add(generation, Part::Stable, &[], start);
+    }
+    let is_at_end = end_of(Part::Unstable) >= settled.high_watermark;
+    let is_stable = part == Part::Unstable || end >= settled.stable;
+    if is_stable && (part == Part::Stable || is_at_end) {
+        table.change(generation, |indexed| {
+            if part == Part::Stable {
+                indexed.index.prune();
+                table.recount(indexed);
+            }
+            if is_at_end {
+                indexed.state = IndexState::Ready;
+            }
+        });
+    }
+    Ok(if is_stable && is_at_end { Progress::AtEnd } else { Progress::Behind })
+}
+
+/// Returns the offset at which the part continues.
+async fn read(
+    table: &Arc<Table>,
+    partition: &PartitionHandle,
+    generation: u64,
+    (part, isolation): (Part, Isolation),
+    from: Offset,
+) -> Result<Offset, ReadError> {
+    let chunk = partition.read_advancing(from, READ_BYTES, isolation).await?;
+    let (table, end) = (Arc::clone(table), chunk.next);
+    let add = move |batches: &_| {
+        table.add(generation, part, &keyed_records(batches, from)?, end);
+        Ok(end)
+    };
+    partition.decoding(chunk, add).await
+}

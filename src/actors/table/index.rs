@@ -1,0 +1,252 @@
+//! The keys of a table's replica, each with the offset of its newest record. Pure.
+//!
+//! It has two parts. One has the committed records below the stable offset. The other has all records from there on,
+//! so that an open transaction holds back only the keys that transactions have written.
+
+use crate::log::batch::{self, BatchError, Unpacked};
+use crate::log::compact::key_hash;
+use crate::model::Offset;
+use bytes::Bytes;
+use std::collections::HashMap;
+use std::fmt;
+
+/// A map that grows copies all its keys. With so many maps, that takes 1 ms at ten million keys.
+const MAPS: usize = 256;
+
+/// A key, as compaction knows it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub struct KeyHash([u32; 4]);
+
+impl KeyHash {
+    pub fn of(key: &[u8]) -> Self {
+        Self(key_hash(key))
+    }
+}
+
+/// A hash would give away a key that can be guessed.
+impl fmt::Debug for KeyHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("key")
+    }
+}
+
+/// What the index needs of a record.
+#[derive(Debug, Clone, Copy)]
+pub struct KeyedRecord {
+    key: KeyHash,
+    offset: Offset,
+    is_tombstone: bool,
+    is_transactional: bool,
+}
+
+/// The records with keys in stored batches, from `from` on.
+pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<KeyedRecord>, BatchError> {
+    let mut all = Vec::new();
+    for one in batch::batches(batches) {
+        let (header, bytes) = one?;
+        if header.is_control() {
+            continue;
+        }
+        Unpacked::new(&header, &bytes)?.each(&mut |record| {
+            all.extend(record.key.filter(|_| record.offset >= from).map(|key| KeyedRecord {
+                key: KeyHash::of(key),
+                offset: record.offset,
+                is_tombstone: record.value.is_none(),
+                is_transactional: header.is_transactional(),
+            }));
+        })?;
+    }
+    Ok(all)
+}
+
+/// What an index knows of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lookup {
+    /// The offset of its value; `None`: there is no such key.
+    Known(Option<Offset>),
+    /// A transaction has written it at or after the stable offset.
+    InTransaction,
+    /// The index has not read far enough.
+    Behind,
+}
+
+/// Which part of an index records are for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    Stable,
+    Unstable,
+}
+
+#[derive(Debug, Default)]
+pub struct KeyIndex {
+    /// Empty until there is a key.
+    stable: Vec<HashMap<KeyHash, Offset>>,
+    stable_end: Offset,
+    /// The newest record of each key. Those below `stable_end` no longer count.
+    unstable: HashMap<KeyHash, KeyedRecord>,
+    unstable_end: Offset,
+}
+
+impl KeyIndex {
+    /// The offset up to which a part has read.
+    pub fn end_of(&self, part: Part) -> Offset {
+        match part {
+            Part::Stable => self.stable_end,
+            Part::Unstable => self.unstable_end.max(self.stable_end),
+        }
+    }
+
+    /// Adds the next records of a part. [`KeyIndex::advance`] follows.
+    pub fn add(&mut self, part: Part, records: &[KeyedRecord]) {
+        if part == Part::Unstable {
+            return self.unstable.extend(records.iter().map(|record| (record.key, *record)));
+        }
+        for record in records {
+            self.stable.resize_with(MAPS, HashMap::new);
+            let map = &mut self.stable[map_of(record.key)];
+            if !record.is_tombstone {
+                map.insert(record.key, record.offset);
+            } else if map.remove(&record.key).is_some() && 8 * map.len() < map.capacity() {
+                map.shrink_to(2 * map.len());
+            }
+        }
+    }
+
+    /// All records of a part below `end` were added.
+    pub fn advance(&mut self, part: Part, end: Offset) {
+        match part {
+            Part::Stable => self.stable_end = end,
+            Part::Unstable => self.unstable_end = end,
+        }
+    }
+
+    /// Frees what the stable part has overtaken. It looks at every key of the other part.
+    pub fn prune(&mut self) {
+        self.unstable.retain(|_, record| record.offset >= self.stable_end);
+        self.unstable.shrink_to(4 * self.unstable.len());
+    }
+
+    /// A key's state at `wanted` or later.
+    pub fn look_up(&self, key: KeyHash, wanted: Offset) -> Lookup {
+        if self.end_of(Part::Unstable) < wanted {
+            return Lookup::Behind;
+        }
+        match self.unstable.get(&key).filter(|record| record.offset >= self.stable_end) {
+            Some(record) if !record.is_transactional => {
+                Lookup::Known((!record.is_tombstone).then_some(record.offset))
+            }
+            Some(_) if self.stable_end < wanted => Lookup::InTransaction,
+            _ => Lookup::Known(self.stable.get(map_of(key)).and_then(|map| map.get(&key)).copied()),
+        }
+    }
+
+    /// How many keys have a value below the stable offset.
+    pub fn keys(&self) -> usize {
+        self.stable.iter().map(HashMap::len).sum()
+    }
+
+    /// The memory that it takes.
+    pub fn bytes(&self) -> usize {
+        let stable = self.stable.iter().map(|map| size_of_val(map) + bytes_of(map));
+        stable.sum::<usize>() + bytes_of(&self.unstable)
+    }
+}
+
+fn map_of(key: KeyHash) -> usize {
+    key.0[0] as usize % MAPS
+}
+
+/// A map has a power of two of slots, of which it fills seven eighths, and one more byte for each.
+fn bytes_of<V>(map: &HashMap<KeyHash, V>) -> usize {
+    match map.capacity() {
+        0 => 0,
+        capacity => capacity.next_power_of_two() * (size_of::<(KeyHash, V)>() + 1),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Chance;
+
+    fn record(key: u64, offset: u64) -> KeyedRecord {
+        let key = KeyHash::of(&key.to_le_bytes());
+        KeyedRecord { key, offset: Offset(offset), is_tombstone: false, is_transactional: false }
+    }
+
+    #[test]
+    fn a_known_state_is_that_of_the_committed_records_at_some_offset_from_the_wanted_one_on() {
+        let mut seen = [0; 3];
+        for seed in 0..300 {
+            let mut chance = Chance::new(seed);
+            let mut draw = |offset| {
+                let (is_tombstone, is_transactional) = (chance.below(4) == 0, chance.coin());
+                let is_aborted = is_transactional && chance.coin();
+                (
+                    KeyedRecord {
+                        is_tombstone,
+                        is_transactional,
+                        ..record(chance.below(4), offset)
+                    },
+                    is_aborted,
+                )
+            };
+            let log: Vec<_> = (0..60).map(&mut draw).collect();
+            let state_at = |key, end: usize| {
+                let newest =
+                    log[..end].iter().rfind(|(it, is_aborted)| it.key == key && !is_aborted);
+                newest.filter(|(it, _)| !it.is_tombstone).map(|(it, _)| it.offset)
+            };
+            let mut index = KeyIndex::default();
+            while index.end_of(Part::Stable) < Offset(60) {
+                let part = if chance.coin() { Part::Stable } else { Part::Unstable };
+                let from = index.end_of(part).0 as usize;
+                let end = (from + chance.below(6) as usize).min(60);
+                let read = log[from..end]
+                    .iter()
+                    .filter(|(_, is_aborted)| part == Part::Unstable || !is_aborted);
+                index.add(part, &read.map(|(it, _)| *it).collect::<Vec<_>>());
+                index.advance(part, Offset(end as u64));
+                if chance.coin() {
+                    index.prune();
+                }
+                let last = index.end_of(Part::Unstable).0;
+                let (key, wanted) =
+                    (record(chance.below(4), 0).key, last + 1 - chance.below(last + 2).min(4));
+                match index.look_up(key, Offset(wanted)) {
+                    Lookup::Known(found) => {
+                        assert!(
+                            (wanted..=last).any(|end| state_at(key, end as usize) == found),
+                            "seed {seed}"
+                        );
+                        seen[0] += 1;
+                    }
+                    Lookup::InTransaction => seen[1] += 1,
+                    Lookup::Behind => seen[2] += 1,
+                }
+            }
+        }
+        assert!(seen.iter().all(|count| *count > 100), "{seen:?}");
+    }
+
+    #[test]
+    fn a_key_takes_at_most_64_bytes_and_deleted_keys_give_their_memory_back() {
+        let (mut index, mut records) = (KeyIndex::default(), Vec::new());
+        for step in 0..100 {
+            let more: Vec<_> =
+                (step * 1000..(step + 1) * 1000).map(|key| record(key, key)).collect();
+            index.add(Part::Stable, &more);
+            records.extend(more);
+            assert!(
+                step < 5 || index.bytes() <= 64 * index.keys(),
+                "{} for {}",
+                index.bytes(),
+                index.keys()
+            );
+        }
+        records.iter_mut().for_each(|record| record.is_tombstone = true);
+        index.add(Part::Stable, &records);
+        assert_eq!(index.keys(), 0);
+        assert!(index.bytes() < 64 << 10, "{}", index.bytes());
+    }
+}

@@ -1,0 +1,51 @@
+//! The memory that the indexes of a node's tables share. Beyond the limit the largest is given up, so that one table
+//! does not take the index from all others.
+
+use super::Table;
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+
+#[derive(Debug)]
+pub struct IndexMemory {
+    pub bytes_max: usize,
+    used: AtomicUsize,
+    tables: Mutex<Vec<Weak<Table>>>,
+}
+
+impl IndexMemory {
+    pub fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, used: AtomicUsize::new(0), tables: Mutex::default() }
+    }
+
+    pub(super) fn add(&self, table: &Arc<Table>) {
+        let mut tables = self.tables.lock();
+        if tables.len() == tables.capacity() {
+            tables.retain(|known| known.strong_count() > 0);
+        }
+        tables.push(Arc::downgrade(table));
+    }
+
+    pub(super) fn free_bytes(&self) -> usize {
+        self.bytes_max.saturating_sub(self.used.load(Ordering::Relaxed))
+    }
+
+    /// An index has changed its size.
+    pub(super) fn count(&self, before: usize, after: usize) {
+        self.used.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    /// Call it without the lock of any index.
+    pub(super) fn enforce(&self) {
+        let is_over = || self.used.load(Ordering::Relaxed) > self.bytes_max;
+        if !is_over() {
+            return;
+        }
+        let tables = self.tables.lock();
+        while is_over() {
+            let largest = tables.iter().filter_map(Weak::upgrade).max_by_key(|table| table.bytes());
+            let Some(largest) = largest.filter(|table| table.bytes() > 0) else { return };
+            largest.evict();
+        }
+    }
+}

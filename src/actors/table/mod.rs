@@ -1,0 +1,207 @@
+//! A table's replica: its index of keys, which any thread can read, and the task that keeps the index current. Nothing
+//! of it is stored. The raft actor judges conditions by it, and no pass of compaction overtakes it.
+
+mod follow;
+mod index;
+mod memory;
+
+pub(crate) use follow::follow;
+pub(crate) use index::{KeyHash, Lookup};
+pub use memory::IndexMemory;
+
+use crate::model::{Offset, partition_of_key};
+use index::{KeyIndex, KeyedRecord, Part};
+use parking_lot::RwLock;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::{Notify, watch};
+
+/// Records that are added under one lock.
+const RECORDS_AT_ONCE: usize = 1024;
+
+/// Which partition of a table a replica has.
+#[derive(Debug, Clone, Copy)]
+pub struct Placement {
+    pub partition: u32,
+    pub partitions: u32,
+}
+
+impl Placement {
+    /// The partition of a key, if it is another one.
+    pub fn elsewhere(self, key: &[u8]) -> Option<u32> {
+        Some(partition_of_key(key, self.partitions)).filter(|own| *own != self.partition)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum IndexState {
+    /// It has not reached the partition's end yet.
+    #[default]
+    Building,
+    Ready,
+    /// It was given up at this size, under this limit for all indexes.
+    NoRoom {
+        bytes: usize,
+        bytes_max: usize,
+    },
+    /// The partition cannot be read, for this reason.
+    Failed(String),
+}
+
+impl IndexState {
+    /// Why there is no index, and what to do, if it does not come by itself.
+    pub fn trouble(&self) -> Option<(String, String)> {
+        match self {
+            Self::Building | Self::Ready => None,
+            Self::NoRoom { bytes, bytes_max } => Some((
+                format!(
+                    "the index of its keys needs at least {} KiB, and the indexes of this node may take {} KiB together",
+                    bytes.div_ceil(1024),
+                    bytes_max / 1024
+                ),
+                "raise tables.index_bytes_max to 64 bytes for each key on the node, and restart the node".into(),
+            )),
+            Self::Failed(why) => Some((
+                format!("the index of its keys cannot be built: {why}"),
+                "`duramen partition check` shows whether the replica is damaged".into(),
+            )),
+        }
+    }
+}
+
+/// For metrics and explanations.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IndexStatus {
+    pub state: IndexState,
+    pub keys: usize,
+    pub bytes: usize,
+    /// The offset up to which it has read.
+    pub end: Offset,
+}
+
+#[derive(Debug, Default)]
+struct Indexed {
+    index: KeyIndex,
+    state: IndexState,
+    /// Counts how often the index was discarded.
+    generation: u64,
+    /// As [`IndexMemory`] has counted it.
+    bytes: usize,
+}
+
+#[derive(Debug)]
+pub struct Table {
+    pub placement: Placement,
+    indexed: RwLock<Indexed>,
+    memory: Arc<IndexMemory>,
+    changes: watch::Sender<()>,
+    /// Wakes the task.
+    discarded: Notify,
+    /// The raft actor waits for the next change.
+    is_awaited: AtomicBool,
+}
+
+impl Table {
+    pub fn new(placement: Placement, memory: Arc<IndexMemory>) -> Arc<Self> {
+        let (indexed, changes, discarded, is_awaited) = Default::default();
+        let table = Arc::new(Self { placement, indexed, memory, changes, discarded, is_awaited });
+        table.memory.add(&table);
+        table
+    }
+
+    /// A key's state at `wanted` or later, in a partition whose records below `start` are deleted. `None` unless the
+    /// index is ready.
+    pub(crate) fn look_up(&self, key: KeyHash, wanted: Offset, start: Offset) -> Option<Lookup> {
+        let indexed = self.indexed.read();
+        (indexed.state == IndexState::Ready).then(|| match indexed.index.look_up(key, wanted) {
+            Lookup::Known(offset) => Lookup::Known(offset.filter(|offset| *offset >= start)),
+            other => other,
+        })
+    }
+
+    /// How far a ready index has read. The raft actor gets a message at the next change.
+    pub(crate) fn await_end(&self) -> Option<Offset> {
+        self.is_awaited.store(true, Ordering::SeqCst);
+        let indexed = self.indexed.read();
+        (indexed.state == IndexState::Ready).then(|| indexed.index.end_of(Part::Unstable))
+    }
+
+    /// Compaction must stay below this offset. If it removed a record that the index has, and then the key's
+    /// tombstone, the key would stay in the index.
+    pub(crate) fn compactable(&self) -> Offset {
+        let indexed = self.indexed.read();
+        match indexed.state {
+            IndexState::Building | IndexState::Ready => indexed.index.end_of(Part::Stable),
+            IndexState::NoRoom { .. } | IndexState::Failed(_) => Offset(u64::MAX),
+        }
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    pub fn status(&self) -> IndexStatus {
+        let Indexed { index, state, bytes, .. } = &*self.indexed.read();
+        let end = index.end_of(Part::Stable);
+        IndexStatus { state: state.clone(), keys: index.keys(), bytes: *bytes, end }
+    }
+
+    /// The replica's records are being replaced by those of its leader.
+    pub(crate) fn discard(&self) {
+        self.replace(|old| match &old.state {
+            no_room @ IndexState::NoRoom { .. } => no_room.clone(),
+            _ => IndexState::Building,
+        });
+    }
+
+    fn evict(&self) {
+        let bytes_max = self.memory.bytes_max;
+        self.replace(|old| IndexState::NoRoom { bytes: old.bytes, bytes_max });
+    }
+
+    /// Replaces the index by an empty one.
+    fn replace(&self, state: impl FnOnce(&Indexed) -> IndexState) {
+        let mut indexed = self.indexed.write();
+        let (state, generation) = (state(&indexed), indexed.generation + 1);
+        let old =
+            std::mem::replace(&mut *indexed, Indexed { state, generation, ..Indexed::default() });
+        self.memory.count(old.bytes, 0);
+        drop(indexed);
+        self.discarded.notify_one();
+    }
+
+    fn bytes(&self) -> usize {
+        self.indexed.read().bytes
+    }
+
+    /// Changes the index, unless it was discarded since `generation`.
+    fn change(&self, generation: u64, change: impl FnOnce(&mut Indexed)) {
+        let mut indexed = self.indexed.write();
+        if indexed.generation == generation {
+            change(&mut indexed);
+        }
+    }
+
+    /// Adds the records of a part up to `end`.
+    fn add(&self, generation: u64, part: Part, records: &[KeyedRecord], end: Offset) {
+        for some in records.chunks(RECORDS_AT_ONCE) {
+            self.change(generation, |indexed| indexed.index.add(part, some));
+        }
+        self.change(generation, |indexed| {
+            indexed.index.advance(part, end);
+            self.recount(indexed);
+        });
+        self.memory.enforce();
+    }
+
+    fn recount(&self, indexed: &mut Indexed) {
+        let bytes = indexed.index.bytes();
+        self.memory.count(std::mem::replace(&mut indexed.bytes, bytes), bytes);
+    }
+}
+
+impl Drop for Table {
+    fn drop(&mut self) {
+        self.memory.count(self.indexed.get_mut().bytes, 0);
+    }
+}

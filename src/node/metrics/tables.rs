@@ -1,0 +1,22 @@
+//! The metrics of tables. Other partitions have no such series.
+
+use crate::actors::table::IndexStatus;
+use crate::node::partitions::LocalReplica;
+use crate::observe::metrics::Snapshot;
+use crate::observe::metrics::catalogue as of;
+use std::sync::Arc;
+
+/// Adds the sums over these replicas.
+pub(super) fn read(snapshot: &mut Snapshot, place: [&str; 2], group: &[&Arc<LocalReplica>]) {
+    let tables = group.iter().filter_map(|local| local.started()?.handle.published().table());
+    let all: Vec<_> = tables.map(|table| table.status()).collect();
+    if all.is_empty() {
+        return;
+    }
+    let mut add = |family, of: fn(&IndexStatus) -> usize| {
+        snapshot.number(family, &place, all.iter().map(of).sum::<usize>() as f64);
+    };
+    add(&of::TABLE_KEYS, |one| one.keys);
+    add(&of::TABLE_INDEX_BYTES, |one| one.bytes);
+    add(&of::TABLE_INDEX_FAILING, |one| one.state.trouble().is_some().into());
+}

@@ -1,0 +1,113 @@
+//! Tables on three nodes.
+
+use super::*;
+use duramen::testing::Cluster;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+const CLIENTS: u32 = 16;
+const RAISES: u32 = 2000;
+const KILLS: u32 = 4;
+
+/// `None` for the error of a node of the harness whose disk was cut off a moment before its ports. A process that is
+/// killed gives no answer instead.
+fn unless_killed<T>(answer: Result<T, ClientError>) -> Option<T> {
+    match answer {
+        Err(error) if error.is_definite() && error.to_string().contains("counts as killed") => None,
+        answer => Some(answer.unwrap()),
+    }
+}
+
+/// Tries until the counter is one higher.
+async fn raise(table: &TopicKeys) {
+    loop {
+        let Some(entry) = unless_killed(table.get("counter").await) else { continue };
+        let count: u32 =
+            entry.as_ref().map_or(0, |it| String::from_utf8_lossy(it.value()).parse().unwrap());
+        let condition = entry.map_or(Condition::Absent, |it| Condition::Version(it.version));
+        let written = table.put("counter", (count + 1).to_string(), condition).await;
+        if let Some(Written::Stored { .. }) = unless_killed(written) {
+            return;
+        }
+    }
+}
+
+#[test]
+fn sixteen_clients_raise_a_counter_through_kills_of_leaders_and_it_ends_exact() {
+    let mut cluster = Cluster::start(3);
+    create(&cluster.client(1), (1, 3), TABLE).unwrap();
+    cluster.until_healthy();
+    let clients: Vec<_> = (0..CLIENTS as usize).map(|n| keys(cluster.node(n % 3 + 1))).collect();
+    let (begun, done) = (AtomicU32::new(0), AtomicU32::new(0));
+    let count = async |table: &TopicKeys| {
+        while begun.fetch_add(1, Ordering::Relaxed) < RAISES {
+            raise(table).await;
+            done.fetch_add(1, Ordering::Relaxed);
+        }
+    };
+    std::thread::scope(|scope| {
+        let load =
+            scope.spawn(|| block_on(futures_util::future::join_all(clients.iter().map(count))));
+        for kill in 1..=KILLS {
+            // In steps, each of which has the whole patience of a wait.
+            while done.load(Ordering::Relaxed) < kill * RAISES / (KILLS + 1) && !load.is_finished()
+            {
+                let before = done.load(Ordering::Relaxed);
+                cluster.until("the counter rises", |_| {
+                    done.load(Ordering::Relaxed) > before || load.is_finished()
+                });
+            }
+            let leader = cluster.leader_of(TOPIC, 0);
+            cluster.crash(leader);
+            cluster.restart(leader);
+        }
+    });
+    assert_eq!(get(&clients[0], "counter").unwrap(), RAISES.to_string());
+}
+
+#[test]
+fn a_leader_that_is_cut_off_answers_only_stale_reads() {
+    let cluster = Cluster::start(3);
+    create(&cluster.client(1), (1, 3), TABLE).unwrap();
+    cluster.until_healthy();
+    let old = cluster.leader_of(TOPIC, 0);
+    let version = put(&keys(cluster.node(old)), "k", "old", Condition::Absent).unwrap();
+    let client = cluster.client(old);
+    cluster.until("its index has the key", |_| read_once(&client, "k", true).unwrap().found);
+    cluster.isolate(old);
+    let record = Some(pb::Record { key: Some("k".into()), ..Default::default() });
+    let condition = Some(pb::put_key_request::Condition::IfAbsent(true));
+    let request = pb::PutKeyRequest {
+        topic: TOPIC.into(),
+        record,
+        condition,
+        no_forward: true,
+        ..Default::default()
+    };
+    let unconfirmed = block_on(client.keys().put_key(request));
+    assert!(unconfirmed.as_ref().is_err_and(ClientError::is_definite), "{unconfirmed:?}");
+    put(&keys(cluster.node(old % 3 + 1)), "k", "new", Condition::Version(version)).unwrap();
+    let value = |state: pb::KeyState| state.record.unwrap().value.unwrap();
+    assert!(read_once(&client, "k", false).ok().is_none_or(|state| value(state) == "new"));
+    assert_eq!(value(read_once(&client, "k", true).unwrap()), "old");
+}
+
+#[test]
+fn any_node_finds_keys_of_partitions_that_it_does_not_have() {
+    let mut cluster = Cluster::start(3);
+    create(&cluster.client(1), (6, 1), "").unwrap();
+    cluster.until_healthy();
+    let topic = keys(cluster.node(1));
+    (0..12).for_each(|key| drop(put(&topic, &key.to_string(), "v", Condition::Always).unwrap()));
+    for (_, node) in cluster.nodes() {
+        let client = client(node);
+        assert!((0..12).all(|key| read_once(&client, &key.to_string(), false).unwrap().found));
+        assert!(!read_once(&client, "12", false).unwrap().found);
+    }
+    cluster.crash(3);
+    let unknown = read_once(&cluster.client(1), "12", false).unwrap_err();
+    assert_eq!(
+        unknown.code(),
+        Some(tonic::Code::Unavailable),
+        "a partition that is away may have it"
+    );
+}

@@ -1,0 +1,333 @@
+//! A table, with reads and conditional writes beside transactions and compaction. Some clients stay with one node,
+//! whatever becomes of it; one follows leaders and repeats its writes.
+
+mod history;
+mod transactions;
+
+pub use history::prove;
+
+use super::{Kind, Restored, Step, Workload};
+use crate::cluster::{ANSWER_MAX, Cluster, connect, rpc_address};
+use crate::plan::{pick, up_to};
+use crate::rights::client_options;
+use crate::story;
+use bytes::Bytes;
+use duramen::testing::Chance;
+use duramen::wire::client::{
+    Client, ClientError, ClusterClient, ClusterOptions, Condition, Written,
+};
+use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::elapsed;
+use futures_util::future::{join, join_all, join3};
+use history::{Fate, History, Read, Write};
+use pb::put_key_request::Condition::{IfAbsent, IfVersion};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+pub const KIND: Kind = Kind {
+    name: "keys",
+    fits: |_| true,
+    needs_fixed_members: false,
+    counters: &[STORED, CONFLICTS, READ, COMMITTED, ABORTED],
+    create: |cluster, mut chance| {
+        let (history, served_at) = Default::default();
+        Box::new(Table { cluster, seed: chance.next_u64(), history, served_at })
+    },
+};
+
+const STORED: &str = "conditional writes stored";
+const CONFLICTS: &str = "conditional writes in conflict";
+const READ: &str = "reads by key";
+const COMMITTED: &str = "transactions committed in a table";
+const ABORTED: &str = "transactions aborted in a table";
+const TOPIC: &str = "table";
+const PARTITIONS: u32 = 2;
+const CLIENTS: u64 = 3;
+/// Two keys are in use at a time. They move on, so that a key that was deleted stays so.
+const WRITES_PER_KEY: u64 = 25;
+const PASS_ONE_IN: u64 = 15;
+
+struct Table {
+    cluster: Rc<Cluster>,
+    seed: u64,
+    history: RefCell<History>,
+    /// When the last conditional write began that is stored.
+    served_at: Cell<Duration>,
+}
+
+fn key_bytes(key: u64) -> Bytes {
+    format!("key-{key}").into()
+}
+
+/// The test knows that a version ends with the offset.
+fn offset_in(version: &str) -> Option<u64> {
+    version.rsplit('-').next()?.parse().ok()
+}
+
+impl Workload for Table {
+    fn prepare(&self) -> Step<'_> {
+        let tombstones_ms = pick(&mut Chance::new(self.seed), &["0", "0", "86400000"]);
+        let settings =
+            [("cleanup", "compact"), ("key_index", "true"), ("delete.retention.ms", tombstones_ms)];
+        Box::pin(async move {
+            self.cluster.admit_application().await;
+            self.cluster.create_topic(TOPIC, PARTITIONS, &settings).await;
+        })
+    }
+
+    fn load(&self) -> Step<'_> {
+        Box::pin(async {
+            let chance = |client| Chance::new(self.seed ^ client);
+            let staying =
+                join_all((0..CLIENTS).map(|client| self.stay(client as usize, chance(client))));
+            let (mut producer, mut follower) = (chance(CLIENTS), chance(CLIENTS + 1));
+            join3(staying, transactions::produce(self, &mut producer), self.follow(&mut follower))
+                .await;
+        })
+    }
+
+    fn progress(&self) -> Step<'_> {
+        self.cluster.served_after_now("the table stores a conditional write", &self.served_at)
+    }
+
+    fn check(&self) -> Step<'_> {
+        Box::pin(async {
+            for node in self.cluster.nodes() {
+                let reads = self.read_all(node).await;
+                self.history.borrow_mut().reads.extend(reads);
+            }
+            story::count(READ, self.history.borrow().reads.len() as u64);
+            if let Err((rule, detail)) = self.history.borrow().clone().check() {
+                story::broken(rule, detail);
+            }
+        })
+    }
+
+    fn check_restored<'a>(&'a self, restored: &'a Restored) -> Step<'a> {
+        Box::pin(async {
+            // It answers as the cluster could have at some time since the backup began.
+            let reads = self.read_all(restored.node).await;
+            let mut history = self.history.borrow().clone();
+            history
+                .reads
+                .extend(reads.into_iter().map(|read| Read { began: restored.began, ..read }));
+            if let Err((rule, detail)) = history.check() {
+                story::broken(rule, format!("in the restored n{}: {detail}", restored.node));
+            }
+        })
+    }
+}
+
+impl Table {
+    fn first_hot_key(&self) -> u64 {
+        self.history.borrow().writes.len() as u64 / WRITES_PER_KEY
+    }
+
+    fn hot_key(&self, chance: &mut Chance) -> u64 {
+        self.first_hot_key() + chance.below(2)
+    }
+
+    /// Returns the write's number, and its value.
+    fn begin_write(
+        &self,
+        key: u64,
+        is_tombstone: bool,
+        expected: Option<Option<u64>>,
+    ) -> (usize, Option<Bytes>) {
+        let writes = &mut self.history.borrow_mut().writes;
+        let (fate, began, number) = (Fate::Unknown, elapsed(), writes.len());
+        writes.push(Write {
+            key,
+            is_tombstone,
+            expected,
+            fate,
+            offset: None,
+            began,
+            ended: Duration::MAX,
+        });
+        (number, (!is_tombstone).then(|| number.to_string().into()))
+    }
+
+    fn change_write(&self, number: usize, change: impl FnOnce(&mut Write)) {
+        change(&mut self.history.borrow_mut().writes[number]);
+    }
+
+    /// `may_be_late`: an attempt that had no answer can still be stored after a conflict.
+    fn end_write(&self, number: usize, outcome: &Result<Written, ClientError>, may_be_late: bool) {
+        let history = &mut *self.history.borrow_mut();
+        let write = &mut history.writes[number];
+        match outcome {
+            Ok(Written::Stored { offset, .. }) => {
+                (write.fate, write.offset, write.ended) = (Fate::Stored, Some(offset.0), elapsed());
+                if write.expected.is_some() {
+                    story::count(STORED, 1);
+                    self.served_at.set(write.began);
+                }
+            }
+            Ok(Written::Conflict { current }) => {
+                let offset = current.as_deref().and_then(offset_in);
+                if write.expected.is_none_or(|expected| expected == offset) {
+                    story::broken(
+                        "a conflict has a cause",
+                        format!("{write:?} has met {current:?}"),
+                    );
+                }
+                story::count(CONFLICTS, 1);
+                write.fate = if may_be_late { Fate::Unknown } else { Fate::Void };
+                history.reads.push(Read {
+                    key: write.key,
+                    offset,
+                    value: None,
+                    began: write.began,
+                    ended: elapsed(),
+                });
+            }
+            Err(error) if error.is_definite() => write.fate = Fate::Void,
+            Err(_) => {}
+        }
+    }
+
+    async fn stay(&self, client: usize, mut chance: Chance) {
+        loop {
+            let nodes = self.cluster.nodes();
+            let node = nodes[client % nodes.len()];
+            if let Ok(client) = connect(node, client_options()).await {
+                while timeout(2 * ANSWER_MAX, self.act(&client, node, &mut chance)).await
+                    == Ok(true)
+                {
+                    self.cluster.pause(&mut chance).await;
+                }
+            }
+            self.cluster.pause(&mut chance).await;
+        }
+    }
+
+    /// Reads a key, and mostly writes it. Returns whether the node has answered.
+    async fn act(&self, client: &Client, node: usize, chance: &mut Chance) -> bool {
+        let is_old = chance.below(4) == 0;
+        let key =
+            if is_old { chance.below(self.first_hot_key() + 1) } else { self.hot_key(chance) };
+        let Ok(mut found) = read(client, key..key + 1).await else { return false };
+        let (read, version) = found.remove(0);
+        self.history.borrow_mut().reads.push(read);
+        if is_old {
+            return true;
+        }
+        let version = (chance.below(5) > 0).then_some(version);
+        // Two writes with the same condition, the second while the first may be in flight.
+        let (is_tombstone, delay) =
+            (chance.below(4) == 0, up_to(chance, Duration::from_millis(10)));
+        let rival = async {
+            sleep(delay).await;
+            self.write(client, key, false, version.clone()).await
+        };
+        let (is_answered, _) =
+            join(self.write(client, key, is_tombstone, version.clone()), rival).await;
+        if chance.below(PASS_ONE_IN) == 0 {
+            self.cluster.beginnings.send_replace(node);
+            let _ =
+                client.admin().compact_topic(pb::CompactTopicRequest { name: TOPIC.into() }).await;
+        }
+        is_answered
+    }
+
+    /// `version`: the condition, if there is one. It is empty for an absent key.
+    async fn write(
+        &self,
+        client: &Client,
+        key: u64,
+        is_tombstone: bool,
+        version: Option<String>,
+    ) -> bool {
+        let (number, value) =
+            self.begin_write(key, is_tombstone, version.as_deref().map(offset_in));
+        let record = Some(pb::Record { key: Some(key_bytes(key)), value, ..Default::default() });
+        let condition = version
+            .map(|version| if version.is_empty() { IfAbsent(true) } else { IfVersion(version) });
+        let request =
+            pb::PutKeyRequest { topic: TOPIC.into(), record, condition, ..Default::default() };
+        let outcome = client.keys().put_key(request).await.map(|it| match it.stored {
+            true => Written::Stored {
+                version: None,
+                partition: it.partition,
+                offset: duramen::model::Offset(it.offset),
+            },
+            false => Written::Conflict { current: Some(it.version) },
+        });
+        self.end_write(number, &outcome, false);
+        outcome.is_ok()
+    }
+
+    async fn follow(&self, chance: &mut Chance) {
+        let connect = async || {
+            let addresses: Vec<_> = self.cluster.nodes().into_iter().map(rpc_address).collect();
+            let client = duramen::wire::client::ClientOptions {
+                connect_timeout: Duration::from_secs(1),
+                ..client_options()
+            };
+            let options = ClusterOptions { client, ..ClusterOptions::default() };
+            ClusterClient::connect(&addresses, options, None)
+                .await
+                .map_err(|error| error.to_string())
+        };
+        let table = self
+            .cluster
+            .retry("a client finds the cluster", connect)
+            .await
+            .keys(TOPIC, 4 * ANSWER_MAX);
+        loop {
+            self.cluster.pause(chance).await;
+            let key = self.hot_key(chance);
+            let Ok(entry) = table.get(key_bytes(key)).await else { continue };
+            let (number, value) =
+                self.begin_write(key, false, Some(entry.as_ref().map(|it| it.offset.0)));
+            let is_absent = entry.is_none();
+            let condition = entry.map_or(Condition::Absent, |it| Condition::Version(it.version));
+            self.end_write(
+                number,
+                &table.put(key_bytes(key), value.unwrap(), condition).await,
+                is_absent,
+            );
+        }
+    }
+
+    async fn read_all(&self, node: usize) -> Vec<Read> {
+        let attempt = async || {
+            let client = connect(node, client_options()).await?;
+            read(&client, 0..self.first_hot_key() + 2)
+                .await
+                .map_err(|error| format!("n{node}: {error}"))
+        };
+        self.cluster
+            .retry("all keys are read", attempt)
+            .await
+            .into_iter()
+            .map(|(read, _)| read)
+            .collect()
+    }
+}
+
+/// Each read with the version that it has found.
+async fn read(
+    client: &Client,
+    keys: std::ops::Range<u64>,
+) -> Result<Vec<(Read, String)>, ClientError> {
+    let began = elapsed();
+    let request = pb::GetKeysRequest {
+        topic: TOPIC.into(),
+        keys: keys.clone().map(key_bytes).collect(),
+        ..Default::default()
+    };
+    let states = client.keys().get_keys(request).await?.keys;
+    let read = |(key, state): (u64, pb::KeyState)| {
+        let record = state.record.filter(|_| state.found);
+        let value = record.as_ref().map(|it| String::from_utf8_lossy(it.value()).parse().unwrap());
+        (
+            Read { key, offset: record.map(|it| it.offset), value, began, ended: elapsed() },
+            state.version,
+        )
+    };
+    Ok(keys.zip(states).map(read).collect())
+}
