@@ -60,6 +60,8 @@ const SHOWN_AS_JSON: &[&str] = &[
     "TestAccessResponse",
     "ListUsersResponse",
     "UserDescription",
+    "ListQuotasResponse",
+    "UserQuota",
     "FinishUpgradeResponse",
     "ListGroupsResponse",
     "GroupSummary",

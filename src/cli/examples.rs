@@ -235,6 +235,14 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen consume orders-eu --user alice --ca ca.pem",
     ),
     (
+        "quota",
+        "\
+  duramen quota set alice --write-bytes 1MiB --read-bytes 4MiB
+  duramen quota set --default --write-bytes 10MiB       for each client without a rate of its own
+  duramen quota list
+  duramen quota delete alice",
+    ),
+    (
         "restore",
         "\
   duramen restore /mnt/backups --data-dir new           then: duramen serve --data-dir new

@@ -128,6 +128,8 @@ enum Command {
     Acl(cluster::acl::AclArgs),
     /// Add, list and delete users, who sign in with a password.
     User(cluster::user::UserArgs),
+    /// Limit the bytes that a user writes and reads in a second.
+    Quota(cluster::quota::QuotaArgs),
     /// Create access tokens, and the keys that sign and verify them.
     Token(token::TokenCommands),
     /// Show and check the log of denials and administrative actions.
@@ -239,6 +241,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Some(Command::Cluster(args)) => cluster::status::run(args),
         Some(Command::Acl(args)) => cluster::acl::run(args),
         Some(Command::User(args)) => cluster::user::run(args),
+        Some(Command::Quota(args)) => cluster::quota::run(args),
         Some(Command::Token(args)) => token::run(args),
         Some(Command::Audit(args)) => audit::run(args),
         Some(Command::Node(args)) => cluster::node::run(args),

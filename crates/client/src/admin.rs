@@ -96,6 +96,12 @@ calls! {
     delete_user(DeleteUserRequest) -> DeleteUserResponse;
     /// Lists the users.
     list_users(ListUsersRequest) -> ListUsersResponse;
+    /// Limits the bytes that a user writes and reads.
+    set_quota(SetQuotaRequest) -> UserQuota;
+    /// Deletes a quota.
+    delete_quota(DeleteQuotaRequest) -> DeleteQuotaResponse;
+    /// Lists the quotas.
+    list_quotas(ListQuotasRequest) -> ListQuotasResponse;
     /// Registers an address of a service for a limited time.
     register_service(RegisterServiceRequest) -> RegisterServiceResponse;
     /// Ends the registration of an address of a service, or of all its addresses.

@@ -10,6 +10,9 @@ pub trait BackupApi: Send + Sync + fmt::Debug {
     /// The node removes and compacts no records while the returned value lives.
     fn hold(&self) -> Box<dyn HeldNode>;
 
+    /// How old the state in the last backup is; `None` if this node knows of none.
+    fn age_ms(&self) -> Option<u64>;
+
     /// The next batches of a partition as it was at its cut, from `request.from` on.
     fn read<'a>(
         &'a self,

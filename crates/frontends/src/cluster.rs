@@ -223,6 +223,7 @@ impl ClusterView {
             troubles,
             protocol_available: catalogue.protocol_to_raise().unwrap_or(catalogue.protocol),
             notes: Vec::new(),
+            backup_age_ms: None,
         };
         add_notes(&mut status);
         status

@@ -64,14 +64,12 @@ impl<T: TopicsApi> Keys<T> {
         if !(1..=KEYS_MAX).contains(&asked.keys.len()) {
             return Err(Refusal::invalid(format!("a request has 1 to {KEYS_MAX} keys")));
         }
-        self.route.quotas.admit(by.counted(), || 0)?;
+        self.route.quotas.admit_read(by.counted())?;
         let found = timeout(by.time, self.find(by, &asked)).await;
         let found = found.map_err(|_| Refusal::search_deadline())??;
         // Again: the permission may have been revoked during a long search.
         by.auth.check(Action::Consume, &asked.topic)?;
-        self.route
-            .quotas
-            .throttle(by.counted(), 0, || found.iter().map(Message::encoded_len).sum());
+        self.route.quotas.count_read(by.counted(), || found.iter().map(Message::encoded_len).sum());
         Ok(found)
     }
 
@@ -189,7 +187,7 @@ impl<T: TopicsApi> Keys<T> {
         let partition = partition_of_key(key, topic.partitions);
         let condition =
             asked.condition.as_ref().map(|it| condition(it, name, topic, partition)).transpose()?;
-        self.route.quotas.admit(by.counted(), || record.len_bytes())?;
+        self.route.quotas.admit_write(by.counted(), || record.len_bytes())?;
         self.route.admit_flood(name, partition, by.counted(), || record.len_bytes())?;
         let here = match self.replica(name, topic, partition)? {
             Found::Here(here) if !here.is_follower() => here,

@@ -88,7 +88,7 @@ impl<T: TopicsApi> Route<T> {
         forward_for: Option<&str>,
         client: Option<&AuthContext>,
     ) -> Result<PendingAck, NotTaken> {
-        self.quotas.admit(client, || what.len_bytes())?;
+        self.quotas.admit_write(client, || what.len_bytes())?;
         self.append_admitted(topic, partition, what, forward_for, client)
     }
 
@@ -147,7 +147,7 @@ impl<T: TopicsApi> Route<T> {
     }
 
     /// This node's replica of a partition, for a request that counts for the client's quota. The
-    /// caller then counts the bytes that were read, with [`Quotas::throttle`].
+    /// caller then counts the bytes that were read, with [`Quotas::count_read`].
     ///
     /// # Errors
     /// [`NotRead`]: this node has none, or the client is over its quota.
@@ -157,7 +157,7 @@ impl<T: TopicsApi> Route<T> {
         partition: u32,
         client: &AuthContext,
     ) -> Result<T::Partition, NotRead> {
-        self.quotas.admit(Some(client), || 0)?;
+        self.quotas.admit_read(Some(client))?;
         match self.topics.partition(topic, partition)? {
             Found::Here(here) => Ok(here),
             // The only replica is assigned to this node, which has not created it yet.

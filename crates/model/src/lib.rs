@@ -59,6 +59,8 @@ pub const SCHEMAS_SINCE: u32 = 13;
 pub const SHARE_GROUPS_SINCE: u32 = 13;
 /// The first protocol with tables.
 pub const TABLES_SINCE: u32 = 14;
+/// The first protocol with quotas for users.
+pub const QUOTAS_SINCE: u32 = 14;
 /// The oldest that it still speaks.
 pub const PROTOCOL_MIN: u32 = 1;
 

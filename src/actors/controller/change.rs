@@ -9,8 +9,8 @@ use crate::api::leadership::Leadership;
 use crate::api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use crate::api::presence::{PresenceBoard, Seen};
 use crate::cluster::{
-    Answer, Catalogue, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, Rejection, Replay,
-    UserChange, Users,
+    Answer, Catalogue, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, QuotaChange,
+    Rejection, Replay, UserChange, Users,
 };
 use crate::model::{Clock, GroupId, NodeId, Offset, Record, ReplicaId, with_causes};
 use bytes::Bytes;
@@ -392,6 +392,11 @@ impl ControlApi for Control {
         Box::pin(
             async move { control.change_anywhere(CatalogueRecord::Users { change, by }).await },
         )
+    }
+
+    fn change_quota(&self, by: Option<OnBehalf>, change: QuotaChange) -> Answering<Outcome> {
+        let (control, record) = (self.clone(), CatalogueRecord::Quota { change, by });
+        Box::pin(async move { control.change_anywhere(record).await })
     }
 
     fn confirm(&self) -> Answering<()> {

@@ -75,13 +75,17 @@ impl Control {
             let catalogue = self.catalogue();
             (catalogue.cluster_id.clone(), catalogue.protocol)
         };
-        // An older leader could not say what is wrong with users, or with rules in Kafka's terms.
+        // An older leader could not say what is wrong with users, quotas, or with rules in Kafka's terms.
         let record = match record {
             CatalogueRecord::Command { command, by, .. } => {
                 if matches!(command, Command::Access(_)) {
                     self.catalogue().check_protocol(&command)?;
                 }
                 CatalogueRecord::command(command, Vec::new(), by, protocol).encode()
+            }
+            of_quota @ CatalogueRecord::Quota { .. } => {
+                self.catalogue().check_stores_quotas()?;
+                of_quota.encode()
             }
             of_users => {
                 self.catalogue().check_stores_users()?;
@@ -112,6 +116,10 @@ impl Control {
             }
             CatalogueRecord::Users { .. } => {
                 self.catalogue().check_stores_users()?;
+                self.commit(vec![record.encode()]).await?
+            }
+            CatalogueRecord::Quota { .. } => {
+                self.catalogue().check_stores_quotas()?;
                 self.commit(vec![record.encode()]).await?
             }
             CatalogueRecord::Snapshot { .. } => Vec::new(),

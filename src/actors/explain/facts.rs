@@ -55,6 +55,8 @@ pub struct ClusterFacts {
     pub hidden_kafka: Option<String>,
     /// The listeners for Kafka's clients that only some members have, each with the names of the others.
     pub missing_listeners: BTreeMap<String, Vec<String>>,
+    /// The clients that quotas slow down.
+    pub slowed: Vec<super::SlowedFacts>,
     /// The nodes that run twice.
     pub duplicates: Vec<Duplicate>,
     /// Partitions that this node has no replica of.

@@ -11,6 +11,7 @@ mod facts;
 mod group;
 mod journal;
 mod partition;
+mod quotas;
 mod retention;
 mod rules;
 mod shards;
@@ -28,4 +29,5 @@ pub use facts::{
 };
 pub use group::{GroupTrouble, group_trouble};
 pub use partition::{CLIENT_STUCK, SLOW_FLUSH};
+pub use quotas::SlowedFacts;
 pub use rules::explain;

@@ -17,7 +17,7 @@ pub(super) const ALSO_MAX: usize = 5;
 /// Explains a subject; `None` if it does not exist.
 pub fn explain(subject: &Subject, facts: &Facts) -> Option<Explanation> {
     match subject {
-        Subject::Node => Some(node(facts)),
+        Subject::Node => Some(super::quotas::with_slowed_clients(node(facts), facts)),
         Subject::Partition(name) => {
             let here = facts.partitions.iter().find(|known| known.name() == name);
             let unstarted = || {

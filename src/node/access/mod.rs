@@ -1,5 +1,5 @@
-//! Applies the cluster's policy and the node's files to this node: a task on the control thread, supervised like
-//! a front end.
+//! Applies the cluster's policy, users and quotas and the node's files to this node: a task on the control thread,
+//! supervised like a front end.
 //!
 //! A node that does not know the current policy denies requests. A mark in the data directory says that access
 //! control was on when the node last knew. Then a restarted node denies until its catalogue is current, and so does a
@@ -21,6 +21,7 @@ use crate::cluster::Catalogue;
 use crate::guards::tls::FileStamp;
 use crate::model::Clock;
 use crate::net::authenticator::{Authenticator, START_HOLD_MAX, TokenShelf};
+use crate::net::quota::Quotas;
 use crate::ops::audit::AuditLog;
 use crate::ops::data_dir::{DataDir, sync_directory};
 use crate::ops::settings::{AccessSettings, ClientCertificates, Settings};
@@ -129,11 +130,11 @@ impl Access {
     }
 
     /// Adds the task that keeps the policy up to date below `root`.
-    pub fn spawn(self, root: &Supervisor, control: Arc<dyn ControlApi>) {
+    pub fn spawn(self, root: &Supervisor, control: Arc<dyn ControlApi>, quotas: Quotas) {
         // Without it the node would go on permitting what has been revoked.
         task::spawn(&root.vital(), "access", move || {
             let (sender, doubts) = watch::channel(false);
-            let follow = self.clone().follow(Arc::clone(&control), doubts);
+            let follow = self.clone().follow(Arc::clone(&control), quotas.clone(), doubts);
             let doubt = self.clone().doubt(Arc::clone(&control), sender);
             async {
                 tokio::select! {
@@ -173,7 +174,12 @@ impl Access {
         }
     }
 
-    async fn follow(self, control: Arc<dyn ControlApi>, mut doubts: watch::Receiver<bool>) {
+    async fn follow(
+        self,
+        control: Arc<dyn ControlApi>,
+        quotas: Quotas,
+        mut doubts: watch::Receiver<bool>,
+    ) {
         let mut catalogues = control.watch();
         let (mut known, mut known_users) = (None, None);
         loop {
@@ -185,7 +191,10 @@ impl Access {
             let doubtful = *doubts.borrow_and_update();
             let generation = catalogue.access.generation;
             let state = self.knowledge(is_current, is_on, doubtful);
-            let users = (is_current && state != PolicyKnowledge::Doubtful).then(|| control.users());
+            // Old quotas are better than none. They come first: changes wait for the users' generation.
+            let users = control.users();
+            quotas.set_users(users.quotas());
+            let users = (is_current && state != PolicyKnowledge::Doubtful).then_some(users);
             let users_generation = users.as_ref().map(|users| users.generation);
             let has_other_users =
                 std::mem::replace(&mut known_users, users_generation) != users_generation;

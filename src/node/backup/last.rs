@@ -44,10 +44,15 @@ impl LastBackup {
         stable::write(&*self.disk, &self.path, MAGIC, VERSION, &taken.0.to_be_bytes())
     }
 
+    /// `None`: there was no backup yet.
+    pub fn age_ms(&self) -> Option<u64> {
+        let at = (*self.at.lock())?;
+        Some(self.clock.wall().0.saturating_sub(at.0).max(0).unsigned_abs())
+    }
+
     pub fn read(&self, snapshot: &mut Snapshot) {
         snapshot.number(&of::BACKUP_HOLDS, &[], self.holds.count() as f64);
-        if let Some(at) = *self.at.lock() {
-            let age_ms = self.clock.wall().0.saturating_sub(at.0).max(0);
+        if let Some(age_ms) = self.age_ms() {
             snapshot.number(&of::BACKUP_AGE, &[], age_ms as f64 / 1000.0);
         }
     }

@@ -222,6 +222,10 @@ impl BackupApi for NodeBackups {
         Box::new(Held { node: self.clone(), _records: self.0.holds.take(), pause: None })
     }
 
+    fn age_ms(&self) -> Option<u64> {
+        self.0.last.age_ms()
+    }
+
     fn read<'a>(
         &'a self,
         request: &'a pb::ReadCutRequest,

@@ -4,7 +4,8 @@
 use super::groups::GroupMetrics;
 use super::transactions::TransactionMetrics;
 use crate::actors::explain::{
-    ClusterFacts, ElsewhereFacts, Explanation, Facts, PartitionFacts, PortFacts, Subject, explain,
+    ClusterFacts, ElsewhereFacts, Explanation, Facts, PartitionFacts, PortFacts, SlowedFacts,
+    Subject, explain,
 };
 use crate::actors::log::Excess;
 use crate::api::observe::{Explainer, LogLevelControl, ShardsReport};
@@ -14,6 +15,7 @@ use crate::frontends::cluster::progress;
 use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
 use crate::log::journal::{Journal, LogKey};
 use crate::model::GroupId;
+use crate::net::quota::{QuotaClient, Quotas, SlowedClient};
 use crate::node::cluster::advertise::is_loopback;
 use crate::node::cluster::group_health::{GroupHealth, name_of};
 use crate::node::integrity::Checker;
@@ -63,6 +65,7 @@ pub(crate) struct NodeExplainer {
     pub ports: Ports,
     pub shards: ShardView,
     pub journal: Option<Arc<Journal>>,
+    pub quotas: Quotas,
 }
 
 impl NodeExplainer {
@@ -128,6 +131,7 @@ impl NodeExplainer {
             policy: view.gate.rejects_all(),
             hidden_kafka: kafka,
             missing_listeners: missing_listeners(&catalogue),
+            slowed: self.quotas.slowed().into_iter().map(slowed).collect(),
             duplicates: view.presence.duplicates(),
             elsewhere: elsewhere.collect(),
             results: self.results.list(),
@@ -138,6 +142,14 @@ impl NodeExplainer {
             transactions: self.transactions.names.lock().clone(),
         }
     }
+}
+
+fn slowed(SlowedClient { client, quota, per_second, lasts }: SlowedClient) -> SlowedFacts {
+    let client = match client {
+        QuotaClient::Subject(name) => format!("the user {name}"),
+        QuotaClient::Address(address) => format!("the client at {address}"),
+    };
+    SlowedFacts { client, quota: format!("{per_second} {}", quota.unit()), lasts }
 }
 
 /// The listeners for Kafka's clients that only some members have, each with the names of the others.

@@ -108,7 +108,7 @@ impl Node {
         let (registry, (audit, access)) = (partitions.registry(), base.audit_and_access());
         let read_only = mirrored.as_ref().map(MirrorPlan::read_only);
         let (cluster, copies) = base.cluster(mirrored, registry);
-        access.clone().spawn(&base.root, Arc::clone(&cluster.control));
+        access.clone().spawn(&base.root, Arc::clone(&cluster.control), base.limits.quotas.clone());
         let metrics = base.metrics(registry, copies, &access, &cluster);
         base.spawn_maintenance(&partitions, &cluster, &metrics, store);
         let (view, invalid_requests) = (base.view(&cluster, &access), base.invalid_request_log());
@@ -453,6 +453,7 @@ impl Base {
             ports: self.ports.clone(),
             shards: metrics.shards.clone(),
             journal: metrics.io_pool.journal().cloned(),
+            quotas: self.limits.quotas.clone(),
         };
         let own_logger = self.log_control.clone().map(OwnLogger);
         Arc::new(Observer {

@@ -10,6 +10,7 @@ mod keys;
 mod node;
 pub mod passwords;
 mod ports;
+mod quotas;
 pub mod raw;
 mod revocation;
 mod schemas;

@@ -83,7 +83,10 @@ fn every_version_says_what_the_node_has_and_changes_by_hand_are_rejected() {
             let answer = client.ask(version, &DescribeClientQuotasRequest::default()).await;
             assert_eq!(answer.entries.unwrap()[0].values[0].value as u64, 1 << 20);
             let entry = alter_client_quotas_request::EntryData::default()
-                .with_entity(vec![Default::default()])
+                .with_entity(vec![
+                    alter_client_quotas_request::EntityData::default()
+                        .with_entity_type("client-id".into()),
+                ])
                 .with_ops(vec![Default::default()]);
             let change = AlterClientQuotasRequest::default().with_entries(vec![entry]);
             let answer = client.ask(version, &change).await;

@@ -23,9 +23,14 @@ fn all_kinds_of_topic_are_restored_and_survive_the_first_node() {
     let (old, backup) = (Cluster::start(1), tempfile::tempdir().unwrap());
     fill(&old);
     let before = TOPICS.map(|topic| records(old.node(1), topic));
+    ask(old.node(1), "quota set ada --write-bytes 1000B");
+    assert!(ask(old.node(1), "cluster status").contains(r#""backup_age_ms":null"#));
     ask(old.node(1), &format!("backup create {}", backup.path().display()));
+    let status: Value = serde_json::from_str(&ask(old.node(1), "cluster status")).unwrap();
+    assert!(status["backup_age_ms"].is_u64(), "{status}");
     drop(old);
     let new = restored(backup.path(), "");
+    assert!(ask(new.node(1), "quota list").contains(r#""write_bytes_per_second":1000"#));
     // Kafka's consumers reach the end behind the dropped transactions, and accept the leader's epoch.
     let (log, mut client) =
         (new.node(1).log(), block_on(Client::connect(new.node(1).kafka_addr())));

@@ -54,7 +54,6 @@ IN_ANY_REQUEST = [
         (f"{ALTER}: a trial with (a null value|a setting twice|a topic twice): *ErrorCode", 42, 0),
         ("DeleteTopics: name and id: *ErrorCode", 42, 0),
         "DeleteTopics: twice: Responses[twice*",
-        ("DescribeClientQuotas: an unknown (kind|match): ErrorCode", ANY, 0),
         "DescribeTopicPartitions: (a cursor in another topic|a negative cursor): Topics*",
         ("EndTxn: a commit of nothing: ErrorCode", 48, 0),
         ("InitProducerId: an id without an epoch: ErrorCode", 42, 0),
@@ -179,7 +178,7 @@ TRANSACTIONS = [
 
 OPERATORS = [
     *row("rules", ("CreateAcls: a host: *ErrorCode", 0, 42)),
-    *row("quotas", ("AlterClientQuotas: *: *ErrorCode", ANY, 44)),
+    *row("quotas", ("AlterClientQuotas: (a client id|a share of time): *ErrorCode", 0, 44)),
     *row(
         "SASL",
         "SaslHandshake: *: Mechanisms",

@@ -101,8 +101,15 @@ def quotas(client: Client) -> None:
     client.case("DescribeClientQuotas", "an unknown kind", Components=[user | {"EntityType": "nonsense"}])
     client.case("DescribeClientQuotas", "an unknown match", Components=[user | {"MatchType": 9}])
     entity = [{"EntityType": "user", "EntityName": client.name("user")}]
-    for case, key in {"a rate": "producer_byte_rate", "an unknown key": "nonsense"}.items():
-        entry = {"Entity": entity, "Ops": [{"Key": key, "Value": 1000.0}]}
+    changes = {
+        "a rate": (entity, "producer_byte_rate", 1000.0),
+        "a rate of nothing": (entity, "consumer_byte_rate", 0.0),
+        "an unknown key": (entity, "nonsense", 1000.0),
+        "a share of time": (entity, "request_percentage", 50.0),
+        "a client id": ([entity[0] | {"EntityType": "client-id"}], "producer_byte_rate", 1000.0),
+    }
+    for case, (whose, key, value) in changes.items():
+        entry = {"Entity": whose, "Ops": [{"Key": key, "Value": value}]}
         client.case("AlterClientQuotas", case, Entries=[entry], ValidateOnly=True)
 
 

@@ -11,6 +11,7 @@ pub mod group;
 pub mod node;
 pub mod partition;
 pub mod queue;
+pub mod quota;
 pub mod service;
 mod share_group;
 pub mod status;

@@ -121,7 +121,7 @@ impl<T: TopicsApi> Resolver<T> {
         }
         let now = self.clock.monotonic();
         let mut usage = self.usage.lock();
-        usage.admit(QuotaClient::at(client), 0, now).is_ok()
+        usage.admit(QuotaClient::at(client), None, 0, now).is_ok()
     }
 
     /// How queries for this name are counted.

@@ -8,6 +8,7 @@ use duramen_model::Offset;
 use duramen_state::access::{Action, Denied};
 use duramen_state::api::partition::{Isolation, PartitionApi, until_stable};
 use duramen_state::api::readers::{Gone, Reader, ReaderWait};
+use duramen_state::cluster::Flow;
 use std::net::SocketAddr;
 use tokio::sync::watch;
 
@@ -83,18 +84,17 @@ impl<P: PartitionApi> Cursor<P> {
 
     /// Counts bytes that were read for the client's quota.
     pub fn count(&self, bytes: impl FnOnce() -> usize) {
-        self.quotas.throttle(self.pass.client(), 0, bytes);
+        self.quotas.count_read(self.pass.client(), bytes);
     }
 
     /// Waits while the client is over its quota: an open stream is slowed down, not ended.
     async fn keep_quota(&self) -> Result<(), Refusal> {
-        let pause = self.quotas.throttle(self.pass.client(), 0, || 0);
-        if pause.is_zero() {
+        if self.quotas.throttle(self.pass.client(), Flow::Read, 0, || 0).is_zero() {
             return Ok(());
         }
         self.waits(ReaderWait::Node);
         tokio::select! {
-            () = tokio::time::sleep(pause) => Ok(()),
+            () = self.quotas.until_readable(self.pass.client()) => Ok(()),
             () = self.drain.clone().begun() => Err(Refusal::draining()),
         }
     }

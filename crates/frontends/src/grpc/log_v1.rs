@@ -105,7 +105,7 @@ impl<T: TopicsApi> pb::log_server::Log for LogV1<T> {
         let Some((offset, record)) = read.map_err(status)?.into_iter().next() else {
             return Err(reply::log_v1_out_of_range(offset));
         };
-        self.route.quotas.throttle(Some(&auth), 0, || record.len_bytes());
+        self.route.quotas.count_read(Some(&auth), || record.len_bytes());
         let response = response(offset, record);
         message.check(offset.0, &response)?;
         Ok(Response::new(response))

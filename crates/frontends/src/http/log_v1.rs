@@ -146,7 +146,7 @@ async fn consume<T: TopicsApi>(
     let read = partition.read_records(Offset(offset), 1, READ_BYTES).await;
     let found = read.map_err(failed)?;
     let (offset, record) = found.into_iter().next().ok_or_else(not_found)?;
-    app.route.quotas.throttle(Some(auth), 0, || record.len_bytes());
+    app.route.quotas.count_read(Some(auth), || record.len_bytes());
     let value = STANDARD.encode(&*record.value.unwrap_or_default());
     Ok(json(&Consumed { record: OutRecord { value, offset: offset.0 } }))
 }

@@ -225,7 +225,7 @@ pub async fn read<T: TopicsApi>(
         tokio::task::yield_now().await;
     };
     let read = || found.iter().map(|(_, record)| record.len_bytes()).sum();
-    app.route.quotas.throttle(Some(&auth), 0, read);
+    app.route.quotas.count_read(Some(&auth), read);
     let records = found.into_iter().map(|(offset, record)| OutRecord::new(offset, record));
     let found = Found {
         records: records.collect(),

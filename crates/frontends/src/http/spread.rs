@@ -63,7 +63,7 @@ pub async fn append<T: TopicsApi>(
 ) -> Result<Response, HttpError> {
     let (route, partitions) = (&app.route, partitions(&app.route.topics, topic)?);
     // Once for the whole request, so that a quota never rejects only some of its parts.
-    route.quotas.admit(Some(auth), || records.iter().map(Record::len_bytes).sum())?;
+    route.quotas.admit_write(Some(auth), || records.iter().map(Record::len_bytes).sum())?;
     let in_turn = app.turn.fetch_add(1, Ordering::Relaxed) % partitions;
     let mut split: BTreeMap<u32, (Vec<usize>, Vec<Record>)> = BTreeMap::new();
     for (place, record) in records.into_iter().enumerate() {

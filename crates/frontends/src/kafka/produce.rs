@@ -22,6 +22,7 @@ use duramen_state::access::Action;
 use duramen_state::api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
 use duramen_state::api::topics::{Found, TopicsApi};
 use duramen_state::api::transactions::{Enlist, TransactionError};
+use duramen_state::cluster::Flow;
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
 use std::future::{poll_fn, ready};
@@ -108,7 +109,7 @@ async fn propose_all<T: TopicsApi>(
     let until = Instant::now() + time;
     let all = asked.iter().flat_map(|(_, partitions)| partitions);
     let bytes: usize = all.map(|(_, batches)| batches.len()).sum();
-    let mut throttle_ms = session.throttle(|| bytes);
+    let mut throttle_ms = session.throttle(Flow::Write, || bytes);
     let mut topics = Vec::with_capacity(asked.len());
     for (topic, partitions) in asked {
         let parts =

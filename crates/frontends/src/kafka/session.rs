@@ -28,6 +28,7 @@ use duramen_state::api::ends::EndsApi;
 use duramen_state::api::groups::{CallerPermissions, GroupsApi};
 use duramen_state::api::topics::{TopicError, TopicsApi};
 use duramen_state::api::transactions::TransactionsApi;
+use duramen_state::cluster::Flow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -169,8 +170,8 @@ impl<T> Session<T> {
 
     /// Counts a request for the client's quota. If it is over that, the connection is paused: returns for how many
     /// milliseconds. The answer contains that time, and the client then sends nothing for as long.
-    pub fn throttle(&mut self, bytes: impl FnOnce() -> usize) -> i32 {
-        self.pause(self.app.quotas.throttle(Some(&self.auth), 1, bytes))
+    pub fn throttle(&mut self, flow: Flow, bytes: impl FnOnce() -> usize) -> i32 {
+        self.pause(self.app.quotas.throttle(Some(&self.auth), flow, 1, bytes))
     }
 
     /// As [`Session::throttle`], for a partition that the client may be flooding.

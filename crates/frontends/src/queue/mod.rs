@@ -191,7 +191,7 @@ impl QueueRoute {
         let scope = self.find(&request.namespace, Action::Produce, client).await?;
         let mut messages = request.messages;
         let (bytes, warnings) = (checked(&messages)?, warnings(&messages));
-        self.quotas.admit(client.pass.client(), || bytes)?;
+        self.quotas.admit_write(client.pass.client(), || bytes)?;
         if let Some(trace) = client.trace.map(|trace| trace.to_string()) {
             let untraced = messages.iter_mut().filter(|message| message.traceparent.is_empty());
             untraced.for_each(|message| message.traceparent.clone_from(&trace));
@@ -210,7 +210,7 @@ impl QueueRoute {
         client: &mut QueueClient,
     ) -> Result<pb::DequeueResponse, Refusal> {
         let mut scope = self.find(&request.namespace, Action::Consume, client).await?;
-        self.quotas.admit(client.pass.client(), || 0)?;
+        self.quotas.admit_read(client.pass.client())?;
         time("lease", request.lease_ms)?;
         let until = self.clock.monotonic() + self.wait(request.wait_ms);
         let mut messages = Vec::new();
@@ -224,7 +224,7 @@ impl QueueRoute {
                 messages = Box::pin(self.dequeue_merged(scope, &request, until)).await?;
             }
         }
-        self.quotas.throttle(client.pass.client(), 0, || messages.iter().map(size).sum());
+        self.quotas.count_read(client.pass.client(), || messages.iter().map(size).sum());
         Ok(pb::DequeueResponse { messages })
     }
 
@@ -235,7 +235,7 @@ impl QueueRoute {
         client: &mut QueueClient,
     ) -> Result<pb::ShardOffer, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
-        self.quotas.admit(client.pass.client(), || 0)?;
+        self.quotas.admit_read(client.pass.client())?;
         self.offer_at(&scope, scope.forwarded_to.unwrap_or_default(), request).await
     }
 

@@ -364,7 +364,7 @@ impl From<OverQuota> for Refusal {
     fn from(error: OverQuota) -> Self {
         let reason = match error.quota {
             Quota::Requests => "REQUEST_QUOTA",
-            Quota::Bytes => "BYTE_QUOTA",
+            Quota::Bytes | Quota::WriteBytes | Quota::ReadBytes => "BYTE_QUOTA",
         };
         let refusal = Self::new(Code::ResourceExhausted, reason, error.to_string());
         Self { retry_after: Some(error.retry_after), ..refusal }

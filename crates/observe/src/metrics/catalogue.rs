@@ -260,6 +260,9 @@ catalogue! {
          were too large or this one took too long.";
     QUOTA_REJECTED = "duramen_quota_rejected_total" Counter "{request}" ["protocol", "quota"]
         "Requests rejected because their client was over its quota of requests or bytes per second.";
+    QUOTA_THROTTLED = "duramen_quota_throttled_total" Counter "{request}" ["client", "quota"]
+        "Requests rejected or delayed by a quota, by the client's user or address. A series ends \
+         ten minutes after the last one; beyond 100 series, clients are summed as `(other)`.";
     RECEIVED = "duramen_network_received_bytes_total" Counter "By" ["protocol"]
         "Bytes received from clients.";
     SENT = "duramen_network_sent_bytes_total" Counter "By" ["protocol"]

@@ -2,7 +2,7 @@
 
 use super::partition::PartitionStatus;
 use crate::cluster::{
-    Catalogue, Command, NodeReport, OnBehalf, Outcome, Rejection, UserChange, Users,
+    Catalogue, Command, NodeReport, OnBehalf, Outcome, QuotaChange, Rejection, UserChange, Users,
 };
 use bytes::Bytes;
 use duramen_model::{Disposition, NodeId};
@@ -72,6 +72,12 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     /// Changes a user, as [`ControlApi::change_for`] changes the catalogue.
     fn change_users(&self, _by: Option<OnBehalf>, _change: UserChange) -> Answering<Outcome> {
         let message = "this node belongs to no cluster, and stores no users".into();
+        Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
+    }
+
+    /// Changes a quota in the same way. [`ControlApi::users`] has the result.
+    fn change_quota(&self, _by: Option<OnBehalf>, _change: QuotaChange) -> Answering<Outcome> {
+        let message = "this node belongs to no cluster, and stores no quotas".into();
         Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
     }
 

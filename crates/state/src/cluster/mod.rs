@@ -11,6 +11,7 @@ mod compaction;
 mod damage;
 mod hidden_settings;
 mod placement;
+mod quotas;
 mod record;
 mod replay;
 mod shards;
@@ -34,6 +35,9 @@ pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
 pub use damage::{DAMAGED_LABEL, damaged_label};
 pub use hidden_settings::{STORE_MARKER_SINCE, is_hidden_setting};
 pub use placement::{Liveness, controller_group, lost_without, next_step, plan, plan_with};
+pub use quotas::{
+    ANONYMOUS_USER, ByteRates, Flow, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas,
+};
 pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
 pub use replay::{Folded, Replay, ReplayError};
 pub use shards::{SHARDS_SINCE, Shards};

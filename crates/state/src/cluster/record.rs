@@ -4,6 +4,7 @@
 use super::access::OnBehalf;
 use super::catalogue::Catalogue;
 use super::command::{Command, Outcome, Rejection};
+use super::quotas::QuotaChange;
 use super::users::{UserChange, Users};
 use bytes::Bytes;
 use duramen_model::{NodeId, Offset};
@@ -34,6 +35,12 @@ pub enum CatalogueRecord {
     /// A change of a user.
     Users {
         change: UserChange,
+        /// The client that asked for it.
+        by: Option<OnBehalf>,
+    },
+    /// A change of a quota.
+    Quota {
+        change: QuotaChange,
         /// The client that asked for it.
         by: Option<OnBehalf>,
     },
@@ -105,6 +112,8 @@ struct Written<C, S> {
     at: Option<Offset>,
     #[serde(skip_serializing_if = "Option::is_none")]
     user_change: Option<UserChange>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quota_change: Option<QuotaChange>,
     /// Left out of a snapshot until there was a user: older nodes cannot read it.
     #[serde(skip_serializing_if = "Option::is_none")]
     users: Option<Users>,
@@ -144,9 +153,19 @@ impl CatalogueRecord {
 
     /// As bytes of a record.
     pub fn encode(&self) -> Bytes {
-        let (command, absent, by, snapshot, at, user_change, users) = Default::default();
-        let mut written =
-            Written { v: FORMAT, command, absent, by, snapshot, at, user_change, users };
+        let (command, absent, by, snapshot, at, user_change, quota_change, users) =
+            Default::default();
+        let mut written = Written {
+            v: FORMAT,
+            command,
+            absent,
+            by,
+            snapshot,
+            at,
+            user_change,
+            quota_change,
+            users,
+        };
         match self {
             Self::Command { command, absent, by } => {
                 (written.command, written.absent) = (Some(command), absent.clone());
@@ -154,6 +173,9 @@ impl CatalogueRecord {
             }
             Self::Users { change, by } => {
                 (written.user_change, written.by) = (Some(change.clone()), by.clone());
+            }
+            Self::Quota { change, by } => {
+                (written.quota_change, written.by) = (Some(change.clone()), by.clone());
             }
             Self::Snapshot { catalogue, users, at } => {
                 written.users = (*users != Users::default()).then(|| users.clone());
@@ -170,8 +192,13 @@ impl CatalogueRecord {
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let unknown =
             |reason: &str| RecordError::Unknown { bytes: bytes.len(), reason: reason.to_owned() };
-        let Written { v: _, command, absent, by, snapshot, at, user_change, users } = read(bytes)?;
+        let Written { v: _, command, absent, by, snapshot, at, user_change, quota_change, users } =
+            read(bytes)?;
         match (command, user_change, snapshot, at) {
+            (None, None, None, None) if users.is_none() => quota_change
+                .map(|change| Self::Quota { change, by })
+                .ok_or_else(|| unknown("neither a command nor a snapshot")),
+            _ if quota_change.is_some() => Err(unknown("more than one change")),
             (Some(_), None, None, None) if absent.len() > ABSENT_MAX => {
                 Err(unknown("too many absent nodes"))
             }

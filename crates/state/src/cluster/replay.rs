@@ -130,9 +130,21 @@ impl Replay {
                     allowed.and_then(|()| self.users.apply(&change)).map(|()| Outcome::Done),
                 )
             }
-            (CatalogueRecord::Command { .. } | CatalogueRecord::Users { .. }, None) => {
-                Folded::Passed
+            (CatalogueRecord::Quota { change, by }, Some(catalogue)) => {
+                (self.commands, self.bytes) = (self.commands + 1, self.bytes + record.len() as u64);
+                let judged =
+                    by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
+                let allowed = judged.and_then(|()| catalogue.check_stores_quotas());
+                Folded::Applied(
+                    allowed.and_then(|()| self.users.apply_quota(&change)).map(|()| Outcome::Done),
+                )
             }
+            (
+                CatalogueRecord::Command { .. }
+                | CatalogueRecord::Users { .. }
+                | CatalogueRecord::Quota { .. },
+                None,
+            ) => Folded::Passed,
             (CatalogueRecord::Snapshot { at, .. }, _) if at != offset => Folded::Passed,
             (CatalogueRecord::Snapshot { catalogue, users, .. }, Some(ours))
                 if catalogue != *ours || users != self.users =>

@@ -3,6 +3,7 @@
 
 use super::catalogue::Catalogue;
 use super::command::{Rejection, RejectionKind};
+use super::quotas::{QuotaChange, UserQuotas};
 use crate::access::is_subject;
 use crate::access::scram::{SaltedKeys, Scram, SecretBytes};
 use duramen_model::USERS_SINCE;
@@ -24,6 +25,9 @@ pub struct Users {
     /// Makes the false salts of unknown names, the same on all nodes. The first change sets it.
     seed: SecretBytes,
     pub by_name: BTreeMap<String, User>,
+    /// Left out while there is none: older nodes cannot read it.
+    #[serde(default, skip_serializing_if = "UserQuotas::is_empty")]
+    quotas: UserQuotas,
 }
 
 /// A user.
@@ -156,6 +160,17 @@ impl Users {
         Ok(())
     }
 
+    /// The quotas, also of names that have no password.
+    pub fn quotas(&self) -> &UserQuotas {
+        &self.quotas
+    }
+
+    pub(super) fn apply_quota(&mut self, change: &QuotaChange) -> Result<(), Rejection> {
+        let has_changed = self.quotas.apply(change)?;
+        self.generation = self.generation.saturating_add(has_changed.into());
+        Ok(())
+    }
+
     /// Whether changes can have led to these users.
     pub(super) fn are_possible(&self) -> bool {
         let is_possible = |(name, user): (&String, &User)| {
@@ -164,7 +179,9 @@ impl Users {
                 && altered(&[], &[], &user.keys)
                     .is_ok_and(|keys| !keys.is_empty() && keys == user.keys)
         };
-        self.by_name.len() <= USERS_MAX && self.by_name.iter().all(is_possible)
+        self.by_name.len() <= USERS_MAX
+            && self.by_name.iter().all(is_possible)
+            && self.quotas.are_possible()
     }
 }
 

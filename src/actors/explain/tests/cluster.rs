@@ -233,3 +233,19 @@ fn a_node_that_kafkas_clients_elsewhere_cannot_reach_says_so_and_is_well() {
         explanation.also.iter().find(|also| also.subject.ends_with("/frontends/kafka")).unwrap();
     assert!(hint.sentence.contains("127.0.0.1:9092") && hint.advice.contains("kafka.addr"));
 }
+
+#[test]
+fn a_slowed_client_is_no_fault_and_is_named_beside_one() {
+    let mut facts = calm();
+    let (client, quota) = ("the user ada".into(), "5 bytes per second for reading".into());
+    let lasts = std::time::Duration::from_secs(3);
+    facts.cluster.slowed = vec![crate::actors::explain::SlowedFacts { client, quota, lasts }];
+    for (is_removed, reason) in [(false, Reason::Serving), (true, Reason::Removed)] {
+        facts.cluster.is_removed = is_removed;
+        let mut explanation = of_node(&facts);
+        let slowed = explanation.also.pop().unwrap();
+        assert_eq!((explanation.reason, slowed.reason.is_well()), (reason, true));
+        let sentence = "the user ada is slowed down by its quota of 5 bytes per second for reading";
+        assert!(slowed.sentence.starts_with(sentence), "{}", slowed.sentence);
+    }
+}

@@ -489,6 +489,9 @@ unscripted! {
     set_user: SetUserRequest -> SetUserResponse;
     delete_user: DeleteUserRequest -> DeleteUserResponse;
     list_users: ListUsersRequest -> ListUsersResponse;
+    set_quota: SetQuotaRequest -> UserQuota;
+    delete_quota: DeleteQuotaRequest -> DeleteQuotaResponse;
+    list_quotas: ListQuotasRequest -> ListQuotasResponse;
     register_service: RegisterServiceRequest -> RegisterServiceResponse;
     deregister_service: DeregisterServiceRequest -> ServiceRegistrations;
     list_services: ListServicesRequest -> ServiceRegistrations;

@@ -5,6 +5,7 @@ mod backup;
 mod check;
 mod compaction;
 mod nodes;
+mod quotas;
 mod repair;
 mod topics;
 mod users;
@@ -230,7 +231,9 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         _: Request<pb::ClusterStatusRequest>,
     ) -> Answer<pb::ClusterStatus> {
-        Ok(Response::new(self.view.status_with(&*self.replicas)))
+        let mut status = self.view.status_with(&*self.replicas);
+        status.backup_age_ms = self.backups.as_ref().and_then(|backups| backups.api.age_ms());
+        Ok(Response::new(status))
     }
 
     async fn leave_node(
@@ -470,6 +473,24 @@ impl pb::admin_server::Admin for AdminService {
         request: Request<pb::ListUsersRequest>,
     ) -> Answer<pb::ListUsersResponse> {
         users::list(self, request).await
+    }
+
+    async fn set_quota(&self, request: Request<pb::SetQuotaRequest>) -> Answer<pb::UserQuota> {
+        quotas::set(self, request).await
+    }
+
+    async fn delete_quota(
+        &self,
+        request: Request<pb::DeleteQuotaRequest>,
+    ) -> Answer<pb::DeleteQuotaResponse> {
+        quotas::delete(self, request).await
+    }
+
+    async fn list_quotas(
+        &self,
+        request: Request<pb::ListQuotasRequest>,
+    ) -> Answer<pb::ListQuotasResponse> {
+        quotas::list(self, request).await
     }
 
     async fn register_service(

@@ -30,6 +30,7 @@ use super::session::Session;
 use super::table::Api;
 use duramen_state::api::partition::Isolation;
 use duramen_state::api::topics::TopicsApi;
+use duramen_state::cluster::Flow;
 use listing::{FetchedPartitions, Terms};
 use read::Progress;
 use request::{FetchRequest, TopicKey};
@@ -58,7 +59,7 @@ pub async fn answer<T: TopicsApi>(
     let mut fetch = match session.fetch.begin(&session.app.fetches, &asked, principal, now) {
         Ok(fetch) => fetch,
         Err(code) => {
-            let throttle_ms = session.throttle(|| 0);
+            let throttle_ms = session.throttle(Flow::Read, || 0);
             return Ok(Some(response::of_error(&request, is_flexible, code, throttle_ms)));
         }
     };
@@ -69,7 +70,8 @@ pub async fn answer<T: TopicsApi>(
     let is_near = asked.rack.is_some() && session.own_rack().as_deref() == asked.rack.as_deref();
     let terms = Terms { isolation: asked.isolation, rack: asked.rack, is_near };
     fetch.listing.begin(terms, now);
-    let mut progress = Progress::new(asked.bytes_min, asked.bytes_max);
+    let bytes_max = session.app.quotas.answer_bytes_max(&session.auth, asked.bytes_max);
+    let mut progress = Progress::new(asked.bytes_min, bytes_max);
     let wait = asked.wait.min(session.app.limits.request_deadline);
     let wait = if injected.has_error() { Duration::ZERO } else { wait };
     session.collect(&mut fetch.listing, &mut progress, now, wait).await;
@@ -82,7 +84,7 @@ pub async fn answer<T: TopicsApi>(
         fetch.listing.fail(|topic| code_of(topic).map(|code| code.code()));
     }
     session.app.fetches.metrics().reads.add(progress.reads);
-    let throttle_ms = session.throttle(|| progress.bytes);
+    let throttle_ms = session.throttle(Flow::Read, || progress.bytes);
     let answer = response::write(&request, is_flexible, &fetch, throttle_ms);
     session.fetch.end(&session.app.fetches, fetch);
     injected.deliver(Some(answer))

@@ -27,6 +27,7 @@ use duramen_state::api::groups::share::{
 };
 use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_state::api::topics::TopicsApi;
+use duramen_state::cluster::Flow;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kafka_protocol::messages::ApiKey;
 use std::collections::BTreeMap;
@@ -86,7 +87,7 @@ pub async fn answer<T: TopicsApi>(
         Err(refusal) => (Err(refusal), Default::default(), Vec::new()),
     };
     let bytes = || parts.iter().flat_map(|part| &part.batches).map(Bytes::len).sum();
-    let head = Head { is_fetch, throttle_ms: session.throttle(bytes), outcome, lock };
+    let head = Head { is_fetch, throttle_ms: session.throttle(Flow::Read, bytes), outcome, lock };
     Ok(Some(response::write(&request, &head, parts)))
 }
 

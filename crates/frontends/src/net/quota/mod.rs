@@ -1,0 +1,191 @@
+//! Quotas: how many requests for records, and how many bytes of records, each client may have in a second, by the
+//! node's settings and by the quota of its user. A client is the subject that it authenticated as, else its IP address.
+//! All ports of a node count together.
+
+mod slowed;
+mod usage;
+
+pub use slowed::SlowedClient;
+pub use usage::{OverQuota, Quota, QuotaClient, QuotaLimits, QuotaUsage, UserRate};
+
+use super::authenticator::AuthContext;
+use super::floods::Floods;
+use arc_swap::ArcSwap;
+use duramen_model::{Clock, SystemClock};
+use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::{Protocol, Snapshot, Tally};
+use duramen_state::cluster::{Flow, UserQuotas};
+use parking_lot::Mutex;
+use slowed::SlowedClients;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The quotas of a node. Clones are the same quotas. While there is none, a request costs one branch.
+///
+/// Other nodes and this process have no quota, nor has the client `None`.
+#[derive(Debug, Clone)]
+pub struct Quotas(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    /// Whether the settings or any user have a quota.
+    is_on: AtomicBool,
+    has_settings: bool,
+    users: ArcSwap<UserQuotas>,
+    /// Reports changes of `users`.
+    changes: watch::Sender<()>,
+    usage: Mutex<QuotaUsage>,
+    slowed: Mutex<SlowedClients>,
+    clock: Arc<dyn Clock>,
+    rejected: Tally,
+    floods: Floods,
+}
+
+/// A client that has a quota.
+struct Limited {
+    client: QuotaClient,
+    rate: Option<UserRate>,
+    protocol: &'static Protocol,
+}
+
+impl Default for Quotas {
+    /// Without limits.
+    fn default() -> Self {
+        Self::new(QuotaLimits::default(), Arc::new(SystemClock::new()))
+    }
+}
+
+impl Quotas {
+    /// Quotas with the limits of the settings, and none for users yet.
+    pub fn new(limits: QuotaLimits, clock: Arc<dyn Clock>) -> Self {
+        let has_settings = limits != QuotaLimits::default();
+        Self(Arc::new(Shared {
+            is_on: AtomicBool::new(has_settings),
+            has_settings,
+            users: ArcSwap::default(),
+            changes: watch::Sender::new(()),
+            usage: Mutex::new(QuotaUsage::new(limits)),
+            slowed: Mutex::default(),
+            clock,
+            rejected: Tally::default(),
+            floods: Floods::default(),
+        }))
+    }
+
+    /// Puts the quotas of users in force.
+    pub fn set_users(&self, quotas: &UserQuotas) {
+        let shared = &*self.0;
+        if **shared.users.load() == *quotas {
+            return;
+        }
+        shared.users.store(Arc::new(quotas.clone()));
+        shared.is_on.store(shared.has_settings || !quotas.is_empty(), Ordering::Release);
+        shared.usage.lock().keep_to(quotas);
+        shared.slowed.lock().keep_to(quotas, shared.clock.monotonic());
+        shared.changes.send_replace(());
+    }
+
+    /// The limits for single partitions, which come and go with alerts.
+    pub fn floods(&self) -> &Floods {
+        &self.0.floods
+    }
+
+    /// Admits and counts a request that writes so many bytes, as [`QuotaUsage::admit`].
+    ///
+    /// # Errors
+    /// [`OverQuota`].
+    pub fn admit_write(
+        &self,
+        client: Option<&AuthContext>,
+        bytes: impl FnOnce() -> usize,
+    ) -> Result<(), OverQuota> {
+        self.limited(client, Flow::Write).map_or(Ok(()), |limited| self.admit(limited, bytes()))
+    }
+
+    /// Admits and counts a request that reads. The caller then counts its bytes with [`Quotas::count_read`].
+    ///
+    /// # Errors
+    /// [`OverQuota`].
+    pub fn admit_read(&self, client: Option<&AuthContext>) -> Result<(), OverQuota> {
+        self.limited(client, Flow::Read).map_or(Ok(()), |limited| self.admit(limited, 0))
+    }
+
+    /// Counts bytes that were read. If they were too many, the client's next request waits.
+    pub fn count_read(&self, client: Option<&AuthContext>, bytes: impl FnOnce() -> usize) {
+        if let Some(Limited { client, rate, .. }) = self.limited(client, Flow::Read) {
+            let (bytes, now) = (bytes() as u64, self.0.clock.monotonic());
+            self.0.usage.lock().throttle(client, rate, 0, bytes, now);
+        }
+    }
+
+    /// Counts requests and bytes, and never rejects them. Returns for how long the caller must delay the client.
+    pub fn throttle(
+        &self,
+        client: Option<&AuthContext>,
+        flow: Flow,
+        requests: u32,
+        bytes: impl FnOnce() -> usize,
+    ) -> Duration {
+        let Some(Limited { client, rate, .. }) = self.limited(client, flow) else {
+            return Duration::ZERO;
+        };
+        let (bytes, now) = (bytes() as u64, self.0.clock.monotonic());
+        let over = self.0.usage.lock().throttle(client.clone(), rate, requests, bytes, now);
+        over.map_or(Duration::ZERO, |over| {
+            self.0.slowed.lock().note(client, over, now);
+            over.retry_after
+        })
+    }
+
+    /// Waits until the client may read on. A change of its quota ends the wait early.
+    pub async fn until_readable(&self, client: Option<&AuthContext>) {
+        let mut changes = self.0.changes.subscribe();
+        while let Some(Limited { client, rate, .. }) = self.limited(client, Flow::Read) {
+            let over = self.0.usage.lock().throttle(client, rate, 0, 0, self.0.clock.monotonic());
+            let Some(over) = over else { return };
+            if tokio::time::timeout(over.retry_after, changes.changed()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Limits the size of an answer to what the client's user may read in a second.
+    pub fn answer_bytes_max(&self, client: &AuthContext, asked: usize) -> usize {
+        let rate = self.limited(Some(client), Flow::Read).and_then(|limited| limited.rate);
+        rate.map_or(asked, |rate| asked.min(rate.per_second.try_into().unwrap_or(usize::MAX)))
+    }
+
+    /// The clients that are being slowed down.
+    pub fn slowed(&self) -> Vec<SlowedClient> {
+        self.0.slowed.lock().list(self.0.clock.monotonic())
+    }
+
+    /// Adds the quotas' metrics to a snapshot.
+    pub fn read(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
+        let quotas = Quota::ALL.map(Quota::name);
+        self.0.rejected.read(snapshot, &of::QUOTA_REJECTED, protocols, &quotas);
+        self.0.slowed.lock().read(snapshot, self.0.clock.monotonic());
+    }
+
+    /// Takes no lock, so that clients without a quota never wait for those with one.
+    #[inline]
+    fn limited(&self, client: Option<&AuthContext>, flow: Flow) -> Option<Limited> {
+        if !self.0.is_on.load(Ordering::Acquire) {
+            return None;
+        }
+        let (client, protocol) = client?.quota_client()?;
+        let rate = client.rate(&self.0.users.load(), flow);
+        (self.0.has_settings || rate.is_some()).then_some(Limited { client, rate, protocol })
+    }
+
+    fn admit(&self, limited: Limited, bytes: usize) -> Result<(), OverQuota> {
+        let (Limited { client, rate, protocol }, now) = (limited, self.0.clock.monotonic());
+        let admitted = self.0.usage.lock().admit(client.clone(), rate, bytes as u64, now);
+        admitted.inspect_err(|over| {
+            self.0.rejected.one(&of::QUOTA_REJECTED, protocol, over.quota.name());
+            self.0.slowed.lock().note(client, *over, now);
+        })
+    }
+}

@@ -1,0 +1,420 @@
+//! What each client has used of its quotas. Pure: times are those of one clock.
+
+use crate::net::sources::source;
+use duramen_guards::{SlidingWindow, TokenBucket, TokenBucketOptions};
+use duramen_state::cluster::{ANONYMOUS_USER, Flow, UserQuotas};
+use std::collections::HashMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Clients that are remembered. If there are more, those that were idle longest are forgotten.
+const CLIENTS_MAX: usize = 4096;
+const SECOND: Duration = Duration::from_secs(1);
+
+/// What each client may have in a second by the node's settings; `None`: any number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct QuotaLimits {
+    /// Requests that append or read records.
+    pub requests: Option<u32>,
+    /// Bytes of records, appended and read.
+    pub bytes: Option<u32>,
+}
+
+/// The bytes that a client may write, or read, in a second by the quota of its user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UserRate {
+    pub flow: Flow,
+    /// At least 1.
+    pub per_second: u64,
+}
+
+/// A kind of quota.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Quota {
+    /// `quota.requests_per_second`.
+    Requests,
+    /// `quota.bytes_per_second`.
+    Bytes,
+    /// `duramen quota set --write-bytes`.
+    WriteBytes,
+    /// `duramen quota set --read-bytes`.
+    ReadBytes,
+}
+
+impl Quota {
+    pub const ALL: [Self; 4] = [Self::Requests, Self::Bytes, Self::WriteBytes, Self::ReadBytes];
+
+    /// The name in metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Requests => "requests",
+            Self::Bytes => "bytes",
+            Self::WriteBytes => "write_bytes",
+            Self::ReadBytes => "read_bytes",
+        }
+    }
+
+    /// What a user's quota limits; `None` for those of the settings.
+    pub const fn flow(self) -> Option<Flow> {
+        match self {
+            Self::Requests | Self::Bytes => None,
+            Self::WriteBytes => Some(Flow::Write),
+            Self::ReadBytes => Some(Flow::Read),
+        }
+    }
+
+    /// What follows the limit in texts for people: its unit, and where it is set.
+    pub const fn unit(self) -> &'static str {
+        match self {
+            Self::Requests => "requests per second (quota.requests_per_second)",
+            Self::Bytes => "bytes per second (quota.bytes_per_second)",
+            Self::WriteBytes => "bytes per second for writing (duramen quota list)",
+            Self::ReadBytes => "bytes per second for reading (duramen quota list)",
+        }
+    }
+}
+
+/// A client is over a quota. As an error: its request was rejected before anything was done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this client is over its quota of {per_second} {}; nothing was done: try again in \
+     {retry_after:?}",
+    .quota.unit()
+)]
+pub struct OverQuota {
+    /// The quota.
+    pub quota: Quota,
+    /// Its limit.
+    pub per_second: u64,
+    /// When the same request can succeed, in whole milliseconds.
+    pub retry_after: Duration,
+}
+
+impl OverQuota {
+    /// `None` if there is nothing to wait for.
+    fn of(quota: Quota, per_second: u64, wait: Duration) -> Option<Self> {
+        let millis = u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+        (millis > 0).then(|| Self { quota, per_second, retry_after: Duration::from_millis(millis) })
+    }
+}
+
+/// How quotas identify a client.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum QuotaClient {
+    /// By the name that it has proved.
+    Subject(Arc<str>),
+    /// By its address; see [`QuotaClient::at`].
+    Address(IpAddr),
+}
+
+impl QuotaClient {
+    /// An anonymous client: an address of IPv4, or a network of IPv6.
+    pub fn at(address: IpAddr) -> Self {
+        Self::Address(source(address))
+    }
+
+    /// The rate that applies to this client.
+    pub fn rate(&self, quotas: &UserQuotas, flow: Flow) -> Option<UserRate> {
+        let user = match self {
+            Self::Subject(name) => &**name,
+            Self::Address(_) => ANONYMOUS_USER,
+        };
+        quotas.rate(user, flow).map(|per_second| UserRate { flow, per_second })
+    }
+}
+
+impl fmt::Display for QuotaClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Subject(name) => name.fmt(f),
+            Self::Address(address) => address.fmt(f),
+        }
+    }
+}
+
+/// What clients have used of their quotas.
+#[derive(Debug)]
+pub struct QuotaUsage {
+    limits: QuotaLimits,
+    clients: HashMap<QuotaClient, Used>,
+    swept_at: Duration,
+}
+
+#[derive(Debug)]
+struct Used {
+    /// With its limit.
+    requests: Option<(SlidingWindow, u64)>,
+    bytes: Option<ByteBucket>,
+    written: Option<ByteBucket>,
+    read: Option<ByteBucket>,
+    /// From then on the client has its whole quota again.
+    until: Duration,
+}
+
+/// Holds the bytes of one second.
+#[derive(Debug)]
+struct ByteBucket {
+    quota: Quota,
+    per_second: u64,
+    /// More than 1 only for rates that do not fit a token bucket.
+    token_bytes: u64,
+    tokens: TokenBucket,
+}
+
+impl ByteBucket {
+    fn new(quota: Quota, per_second: u64, now: Duration) -> Self {
+        let token_bytes = (per_second >> u32::BITS) + 1;
+        let tokens = u32::try_from(per_second / token_bytes).unwrap_or(u32::MAX);
+        let options = TokenBucketOptions { capacity: tokens, refill_per_second: tokens };
+        Self { quota, per_second, token_bytes, tokens: TokenBucket::new(options, now) }
+    }
+
+    fn wait_for(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
+        let wait = self.tokens.wait_for(bytes.div_ceil(self.token_bytes), now);
+        OverQuota::of(self.quota, self.per_second, wait)
+    }
+
+    fn take(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
+        self.tokens.take(bytes.div_ceil(self.token_bytes), now);
+        self.wait_for(0, now)
+    }
+}
+
+impl Used {
+    fn new(limits: QuotaLimits, now: Duration) -> Self {
+        Self {
+            requests: limits
+                .requests
+                .map(|max| (SlidingWindow::new(max as usize, SECOND), max.into())),
+            bytes: limits.bytes.map(|bytes| ByteBucket::new(Quota::Bytes, bytes.into(), now)),
+            written: None,
+            read: None,
+            until: now,
+        }
+    }
+
+    /// Counts requests and bytes, also over the quota. Returns the quota that takes the longest pause to keep.
+    fn add(
+        &mut self,
+        rate: Option<UserRate>,
+        requests: u32,
+        bytes: u64,
+        now: Duration,
+    ) -> Option<OverQuota> {
+        let of_requests = self.requests.as_mut().and_then(|(window, max)| {
+            let wait = (0..requests).map(|_| window.reserve(now)).max()?;
+            OverQuota::of(Quota::Requests, *max, wait)
+        });
+        let of_bytes = self.bytes.as_mut().and_then(|bucket| bucket.take(bytes, now));
+        let of_user = rate.and_then(|rate| self.bucket(rate, now).take(bytes, now));
+        let all = [of_requests, of_bytes, of_user].into_iter().flatten();
+        let over = all.max_by_key(|over| over.retry_after);
+        let pause = over.map_or(Duration::ZERO, |over| over.retry_after);
+        self.until = self.until.max(now + pause + SECOND);
+        over
+    }
+
+    /// The bucket of a user's rate. With another rate the client begins anew.
+    fn bucket(&mut self, rate: UserRate, now: Duration) -> &mut ByteBucket {
+        let (bucket, quota) = match rate.flow {
+            Flow::Write => (&mut self.written, Quota::WriteBytes),
+            Flow::Read => (&mut self.read, Quota::ReadBytes),
+        };
+        bucket.take_if(|old| old.per_second != rate.per_second);
+        bucket.get_or_insert_with(|| ByteBucket::new(quota, rate.per_second, now))
+    }
+}
+
+impl QuotaUsage {
+    /// Nothing is used yet.
+    pub fn new(limits: QuotaLimits) -> Self {
+        Self { limits, clients: HashMap::new(), swept_at: Duration::ZERO }
+    }
+
+    /// Admits and counts a request of so many bytes, or rejects it. A request of more bytes than
+    /// the quota is admitted when nothing is used; the client then waits until it is paid off.
+    ///
+    /// # Errors
+    /// [`OverQuota`].
+    pub fn admit(
+        &mut self,
+        client: QuotaClient,
+        rate: Option<UserRate>,
+        bytes: u64,
+        now: Duration,
+    ) -> Result<(), OverQuota> {
+        let used = self.used(client, now);
+        let requests = used.requests.as_mut();
+        let over = requests
+            .and_then(|(window, max)| OverQuota::of(Quota::Requests, *max, window.wait(now)))
+            .or_else(|| used.bytes.as_mut()?.wait_for(bytes, now))
+            .or_else(|| used.bucket(rate?, now).wait_for(bytes, now));
+        if let Some(over) = over {
+            return Err(over);
+        }
+        used.add(rate, 1, bytes, now);
+        Ok(())
+    }
+
+    /// Counts requests and bytes, and never rejects them. Returns the quota for which the client must pause.
+    pub fn throttle(
+        &mut self,
+        client: QuotaClient,
+        rate: Option<UserRate>,
+        requests: u32,
+        bytes: u64,
+        now: Duration,
+    ) -> Option<OverQuota> {
+        self.used(client, now).add(rate, requests, bytes, now)
+    }
+
+    /// Forgets what clients have used of rates that no longer apply to them.
+    pub fn keep_to(&mut self, quotas: &UserQuotas) {
+        for (client, used) in &mut self.clients {
+            for (bucket, flow) in [(&mut used.written, Flow::Write), (&mut used.read, Flow::Read)] {
+                let rate = client.rate(quotas, flow).map(|rate| rate.per_second);
+                bucket.take_if(|old| Some(old.per_second) != rate);
+            }
+        }
+    }
+
+    fn used(&mut self, client: QuotaClient, now: Duration) -> &mut Used {
+        // Once a second, so that idle clients take no memory.
+        if now >= self.swept_at + SECOND {
+            self.clients.retain(|_, used| used.until > now);
+            self.swept_at = now;
+        }
+        if self.clients.len() >= CLIENTS_MAX && !self.clients.contains_key(&client) {
+            // A quarter at once, because each search looks at all of them.
+            let mut ends: Vec<Duration> = self.clients.values().map(|used| used.until).collect();
+            let oldest = *ends.select_nth_unstable(CLIENTS_MAX / 4).1;
+            self.clients.retain(|_, used| used.until > oldest);
+        }
+        let limits = self.limits;
+        self.clients.entry(client).or_insert_with(|| Used::new(limits, now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    fn usage(requests: u32, bytes: u32) -> QuotaUsage {
+        let some = |limit| (limit > 0).then_some(limit);
+        QuotaUsage::new(QuotaLimits { requests: some(requests), bytes: some(bytes) })
+    }
+
+    fn client(number: u32) -> QuotaClient {
+        QuotaClient::at(std::net::Ipv4Addr::from_bits(number).into())
+    }
+
+    fn pause(over: Option<OverQuota>) -> Duration {
+        over.map_or(Duration::ZERO, |over| over.retry_after)
+    }
+
+    fn rate(flow: Flow, per_second: u64) -> Option<UserRate> {
+        Some(UserRate { flow, per_second })
+    }
+
+    #[test]
+    fn a_rate_for_writing_slows_neither_reading_nor_another_client() {
+        let (mut usage, write, read) = (usage(0, 0), rate(Flow::Write, 1000), rate(Flow::Read, 10));
+        assert_eq!(usage.admit(client(1), write, 3000, ms(0)), Ok(()));
+        let over = usage.admit(client(1), write, 100, ms(0)).unwrap_err();
+        let text = "this client is over its quota of 1000 bytes per second for writing \
+            (duramen quota list); nothing was done: try again in 2.1s";
+        assert_eq!(over.to_string(), text);
+        assert_eq!(usage.admit(client(1), None, 0, ms(0)), Ok(()));
+        assert_eq!(usage.admit(client(1), read, 0, ms(0)), Ok(()));
+        assert_eq!(usage.admit(client(2), write, 1000, ms(0)), Ok(()));
+        let over = usage.throttle(client(1), read, 0, 100, ms(0)).unwrap();
+        assert_eq!((over.quota, over.retry_after), (Quota::ReadBytes, ms(9000)));
+        assert_eq!(usage.admit(client(1), write, 100, ms(2100)), Ok(()));
+    }
+
+    #[test]
+    fn both_the_setting_and_the_users_rate_hold_and_a_rejection_counts_for_neither() {
+        let (mut usage, write) = (usage(0, 1000), rate(Flow::Write, 100));
+        assert_eq!(usage.admit(client(1), write, 100, ms(0)), Ok(()));
+        let over = usage.admit(client(1), write, 900, ms(0)).unwrap_err();
+        assert_eq!(over.quota, Quota::WriteBytes);
+        assert_eq!(usage.throttle(client(1), None, 0, 900, ms(0)), None);
+        let over = usage.admit(client(1), rate(Flow::Write, 5000), 1, ms(0)).unwrap_err();
+        assert_eq!(over.quota, Quota::Bytes);
+    }
+
+    #[test]
+    fn a_changed_rate_holds_at_once_however_large_it_is() {
+        let (mut usage, slow) = (usage(0, 0), rate(Flow::Write, 1));
+        assert_eq!(pause(usage.throttle(client(1), slow, 1, 1001, ms(0))), ms(1_000_000));
+        usage.keep_to(&UserQuotas::default());
+        assert_eq!(usage.admit(client(1), slow, 1001, ms(0)), Ok(()), "deleted and set again");
+        let fast = rate(Flow::Write, 6 << 30);
+        assert_eq!(pause(usage.throttle(client(1), fast, 1, 18 << 30, ms(0))), ms(2000));
+        assert_eq!(usage.throttle(client(1), rate(Flow::Write, u64::MAX), 1, 1 << 40, ms(0)), None);
+    }
+
+    #[test]
+    fn a_client_over_its_request_quota_gets_a_retry_time_and_others_are_not_affected() {
+        let mut usage = usage(2, 0);
+        assert_eq!(usage.admit(client(1), None, 10, ms(0)), Ok(()));
+        assert_eq!(usage.admit(client(1), None, 10, ms(300)), Ok(()));
+        let over = usage.admit(client(1), None, 10, ms(400)).unwrap_err();
+        assert_eq!((over.quota, over.retry_after), (Quota::Requests, ms(600)));
+        let text = "this client is over its quota of 2 requests per second \
+            (quota.requests_per_second); nothing was done: try again in 600ms";
+        assert_eq!(over.to_string(), text);
+        assert_eq!(usage.admit(client(2), None, 10, ms(400)), Ok(()));
+        let again = ms(400) + over.retry_after;
+        assert_eq!(usage.admit(client(1), None, 10, again), Ok(()));
+        assert!(usage.admit(client(1), None, 10, again).is_err(), "the second one was 700 ms ago");
+    }
+
+    #[test]
+    fn a_request_larger_than_the_quota_is_admitted_once_and_paid_off() {
+        let mut usage = usage(0, 1000);
+        assert_eq!(usage.admit(client(1), None, 3000, ms(0)), Ok(()));
+        let over = usage.admit(client(1), None, 100, ms(0)).unwrap_err();
+        assert_eq!((over.quota, over.retry_after), (Quota::Bytes, ms(2100)));
+        let over = usage.admit(client(1), None, 3000, ms(2100)).unwrap_err();
+        assert_eq!(over.retry_after, ms(900), "it needs the whole quota");
+        assert_eq!(usage.admit(client(1), None, 100, ms(2100)), Ok(()));
+    }
+
+    #[test]
+    fn a_throttled_client_is_never_rejected_and_keeps_its_quota_by_pausing() {
+        let mut usage = usage(10, 1000);
+        let mut now = Duration::ZERO;
+        for _ in 0..100 {
+            now += pause(usage.throttle(client(1), None, 1, 50, now));
+        }
+        assert_eq!(now, ms(9000), "ten requests a second, the first ten at once");
+        now += ms(1000);
+        assert_eq!(pause(usage.throttle(client(1), None, 1, 5000, now)), ms(4000));
+        assert_eq!(pause(usage.throttle(client(1), None, 0, 0, now + ms(3999))), ms(1));
+        assert_eq!(pause(usage.throttle(client(1), None, 0, 0, now + ms(4000))), ms(0));
+    }
+
+    #[test]
+    fn clients_are_forgotten_when_their_quota_is_whole_or_there_are_too_many() {
+        let mut usage = usage(1, 1000);
+        usage.admit(client(0), None, 500_000, ms(1)).unwrap();
+        for number in 1..CLIENTS_MAX as u32 + 1 {
+            usage
+                .admit(client(number), None, 1, ms(1) + Duration::from_nanos(number.into()))
+                .unwrap();
+        }
+        assert!((CLIENTS_MAX / 2..CLIENTS_MAX).contains(&usage.clients.len()));
+        let newest = client(CLIENTS_MAX as u32);
+        assert!(usage.admit(newest, None, 1, ms(2)).is_err(), "the newest are remembered");
+        assert!(usage.admit(client(1), None, 1, ms(2)).is_ok(), "the oldest are not");
+        assert!(usage.admit(client(0), None, 1, ms(2000)).is_err(), "it still pays off");
+        assert_eq!(usage.clients.len(), 1, "all others have their whole quota again");
+    }
+}

@@ -1,0 +1,294 @@
+//! How many bytes each user may write and read in a second at one node. The quotas are stored with the [`Users`],
+//! because the library has released the catalogue's types.
+//!
+//! [`Users`]: super::Users
+
+use super::catalogue::Catalogue;
+use super::command::{Rejection, RejectionKind};
+use crate::access::is_subject;
+use duramen_model::QUOTAS_SINCE;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// How many users can have a quota: all are in one record of the controller's log.
+pub const QUOTAS_MAX: usize = 10_000;
+/// As in Kafka, the user of clients that have proved no name.
+pub const ANONYMOUS_USER: &str = "ANONYMOUS";
+
+/// Whether a client writes or reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Flow {
+    Write,
+    Read,
+}
+
+/// The quota of one user, in bytes per second. `None`: the default's rate applies, if it has one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ByteRates {
+    pub write: Option<u64>,
+    pub read: Option<u64>,
+}
+
+impl ByteRates {
+    pub const fn of(self, flow: Flow) -> Option<u64> {
+        match flow {
+            Flow::Write => self.write,
+            Flow::Read => self.read,
+        }
+    }
+
+    pub const fn is_empty(self) -> bool {
+        self.write.is_none() && self.read.is_none()
+    }
+
+    fn are_positive(self) -> bool {
+        self.write != Some(0) && self.read != Some(0)
+    }
+}
+
+/// The quotas of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UserQuotas {
+    /// For each client that has no rate of its own.
+    pub default: ByteRates,
+    /// By the name that a client proves with a password, token or certificate. None is empty.
+    pub by_name: BTreeMap<String, ByteRates>,
+}
+
+/// A change of one rate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RateChange {
+    Keep,
+    Set(u64),
+    Remove,
+}
+
+impl RateChange {
+    const fn applied_to(self, before: Option<u64>) -> Option<u64> {
+        match self {
+            Self::Keep => before,
+            Self::Set(rate) => Some(rate),
+            Self::Remove => None,
+        }
+    }
+}
+
+/// A change of one quota. Without a user it is the default.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum QuotaChange {
+    /// Sets and removes rates. A quota exists while it has one.
+    Alter { user: Option<String>, write: RateChange, read: RateChange },
+    /// Removes a quota, which must exist.
+    Delete { user: Option<String> },
+}
+
+impl QuotaChange {
+    pub fn user(&self) -> Option<&str> {
+        let (Self::Alter { user, .. } | Self::Delete { user }) = self;
+        user.as_deref()
+    }
+
+    /// Checks what does not depend on the present quotas.
+    ///
+    /// # Errors
+    /// [`Rejection`].
+    pub fn check(&self) -> Result<(), Rejection> {
+        if !self.user().is_none_or(is_subject) {
+            return Err(Rejection::invalid(
+                "a user's name must be one that a rule can name: not empty, without commas and \
+                 control characters, and neither * nor a role; the default quota is for all users",
+            ));
+        }
+        match self {
+            Self::Alter { write, read, .. } if [*write, *read].contains(&RateChange::Set(0)) => {
+                Err(Rejection::invalid("a rate is at least 1 byte per second"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// For the audit log.
+impl fmt::Display for QuotaChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.user() {
+            Some(user) => write!(f, "quota of {user:?}: ")?,
+            None => f.write_str("default quota: ")?,
+        }
+        let Self::Alter { write, read, .. } = self else { return f.write_str("delete") };
+        let rates = [("write", write), ("read", read)].map(|(flow, change)| match change {
+            RateChange::Keep => format!("{flow} as before"),
+            RateChange::Set(rate) => format!("{flow} {rate} bytes per second"),
+            RateChange::Remove => format!("{flow} without a rate"),
+        });
+        f.write_str(&rates.join(", "))
+    }
+}
+
+impl Catalogue {
+    /// Whether all nodes can store quotas. Asked before a change is proposed, too.
+    ///
+    /// # Errors
+    /// The cluster speaks an older protocol.
+    pub fn check_stores_quotas(&self) -> Result<(), Rejection> {
+        if self.protocol >= QUOTAS_SINCE {
+            return Ok(());
+        }
+        Err(Rejection::new(
+            RejectionKind::NotNow,
+            "quotas cannot be stored before the upgrade is finished: upgrade all nodes, then type \
+             `duramen cluster finish-upgrade`",
+        ))
+    }
+}
+
+impl UserQuotas {
+    pub fn is_empty(&self) -> bool {
+        self.default.is_empty() && self.by_name.is_empty()
+    }
+
+    /// What is stored for a user, or as the default.
+    pub fn stored(&self, user: Option<&str>) -> ByteRates {
+        user.map_or(self.default, |user| self.by_name.get(user).copied().unwrap_or_default())
+    }
+
+    /// The rate that applies to a user.
+    pub fn rate(&self, user: &str, flow: Flow) -> Option<u64> {
+        self.stored(Some(user)).of(flow).or(self.default.of(flow))
+    }
+
+    /// Carries out a change. Returns whether anything differs now.
+    ///
+    /// # Errors
+    /// [`Rejection`]: nothing is changed.
+    pub fn apply(&mut self, change: &QuotaChange) -> Result<bool, Rejection> {
+        change.check()?;
+        let (user, before) = (change.user(), self.stored(change.user()));
+        let after = match change {
+            QuotaChange::Delete { .. } if before.is_empty() => {
+                let message = match user {
+                    Some(user) => format!("there is no quota of {user}"),
+                    None => "there is no default quota".into(),
+                };
+                return Err(Rejection::new(RejectionKind::NotFound, message));
+            }
+            QuotaChange::Delete { .. } => ByteRates::default(),
+            QuotaChange::Alter { write, read, .. } => ByteRates {
+                write: write.applied_to(before.write),
+                read: read.applied_to(before.read),
+            },
+        };
+        match user {
+            None => self.default = after,
+            Some(user) if after.is_empty() => {
+                self.by_name.remove(user);
+            }
+            Some(_) if before.is_empty() && self.by_name.len() >= QUOTAS_MAX => {
+                let message = format!(
+                    "at most {QUOTAS_MAX} users have a quota: delete one first, or set the default"
+                );
+                return Err(Rejection::new(RejectionKind::NotNow, message));
+            }
+            Some(user) => {
+                self.by_name.insert(user.into(), after);
+            }
+        }
+        Ok(after != before)
+    }
+
+    /// Whether changes can have led to these quotas.
+    pub(super) fn are_possible(&self) -> bool {
+        let is_possible = |(name, rates): (&String, &ByteRates)| {
+            is_subject(name) && !rates.is_empty() && rates.are_positive()
+        };
+        self.default.are_positive()
+            && self.by_name.len() <= QUOTAS_MAX
+            && self.by_name.iter().all(is_possible)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RateChange::{Keep, Remove, Set};
+    use super::*;
+    use crate::cluster::{CatalogueRecord, Folded, OnBehalf, Replay, Users};
+    use duramen_model::Offset;
+
+    fn alter(user: Option<&str>, write: RateChange, read: RateChange) -> QuotaChange {
+        QuotaChange::Alter { user: user.map(Into::into), write, read }
+    }
+
+    #[test]
+    fn each_rate_of_a_user_takes_precedence_over_the_default() {
+        let mut quotas = UserQuotas::default();
+        let rates =
+            |quotas: &UserQuotas, user| [Flow::Write, Flow::Read].map(|it| quotas.rate(user, it));
+        assert_eq!(quotas.apply(&alter(Some("ada"), Set(5), Keep)), Ok(true));
+        assert_eq!(quotas.apply(&alter(Some("ada"), Set(5), Remove)), Ok(false));
+        assert_eq!((rates(&quotas, "ada"), rates(&quotas, "bob")), ([Some(5), None], [None; 2]));
+        quotas.apply(&alter(None, Set(1), Set(2))).unwrap();
+        assert_eq!(rates(&quotas, "ada"), [Some(5), Some(2)]);
+        assert_eq!(rates(&quotas, "bob"), [Some(1), Some(2)]);
+        quotas.apply(&alter(Some("ada"), Keep, Set(7))).unwrap();
+        assert_eq!(rates(&quotas, "ada"), [Some(5), Some(7)]);
+        quotas.apply(&alter(Some("ada"), Remove, Remove)).unwrap();
+        let delete = QuotaChange::Delete { user: None };
+        assert_eq!((quotas.apply(&delete), quotas.is_empty()), (Ok(true), true));
+        assert_eq!(quotas.apply(&delete).unwrap_err().kind, RejectionKind::NotFound);
+    }
+
+    #[test]
+    fn wrong_names_a_rate_of_nothing_and_too_many_quotas_are_rejected() {
+        let mut quotas = UserQuotas::default();
+        for name in ["", "*", "role:a", "a\n"] {
+            assert!(quotas.apply(&alter(Some(name), Set(1), Keep)).is_err(), "{name:?}");
+        }
+        assert!(quotas.apply(&alter(None, Set(1), Set(0))).is_err() && quotas.is_empty());
+        for number in 0..QUOTAS_MAX {
+            quotas.apply(&alter(Some(&number.to_string()), Set(1), Keep)).unwrap();
+        }
+        assert!(quotas.apply(&alter(Some("more"), Set(1), Keep)).is_err());
+        assert_eq!(quotas.apply(&alter(Some("0"), Set(2), Keep)), Ok(true));
+        assert!(quotas.are_possible());
+    }
+
+    fn snapshot(protocol: u32, users: &Users) -> bytes::Bytes {
+        let catalogue = Catalogue { cluster_id: "c".into(), protocol, ..Catalogue::default() };
+        CatalogueRecord::Snapshot { catalogue, users: users.clone(), at: Offset(5) }.encode()
+    }
+
+    fn replay(protocol: u32, users: &Users) -> Replay {
+        let mut replay = Replay::from(Offset(5));
+        replay.fold(Offset(5), &snapshot(protocol, users)).unwrap();
+        replay
+    }
+
+    #[test]
+    fn quotas_need_the_protocol_and_the_permission_and_are_in_snapshots() {
+        let rejection = |replay: &mut Replay, change, by| {
+            let record = CatalogueRecord::Quota { change, by };
+            match replay.fold(replay.next(), &record.encode()).unwrap() {
+                Folded::Applied(outcome) => outcome.err(),
+                Folded::Passed => panic!("a change is applied or rejected"),
+            }
+        };
+        let (set, none) = (alter(Some("ada"), Set(5), Keep), Users::default());
+        let early = rejection(&mut replay(QUOTAS_SINCE - 1, &none), set.clone(), None).unwrap();
+        assert!(early.message.contains("finish-upgrade"), "{early}");
+        let mut first = replay(QUOTAS_SINCE, &none);
+        let eve = Some(OnBehalf { subject: Some("eve".into()), always: true });
+        assert_eq!(rejection(&mut first, set.clone(), eve).unwrap().kind, RejectionKind::Denied);
+        assert_eq!(rejection(&mut first, set, None), None);
+        let second = replay(QUOTAS_SINCE, first.users());
+        assert_eq!(second.users().quotas().rate("ada", Flow::Write), Some(5));
+        // Older nodes could not read the field.
+        let delete = QuotaChange::Delete { user: Some("ada".into()) };
+        assert_eq!(rejection(&mut first, delete, None), None);
+        let written = snapshot(QUOTAS_SINCE, first.users());
+        assert!(!String::from_utf8_lossy(&written).contains("quotas"));
+    }
+}
