@@ -1,4 +1,5 @@
-// Looks at a page in both themes and on a phone: axe finds no violation, and nothing is wider than the screen.
+// Looks at a page in both themes and on a phone: axe finds no violation, nothing is wider than the screen, and no
+// button is cut off on a laptop.
 
 import { AxeBuilder } from "@axe-core/playwright";
 import { expect } from "@playwright/test";
@@ -9,7 +10,7 @@ export async function look(page, name) {
   /** @type {["light" | "dark", number, string[]?][]} */
   const looks = [
     ["light", 360, ["target-size", "scrollable-region-focusable"]],
-    ["dark", 1360, ["color-contrast"]],
+    ["dark", 1280, ["color-contrast"]],
     ["light", 1360],
   ];
   for (const [colorScheme, width, rules] of looks) {
@@ -25,5 +26,20 @@ export async function look(page, name) {
       )
       .toEqual([]);
     expect.soft(await page.evaluate(() => document.documentElement.scrollWidth), name).toBe(width);
+    if (width >= 1280) expect.soft(await page.evaluate(cutOff), `${name}, ${width}: cut off`).toEqual([]);
   }
+}
+
+/** The buttons that reach beyond the side of something that hides what overflows it. Runs in the page. */
+function cutOff() {
+  const isCut = (/** @type {Element} */ button) => {
+    const { left, right, width } = button.getBoundingClientRect();
+    if (width === 0 || button.matches(".skip")) return false;
+    for (let around = button.parentElement; around; around = around.parentElement) {
+      const box = around.getBoundingClientRect();
+      if (getComputedStyle(around).overflowX !== "visible" && (left < box.left || right > box.right + 0.5)) return true;
+    }
+    return button.scrollWidth > button.clientWidth + 1 && !button.matches(".cover");
+  };
+  return [...document.querySelectorAll("button")].filter(isCut).map((button) => button.textContent);
 }

@@ -1,6 +1,7 @@
 // How each page looks. The tests of actions look at their own dialogs.
 
 import { expect } from "@playwright/test";
+import { openTransaction } from "./kafka.js";
 import { look } from "./look.js";
 import { test, user } from "./nodes.js";
 
@@ -13,10 +14,12 @@ const PAGES = {
   "schema?subject=orders-value&from=1": "+",
   groups: "billing",
   "group?group=billing": "no members",
+  transactions: "No transaction is unfinished",
   queues: "welcome",
   "queues?namespace=mail&queue=welcome": "ada@example.net",
   services: "web.service.duramen.",
   cluster: "leader",
+  users: "1\u00a0MiB/s",
   actors: "housekeeping",
   alerts: "slow disk",
   crashes: "maintenance",
@@ -27,6 +30,7 @@ const PAGES = {
 /** A real alert takes a fault and a minute. */
 const ALERT = {
   kind: "slow_disk",
+  severity: "warn",
   subject: "orders/0",
   sentence: "a flush takes 210 ms, and usually 2 ms",
   advice: "iostat -x 1",
@@ -39,6 +43,7 @@ test("every page is accessible", async ({ page, nodes }) => {
   await nodes.start(nodes.tokenKeys());
   await nodes.fill();
   nodes.schemas("orders");
+  nodes.run("quota set alice --write-bytes 1MiB");
   nodes.run("dns fault add shop.example --delay 200ms --share 0.3");
   nodes.run("actor quarantine log/0 --reason maintenance");
   await page.route("**/observe/alerts", async (route) => {
@@ -71,4 +76,21 @@ test("every page is accessible", async ({ page, nodes }) => {
   await look(page, "sign-in");
   const sizes = await page.evaluate(() => performance.getEntries().map((entry) => entry.toJSON().transferSize ?? 0));
   expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(300_000);
+});
+
+test("long values push no button out of view at 1280 pixels", async ({ page, nodes }) => {
+  const { sees } = user(page);
+  const long = "long".repeat(30);
+  await nodes.start();
+  nodes.run("queue namespace create mail");
+  nodes.deadLetters("mail", "bills", [long], long);
+  nodes.run(`acl add ${long} ${long} consume`);
+  nodes.run(`quota set ${long} --write-bytes 1MiB`);
+  await openTransaction(nodes.brokers[0], long, "log");
+  for (const address of ["queues?namespace=mail&queue=bills.dead", "access", "users", "transactions"]) {
+    await page.goto(`${nodes.urls[0]}#/${address}`);
+    await expect(page.locator("main")).toHaveAttribute("aria-busy", "false");
+    await sees("longlong");
+    await look(page, `long-${address.replace(/\W+/g, "-")}`);
+  }
 });

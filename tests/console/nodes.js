@@ -15,6 +15,7 @@ export class Nodes {
   directory = mkdtempSync(join(tmpdir(), "duramen-console-"));
   /** @type {import("node:child_process").ChildProcess[]} */ processes = [];
   /** Where the console of each node is. @type {string[]} */ urls = [];
+  /** Where each node serves Kafka's clients. @type {string[]} */ brokers = [];
   /** The variables of commands. @type {Record<string, string>} */ env = {};
   /** The variables of the nodes that start from now on. @type {Record<string, string>} */
   nodeEnv = { DURAMEN_GOSSIP_KEY: GOSSIP_KEY };
@@ -53,6 +54,7 @@ export class Nodes {
     await expect.poll(() => existsSync(file)).toBe(true);
     const ports = JSON.parse(readFileSync(file, "utf8"));
     this.env.DURAMEN_ADDR ??= ports.rpc;
+    this.brokers.push(ports.kafka);
     this.urls.push(`${flags.includes("--tls-dir") ? "https" : "http"}://${ports.http}/`);
     await expect(() =>
       expect(JSON.parse(this.run("cluster status --json")).nodes).toHaveLength(this.urls.length),

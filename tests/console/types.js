@@ -3,7 +3,8 @@
 import { writeFileSync } from "node:fs";
 import protobuf from "protobufjs";
 
-const files = ["log", "keys", "admin", "groups", "queue", "observe"].map((name) => `duramen/v1/${name}.proto`);
+const NAMES = ["log", "keys", "admin", "groups", "queue", "transactions", "observe"];
+const files = NAMES.map((name) => `duramen/v1/${name}.proto`);
 const root = new protobuf.Root();
 root.resolvePath = (_, file) => `../../proto/${file}`;
 root.loadSync(files, { keepCase: true }).resolveAll();

@@ -4,6 +4,7 @@
 /** @import {Child} from "./dom.js" */
 import { h } from "./dom.js";
 import { millis, shortPath, time } from "./format.js";
+import { withNodeName } from "./names.js";
 import { badge, code, link, muted } from "./widgets.js";
 
 /** The reasons of normal operation. */
@@ -16,7 +17,7 @@ export const troubles = (found) => (found ? [found, ...found.also].filter(({ rea
 const line = (label, text) => !!text && h("p.labelled", {}, muted(label), h("span", {}, text));
 /** @param {string} subject */
 const about = (subject) =>
-  /^node(\/|$)/.test(subject) ? link(shortPath(subject), "actors", { actor: subject }) : subject;
+  /^node(\/|$)/.test(subject) ? link(shortPath(subject), "actors", { actor: subject }) : withNodeName(subject);
 
 /** @param {Partial<Explanation> & {reason: string}} found */
 export function explanation({ subject = "", reason, sentence, since_ms, next, advice }) {
@@ -39,9 +40,15 @@ export function groupFinding(finding) {
   return h("div.finding", {}, head, h("p", {}, sentence), line("Try", advice));
 }
 
+/** Those that page come first. @param {Alert[]} alerts */
+export const pagesFirst = (alerts) =>
+  alerts.toSorted((a, b) => Number(b.severity === "page") - Number(a.severity === "page"));
+
 /** @param {Alert} alert */
-export function alertOf({ kind, subject, sentence, advice, reaction, since_ms, ended_ms }) {
+export function alertOf({ kind, severity, subject, sentence, advice, runbook, reaction, since_ms, ended_ms }) {
   const when = ended_ms ? `${time(since_ms)}, for ${millis(ended_ms - since_ms)}` : `since ${time(since_ms)}`;
-  const head = h("div.row", {}, badge(kind, ended_ms ? "" : "warn"), about(subject), muted(when));
-  return h("div.finding", {}, head, h("p", {}, sentence), line("Done", reaction), line("Try", advice && code(advice)));
+  const tone = ended_ms ? "" : severity === "page" ? "bad" : "warn";
+  const head = h("div.row", {}, !!severity && badge(severity, tone), badge(kind, tone), about(subject), muted(when));
+  const lines = [line("Done", reaction), line("Try", advice && code(advice)), line("Read", runbook && code(runbook))];
+  return h("div.finding", {}, head, h("p", {}, sentence), lines);
 }

@@ -1,5 +1,7 @@
 // Numbers and times for people. An unknown value is a dash.
 
+import { withNodeName } from "./names.js";
+
 /** @typedef {(value: number | undefined) => string} Format */
 
 /** @type {(show: (value: number) => string) => Format} */
@@ -32,6 +34,6 @@ export const exactTime = known((ms) => `${time(ms)}.${`${new Date(ms).getMillise
 /** @type {(number: number, noun: string) => string} */
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 /** @param {string} path */
-export const shortPath = (path) => path.replace(/^node\/(partitions\/)?/, "");
+export const shortPath = (path) => withNodeName(path, path.replace(/^node\/(partitions\/)?/, ""));
 /** @type {<T>(items: T[], of: (item: T) => number | undefined) => number} */
 export const sum = (items, of) => items.reduce((total, item) => total + (of(item) ?? 0), 0);

@@ -7,10 +7,13 @@ import { CODE, call, optional, Refusal, stream } from "./api.js";
 const LAG_GROUPS_MAX = 50;
 const LAG_KEPT_MS = 10_000;
 
-/** @type {(cluster: {nodes: {id: number, name: string}[]}, id: number) => string} */
+/** @typedef {{nodes: {id: number, name: string}[]}} Named */
+
+/** Its number too where the name is not enough. @type {(cluster: Named, id: number) => string} */
 export function nodeName({ nodes }, id) {
-  const name = nodes.find((node) => node.id === id)?.name ?? "node";
-  return nodes.filter((node) => node.name === name).length === 1 ? name : `${name} ${id}`;
+  const name = nodes.find((node) => node.id === id)?.name;
+  if (!name) return `node ${id}`;
+  return nodes.filter((node) => node.name === name).length === 1 ? name : `${name} (node ${id})`;
 }
 
 /** @param {string} name */

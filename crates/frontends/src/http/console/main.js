@@ -6,6 +6,7 @@ import { authorization, CODE, call, denied, hasCode } from "./api.js";
 import { h, update } from "./dom.js";
 import { troubles } from "./explain.js";
 import { nodeName } from "./gather.js";
+import { learnNames } from "./names.js";
 import { access } from "./pages/access.js";
 import { actors } from "./pages/actors.js";
 import { alerts } from "./pages/alerts.js";
@@ -24,6 +25,8 @@ import { settings } from "./pages/settings.js";
 import { signIn, signInAs } from "./pages/sign-in.js";
 import { topic } from "./pages/topic.js";
 import { topics } from "./pages/topics.js";
+import { transactions } from "./pages/transactions.js";
+import { users } from "./pages/users.js";
 import { href, pageName, param } from "./route.js";
 import { switchTheme } from "./theme.js";
 import { badge, button, empty, heading, muted, problem } from "./widgets.js";
@@ -39,9 +42,11 @@ const MENU = [
   ["Topics", { topics, topic, records }, "M2 3.5h12M2 8h8M2 12.5h10"],
   ["Schemas", { schemas, schema }, "M6 2C2 2 6 8 2 8c4 0 0 6 4 6M10 2c4 0 0 6 4 6c-4 0 0 6-4 6"],
   ["Groups", { groups, group }, "M6 2a2.5 2.5 0 1 0 .01 0M1 14c0-6 10-6 10 0M11 2.5c2 1 2 3 0 4M13 10q2 1 2 4"],
+  ["Transactions", { transactions }, "M8 1.5a6.5 6.5 0 1 0 .01 0M5 8l2 2 4-4"],
   ["Queues", { queues }, "M2 4v8M5.5 4v8M9 8h6M12 5l3 3-3 3"],
   ["Services", { services }, "M8 1.5a6.5 6.5 0 1 0 .01 0c-4 3-4 10 0 13c4-3 4-10 0-13M2 8h12"],
   ["Cluster", { cluster }, "M2 2h12v5H2zM2 9.5h12v5H2zM5 4.5h0M5 12h0"],
+  ["Users", { users }, "M8 2a2.75 2.75 0 1 0 .01 0M2.5 14.5c0-6 11-6 11 0"],
   ["Access", { access }, "M3 7h10v7H3zM5 7V5a3 3 0 0 1 6 0v2"],
   ["Actors", { actors }, "M2 2h5v3H2zM4 5v8h5M4 8h5M9 6.5h5v3H9zM9 11.5h5v3H9z"],
   ["Requests", { requests }, "M2 5h12l-3-3M14 11H2l3 3"],
@@ -115,6 +120,7 @@ async function loadFrame() {
     call("Observe/Explain").catch(unknown),
     call("Observe/Alerts").catch(unknown),
     node ? undefined : call("Admin/ClusterStatus").catch(unknown),
+    learnNames().catch(unknown),
   ]);
   findings = { Actors: troubles(found).length, Alerts: raised?.alerts.filter((alert) => !alert.ended_ms).length };
   if (status?.node) node = nodeName(status, status.node);

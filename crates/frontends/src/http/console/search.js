@@ -32,8 +32,7 @@ export class Search {
   async open(topic) {
     const [from, at] = [param("from"), param("at")];
     const wanted = topic.partitions.filter(({ partition }) => ["", `${partition}`].includes(param("partition")));
-    const open = (/** @type {number} */ partition) =>
-      new Reader(topic, partition, !param("bytes"), this.key).open();
+    const open = (/** @type {number} */ partition) => new Reader(topic, partition, !param("bytes"), this.key).open();
     for (const opened of await Promise.allSettled(wanted.map(({ partition }) => open(partition)))) {
       if (opened.status === "fulfilled") this.readers.push(opened.value);
       else if (!this.missing.includes(opened.reason.message)) this.missing.push(opened.reason.message);

@@ -7,6 +7,7 @@ import { call, optional } from "../api.js";
 import { h } from "../dom.js";
 import { explanation, troubles } from "../explain.js";
 import { count, millis, plural, shortPath, sum } from "../format.js";
+import { withNodeName } from "../names.js";
 import { param, redraw, setParams } from "../route.js";
 import {
   ask,
@@ -50,7 +51,7 @@ function details({ path, kind, state, uptime_ms, handled, in_flight, refused, sl
   return h(
     "section.card",
     { "aria-label": "Explanation" },
-    h("h2", {}, path),
+    h("h2", {}, withNodeName(path)),
     h("div", {}, found && firstOf([found, ...found.also].map(explanation))),
     facts({
       Kind: kind,
@@ -110,7 +111,7 @@ export function actors() {
         "div.branch",
         {},
         !param("filter") && before,
-        button(label, () => choose(path), attributes),
+        button(withNodeName(path, label), () => choose(path), attributes),
       );
     };
     /** A folded part stands for all below it. @param {Branch} branch */

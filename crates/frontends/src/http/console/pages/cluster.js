@@ -46,6 +46,7 @@ function nodeCard(status, { id, presence, state, rpc_addr, version, leaders, rep
       marks.map((mark) => mark && badge(mark)),
     ),
     facts({
+      Number: id,
       gRPC: code(rpc_addr),
       Version: version,
       Leads: bar(leaders, replicas, (led) => `${count(led)} of ${plural(replicas, "replica")}`),

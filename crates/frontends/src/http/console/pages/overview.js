@@ -1,11 +1,12 @@
 // Whether all is well, and what this node is doing.
 
+/** @import {ClusterStatus} from "duramen" */
 /** @import {Page} from "../route.js" */
 
 import { call, optional, send } from "../api.js";
 import { chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
-import { alertOf, explanation, troubles } from "../explain.js";
+import { alertOf, explanation, pagesFirst, troubles } from "../explain.js";
 import { bytes, count, millis, percent, perSecond } from "../format.js";
 import { isInternal } from "../gather.js";
 import { badge, card, empty, facts, firstOf, heading, link, warnings } from "../widgets.js";
@@ -43,6 +44,12 @@ function charts(now) {
     );
 }
 
+/** @param {ClusterStatus} [status] */
+function lastBackup(status) {
+  if (!status) return "–";
+  return status.backup_age_ms === undefined ? "none" : `${millis(Math.max(1000, status.backup_age_ms))} ago`;
+}
+
 /** @type {Page} */
 export const overview = () => async () => {
   const cluster = await call("Log/Metadata");
@@ -52,7 +59,7 @@ export const overview = () => async () => {
     optional(call("Observe/Alerts")),
     optional(metrics()),
   ]);
-  const open = raised?.alerts.filter((alert) => !alert.ended_ms) ?? [];
+  const open = pagesFirst(raised?.alerts.filter((alert) => !alert.ended_ms) ?? []);
   const hasFindings = troubles(found).length + open.length > 0;
   const me = status?.nodes.find(({ id }) => id === status.node);
   const topics = status?.topics.filter((topic) => !isInternal(topic)) ?? cluster.topics;
@@ -73,6 +80,7 @@ export const overview = () => async () => {
         Topics: link(count(topics.length), "topics"),
         Partitions: count(topics.flatMap(({ partitions }) => [...partitions]).length),
         "Stored here": bytes(now?.duramen_log_size_bytes),
+        "Last backup": lastBackup(status),
         "Actor restarts": now ? link(count(now.duramen_actor_restarts_total), "actors") : "–",
         Uptime: millis(now && Math.max(0, Date.now() - now.process_start_time_seconds * 1000)),
       }),

@@ -1,0 +1,143 @@
+// The users that have a password, and the quotas of clients.
+
+/** @import {UserQuota} from "duramen" */
+/** @import {Page} from "../route.js" */
+
+import { CODE, call, hasCode } from "../api.js";
+import { h } from "../dom.js";
+import { bytes, perSecond } from "../format.js";
+import {
+  ask,
+  badge,
+  button,
+  card,
+  DANGER,
+  empty,
+  field,
+  filterBox,
+  heading,
+  muted,
+  PRIMARY,
+  paged,
+  passes,
+  prose,
+  table,
+} from "../widgets.js";
+
+const ROWS = 50;
+/** As the command line reads them, the largest first. @type {Record<string, number>} */
+const UNITS = { TiB: 2 ** 40, GiB: 2 ** 30, MiB: 2 ** 20, KiB: 2 ** 10, TB: 1e12, GB: 1e9, MB: 1e6, kB: 1e3, B: 1 };
+
+/** A rate as it is typed; empty if there is none. @param {number} [rate] */
+function typed(rate) {
+  const [unit, size] = Object.entries(UNITS).find(([, size]) => (rate ?? 0) % size === 0) ?? ["B", 1];
+  return rate ? `${rate / size}${unit}` : "";
+}
+
+/** 0 removes a rate. @param {string} text */
+function parseRate(text) {
+  if (!text.trim()) return 0;
+  const [, number, unit] = text.trim().match(/^(\d+(?:\.\d+)?) ?(\w+)$/) ?? [];
+  const rate = Math.floor(Number(number) * UNITS[unit]);
+  if (rate >= 1 && Number.isSafeInteger(rate)) return rate;
+  throw new Error(`"${text}" is not a rate: write a size such as 512KiB or 1MiB, or nothing`);
+}
+
+/** @param {Partial<UserQuota>} quota */
+const titleOf = ({ user, is_default }) => (is_default ? "the default quota" : `the quota of ${user}`);
+
+/** Sends only the rates that were changed. Without a quota it asks for the user too. @param {Partial<UserQuota>} [quota] */
+function setQuota(quota) {
+  const before = { write: typed(quota?.write_bytes_per_second), read: typed(quota?.read_bytes_per_second) };
+  const placeholder = quota?.is_default ? "no limit" : "the default";
+  const fields = () => [
+    h(
+      "div.fields",
+      {},
+      !quota && field("User", "user", { required: true, placeholder: "of a password, token or certificate" }),
+      field("Write per second", "write", { value: before.write, placeholder: quota && placeholder }),
+      field("Read per second", "read", { value: before.read, placeholder: quota && placeholder }),
+    ),
+    muted("Bytes of records at each node, such as 1MiB. The quota is in force at once."),
+  ];
+  ask(quota ? `Set ${titleOf(quota)}` : "New quota", "Save", fields, async (given) => {
+    const whose = { user: quota?.user ?? given.user?.trim(), is_default: quota?.is_default };
+    /** @param {"write" | "read"} flow */
+    const changed = (flow) => (given[flow] === before[flow] ? undefined : parseRate(given[flow]));
+    const [write, read] = [changed("write"), changed("read")];
+    if (write === undefined && read === undefined) throw new Error("nothing was done: change at least one rate");
+    await call("Admin/SetQuota", { ...whose, write_bytes_per_second: write, read_bytes_per_second: read });
+    return `Set ${titleOf(whose)}`;
+  });
+}
+
+/** @param {Partial<UserQuota>} quota */
+function deleteQuota(quota) {
+  const { user, is_default } = quota;
+  const effect = is_default ? "Only users with rates of their own stay limited." : "The default applies from now on.";
+  const act = async () => {
+    await call("Admin/DeleteQuota", { user, is_default });
+    return `Deleted ${titleOf(quota)}`;
+  };
+  ask(`Delete ${titleOf(quota)}`, "Delete", () => effect, act, "danger");
+}
+
+/** @param {Partial<UserQuota>} quota */
+const actions = (quota) =>
+  h(
+    "div.row",
+    {},
+    button("Set quota", () => setQuota(quota)),
+    !!(quota.write_bytes_per_second ?? quota.read_bytes_per_second) &&
+      button("Delete quota", () => deleteQuota(quota), DANGER),
+  );
+
+/** @type {Page} */
+export const users = () => async () => {
+  const [{ quotas }, listed] = await Promise.all([
+    call("Admin/ListQuotas"),
+    call("Admin/ListUsers").catch((error) => {
+      if (!hasCode(error, CODE.denied)) throw error;
+    }),
+  ]);
+  const mechanisms = new Map(listed?.users.map(({ name, mechanisms }) => [name, mechanisms.join(", ")]));
+  const byName = new Map(quotas.map((quota) => [quota.user, quota]));
+  /** @type {Partial<UserQuota>[]} */
+  const all = [...new Set(["", ...mechanisms.keys(), ...byName.keys()])]
+    .sort()
+    .map((user) => byName.get(user) ?? { user, is_default: !user });
+  /** @param {"write_bytes_per_second" | "read_bytes_per_second"} flow */
+  const rate = (flow) => (/** @type {Partial<UserQuota>} */ quota) => {
+    const [own, common] = [quota[flow], all[0][flow]];
+    return own ? perSecond(bytes)(own) : muted(common ? `${perSecond(bytes)(common)} by default` : "no limit");
+  };
+  return () => {
+    const { rows, pager } = paged(
+      all.filter(({ user }) => passes(user || "default")),
+      ROWS,
+    );
+    const list = table(
+      "Users",
+      rows,
+      {
+        User: ({ user }) => (user ? prose(user) : badge("default", "accent")),
+        ...(listed && { Password: ({ user = "" }) => prose(muted(mechanisms.get(user) ?? "–")) }),
+        "#Write": rate("write_bytes_per_second"),
+        "#Read": rate("read_bytes_per_second"),
+        Actions: actions,
+      },
+      { key: ({ user }) => `user ${user}` },
+    );
+    return [
+      heading(
+        "Users and quotas",
+        "A quota limits the bytes of records that a client writes and reads at each node",
+        filterBox("Filter users"),
+        button("New quota", () => setQuota(), PRIMARY),
+      ),
+      !listed && h("p.notice", {}, "Users without a quota are listed only with the permission admin."),
+      card("", list, pager),
+      listed?.users.length === 0 && card("", empty("No user has a password yet.", "duramen user add NAME")),
+    ];
+  };
+};

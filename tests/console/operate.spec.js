@@ -1,0 +1,108 @@
+// What an operator sees and does: transactions, quotas, backups, alerts and the names of nodes.
+
+import { expect } from "@playwright/test";
+import { openTransaction } from "./kafka.js";
+import { look } from "./look.js";
+import { test, user } from "./nodes.js";
+
+test("abort a transaction", async ({ page, nodes }) => {
+  const { press, sees, fails, signIn } = user(page);
+  await nodes.start(nodes.tokenKeys());
+  await openTransaction(nodes.brokers[0], "pay-<b>1", "log");
+  nodes.env.DURAMEN_TOKEN = nodes.token("root");
+  nodes.protect();
+  nodes.run("acl add alice * describe");
+  await page.goto(`${nodes.urls[0]}#/transactions`);
+  await signIn(nodes.token("alice"));
+  await expect(page.locator("tbody tr")).toHaveText([/pay-<b>1.*open.*console-test at 127.0.0.1/]);
+  await look(page, "transactions");
+  const state = () => JSON.parse(nodes.run("transaction describe pay-<b>1 --json")).state;
+  await press("Abort");
+  await expect(page.getByRole("dialog")).toContainText("log/0");
+  await press("Abort");
+  await fails(/alice/);
+  await look(page, "transaction-abort");
+  expect(state()).toBe("open");
+  nodes.run("acl add alice * admin");
+  await press("Abort");
+  await sees("No transaction is unfinished");
+  expect(state()).toBe("aborted");
+  await press("Finished too");
+  await expect(page.locator("tbody tr")).toHaveText([/pay-<b>1.*aborted/]);
+});
+
+test("set and delete quotas", async ({ page, nodes }) => {
+  const { press, type, sees, fails, signIn } = user(page);
+  await nodes.start(nodes.tokenKeys());
+  nodes.env.DURAMEN_TOKEN = nodes.token("root");
+  nodes.protect();
+  nodes.run("user add bob", "a password");
+  nodes.run("acl add alice * describe");
+  const stored = () => JSON.parse(nodes.run("quota list --json")).quotas.map(Object.values);
+  /** @type {(row: string, name: string) => Promise<void>} */
+  const choose = (row, name) =>
+    page
+      .getByRole("row", { name: RegExp(`^${row}`) })
+      .getByRole("button", { name })
+      .click();
+  await page.goto(`${nodes.urls[0]}#/users`);
+  await signIn(nodes.token("alice"));
+  await sees("only with the permission admin");
+  await press("New quota");
+  await type("User", "carol");
+  await type("Write per second", "fast");
+  await press("Save");
+  await fails("is not a rate");
+  await type("Write per second", "1.5MiB");
+  await press("Save");
+  await fails(/alice.*admin/);
+  await look(page, "quota-set");
+  nodes.run("acl add alice * admin");
+  await press("Save");
+  await sees("SCRAM-SHA-512");
+  await choose("default", "Set quota");
+  await type("Read per second", "4MB");
+  await press("Save");
+  await expect(page.getByRole("row", { name: "bob" })).toContainText("by default");
+  expect(stored()).toEqual([
+    ["", true, null, 4e6],
+    ["carol", false, 1.5 * 2 ** 20, null],
+  ]);
+  await look(page, "users");
+
+  await choose("carol", "Set quota");
+  await expect(page.getByLabel("Write per second")).toHaveValue("1536KiB");
+  await type("Write per second", "");
+  await type("Read per second", "1KiB");
+  await press("Save");
+  await expect(page.getByRole("dialog")).toBeHidden();
+  await choose("default", "Delete quota");
+  await press("Delete");
+  await sees("Deleted the default quota");
+  expect(stored()).toEqual([["carol", false, null, 1024]]);
+});
+
+test("the overview has the age of the last backup", async ({ page, nodes }) => {
+  const { sees } = user(page);
+  await nodes.start();
+  await page.goto(nodes.urls[0]);
+  await sees(/Last backup\s+none/);
+  nodes.run("backup create backups");
+  await sees(/Last backup\s+[\d.]+\ss ago/);
+});
+
+test("pages come first, and nodes have names", async ({ page, nodes }) => {
+  const { follow, sees } = user(page);
+  await nodes.start();
+  await nodes.start();
+  const alert = { sentence: "it is so", advice: "", reaction: "", runbook: "", since_ms: Date.UTC(2025, 0) };
+  const alerts = [
+    { ...alert, kind: "lagging_follower", severity: "warn", subject: "node 2" },
+    { ...alert, kind: "disk_full", severity: "page", subject: "disk", runbook: "docs/runbooks.md#a-disk-is-full" },
+  ];
+  await page.route("**/observe/alerts", (route) => route.fulfill({ json: { alerts } }));
+  await page.goto(`${nodes.urls[0]}#/alerts`);
+  await expect(page.locator(".finding")).toHaveText([/^page.*#a-disk-is-full/, /^warn.*n2 \(node 2\)/]);
+  await follow("Actors");
+  await sees("n2 (to n2)");
+});
