@@ -34,7 +34,7 @@ bench *ARGS:
 bench-cores:
     cargo bench
 
-# A fuzz target (docs/testing.md) for so many seconds; without a name the list of them.
+# A fuzz target (CONTRIBUTING.md) for so many seconds; without a name the list of them.
 fuzz TARGET="" SECONDS="60":
     bash .ci/fuzz {{TARGET}} {{SECONDS}}
 

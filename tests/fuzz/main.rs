@@ -1,5 +1,5 @@
 //! Runs the fuzz targets without a fuzzer, on every change: with the stored inputs, and
-//! with mutations that are the same each time. `docs/testing.md`, "Fuzzing".
+//! with mutations that are the same each time. `CONTRIBUTING.md`, "Fuzzing".
 
 #![allow(clippy::disallowed_methods, reason = "tests use real files and clocks")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]

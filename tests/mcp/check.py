@@ -202,7 +202,7 @@ async def every_tool_answers(cluster: Cluster, reader: Tools) -> None:
     await until_found(reader)
     assert reader.answered | agent.answered == offered, offered - reader.answered - agent.answered
     pages = (await reader.client.list_resources()).resources
-    assert "duramen mcp" in str(await reader.client.read_resource("duramen://manual/agents-and-models.md"))
+    assert "duramen mcp" in str(await reader.client.read_resource("duramen://manual/agents.md"))
     print(f"answered: {len(offered)} tools, of which {len(CHANGES)} were audited; {len(pages)} pages are resources")
 
 

@@ -1,4 +1,4 @@
-//! A disk that decays, and the operator who repairs the replica as `docs/backup.md` says.
+//! A disk that decays, and the operator who repairs the replica as `docs/runbooks.md` says.
 
 use crate::cluster::Cluster;
 use crate::node::Excuse;

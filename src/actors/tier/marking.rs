@@ -100,7 +100,7 @@ impl Tiering {
         }
         format!(
             "the directory must be mounted, and the node's user must be able to read and write it; \
-             the systemd unit allows that only with ReadWritePaths={} (docs/tiering.md)",
+             the systemd unit allows that only with ReadWritePaths={} (docs/topics.md)",
             self.store
         )
     }

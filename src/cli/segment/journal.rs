@@ -39,7 +39,7 @@ pub fn verify(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
                 format!("the journal in {} is damaged", data_dir.display()),
             )
             .cause(reason)
-            .advice("see \"A damaged journal\" in docs/operations.md"))
+            .advice("see \"A damaged journal\" in docs/runbooks.md"))
         }
     }
 }

@@ -40,7 +40,7 @@ pub fn not_started(error: NodeError) -> Failure {
         NodeError::Options(error) if !matches!(error, LogError::InvalidOption { .. }) => Failure {
             cause: causes(&error),
             ..Failure::new(Class::Io, error.to_string())
-                .advice("see \"A damaged journal\" in docs/operations.md")
+                .advice("see \"A damaged journal\" in docs/runbooks.md")
         },
         NodeError::Options(error) => Failure {
             cause: causes(&error),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 /// For how long a failed load is reported, if no other follows.
 const LOAD_FAILURE_SHOWN: Duration = Duration::from_secs(30);
-const REPAIR: &str = "docs/tiering.md (\"An object is missing or damaged\") says what to do";
+const REPAIR: &str = "docs/runbooks.md (\"An object is missing or damaged\") says what to do";
 
 fn lacks(gap: &Range<Offset>) -> String {
     format!(
@@ -59,7 +59,7 @@ impl TierState {
         if let Some(end) = self.listing.conflict() {
             return Some(format!(
                 "from offset {end} on, the object store has other records than the partition, so \
-                 tiering has stopped; docs/tiering.md (\"The store is ahead of the nodes\") says \
+                 tiering has stopped; docs/runbooks.md (\"The store is ahead of the nodes\") says \
                  what to do"
             ));
         }

@@ -1,6 +1,6 @@
 //! Fuzz targets: one function for each kind of bytes that comes from a disk, a network or
 //! a person. `fuzz/` runs them guided by coverage; `tests/fuzz` runs them on every change,
-//! with the stored inputs and mutations of these. `docs/testing.md` has the guide.
+//! with the stored inputs and mutations of these. `CONTRIBUTING.md` has the guide.
 //!
 //! A target checks more than the absence of panics. Accepted input must be the same when it
 //! is written and read again, the same bytes must always give the same result, and memory

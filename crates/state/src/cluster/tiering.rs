@@ -14,7 +14,7 @@ pub const LOCAL_RENAMED: [(&str, &str); 2] =
     [("local.retention.ms", LOCAL_RETENTION), ("local.retention.bytes", LOCAL_RETENTION_BYTES)];
 /// Why a node without a store rejects these settings.
 pub const NO_STORE: &str = "this node has no object store for old records: give every node the same \
-                            store.url, and start it again (docs/tiering.md)";
+                            store.url, and start it again (docs/topics.md)";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
 
 impl TopicSettings {

@@ -18,7 +18,7 @@ const LOOKS_MAX: u32 = 10;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// What is left when no replica can be copied.
 const WITHOUT_SOURCE: &str = "restore the topic from a backup (`duramen backup list URL`, `duramen \
-    restore`), or give up the damaged records: docs/operations.md, \"A replica is damaged\"";
+    restore`), or give up the damaged records: docs/runbooks.md, \"A replica is damaged\"";
 
 /// What to do with a request.
 #[derive(Debug, PartialEq, Eq)]
@@ -124,7 +124,7 @@ fn decision(all: &[pb::ReplicaCheck], replica: ReplicaId, committed: u64) -> Dec
         let down = all.iter().filter(|one| !one.serving).map(|one| one.node.to_string());
         return Decision::Refuse(format!(
             "the other replicas are not a living majority (not in service: node {}); bring them \
-             back first; if they are gone for good: docs/operations.md, \"A majority is lost\"",
+             back first; if they are gone for good: docs/runbooks.md, \"A majority is lost\"",
             down.collect::<Vec<_>>().join(", ")
         ));
     }
