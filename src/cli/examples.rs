@@ -195,6 +195,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "cluster",
         "\
+  duramen cluster init n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3   certificates and settings
   duramen cluster status
   duramen cluster health --exit-when-healthy            waits until the cluster is healthy
   duramen cluster health --exit-when-healthy --nodes 3   and until it has three nodes

@@ -122,7 +122,7 @@ enum Command {
     Dns(observe::dns::DnsArgs),
     /// List and call the plugins of a running node.
     Plugin(observe::plugin::PluginArgs),
-    /// Show the state of a cluster, or finish an upgrade.
+    /// Set up a cluster, show its state, or finish an upgrade.
     Cluster(cluster::status::ClusterArgs),
     /// Show, change and test the permissions of clients.
     Acl(cluster::acl::AclArgs),

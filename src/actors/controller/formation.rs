@@ -34,6 +34,11 @@ pub trait FormationHost: Send + Sync + fmt::Debug {
     /// Starts this node's replica of group 0, or returns it if it runs
     /// already. If it has files, it continues from them, whatever `formation` is.
     fn plant(&self, me: ReplicaId, formation: Formation) -> PartitionHandle;
+
+    /// Changes to a cluster that this node founds, made before others can join it. After a crash they are made again.
+    fn first_changes(&self) -> Vec<Command> {
+        Vec::new()
+    }
 }
 
 /// How a replica of group 0 begins.
@@ -170,6 +175,12 @@ impl FormationTask {
         if founder.is_none_or(|node| node.uuid != self.options.me.uuid) {
             let cluster_id = catalogue.cluster_id.clone();
             return Err(FormationError::NotOurs { cluster_id });
+        }
+        for command in self.host.first_changes() {
+            while let Err(error) = self.control.change(command.clone()).await {
+                self.waits_for(&format!("its first changes ({error})"));
+                tokio::time::sleep(self.options.pause_max).await;
+            }
         }
         self.save_membership(&catalogue.cluster_id, me.node()).await;
         info!(self.logger, "formed a cluster of one node"; "cluster" => &catalogue.cluster_id,

@@ -25,7 +25,7 @@ use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptio
 use crate::api::addresses::{Addresses, LocalIdentity, NodeLocation};
 use crate::api::control::{Answering, ControlApi};
 use crate::api::presence::PresenceBoard;
-use crate::cluster::{NodeReport, PROTOCOL_MIN, TopicSettings, Usage};
+use crate::cluster::{AccessChange, Command, NodeReport, PROTOCOL_MIN, TopicSettings, Usage};
 use crate::model::{GroupId, NodeId, ReplicaId, with_causes};
 use crate::ops::data_dir::{Cluster as ClusterRecord, DataDir};
 use crate::ops::settings::Settings;
@@ -271,6 +271,11 @@ impl FormationHost for ClusterHome {
 
     fn meet(&self, members: &[(NodeId, String, String)]) {
         let members = members.iter().cloned();
+    fn first_changes(&self) -> Vec<Command> {
+        let admin = self.context.settings.access.first_admin.as_deref();
+        admin.into_iter().flat_map(AccessChange::first_for).map(Command::Access).collect()
+    }
+
         let listed = members.map(|(node, uuid, rpc_addr)| {
             // Its name comes with the catalogue.
             (node, NodeLocation { uuid, rpc_addr, name: String::new() })

@@ -7,6 +7,7 @@ mod formation;
 mod groups;
 mod health;
 mod identity;
+mod init;
 mod interrupted;
 mod minority;
 mod orchestrated;

@@ -8,6 +8,7 @@ mod compact;
 pub mod consent;
 pub mod getservers;
 pub mod group;
+mod init;
 pub mod node;
 pub mod partition;
 pub mod queue;

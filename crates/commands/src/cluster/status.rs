@@ -1,4 +1,4 @@
-//! `duramen cluster`: the state of a cluster, once or whenever it changes.
+//! `duramen cluster`: its subcommands, and the state of a cluster, once or whenever it changes.
 
 use super::topic::{as_table as topics_table, compact_note};
 use super::{About, Class, Failure, align, block_on, failed, node_name, stdout};
@@ -34,6 +34,11 @@ pub struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum Act {
+    /// Write certificates and settings for the nodes of a new cluster, with TLS and access control.
+    ///
+    /// Each node gets a directory to copy to its machine, and the administrator one with the CA.
+    /// No machine is contacted, and nothing is overwritten.
+    Init(super::init::Init),
     /// Show the nodes, topics and problems of a cluster, as one node sees them.
     Status(Status),
     /// Check whether the cluster is healthy; exit code 75 if not.
@@ -69,6 +74,7 @@ struct Health {
 /// Runs the subcommand.
 pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     match args.action {
+        Act::Init(init) => super::init::run(&init),
         Act::Status(Status { about }) => about.shape.print(&block_on(status_of(&about))?, as_text),
         Act::Health(health) => block_on(health.run()),
         Act::FinishUpgrade(Status { about }) => {

@@ -13,7 +13,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// For how many days a CA is valid.
-const CA_DAYS: u32 = 3650;
+pub const CA_DAYS: u32 = 3650;
 /// The names of a node on its own machine.
 const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
@@ -31,11 +31,11 @@ impl From<IssueError> for Failure {
     }
 }
 
-fn now() -> Timestamp {
+pub fn now() -> Timestamp {
     SystemClock::new().wall()
 }
 
-pub fn init(args: InitArgs) -> Result<(), Failure> {
+pub(super) fn init(args: InitArgs) -> Result<(), Failure> {
     let InitArgs { made, node_name, host, client } = args;
     let host_name = || Some(hostname::get().ok()?.to_string_lossy().into_owned());
     let name = node_name.or_else(host_name).unwrap_or_else(|| "node".into());
@@ -70,7 +70,7 @@ pub fn init(args: InitArgs) -> Result<(), Failure> {
     ))
 }
 
-pub fn client(args: ClientArgs) -> Result<(), Failure> {
+pub(super) fn client(args: ClientArgs) -> Result<(), Failure> {
     let ClientArgs { name, made } = args;
     check_name(&name)?;
     let to = made.dir.join("clients").join(&name);
@@ -83,7 +83,7 @@ pub fn client(args: ClientArgs) -> Result<(), Failure> {
     ))
 }
 
-pub fn node(args: NodeArgs) -> Result<(), Failure> {
+pub(super) fn node(args: NodeArgs) -> Result<(), Failure> {
     let NodeArgs { name, host, client, made } = args;
     check_name(&name)?;
     let to = made.dir.join("nodes").join(&name);
@@ -120,7 +120,7 @@ fn issue_into(
     }
 }
 
-pub fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
+pub(super) fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
     let RevokeArgs { files, dir } = args;
     let (_, authority) = authority(dir)?;
     let nodes = std::fs::read_dir(dir.join("nodes")).into_iter().flatten().flatten();
@@ -177,7 +177,7 @@ fn check_name(name: &str) -> Result<(), Failure> {
     if is_name(name) { Ok(()) } else { Err(IssueError::Name(name.to_owned()).into()) }
 }
 
-fn hosts(given: &[String]) -> Result<Vec<Host>, Failure> {
+pub fn hosts(given: &[String]) -> Result<Vec<Host>, Failure> {
     let all = OWN_HOSTS.into_iter().chain(given.iter().map(String::as_str));
     let mut hosts = Vec::new();
     for text in all {
@@ -191,12 +191,12 @@ fn hosts(given: &[String]) -> Result<Vec<Host>, Failure> {
     Ok(hosts)
 }
 
-fn put(dir: &Path, stem: &str, issued: &Issued) -> Result<(), Failure> {
+pub fn put(dir: &Path, stem: &str, issued: &Issued) -> Result<(), Failure> {
     create(&dir.join(format!("{stem}-key.pem")), issued.key.as_bytes(), 0o600)?;
     create(&dir.join(format!("{stem}.pem")), issued.certificate.as_bytes(), 0o644)
 }
 
-fn make_directory(dir: &Path) -> Result<(), Failure> {
+pub fn make_directory(dir: &Path) -> Result<(), Failure> {
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.map_err(|error| failed("cannot create the directory", dir, &error))
 }
@@ -208,7 +208,7 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
 
 /// Never writes over anything.
 #[allow(clippy::disallowed_methods, reason = "the edge where certificates and keys are written")]
-fn create(file: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
+pub fn create(file: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
     let opened = OpenOptions::new().write(true).create_new(true).mode(mode).open(file);
     let mut opened = opened.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => exists(file),

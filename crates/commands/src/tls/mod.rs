@@ -1,7 +1,7 @@
 //! `duramen tls`: creates, shows, checks and revokes certificates for nodes and clients.
 
 mod look;
-mod make;
+pub(crate) mod make;
 
 use super::path::{path, path_or};
 use super::shape::Shape;

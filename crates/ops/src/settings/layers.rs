@@ -30,6 +30,8 @@ const CLIENT_VARIABLES: [&str; 7] = [
     "DURAMEN_PASSWORD_FILE",
     "DURAMEN_URL",
 ];
+/// At the beginning of a path in the configuration file, it stands for that file's directory.
+const CONFIG_DIR: &str = "{config_dir}";
 /// The least similarity for a suggested name (Jaro-Winkler, 1 is equal).
 const SIMILAR_ENOUGH: f64 = 0.8;
 
@@ -224,6 +226,14 @@ impl Layers {
     fn take(&mut self, field: &'static Field, text: &str, origin: Origin) {
         let mut text = text.to_owned();
         if field.toml == TomlKind::Path {
+            if let Ok(rest) = Path::new(&text).strip_prefix(CONFIG_DIR) {
+                let Origin::File { file, .. } = &origin else {
+                    let rule = format!("{CONFIG_DIR} has a meaning only in the configuration file");
+                    let (key, value) = (field.key, text);
+                    return self.faults.push(Fault::Forbidden { origin, key, value, rule });
+                };
+                text = beside(file, rest).to_string_lossy().into_owned();
+            }
             match home::resolved(text.as_ref(), self.home.as_deref()) {
                 Some(path) => text = path.to_string_lossy().into_owned(),
                 None => {
@@ -338,6 +348,13 @@ impl Layers {
         let Self { settings, origins, warnings, .. } = self;
         Ok(Loaded { settings, warnings, file, origins })
     }
+}
+
+/// A path that is relative to the directory of `file`.
+fn beside(file: &Path, relative: &Path) -> PathBuf {
+    // With `./`, the result is neither empty nor `none`, and does not begin with `~`.
+    let directory = Path::new(".").join(file.parent().unwrap_or(file));
+    directory.components().chain(relative.components()).collect()
 }
 
 /// Removes user and password, as the error that rejects an address with a password must not show it.

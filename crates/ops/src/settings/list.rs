@@ -170,6 +170,9 @@ settings! {
         /// Subjects that may do everything on this node, for example to write the first policy or repair a broken
         /// one. Each is the name of one client; `*` and roles are not accepted.
         admins: Vec<String> = Vec::new();
+        /// A cluster that this node founds begins with access control on (`duramen acl on`), and with a rule that
+        /// permits this client everything; none: it begins with access control off. It changes no existing cluster.
+        first_admin: Option<String> = None;
         /// A casbin model. With access.policy_file it applies on this node in addition to the cluster's policy; the
         /// object of every request is `*`.
         model_file: Option<PathBuf> = None, applies OnFileChange;

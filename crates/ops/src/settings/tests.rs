@@ -367,6 +367,22 @@ fn the_books_access_files_are_read_under_both_of_its_spellings() {
 }
 
 #[test]
+fn a_path_in_the_file_can_begin_at_the_directory_of_that_file() {
+    let text = "data_dir = \"{config_dir}/data\"\ntls.dir = \"{config_dir}\"\n";
+    for (file, directory) in
+        [("/etc/d/n.toml", "/etc/d"), ("none/n.toml", "./none"), ("n.toml", ".")]
+    {
+        let sources = Sources { file: Some((file.into(), text.into())), ..Sources::default() };
+        let settings = sources.layer().unwrap().settings;
+        assert_eq!(settings.data_dir, PathBuf::from(directory).join("data"));
+        assert_eq!(settings.tls.dir, Some(directory.into()));
+    }
+    let environment = vec![("DURAMEN_DATA_DIR".into(), "{config_dir}/data".into())];
+    let text = faults(&Sources { environment, ..file("") });
+    assert!(text.contains("only in the configuration file"), "{text}");
+}
+
+#[test]
 fn an_administrator_that_no_client_can_be_is_refused() {
     for nobody in ["*", "role:ops", "a#b"] {
         let text = faults(&file(&format!("[access]\nadmins = [\"root\", \"{nobody}\"]\n")));

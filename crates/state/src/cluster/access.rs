@@ -1,7 +1,7 @@
 //! Access control of the cluster: the policy that all nodes agree on, and whether it is in force.
 
 use super::command::{Command, Rejection, RejectionKind};
-use crate::access::{Action, Denied, Policy, PolicyError};
+use crate::access::{ANYONE, Action, Actions, Denied, Effect, Policy, PolicyError, Rule};
 use duramen_model::Caller;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +33,18 @@ pub enum AccessChange {
         /// Whether it should be in force.
         on: bool,
     },
+}
+
+impl AccessChange {
+    /// What turns access control on in a new cluster, in which this client may do everything.
+    pub fn first_for(admin: &str) -> Vec<Self> {
+        let (subject, object) = (admin.into(), ANYONE.into());
+        let rule = Rule { subject, object, action: Actions::All, effect: Effect::Allow };
+        vec![
+            Self::Add(Policy { rules: [rule].into(), ..Policy::default() }),
+            Self::Switch { on: true },
+        ]
+    }
 }
 
 /// The client that asked for a command. The node that received the request has checked it by the policy that

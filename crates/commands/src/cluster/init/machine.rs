@@ -1,0 +1,156 @@
+//! The nodes of a new cluster, from arguments of the form `NAME=HOST`, and their addresses.
+
+use super::ADMIN_DIR;
+use crate::{Class, Failure};
+use duramen_guards::tls::Host;
+use duramen_ops::settings::{HostPort, Value};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+/// A node, and the host at which it is reached.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Machine {
+    pub name: String,
+    host: Host,
+}
+
+/// Reads the arguments, and checks that the nodes can form a cluster.
+pub fn read_all(arguments: &[String]) -> Result<Vec<Machine>, Failure> {
+    let mut all: Vec<Machine> = Vec::new();
+    for text in arguments {
+        let wrong = |why: &str| {
+            Failure::new(Class::BadInput, format!("{}: {why}", text.escape_debug()))
+                .advice("duramen cluster init n1=a.example.net n2=b.example.net n3=c.example.net")
+        };
+        let machine = Machine::read(text).map_err(wrong)?;
+        if let Some(why) = all.iter().find_map(|other| machine.conflict_with(other)) {
+            return Err(wrong(&why));
+        }
+        all.push(machine);
+    }
+    Ok(all)
+}
+
+impl Machine {
+    fn read(text: &str) -> Result<Self, &'static str> {
+        let (name, host) = text.split_once('=').ok_or("expected NAME=HOST")?;
+        let is_name = <Option<String>>::read(name).flatten().is_some()
+            && name.starts_with(|first: char| first.is_ascii_alphanumeric());
+        if !is_name || name.eq_ignore_ascii_case(ADMIN_DIR) {
+            return Err("a name has 1 to 63 letters, digits, '.', '_' and '-', begins with a \
+                        letter or digit, and is neither admin nor none");
+        }
+        if name.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err("commands would confuse this name with a node's number; add a letter");
+        }
+        let no_host = "expected a host's name or IP address, without a port";
+        let host = match host.parse().map_err(|_| no_host)? {
+            Host::Name(name) if name == "localhost" => Host::Address(Ipv4Addr::LOCALHOST.into()),
+            Host::Address(ip) => Host::Address(ip.to_canonical()),
+            name @ Host::Name(_) => name,
+        };
+        let machine = Self { name: name.into(), host };
+        match machine.ip() {
+            Some(ip) if ip.is_unspecified() || ip.is_multicast() => {
+                Err("nobody can connect to this address; give the machine's own")
+            }
+            Some(IpAddr::V6(ip)) if ip.is_unicast_link_local() => {
+                Err("a link-local address needs its interface; give another address")
+            }
+            _ => HostPort::read(&machine.address(1)).map(|_| machine).ok_or(no_host),
+        }
+    }
+
+    fn conflict_with(&self, other: &Self) -> Option<String> {
+        let name = &other.name;
+        let families = self.ip().zip(other.ip()).map(|(a, b)| (a.is_ipv6(), b.is_ipv6()));
+        // Some file systems ignore case, and each node has a directory.
+        Some(if self.name.eq_ignore_ascii_case(name) {
+            format!("another node is called {name} too")
+        } else if self.host == other.host {
+            format!("{name} has the same host; on one machine, use 127.0.0.1, 127.0.0.2 and so on")
+        } else if self.is_loopback() != other.is_loopback() {
+            format!(
+                "only one of it and {name} has a loopback address, which the other cannot reach"
+            )
+        } else if families.is_some_and(|(own, others)| own != others) {
+            format!("one of it and {name} has an IPv4 address, the other IPv6; use one kind")
+        } else {
+            return None;
+        })
+    }
+
+    /// The host's address, unless it is given by name.
+    pub fn ip(&self) -> Option<IpAddr> {
+        match self.host {
+            Host::Address(ip) => Some(ip),
+            Host::Name(_) => None,
+        }
+    }
+
+    pub fn is_loopback(&self) -> bool {
+        self.ip().is_some_and(|ip| ip.is_loopback())
+    }
+
+    /// The host, as in a certificate.
+    pub fn host(&self) -> String {
+        match &self.host {
+            Host::Address(ip) => ip.to_string(),
+            Host::Name(name) => name.clone(),
+        }
+    }
+
+    /// Where others reach this port.
+    pub fn address(&self, port: u16) -> String {
+        match &self.host {
+            Host::Address(ip) => SocketAddr::new(*ip, port).to_string(),
+            Host::Name(name) => format!("{name}:{port}"),
+        }
+    }
+
+    /// The address to listen on. Behind NAT the host's address is not the machine's own, so it is all of them. Nodes
+    /// on loopback share a machine.
+    pub fn listens_on(&self, all: &[Self]) -> IpAddr {
+        match self.ip() {
+            Some(ip) if ip.is_loopback() => ip,
+            _ if all.iter().filter_map(Self::ip).any(|ip| ip.is_ipv6()) => {
+                Ipv6Addr::UNSPECIFIED.into()
+            }
+            _ => Ipv4Addr::UNSPECIFIED.into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_cannot_form_a_cluster_are_rejected_with_the_reason() {
+        for (line, reason) in [
+            ("n1", "expected NAME=HOST"),
+            ("=a", "a name has"),
+            ("../x=a", "a name has"),
+            ("-x=a", "a name has"),
+            ("Admin=a", "a name has"),
+            ("none=a", "a name has"),
+            ("2=a", "a node's number"),
+            ("n1=", "without a port"),
+            ("n1=a:8400", "without a port"),
+            ("n1=*.example.net", "without a port"),
+            ("n1=10.0.0.256", "without a port"),
+            ("n1=a\"b", "without a port"),
+            ("n1=0.0.0.0", "nobody can connect"),
+            ("n1=fe80::1", "link-local"),
+            ("n1=a N1=b", "called n1 too"),
+            ("n1=a n2=A", "n1 has the same host"),
+            ("n1=localhost n2=127.0.0.1", "n1 has the same host"),
+            ("n1=127.0.0.1 n2=b", "loopback"),
+            ("n1=10.0.0.1 n2=b n3=fd00::3", "use one kind"),
+        ] {
+            let arguments: Vec<String> = line.split(' ').map(Into::into).collect();
+            let failure = read_all(&arguments).unwrap_err();
+            assert!(failure.error.contains(reason), "{line}: {failure}");
+            assert_eq!(failure.class, Class::BadInput);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! `duramen cluster init`: writes certificates and settings for the nodes of a new cluster. It contacts no machine.
+
+mod machine;
+mod texts;
+
+use crate::tls::make::{self, CA_DAYS};
+use crate::{Class, Failure, path, stdout};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use clap::Args;
+use duramen_guards::tls::{Authority, CertificateOwner};
+use duramen_ops::settings::Sources;
+use machine::Machine;
+use ring::rand::{SecureRandom, SystemRandom};
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+/// The administrator's directory, beside those of the nodes.
+const ADMIN_DIR: &str = "admin";
+/// The client that may do everything.
+const ADMIN: &str = "root";
+
+#[derive(Debug, Args)]
+pub(super) struct Init {
+    /// Each node's name, and the host name or IP address at which nodes and clients reach it.
+    #[arg(value_name = "NAME=HOST", required = true)]
+    nodes: Vec<String>,
+    /// The directory to create. It must not exist.
+    #[arg(long, value_name = "DIR", default_value = "duramen-cluster", value_parser = path::path())]
+    dir: PathBuf,
+    /// Days until the certificates of the nodes and the administrator expire.
+    #[arg(long, default_value_t = 365,
+        value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_DAYS)))]
+    days: u32,
+}
+
+pub(super) fn run(Init { nodes, dir, days }: &Init) -> Result<(), Failure> {
+    let machines = machine::read_all(nodes)?;
+    let failed = |error| Failure::io(format!("cannot create {}", dir.display()), &error);
+    if dir.symlink_metadata().is_ok() {
+        return Err(Failure::new(Class::CannotCreate, format!("{} already exists", dir.display()))
+            .cause("certificates and keys are never overwritten; nothing was changed")
+            .advice("choose another directory with --dir; `duramen tls node` adds a node"));
+    }
+    let target = std::path::absolute(dir).map_err(failed)?;
+    // Under another name until it is complete. A failure removes it.
+    let mut aside = tempfile::Builder::new()
+        .prefix(".duramen-init-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(target.parent().unwrap_or(&target))
+        .map_err(|error| failed(error).advice("create its parent directory, or choose another"))?;
+    write(aside.path(), &machines, *days)?;
+    publish(aside.path(), &target).map_err(failed)?;
+    aside.disable_cleanup(true);
+    stdout::write_text(&texts::steps(&machines, dir, &target.join(ADMIN_DIR), *days))
+}
+
+/// Fills an empty directory.
+fn write(dir: &Path, machines: &[Machine], days: u32) -> Result<(), Failure> {
+    let (now, gossip_key, admin) = (make::now(), gossip_key()?, dir.join(ADMIN_DIR));
+    let (authority, ca) =
+        Authority::new(&format!("duramen CA of {}", machines[0].name), now, CA_DAYS)?;
+    let client = authority.issue(&CertificateOwner::Client { name: ADMIN.into() }, now, days)?;
+    let issued = admin.join("issued");
+    make::make_directory(&issued)?;
+    make::put(&admin, "ca", &ca)?;
+    make::put(&admin, "client", &client)?;
+    make::create(&admin.join("gossip.key"), format!("{gossip_key}\n").as_bytes(), 0o600)?;
+    for machine in machines {
+        let (name, hosts) = (machine.name.clone(), make::hosts(&[machine.host()])?);
+        let owner = CertificateOwner::Node { name, hosts, also_client: false };
+        let node = authority.issue(&owner, now, days)?;
+        let settings = texts::settings(machine, machines, &gossip_key);
+        // Only the nodes' own rules know all limits, such as the length of the list to join.
+        let file = Some((Path::new(&machine.name).join("node.toml"), settings.clone()));
+        Sources { file, ..Sources::default() }.layer()?;
+        let own = dir.join(&machine.name);
+        make::make_directory(&own)?;
+        make::create(&own.join("node.toml"), settings.as_bytes(), 0o600)?;
+        make::create(&own.join("ca.pem"), ca.certificate.as_bytes(), 0o644)?;
+        make::put(&own, "node", &node)?;
+        // A certificate can only be revoked by its file, which may be lost with its machine.
+        let copy = issued.join(format!("{}.pem", machine.name));
+        make::create(&copy, node.certificate.as_bytes(), 0o644)?;
+    }
+    Ok(())
+}
+
+fn gossip_key() -> Result<String, Failure> {
+    let mut key = [0; 32];
+    let filled = SystemRandom::new().fill(&mut key);
+    filled.map_err(|_| Failure::new(Class::Runtime, "the machine gives no random numbers"))?;
+    Ok(BASE64.encode(key))
+}
+
+/// Fails if a file, or a directory with content, has appeared at `to` meanwhile.
+#[allow(clippy::disallowed_methods, reason = "the edge where certificates and keys are written")]
+fn publish(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::fs::rename(from, to)
+}

@@ -1,0 +1,158 @@
+//! What `duramen cluster init` writes for people to read: each node's settings, and the remaining steps.
+
+use super::machine::Machine;
+use super::{ADMIN, ADMIN_DIR};
+use std::net::SocketAddr;
+use std::path::Path;
+
+const RPC_PORT: u16 = 8400;
+const GOSSIP_PORT: u16 = 8401;
+const HTTP_PORT: u16 = 8080;
+const KAFKA_PORT: u16 = 9092;
+/// With fewer nodes, a cluster survives the loss of none.
+const NODES_ENOUGH: usize = 3;
+
+/// The `node.toml` of one of `all`. Names and hosts have no characters that TOML would have to escape.
+pub fn settings(machine: &Machine, all: &[Machine], gossip_key: &str) -> String {
+    let listen = |port| SocketAddr::new(machine.listens_on(all), port);
+    let gossip_advertise = match machine.ip() {
+        Some(_) => format!("advertise = \"{}\"", machine.address(GOSSIP_PORT)),
+        None => format!(
+            "# Without it, the address comes from the routing table.\n\
+             # advertise = \"10.0.0.7:{GOSSIP_PORT}\""
+        ),
+    };
+    format!(
+        include_str!("node.toml.in"),
+        name = machine.name,
+        rpc = listen(RPC_PORT),
+        http = listen(HTTP_PORT),
+        kafka = listen(KAFKA_PORT),
+        gossip = listen(GOSSIP_PORT),
+        rpc_advertised = machine.address(RPC_PORT),
+        kafka_advertised = machine.address(KAFKA_PORT),
+        gossip_advertise = gossip_advertise,
+        gossip_key = gossip_key,
+        join = format_args!("{:?}", addresses(all, GOSSIP_PORT)),
+        founders = format_args!("{:?}", all.iter().map(|one| &one.name).collect::<Vec<_>>()),
+        admin = ADMIN,
+    )
+}
+
+fn addresses(all: &[Machine], port: u16) -> Vec<String> {
+    all.iter().map(|machine| machine.address(port)).collect()
+}
+
+/// What is left to do. `dir` is as the user gave it; `admin` is an absolute path.
+pub fn steps(all: &[Machine], dir: &Path, admin: &Path, days: u32) -> String {
+    let count = all.len();
+    let too_few = match count < NODES_ENOUGH {
+        true => "With fewer than three nodes, the cluster stops when one of them is lost.\n",
+        false => "",
+    };
+    format!(
+        "created {}: a directory for each node, and {ADMIN_DIR} for you\n\n\
+         {}\n\
+         2. Wait for the cluster:\n\n  \
+         export DURAMEN_ADDR={}\n  \
+         export DURAMEN_TLS_DIR={}\n  \
+         duramen cluster health --nodes {count} --exit-when-healthy\n\n\
+         3. Give each application a password and permissions. It also needs {ADMIN_DIR}/ca.pem.\n\n  \
+         duramen user add alice\n  \
+         duramen acl add alice 'orders*' produce,consume\n\n\
+         Keep {ADMIN_DIR} away from the nodes: its keys create certificates, and may do everything in the cluster.\n\
+         The certificates expire in {days} days. Records are kept for ever, unless you set a retention.\n\
+         {too_few}",
+        dir.display(),
+        start(all, dir),
+        for_shell(&addresses(all, RPC_PORT).join(",")),
+        for_shell(&admin.to_string_lossy()),
+    )
+}
+
+fn start(all: &[Machine], dir: &Path) -> String {
+    if all.iter().all(Machine::is_loopback) {
+        let line = |Machine { name, .. }: &Machine| {
+            let file = for_shell(&dir.join(name).join("node.toml").to_string_lossy());
+            format!("  duramen serve --config {file} 2>{name}.log &\n")
+        };
+        return format!("1. Start the nodes:\n\n{}", all.iter().map(line).collect::<String>());
+    }
+    let line = |machine: &Machine| {
+        format!("  duramen serve --config {}/node.toml    # on {}\n", machine.name, machine.host())
+    };
+    format!(
+        "1. Copy each node's directory to its machine, and start the nodes in any order:\n\n{}\n   \
+         The first lines of node.toml say how to run it with the Debian package.\n   \
+         Open the ports {RPC_PORT} (gRPC), {HTTP_PORT} (HTTPS) and {KAFKA_PORT} (Kafka), and between the nodes \
+         {GOSSIP_PORT} (TCP and UDP).\n",
+        all.iter().map(line).collect::<String>()
+    )
+}
+
+/// One word for a shell, in quotes if it needs them.
+fn for_shell(word: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:,".contains(&byte);
+    if word.bytes().all(is_plain) {
+        word.into()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::machine::read_all;
+    use super::*;
+    use duramen_ops::settings::{Settings, Sources};
+
+    fn machines(line: &str) -> Vec<Machine> {
+        read_all(&line.split(' ').map(Into::into).collect::<Vec<String>>()).unwrap()
+    }
+
+    fn load(text: String) -> Settings {
+        let file = Some(("/etc/duramen/node.toml".into(), text));
+        Sources { file, ..Sources::default() }.layer().unwrap().settings
+    }
+
+    #[test]
+    fn a_node_listens_where_its_host_leads_and_advertises_that_host() {
+        for (line, listens, host, gossip) in [
+            ("n1=A.example.net n2=b", "0.0.0.0", "a.example.net", None),
+            ("n1=10.0.0.1 n2=b", "0.0.0.0", "10.0.0.1", Some("10.0.0.1:8401")),
+            ("n1=fd00::1 n2=[fd00::2]", "[::]", "[fd00::1]", Some("[fd00::1]:8401")),
+            ("n1=a n2=fd00::2", "[::]", "a", None),
+            ("n1=127.0.0.2 n2=localhost", "127.0.0.2", "127.0.0.2", Some("127.0.0.2:8401")),
+        ] {
+            let all = machines(line);
+            let read = load(settings(&all[0], &all, &"07".repeat(32)));
+            assert_eq!(read.rpc.addr.to_string(), format!("{listens}:8400"), "{line}");
+            assert_eq!(read.gossip.addr.to_string(), format!("{listens}:8401"), "{line}");
+            assert_eq!(read.cluster.advertise_rpc.unwrap().as_str(), format!("{host}:8400"));
+            assert_eq!(read.kafka.advertised_addr.unwrap().as_str(), format!("{host}:9092"));
+            assert_eq!(read.gossip.advertise.map(|addr| addr.to_string()).as_deref(), gossip);
+            assert_eq!(read.gossip.join[0].as_str(), format!("{host}:8401"));
+            assert_eq!(read.cluster.founders, ["n1", "n2"]);
+            assert_eq!(read.tls.key_file.unwrap(), Path::new("/etc/duramen/node-key.pem"));
+        }
+    }
+
+    #[test]
+    fn the_settings_in_comments_are_valid() {
+        let all = machines("n1=a");
+        let text = settings(&all[0], &all, &"07".repeat(32));
+        let commented = |line: &str| line.contains(" = ") && line.starts_with("# ");
+        let lines = text.lines().map(|line| if commented(line) { &line[2..] } else { line });
+        let read = load(lines.collect::<Vec<_>>().join("\n"));
+        assert!(read.log.retention_age.is_some() && read.cluster.remove_dead_after.is_some());
+    }
+
+    #[test]
+    fn the_steps_can_be_pasted_into_a_shell() {
+        let all = machines("n1=fd00::1");
+        let text = steps(&all, "x".as_ref(), "/ada's files/admin".as_ref(), 365);
+        assert!(text.contains("export DURAMEN_ADDR='[fd00::1]:8400'\n"), "{text}");
+        assert!(text.contains(r"export DURAMEN_TLS_DIR='/ada'\''s files/admin'"), "{text}");
+        assert!(text.contains("fewer than three nodes"), "{text}");
+    }
+}
