@@ -78,7 +78,8 @@ impl History {
             return;
         }
         self.is_copying = true;
-        let reason = format!("the replica copies the cold files of node {}", source.node);
+        let reason =
+            format!("the replica copies the cold files of {}", facts.names.of(source.node));
         self.enter(CompactionState::Copying, reason);
         out.push(Command::Copy(source));
     }
@@ -101,8 +102,10 @@ impl History {
                 wanted.is_copied = wanted.source.list == source.list;
             }
             (CopyOutcome::Unsent(why), Some(Wanted { source, .. })) => {
-                let reason =
-                    format!("the copy of cold files waits for node {}: {why}", source.node);
+                let reason = format!(
+                    "the copy of cold files waits for {}: {why}",
+                    facts.names.of(source.node)
+                );
                 self.enter(CompactionState::Copying, reason);
             }
             _ => {}

@@ -4,6 +4,7 @@ use super::{
     ColdSource, CopyOutcome, ExpiryLimit, Housekept, Note, PassOutcome, StoreAnswer, StoreRequest,
 };
 use crate::api::compaction::CompactionState;
+use crate::api::names::Names;
 use crate::log::cold::ColdList;
 use crate::log::{Local, LogError};
 use crate::model::{Offset, ReplicaId, Term, Timestamp, with_causes};
@@ -113,6 +114,8 @@ pub struct Facts<'f> {
     /// A backup reads. Meanwhile no record is removed or compacted, or a key could lose its old value before the
     /// backup's end, and have its new one after it.
     pub is_held: bool,
+    /// Of the other nodes, for reasons.
+    pub names: &'f Names,
     /// The node may write cold files, and has caught up with the catalogue. Before, a replica may run with settings
     /// that were replaced.
     pub is_current: bool,

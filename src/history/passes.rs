@@ -215,7 +215,7 @@ impl History {
         }
         let Some(Measuring { kept_from, held }) = measuring else { return };
         let decided = done.measured.ok_or_else(not_compacted);
-        match decided.and_then(|measured| self.decide(&measured, facts.now)) {
+        match decided.and_then(|measured| self.decide(&measured, facts)) {
             Ok((until, _)) if until > facts.compactable => {
                 let reason = "passes wait until the index of keys has read the closed segments";
                 self.wait((State::Queued, reason.into()), held);
@@ -232,14 +232,21 @@ impl History {
     }
 
     /// The offset up to which a pass is due, and whether it is the one that a client asked for; or why there is none.
-    fn decide(&mut self, it: &Measured, now: Duration) -> Result<(Offset, bool), (State, String)> {
-        let backlog = &it.backlog;
+    fn decide(
+        &mut self,
+        it: &Measured,
+        facts: &Facts<'_>,
+    ) -> Result<(Offset, bool), (State, String)> {
+        let (backlog, now) = (&it.backlog, facts.now);
         self.status.dirty_bytes =
             backlog.dirty_bytes + backlog.young_bytes + backlog.unstable_bytes;
         self.status.open_bytes = backlog.open_bytes;
         let needed = match it.follower {
             Some((node, None)) => {
-                return Err(waits_for(node, "copies the cold files, or is about to"));
+                return Err(waits_for(
+                    &facts.names.of(node),
+                    "copies the cold files, or is about to",
+                ));
             }
             Some((_, Some(end))) => end,
             None => it.committed,
@@ -256,7 +263,7 @@ impl History {
                 (State::Queued, "a pass changed nothing; the next follows soon".into())
             }
             (_, Some(node)) if backlog.unstable_bytes > 0 => {
-                waits_for(node, "still needs records of closed segments")
+                waits_for(&facts.names.of(node), "still needs records of closed segments")
             }
             (Verdict::Wait(wait), _) => (state_of(&wait), wait.to_string()),
             (Verdict::CloseSegment, _) => {
@@ -334,8 +341,8 @@ fn not_compacted() -> (State, String) {
     (State::Off, "the topic is not compacted".into())
 }
 
-fn waits_for(node: NodeId, why: &str) -> (State, String) {
-    (State::Follower, format!("passes wait for the follower on node {node}, which {why}"))
+fn waits_for(node: &str, why: &str) -> (State, String) {
+    (State::Follower, format!("passes wait for the follower on {node}, which {why}"))
 }
 
 const fn state_of(wait: &Wait) -> State {

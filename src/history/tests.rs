@@ -85,6 +85,7 @@ impl World {
             wall: Timestamp(0),
             instant: self.began + self.now,
             is_held: self.is_held,
+            names: &crate::api::names::Names::default(),
             is_current: true,
             requests: self.requests,
             wants_purge: false,

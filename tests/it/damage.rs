@@ -168,7 +168,7 @@ fn a_bit_flipped_in_ten_old_files_is_found_not_served_and_repaired() {
     let audit =
         cluster.node(good).data_dir().join(duramen::ops::audit::DIRECTORY).join("current.jsonl");
     cluster.until("the repair is audited", |_| {
-        fs::read_to_string(&audit).is_ok_and(|lines| lines.contains("repair plain/0 on node"))
+        fs::read_to_string(&audit).is_ok_and(|lines| lines.contains("repair plain/0 on n"))
     });
 }
 

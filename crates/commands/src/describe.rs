@@ -1,5 +1,6 @@
 //! `duramen describe`: the state of a log on a running node, as a table or as JSON.
 
+use super::names::Names;
 use super::{ClusterAddress, Failure, block_on, stdout};
 use clap::Args;
 use duramen_client::wire::convert::durability_from_wire;
@@ -23,9 +24,11 @@ pub struct DescribeArgs {
 
 /// Asks the node and prints the answer.
 pub fn run(args: &DescribeArgs) -> Result<(), Failure> {
-    let described =
-        block_on(async { Ok(args.cluster.connect(None).await?.describe(&args.topic).await?) })?;
-    let text = if args.json { as_json(&described) } else { as_table(&described) };
+    let (described, names) = block_on(async {
+        let cluster = args.cluster.connect(None).await?;
+        Ok((cluster.describe(&args.topic).await?, Names::of(&cluster)))
+    })?;
+    let text = if args.json { as_json(&described, &names) } else { as_table(&described, &names) };
     stdout::write_text(&text)
 }
 
@@ -54,7 +57,7 @@ fn replica(replica: &ReplicaProgress) -> serde_json::Value {
     })
 }
 
-fn as_json(described: &DescribeResponse) -> String {
+fn as_json(described: &DescribeResponse, names: &Names) -> String {
     let partition = |partition: &Partition| {
         json!({
             "id": partition.id,
@@ -89,13 +92,15 @@ fn as_json(described: &DescribeResponse) -> String {
     let object = json!({
         "topic": described.topic,
         "node_id": described.node_id,
+        "node_name": described.node_name,
+        "node_names": names,
         "version": described.version,
         "partitions": partitions,
     });
     format!("{object}\n")
 }
 
-fn as_table(described: &DescribeResponse) -> String {
+fn as_table(described: &DescribeResponse, names: &Names) -> String {
     let mut rows = vec![
         [
             "PARTITION",
@@ -117,7 +122,7 @@ fn as_table(described: &DescribeResponse) -> String {
         rows.push([
             partition.id.to_string(),
             partition.state.clone(),
-            leader(partition).map_or_else(|| "-".into(), |node| node.to_string()),
+            names.short(leader(partition).unwrap_or(0)),
             partition.start_offset.to_string(),
             partition.high_watermark.to_string(),
             ByteSize(partition.size_bytes).approximate(),
@@ -131,7 +136,9 @@ fn as_table(described: &DescribeResponse) -> String {
     }
     let mut text = format!(
         "topic {} on node {} (duramen {})\n\n",
-        described.topic, described.node_id, described.version
+        described.topic,
+        crate::names::name_or_id(&described.node_name, &described.node_id),
+        described.version
     );
     for row in &rows {
         let mut line = String::new();
@@ -201,7 +208,7 @@ mod tests {
 
     #[test]
     fn the_table_is_aligned_and_says_why_a_partition_does_not_serve() {
-        let text = as_table(&described());
+        let text = as_table(&described(), &Names::example());
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[2].find("END"), lines[3].find("1234567"), "{text}");
         assert!(lines[3].contains("3.0 MiB"), "{text}");
@@ -212,16 +219,18 @@ mod tests {
     fn a_copy_says_how_far_it_is_behind_its_source() {
         let mut described = described();
         described.partitions[0].source_end = Some(1_234_600);
-        let text = as_table(&described);
+        let text = as_table(&described, &Names::example());
         let expected = "partition 0: this copy lacks 33 records; the source ends at 1234600\n";
         assert!(text.contains(expected), "{text}");
-        let object: serde_json::Value = serde_json::from_str(&as_json(&described)).unwrap();
+        let object: serde_json::Value =
+            serde_json::from_str(&as_json(&described, &Names::example())).unwrap();
         assert_eq!(object["partitions"][0]["lag"], 33);
     }
 
     #[test]
     fn the_json_has_the_durability_by_name() {
-        let object: serde_json::Value = serde_json::from_str(&as_json(&described())).unwrap();
+        let object: serde_json::Value =
+            serde_json::from_str(&as_json(&described(), &Names::example())).unwrap();
         assert_eq!(object["partitions"][0]["durability"], "fsync");
         assert_eq!(object["partitions"][0]["high_watermark"], 1_234_567);
     }

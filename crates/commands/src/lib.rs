@@ -15,6 +15,7 @@ pub mod exit;
 pub mod health;
 pub mod keys;
 pub mod misdirected;
+mod names;
 pub mod observe;
 pub mod password;
 pub mod path;

@@ -235,8 +235,8 @@ impl ClusterView {
         if !quarantined.is_empty() {
             status.healthy = false;
             status.troubles.push(format!(
-                "node {} has quarantined replicas ({}): `duramen explain node` at that node says why",
-                status.node,
+                "{} has quarantined replicas ({}): `duramen explain node` at that node says why",
+                self.control.catalogue().node_name(NodeId(status.node)),
                 named(&quarantined)
             ));
         }

@@ -80,7 +80,9 @@ fn address_in(text: &str) -> Result<SocketAddr, Refusal> {
 
 fn refusal(error: DirectoryError) -> Refusal {
     match error {
-        DirectoryError::Elsewhere(leader) => Refusal::elsewhere(leader),
+        DirectoryError::Elsewhere(ref leader, _) => {
+            Refusal::elsewhere(leader.clone(), error.to_string())
+        }
         DirectoryError::Busy => Refusal::unavailable(error.to_string()),
         DirectoryError::NotNow(_) | DirectoryError::Full => Refusal::not_now(error.to_string()),
     }

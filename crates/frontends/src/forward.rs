@@ -69,7 +69,7 @@ impl Forwarder {
         Self(Arc::new(Inner { streams: PerThread::default(), in_flight, request_bytes_max, links }))
     }
 
-    /// Forwards a request to a leader. `partition` names its target in error
+    /// Forwards a request to a leader. `name` and `partition` name it and its target in error
     /// messages. Never waits. Must be called on a thread with a runtime.
     ///
     /// # Errors
@@ -81,6 +81,7 @@ impl Forwarder {
     pub fn forward(
         &self,
         leader: &LeaderHint,
+        name: impl FnOnce() -> String,
         partition: &str,
         request: pb::ProduceRequest,
     ) -> Result<PendingAck, ProduceError> {
@@ -114,7 +115,7 @@ impl Forwarder {
         let address = leader.rpc_addr.clone();
         // Cannot fail: the receiver still exists.
         let _ = jobs.send(job);
-        tokio::spawn(run_stream(leader.node, address.clone(), queue, Arc::clone(&self.0)));
+        tokio::spawn(run_stream(name(), address.clone(), queue, Arc::clone(&self.0)));
         streams.insert(leader.node, LeaderStream { address, jobs });
         Ok(pending)
     }
@@ -122,7 +123,7 @@ impl Forwarder {
 
 /// Sends requests to one node until the connection fails or is idle.
 async fn run_stream(
-    node: NodeId,
+    name: String,
     address: String,
     mut jobs: mpsc::UnboundedReceiver<Job>,
     inner: Arc<Inner>,
@@ -170,7 +171,7 @@ async fn run_stream(
     jobs.close();
     while let Some(Job { answer, partition, .. }) = jobs.recv().await {
         let message = format!(
-            "node {node} at {address}, which leads {partition}, cannot be reached ({ended}); nothing was stored"
+            "{name}, which leads {partition}, cannot be reached ({ended}); nothing was stored"
         );
         answer.send(Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER }));
     }

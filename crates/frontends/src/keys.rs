@@ -4,7 +4,7 @@
 use crate::links::{CallError, NodeLinks};
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
-use crate::route::{Route, not_leader};
+use crate::route::Route;
 use bytes::Bytes;
 use duramen_client::KEYS_MAX;
 use duramen_client::wire::convert::{record_from_duramen, record_to_duramen};
@@ -231,7 +231,7 @@ impl<T: TopicsApi> Keys<T> {
             self.route.topics.leader(&asked.topic, partition).filter(|it| !it.rpc_addr.is_empty());
         let may_forward = self.route.forwarder.is_some() && !by.is_forwarded && !asked.no_forward;
         let Some(address) = leader.as_ref().filter(|_| may_forward).map(|it| &it.rpc_addr) else {
-            return Err(not_leader(&asked.topic, partition, leader).into());
+            return Err(self.route.not_leader(&asked.topic, partition, leader).into());
         };
         let send =
             |channel, request| async move { KeysClient::new(channel).put_key(request).await };

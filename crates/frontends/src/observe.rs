@@ -52,6 +52,7 @@ pub fn tree(report: TreeReport, shards: &ShardsReport, node: &NodeInfo) -> pb::T
     let place = |part: PartReport| place(shards.actors.get(&part.path).copied(), part);
     pb::TreeResponse {
         node_id: node.node_id.clone(),
+        node_name: node.name.clone(),
         version: node.version.clone(),
         time_ms: report.time.0,
         places: report.places.into_iter().map(place).collect(),

@@ -120,9 +120,14 @@ impl<T: TopicsApi> Route<T> {
             (Some(forwarder), Some(leader), Some(auth)) => {
                 let name = format!("{topic}/{partition}");
                 let request = request(topic, partition, what, auth);
-                Ok(forwarder.forward(&leader, &name, request)?)
+                Ok(forwarder.forward(
+                    &leader,
+                    || self.topics.name_of(leader.node),
+                    &name,
+                    request,
+                )?)
             }
-            (_, leader, _) => Err(not_leader(topic, partition, leader).into()),
+            (_, leader, _) => Err(self.not_leader(topic, partition, leader).into()),
         }
     }
 
@@ -173,25 +178,30 @@ impl<T: TopicsApi> Route<T> {
         }
     }
 
-    /// The same error with the address of the leader that it names.
+    /// The same error with the name and the address of the leader, of which a replica knows only the number.
     pub fn with_address(&self, mut error: ProduceError) -> ProduceError {
-        if let ProduceError::NotLeader { leader: Some(leader), .. } = &mut error
+        if let ProduceError::NotLeader { leader: Some(leader), message } = &mut error
             && leader.rpc_addr.is_empty()
         {
             leader.rpc_addr = self.topics.address_of(leader.node);
+            let name = self.topics.name_of(leader.node);
+            *message = format!("this node does not lead the partition; {name} does");
         }
         error
     }
-}
 
-pub(crate) fn not_leader(topic: &str, partition: u32, leader: Option<LeaderHint>) -> ProduceError {
-    let message = match &leader {
-        Some(LeaderHint { node, rpc_addr, .. }) => {
-            format!("this node does not lead {topic}/{partition}; node {node} does, at {rpc_addr}")
-        }
-        None => format!("no node is known to lead {topic}/{partition} at present"),
-    };
-    ProduceError::NotLeader { message, leader }
+    pub(crate) fn not_leader(
+        &self,
+        topic: &str,
+        partition: u32,
+        leader: Option<LeaderHint>,
+    ) -> ProduceError {
+        let message = match leader.as_ref().map(|leader| self.topics.name_of(leader.node)) {
+            Some(name) => format!("this node does not lead {topic}/{partition}; {name} does"),
+            None => format!("no node is known to lead {topic}/{partition} at present"),
+        };
+        ProduceError::NotLeader { message, leader }
+    }
 }
 
 fn request(topic: &str, partition: u32, what: ToAppend, auth: &str) -> pb::ProduceRequest {

@@ -21,6 +21,21 @@ impl NodeId {
     pub fn label(self) -> String {
         format!("n{}", self.0)
     }
+
+    /// As in `n3 (node 2)`: for all text that people read. Only `node 2` if the name is empty.
+    pub fn named(self, name: &str) -> String {
+        self.named_at(name, "")
+    }
+
+    /// As in `n3 (node 2, 10.0.0.3:8400)`. An empty name or address is left out.
+    pub fn named_at(self, name: &str, address: &str) -> String {
+        match (name, address) {
+            ("", "") => format!("node {self}"),
+            ("", _) => format!("node {self} ({address})"),
+            (_, "") => format!("{name} (node {self})"),
+            _ => format!("{name} (node {self}, {address})"),
+        }
+    }
 }
 
 /// A node with everything that may identify it in a command.

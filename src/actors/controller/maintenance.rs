@@ -144,7 +144,7 @@ impl Maintenance {
             return;
         }
         for step in &steps {
-            info!(self.logger, "placement"; "step" => ?step);
+            self.log(step, &catalogue, &sight);
         }
         let proposed = tokio::time::timeout(STEPS_WAIT, self.control.change_all(None, steps)).await;
         match proposed {
@@ -158,6 +158,24 @@ impl Maintenance {
             Ok(Err(error)) => self.not_done("placement", &error),
             Err(_) => warn!(self.logger, "placement was not acknowledged in time"),
         }
+    }
+
+    fn log(&self, step: &Command, catalogue: &Catalogue, sight: &Liveness) {
+        let node = match step {
+            Command::AddReplica { node, .. }
+            | Command::Leave { node }
+            | Command::Remove { node } => Some(*node),
+            Command::DropReplica { replica, .. } | Command::PreferLeader { replica, .. } => {
+                Some(replica.node())
+            }
+            _ => None,
+        };
+        let name = node.map(|node| catalogue.node_name(node));
+        if matches!(step, Command::Remove { node } if sight.given_up.contains(node)) {
+            warn!(self.logger, "removes a node that was away for cluster.remove_dead_after";
+                "node" => &name);
+        }
+        info!(self.logger, "placement"; "step" => ?step, "node" => name);
     }
 
     /// Repairs come first, and never wait for other nodes to report their usage.

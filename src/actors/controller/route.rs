@@ -136,7 +136,8 @@ impl Control {
         let known = || self.catalogue().nodes.get(&leader).map(|node| node.rpc_addr.clone());
         present.filter(|addr| !addr.is_empty()).or_else(known).ok_or_else(|| {
             unavailable(format!(
-                "the address of node {leader}, which leads the controller, is not known"
+                "the address of {}, which leads the controller, is not known",
+                self.catalogue().node_name(leader)
             ))
         })
     }

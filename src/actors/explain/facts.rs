@@ -232,7 +232,7 @@ impl PartitionFacts {
 impl ClusterFacts {
     /// The name of a node, for people.
     pub fn name_of(&self, node: NodeId) -> String {
-        self.nodes.get(&node).cloned().unwrap_or_else(|| format!("node {node}"))
+        self.nodes.get(&node).cloned().unwrap_or_else(|| node.named(""))
     }
 }
 

@@ -35,16 +35,16 @@ impl PartitionHandle {
         self.inner.raft.tell(proposal).map_err(|refused| self.refuse(refused))
     }
 
-    /// The front end that forwards the request adds the leader's address.
+    /// The front end that forwards the request adds the leader's name and address.
     pub(super) fn not_leader(&self) -> ProduceError {
         let (view, term) = (self.inner.published.replica(), self.inner.published.term());
         let node = view.leader.map(ReplicaId::node);
         let message = match node {
-            Some(node) => format!("this replica does not lead; node {node} does"),
-            None => "this replica does not lead, and no leader is known at present".into(),
+            Some(_) => "this replica does not lead; another one does",
+            None => "this replica does not lead, and no leader is known at present",
         };
         let hint = |node| LeaderHint { node, rpc_addr: String::new(), term };
-        ProduceError::NotLeader { message, leader: node.map(hint) }
+        ProduceError::NotLeader { message: message.into(), leader: node.map(hint) }
     }
 
     fn refuse(&self, refused: Refused) -> ProduceError {

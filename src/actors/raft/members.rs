@@ -3,6 +3,7 @@
 
 use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
 use crate::model::{GroupId, NodeId, ReplicaId};
+use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
 use crate::raft::{ReplicaProgress as RaftProgress, Role, Step, reconcile};
 use slog::{debug, info, warn};
 use std::sync::atomic::Ordering;
@@ -66,12 +67,21 @@ impl RaftActor {
         match step {
             None => {}
             Some(Step::Change(change)) => match raft.change(&change) {
-                Ok(()) => info!(self.env.logger(), "membership change"; "change" => ?change),
+                Ok(()) => {
+                    let name = |step: &MemberStep| {
+                        let (AddVoter(replica) | AddLearner(replica) | Remove(replica)) = step;
+                        self.name_of(replica.node())
+                    };
+                    let nodes: Vec<_> = change.steps.iter().map(name).collect();
+                    info!(self.env.logger(), "membership change"; "change" => ?change,
+                        "nodes" => nodes.join(", "));
+                }
                 // One change at a time: the next tick tries again.
                 Err(error) => debug!(self.env.logger(), "no change now"; "reason" => %error),
             },
             Some(Step::Transfer(to)) => {
-                info!(self.env.logger(), "hands leadership over"; "to" => %to);
+                info!(self.env.logger(), "hands leadership over"; "to" => %to,
+                    "to_node" => self.name_of(to.node()));
                 raft.transfer(to);
             }
         }
@@ -91,7 +101,7 @@ impl actix::Handler<PeerLost> for RaftActor {
             // The leader may be dead, which only a ticking replica notices.
             self.is_quiet = false;
             debug!(self.env.logger(), "the leader's node cannot be reached"; "node" => %node,
-                "candidates" => ?candidates);
+                "leader_node" => self.name_of(node), "candidates" => ?candidates);
             raft.suspect_leader(candidates, at_once);
         }
         let members = raft.membership().clone();
@@ -157,7 +167,8 @@ impl actix::Handler<Transfer> for RaftActor {
         let nearest = || others.max_by_key(|p| p.matched).map(|p| p.replica);
         match to.or_else(nearest) {
             Some(to) => {
-                info!(self.env.logger(), "hands leadership over"; "to" => %to, "last" => last.0);
+                info!(self.env.logger(), "hands leadership over"; "to" => %to,
+                    "to_node" => self.name_of(to.node()), "last" => last.0);
                 raft.transfer(to);
                 self.drive();
             }

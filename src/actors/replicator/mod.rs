@@ -190,7 +190,7 @@ impl Handler<Connected> for ReplicatorActor {
 
     fn handle(&mut self, message: Connected, _: &mut Self::Context) {
         info!(self.env.logger(), "connected to a peer"; "peer" => %self.peer,
-            "address" => message.address);
+            "peer_name" => self.parts.addresses.name_of(self.peer), "address" => message.address);
         self.lost = None;
         self.parts.events.reachable(self.peer);
     }
@@ -202,13 +202,14 @@ impl Handler<ConnectionLost> for ReplicatorActor {
     fn handle(&mut self, message: ConnectionLost, _: &mut Self::Context) {
         let ConnectionLost { address, reason } = message;
         let (logger, peer) = (self.env.logger(), self.peer);
+        let name = self.parts.addresses.name_of(peer);
         if self.lost.as_ref() == Some(&reason) {
-            debug!(logger, "no connection to a peer"; "peer" => %peer, "address" => address,
-                "reason" => reason);
+            debug!(logger, "no connection to a peer"; "peer" => %peer, "peer_name" => name,
+                "address" => address, "reason" => reason);
             return;
         }
         warn!(logger, "no connection to a peer; tried again until there is one";
-            "peer" => %peer, "address" => address, "reason" => &reason);
+            "peer" => %peer, "peer_name" => name, "address" => address, "reason" => &reason);
         if self.lost.replace(reason).is_none() {
             self.parts.events.unreachable(peer);
         }

@@ -57,10 +57,8 @@ impl GroupHealth {
     }
 }
 
-/// A node's number, name and address, for people to read.
+/// A node's name, number and address, for people to read.
 pub(crate) fn name_of(catalogue: &Catalogue, node: NodeId) -> String {
-    catalogue.nodes.get(&node).map_or_else(
-        || format!("node {node}"),
-        |known| format!("node {node} ({}, {})", known.name, known.rpc_addr),
-    )
+    let known = catalogue.nodes.get(&node);
+    known.map_or_else(|| node.named(""), |known| node.named_at(&known.name, &known.rpc_addr))
 }

@@ -79,6 +79,7 @@ impl Cluster {
             clock: Arc::clone(clock),
             logger: logger.new(o!("actor" => "node/controller")),
         });
+        context.leadership.names().follow(control.watch());
         let shared: Arc<dyn ControlApi> = Arc::new(control.clone());
         let addresses = Arc::new(Addresses::new(shared, presence.clone()));
         let identity = Arc::<OnceLock<LocalIdentity>>::default();
@@ -129,6 +130,7 @@ impl Cluster {
 
     /// For a node outside any cluster, whose catalogue comes from `control`.
     pub fn none(context: &PartitionContext, control: Arc<dyn ControlApi>) -> Self {
+        context.leadership.names().follow(control.watch());
         let presence = PresenceBoard::default();
         let addresses = Arc::new(Addresses::new(Arc::clone(&control), presence.clone()));
         let acts: Arc<dyn ReplicaControl> =
@@ -269,13 +271,13 @@ impl FormationHost for ClusterHome {
         Ok(())
     }
 
-    fn meet(&self, members: &[(NodeId, String, String)]) {
-        let members = members.iter().cloned();
     fn first_changes(&self) -> Vec<Command> {
         let admin = self.context.settings.access.first_admin.as_deref();
         admin.into_iter().flat_map(AccessChange::first_for).map(Command::Access).collect()
     }
 
+    fn meet(&self, members: &[(NodeId, String, String)]) {
+        let members = members.iter().cloned();
         let listed = members.map(|(node, uuid, rpc_addr)| {
             // Its name comes with the catalogue.
             (node, NodeLocation { uuid, rpc_addr, name: String::new() })

@@ -100,7 +100,8 @@ impl IntegrityApi for NodeIntegrity {
             let request = pb::CheckRequest { cluster_id, first_group, last_group, start };
             let address = self.topics.address_of(node);
             let answer = self.ask(&address, request).await;
-            Ok(answer.map_err(|why| format!("node {node} cannot be asked: {why}"))?.replicas)
+            let failed = |why| format!("{} cannot be asked: {why}", self.topics.name_of(node));
+            Ok(answer.map_err(failed)?.replicas)
         })
     }
 }

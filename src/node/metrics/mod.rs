@@ -71,6 +71,7 @@ pub(super) struct NodeMetrics {
     pub io_pool: Arc<IoPool>,
     pub crashes: Arc<CrashStore>,
     pub peers: Arc<Peers>,
+    pub names: crate::api::names::Names,
     pub copies: Option<Arc<Copies>>,
     /// Set once the tree runs.
     pub tree: OnceLock<TreeHandle>,
@@ -102,6 +103,9 @@ impl NodeMetrics {
     fn read_process(&self, snapshot: &mut Snapshot) {
         let built = [env!("CARGO_PKG_VERSION"), crate::ops::build_info::COMMIT];
         snapshot.number(&of::BUILD_INFO, &built, 1.0);
+        for (node, name) in self.names.members() {
+            snapshot.number(&of::NODE_INFO, &[&node.label(), &name], 1.0);
+        }
         snapshot.number(&of::START_TIME, &[], self.started_at.0 as f64 / 1000.0);
         let usage = process::usage();
         let files = open_files::usage();

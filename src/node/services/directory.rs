@@ -93,7 +93,8 @@ impl NodeDirectory {
             let leader = self.topics.leader(DIRECTORY_TOPIC, PARTITION);
             let me = self.topics.control().node();
             if let Some(leader) = leader.filter(|leader| Some(leader.node) != me) {
-                return Err(DirectoryError::Elsewhere(leader));
+                let name = self.topics.name_of(leader.node);
+                return Err(DirectoryError::Elsewhere(leader, name));
             }
             let host = self.topic().and_then(|topic| self.hosts.get(topic, PARTITION));
             if let Some(host) = host

@@ -116,6 +116,7 @@ impl Base {
     pub(super) fn info(&self) -> Arc<NodeInfo> {
         Arc::new(NodeInfo {
             node_id: self.data_dir.node_id().to_owned(),
+            name: self.settings.node.shown_name(),
             rpc_addr: advertised_rpc(&self.settings, self.rpc_addr),
             version: env!("CARGO_PKG_VERSION").into(),
         })

@@ -29,6 +29,7 @@ use super::ports::{FrontendContext, Port, Ports, RequestedFaults, Sockets};
 use super::shards::Shards;
 use super::{ClusterView, MirrorPlan, Node, NodeError, Surroundings, mirror, supervisor};
 use crate::actors::groups::Groups;
+use crate::actors::log::HistoryContext;
 use crate::actors::log::IoPool;
 use crate::actors::observer::Observer;
 use crate::actors::peers::PeerPost;
@@ -208,6 +209,7 @@ impl Base {
         let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
         let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));
         let (shards, peers) = (Shards::new(&root, &settings), Arc::<Peers>::default());
+        let leadership = Arc::new(Leadership::new(Arc::clone(&clock)));
         let partition_context = PartitionContext {
             settings: Arc::clone(&settings),
             disk,
@@ -217,12 +219,12 @@ impl Base {
             shard: shards.thread(0),
             shards,
             io_pool: Arc::new(IoPool::new(files, journal)),
-            history: Arc::default(),
+            history: Arc::new(HistoryContext::new(leadership.names().clone())),
             index_memory: Arc::new(IndexMemory::new(settings.tables.index_bytes_max.len())),
             store: settings.store.url.as_ref().map(|_| Arc::default()),
             suspects: Arc::default(),
             groups: Arc::<Groups>::default(),
-            leadership: Arc::new(Leadership::new(Arc::clone(&clock))),
+            leadership,
             post: Arc::clone(&peers) as Arc<dyn PeerPost>,
             plugins: plugins::spawn(&root, &settings, &logger),
             tls: certificates.as_ref().map(|it| it.tls.client().expecting(ExpectedServer::Node)),
@@ -416,6 +418,7 @@ impl Base {
             crashes: Arc::clone(&self.crashes),
             peers: Arc::clone(&self.peers),
             copies,
+            names: context.leadership.names().clone(),
             tree: OnceLock::new(),
             certificates: self.certificates.clone(),
             authenticator: Arc::clone(&access.authenticator),

@@ -67,7 +67,7 @@ fn a_restored_cluster_begins_new_logs_and_that_is_no_tampering() {
     let (status, text) =
         ask(cluster.node(1), &["audit", "verify", "--cluster", "--data-dir", &directory]);
     assert_eq!(status, Some(0), "{text}");
-    assert!(text.contains("n1 before a restore: ") && text.contains("\nn1: "), "{text}");
+    assert!(text.contains("node 1 before a restore: ") && text.contains(" (node 1): "), "{text}");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn the_topic_has_the_entries_of_each_node_and_reveals_a_recreated_file() {
     until("each node's refusal was copied", || {
         let (_, text) = duramen(&tail);
         (1..=3).all(|node| {
-            let by_it = |line: &str| line.starts_with(&format!("n{node} "));
+            let by_it = |line: &str| line.starts_with(&format!("n{node} (node {node}) "));
             text.lines()
                 .any(|line| by_it(line) && line.contains("mallory not permitted to produce"))
         })
@@ -161,7 +161,8 @@ fn lines_that_are_missing_at_an_end_show_and_a_node_that_lost_some_goes_on_copyi
     found(compare(), "no node copied any line");
     fs::write(&file, part(0, 3)).unwrap();
     found(verify(), &format!("the log ends with line 3, but line {last} was already copied"));
-    let other = |line: u64| format!("the log ends with line 3, but n1 copied lines up to {line}");
+    let other =
+        |line: u64| format!("the log ends with line 3, but n1 (node 1) copied lines up to {line}");
     found(compare(), &other(last));
     // An attacker who removes lines can also claim that they were never copied, but other nodes have them.
     audit::set_copied(&place.join(audit::DIRECTORY), 3).unwrap();
@@ -173,17 +174,17 @@ fn lines_that_are_missing_at_an_end_show_and_a_node_that_lost_some_goes_on_copyi
     let tail = [&["audit", "tail", "-n", "10000"], &at[..]].concat();
     until("it says so itself", || {
         let told = format!("lines behind 3 are missing: line {last} was copied");
-        duramen(&tail).1.lines().any(|line| line.starts_with("n1 4 ") && line.contains(&told))
+        duramen(&tail)
+            .1
+            .lines()
+            .any(|line| line.starts_with("n1 (node 1) 4 ") && line.contains(&told))
     });
     until("eve is refused", || is_refused_by(&issuer, cluster.node(1), "eve"));
     until("what is noted since is copied", || {
         let is_it = |line: &str| line.starts_with("n1 ") && line.contains("eve not permitted");
         duramen(&tail).1.lines().any(is_it)
     });
-    found(
-        compare(),
-        &format!("line 4 of n1 comes after line {last} and differs from its first copy"),
-    );
+    found(compare(), &format!("line 4 comes after line {last} and differs from its first copy"));
 }
 
 #[test]

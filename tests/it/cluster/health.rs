@@ -75,7 +75,7 @@ fn finish_upgrade_names_all_nodes_that_are_behind_also_the_one_that_is_asked() {
         block_on(control.change(Command::Register(newer.clone()))).is_ok()
     });
     let (code, text) = ask(&cluster, &["finish-upgrade"]);
-    assert!(code == 1 && text.contains("node 1 (n1") && text.contains("node 2 (n2"), "{text}");
+    assert!(code == 1 && text.contains("n1 (node 1") && text.contains("n2 (node 2"), "{text}");
     assert!(!text.contains("n3"), "{text}");
     let (_, text) = ask(&cluster, &["health"]);
     let versions: Vec<_> = text.lines().filter(|line| line.contains("99.0.0 (n3)")).collect();

@@ -10,6 +10,7 @@ mod identity;
 mod init;
 mod interrupted;
 mod minority;
+mod names;
 mod orchestrated;
 mod order;
 mod reports;

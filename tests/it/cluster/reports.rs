@@ -39,7 +39,7 @@ fn a_partition_without_a_majority_is_reported_by_explain_readyz_describe_and_hea
         let told = explained(node, subject);
         assert_eq!(told["reason"], "no_majority", "{told}");
         let sentence = told["sentence"].as_str().unwrap();
-        assert!(sentence.contains("node 2 (n2") && sentence.contains("node 3 (n3"), "{told}");
+        assert!(sentence.contains("n2 (node 2") && sentence.contains("n3 (node 3"), "{told}");
     }
     let (status, text) = readyz(node);
     assert_eq!(status, 200, "a rolling restart must not wait for a majority: {text}");

@@ -37,7 +37,11 @@ fn a_key_stays_deleted_when_a_follower_that_missed_its_tombstone_leads() {
     let request = pb::CompactTopicRequest { name: TOPIC.into() };
     block_on(cluster.admin(leader).compact_topic(request)).unwrap();
     cluster.until("the leader waits for the follower that is still connected", |_| {
-        partition.compaction().unwrap().reason.contains(&format!("follower on node {away_id}"))
+        partition
+            .compaction()
+            .unwrap()
+            .reason
+            .contains(&format!("follower on n{away} (node {away_id})"))
     });
     assert_eq!(offsets(cluster.node(leader)), [0, 1, 2, 3]);
 
@@ -53,7 +57,7 @@ fn a_key_stays_deleted_when_a_follower_that_missed_its_tombstone_leads() {
     let address = cluster.node(leader).rpc_addr().to_string();
     let explained = run(&["explain", "partition", "t/0", "--addr", &address], b"").stdout;
     let explained = String::from_utf8(explained).unwrap();
-    let named = format!("tombstones stay because node {away_id} (n{away}");
+    let named = format!("tombstones stay because n{away} (node {away_id}");
     assert!(explained.contains(&named), "{explained}");
 
     cluster.restart(away);

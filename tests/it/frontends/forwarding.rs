@@ -130,7 +130,7 @@ async fn a_leader_that_is_gone_is_a_definite_refusal_and_one_that_goes_is_an_unk
     .await;
     let info = gone.get_details_error_info().unwrap();
     assert_eq!((gone.code(), &*info.metadata["definite"]), (Code::Unavailable, "true"));
-    assert!(gone.message().contains("node 2 at"), "{}", gone.message());
+    assert!(gone.message().contains("node 2"), "{}", gone.message());
     follower.topics.led_by_nobody("log", 0);
     let nobody = client.produce_once(produce("log", 0, 3)).await.unwrap_err();
     assert!(nobody.message().contains("no node is known to lead log/0"), "{}", nobody.message());
@@ -194,7 +194,7 @@ async fn a_node_without_a_replica_refers_a_reader_to_one_that_has_it() {
     let request = pb::FetchRequest { topic: "orders".into(), ..Default::default() };
     let status = server.duramen().await.fetch_once(request).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition);
-    let told = "this node has no replica of orders/0: ask node 2 (10.0.0.2:8400)";
+    let told = "this node has no replica of orders/0: ask two (node 2, 10.0.0.2:8400)";
     assert_eq!(status.message(), told);
     let described = pb::DescribeRequest { topic: "orders".into() };
     let described = server.duramen().await.describe(described).await.unwrap().into_inner();

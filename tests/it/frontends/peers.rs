@@ -181,12 +181,12 @@ fn unknown_peers_are_rejected_with_the_reason() {
             (
                 |i| i.to = 3,
                 Denial::NotNow,
-                "node 1 looks for node 3 with the directory uuid-of-2, and this is node 2",
+                "1 (node 1) looks for node 3 with the directory uuid-of-2, and this is 2 (node 2)",
             ),
             (
                 |i| i.to_uuid = "old".into(),
                 Denial::NotNow,
-                "with the directory old, and this is node 2",
+                "with the directory old, and this is 2 (node 2)",
             ),
             (
                 |i| (i.protocol_min, i.protocol_max) = (3, 4),
@@ -208,7 +208,7 @@ fn unknown_peers_are_rejected_with_the_reason() {
         let Err(ClientError::Refused(refusal)) = introduce(address, introduction()).await else {
             panic!("a removed node was let in")
         };
-        assert!(refusal.message.contains("node 1 was removed from the cluster"), "{refusal}");
+        assert!(refusal.message.contains("1 (node 1) was removed from the cluster"), "{refusal}");
     });
 }
 
@@ -245,7 +245,7 @@ fn a_member_that_speaks_for_another_node_is_cut_off() {
         assert_eq!(notices.next().await.unwrap(), Some(1), "its own word is taken");
         frames.send(frame(N3)).await.unwrap();
         let Err(ClientError::Refused(refusal)) = notices.next().await else { panic!("taken") };
-        assert_eq!(refusal.message, "node 1 sent a message from n3#1 to n2#2");
+        assert_eq!(refusal.message, "1 (node 1) sent a message from n3#1 to n2#2");
         assert_eq!(receiver.arrived.count(), 1);
     });
 }

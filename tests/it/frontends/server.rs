@@ -105,7 +105,7 @@ pub fn backend(partition: &MemoryPartition, address: SocketAddr) -> Backend<Memo
     let (node_id, rpc_addr) = ("node-under-test".to_owned(), address.to_string());
     Backend {
         topics: MemoryTopics::of_one(partition, &node_id, &rpc_addr),
-        node: Arc::new(NodeInfo { node_id, rpc_addr, version: "1.2.3".into() }),
+        node: Arc::new(NodeInfo { node_id, name: "n1".into(), rpc_addr, version: "1.2.3".into() }),
         readiness: Arc::<ReportedReadiness>::default(),
         clock: clock.clone(),
         counters: Arc::default(),

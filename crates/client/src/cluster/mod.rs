@@ -182,6 +182,12 @@ impl ClusterClient {
         !is_connected && self.routes().addresses().is_empty()
     }
 
+    /// The names of the members by their numbers, as a node last listed them.
+    #[doc(hidden)]
+    pub fn node_names(&self) -> std::collections::BTreeMap<u32, String> {
+        self.routes().names.clone()
+    }
+
     /// A connection to any node, for calls that all nodes take.
     ///
     /// # Errors

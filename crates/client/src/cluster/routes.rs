@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 #[derive(Debug, Clone, Default)]
 pub struct Routes {
     nodes: BTreeMap<u32, String>,
+    /// The names of the nodes, for people.
+    pub names: BTreeMap<u32, String>,
     topics: HashMap<String, BTreeMap<u32, Route>>,
 }
 
@@ -22,10 +24,12 @@ impl Routes {
     /// Takes over a node's metadata, except leaders whose term is older than the known one. A node that does not
     /// know the whole catalogue yet makes the client forget nothing: it may be cut off from the others.
     pub fn learn(&mut self, metadata: pb::MetadataResponse) {
-        let nodes = metadata.nodes.into_iter().filter(|node| !node.rpc_addr.is_empty());
         if !metadata.incomplete {
             self.nodes.clear();
+            self.names.clear();
         }
+        self.names.extend(metadata.nodes.iter().map(|node| (node.id, node.name.clone())));
+        let nodes = metadata.nodes.into_iter().filter(|node| !node.rpc_addr.is_empty());
         self.nodes.extend(nodes.map(|node| (node.id, node.rpc_addr)));
         let mut before = std::mem::take(&mut self.topics);
         for topic in metadata.topics {

@@ -2,6 +2,7 @@
 //! and checks that each node's lines form one chain without gaps.
 
 use super::CUT_OFF;
+use crate::names::Names;
 use crate::{Class, ClusterAddress, Failure};
 use duramen_client::{Chunk, Consistency, FetchOptions, Position, Target};
 use duramen_model::TERM_STEP;
@@ -25,10 +26,21 @@ pub(super) struct Copies {
     nodes: BTreeMap<String, Lines>,
     /// The nodes of the clusters from which this one was restored. They had the same numbers, and other logs.
     earlier: Vec<(String, Lines)>,
+    /// Of the present cluster's nodes.
+    names: Names,
     /// How many restores lie before the last batch, by its term. A node cannot choose the term of its copies.
     restores: u64,
-    faults: Vec<String>,
+    faults: Vec<(Writer, String)>,
     more_faults: u64,
+}
+
+/// The node that wrote a line.
+#[derive(Debug, Clone)]
+pub(super) struct Writer {
+    /// The key of its records: its number, as in `n2`.
+    pub label: String,
+    /// As [`Copies::restores`] at that line.
+    restores: u64,
 }
 
 /// The lines of one node.
@@ -71,9 +83,10 @@ impl Copies {
     pub async fn read(
         &mut self,
         address: &ClusterAddress,
-        mut each: impl FnMut(&str, AuditEntry),
+        mut each: impl FnMut(Writer, AuditEntry),
     ) -> Result<(), Failure> {
         let cluster = address.connect(None).await?;
+        self.names = Names::of(&cluster);
         let options = FetchOptions {
             position: Position::Start,
             chunk_bytes_max: 0,
@@ -92,7 +105,7 @@ impl Copies {
     fn take(
         &mut self,
         chunk: &Chunk,
-        each: &mut impl FnMut(&str, AuditEntry),
+        each: &mut impl FnMut(Writer, AuditEntry),
     ) -> Result<(), Failure> {
         let damaged = |what: String| Failure::new(Class::Io, format!("{AUDIT_TOPIC}/0: {what}"));
         for batch in batches(&chunk.batches) {
@@ -107,7 +120,7 @@ impl Copies {
                 };
                 let (node, line) = (text(record.key), text(record.value));
                 if let Some(entry) = self.line(offset, &node, &line) {
-                    each(&node, entry);
+                    each(Writer { label: node, restores: self.restores }, entry);
                 }
             }
         }
@@ -125,20 +138,20 @@ impl Copies {
 
     /// Checks one line. Returns its entry, unless it is damaged or was copied before.
     fn line(&mut self, offset: Offset, node: &str, line: &str) -> Option<AuditEntry> {
-        let node_shown = escape::one_line(node);
         let mut chain = None;
         let entry = match verify_line(&mut chain, line) {
             Ok(entry) => entry,
             Err(fault) => {
-                self.fault(format!("offset {offset}, of {node_shown}: {fault}"));
+                self.fault(node, format!("offset {offset}: {fault}"));
                 return None;
             }
         };
         let hash = chain.map(|chain| chain.hash).unwrap_or_default();
         if self.nodes.len() >= NODES_MAX && !self.nodes.contains_key(node) {
-            self.fault(format!(
-                "offset {offset}: the topic has lines of more than {NODES_MAX} nodes"
-            ));
+            self.fault(
+                node,
+                format!("offset {offset}: the topic has lines of more than {NODES_MAX} nodes"),
+            );
             return None;
         }
         let known = self.nodes.entry(node.to_owned()).or_default();
@@ -151,20 +164,26 @@ impl Copies {
             // Later lines must follow this one.
             let last = known.last();
             known.begin_anew(number);
-            self.fault(format!(
-                "offset {offset}: line {number} of {node_shown} comes after line {last} and \
+            self.fault(
+                node,
+                format!(
+                    "offset {offset}: line {number} comes after line {last} and \
                  differs from its first copy: the node's file was truncated, restored from an \
                  older copy or rewritten"
-            ));
+                ),
+            );
         } else if number != known.last() + 1 {
             let (from, to) = (known.last() + 1, number - 1);
             *known = Lines { first: number, ..Lines::default() };
-            self.fault(format!("lines {from} to {to} of {node_shown} were not copied"));
+            self.fault(node, format!("lines {from} to {to} were not copied"));
         } else if entry.previous != known.last_hash {
-            self.fault(format!(
-                "offset {offset}: line {number} of {node_shown} does not contain the hash of the \
+            self.fault(
+                node,
+                format!(
+                    "offset {offset}: line {number} does not contain the hash of the \
                  line before it"
-            ));
+                ),
+            );
         }
         let known = self.nodes.entry(node.to_owned()).or_default();
         known.marks.push(mark(&hash));
@@ -172,12 +191,41 @@ impl Copies {
         Some(entry)
     }
 
-    fn fault(&mut self, what: String) {
+    fn fault(&mut self, node: &str, what: String) {
         if self.faults.len() < FAULTS_MAX {
-            self.faults.push(what);
+            self.faults.push((Writer { label: node.into(), restores: self.restores }, what));
         } else {
             self.more_faults += 1;
         }
+    }
+
+    /// The name of a writer. It is not known for one before a restore, whose number another node has now.
+    pub fn name(&self, writer: &Writer) -> Option<&str> {
+        let number =
+            Names::number_in(&writer.label).filter(|_| writer.restores == self.restores)?;
+        self.names.get(number)
+    }
+
+    /// A writer for people.
+    pub fn shown(&self, writer: &Writer) -> String {
+        self.shown_label(&writer.label, writer.restores == self.restores)
+    }
+
+    fn shown_label(&self, label: &str, is_current: bool) -> String {
+        let shown = match Names::number_in(label) {
+            Some(number) if is_current => self.names.full(number),
+            Some(number) => format!("node {number} before a restore"),
+            None => label.into(),
+        };
+        escape::one_line(&shown).into_owned()
+    }
+
+    /// All chains, the earlier ones first, with their nodes for people.
+    fn chains(&self) -> impl Iterator<Item = (String, bool, &Lines)> {
+        let earlier = self.earlier.iter().map(|(node, lines)| (node, false, lines));
+        let current = self.nodes.iter().map(|(node, lines)| (node, true, lines));
+        let all = earlier.chain(current);
+        all.map(|(node, is_current, lines)| (self.shown_label(node, is_current), is_current, lines))
     }
 
     /// Lists the lines of each node.
@@ -190,7 +238,8 @@ impl Copies {
                 0 => String::new(),
                 more => format!("; and {more} more"),
             };
-            let faults = format!("{}{more}", self.faults.join("; "));
+            let each = self.faults.iter().map(|(by, what)| format!("{}: {what}", self.shown(by)));
+            let faults = format!("{}{more}", each.collect::<Vec<_>>().join("; "));
             return Err(Failure::new(
                 Class::Io,
                 "the copies in the topic _audit are not consistent",
@@ -199,15 +248,12 @@ impl Copies {
             .advice("compare with the nodes' own files: duramen audit verify --data-dir DIR"));
         }
         let mut text = String::new();
-        let earlier = self.earlier.iter().map(|(node, lines)| (node, " before a restore", lines));
-        let current = self.nodes.iter().map(|(node, lines)| (node, "", lines));
-        for (node, when, lines) in earlier.chain(current) {
+        for (node, _, lines) in self.chains() {
             let (count, first, last) = (lines.marks.len(), lines.first, lines.last());
-            let node = escape::one_line(node);
             // Writing to a text cannot fail.
             let _ = writeln!(
                 text,
-                "{node}{when}: {count} lines, numbers {first} to {last}: each follows the one before"
+                "{node}: {count} lines, numbers {first} to {last}: each follows the one before"
             );
         }
         if text.is_empty() {
@@ -225,9 +271,9 @@ impl Copies {
         let of = |lines: &Lines| {
             own.iter().filter(|(number, mark)| lines.mark(*number) == Some(*mark)).count() as u64
         };
-        let nodes = self.nodes.iter().map(|(node, lines)| (of(lines), node, lines));
-        let earlier = self.earlier.iter().map(|(node, lines)| (of(lines), node, lines));
-        let nodes = earlier.filter(|(same, ..)| *same > 0).chain(nodes);
+        let nodes = self.chains().filter_map(|(node, is_current, lines)| {
+            Some((of(lines), node, lines)).filter(|(same, ..)| is_current || *same > 0)
+        });
         let Some((same, node, lines)) = nodes.max_by_key(|(same, ..)| *same) else {
             return Err(Failure::new(Class::Io, "nothing was copied yet"));
         };
@@ -238,19 +284,19 @@ impl Copies {
         match changed {
             Some((number, _)) => Err(Failure::new(
                 Class::Io,
-                format!("line {number} differs from the copy of {}", escape::one_line(node)),
+                format!("line {number} differs from the copy of {node}"),
             )
             .cause("the file was rewritten, or belongs to another node")),
             None if same == 0 => {
                 Err(Failure::new(Class::Io, "no node copied any line of this directory"))
             }
             None if end < lines.last() => {
-                let (node, last) = (escape::one_line(node), lines.last());
+                let last = lines.last();
                 let error =
                     format!("the log ends with line {end}, but {node} copied lines up to {last}");
                 Err(Failure::new(Class::Io, error).cause(CUT_OFF))
             }
-            None => Ok((escape::one_line(node).to_string(), same)),
+            None => Ok((node, same)),
         }
     }
 }
@@ -304,10 +350,10 @@ mod tests {
         let (copied, next) = (lines(&mut chain, 41, "a"), lines(&mut chain, 2, "a"));
         let mut copies = Copies::default();
         assert_eq!(take(&mut copies, &copied).len(), 41);
-        assert_eq!(copies.compare(&own(&copied)).unwrap(), ("n1".into(), 41));
+        assert_eq!(copies.compare(&own(&copied)).unwrap(), ("node 1".into(), 41));
         assert_eq!(copies.compare(&own(&[copied.clone(), next].concat())).unwrap().1, 41);
         let refused = copies.compare(&own(&copied[..30])).unwrap_err();
-        assert_eq!(refused.error, "the log ends with line 30, but n1 copied lines up to 41");
+        assert_eq!(refused.error, "the log ends with line 30, but node 1 copied lines up to 41");
         assert!(copies.compare(&[]).unwrap_err().error.contains("no node copied any line"));
     }
 
@@ -324,7 +370,7 @@ mod tests {
         let cause = copies.report().unwrap_err().cause.unwrap();
         assert!(
             cause.starts_with(
-                "offset 0: line 21 of n1 comes after line 41 and differs from its first copy"
+                "node 1: offset 0: line 21 comes after line 41 and differs from its first copy"
             ) && !cause.contains("; "),
             "{cause}"
         );
@@ -338,9 +384,6 @@ mod tests {
         assert_eq!(take(&mut copies, &anew), [1, 2, 3]);
         assert_eq!(copies.compare(&own(&anew)).unwrap().1, 3);
         let cause = copies.report().unwrap_err().cause.unwrap();
-        assert!(
-            cause.contains("line 1 of n1 comes after line 9") && !cause.contains("; "),
-            "{cause}"
-        );
+        assert!(cause.contains("line 1 comes after line 9") && !cause.contains("; "), "{cause}");
     }
 }

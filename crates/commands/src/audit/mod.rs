@@ -149,15 +149,15 @@ fn tail(
     cluster: Option<&ClusterAddress>,
 ) -> Result<(), Failure> {
     let mut last = VecDeque::new();
-    let mut keep = |node: Option<String>, entry: AuditEntry| {
+    let mut keep = |node: Option<copies::Writer>, entry: AuditEntry| {
         last.push_back((node, entry));
         if last.len() > lines {
             last.pop_front();
         }
     };
+    let mut copies = Copies::default();
     let read = if let Some(address) = cluster {
-        let mut copies = Copies::default();
-        block_on(copies.read(address, |node, entry| keep(Some(node.into()), entry)))
+        block_on(copies.read(address, |node, entry| keep(Some(node), entry)))
     } else {
         place.read(|entry| keep(None, entry)).map(drop)
     };
@@ -169,9 +169,11 @@ fn tail(
     }
     let shown = last.iter().map(|(node, entry)| match (json, node) {
         (true, None) => json_line(entry),
-        (true, Some(node)) => json_line(&Copied { node, entry }),
+        (true, Some(node)) => {
+            json_line(&Copied { node: &node.label, node_name: copies.name(node), entry })
+        }
         (false, None) => line(entry),
-        (false, Some(node)) => format!("{node} {}", line(entry)),
+        (false, Some(node)) => format!("{} {}", copies.shown(node), line(entry)),
     });
     stdout::write(shown.collect::<String>().as_bytes())?;
     read
@@ -181,6 +183,7 @@ fn tail(
 #[derive(Serialize)]
 struct Copied<'a> {
     node: &'a str,
+    node_name: Option<&'a str>,
     #[serde(flatten)]
     entry: &'a AuditEntry,
 }

@@ -167,9 +167,9 @@ async fn unconfirmed(about: &About, generation: u64) -> Result<Vec<String>, Fail
                 Err(_) => format!("no confirmation within {} s", CONFIRM_MAX.as_secs()),
             };
         Some(format!(
-            "node {} ({}, {}) was not reached, and may let every client in until it hears from the \
+            "{} was not reached, and may let every client in until it hears from the \
              others; stop it, or start it with DURAMEN_ACCESS_ENABLED=true ({why})",
-            node.id, node.name, node.rpc_addr
+            duramen_model::NodeId(node.id).named_at(&node.name, &node.rpc_addr)
         ))
     });
     Ok(join_all(asked).await.into_iter().flatten().collect())

@@ -1,6 +1,6 @@
 //! `duramen topic compact`, and what commands show of compaction.
 
-use super::{About, Class, Failure, align, block_on, dash, failed, in_time, node_name};
+use super::{About, Class, Failure, Names, align, block_on, dash, failed, in_time};
 use crate::progress::Progress;
 use clap::Args;
 use duramen_client::ClientError;
@@ -35,12 +35,12 @@ pub(super) fn run(args: Compact) -> Result<(), Failure> {
     let progress = if args.no_wait { Progress::none() } else { Progress::begin(Some(0)) };
     let state = block_on(compact(&args, &progress));
     progress.end();
-    let state = state?;
-    args.about.shape.print(&state, as_text)?;
+    let (state, names) = state?;
+    names.print(args.about.shape, &state, as_text)?;
     let name = &args.name;
     let advice = format!("`duramen topic describe {name}` shows all replicas");
     for replica in &state.replicas {
-        let place = format!("{name}/{} on node {}", replica.partition, replica.node);
+        let place = format!("{name}/{} on {}", replica.partition, names.full(replica.node));
         let (class, cause) = match &replica.compaction {
             None => (Class::Temporary, &replica.error),
             Some(one) if !one.requested && FAILED.contains(&&*one.state) => {
@@ -54,7 +54,7 @@ pub(super) fn run(args: Compact) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn compact(args: &Compact, progress: &Progress) -> Result<TopicCompaction, Failure> {
+async fn compact(args: &Compact, progress: &Progress) -> Result<(TopicCompaction, Names), Failure> {
     let name = &args.name;
     let cluster = in_time(args.about.cluster.connect(None)).await?;
     let mut admin = in_time(async { cluster.admin().await.map_err(failed) }).await?;
@@ -93,15 +93,15 @@ async fn compact(args: &Compact, progress: &Progress) -> Result<TopicCompaction,
             *same = missed;
         }
     }
-    Ok(state)
+    Ok((state, Names::of(&cluster)))
 }
 
 /// A row for each replica, and why some do not shrink.
-pub(super) fn as_text(topic: &TopicCompaction) -> String {
+pub(super) fn as_text(topic: &TopicCompaction, names: &Names) -> String {
     let heads =
         ["PARTITION", "NODE", "COMPACTION", "KEPT", "WAITING", "RECLAIMED", "REMOVED", "LAST PASS"];
     let mut rows = vec![heads.map(String::from).to_vec()];
-    rows.extend(topic.replicas.iter().map(row));
+    rows.extend(topic.replicas.iter().map(|replica| row(replica, names)));
     let mut text = align(&rows);
     let mut explained = BTreeSet::new();
     let reasons = topic.replicas.iter().filter_map(|replica| {
@@ -112,7 +112,7 @@ pub(super) fn as_text(topic: &TopicCompaction) -> String {
         // Of the replicas of a partition that are in the same state, one speaks for all.
         let is_new = !PLAIN.contains(&state) && explained.insert((replica.partition, state));
         (is_new && !reason.is_empty()).then(|| {
-            format!("partition {} on node {}: {reason}\n", replica.partition, replica.node)
+            format!("partition {} on {}: {reason}\n", replica.partition, names.full(replica.node))
         })
     });
     let reasons: String = reasons.take(REASONS_MAX).collect();
@@ -122,8 +122,8 @@ pub(super) fn as_text(topic: &TopicCompaction) -> String {
     text
 }
 
-fn row(replica: &ReplicaCompaction) -> Vec<String> {
-    let mut row = vec![replica.partition.to_string(), node_name(replica.node)];
+fn row(replica: &ReplicaCompaction, names: &Names) -> Vec<String> {
+    let mut row = vec![replica.partition.to_string(), names.short(replica.node)];
     let Some(one): Option<&Compaction> = replica.compaction.as_ref() else {
         row.extend(["unknown".into(), dash(), dash(), dash(), dash(), dash()]);
         return row;
@@ -163,9 +163,9 @@ mod tests {
             replica(2, Some(waiting), ""),
             replica(3, None, "it does not answer"),
         ];
-        let text = as_text(&TopicCompaction { replicas });
+        let text = as_text(&TopicCompaction { replicas }, &Names::example());
         assert_eq!(text.matches("3.0 MiB").count(), 2, "{text}");
-        let reasons = "\n\npartition 0 on node 1: all is in the open segment\n\
+        let reasons = "\n\npartition 0 on n1 (node 1): all is in the open segment\n\
                        partition 0 on node 3: it does not answer\n";
         assert!(text.ends_with(reasons), "{text}");
     }

@@ -1,6 +1,6 @@
 //! `duramen group`: lists and describes consumer groups, sets their positions, and deletes them.
 
-use super::{About, Class, Consent, Failure, align, block_on, dash, node_name, stdout};
+use super::{About, Class, Consent, Failure, Names, align, block_on, dash, stdout};
 use crate::consume::{NotAPosition, now, parse_position};
 use crate::table::time_ms;
 use clap::{Args, Subcommand};
@@ -151,8 +151,11 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
             about.shape.print(&ListGroupsResponse { groups }, as_table)
         }
         Act::Describe(One { name, about }) => {
-            let group = about.asked_of_cluster(async |cluster| described(cluster, &name).await);
-            about.shape.print(&block_on(group).map_err(|failure| unknown(failure, &name))?, as_text)
+            let asked = about.asked_of_cluster(async |cluster| {
+                Ok((described(cluster, &name).await?, Names::of(cluster)))
+            });
+            let (group, names) = block_on(asked).map_err(|failure| unknown(failure, &name))?;
+            names.print(about.shape, &group, as_text)
         }
         Act::Reset(reset) => self::reset(reset),
         Act::Delete(Delete { name, yes, about }) => {
@@ -353,15 +356,15 @@ fn as_table(listed: &ListGroupsResponse) -> String {
     align(&rows)
 }
 
-fn as_text(group: &GroupDescription) -> String {
+fn as_text(group: &GroupDescription, names: &Names) -> String {
     let mut text = format!(
-        "group {}: {}, lag {}, unread {}, generation {}, coordinated by node {}\n",
+        "group {}: {}, lag {}, unread {}, generation {}, coordinated by {}\n",
         one_line(&group.group),
         group.state,
         number(group.lag),
         number(group.unread),
         group.generation,
-        node_name(group.coordinator)
+        names.full(group.coordinator)
     );
     let assignor = if group.assignor.is_empty() { dash() } else { group.assignor.clone() };
     let kind = group_type(&group.group_type);
@@ -458,14 +461,17 @@ mod tests {
             ..Default::default()
         };
         let member = GroupMember { id: "m1".into(), client: "c".into(), ..Default::default() };
-        let text = as_text(&GroupDescription {
-            group: "billing".into(),
-            state: "Stable".into(),
-            members: vec![member],
-            partitions: vec![partition(0, "m1"), partition(1, "m1"), partition(2, "")],
-            lag: Some(21),
-            ..Default::default()
-        });
+        let text = as_text(
+            &GroupDescription {
+                group: "billing".into(),
+                state: "Stable".into(),
+                members: vec![member],
+                partitions: vec![partition(0, "m1"), partition(1, "m1"), partition(2, "")],
+                lag: Some(21),
+                ..Default::default()
+            },
+            &Names::example(),
+        );
         assert!(text.starts_with("group billing: Stable, lag 21, "), "{text}");
         assert!(text.contains("orders:0,1\n"), "{text}");
         assert!(text.contains("orders  2          3         10   7    -  "), "{text}");

@@ -22,6 +22,7 @@ pub mod topic;
 pub mod transaction;
 pub mod user;
 
+use super::names::Names;
 use super::shape::Shape;
 use super::table::{align, dash};
 use super::{Class, ClusterAddress, Failure, block_on, stdout};
@@ -51,6 +52,16 @@ impl About {
         question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
         block_on(self.asked(question))
+    }
+
+    /// As `ask`, for an answer that has numbers of nodes.
+    fn ask_named<T>(
+        &self,
+        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
+    ) -> Result<(T, Names), Failure> {
+        block_on(self.asked_of_cluster(async |cluster| {
+            Ok((question(&mut cluster.admin().await?).await?, Names::of(cluster)))
+        }))
     }
 
     async fn asked<T>(
@@ -107,11 +118,6 @@ pub fn failed(error: ClientError) -> Failure {
         }
         _ => failure,
     }
-}
-
-/// A node's number for people; a dash for 0.
-fn node_name(node: u32) -> String {
-    if node == 0 { dash() } else { node.to_string() }
 }
 
 /// Waits between two questions about the progress of long work, each time twice as long. Counts the question.

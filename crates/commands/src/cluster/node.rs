@@ -46,7 +46,7 @@ struct List {
 
 #[derive(Debug, Args)]
 struct Leave {
-    /// The node's number, name or UUID [default: the node at --addr].
+    /// The node's name, number or UUID [default: the node at --addr].
     node: Option<String>,
     /// Do not ask for confirmation.
     #[arg(short, long)]
@@ -69,7 +69,7 @@ struct Keep {
 
 #[derive(Debug, Args)]
 struct Replace {
-    /// The dead node's number, name or UUID.
+    /// The dead node's name, number or UUID.
     dead: String,
     /// The node that gets its replicas [default: chosen by the cluster].
     #[arg(long = "by", value_name = "NODE")]
@@ -83,7 +83,7 @@ struct Replace {
 
 #[derive(Debug, Args)]
 struct Remove {
-    /// The dead node's number, name or UUID.
+    /// The dead node's name, number or UUID.
     node: String,
     /// Remove it even if a partition loses the majority of its replicas. Records that only the lost
     /// replicas had are gone.
@@ -158,7 +158,7 @@ impl Keep {
             consent.tell(&done.message);
         }
         for NodeStatus { id, name, .. } in &surplus {
-            eprintln!("waiting until node {id} ({}) has left", one_line(name));
+            eprintln!("waiting until {} has left", one_line(&NodeId(*id).named(name)));
             while !status.nodes.iter().any(|node| node.id == *id && node.state == "removed") {
                 std::thread::sleep(WATCH_INTERVAL);
                 status =
@@ -235,7 +235,7 @@ fn find<'s>(status: &'s ClusterStatus, asked: &str) -> Result<&'s NodeStatus, Fa
     })
 }
 
-/// Number, name, address and whether it is alive: people confuse these.
+/// Name, number, address and whether it is alive: people confuse these.
 fn question(node: &NodeStatus, what: &str) -> String {
     let NodeStatus { id, name, rpc_addr, .. } = node;
     let lives = match node.presence.as_str() {
@@ -246,8 +246,8 @@ fn question(node: &NodeStatus, what: &str) -> String {
         _ => "is dead",
     };
     format!(
-        "node {id}, called {name}, at {rpc_addr}, {lives}.\nIt {what}. It can only come back as a \
-         new node, with an empty data directory."
+        "{} {lives}.\nIt {what}. It can only come back as a new node, with an empty data directory.",
+        NodeId(*id).named_at(name, rpc_addr)
     )
 }
 
@@ -274,10 +274,10 @@ mod tests {
         let meant = find(&status, "n3").unwrap();
         assert_eq!(meant.uuid, "uuid-2", "a name goes before a number");
         let asked = question(meant, "is removed at once");
-        assert!(asked.starts_with("node 2, called n3, at 10.0.0.2:8400, is ALIVE.\n"), "{asked}");
+        assert!(asked.starts_with("n3 (node 2, 10.0.0.2:8400) is ALIVE.\n"), "{asked}");
         assert!(
             question(find(&status, "3").unwrap(), "goes")
-                .contains("called n2, at 10.0.0.3:8400, is dead")
+                .contains("n2 (node 3, 10.0.0.3:8400) is dead")
         );
         assert_eq!(find(&status, "").unwrap().id, 1, "the node that answers");
         assert_eq!(find(&status, "n4").unwrap_err().class, Class::BadInput);

@@ -1,7 +1,7 @@
 //! `duramen cluster`: its subcommands, and the state of a cluster, once or whenever it changes.
 
 use super::topic::{as_table as topics_table, compact_note};
-use super::{About, Class, Failure, align, block_on, failed, node_name, stdout};
+use super::{About, Class, Failure, Names, align, block_on, failed, stdout};
 use crate::shape::json_line;
 use clap::{Args, Subcommand};
 use duramen_client::wire::notes::add_notes;
@@ -9,8 +9,8 @@ use duramen_client::wire::pb::duramen::v1::{
     ClusterStatus, ClusterStatusRequest, FinishUpgradeRequest, ListTopicsRequest,
     ListTopicsResponse, NodeStatus,
 };
-use duramen_model::PROTOCOL;
 use duramen_model::escape::one_line;
+use duramen_model::{NodeId, PROTOCOL};
 use futures_util::future::join_all;
 use serde_json::json;
 use std::fmt::Write;
@@ -203,7 +203,8 @@ impl Health {
         let client = self.about.cluster.connect_to(&node.rpc_addr).await.ok()?;
         let mut status = client.admin().cluster_status(ClusterStatusRequest {}).await.ok()?;
         add_notes(&mut status);
-        let reported = |trouble| format!("{} ({}) reports: {trouble}", node.name, node.rpc_addr);
+        let name = NodeId(node.id).named_at(&node.name, &node.rpc_addr);
+        let reported = |trouble| format!("{name} reports: {trouble}");
         (status.cluster_id == cluster_id).then(|| status.troubles.iter().map(reported).collect())
     }
 
@@ -238,11 +239,12 @@ fn unwell() -> Failure {
 }
 
 pub(super) fn as_text(status: &ClusterStatus) -> String {
+    let names = Names::in_status(status);
     let mut text = format!(
-        "cluster {}, as node {} sees it; controller {} in term {}; protocol {}\n\n{}",
+        "cluster {}, as {} sees it; controller {} in term {}; protocol {}\n\n{}",
         status.cluster_id,
-        node_name(status.node),
-        node_name(status.controller_leader),
+        if status.node == 0 { "this node".into() } else { names.full(status.node) },
+        names.full(status.controller_leader),
         status.controller_term,
         status.protocol,
         nodes_table(&status.nodes)
@@ -268,8 +270,8 @@ pub(super) fn as_text(status: &ClusterStatus) -> String {
 
 pub(super) fn nodes_table(nodes: &[NodeStatus]) -> String {
     let heads = [
-        "NODE",
         "NAME",
+        "NUMBER",
         "STATE",
         "PRESENCE",
         "RPC",
@@ -287,8 +289,8 @@ pub(super) fn nodes_table(nodes: &[NodeStatus]) -> String {
             node.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         labels.sort_unstable();
         rows.push(vec![
-            node_name(node.id),
             node.name.clone(),
+            node.id.to_string(),
             node.state.clone(),
             node.presence.clone(),
             node.rpc_addr.clone(),

@@ -40,10 +40,10 @@ fn status() -> ClusterStatus {
 
 #[test]
 fn a_topic_is_printed_with_its_settings_and_the_states_of_its_replicas() {
-    let text = topic::as_text(&topic());
+    let text = topic::as_text(&topic(), &Names::example());
     assert!(text.contains("topic orders (id 2): 2 partitions, 3 replicas wanted"), "{text}");
     assert!(text.contains("retention_age = 7d"), "{text}");
-    assert!(text.contains("1 2 (joining)"), "{text}");
+    assert!(text.contains("n1 n3 (joining)"), "{text}");
     let table = topic::as_table(&ListTopicsResponse { topics: vec![topic()] });
     assert!(table.lines().nth(1).is_some_and(|line| line.ends_with('1')), "{table}");
 }

@@ -1,7 +1,7 @@
 //! `duramen topic`: creates, lists, describes, alters, compacts and deletes topics, and transfers leadership.
 
 use super::compact::{self, Compact};
-use super::{About, Class, Consent, Failure, align, dash, node_name, stdout};
+use super::{About, Class, Consent, Failure, Names, align, dash, stdout};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, DescribeCompactionRequest,
@@ -110,7 +110,7 @@ struct Transfer {
     /// The partition, for example orders/0.
     #[arg(value_name = "TOPIC/PARTITION", value_parser = place)]
     place: (String, u32),
-    /// The new leader: a node's number, name or UUID [default: any replica that is up to date].
+    /// The new leader: a node's name, number or UUID [default: any replica that is up to date].
     #[arg(long, value_name = "NODE", default_value = "", hide_default_value = true)]
     to: String,
     #[command(flatten)]
@@ -138,13 +138,15 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             let replication_factor = replication_factor.unwrap_or(0);
             let request = CreateTopicRequest { name, partitions, replication_factor, settings };
             let patience = if no_wait { Duration::ZERO } else { LEADERS_MAX };
-            let made = about.ask(async |admin| admin.create_led_topic(request, patience).await)?;
-            about.shape.print(&made, as_text)?;
+            let (made, names) =
+                about.ask_named(async |admin| admin.create_led_topic(request, patience).await)?;
+            names.print(about.shape, &made, as_text)?;
             if no_wait { Ok(()) } else { led(&made) }
         }
         Act::List(List { about }) => {
-            let listed = about.ask(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
-            about.shape.print(&listed, as_table)
+            let (listed, names) =
+                about.ask_named(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
+            names.print(about.shape, &listed, |listed, _| as_table(listed))
         }
         Act::Describe(one) => describe(one),
         Act::Alter(Alter { name, partitions, replication_factor, settings, about }) => {
@@ -156,7 +158,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
                 replication_factor: replication_factor.unwrap_or(0),
                 settings: Some(TopicSettings { values: settings.into_iter().collect() }),
             };
-            let topic = about.ask(async |admin| admin.alter_topic(request).await)?;
+            let (topic, names) = about.ask_named(async |admin| admin.alter_topic(request).await)?;
             if ends_compact && !settings_of(&topic).only_reports_compact() {
                 eprintln!(
                     "warning: Kafka's clients saw {0} as compact, and now retention removes its \
@@ -167,7 +169,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             for note in keys.iter().filter_map(|key| space_note(&topic, key)) {
                 eprintln!("note: {note}");
             }
-            about.shape.print(&topic, as_text)
+            names.print(about.shape, &topic, as_text)
         }
         Act::Compact(args) => compact::run(args),
         Act::Delete(Delete { name, yes, about }) => {
@@ -183,17 +185,14 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
         }
         Act::Transfer(Transfer { place: (topic, partition), to, about }) => {
             let request = TransferLeaderRequest { topic: topic.clone(), partition, to };
-            let done = about.ask(async |admin| admin.transfer_leader(request).await)?;
+            let (done, names) =
+                about.ask_named(async |admin| admin.transfer_leader(request).await)?;
             let leader = done.leader;
-            if about.shape.is_json() {
-                let message =
-                    serde_json::json!({"topic": topic, "partition": partition, "leader": leader});
-                return stdout::write_text(&format!("{message}\n"));
-            }
-            stdout::write_text(&format!(
-                "node {} becomes the leader of {topic}/{partition}\n",
-                node_name(leader)
-            ))
+            let answer =
+                serde_json::json!({"topic": topic, "partition": partition, "leader": leader});
+            names.print(about.shape, &answer, |_, names| {
+                format!("{} becomes the leader of {topic}/{partition}\n", names.full(leader))
+            })
         }
     }
 }
@@ -208,7 +207,7 @@ struct Described {
 }
 
 fn describe(One { name, about }: One) -> Result<(), Failure> {
-    let described = about.ask(async |admin| {
+    let (described, names) = about.ask_named(async |admin| {
         let topic = admin.describe_topic(DescribeTopicRequest { name: name.clone() }).await?;
         let (settings, mut compaction) = (settings_of(&topic), None);
         if settings.asks_compaction() || settings.record_bytes().is_some() {
@@ -222,10 +221,16 @@ fn describe(One { name, about }: One) -> Result<(), Failure> {
         }
         Ok(Described { topic, compaction })
     })?;
-    about.shape.print(&described, |Described { topic, compaction }| match compaction {
-        Some(compaction) => format!("{}\n{}", as_text(topic), compact::as_text(compaction)),
-        None => as_text(topic),
-    })
+    names.print(
+        about.shape,
+        &described,
+        |Described { topic, compaction }, names| match compaction {
+            Some(compaction) => {
+                format!("{}\n{}", as_text(topic, names), compact::as_text(compaction, names))
+            }
+            None => as_text(topic, names),
+        },
+    )
 }
 
 /// Fails if a partition has no leader to take records.
@@ -259,7 +264,7 @@ pub(super) fn as_table(listed: &ListTopicsResponse) -> String {
     align(&rows)
 }
 
-pub(super) fn as_text(topic: &TopicDescription) -> String {
+pub(super) fn as_text(topic: &TopicDescription, names: &Names) -> String {
     let partitions = topic.partitions.len();
     let mut text = format!(
         "topic {} (id {}): {partitions} partition{}, {} replicas wanted of each\n",
@@ -277,7 +282,7 @@ pub(super) fn as_text(topic: &TopicDescription) -> String {
     }
     text += &compact_note(topic).unwrap_or_default();
     let mut rows = vec![["PARTITION", "LEADER", "TERM", "REPLICAS"].map(String::from).to_vec()];
-    rows.extend(topic.partitions.iter().map(row));
+    rows.extend(topic.partitions.iter().map(|partition| row(partition, names)));
     format!("{text}\n{}", align(&rows))
 }
 
@@ -338,18 +343,18 @@ pub(super) fn compact_note(topic: &TopicDescription) -> Option<String> {
 }
 
 /// Replicas that are not plain members are shown with their state.
-fn row(partition: &PartitionPlacement) -> Vec<String> {
+fn row(partition: &PartitionPlacement, names: &Names) -> Vec<String> {
     let replicas: Vec<String> = partition
         .replicas
         .iter()
         .map(|replica| match replica.state.as_str() {
-            "member" | "" => node_name(replica.node),
-            state => format!("{} ({state})", node_name(replica.node)),
+            "member" | "" => names.short(replica.node),
+            state => format!("{} ({state})", names.short(replica.node)),
         })
         .collect();
     vec![
         partition.partition.to_string(),
-        node_name(partition.leader),
+        names.short(partition.leader),
         partition.term.to_string(),
         replicas.join(" "),
     ]

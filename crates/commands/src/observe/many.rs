@@ -3,12 +3,13 @@
 use super::merge::{HOLD_BACK, Merge, RECEIVED};
 use super::tap::{TapArgs, as_text};
 use super::{Class, Failure, block_on, failed, json_line, stdout};
+use crate::names::Names;
 use duramen_client::wire::pb::duramen::v1::{
     ClusterStatusRequest, Envelope, TapRequest, TapResponse,
 };
 use duramen_client::{Client, ClientError, ClientOptions, Tapped};
 use duramen_model::escape::one_line;
-use duramen_model::{Clock, SystemClock};
+use duramen_model::{Clock, NodeId, SystemClock};
 use duramen_observe::Pattern;
 use serde_json::Value;
 use std::fs::File;
@@ -32,10 +33,15 @@ struct Page {
 }
 
 impl Page {
-    fn open(args: &TapArgs, names: Vec<String>) -> Result<Self, Failure> {
+    /// `members` label the participants of a diagram.
+    fn open(args: &TapArgs, names: Vec<String>, members: &Names) -> Result<Self, Failure> {
         let mut output = stdout::buffered()?;
         if args.sequence {
             stdout::settle(output.write_all(b"sequenceDiagram\n"))?;
+            for node in members.numbers() {
+                let (label, name) = (NodeId(node).label(), members.full(node));
+                stdout::settle(writeln!(output, "    participant {label} as {}", one_line(&name)))?;
+            }
         }
         Ok(Self {
             output,
@@ -86,17 +92,18 @@ fn arrow(envelope: &Envelope) -> Option<String> {
     Some(format!("{}\n", one_line(&line)))
 }
 
-/// Opens a tap, and returns the node's name with it.
+/// Opens a tap, and returns the node's name with it. Fills in `members`, if the node says them.
 async fn open(
     address: &str,
     options: ClientOptions,
     request: TapRequest,
+    members: &mut Names,
 ) -> Result<(String, Tapped), ClientError> {
     let client = Client::connect(address, options).await?;
     let status = client.admin().cluster_status(ClusterStatusRequest {}).await;
     let name = status.ok().and_then(|status| {
-        let me = status.nodes.iter().find(|node| node.id == status.node);
-        me.map(|me| me.name.clone())
+        *members = Names::in_status(&status);
+        members.get(status.node).map(String::from)
     });
     let tapped = client.observer().tap(request).await?;
     Ok((name.unwrap_or_else(|| address.to_owned()), tapped))
@@ -106,8 +113,9 @@ async fn open(
 pub fn tap(args: &TapArgs, addresses: &[String], request: &TapRequest) -> Result<(), Failure> {
     let options = args.secure.options()?;
     block_on(async {
-        let (names, responses) = open_all(addresses, &options, request).await?;
-        print(Page::open(args, names)?, responses).await
+        let mut members = Names::default();
+        let (names, responses) = open_all(addresses, &options, request, &mut members).await?;
+        print(Page::open(args, names, &members)?, responses).await
     })
 }
 
@@ -120,11 +128,12 @@ async fn open_all(
     addresses: &[String],
     options: &ClientOptions,
     request: &TapRequest,
+    members: &mut Names,
 ) -> Result<(Vec<String>, Responses), Failure> {
     let (sender, responses) = mpsc::channel(WAITING_MAX);
     let mut names = Vec::new();
     for address in addresses {
-        match open(address, options.clone(), request.clone()).await {
+        match open(address, options.clone(), request.clone(), members).await {
             Ok((name, tapped)) => {
                 tokio::spawn(pass_on(tapped, name.clone(), names.len(), sender.clone()));
                 names.push(name);
@@ -214,7 +223,8 @@ pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
         logs.push(Some(BufReader::new(file).lines()));
     }
     let names = args.from_log.iter().map(|path| stem(path)).collect();
-    let (mut page, mut merge) = (Page::open(args, names)?, Merge::new(logs.len()));
+    let (mut page, mut merge) =
+        (Page::open(args, names, &Names::default())?, Merge::new(logs.len()));
     let wanted = |envelope: &Envelope| {
         pattern.covers(&envelope.path)
             && (args.messages.is_empty() || args.messages.contains(&envelope.message))

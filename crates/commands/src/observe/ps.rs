@@ -70,7 +70,8 @@ fn as_table(tree: &TreeResponse) -> String {
 pub fn headline(tree: &TreeResponse) -> String {
     let TreeResponse { node_id, version, time_ms, taps, tap_dropped, log_dropped, .. } = tree;
     let at = rfc3339(Timestamp(*time_ms));
-    let mut text = format!("node {node_id} (duramen {version}) at {at}");
+    let node = crate::names::name_or_id(&tree.node_name, node_id);
+    let mut text = format!("node {node} (duramen {version}) at {at}");
     if *taps > 0 || *tap_dropped > 0 {
         write!(text, ", {taps} taps, {tap_dropped} messages dropped").expect("text");
     }

@@ -154,6 +154,7 @@ impl<T: TopicsApi> pb::log_server::Log for DuramenLog<T> {
             partitions: partitions.collect(),
             topic,
             node_id: self.node.node_id.clone(),
+            node_name: self.node.name.clone(),
             version: self.node.version.clone(),
         }))
     }

@@ -111,36 +111,43 @@ impl PeerService {
         })
     }
 
+    /// A node of this cluster, for people.
+    fn name(&self, node: NodeId) -> String {
+        node.named(&self.parts.addresses.name_of(node).unwrap_or_default())
+    }
+
     /// Checks an introduction. Returns the number of the node that sent it, and this node's identity.
     fn admit(&self, said: &pb::Introduction) -> Result<(NodeId, &LocalIdentity), Status> {
         let me = self.me()?;
         let node = NodeId(said.node);
         if said.cluster_id != me.cluster_id {
             return Err(Status::permission_denied(format!(
-                "node {node} is of another cluster ({}); this is node {} of cluster {}: start it with \
+                "node {node} is of another cluster ({}); this is {} of cluster {}: start it with \
                  the --join addresses of its own cluster, or on an empty directory to join this one",
                 shown(&said.cluster_id),
-                me.node,
+                self.name(me.node),
                 me.cluster_id
             )));
         }
         if (said.to, said.to_uuid.as_str()) != (me.node.0, me.uuid.as_str()) {
             return Err(Status::failed_precondition(format!(
-                "node {node} looks for node {} with the directory {}, and this is node {} with the \
+                "{} looks for {} with the directory {}, and this is {} with the \
                  directory {}: an address was given to another node, or a directory was wiped or \
                  copied; `duramen node list` shows all addresses",
-                NodeId(said.to),
+                self.name(node),
+                self.name(NodeId(said.to)),
                 shown(&said.to_uuid),
-                me.node,
+                self.name(me.node),
                 me.uuid
             )));
         }
         let uuid = self.member(node, me)?;
         if uuid != said.uuid {
             return Err(Status::permission_denied(format!(
-                "node {node}'s directory is another one than the cluster knows (uuid {}, known is \
+                "the directory of {} is another one than the cluster knows (uuid {}, known is \
                  {uuid}): a wiped directory must not vote; bring the old directory back, or type \
                  `duramen node replace`",
+                self.name(node),
                 shown(&said.uuid)
             )));
         }
@@ -151,10 +158,10 @@ impl PeerService {
     fn member(&self, node: NodeId, me: &LocalIdentity) -> Result<String, Status> {
         match self.parts.addresses.standing(node) {
             MemberState::Member { uuid } => Ok(uuid),
-            MemberState::Removed => Err(removed(node)),
+            MemberState::Removed => Err(removed(&self.name(node))),
             MemberState::Unknown => Err(Status::unavailable(format!(
-                "node {} does not know a node {node} yet; try again later",
-                me.node
+                "{} does not know a node {node} yet; try again later",
+                self.name(me.node)
             ))),
         }
     }
@@ -168,8 +175,9 @@ impl PeerService {
         }
         let spoken = spoken.map_or(String::new(), |p| format!(", its cluster protocol {p}"));
         Err(Status::failed_precondition(format!(
-            "node {node} (version {}) speaks protocols {} to {}, this node {PROTOCOL_MIN} to \
+            "{} with version {} speaks protocols {} to {}, this node {PROTOCOL_MIN} to \
              {PROTOCOL_MAX}{spoken}: upgrade the older one",
+            self.name(node),
             shown(&said.version),
             said.protocol_min,
             said.protocol_max
@@ -197,7 +205,8 @@ impl PeerService {
 
     /// Delivers what a frame holds.
     fn take(&self, from: NodeId, me: NodeId, frame: pb::PeerFrame) -> Result<(), Status> {
-        let wrong = |what: String| Status::invalid_argument(format!("node {from} sent {what}"));
+        let wrong =
+            |what: String| Status::invalid_argument(format!("{} sent {what}", self.name(from)));
         for leads in frame.leads {
             let group = GroupId::from_raw(leads.group);
             let replica = ReplicaId::from_raw(leads.replica).filter(|r| r.node() == from);
@@ -214,7 +223,7 @@ impl PeerService {
             let (group, to) = (message.group, message.to);
             if let Err(why) = self.parts.inbox.deliver(message) {
                 debug!(self.parts.logger, "a peer's message was not delivered"; "peer" => %from,
-                    "group" => %group, "to" => %to, "why" => ?why);
+                    "peer_name" => self.parts.addresses.name_of(from), "group" => %group, "to" => %to, "why" => ?why);
             }
         }
         Ok(())
@@ -238,9 +247,9 @@ fn check_name(extensions: &Extensions, name: Option<&str>) -> Result<(), Status>
 }
 
 /// An exchange ends with this code for no other reason: the other node takes it as its removal from the cluster.
-fn removed(node: NodeId) -> Status {
+fn removed(name: &str) -> Status {
     Status::not_found(format!(
-        "node {node} was removed from the cluster: start it on an empty directory to join again"
+        "{name} was removed from the cluster: start it on an empty directory to join again"
     ))
 }
 
@@ -278,7 +287,7 @@ impl Exchange {
         loop {
             // A removed node gets no more records of the catalogue: it learns of its removal from this error.
             if self.service.parts.addresses.standing(self.from) == MemberState::Removed {
-                return Err(removed(self.from));
+                return Err(removed(&self.service.name(self.from)));
             }
             let frame = tokio::select! {
                 biased;
@@ -345,6 +354,7 @@ impl Peer for Serving {
             })
             .inspect_err(|why| self.service.log_stranger(&said, peer, why))?;
         info!(self.service.parts.logger, "a peer connected"; "peer" => %from,
+            "peer_name" => self.service.parts.addresses.name_of(from),
             "from" => peer.map(|peer| peer.to_string()), "version" => shown(&said.version));
         let (service, me) = (self.service.clone(), me.node);
         let drain = self.drain.clone();

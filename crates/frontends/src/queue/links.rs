@@ -4,6 +4,7 @@ use crate::links::NodeLinks;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1::queue_client::QueueClient;
 use duramen_state::api::partition::LeaderHint;
+use duramen_state::api::queue::QueueApi;
 use std::time::Duration;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
@@ -23,6 +24,7 @@ pub fn shard_asked(headers: &tonic::metadata::MetadataMap) -> u32 {
 /// The way to a shard that another node leads.
 pub(super) struct ShardLink<'r> {
     pub links: &'r NodeLinks,
+    pub queue: &'r dyn QueueApi,
     pub leader: LeaderHint,
     pub shard: u32,
     pub on_behalf_of: &'r str,
@@ -37,7 +39,7 @@ impl ShardLink<'_> {
         request: Q,
         call: impl AsyncFnOnce(&mut QueueClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Refusal> {
-        let Self { links, ref leader, shard, on_behalf_of, time } = *self;
+        let Self { links, queue, ref leader, shard, on_behalf_of, time } = *self;
         let send = move |channel: Channel, mut request: Request<Q>| async move {
             request.metadata_mut().insert(SHARD, MetadataValue::from(shard));
             let mut client = QueueClient::new(channel)
@@ -49,9 +51,9 @@ impl ShardLink<'_> {
         let answer = Box::pin(links.call(&leader.rpc_addr, time, on_behalf_of, request, send));
         answer.await.map_err(|error| match error.code() {
             Some(Code::Unimplemented) => Refusal::not_now(format!(
-                "node {} leads the shard, and runs an earlier release that cannot do this. Nothing was changed: \
+                "{} leads the shard, and runs an earlier release that cannot do this. Nothing was changed: \
                  upgrade that node, and ask again",
-                leader.node
+                queue.name_of(leader)
             )),
             _ => error.into(),
         })

@@ -59,9 +59,20 @@ impl QueueRoute {
             Some(links) => {
                 // The leader may wait as long as this node would.
                 let time = 2 * self.wait_max;
-                Ok(Some(ShardLink { links, leader, shard, on_behalf_of: &scope.client, time }))
+                let queue = &*self.queue;
+                Ok(Some(ShardLink {
+                    links,
+                    queue,
+                    leader,
+                    shard,
+                    on_behalf_of: &scope.client,
+                    time,
+                }))
             }
-            None => Err(Refusal::elsewhere(leader)),
+            None => {
+                let name = self.queue.name_of(&leader);
+                Err(Refusal::elsewhere(leader, format!("{name} leads the namespace: ask there")))
+            }
         }
     }
 

@@ -141,18 +141,8 @@ impl Refusal {
         Self::new(Code::Unknown, NOT_LEADER, "node is not the leader")
     }
 
-    /// Another node coordinates the group.
-    pub fn not_coordinator(coordinator: LeaderHint) -> Self {
-        let LeaderHint { node, rpc_addr, .. } = &coordinator;
-        let message = format!("node {node} ({rpc_addr}) coordinates the group: ask there");
-        let leader = Some(coordinator);
-        Self { leader, ..Self::new(Code::Unavailable, NOT_LEADER, message) }
-    }
-
-    /// Another node leads the namespace, and the request is not forwarded.
-    pub fn elsewhere(leader: LeaderHint) -> Self {
-        let LeaderHint { node, rpc_addr, .. } = &leader;
-        let message = format!("node {node} ({rpc_addr}) leads the namespace: ask there");
+    /// Another node leads or coordinates, and the request is not forwarded. The message names that node.
+    pub fn elsewhere(leader: LeaderHint, message: String) -> Self {
         Self { leader: Some(leader), ..Self::new(Code::Unavailable, NOT_LEADER, message) }
     }
 

@@ -294,6 +294,9 @@ catalogue! {
         "Gossip packets, connections and nodes that were rejected, and answers that were not \
          sent.";
 
+    NODE_INFO = "duramen_node_info" Gauge "1" ["node", "name"]
+        "Always 1, for each member of the cluster. The label `node` of all metrics is a number: \
+         `n2` is node 2, whose `name` may be n3.";
     PEER_FRAMES = "duramen_peer_frames_total" Counter "{frame}" ["node"]
         "Frames sent to another node.";
     PEER_MESSAGES = "duramen_peer_messages_total" Counter "{message}" ["node"]

@@ -68,9 +68,9 @@ pub trait DirectoryApi: fmt::Debug + Send + Sync {
 /// Why a request was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DirectoryError {
-    /// Another node takes registrations.
-    #[error("node {} ({}) takes registrations: ask there", .0.node, .0.rpc_addr)]
-    Elsewhere(LeaderHint),
+    /// Another node takes registrations; with its name for people.
+    #[error("{1} takes registrations: ask there")]
+    Elsewhere(LeaderHint, String),
     /// Nobody takes registrations just now.
     #[error("no node takes registrations now: ask again")]
     Busy,

@@ -1,6 +1,7 @@
 //! The leader of each group, as far as this node knows. Its own replicas report their
 //! groups; for other groups it relies on the reports of the nodes that lead them.
 
+use super::names::Names;
 use duramen_model::{Clock, GroupId, Membership, ReplicaId, SystemClock, Term};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ pub struct Leadership {
     /// Counts changes.
     changes: watch::Sender<u64>,
     standing: Arc<AtomicUsize>,
+    names: Names,
 }
 
 /// Permission to stand for election, until it is dropped.
@@ -61,8 +63,14 @@ impl Default for Leadership {
 impl Leadership {
     /// For a node that knows no group yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let (known, leaderless, standing) = Default::default();
-        Self { known, leaderless, clock, changes: watch::channel(0).0, standing }
+        let (known, leaderless, standing, names) = Default::default();
+        Self { known, leaderless, clock, changes: watch::channel(0).0, standing, names }
+    }
+
+    /// The names of the nodes that lead and follow.
+    #[doc(hidden)]
+    pub fn names(&self) -> &Names {
+        &self.names
     }
 
     /// Remembers since when a group has no leader.

@@ -14,6 +14,8 @@ pub mod groups;
 pub mod keys;
 pub mod lag;
 pub mod leadership;
+#[doc(hidden)]
+pub mod names;
 pub mod observe;
 pub mod partition;
 mod partition_errors;

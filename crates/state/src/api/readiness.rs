@@ -5,6 +5,8 @@
 pub struct NodeInfo {
     /// The node's identity, kept in its data directory.
     pub node_id: String,
+    /// Its name.
+    pub name: String,
     /// Where clients reach its gRPC port, as `host:port`.
     pub rpc_addr: String,
     /// The program's version.

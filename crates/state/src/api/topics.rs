@@ -47,6 +47,13 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
     /// The address of a node for clients; empty if it is not known.
     fn address_of(&self, node: NodeId) -> String;
 
+    /// A node for people, with its address.
+    #[doc(hidden)]
+    fn name_of(&self, node: NodeId) -> String {
+        let known = self.nodes().into_iter().find(|known| known.id == node);
+        node.named_at(known.as_ref().map_or("", |known| &known.name), &self.address_of(node))
+    }
+
     /// The nodes, topics and leaders, from which a client learns where to send its requests.
     fn cluster(&self) -> ClusterView;
 
@@ -158,10 +165,10 @@ pub struct NodeAt {
     pub is_there: bool,
 }
 
-/// As in `node 2 (127.0.0.1:8400)`.
+/// As in `n3 (node 2, 127.0.0.1:8400)`.
 impl std::fmt::Display for NodeAt {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "node {} ({})", self.id, self.rpc_addr)
+        f.write_str(&self.id.named_at(&self.name, &self.rpc_addr))
     }
 }
 
@@ -310,7 +317,8 @@ mod tests {
         };
         let place = ("orders".to_owned(), 4);
         let there = Elsewhere { place, leader: None, nodes: vec![node(2), node(3)] };
-        let expected = "this node has no replica of orders/4: ask node 2 (h:2) or node 3 (h:3)";
+        let expected =
+            "this node has no replica of orders/4: ask x (node 2, h:2) or x (node 3, h:3)";
         assert_eq!(there.sentence(), expected);
         let nowhere = Elsewhere { nodes: Vec::new(), ..there };
         assert!(nowhere.sentence().ends_with("knows of none"));

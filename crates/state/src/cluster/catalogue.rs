@@ -219,6 +219,18 @@ impl Catalogue {
         topic.map_or_else(|| group.to_string(), |(name, _)| format!("{name}/{partition}"))
     }
 
+    /// A node for people: `n3 (node 2)`.
+    pub fn node_name(&self, node: NodeId) -> String {
+        node.named(self.nodes.get(&node).map_or("", |known| &known.name))
+    }
+
+    /// What people type for a node: its name, or its number if the name is unknown or has passed to another node.
+    pub fn node_argument(&self, node: NodeId) -> String {
+        let is_its = |name: &&String| self.find_node(name).is_ok_and(|(found, _)| found == node);
+        let name = self.nodes.get(&node).map(|known| &known.name).filter(is_its);
+        name.cloned().unwrap_or_else(|| node.to_string())
+    }
+
     /// Finds a node by a name that people use; see [`find_node`].
     ///
     /// # Errors

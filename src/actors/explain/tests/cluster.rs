@@ -12,8 +12,9 @@ fn replica(node: u32) -> ReplicaId {
 fn of_three(role: ReplicaRole, leader: Option<u32>, reached: &[u32]) -> Facts {
     let mut facts = calm();
     let nodes = (1..=3).map(NodeId);
-    facts.cluster.nodes =
-        nodes.map(|node| (node, format!("node {node} (name-{node}, h:{node})"))).collect();
+    facts.cluster.nodes = nodes
+        .map(|node| (node, node.named_at(&format!("name-{node}"), &format!("h:{node}"))))
+        .collect();
     let partition = &mut facts.partitions[0];
     partition.status.role = role;
     partition.status.leader = leader.map(replica);
@@ -49,7 +50,7 @@ fn a_partition_without_majority_names_the_nodes_that_are_missing() {
         assert_eq!(
             explanation.sentence,
             "it has no majority, so nothing can be stored: of its 3 replicas 2 cannot be reached from \
-             here: node 2 (name-2, h:2), node 3 (name-3, h:3)"
+             here: name-2 (node 2, h:2), name-3 (node 3, h:3)"
         );
         assert!(
             explanation.next.ends_with("committed records can be read meanwhile"),
@@ -84,7 +85,7 @@ fn an_election_is_reported_and_one_that_does_not_end_has_its_own_reason() {
     // The connection to the leader is lost, and nothing was heard of another.
     let explanation = of_node(&of_three(ReplicaRole::Follower, Some(3), &[2]));
     assert_eq!(explanation.reason, Reason::Electing);
-    assert!(explanation.sentence.contains("node 3 (name-3, h:3) is lost"), "{explanation:?}");
+    assert!(explanation.sentence.contains("name-3 (node 3, h:3) is lost"), "{explanation:?}");
 }
 
 #[test]
@@ -113,7 +114,7 @@ fn requests_that_wait_for_another_replicas_disk_name_that_one() {
     );
     assert_eq!(
         explanation.sentence,
-        "7 requests wait for a majority of its 3 replicas: node 2 (name-2, h:2) lacks 12 entries"
+        "7 requests wait for a majority of its 3 replicas: name-2 (node 2, h:2) lacks 12 entries"
     );
     facts.partitions[0].in_flight = 0;
     assert_eq!(of_node(&facts).reason, Reason::Serving, "nobody waits");
@@ -212,7 +213,7 @@ fn a_partition_of_other_nodes_is_explained_and_counts_if_it_has_no_leader() {
     let subject = Subject::Partition("orders/3".into());
     let explanation = explain(&subject, &facts).unwrap();
     assert_eq!(explanation.reason, Reason::Elsewhere);
-    assert!(explanation.sentence.ends_with("node 2 (name-2, h:2) leads it"), "{explanation:?}");
+    assert!(explanation.sentence.ends_with("name-2 (node 2, h:2) leads it"), "{explanation:?}");
     assert_eq!(of_node(&facts).reason, Reason::Serving);
     facts.cluster.elsewhere[0].leader = None;
     assert_eq!(explain(&subject, &facts).unwrap().reason, Reason::NoLeader);

@@ -1,6 +1,7 @@
 //! What the old records of all replicas of a node share: the compactor, backups' holds, and the way to other nodes.
 
 use super::Compactor;
+use crate::api::names::Names;
 use crate::log::compact::{Mode, Rules};
 use crate::model::{GroupId, NodeId};
 use bytes::Bytes;
@@ -51,6 +52,7 @@ pub(crate) trait ColdPeers: Send + Sync {
 pub(crate) struct HistoryContext {
     pub(super) compactor: Arc<Compactor>,
     pub holds: Holds,
+    pub names: Names,
     /// Weak, because the cluster's parts hold the replicas, which hold this.
     peers: OnceLock<Weak<dyn ColdPeers>>,
     is_allowed: AtomicBool,
@@ -59,6 +61,10 @@ pub(crate) struct HistoryContext {
 }
 
 impl HistoryContext {
+    pub fn new(names: Names) -> Self {
+        Self { names, ..Self::default() }
+    }
+
     pub fn connect(&self, peers: Weak<dyn ColdPeers>) {
         self.peers.get_or_init(|| peers);
     }

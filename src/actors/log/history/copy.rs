@@ -56,7 +56,8 @@ impl CopyTask {
             Err(Interrupted::Unwanted) => CopyOutcome::Cancelled,
             Err(Interrupted::Unsent(why)) => CopyOutcome::Unsent(why),
             Err(Interrupted::Failed(error)) => {
-                let what = format!("the copy of cold files from node {}", self.source.node);
+                let name = self.session.plan().node.names.of(self.source.node);
+                let what = format!("the copy of cold files from {name}");
                 CopyOutcome::Failed(self.session.trouble(&what, &error))
             }
         };
@@ -81,7 +82,8 @@ impl CopyTask {
             done_bytes += file.bytes;
         }
         info!(self.session.worker.plan.logger, "the leader's cold files are here";
-            "peer" => %source.node, "files" => source.list.files.len(),
+            "peer" => %source.node, "from_node" => self.session.plan().node.names.of(source.node),
+            "files" => source.list.files.len(),
             "copied_bytes" => missing_bytes);
         Ok(())
     }

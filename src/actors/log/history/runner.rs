@@ -151,6 +151,7 @@ impl LogActor {
             wall: plan.clock.wall(),
             instant: tokio::time::Instant::now().into_std(),
             is_held: node.holds.is_held(),
+            names: &node.names,
             is_current: node.peers().is_some_and(|peers| peers.is_current()),
             requests: published.history().requests(),
             wants_purge: published.wants_purge(&settled),

@@ -295,6 +295,10 @@ impl QueueApi for NodeQueues {
         Some((topic.id.0, topic.partitions.len() as u32))
     }
 
+    fn name_of(&self, leader: &LeaderHint) -> String {
+        self.topics.name_of(leader.node)
+    }
+
     fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint> {
         let leader = self.topics.leader(namespace.name.as_str(), shard)?;
         let is_elsewhere = Some(leader.node) != self.topics.control().node();

@@ -2,6 +2,7 @@
 
 use super::{Replicas, as_text, named, place};
 use crate::cluster::About;
+use crate::names::Names;
 use crate::progress::Progress;
 use crate::{Class, Failure, block_on};
 use clap::Args;
@@ -27,12 +28,12 @@ pub(super) fn run(args: &Check) -> Result<(), Failure> {
     let progress = if args.known { Progress::none() } else { Progress::begin(Some(0)) };
     let all = block_on(check(args, &progress));
     progress.end();
-    let all = all?;
-    args.about.shape.print(&all, as_text)?;
+    let (all, names) = all?;
+    names.print(args.about.shape, &all, as_text)?;
     let damaged: Vec<_> = all.replicas.iter().filter(|one| !one.damage.is_empty()).collect();
     if let Some(first) = damaged.first() {
         let (error, place) = match damaged.len() {
-            1 => (format!("{} is damaged", named(first)), &*first.name),
+            1 => (format!("{} is damaged", named(first, &names)), &*first.name),
             count => (format!("{count} replicas are damaged"), "--all"),
         };
         return Err(
@@ -41,14 +42,17 @@ pub(super) fn run(args: &Check) -> Result<(), Failure> {
     }
     match all.replicas.iter().find(|one| !one.error.is_empty() || !one.check_error.is_empty()) {
         None => Ok(()),
-        Some(one) => Err(Failure::new(Class::Temporary, format!("{} was not checked", named(one)))
-            .cause(format!("{}{}", one.error, one.check_error))
-            .advice("`duramen cluster health` lists the problems; then check again")),
+        Some(one) => {
+            Err(Failure::new(Class::Temporary, format!("{} was not checked", named(one, &names)))
+                .cause(format!("{}{}", one.error, one.check_error))
+                .advice("`duramen cluster health` lists the problems; then check again"))
+        }
     }
 }
 
-async fn check(args: &Check, progress: &Progress) -> Result<ReplicaChecks, Failure> {
+async fn check(args: &Check, progress: &Progress) -> Result<(ReplicaChecks, Names), Failure> {
     let replicas = Replicas::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
+    let names = Names::of(&replicas.cluster);
     let look = async |start| {
         let mut all = replicas.look(start).await?;
         all.replicas.retain(|one| all.node == 0 || one.node == all.node);
@@ -58,12 +62,12 @@ async fn check(args: &Check, progress: &Progress) -> Result<ReplicaChecks, Failu
     if all.replicas.is_empty() {
         return Err(Failure::new(
             Class::BadInput,
-            format!("node {} has no such replica", all.node),
+            format!("{} has no such replica", names.full(all.node)),
         )
         .advice("`duramen topic describe TOPIC` shows where the replicas are"));
     }
     if args.known {
-        return Ok(all);
+        return Ok((all, names));
     }
     let key = |one: &ReplicaCheck| (one.group, one.node, one.incarnation);
     let is_running = |one: &ReplicaCheck| one.check == "running";
@@ -89,5 +93,5 @@ async fn check(args: &Check, progress: &Progress) -> Result<ReplicaChecks, Failu
             true
         });
     }
-    Ok(all)
+    Ok((all, names))
 }

@@ -3,7 +3,7 @@
 mod check;
 mod repair;
 
-use super::{About, Class, Failure, align, dash, failed, in_time};
+use super::{About, Class, Failure, Names, align, dash, failed, in_time};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{CheckReplicasRequest, ReplicaCheck, ReplicaChecks};
 use duramen_client::{Admin, ClientError, ClusterClient};
@@ -87,12 +87,12 @@ fn may_pass(failure: &Failure) -> bool {
     matches!(failure.class, Class::Temporary | Class::Unavailable)
 }
 
-fn named(replica: &ReplicaCheck) -> String {
-    format!("{} on node {}", replica.name, replica.node)
+fn named(replica: &ReplicaCheck, names: &Names) -> String {
+    format!("{} on {}", replica.name, names.full(replica.node))
 }
 
 /// A row for each replica, and a line for each damaged file.
-fn as_text(all: &ReplicaChecks) -> String {
+fn as_text(all: &ReplicaChecks, names: &Names) -> String {
     let mut rows = vec![["PARTITION", "NODE", "SIZE", "FILES"].map(String::from).to_vec()];
     let mut lines = String::new();
     for one in &all.replicas {
@@ -107,14 +107,14 @@ fn as_text(all: &ReplicaChecks) -> String {
         if all.replicas.len() <= ROWS_MAX || matches!(files, "damaged" | "unknown") {
             let size =
                 if one.error.is_empty() { ByteSize(one.size_bytes).approximate() } else { dash() };
-            rows.push(vec![one.name.clone(), one.node.to_string(), size, files.into()]);
+            rows.push(vec![one.name.clone(), names.short(one.node), size, files.into()]);
         }
         for damage in &one.damage {
             lines += &match &*damage.file {
-                "" => format!("{}: {}\n", named(one), damage.reason),
+                "" => format!("{}: {}\n", named(one, names), damage.reason),
                 file => format!(
                     "{}: {file} cannot be read at offset {} (the file ends at {}): {}\n",
-                    named(one),
+                    named(one, names),
                     damage.offset,
                     damage.end_offset,
                     damage.reason

@@ -5,6 +5,7 @@
 use super::{Replicas, may_pass, named, place, refused};
 use crate::cluster::{About, in_time};
 use crate::duration::duration;
+use crate::names::Names;
 use crate::progress::Progress;
 use crate::{Class, Failure, block_on};
 use clap::Args;
@@ -67,6 +68,7 @@ struct Run {
     /// The groups that were looked at. Changes that begin later are not this command's.
     seen: BTreeSet<u64>,
     report: Report,
+    names: Names,
 }
 
 pub(super) fn run(args: &Repair) -> Result<(), Failure> {
@@ -78,7 +80,7 @@ pub(super) fn run(args: &Repair) -> Result<(), Failure> {
     let mut failures = outcome.err().into_iter().chain(run.failed.into_values());
     let first = failures.next();
     if first.is_none() || !run.report.repaired.is_empty() {
-        args.about.shape.print(&run.report, as_text)?;
+        run.names.print(args.about.shape, &run.report, as_text)?;
     }
     for further in failures {
         eprintln!("{further}\n");
@@ -86,8 +88,8 @@ pub(super) fn run(args: &Repair) -> Result<(), Failure> {
     first.map_or(Ok(()), Err)
 }
 
-fn as_text(report: &Report) -> String {
-    let line = |one: &Repaired| format!("{} on node {} was replaced\n", one.name, one.node);
+fn as_text(report: &Report, names: &Names) -> String {
+    let line = |one: &Repaired| format!("{} on {} was replaced\n", one.name, names.full(one.node));
     match report.repaired.is_empty() {
         true => "no damage is known; `duramen partition check` reads the files now\n".into(),
         false => report.repaired.iter().map(line).collect(),
@@ -98,6 +100,7 @@ impl Run {
     async fn until_done(&mut self, args: &Repair, progress: &Progress) -> Result<(), Failure> {
         let replicas =
             Replicas::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
+        self.names = Names::of(&replicas.cluster);
         let (mut all, clock) = (replicas.look(false).await?, SystemClock::new());
         let (mut looks, mut before, mut since) = (0, Vec::new(), clock.monotonic());
         loop {
@@ -169,7 +172,7 @@ impl Run {
             }
             Err(failure) => {
                 let is_final = failure.advice.is_none() || !may_pass(&failure);
-                let error = format!("{} was not repaired", named(one));
+                let error = format!("{} was not repaired", named(one, &self.names));
                 let cause = failure
                     .cause
                     .map_or(failure.error.clone(), |it| format!("{}: {it}", failure.error));
@@ -191,7 +194,7 @@ impl Run {
         if self.is_forced {
             return Err(Failure::new(
                 Class::BadInput,
-                format!("node {} has no such replica", all.node),
+                format!("{} has no such replica", self.names.full(all.node)),
             )
             .advice("`duramen topic describe TOPIC` shows where the replicas are"));
         }
@@ -203,7 +206,7 @@ impl Run {
         let Some(one) = all.replicas.iter().find(is_unknown) else { return Ok(()) };
         Err(Failure::new(
             Class::Temporary,
-            format!("it is not known whether {} is damaged", named(one)),
+            format!("it is not known whether {} is damaged", named(one, &self.names)),
         )
         .cause(one.error.clone())
         .advice("`duramen cluster health` lists the problems; then repeat the command"))
@@ -236,8 +239,15 @@ impl Run {
             all.replicas.iter().filter(|one| self.pending.contains_key(&one.group)).collect();
         let name = waiting.first().map_or("", |one| &one.name);
         let states = waiting.iter().filter(|one| one.name == name).map(|one| match &*one.error {
-            "" if !one.damage.is_empty() => format!("node {}: {}, damaged", one.node, one.state),
-            "" => format!("node {}: {} at offset {}", one.node, one.state, one.high_watermark),
+            "" if !one.damage.is_empty() => {
+                format!("{}: {}, damaged", self.names.full(one.node), one.state)
+            }
+            "" => format!(
+                "{}: {} at offset {}",
+                self.names.full(one.node),
+                one.state,
+                one.high_watermark
+            ),
             error => error.to_owned(),
         });
         Failure::new(Class::Temporary, format!("the repair of {name} makes no progress"))

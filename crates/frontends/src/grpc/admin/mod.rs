@@ -246,11 +246,11 @@ impl pb::admin_server::Admin for AdminService {
         let mut warnings = Vec::new();
         if !self.is_alive(node) {
             warnings.push(format!(
-                "node {node} is not there: its replicas are given to others where there are any"
+                "{name} is not there: its replicas are given to others where there are any"
             ));
         }
         let message = format!(
-            "node {node} ({name}) hands over what it has and is taken out then: `duramen cluster \
+            "{name} hands over what it has and is taken out then: `duramen cluster \
              status` shows how far it is"
         );
         Ok(Response::new(pb::NodeActionResponse { node: node.0, message, warnings }))
@@ -264,14 +264,15 @@ impl pb::admin_server::Admin for AdminService {
         let (dead, name) = self.member(asked.dead, None).await?;
         let replacement = match asked.replacement {
             none if none.is_empty() => None,
-            asked => Some(self.member(asked, None).await?.0),
+            asked => Some(self.member(asked, None).await?),
         };
-        if replacement == Some(dead) {
+        if replacement.as_ref().is_some_and(|(to, _)| *to == dead) {
             return Err(Refusal::invalid("a node cannot be its own replacement").into());
         }
         if self.is_alive(dead) && self.view.control.catalogue().nodes.len() > 1 {
             return Err(Refusal::not_now(format!(
-                "node {dead} ({name}) is there: `duramen node leave {name}` hands over what it has"
+                "{name} is there: `duramen node leave {}` hands over what it has",
+                self.view.control.catalogue().node_argument(dead)
             ))
             .into());
         }
@@ -285,13 +286,13 @@ impl pb::admin_server::Admin for AdminService {
             ));
         }
         let given = match replacement {
-            Some(to) => {
+            Some((to, its_name)) => {
                 let count = self.add_replicas(&by, dead, to).await?;
-                format!("{count} of its replicas go to node {to}")
+                format!("{count} of its replicas go to {its_name}")
             }
             None => "its replicas go to wherever there is room".into(),
         };
-        let message = format!("node {dead} ({name}) is replaced: {given}; it is taken out then");
+        let message = format!("{name} is replaced: {given}; it is taken out then");
         Ok(Response::new(pb::NodeActionResponse { node: dead.0, message, warnings }))
     }
 
@@ -307,9 +308,10 @@ impl pb::admin_server::Admin for AdminService {
             let which = named(&lost);
             if !asked.force {
                 return Err(Refusal::not_now(format!(
-                    "without node {node} ({name}) these are left without a majority: {which}; \
-                     bring other members back first, or `duramen node leave {name}`; --force \
-                     removes it all the same"
+                    "without {name} these are left without a majority: {which}; \
+                     bring other members back first, or `duramen node leave {}`; --force \
+                     removes it all the same",
+                    self.view.control.catalogue().node_argument(node)
                 ))
                 .into());
             }
@@ -319,10 +321,10 @@ impl pb::admin_server::Admin for AdminService {
             ));
         }
         if self.is_alive(node) {
-            warnings.push(format!("node {node} is there: stop it, it is no member any more"));
+            warnings.push(format!("{name} is there: stop it, it is no member any more"));
         }
         self.change(&by, Command::Remove { node }).await?;
-        let message = format!("node {node} ({name}) is no member any more");
+        let message = format!("{name} is no member any more");
         Ok(Response::new(pb::NodeActionResponse { node: node.0, message, warnings }))
     }
 

@@ -9,7 +9,8 @@ use duramen_model::{GroupId, NodeId, NodeNotFound, ReplicaId};
 use duramen_state::cluster::{Catalogue, Command, NodeState, PROTOCOL, ReplicaState, lost_without};
 
 impl AdminService {
-    /// Finds the node that a client names; `empty` is the one to take if the client names none.
+    /// Finds the node that a client names; `empty` is the one to take if the client names none. Also returns its name
+    /// for people.
     pub(super) async fn member(
         &self,
         asked: String,
@@ -26,11 +27,11 @@ impl AdminService {
             (false, _) => catalogue.find_node(&asked),
         };
         match found {
-            Ok((id, node)) => Ok((id, node.name.clone())),
+            Ok((id, node)) => Ok((id, id.named(&node.name))),
             Err(error @ NodeNotFound::Ambiguous { .. }) => Err(Refusal::invalid(error.to_string())),
             Err(error @ NodeNotFound::Unknown) => {
                 let members = catalogue.nodes.iter().filter(|(_, n)| n.state != NodeState::Removed);
-                let members: Vec<_> = members.map(|(id, n)| format!("{id} ({})", n.name)).collect();
+                let members: Vec<_> = members.map(|(id, n)| id.named(&n.name)).collect();
                 Err(Refusal::not_found(format!("{error}; there are: {}", named(&members))))
             }
         }
@@ -82,10 +83,11 @@ impl AdminService {
             let members = placement.into_iter().flat_map(|p| p.staying());
             let members: Vec<_> = members
                 .filter(|replica| replica.state == ReplicaState::Member)
-                .map(|replica| replica.id.node().to_string())
+                .map(|replica| catalogue.node_name(replica.id.node()))
                 .collect();
             Refusal::not_now(format!(
-                "node {node} is no member of partition {name}: its members are {}",
+                "{} is no member of partition {name}: its members are {}",
+                catalogue.node_name(node),
                 named(&members)
             ))
         })
@@ -98,8 +100,10 @@ pub(super) fn check_all_upgraded(catalogue: &Catalogue) -> Result<(), Refusal> {
     let newest = members().map(|(_, node)| node.protocol_max).fold(PROTOCOL, u32::max);
     let behind = members().filter(|(_, node)| node.protocol_max < newest).map(|(id, node)| {
         format!(
-            "node {id} ({}, version {}, protocol {})",
-            node.name, node.version, node.protocol_max
+            "{} with version {} and protocol {}",
+            id.named(&node.name),
+            node.version,
+            node.protocol_max
         )
     });
     let behind: Vec<_> = behind.collect();

@@ -9,7 +9,7 @@ use crate::grpc::deadline;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, NodeId, ReplicaId};
-use duramen_state::cluster::Command;
+use duramen_state::cluster::{Catalogue, Command};
 use std::time::Duration;
 use tonic::Request;
 
@@ -47,8 +47,9 @@ impl AdminService {
         let confirmed =
             tokio::time::timeout(deadline::at_most(self.wait_max, &by.metadata), confirmed);
         confirmed.await.map_err(|_| Refusal::action_deadline())??;
-        let name = self.view.control.catalogue().name_of(group);
-        let what = format!("repair {name} on node {}", replica.node());
+        let catalogue = self.view.control.catalogue();
+        let (name, node) = (catalogue.name_of(group), catalogue.node_name(replica.node()));
+        let what = format!("repair {name} on {node}");
         let refusal = match self.decide(group, replica).await? {
             Decision::Drop => {
                 self.change(&by, Command::DropReplica { group: group.raw(), replica }).await?;
@@ -67,7 +68,8 @@ impl AdminService {
 
     async fn decide(&self, group: GroupId, replica: ReplicaId) -> Result<Decision, Refusal> {
         if group == GroupId::CONTROLLER {
-            return Ok(Decision::Refuse(controller_advice(replica.node())));
+            let node = self.view.control.catalogue().node_argument(replica.node());
+            return Ok(Decision::Refuse(controller_advice(&node)));
         }
         // Fixed at the first look, because under load a follower is always a little behind.
         let mut committed = None;
@@ -75,7 +77,7 @@ impl AdminService {
             let catalogue = self.view.control.catalogue();
             let all = self.checks_of(&catalogue, group.raw()..=group.raw(), &|_| false).await?;
             let highest = all.iter().map(|one| one.high_watermark).max().unwrap_or(0);
-            match decision(&all, replica, *committed.get_or_insert(highest)) {
+            match decision(&catalogue, &all, replica, *committed.get_or_insert(highest)) {
                 Decision::Wait => tokio::time::sleep(LOOK_INTERVAL).await,
                 decided => return Ok(decided),
             }
@@ -84,7 +86,7 @@ impl AdminService {
     }
 }
 
-fn controller_advice(node: NodeId) -> String {
+fn controller_advice(node: &str) -> String {
     format!(
         "a replica of the controller's log is replaced only with its node: start a new node with \
          --join, then type `duramen node leave {node}`; a single node needs a backup (`duramen \
@@ -93,7 +95,12 @@ fn controller_advice(node: NodeId) -> String {
 }
 
 /// Whether a partition with these replicas can do without `replica`. The records below `committed` must stay.
-fn decision(all: &[pb::ReplicaCheck], replica: ReplicaId, committed: u64) -> Decision {
+fn decision(
+    catalogue: &Catalogue,
+    all: &[pb::ReplicaCheck],
+    replica: ReplicaId,
+    committed: u64,
+) -> Decision {
     let is_it = |one: &&pb::ReplicaCheck| {
         (one.node, one.incarnation) == (replica.node().0, replica.incarnation())
     };
@@ -105,15 +112,16 @@ fn decision(all: &[pb::ReplicaCheck], replica: ReplicaId, committed: u64) -> Dec
         return Decision::Refuse(format!("it is the only replica; {WITHOUT_SOURCE}"));
     }
     if let Some(other) = others.iter().find(|one| one.state != "member") {
-        let pb::ReplicaCheck { node, state, .. } = other;
+        let (node, state) = (catalogue.node_name(NodeId(other.node)), &other.state);
         return Decision::Refuse(format!(
-            "the replica on node {node} is still {state}; try again later"
+            "the replica on {node} is still {state}; try again later"
         ));
     }
     if !target.error.is_empty() {
         return Decision::Refuse(format!(
             "{}; start that node, or replace it with `duramen node replace {}`",
-            target.error, target.node
+            target.error,
+            catalogue.node_argument(replica.node())
         ));
     }
     // The present voters must commit the removal, and those that stay must go on alone.
@@ -121,9 +129,10 @@ fn decision(all: &[pb::ReplicaCheck], replica: ReplicaId, committed: u64) -> Dec
     let votes = usize::from(target.state == "member");
     let serving_now = serving.len() + usize::from(target.serving) * votes;
     if serving.len() * 2 <= others.len() || serving_now * 2 <= others.len() + votes {
-        let down = all.iter().filter(|one| !one.serving).map(|one| one.node.to_string());
+        let down =
+            all.iter().filter(|one| !one.serving).map(|one| catalogue.node_name(NodeId(one.node)));
         return Decision::Refuse(format!(
-            "the other replicas are not a living majority (not in service: node {}); bring them \
+            "the other replicas are not a living majority (not in service: {}); bring them \
              back first; if they are gone for good: docs/runbooks.md, \"A majority is lost\"",
             down.collect::<Vec<_>>().join(", ")
         ));
@@ -160,7 +169,7 @@ mod tests {
             ..Default::default()
         };
         let all: Vec<_> = (1..).zip(replicas.chars()).map(replica).collect();
-        decision(&all, ReplicaId::new(NodeId(1), 1), 9)
+        decision(&Catalogue::default(), &all, ReplicaId::new(NodeId(1), 1), 9)
     }
 
     #[test]

@@ -208,7 +208,7 @@ async fn an_upgrade_is_finished_when_asked_and_once_all_nodes_run_the_new_versio
     let cluster = all_alive();
     let finish = || Request::new(pb::FinishUpgradeRequest {});
     let early = cluster.service.finish_upgrade(finish()).await.unwrap_err();
-    for part in ["node 1 (name-1", "node 2 (name-2", "node 3 (name-3", "upgrade them first"] {
+    for part in ["name-1 (node 1)", "name-2 (node 2)", "name-3 (node 3)", "upgrade them first"] {
         assert!(early.message().contains(part), "{}", early.message());
     }
     for number in 1..=3 {
@@ -313,7 +313,7 @@ async fn n3_is_the_node_of_that_name_and_number_3_only_where_no_node_was_ever_ca
     let leave = |node: &str| Request::new(pb::LeaveNodeRequest { node: node.into() });
     let done = cluster.service.leave_node(leave("n3")).await.unwrap().into_inner();
     assert_eq!(done.node, 2, "{}", done.message);
-    assert!(done.message.starts_with("node 2 (n3) hands over"), "{}", done.message);
+    assert!(done.message.starts_with("n3 (node 2) hands over"), "{}", done.message);
     cluster.control.apply(&Command::Remove { node: NodeId(2) }).unwrap();
     let again = cluster.service.leave_node(leave("n3")).await.unwrap_err();
     assert_eq!(again.code(), Code::NotFound, "it is gone, and number 3 is another: {again}");
@@ -333,7 +333,7 @@ async fn only_a_dead_node_is_replaced_and_its_replicas_go_to_the_named_node() {
     let living = cluster.service.replace_node(replace("2", "4")).await.unwrap_err();
     assert_eq!(living.code(), Code::FailedPrecondition);
     let done = cluster.service.replace_node(replace("3", "name-4")).await.unwrap().into_inner();
-    assert!(done.message.contains("1 of its replicas go to node 4"), "{}", done.message);
+    assert!(done.message.contains("1 of its replicas go to name-4 (node 4)"), "{}", done.message);
     let catalogue = cluster.control.catalogue();
     assert_eq!(catalogue.nodes[&NodeId(3)].state, NodeState::Leaving);
     assert!(catalogue.placement(GroupId::LOG).unwrap().on(NodeId(4)).is_some());

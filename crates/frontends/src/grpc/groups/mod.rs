@@ -85,7 +85,10 @@ impl<T: TopicsApi> GroupsService<T> {
             term: Term(0),
         });
         match hint.filter(|hint| !hint.rpc_addr.is_empty()) {
-            Some(hint) => Refusal::not_coordinator(hint),
+            Some(hint) => {
+                let name = self.topics.name_of(hint.node);
+                Refusal::elsewhere(hint, format!("{name} coordinates the group: ask there"))
+            }
             None => error.into(),
         }
     }

@@ -35,8 +35,10 @@ impl<T: TopicsApi> Session<T> {
             // Only the leader knows how far the others are. Clients repeat the request on their next connection, which
             // goes to another node.
             self.is_ending = true;
-            let message =
-                format!("ask node {}, which leads the controller", broker_id(leader.node()));
+            let message = format!(
+                "ask {}, which leads the controller",
+                control.catalogue().node_name(leader.node())
+            );
             return Err((Code::NotLeaderOrFollower, message));
         }
         let (end, now) = (status.high_watermark.0 as i64, SystemClock::new().wall());

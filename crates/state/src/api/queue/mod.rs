@@ -97,6 +97,12 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     /// The node that leads a shard, if that is another one.
     fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint>;
 
+    /// That node for people, with its address.
+    #[doc(hidden)]
+    fn name_of(&self, leader: &LeaderHint) -> String {
+        leader.node.named_at("", &leader.rpc_addr)
+    }
+
     /// What a shard would deliver next; waits while there is nothing.
     fn offer(&self, namespace: &Namespace, shard: u32, look: OfferRequest) -> Answering<Offer>;
 

@@ -81,9 +81,13 @@ impl Catalogue {
             let fault = if list.len() != replicas {
                 format!("a partition has {} replicas: give each {replicas}", list.len())
             } else if let Some(node) = list.iter().find(|node| !takes_replicas(node)) {
-                format!("no node {node} takes replicas: `duramen node list` shows the nodes")
+                let node = self.node_name(*node);
+                format!("{node} takes no replicas: `duramen node list` shows the nodes")
             } else if let Some(at) = (1..replicas).find(|at| list[..*at].contains(&list[*at])) {
-                format!("a partition names node {} twice: give different nodes", list[at])
+                format!(
+                    "a partition names {} twice: give different nodes",
+                    self.node_name(list[at])
+                )
             } else if 2 * list.iter().filter(|node| !absent.contains(node)).count() <= replicas {
                 "a partition would have no majority, because its nodes are down: start them, or \
                  name others"

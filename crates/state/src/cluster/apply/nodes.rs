@@ -57,10 +57,11 @@ impl Catalogue {
             && known.state == NodeState::Removed
         {
             return Err(foreign(format!(
-                "the node {id} of this directory (uuid {}) was removed from the cluster and does \
+                "this directory (uuid {}) is that of {}, which was removed from the cluster and does \
                  not come back: start it with an empty directory (--data-dir) to join as a new \
                  node",
-                node.uuid
+                node.uuid,
+                self.node_name(*id)
             )));
         }
         let others = self
@@ -96,7 +97,8 @@ impl Catalogue {
 
     pub(super) fn expect_node(&self, node: NodeId) -> Result<&Node, Rejection> {
         self.nodes.get(&node).filter(|known| known.state != NodeState::Removed).ok_or_else(|| {
-            not_found(format!("there is no node {node}: `duramen node list` shows all"))
+            let node = self.node_name(node);
+            not_found(format!("{node} is not a member: `duramen node list` shows all"))
         })
     }
 
@@ -104,8 +106,8 @@ impl Catalogue {
         self.expect_node(node)?;
         if !self.active_nodes().any(|(other, _)| other != node) {
             return Err(not_now(format!(
-                "node {node} is the last one that accepts replicas: start another one with --join \
-                 first"
+                "{} is the last node that accepts replicas: start another one with --join first",
+                self.node_name(node)
             )));
         }
         if let Some(known) = self.nodes.get_mut(&node) {
@@ -120,7 +122,8 @@ impl Catalogue {
         }
         self.expect_node(node)?;
         if !self.active_nodes().any(|(other, _)| other != node) {
-            return Err(not_now(format!("node {node} is the last one that accepts replicas")));
+            let node = self.node_name(node);
+            return Err(not_now(format!("{node} is the last node that accepts replicas")));
         }
         let stranded = self.partitions().find(|(_, _, _, placement)| {
             let is_member = |replica: &&Replica| replica.state == ReplicaState::Member;
@@ -128,9 +131,9 @@ impl Catalogue {
             members.peek().is_some() && members.all(|member| member.id.node() == node)
         });
         if let Some((group, ..)) = stranded {
-            let name = self.name_of(group);
+            let (name, node) = (self.name_of(group), self.node_name(node));
             return Err(not_now(format!(
-                "all that is known to be in partition {name} is on node {node}: bring the node \
+                "all that is known to be in partition {name} is on {node}: bring the node \
                  back until `duramen cluster status` shows another member, or delete the topic"
             )));
         }
@@ -151,8 +154,10 @@ impl Catalogue {
         if let Some((id, node)) = members.into_iter().find(|(_, node)| node.protocol_max < protocol)
         {
             return Err(not_now(format!(
-                "node {id} (version {}) speaks no protocol beyond {}: upgrade it first",
-                node.version, node.protocol_max
+                "{} has version {}, which speaks no protocol beyond {}: upgrade it first",
+                id.named(&node.name),
+                node.version,
+                node.protocol_max
             )));
         }
         if (self.protocol + 1..=protocol).contains(&duramen_model::COLD_FILES_SINCE) {

@@ -23,13 +23,14 @@ impl Catalogue {
 
     pub(super) fn add_replica(&mut self, group: u64, node: NodeId) -> Applied {
         self.expect_node(node)?;
+        let name = self.node_name(node);
         if self.nodes.get(&node).is_none_or(|known| known.state != NodeState::Active) {
-            return Err(not_now(format!("node {node} is leaving and accepts no replicas")));
+            return Err(not_now(format!("{name} is leaving and accepts no replicas")));
         }
         let incarnation = self.last_incarnation.checked_add(1).ok_or_else(ids_exhausted)?;
         let (group, placement) = self.placement_mut(group)?;
         if placement.on(node).is_some() {
-            return Err(exists(format!("node {node} has a replica of partition {group} already")));
+            return Err(exists(format!("{name} has a replica of partition {group} already")));
         }
         if placement.replicas.len() >= REPLICAS_MAX {
             return Err(not_now(format!("partition {group} has {REPLICAS_MAX} replicas already")));
@@ -41,17 +42,19 @@ impl Catalogue {
     }
 
     pub(super) fn drop_replica(&mut self, group: u64, replica: ReplicaId) -> Applied {
+        let node = self.node_name(replica.node());
         let (group, placement) = self.placement_mut(group)?;
         // Only a voting member can carry the group on.
         let goes_on = placement
             .staying()
             .any(|other| other.id != replica && other.state == ReplicaState::Member);
         let found = placement.replicas.iter_mut().find(|known| known.id == replica);
-        let known = found
-            .ok_or_else(|| not_found(format!("partition {group} has no replica {replica}")))?;
+        let known = found.ok_or_else(|| {
+            not_found(format!("partition {group} has no replica {replica} on {node}"))
+        })?;
         if known.state != ReplicaState::Leaving && !goes_on {
             return Err(not_now(format!(
-                "{replica} is the last member of partition {group}: add another one first"
+                "the replica on {node} is the last member of partition {group}: add another one first"
             )));
         }
         known.state = ReplicaState::Leaving;
@@ -59,13 +62,15 @@ impl Catalogue {
     }
 
     pub(super) fn prefer_leader(&mut self, group: u64, replica: ReplicaId) -> Applied {
+        let node = self.node_name(replica.node());
         let (group, placement) = self.placement_mut(group)?;
         let index = placement
             .replicas
             .iter()
             .position(|known| known.id == replica && known.state == ReplicaState::Member);
-        let index =
-            index.ok_or_else(|| not_found(format!("partition {group} has no member {replica}")))?;
+        let index = index.ok_or_else(|| {
+            not_found(format!("partition {group} has no member {replica} on {node}"))
+        })?;
         let first = placement.replicas.remove(index);
         placement.replicas.insert(0, first);
         Ok(Outcome::Done)
