@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Installs the tools of .ci/deploy, .ci/kubernetes, .ci/dns, .ci/listeners and .ci/testcontainers, as root of a Debian
+# Installs the tools of .ci/deploy, .ci/kubernetes, .ci/dns, .ci/listeners, .ci/prometheus and .ci/testcontainers, as root of a Debian
 # with micromamba. They source it in the root of the repository.
 tools=$PWD/target/tools/deploy
 export CHECKPOINT_DISABLE=1 PYTHONDONTWRITEBYTECODE=1
@@ -32,6 +32,16 @@ python_tools() {
     { debian python3-venv && python3 -m venv "$tools/python"; }
   PATH=$tools/python/bin:$PATH
   pip install -q --no-compile --disable-pip-version-check -r tests/deploy/requirements.txt
+}
+
+# Debian's prometheus and promtool. They are only unpacked, since an installation would start a server.
+prometheus_tools() {
+  [ -x "$tools/prometheus/usr/bin/promtool" ] || (
+    mkdir -p "$tools/prometheus" && cd "$tools/prometheus" && apt-get update -qq &&
+      apt-get download -qq -o APT::Sandbox::User=root '?or(?exact-name(prometheus),?exact-name(promtool))' &&
+      for package in ./*.deb; do dpkg -x "$package" . && rm "$package"; done
+  )
+  PATH=$tools/prometheus/usr/bin:$PATH
 }
 
 compose_tool() { conda compose docker-compose=5.5.1; }

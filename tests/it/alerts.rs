@@ -2,6 +2,7 @@
 
 use crate::harness::binary::http;
 use duramen::log::disk::SimDisk;
+use duramen::observe::alerts::kinds;
 use duramen::ops::settings::Settings;
 use duramen::testing::{Cluster, LoadPlan, TestNode, block_on};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -125,5 +126,26 @@ fn a_flood_names_its_client_and_slows_it_down_only_if_that_is_turned_on() {
         load.finish();
         node.until("the alert ends", |node| active(node, "flood", "log/0").is_none());
         assert!((0..3).all(|_| append(&node, 1000).0 < 300));
+    }
+}
+
+#[test]
+fn every_kind_has_a_rule_with_its_severity_and_a_runbook_that_exists() {
+    let read = |path| std::fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR")));
+    let rules = read("deploy/prometheus/rules.yaml").unwrap();
+    for kind in kinds::ALL {
+        let selector = format!("kind=\"{}\"", kind.name);
+        let rule = rules.split("- alert:").find(|rule| rule.contains(&selector)).expect(kind.name);
+        let metric = if kind.severity == kinds::Severity::Page { "alerts" } else { "warnings" };
+        for text in [
+            format!("duramen_{metric}{{job!=\"\", {selector}}}"),
+            format!("severity: {}", kind.severity.name()),
+            format!("runbook: {}\n", kind.runbook),
+        ] {
+            assert!(rule.contains(&text), "{rule} lacks {text}");
+        }
+        let (page, anchor) = kind.runbook.split_once('#').unwrap();
+        let heading = format!("## {}\n", anchor.replace('-', " "));
+        assert!(read(page).unwrap().to_lowercase().contains(&heading), "{page} lacks {heading}");
     }
 }

@@ -6,7 +6,7 @@ use crate::faults::{isolate, until};
 use crate::node::{self, Excuse, Port};
 use crate::rights::client_options;
 use crate::workloads::Step;
-use crate::{connection, read, story};
+use crate::{connection, outages, read, story};
 use bytes::Bytes;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
@@ -32,6 +32,24 @@ pub struct Regression {
 }
 
 pub static ALL: &[Regression] = &[
+    Regression {
+        name: "outage-of-a-majority",
+        nodes: 3,
+        seeds: 1..=10,
+        script: |cluster, seed| Box::pin(outages::outage(cluster, seed)),
+    },
+    Regression {
+        name: "outage-of-a-single-node",
+        nodes: 1,
+        seeds: 6..=8,
+        script: |cluster, seed| Box::pin(outages::outage(cluster, seed)),
+    },
+    Regression {
+        name: "rolling-restart",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(outages::rolling_restart(cluster)),
+    },
     Regression {
         name: "kill-while-a-replica-is-removed",
         nodes: 1,
@@ -100,18 +118,18 @@ pub static ALL: &[Regression] = &[
     },
 ];
 
-const TOPIC: &str = "orders";
+pub const TOPIC: &str = "orders";
 /// Longer than the interval of housekeeping.
 const RETENTION_RUNS: Duration = Duration::from_secs(7);
 
-fn batch(bytes: usize) -> Bytes {
+pub fn batch(bytes: usize) -> Bytes {
     let mut batch = BatchBuilder::new();
     batch.push(&Record::of_value(vec![b'x'; bytes], SystemClock::new().wall())).unwrap();
     batch.finish().unwrap().into_bytes()
 }
 
 /// Returns the end of the partition.
-async fn append(cluster: &Cluster, node: usize, partition: u32, bytes: usize) -> u64 {
+pub async fn append(cluster: &Cluster, node: usize, partition: u32, bytes: usize) -> u64 {
     let target = Target { topic: TOPIC.into(), partition };
     let attempt = async || {
         let mut client = connect(node, client_options()).await?;

@@ -16,6 +16,7 @@ use tokio::time::sleep;
 /// How long progress may take once a majority is healed, and once everything is.
 const MAJORITY_PATIENCE: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(120);
+const SCRIPT_PATIENCE: Duration = Duration::from_secs(480);
 const START_GAP_MAX: Duration = Duration::from_millis(600);
 
 /// Returns whether all rules held.
@@ -61,7 +62,7 @@ async fn run_regression(regression: &regressions::Regression, cluster: &Cluster,
         cluster.add(|_| {});
     }
     within(PATIENCE, "a new cluster serves", cluster.until_whole()).await;
-    within(PATIENCE, "the script ends", (regression.script)(cluster, seed as u32)).await;
+    within(SCRIPT_PATIENCE, "the script ends", (regression.script)(cluster, seed as u32)).await;
     within(PATIENCE, "a healed cluster becomes whole", cluster.until_whole()).await;
 }
 

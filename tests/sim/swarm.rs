@@ -11,6 +11,7 @@ pub mod faults;
 pub mod kafka;
 pub mod node;
 pub mod options;
+pub mod outages;
 pub mod plan;
 pub mod regressions;
 pub mod rights;

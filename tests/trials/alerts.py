@@ -44,8 +44,13 @@ def frozen(node: Node) -> Iterator[None]:
         node.process.send_signal(signal.SIGCONT)
 
 
+def is_learned(alert: Any) -> bool:
+    """A node that is frozen for long is also reported as lost."""
+    return bool(alert["kind"] != "node_lost")
+
+
 def history(cluster: Cluster) -> list[Any]:
-    return [alert for node in cluster.nodes for alert in ask(node, "alerts", "--all")["alerts"]]
+    return [alert for node in cluster.nodes for alert in ask(node, "alerts", "--all")["alerts"] if is_learned(alert)]
 
 
 def trial(cluster: Cluster, kind: str, fault: AbstractContextManager[None]) -> None:

@@ -1,6 +1,7 @@
 //! Describes the cluster (topics, nodes and problems), and changes its catalogue on behalf of a client.
 
 use crate::net::authenticator::AuthContext;
+use crate::troubles::listed;
 use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, NodeId, TopicName};
@@ -12,16 +13,14 @@ use duramen_state::api::presence::{Connections, PresenceBoard, Seen};
 use duramen_state::api::topics::CATALOGUE_RETRY_AFTER;
 use duramen_state::api::topics::LocalReplicas;
 use duramen_state::cluster::{
-    Catalogue, Command, Node, NodeState, Outcome, Placement, RejectionKind, Replica, ReplicaState,
-    Topic, controller_group, is_hidden_setting, renamed,
+    Catalogue, Command, Node, NodeState, Outcome, RejectionKind, Replica, ReplicaState, Topic,
+    controller_group, is_hidden_setting, renamed,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Problems listed in a status; further ones are only counted.
-const TROUBLES_MAX: usize = 100;
 /// How long a request waits for a node that is still reading its catalogue. A single node takes milliseconds.
 const CATALOGUE_WAIT: Duration = Duration::from_secs(1);
 /// How often the catalogue is checked meanwhile.
@@ -93,7 +92,7 @@ pub struct ClusterView {
 
 impl ClusterView {
     /// How gossip sees a member; `None`: not at all, which means nothing while gossip sees no other node.
-    fn seen(&self, node: NodeId) -> Option<Seen> {
+    pub(crate) fn seen(&self, node: NodeId) -> Option<Seen> {
         if self.control.node() == Some(node) {
             return Some(Seen::Alive);
         }
@@ -103,7 +102,7 @@ impl ClusterView {
         self.presence.of(node).or_else(by_uuid).map(|present| present.seen)
     }
 
-    fn gossips(&self) -> bool {
+    pub(crate) fn gossips(&self) -> bool {
         let me = self.control.node();
         self.presence.now().values().any(|present| present.node.is_some() && present.node != me)
     }
@@ -117,6 +116,12 @@ impl ClusterView {
         };
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
         members.map(|(id, _)| *id).filter(is_there).collect()
+    }
+
+    /// The nodes that have told gossip that they stop.
+    pub fn stopped(&self) -> BTreeSet<NodeId> {
+        let present = self.presence.now();
+        present.values().filter(|one| one.seen == Seen::Left).filter_map(|one| one.node).collect()
     }
 
     /// Whether a node is reachable: gossip sees it as alive, and the connection to it is not lost.
@@ -210,7 +215,7 @@ impl ClusterView {
             let leads = leaders.get(id).copied().unwrap_or_default();
             self.node(&catalogue, *id, node, leads)
         });
-        let troubles = self.troubles(&catalogue);
+        let troubles = listed(self.troubles(&catalogue));
         let mut status = pb::ClusterStatus {
             cluster_id: catalogue.cluster_id.clone(),
             node: self.control.node().map_or(0, |node| node.0),
@@ -274,114 +279,6 @@ impl ClusterView {
             progress: if is_leaving { progress(catalogue, id) } else { String::new() },
         }
     }
-
-    /// The cluster's problems, one sentence each.
-    fn troubles(&self, catalogue: &Catalogue) -> Vec<String> {
-        if !catalogue.is_founded() {
-            return vec![
-                "this node is not a member of a cluster yet: `duramen explain node` or its log \
-                 shows what it waits for"
-                    .into(),
-            ];
-        }
-        let me = self.control.node().and_then(|me| catalogue.nodes.get(&me));
-        if me.is_some_and(|me| me.state == NodeState::Removed) {
-            return vec![
-                "this node was removed from its cluster, and what it shows is old: ask another \
-                 one; stop this one, or start it with an empty --data-dir to join as a new one"
-                    .into(),
-            ];
-        }
-        let mut troubles = Vec::new();
-        if !self.control.is_current() {
-            troubles.push(
-                "this node has not read all of its cluster's catalogue since it started: what it \
-                 shows may be old"
-                    .into(),
-            );
-        }
-        if let Some(reason) = self.gate.waits_for() {
-            troubles.push(format!("this node does not know the access policy yet: {reason}"));
-        }
-        self.troubles_of_nodes(catalogue, &mut troubles);
-        self.troubles_of_groups(catalogue, &mut troubles);
-        if troubles.len() > TROUBLES_MAX {
-            let more = troubles.len() - TROUBLES_MAX;
-            troubles.truncate(TROUBLES_MAX);
-            troubles.push(format!("and {more} more like these"));
-        }
-        troubles
-    }
-
-    /// Members that are not there.
-    fn troubles_of_nodes(&self, catalogue: &Catalogue, troubles: &mut Vec<String>) {
-        let gossips = self.gossips();
-        let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
-        for (id, Node { name, rpc_addr, .. }) in members {
-            let seen = match self.seen(*id) {
-                Some(Seen::Alive) => None,
-                Some(seen) => Some(seen_name(seen)),
-                None => gossips.then_some("unknown"),
-            };
-            let sign = match seen {
-                Some(seen) => format!("gossip sees it as {seen}"),
-                None if self.peers.misses(*id) => "there is no connection to it".into(),
-                None => continue,
-            };
-            troubles.push(format!("node {id} ({name}, {rpc_addr}) is not there: {sign}"));
-        }
-    }
-
-    /// The controller and the partitions that take no writes, and partitions that lack replicas.
-    fn troubles_of_groups(&self, catalogue: &Catalogue, troubles: &mut Vec<String>) {
-        let voters = catalogue.controller.voters.iter().map(|voter| voter.node());
-        if let Some(why) = self.why_unwritable(GroupId::CONTROLLER, voters.collect()) {
-            troubles.push(format!(
-                "the controller has {why}: topics, nodes and access cannot be changed"
-            ));
-        }
-        let active = catalogue.active_nodes().count();
-        for (group, name, topic, placement) in catalogue.partitions() {
-            let number = group.partition().map_or(0, |(_, number)| number);
-            let replicas = placement.replicas.iter();
-            let voters = replicas.filter(|replica| replica.state != ReplicaState::Joining);
-            let voters = voters.map(|replica| replica.id.node());
-            if let Some(why) = self.why_unwritable(group, voters.collect()) {
-                troubles.push(format!("partition {name}/{number} has {why}"));
-            }
-            let goal = (topic.replication_factor as usize).min(active);
-            let has = members_there(catalogue, placement);
-            if has < goal {
-                troubles.push(format!("partition {name}/{number} has {has} of {goal} replicas"));
-            }
-        }
-    }
-
-    /// Why a group cannot accept writes. An idle leader may not notice by itself that it lost its majority.
-    fn why_unwritable(&self, group: GroupId, voters: BTreeSet<NodeId>) -> Option<String> {
-        let is_lost = |node: &&NodeId| {
-            let is_gone = matches!(self.seen(**node), Some(Seen::Dead | Seen::Left));
-            is_gone || self.peers.misses(**node)
-        };
-        let (all, lost) = (voters.len(), voters.iter().filter(is_lost).count());
-        if all > 0 && all - lost <= all / 2 {
-            let there = all - lost;
-            return Some(format!(
-                "no leader that can act: {there} of its {all} replicas are there"
-            ));
-        }
-        self.leader(group).0.is_none().then(|| "no leader that is known here".into())
-    }
-}
-
-/// How many replicas are members and on active nodes.
-fn members_there(catalogue: &Catalogue, placement: &Placement) -> usize {
-    let counts = |replica: &&Replica| {
-        let node = catalogue.nodes.get(&replica.id.node());
-        replica.state == ReplicaState::Member
-            && node.is_some_and(|node| node.state == NodeState::Active)
-    };
-    placement.replicas.iter().filter(counts).count()
 }
 
 fn votes(catalogue: &Catalogue, node: NodeId) -> bool {
@@ -426,7 +323,7 @@ fn replica(replica: &Replica) -> pb::ReplicaPlacement {
     }
 }
 
-const fn seen_name(seen: Seen) -> &'static str {
+pub(crate) const fn seen_name(seen: Seen) -> &'static str {
     match seen {
         Seen::Alive => "alive",
         Seen::Suspect => "suspect",

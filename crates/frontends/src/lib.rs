@@ -29,4 +29,5 @@ mod refusal;
 pub mod route;
 pub mod schemas;
 pub mod transactions;
+mod troubles;
 mod users;

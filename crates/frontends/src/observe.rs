@@ -4,6 +4,7 @@ use crate::dns::{DELAY_MAX, DnsFaults, Fault, FaultKind};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Clock;
 use duramen_observe::TappedMessage;
+use duramen_observe::alerts::kinds::{Kind, Severity};
 use duramen_observe::alerts::{Alert, Condition, ServiceAlert};
 use duramen_state::api::observe::{
     Acted, Explanation, LogLevels, ObserveApi, PartReport, ShardReport, ShardsReport, Subject,
@@ -24,15 +25,23 @@ pub fn alerts(observer: &dyn ObserveApi) -> pb::AlertsResponse {
         since_ms: alert.since.0,
         ended_ms: alert.ended.map(|at| at.0),
         reaction: alert.reaction,
+        ..Default::default()
     };
     let of_service = |ServiceAlert { condition, since, ended }| {
         let Condition { kind, subject, sentence, advice } = condition;
         let (kind, since_ms, ended_ms) = (kind.into(), since.0, ended.map(|at| at.0));
-        pb::Alert { kind, subject, sentence, advice, since_ms, ended_ms, reaction: String::new() }
+        pb::Alert { kind, subject, sentence, advice, since_ms, ended_ms, ..Default::default() }
     };
     let mut alerts: Vec<_> = observer.alerts().into_iter().map(alert).collect();
     alerts.extend(observer.service_alerts().into_iter().map(of_service));
-    alerts.sort_by_key(|alert| alert.ended_ms.map(std::cmp::Reverse));
+    for alert in &mut alerts {
+        if let Some(kind) = Kind::named(&alert.kind) {
+            (alert.severity, alert.runbook) = (kind.severity.name().into(), kind.runbook.into());
+        }
+    }
+    alerts.sort_by_key(|alert| {
+        (alert.ended_ms.map(std::cmp::Reverse), alert.severity != Severity::Page.name())
+    });
     pb::AlertsResponse { alerts }
 }
 

@@ -76,7 +76,7 @@ backup:
   existingClaim: ""
   keep: 7 # older backups are deleted after each successful run
   deadlineHours: 12 # a longer run is ended
-  alertAfterHours: 26 # with a serviceMonitor: the age of the last backup that raises an alert
+  alertAfterHours: 26 # the age of the last backup that raises an alert
   resources:
     requests: {cpu: 250m, memory: 256Mi}
   # As in `store`, and independent of it.

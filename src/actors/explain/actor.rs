@@ -150,7 +150,7 @@ pub(super) fn long_handler(path: &str, facts: &Facts) -> Option<Explanation> {
     })
 }
 
-pub(super) fn visit_tree(place: &TreeStatus, visit: &mut dyn FnMut(&TreeStatus)) {
+pub(super) fn visit_tree<'t>(place: &'t TreeStatus, visit: &mut dyn FnMut(&'t TreeStatus)) {
     visit(place);
     for child in &place.children {
         visit_tree(child, visit);

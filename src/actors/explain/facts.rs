@@ -22,7 +22,7 @@ pub struct Facts {
     pub wall: Timestamp,
     pub tree: TreeStatus,
     /// What each actor and worker does, by path.
-    pub readings: Vec<(String, Reading)>,
+    pub readings: BTreeMap<String, Reading>,
     /// The partitions, and the controller's group.
     pub partitions: Vec<PartitionFacts>,
     /// The attempt to join a cluster, while there is one.
@@ -33,6 +33,7 @@ pub struct Facts {
     pub ports: Vec<PortFacts>,
     pub shards: ShardsReport,
     pub journal: JournalStatus,
+    pub outlook: super::Outlook,
     /// Clients that sent invalid requests.
     pub invalid_requests: Vec<InvalidRequests>,
     /// How long an actor may make no progress before it is replaced.
@@ -239,6 +240,6 @@ impl ClusterFacts {
 impl Facts {
     /// What the actor or worker of this path does.
     pub fn reading(&self, path: &str) -> Option<&Reading> {
-        self.readings.iter().find(|(known, _)| known == path).map(|(_, reading)| reading)
+        self.readings.get(path)
     }
 }

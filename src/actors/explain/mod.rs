@@ -10,11 +10,13 @@ mod damage;
 mod facts;
 mod group;
 mod journal;
+mod outlook;
 mod partition;
 mod quotas;
 mod retention;
 mod rules;
 mod shards;
+mod symptoms;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -28,6 +30,8 @@ pub use facts::{
     PartitionFacts, PortFacts, ResultFacts, TransactionNames,
 };
 pub use group::{GroupTrouble, group_trouble};
+pub use outlook::Outlook;
 pub use partition::{CLIENT_STUCK, SLOW_FLUSH};
 pub use quotas::SlowedFacts;
 pub use rules::explain;
+pub use symptoms::symptoms;

@@ -8,7 +8,7 @@ use super::{Explanation, Facts, PartitionFacts, Reason};
 use crate::api::partition::PartitionState;
 use crate::api::readers::ReaderWait;
 use crate::observe::Wait;
-use crate::supervision::Load;
+use crate::supervision::{Load, TreeStatus};
 use std::time::Duration;
 
 /// A flush that takes longer is a slow one.
@@ -18,16 +18,24 @@ const DISK_JOBS: [(&str, &str); 3] =
     [("Write", "a write"), ("Sync", "a flush"), ("Tend", "housekeeping (retention, a checkpoint)")];
 /// A client that accepts nothing for longer is reported.
 pub const CLIENT_STUCK: Duration = Duration::from_secs(5);
-const FULL_DISK_ADVICE: &str = "free some space, or lower log.reserve_free_bytes; or set a topic's \
+pub(super) const FULL_DISK_ADVICE: &str = "free some space, or lower log.reserve_free_bytes; or set a topic's \
                                 retention_bytes, which deletes the oldest records, read or not";
 const FILES_ADVICE: &str = "raise the limit of open files (ulimit -n; with systemd LimitNOFILE=), close \
                             connections, or delete topics";
 
 pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
+    partition_at(known, facts.tree.find(&known.path().into()), facts)
+}
+
+/// The same, for a caller that has found the partition's supervisor.
+pub(super) fn partition_at(
+    known: &PartitionFacts,
+    place: Option<&TreeStatus>,
+    facts: &Facts,
+) -> Explanation {
     let path = known.path();
     // In the order of cause and effect: a crash explains a flush that does not end, and that explains an overload.
-    let place = facts.tree.find(&path.into());
-    let down = place.and_then(|place| of_state(place, facts)).or_else(|| of_children(known, facts));
+    let down = place.and_then(|place| of_state(place, facts).or_else(|| of_children(place, facts)));
     let group = group_trouble(
         known.status.role,
         known.status.leader.map(|leader| leader.node()),
@@ -39,7 +47,7 @@ pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
     let trouble = [
         // While this replica is down, its own state is the reason and not the group.
         group.filter(|_| down.is_none()),
-        handlers(known, facts),
+        place.and_then(|place| handlers(place, facts)),
         disk(known, facts),
         slow_replica(known, facts),
         plugins(known),
@@ -100,14 +108,12 @@ fn of_group(known: &PartitionFacts, trouble: GroupTrouble) -> Explanation {
 }
 
 /// Explains a partition by the states of its actors, if its supervisor is running.
-fn of_children(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
-    let place = facts.tree.find(&known.path().into())?;
+fn of_children(place: &TreeStatus, facts: &Facts) -> Option<Explanation> {
     let worst = place.children.iter().filter_map(|child| of_state(child, facts));
     worst.min_by_key(|explanation| explanation.reason)
 }
 
-fn handlers(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
-    let place = facts.tree.find(&known.path().into())?;
+fn handlers(place: &TreeStatus, facts: &Facts) -> Option<Explanation> {
     place.children.iter().find_map(|child| long_handler(child.path.as_str(), facts))
 }
 
@@ -206,7 +212,7 @@ fn plugins(known: &PartitionFacts) -> Option<Explanation> {
     })
 }
 
-fn service(known: &PartitionFacts) -> Option<Explanation> {
+pub(super) fn service(known: &PartitionFacts) -> Option<Explanation> {
     let series = known.service_failures.as_ref()?;
     let (count, reason) = (series.count, &series.reason);
     Some(Explanation {

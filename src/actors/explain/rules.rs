@@ -2,11 +2,12 @@
 
 use super::actor::{actor, of_state, visit_tree};
 use super::cluster::{elsewhere, of_cluster};
-use super::partition::{longest_job, partition};
+use super::partition::{longest_job, partition, partition_at};
 use super::shards::{silent_shards, with_shard};
 use super::wording::{blank, plural};
-use super::{Explanation, Facts, Reason, Subject, damage, journal};
+use super::{Explanation, Facts, Reason, Subject, damage, journal, outlook};
 use crate::observe::InvalidRequests;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// For how long a client's mistake is reported.
@@ -39,20 +40,25 @@ pub fn explain(subject: &Subject, facts: &Facts) -> Option<Explanation> {
     }
 }
 
-fn node(facts: &Facts) -> Explanation {
-    let path = facts.tree.path.to_string();
+/// All that is found in the node's parts, in no order.
+pub(super) fn findings(facts: &Facts) -> Vec<Explanation> {
+    let mut places = BTreeMap::new();
+    visit_tree(&facts.tree, &mut |place| {
+        places.insert(place.path.as_str(), place);
+    });
     let mut found: Vec<Explanation> = Vec::new();
+    // What has a partition above or below it is explained by that partition.
+    let (mut partitions, mut above) = (BTreeSet::new(), BTreeSet::new());
     for known in &facts.partitions {
-        let mut whole = partition(known, facts);
+        let mut whole = partition_at(known, places.get(known.path()).copied(), facts);
         found.append(&mut whole.also);
         found.push(whole);
+        partitions.insert(known.path());
+        above.extend(upwards(known.path()).filter(|_| !known.is_controller()));
     }
     visit_tree(&facts.tree, &mut |place| {
-        let is_partitions = facts.partitions.iter().any(|known| {
-            place.path.as_str().starts_with(known.path())
-                || !known.is_controller() && known.path().starts_with(place.path.as_str())
-        });
-        if !is_partitions {
+        let path = place.path.as_str();
+        if !above.contains(path) && !upwards(path).any(|path| partitions.contains(path)) {
             found.extend(of_state(place, facts));
         }
     });
@@ -64,6 +70,17 @@ fn node(facts: &Facts) -> Explanation {
     found.extend(
         facts.invalid_requests.iter().filter_map(|known| complaint(known, facts)).take(ALSO_MAX),
     );
+    found
+}
+
+/// A path, and those above it.
+fn upwards(path: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0))
+}
+
+fn node(facts: &Facts) -> Explanation {
+    let (path, mut found) = (facts.tree.path.to_string(), findings(facts));
+    found.extend(outlook::findings(facts).into_iter().map(|(_, finding)| finding));
     found.sort_by_key(|explanation| explanation.reason);
     if found.first().is_none_or(|worst| worst.reason.is_well()) {
         let under_way: usize = facts.partitions.iter().map(|known| known.in_flight).sum();

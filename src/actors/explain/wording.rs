@@ -30,7 +30,9 @@ pub(super) fn time(time: Duration) -> String {
     match time.as_millis() {
         ms @ 0..1_000 => format!("{ms} ms"),
         ms @ 1_000..120_000 => format!("{:.1} s", ms as f64 / 1000.0),
-        ms => format!("{} min", ms / 60_000),
+        ms @ 120_000..10_800_000 => format!("{} min", ms / 60_000),
+        ms @ 10_800_000..172_800_000 => format!("{} h", ms / 3_600_000),
+        ms => format!("{} days", ms / 86_400_000),
     }
 }
 

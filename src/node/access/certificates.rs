@@ -29,6 +29,11 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
+    /// The certificate that clients see.
+    pub fn served(&self) -> Option<Described> {
+        shown(&self.tls.now())
+    }
+
     /// Reads the files that the settings name and logs what is in force; `None` without TLS. Blocks briefly.
     ///
     /// # Errors

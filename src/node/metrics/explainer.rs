@@ -2,10 +2,11 @@
 //! levels, and explanations of why something waits.
 
 use super::groups::GroupMetrics;
+use super::space::DiskSpace;
 use super::transactions::TransactionMetrics;
 use crate::actors::explain::{
-    ClusterFacts, ElsewhereFacts, Explanation, Facts, PartitionFacts, PortFacts, SlowedFacts,
-    Subject, explain,
+    ClusterFacts, ElsewhereFacts, Explanation, Facts, Outlook, PartitionFacts, PortFacts, SlowedFacts, Subject,
+    explain, symptoms,
 };
 use crate::actors::log::Excess;
 use crate::api::observe::{Explainer, LogLevelControl, ShardsReport};
@@ -16,6 +17,8 @@ use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_labe
 use crate::log::journal::{Journal, LogKey};
 use crate::model::GroupId;
 use crate::net::quota::{QuotaClient, Quotas, SlowedClient};
+use crate::node::access::certificates::Certificates;
+use crate::node::backup::LastBackup;
 use crate::node::cluster::advertise::is_loopback;
 use crate::node::cluster::group_health::{GroupHealth, name_of};
 use crate::node::integrity::Checker;
@@ -23,6 +26,7 @@ use crate::node::partitions::Registry;
 use crate::node::ports::{PortState, Ports};
 use crate::node::services::queue_failures::ResultFailures;
 use crate::node::shards::ShardView;
+use crate::observe::alerts::Symptom;
 use crate::observe::{Hub, InvalidRequestLog};
 use crate::ops::logger::{LevelSpec, LogControl};
 use crate::ops::settings::Settings;
@@ -66,6 +70,9 @@ pub(crate) struct NodeExplainer {
     pub shards: ShardView,
     pub journal: Option<Arc<Journal>>,
     pub quotas: Quotas,
+    pub space: Arc<DiskSpace>,
+    pub backup: Arc<LastBackup>,
+    pub certificates: Option<Arc<Certificates>>,
 }
 
 impl NodeExplainer {
@@ -168,8 +175,27 @@ fn missing_listeners(catalogue: &Catalogue) -> BTreeMap<String, Vec<String>> {
     missing.collect()
 }
 
-impl Explainer for NodeExplainer {
-    fn explain(&self, subject: &Subject) -> Option<Explanation> {
+impl NodeExplainer {
+    /// All that `cluster health` and `explain node` call wrong now. The latter says more, so it comes last.
+    pub fn symptoms(&self) -> Vec<Symptom> {
+        let view = &self.groups.view;
+        [view.troubles(&view.control.catalogue()), symptoms(&self.facts())].concat()
+    }
+
+    fn outlook(&self) -> Outlook {
+        let ((free_bytes, trend), now) = (self.space.known(), self.groups.clock.monotonic());
+        let certificate = self.certificates.as_ref().and_then(|all| all.served());
+        Outlook {
+            free_bytes,
+            full_for: trend.full_since().map(|since| now.saturating_sub(since)),
+            full_in: trend.full_in(),
+            certificate: certificate.map(|own| own.not_before..own.not_after),
+            backup: self.backup.taken(),
+            backup_age_max: self.settings.alerts.backup_age_max,
+        }
+    }
+
+    fn facts(&self) -> Facts {
         let recorders = self.hub.recorders();
         let readings =
             recorders.iter().map(|known| (known.path_text().to_string(), known.reading()));
@@ -179,7 +205,7 @@ impl Explainer for NodeExplainer {
             Some(PortFacts { name: port.section, connections: counters.open(), connections_max })
         });
         let clock = &self.groups.clock;
-        let facts = Facts {
+        Facts {
             now: clock.monotonic(),
             wall: clock.wall(),
             tree: self.tree.status(),
@@ -190,10 +216,16 @@ impl Explainer for NodeExplainer {
             ports: ports.collect(),
             shards: self.shards(),
             journal: self.journal.as_ref().map(|journal| journal.status()).unwrap_or_default(),
+            outlook: self.outlook(),
             invalid_requests: self.invalid_requests.list(),
             hang_after: self.settings.supervision.hang_after,
-        };
-        explain(subject, &facts)
+        }
+    }
+}
+
+impl Explainer for NodeExplainer {
+    fn explain(&self, subject: &Subject) -> Option<Explanation> {
+        explain(subject, &self.facts())
     }
 
     fn shards(&self) -> ShardsReport {

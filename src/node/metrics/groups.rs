@@ -224,7 +224,11 @@ impl Gathered {
     ) {
         let mut history = before.histories.get(&name).cloned().unwrap_or_default();
         history.observe(group, partitions, now.0);
-        self.raise(before, &name, lag::findings(group, partitions, &history, now));
+        let mut findings = lag::findings(group, partitions, &history, now);
+        findings.retain(|one| {
+            one.kind != Kind::Stuck || !history.may_wait_at_the_end(&one.member, partitions, now.0)
+        });
+        self.raise(before, &name, findings);
         self.histories.insert(name, history);
     }
 
@@ -252,7 +256,7 @@ impl Gathered {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::ends::PendingEnds;
+    use crate::api::ends::{Extent, PendingEnds};
     use crate::api::groups::{
         Answering, CallerPermissions, DescribedMember, GroupRequest, ListedGroup, Position,
         TopicPartition, consumer,
@@ -370,5 +374,21 @@ mod tests {
             clock.advance(ALERT_AFTER / 2);
         }
         assert_eq!(alerts, [0, 0, 1, 0, 0]);
+    }
+
+    #[test]
+    fn a_member_that_never_committed_raises_an_alert_only_when_new_records_wait() {
+        let (mut before, mut raised) = (Gathered::default(), Vec::new());
+        for (minute, end) in (0..).zip([5, 5, 5, 6, 6]) {
+            let extent = Some(Extent { start: Some(Offset(0)), ..Extent::to(Offset(end)) });
+            let mut partitions = lag::progress_of(&described(), Vec::new(), &Ends::default());
+            partitions[0].extent = extent;
+            let mut gathered = Gathered::default();
+            let now = (ALERT_AFTER * minute, Timestamp(0));
+            gathered.watch(&before, "g".into(), &described(), &partitions, now);
+            raised.push(gathered.alerts.len());
+            before = gathered;
+        }
+        assert_eq!(raised, [0, 0, 0, 0, 1]);
     }
 }

@@ -11,6 +11,7 @@ mod journal;
 mod log_transactions;
 pub(super) mod open_files;
 pub(super) mod queues;
+pub(super) mod space;
 mod tables;
 mod tiering;
 pub(super) mod transactions;
@@ -26,7 +27,6 @@ use crate::actors::log::IoPool;
 use crate::actors::plugins::Plugins;
 use crate::actors::replicator::Peers;
 use crate::api::partition::{PartitionState, PartitionStatus};
-use crate::guards::tls::describe;
 use crate::model::{Timestamp, TopicName};
 use crate::net::authenticator::Authenticator;
 use crate::observe::alerts::Alerts;
@@ -86,6 +86,7 @@ pub(super) struct NodeMetrics {
     /// Transactions that this node coordinates.
     pub transactions: Arc<transactions::TransactionMetrics>,
     pub backup: Arc<super::backup::LastBackup>,
+    pub space: Arc<space::DiskSpace>,
     /// The alerts after the latest round.
     pub alerts: Arc<ArcSwap<Alerts>>,
     pub plugins: Arc<Plugins>,
@@ -157,9 +158,7 @@ impl NodeMetrics {
         let certificates = self.certificates.as_ref();
         let failures = certificates.map_or(0, |certificates| certificates.failures.get());
         snapshot.number(&of::RELOAD_FAILURES, &[], failures as f64);
-        let own = certificates.map(|certificates| certificates.tls.now());
-        let own = own.as_ref().and_then(|now| now.served().chain().first());
-        if let Some(Ok(own)) = own.map(describe) {
+        if let Some(own) = certificates.and_then(|certificates| certificates.served()) {
             let expires = own.not_after.0 as f64 / 1000.0;
             snapshot.number(&of::CERTIFICATE_EXPIRES, &[], expires);
         }
@@ -236,6 +235,7 @@ impl Measure for NodeMetrics {
         self.queue.read(&mut snapshot);
         self.transactions.read(&mut snapshot);
         self.backup.read(&mut snapshot);
+        self.space.read(&mut snapshot);
         self.plugins.read(&mut snapshot);
         self.alerts.load().read(&mut snapshot);
         if let Some(copies) = &self.copies {

@@ -19,6 +19,7 @@ use super::integrity::Checker;
 use super::metrics::alerts::Alerter;
 use super::metrics::explainer::{NodeExplainer, OwnLogger};
 use super::metrics::groups::GroupMetrics;
+use super::metrics::space::DiskSpace;
 use super::metrics::{NodeMetrics, instruments, open_files};
 use super::mirror::{Copies, Mirror, MirrorControl};
 use super::partitions::partition::{PartitionContext, log_options};
@@ -111,12 +112,14 @@ impl Node {
         let (cluster, copies) = base.cluster(mirrored, registry);
         access.clone().spawn(&base.root, Arc::clone(&cluster.control), base.limits.quotas.clone());
         let metrics = base.metrics(registry, copies, &access, &cluster);
-        base.spawn_maintenance(&partitions, &cluster, &metrics, store);
         let (view, invalid_requests) = (base.view(&cluster, &access), base.invalid_request_log());
         let groups = base.groups(&view, &cluster);
-        let topics = NodeTopics { partitions: registry.clone(), groups: groups.clone(), read_only };
+        let explainer = base.explainer(groups.clone(), &invalid_requests, &metrics);
+        base.spawn_maintenance(&partitions, &cluster, store);
+        base.alerter(&cluster, &metrics, &explainer).spawn(&base.root);
+        let topics = NodeTopics { partitions: registry.clone(), groups, read_only };
         base.copy_audit(&audit, &topics, &access);
-        let observer = base.observer(registry, groups, &invalid_requests, &metrics);
+        let observer = base.observer(explainer, &metrics);
         let (ends, files) = (base.ends(&cluster, &topics), base.files(&topics, &metrics));
         let groups = base.consumer_groups(&topics, ends, &metrics);
         let transactions = base.transactions(&topics, &groups, &metrics);
@@ -287,19 +290,17 @@ impl Base {
         Ok(partitions)
     }
 
-    /// Starts what looks after the partitions: housekeeping, alerts, and the task that starts and stops them.
+    /// Starts what looks after the partitions: housekeeping, and the task that starts and stops them.
     fn spawn_maintenance(
         &self,
         partitions: &Partitions,
         cluster: &Cluster,
-        metrics: &Arc<NodeMetrics>,
         store: Option<duramen_store::Store>,
     ) {
         self.spawn_tiering(store, partitions.registry(), &cluster.control);
         housekeeping::spawn(&self.root, partitions.registry().clone(), cluster.home.clone());
         let (control, actor_logger) = (Arc::clone(&cluster.control), self.named("node/planter"));
         reconcile::spawn(&self.root, partitions.clone(), control, actor_logger);
-        self.alerter(cluster, metrics).spawn(&self.root);
     }
 
     /// The node's view of its cluster: agreed on with the other nodes, or, for a mirror, read from its source.
@@ -370,8 +371,14 @@ impl Base {
         .spawn(&self.root);
     }
 
-    fn alerter(&self, cluster: &Cluster, metrics: &Arc<NodeMetrics>) -> Alerter {
+    fn alerter(
+        &self,
+        cluster: &Cluster,
+        metrics: &Arc<NodeMetrics>,
+        explainer: &Arc<NodeExplainer>,
+    ) -> Alerter {
         Alerter {
+            explainer: Arc::clone(explainer),
             settings: self.settings.alerts.clone(),
             metrics: Arc::clone(metrics),
             control: Arc::clone(&cluster.control),
@@ -426,6 +433,7 @@ impl Base {
             queue: Arc::default(),
             transactions: Arc::default(),
             backup: super::backup::LastBackup::load(&self.partition_context, &self.clock),
+            space: DiskSpace::new(context),
             alerts: Arc::default(),
             plugins: Arc::clone(&self.partition_context.plugins),
         });
@@ -435,17 +443,16 @@ impl Base {
         metrics
     }
 
-    fn observer(
+    fn explainer(
         &self,
-        registry: &Registry,
         groups: GroupHealth,
         invalid_requests: &Arc<InvalidRequestLog>,
         metrics: &NodeMetrics,
-    ) -> Arc<dyn ObserveApi> {
-        let explainer = NodeExplainer {
+    ) -> Arc<NodeExplainer> {
+        Arc::new(NodeExplainer {
             tree: self.root.handle(),
             hub: Arc::clone(&self.hub),
-            partitions: registry.clone(),
+            partitions: metrics.partitions.clone(),
             groups,
             consumer_groups: Arc::clone(&metrics.groups),
             checker: Arc::clone(&metrics.checker),
@@ -457,14 +464,24 @@ impl Base {
             shards: metrics.shards.clone(),
             journal: metrics.io_pool.journal().cloned(),
             quotas: self.limits.quotas.clone(),
-        };
+            space: Arc::clone(&metrics.space),
+            backup: Arc::clone(&metrics.backup),
+            certificates: self.certificates.clone(),
+        })
+    }
+
+    fn observer(
+        &self,
+        explainer: Arc<NodeExplainer>,
+        metrics: &NodeMetrics,
+    ) -> Arc<dyn ObserveApi> {
         let own_logger = self.log_control.clone().map(OwnLogger);
         Arc::new(Observer {
             tree: self.root.handle(),
             hub: Arc::clone(&self.hub),
             clock: Arc::clone(&self.clock),
             log_levels: own_logger.map(|logger| Arc::new(logger) as Arc<dyn LogLevelControl>),
-            explainer: Arc::new(explainer),
+            explainer,
             alerts: Arc::clone(&metrics.alerts),
             plugins: Arc::clone(&self.partition_context.plugins),
             entrance: self.root.path().child("frontends").child("grpc"),

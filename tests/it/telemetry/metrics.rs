@@ -61,13 +61,16 @@ fn the_metrics_of_a_live_node_match_the_catalogue_and_count_requests() {
     assert_eq!(status, 400);
 
     let (text, after) = scrape(&node.http);
-    // This node has no peers, groups, queues, plugins, backup or certificate, and is no mirror.
+    // This node has no peers, groups, queues, plugins, tables, backup or certificate, is no mirror, and may not have
+    // measured its disk yet.
     let of_peers = |family: &Family| {
         family.labels.contains(&"node")
             || family.labels.contains(&"group")
             || family.labels.contains(&"plugin")
             || family.labels.contains(&"namespace")
             || family.name.starts_with("duramen_compaction_")
+            || family.name.starts_with("duramen_table_")
+            || family.name == "duramen_disk_free_bytes"
             || family.name.starts_with("duramen_tiering_")
             || family.name == "duramen_backup_age_seconds"
             || family.name.starts_with("duramen_mirror_")

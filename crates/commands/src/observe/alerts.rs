@@ -1,4 +1,4 @@
-//! `duramen alerts`: what is unusual at a running node.
+//! `duramen alerts`: what is wrong or unusual at a running node.
 
 use super::{Common, Failure, asked, block_on, connect};
 use clap::Args;
@@ -34,10 +34,12 @@ fn paragraph(alert: &Alert) -> String {
     let time = |ms| Timestamp(ms).rfc3339();
     let mut text = format!("{}: {}\n", alert.kind, one_line(&alert.sentence));
     for (label, value) in [
+        ("severity", &alert.severity),
         ("since", &time(alert.since_ms)),
         ("ended", &alert.ended_ms.map(time).unwrap_or_default()),
         ("reaction", &alert.reaction),
         ("try", &alert.advice),
+        ("runbook", &alert.runbook),
     ] {
         if !value.is_empty() {
             text += &format!("  {label:<9} {}\n", one_line(value));

@@ -1,20 +1,28 @@
-//! Alerts: learns what is usual for each partition, and explains lasting departures from it. Pure: the node brings a
-//! [`Sample`] of each partition in every round, and time is counted in rounds.
+//! Alerts. Some are lasting departures from what is usual for a partition, and others are conditions that are wrong
+//! by themselves. Pure: the node brings what it has measured, and the time.
 //!
 //! ```text
 //! Sample ─▶ PartitionWatch (a Signal for each quantity) ─▶ Finding ─▶ Alerts (one for each Cause)
+//! Symptom ─▶ Symptoms (those that last) ─▶ Condition ─▶ ServiceAlerts (one for each kind and subject)
 //! ```
 
+pub mod kinds;
+mod lasting;
 mod partition;
 mod services;
 mod signal;
+mod space;
+mod stops;
 #[cfg(test)]
 mod tests;
 mod wording;
 
+pub use lasting::{Part, Symptom, Symptoms};
 pub use partition::{PartitionWatch, Sample};
 pub use services::{Condition, DAMAGE, DEAD_LETTERS, STUCK_GROUP, ServiceAlert, ServiceAlerts};
 pub use signal::{Departure, Quantity};
+pub use space::SpaceTrend;
+pub use stops::PlannedStops;
 
 use super::metrics::{Snapshot, catalogue};
 use duramen_model::{NodeId, Timestamp, TopicName};
@@ -42,17 +50,15 @@ pub enum Cause {
 }
 
 impl Cause {
-    const KINDS: [&str; 5] = ["slow_disk", "lagging_follower", "flood", "restarts", "errors"];
-
     /// The name in answers and metrics.
     pub fn kind(&self) -> &'static str {
-        Self::KINDS[match self {
-            Self::SlowDisk => 0,
-            Self::LaggingFollower(_) => 1,
-            Self::Flood(_) => 2,
-            Self::Restarts(_) => 3,
-            Self::Errors(_) => 4,
-        }]
+        match self {
+            Self::SlowDisk => kinds::SLOW_DISK.name,
+            Self::LaggingFollower(_) => kinds::LAGGING_FOLLOWER.name,
+            Self::Flood(_) => kinds::FLOOD.name,
+            Self::Restarts(_) => kinds::RESTARTS.name,
+            Self::Errors(_) => kinds::ERRORS.name,
+        }
     }
 }
 
@@ -77,7 +83,7 @@ pub struct Alert {
     pub since: Timestamp,
     /// When it ended.
     pub ended: Option<Timestamp>,
-    /// The client that causes it, if that is known.
+    /// The client or the follower that causes it, for people, if that is known.
     pub client: Option<String>,
     /// What the node does about it; empty if nothing.
     pub reaction: String,
@@ -90,7 +96,7 @@ pub struct Alerts {
     pub active: BTreeMap<Cause, Alert>,
     /// The newest first.
     ended: VecDeque<Alert>,
-    /// Those about consumer groups and queues.
+    /// Those that last while a condition holds.
     pub services: ServiceAlerts,
 }
 
@@ -136,12 +142,15 @@ impl Alerts {
 
     /// Adds the number of active alerts to a snapshot.
     pub fn read(&self, snapshot: &mut Snapshot) {
-        for kind in Cause::KINDS {
-            let count = self.active.keys().filter(|cause| cause.kind() == kind).count();
-            snapshot.number(&catalogue::ALERTS, &[kind], count as f64);
-        }
-        for kind in [STUCK_GROUP, DAMAGE, DEAD_LETTERS] {
-            snapshot.number(&catalogue::ALERTS, &[kind], self.services.count(kind) as f64);
+        for kind in kinds::ALL {
+            let learned = self.active.keys().filter(|cause| cause.kind() == kind.name).count();
+            let count = (learned + self.services.count(kind.name)) as f64;
+            if kind.is_in_alerts_metric() {
+                snapshot.number(&catalogue::ALERTS, &[kind.name], count);
+            }
+            if kind.severity == kinds::Severity::Warning {
+                snapshot.number(&catalogue::WARNINGS, &[kind.name], count);
+            }
         }
     }
 }

@@ -1,22 +1,22 @@
-//! Alerts about consumer groups, queues and damaged files. Nothing is learned for them: each lasts while its condition holds.
+//! Alerts for which nothing is learned: each lasts while its condition holds.
 
-use super::ENDED_MAX;
+use super::{ENDED_MAX, kinds};
 use duramen_model::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A member of a consumer group does not advance.
-pub const STUCK_GROUP: &str = "stuck_group";
+pub const STUCK_GROUP: &str = kinds::STUCK_GROUP.name;
 /// A queue has new dead letters.
-pub const DEAD_LETTERS: &str = "dead_letters";
+pub const DEAD_LETTERS: &str = kinds::DEAD_LETTERS.name;
 /// A replica on this node is damaged.
-pub const DAMAGE: &str = "damage";
+pub const DAMAGE: &str = kinds::DAMAGE.name;
 /// Active alerts of one kind.
 const ACTIVE_MAX: usize = 100;
 
 /// Something that is wrong now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
-    /// [`STUCK_GROUP`], [`DEAD_LETTERS`] or [`DAMAGE`].
+    /// The name of one of [`kinds::ALL`].
     pub kind: &'static str,
     /// What it is about. There is one alert for each kind and subject.
     pub subject: String,
@@ -37,7 +37,7 @@ pub struct ServiceAlert {
     pub ended: Option<Timestamp>,
 }
 
-/// The alerts about a node's groups and queues.
+/// The conditions of a node.
 #[derive(Debug, Clone, Default)]
 pub struct ServiceAlerts {
     active: BTreeMap<(&'static str, String), ServiceAlert>,

@@ -28,7 +28,7 @@ impl Alert {
             Quantity::Lag => {
                 format!(
                     "{} is {value:.0} s behind the leader of {name}, usually {usual:.0} s",
-                    self.subject()
+                    self.follower()
                 )
             }
             Quantity::Records => {
@@ -45,7 +45,7 @@ impl Alert {
         if self.partitions > 1 {
             sentence += &format!("; {} partitions are affected", self.partitions);
         }
-        if let Some(client) = &self.client {
+        if let Some(client) = self.client.as_ref().filter(|_| quantity != Quantity::Lag) {
             sentence += &format!("; the busiest client is {client}");
         }
         sentence
@@ -55,15 +55,20 @@ impl Alert {
     pub fn advice(&self) -> String {
         match &self.worst.cause {
             Cause::SlowDisk => "look at the disk of this node: iostat -x 1".into(),
-            Cause::LaggingFollower(node) => {
-                format!("duramen node list; at node {node}: duramen explain node")
+            Cause::LaggingFollower(_) => {
+                format!("duramen node list; at {}: duramen explain node", self.follower())
             }
             Cause::Flood(_) => {
-                "look at the client, or limit clients with quota.bytes_per_second".into()
+                "look at the client, or limit it with `duramen quota set` or quota.bytes_per_second"
+                    .into()
             }
             Cause::Restarts(_) => "duramen crash list".into(),
             Cause::Errors(_) => format!("duramen explain partition {}", self.partition()),
         }
+    }
+
+    fn follower(&self) -> String {
+        self.client.clone().unwrap_or_else(|| self.subject())
     }
 
     fn partition(&self) -> String {

@@ -377,7 +377,11 @@ catalogue! {
     PLUGIN_REQUESTS = "duramen_plugin_requests_total" Counter "{request}" ["plugin", "outcome"]
         "Produce requests that a plugin accepted or rejected, or for which it was unavailable.";
     ALERTS = "duramen_alerts" Gauge "{alert}" ["kind"]
-        "Active alerts.";
+        "Active alerts of severity page, and the warnings lagging_follower, flood, restarts and dead_letters.";
+    WARNINGS = "duramen_warnings" Gauge "{alert}" ["kind"]
+        "Active alerts of severity warning.";
+    DISK_FREE = "duramen_disk_free_bytes" Gauge "By" []
+        "Free space on the disk of the data directory, with the reserve.";
     TAPS = "duramen_taps_open" Gauge "{tap}" []
         "Open taps.";
     TAPS_DROPPED = "duramen_tap_dropped_messages_total" Counter "{message}" []

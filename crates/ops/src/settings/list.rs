@@ -276,6 +276,8 @@ settings! {
         hand_over_leadership: bool = false;
         /// While one client floods a partition, that client is slowed down.
         throttle_floods: bool = false;
+        /// Once the node has taken part in a backup, it warns when the last one is older than this.
+        backup_age_max: Duration = hours(26), in secs(1)..=hours(87_600);
     }
 
     /// Gossip between nodes.

@@ -82,12 +82,7 @@ spec:
   groups:
     - name: duramen-backup
       rules:
-        # A node that was down during the last backup knows only an older one.
-        - alert: DuramenBackupOld
-          expr: {{ printf "min by (namespace, service) (%s) > %d" $age (mul $hours 3600) | quote }}
-          for: 5m
-          labels: {severity: warning}
-          annotations: {summary: "The last backup of {{ $name }} is older than {{ $hours }} hours."}
+        # Nodes cannot know that a first backup is due.
         - alert: DuramenBackupMissing
           expr: {{ printf "absent(%s)" $age | quote }}
           for: {{ $hours }}h

@@ -22,21 +22,13 @@ spec:
         cert: {secret: {name: {{ $name }}-metrics-tls, key: tls.crt}}
         keySecret: {name: {{ $name }}-metrics-tls, key: tls.key}
       {{- end }}
-{{- if (.Values.store | default dict).url }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ $name }}-tiering
+  name: {{ $name }}
   labels: {{ merge (include "duramen.labels" . | fromYaml) .Values.serviceMonitor.labels | toJson }}
 spec:
-  groups:
-    - name: duramen-tiering
-      rules:
-        - alert: DuramenTieringFailing
-          expr: max by (namespace, pod) (duramen_tiering_failing{namespace="{{ .Release.Namespace }}", service="{{ $name }}-nodes"}) > 0
-          for: 10m
-          labels: {severity: warning}
-          annotations: {summary: "A node of {{ $name }} cannot move records to its store, so its disk fills."}
-{{- end }}
+  {{- $own := printf "namespace=%q, service=\"%s-nodes\"" .Release.Namespace $name }}
+  {{- .Files.Get "rules.yaml" | replace "job!=\"\"" $own | fromYaml | toYaml | nindent 2 }}
 {{- end }}

@@ -69,6 +69,9 @@ spec:
             - {name: DURAMEN_GOSSIP_JOIN, value: {{ include "duramen.seeds" (list . 8401) | quote }}}
             - {name: DURAMEN_CLUSTER_FOUNDERS, value: {{ include "duramen.founders" . | quote }}}
             {{- end }}
+            {{- with .Values.backup }}{{ if .schedule }}
+            - {name: DURAMEN_ALERTS_BACKUP_AGE_MAX, value: {{ .alertAfterHours | default 26 | int }}h}
+            {{- end }}{{ end }}
             - name: DURAMEN_GOSSIP_KEY
               valueFrom:
                 secretKeyRef:

@@ -1,6 +1,7 @@
 //! For each reason, facts that lead to it, and the expected sentence.
 
 mod cluster;
+mod symptoms;
 
 use super::*;
 use crate::api::partition::{PartitionState, PartitionStatus, ReplicaRole};
@@ -11,6 +12,7 @@ use crate::supervision::{ExitReason, Kind, Load, State, TreeStatus};
 use std::time::Duration;
 
 const NOW: Duration = Duration::from_secs(100);
+const FLUSH: &str = "node/partitions/log/0/log/flush";
 const RAFT: &str = "node/partitions/log/0/raft";
 
 fn ago(ms: u64) -> Duration {
@@ -43,9 +45,10 @@ fn calm() -> Facts {
     let partitions = place("node/partitions", Kind::Supervisor, vec![partition]);
     let front = vec![leaf("node/frontends/grpc"), leaf("node/frontends/http")];
     let front = place("node/frontends", Kind::Supervisor, front);
-    let workers = ["node/partitions/log/0/log/flush", RAFT, "node/partitions/log/0/log"];
+    let workers = [FLUSH, RAFT, "node/partitions/log/0/log"];
     Facts {
         journal: Default::default(),
+        outlook: Default::default(),
         now: NOW,
         wall: Timestamp(1_000_000),
         shards: Default::default(),
@@ -148,11 +151,11 @@ fn a_slow_flush_is_named_with_the_requests_that_wait_for_it() {
 #[test]
 fn a_slow_flush_is_remembered_for_a_while() {
     let mut facts = calm();
-    facts.readings[0].1.slowest = Some(("Write", 700_000_000));
+    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Write", 700_000_000));
     assert!(of_partition(&facts).sentence.ends_with("took 700 ms"));
-    facts.readings[0].1.slowest = Some(("Tend", 700_000_000));
+    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Tend", 700_000_000));
     assert_eq!(of_partition(&facts).reason, Reason::SlowFlush, "a checkpoint is the disk's too");
-    facts.readings[0].1.slowest = Some(("Wait", 700_000_000));
+    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Wait", 700_000_000));
     assert_eq!(of_partition(&facts).reason, Reason::Idle, "a wait is no flush");
 }
 
@@ -167,7 +170,7 @@ fn a_slow_disk_is_one_finding_for_all_partitions() {
         let slowest = Some(("Tend", number * 100_000_000));
         facts
             .readings
-            .push((format!("{path}/log/flush"), Reading { slowest, ..Reading::default() }));
+            .insert(format!("{path}/log/flush"), Reading { slowest, ..Reading::default() });
     }
     let slow = of_node(&facts);
     assert_eq!(
@@ -247,12 +250,14 @@ fn quarantine_is_worse_than_anything_and_says_how_to_release() {
 #[test]
 fn an_actor_inside_one_message_for_long_is_named_with_the_message() {
     let mut facts = calm();
-    facts.readings[1].1.handling = Some(("Propose", MessageId(9), 97_000_000_000));
+    facts.readings.get_mut(RAFT).unwrap().handling =
+        Some(("Propose", MessageId(9), 97_000_000_000));
     let explanation = of_partition(&facts);
     assert_eq!((explanation.reason, explanation.subject.as_str()), (Reason::Hung, RAFT));
     assert_eq!(explanation.sentence, "it is inside one Propose (message 9) and answers nobody");
     assert_eq!(explanation.next, "it is replaced after 10.0 s without progress");
-    facts.readings[1].1.handling = Some(("Propose", MessageId(9), 99_500_000_000));
+    facts.readings.get_mut(RAFT).unwrap().handling =
+        Some(("Propose", MessageId(9), 99_500_000_000));
     let explanation = explain(&Subject::Actor(RAFT.into()), &facts).unwrap();
     assert_eq!(
         (explanation.reason, explanation.since),

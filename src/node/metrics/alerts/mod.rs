@@ -1,28 +1,40 @@
 //! The actor that raises alerts. In each round it samples all replicas, and shows the active alerts to each
-//! [`Reaction`]. It reads only what partitions publish, so it works while a shard or a disk hangs.
+//! [`Reaction`]. Every few rounds it asks what `cluster health` and `explain node` call wrong.
+//! It reads only what partitions publish, so it works while a shard or a disk hangs.
 
 pub(super) mod dead_letters;
 mod reactions;
 
 use super::NodeMetrics;
+use super::explainer::NodeExplainer;
 use crate::api::control::ControlApi;
 use crate::model::{Clock, RaftIndex, ReplicaId};
 use crate::node::partitions::partition::Partition;
 use crate::node::task;
 use crate::observe::Wait;
-use crate::observe::alerts::{Alerts, Condition, Finding, PartitionWatch, Sample, ServiceAlert};
+use crate::observe::alerts::kinds::Kind;
+use crate::observe::alerts::{
+    Alerts, Cause, Condition, Finding, PartitionWatch, PlannedStops, Sample, ServiceAlert, Symptoms,
+};
 use crate::ops::settings::AlertSettings;
 use crate::supervision::Supervisor;
 use reactions::{HandOverLeadership, Reaction, ThrottleFloods};
 use slog::{Logger, info, warn};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Looking for symptoms visits every actor, so it is done only in one of so many rounds …
+const ROUNDS_PER_LOOK: u32 = 5;
+/// … and no more rarely than this, whatever `alerts.interval` is.
+const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct Alerter {
     pub settings: AlertSettings,
     pub metrics: Arc<NodeMetrics>,
+    pub explainer: Arc<NodeExplainer>,
     pub control: Arc<dyn ControlApi>,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
@@ -51,13 +63,48 @@ impl Alerter {
         ]
     }
 
+    /// Three loops, so that a disk that hangs holds up no alert.
     async fn run(self) {
+        let symptoms = RefCell::default();
+        tokio::join!(self.measure_space(), self.look(&symptoms), self.judge(&symptoms));
+    }
+
+    async fn until_next_look(&self) {
+        tokio::time::sleep(LOOK_INTERVAL_MAX.min(self.settings.interval * ROUNDS_PER_LOOK)).await;
+    }
+
+    async fn measure_space(&self) {
+        loop {
+            self.until_next_look().await;
+            self.metrics.space.measure(self.clock.monotonic()).await;
+        }
+    }
+
+    async fn look(&self, symptoms: &RefCell<Symptoms>) {
+        loop {
+            self.until_next_look().await;
+            // With thousands of partitions this takes too long for the thread of the actors.
+            let (explainer, now) = (Arc::clone(&self.explainer), self.clock.monotonic());
+            let found = task::blocking(move || explainer.symptoms()).await;
+            symptoms.borrow_mut().observe(found, now);
+        }
+    }
+
+    async fn judge(&self, symptoms: &RefCell<Symptoms>) {
         let (mut watches, mut reactions) = (BTreeMap::new(), self.reactions());
+        let mut stops = PlannedStops::default();
         loop {
             tokio::time::sleep(self.settings.interval).await;
             let step = task::Step::named("JudgeAlerts");
+            stops.observe(self.explainer.groups.view.stopped(), self.clock.monotonic());
             let mut alerts = Alerts::clone(&self.metrics.alerts.load());
-            for alert in alerts.update(self.findings(&mut watches), self.clock.wall()) {
+            let mut changed = alerts.update(self.findings(&mut watches, &stops), self.clock.wall());
+            for alert in alerts.active.values_mut().chain(&mut changed) {
+                if let Cause::LaggingFollower(node) = alert.worst.cause {
+                    alert.client = Some(self.control.catalogue().node_name(node));
+                }
+            }
+            for alert in changed {
                 let (kind, subject) = (alert.worst.cause.kind(), alert.subject());
                 let (sentence, advice) = (alert.sentence(), alert.advice());
                 self.log(Condition { kind, subject, sentence, advice }, alert.ended.is_some());
@@ -66,6 +113,7 @@ impl Alerter {
                 self.metrics.groups.conditions(),
                 self.metrics.queue.conditions(),
                 self.metrics.checker.conditions(),
+                symptoms.borrow().conditions(),
             ];
             let changed = alerts.services.update(conditions.concat(), self.clock.wall());
             for ServiceAlert { condition, ended, .. } in changed {
@@ -83,17 +131,23 @@ impl Alerter {
         if has_ended {
             info!(self.logger, "alert ended"; "kind" => kind, "subject" => subject);
         } else {
-            warn!(self.logger, "alert"; "kind" => kind, "subject" => subject, "reason" => sentence,
-                "advice" => advice);
+            let severity = Kind::named(kind).map(|kind| kind.severity.name());
+            warn!(self.logger, "alert"; "kind" => kind, "severity" => severity, "subject" => subject,
+                "reason" => sentence, "advice" => advice);
         }
     }
 
-    fn findings(&self, watches: &mut BTreeMap<ReplicaId, Box<PartitionWatch>>) -> Vec<Finding> {
+    fn findings(
+        &self,
+        watches: &mut BTreeMap<ReplicaId, Box<PartitionWatch>>,
+        stops: &PlannedStops,
+    ) -> Vec<Finding> {
         let (mut before, mut found) = (std::mem::take(watches), Vec::new());
         let now = self.clock.monotonic();
         for (topic, number, local) in self.metrics.partitions.all() {
             let (Some(partition), me) = (local.started(), local.plan.me) else { continue };
-            let sample = sample(partition, me, now);
+            let mut sample = sample(partition, me, now);
+            sample.followers.retain(|(node, _)| !stops.excuses(*node));
             // Learning begins with the first use: an empty partition takes no memory, and its first load is no flood.
             let is_used = sample.records + sample.errors + sample.restarts > 0;
             let since = now.saturating_sub(self.settings.interval);

@@ -62,6 +62,20 @@ impl History {
         Self { is_skipped: true, ..Self::default() }
     }
 
+    /// Whether this member has never committed, and no record that was seen to arrive is overdue. A healthy member that
+    /// began at the end of a quiet topic looks so.
+    pub fn may_wait_at_the_end(
+        &self,
+        member: &str,
+        partitions: &[Progress],
+        now: Duration,
+    ) -> bool {
+        partitions.iter().filter(|one| one.member.as_deref() == Some(member)).all(|one| {
+            let trail = self.trails.get(&one.at);
+            one.committed().is_none() && trail.is_none_or(|trail| !trail.is_overdue_for_new(now))
+        })
+    }
+
     /// Adds a look. Forgets partitions that are not among these or have no leader: nobody can read them.
     pub fn observe(&mut self, group: &DescribedGroup, partitions: &[Progress], now: Duration) {
         let generation = group.generation;

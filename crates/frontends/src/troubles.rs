@@ -1,0 +1,150 @@
+//! What is wrong with the cluster, as one node sees it. `cluster health` lists it, and alerts are raised from it.
+
+use crate::cluster::{ClusterView, seen_name};
+use duramen_model::{GroupId, NodeId};
+use duramen_observe::alerts::kinds::{
+    Kind, NO_LEADER, NO_MAJORITY, NODE_LOST, NOT_READY, TOO_FEW_REPLICAS,
+};
+use duramen_observe::alerts::{Part, Symptom};
+use duramen_state::api::presence::Seen;
+use duramen_state::cluster::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState};
+use std::collections::BTreeSet;
+
+/// Problems listed in a status; further ones are only counted.
+const TROUBLES_MAX: usize = 100;
+
+/// The sentences of the first problems.
+pub(crate) fn listed(troubles: Vec<Symptom>) -> Vec<String> {
+    let more = troubles.len().saturating_sub(TROUBLES_MAX);
+    let first = troubles.into_iter().take(TROUBLES_MAX).map(|trouble| trouble.sentence);
+    first.chain((more > 0).then(|| format!("and {more} more like these"))).collect()
+}
+
+fn not_ready(sentence: &str) -> Symptom {
+    let (part, advice) = (Part::Other("node".into()), "duramen explain node".into());
+    Symptom { kind: &NOT_READY, part, sentence: sentence.into(), advice }
+}
+
+fn of_partition(kind: &'static Kind, name: String, sentence: String) -> Symptom {
+    let advice = format!("duramen cluster status; duramen explain partition {name}");
+    Symptom { kind, part: Part::Partition(name), sentence, advice }
+}
+
+impl ClusterView {
+    /// The cluster's problems.
+    pub fn troubles(&self, catalogue: &Catalogue) -> Vec<Symptom> {
+        if !catalogue.is_founded() {
+            return vec![not_ready(
+                "this node is not a member of a cluster yet: `duramen explain node` or its log \
+                 shows what it waits for",
+            )];
+        }
+        let me = self.control.node().and_then(|me| catalogue.nodes.get(&me));
+        if me.is_some_and(|me| me.state == NodeState::Removed) {
+            return vec![not_ready(
+                "this node was removed from its cluster, and what it shows is old: ask another \
+                 one; stop this one, or start it with an empty --data-dir to join as a new one",
+            )];
+        }
+        let mut troubles = Vec::new();
+        if !self.control.is_current() {
+            troubles.push(not_ready(
+                "this node has not read all of its cluster's catalogue since it started: what it \
+                 shows may be old",
+            ));
+        }
+        if let Some(reason) = self.gate.waits_for() {
+            let sentence = format!("this node does not know the access policy yet: {reason}");
+            troubles.push(not_ready(&sentence));
+        }
+        self.troubles_of_nodes(catalogue, &mut troubles);
+        self.troubles_of_groups(catalogue, &mut troubles);
+        troubles
+    }
+
+    /// Members that are not there.
+    fn troubles_of_nodes(&self, catalogue: &Catalogue, troubles: &mut Vec<Symptom>) {
+        let gossips = self.gossips();
+        let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
+        for (id, Node { name, rpc_addr, .. }) in members {
+            let seen = match self.seen(*id) {
+                Some(Seen::Alive) => None,
+                Some(seen) => Some(seen_name(seen)),
+                None => gossips.then_some("unknown"),
+            };
+            let sign = match seen {
+                Some(seen) => format!("gossip sees it as {seen}"),
+                None if self.peers.misses(*id) => "there is no connection to it".into(),
+                None => continue,
+            };
+            troubles.push(Symptom {
+                kind: &NODE_LOST,
+                part: Part::Other(format!("node {id}")),
+                sentence: format!("{} is not there: {sign}", id.named_at(name, rpc_addr)),
+                advice: format!(
+                    "start it again; if it is lost for good: duramen node replace {}",
+                    catalogue.node_argument(*id)
+                ),
+            });
+        }
+    }
+
+    /// The controller and the partitions that take no writes, and partitions that lack replicas.
+    fn troubles_of_groups(&self, catalogue: &Catalogue, troubles: &mut Vec<Symptom>) {
+        let voters = catalogue.controller.voters.iter().map(|voter| voter.node());
+        if let Some((kind, why)) = self.why_unwritable(GroupId::CONTROLLER, voters.collect()) {
+            let sentence =
+                format!("the controller has {why}: topics, nodes and access cannot be changed");
+            troubles.push(of_partition(kind, "controller".into(), sentence));
+        }
+        let active = catalogue.active_nodes().count();
+        for (group, topic_name, topic, placement) in catalogue.partitions() {
+            let mut add = |kind, what: String| {
+                let number = group.partition().map_or(0, |(_, number)| number);
+                let name = format!("{topic_name}/{number}");
+                let sentence = format!("partition {name} has {what}");
+                troubles.push(of_partition(kind, name, sentence));
+            };
+            let replicas = placement.replicas.iter();
+            let voters = replicas.filter(|replica| replica.state != ReplicaState::Joining);
+            let voters = voters.map(|replica| replica.id.node());
+            if let Some((kind, why)) = self.why_unwritable(group, voters.collect()) {
+                add(kind, why);
+            }
+            let goal = (topic.replication_factor as usize).min(active);
+            let has = members_there(catalogue, placement);
+            if has < goal {
+                add(&TOO_FEW_REPLICAS, format!("{has} of {goal} replicas"));
+            }
+        }
+    }
+
+    /// Why a group cannot accept writes. An idle leader may not notice by itself that it lost its majority.
+    fn why_unwritable(
+        &self,
+        group: GroupId,
+        voters: BTreeSet<NodeId>,
+    ) -> Option<(&'static Kind, String)> {
+        let is_lost = |node: &&NodeId| {
+            let is_gone = matches!(self.seen(**node), Some(Seen::Dead | Seen::Left));
+            is_gone || self.peers.misses(**node)
+        };
+        let (all, lost) = (voters.len(), voters.iter().filter(is_lost).count());
+        if all > 0 && all - lost <= all / 2 {
+            let there = all - lost;
+            let why = format!("no leader that can act: {there} of its {all} replicas are there");
+            return Some((&NO_MAJORITY, why));
+        }
+        self.leader(group).0.is_none().then(|| (&NO_LEADER, "no leader that is known here".into()))
+    }
+}
+
+/// How many replicas are members and on active nodes.
+fn members_there(catalogue: &Catalogue, placement: &Placement) -> usize {
+    let counts = |replica: &&Replica| {
+        let node = catalogue.nodes.get(&replica.id.node());
+        replica.state == ReplicaState::Member
+            && node.is_some_and(|node| node.state == NodeState::Active)
+    };
+    placement.replicas.iter().filter(counts).count()
+}

@@ -1,0 +1,120 @@
+//! The kinds of alerts, each with its severity and its runbook. `deploy/prometheus/rules.yaml` has a rule for each.
+
+use std::time::Duration;
+
+/// How urgent an alert is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Clients are affected, or soon will be.
+    Page,
+    /// It can wait for working hours.
+    Warning,
+}
+
+impl Severity {
+    /// The name in answers and rules.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Page => "page",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+/// A kind of alert.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Kind {
+    /// The name in answers and metrics.
+    pub name: &'static str,
+    pub severity: Severity,
+    /// Where the manual says what to do.
+    pub runbook: &'static str,
+    /// How long a [`Symptom`](super::Symptom) must last. Zero for kinds that have a delay of their own.
+    pub after: Duration,
+}
+
+impl Kind {
+    /// The kind of this name.
+    pub fn named(name: &str) -> Option<&'static Self> {
+        ALL.iter().copied().find(|kind| kind.name == name)
+    }
+
+    /// Whether `duramen_alerts` counts it. Users page on that metric, which had four warnings before there were
+    /// severities.
+    pub(super) fn is_in_alerts_metric(&self) -> bool {
+        self.severity == Severity::Page
+            || [&LAGGING_FOLLOWER, &FLOOD, &RESTARTS, &DEAD_LETTERS].contains(&self)
+    }
+}
+
+macro_rules! kinds {
+    ($(#[$doc:meta] $constant:ident = $name:literal, $severity:ident, $runbook:literal, $after_seconds:literal;)*) => {
+        $(#[$doc] pub const $constant: Kind = Kind {
+            name: $name,
+            severity: Severity::$severity,
+            runbook: concat!("docs/runbooks.md#", $runbook),
+            after: Duration::from_secs($after_seconds),
+        };)*
+        /// All kinds.
+        pub const ALL: &[&Kind] = &[$(&$constant),*];
+    };
+}
+
+kinds! {
+    /// A flush takes far longer than usual.
+    SLOW_DISK = "slow_disk", Page, "a-disk-is-slow", 0;
+    /// Replicas on another node are behind.
+    LAGGING_FOLLOWER = "lagging_follower", Warning, "a-node-is-lost", 0;
+    /// A partition receives far more than usual.
+    FLOOD = "flood", Warning, "a-client-is-noisy", 0;
+    /// A partition has restarted.
+    RESTARTS = "restarts", Warning, "a-part-is-out-of-service", 0;
+    /// A partition rejects or fails far more requests than usual.
+    ERRORS = "errors", Page, "a-part-is-out-of-service", 0;
+    /// A member of a consumer group does not advance.
+    STUCK_GROUP = "stuck_group", Page, "a-group-is-stuck", 0;
+    /// A replica is damaged.
+    DAMAGE = "damage", Page, "a-replica-is-damaged", 0;
+    /// A queue has new dead letters.
+    DEAD_LETTERS = "dead_letters", Warning, "dead-letters-arrive", 0;
+    /// Too few replicas of a partition can be reached.
+    NO_MAJORITY = "no_majority", Page, "a-majority-is-lost", 20;
+    /// A partition has no leader.
+    NO_LEADER = "no_leader", Page, "a-partition-has-no-leader", 20;
+    /// Requests wait for a disk, a replica or a thread that does not answer.
+    STALLED = "stalled", Page, "a-disk-is-slow", 10;
+    /// A part of a node is quarantined, has stopped or keeps failing.
+    OUT_OF_SERVICE = "out_of_service", Page, "a-part-is-out-of-service", 20;
+    /// A disk is full.
+    DISK_FULL = "disk_full", Page, "a-disk-is-full", 10;
+    /// A disk will be full within a day.
+    DISK_FILLING = "disk_filling", Page, "a-disk-is-full", 300;
+    /// The store of tiered topics fails, or lacks an object.
+    STORE_AWAY = "store_away", Page, "the-store-is-away", 300;
+    /// A certificate ends within a day, or has ended.
+    CERTIFICATE_EXPIRING = "certificate_expiring", Page, "a-certificate-ends", 10;
+    /// A port has as many connections as it may.
+    CONNECTIONS_FULL = "connections_full", Page, "a-client-is-noisy", 60;
+    /// A node runs twice.
+    DUPLICATE_NODE = "duplicate_node", Page, "a-node-runs-twice", 20;
+    /// A member of the cluster is not there.
+    NODE_LOST = "node_lost", Warning, "a-node-is-lost", 60;
+    /// A partition has fewer working replicas than it should.
+    TOO_FEW_REPLICAS = "too_few_replicas", Warning, "a-node-is-lost", 300;
+    /// A certificate ends within two weeks.
+    CERTIFICATE_DUE = "certificate_due", Warning, "a-certificate-ends", 10;
+    /// A transaction has held readers back for more than a minute.
+    OPEN_TRANSACTION = "open_transaction", Warning, "a-transaction-holds-readers-back", 20;
+    /// The last backup is older than alerts.backup_age_max.
+    BACKUPS_STOPPED = "backups_stopped", Warning, "backups-have-stopped", 10;
+    /// A node is still starting, joining or leaving, or was removed.
+    NOT_READY = "not_ready", Warning, "a-node-is-lost", 300;
+    /// Background work fails, such as compaction or the index of a table.
+    DEGRADED = "degraded", Warning, "a-part-is-out-of-service", 60;
+    /// Flushes or replicas keep taking longer than 100 ms.
+    SLOW_REQUESTS = "slow_requests", Warning, "a-disk-is-slow", 300;
+    /// Requests are rejected or delayed because of load.
+    OVERLOADED = "overloaded", Warning, "a-client-is-noisy", 300;
+    /// A client sends invalid requests or timestamps, or does not read.
+    BAD_CLIENT = "bad_client", Warning, "a-client-is-noisy", 300;
+}

@@ -1,0 +1,125 @@
+//! Turns what `cluster health` and `explain node` call wrong into conditions, once it has lasted. So an election or a
+//! restart raises no alert.
+
+use super::Condition;
+use super::kinds::Kind;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// An alert ends when its symptom has been gone for so long.
+const GONE_MIN: Duration = Duration::from_secs(15);
+/// The subject of an alert that stands for all partitions with one kind of symptom.
+const PARTITIONS: &str = "partitions";
+
+/// What a symptom is about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    /// As `orders/0`, or `controller`. One cause affects many partitions, so they share an alert.
+    Partition(String),
+    /// The subject of an alert of its own.
+    Other(String),
+}
+
+/// Something that is wrong at one moment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Symptom {
+    pub kind: &'static Kind,
+    pub part: Part,
+    /// What was seen. It names the part.
+    pub sentence: String,
+    /// What to do.
+    pub advice: String,
+}
+
+#[derive(Debug)]
+struct Seen {
+    symptom: Symptom,
+    first: Duration,
+    last: Duration,
+}
+
+impl Seen {
+    fn has_lasted(&self) -> bool {
+        self.last.saturating_sub(self.first) >= self.symptom.kind.after
+    }
+}
+
+/// The symptoms of a node, each since it was first seen.
+#[derive(Debug, Default)]
+pub struct Symptoms(BTreeMap<(&'static str, Part), Seen>);
+
+impl Symptoms {
+    /// Takes all symptoms of a look. Of two with the same kind and part, the later one gives the words.
+    pub fn observe(&mut self, symptoms: Vec<Symptom>, now: Duration) {
+        for symptom in symptoms {
+            let key = (symptom.kind.name, symptom.part.clone());
+            let first = self.0.get(&key).map_or(now, |seen| seen.first);
+            self.0.insert(key, Seen { symptom, first, last: now });
+        }
+        self.0.retain(|_, seen| {
+            seen.last == now || seen.has_lasted() && now.saturating_sub(seen.last) < GONE_MIN
+        });
+    }
+
+    /// Those that were there at every look for as long as their kind asks.
+    pub fn conditions(&self) -> Vec<Condition> {
+        let lasting = self.0.values().filter(|seen| seen.has_lasted()).map(|seen| &seen.symptom);
+        let lasting: Vec<&Symptom> = lasting.collect();
+        let share = |a: &&Symptom, b: &&Symptom| {
+            a.kind == b.kind
+                && matches!((&a.part, &b.part), (Part::Partition(_), Part::Partition(_)))
+        };
+        let condition = |same: &[&Symptom]| {
+            let Symptom { kind, part, mut sentence, advice } = same[0].clone();
+            if same.len() > 1 {
+                sentence += &format!("; {} partitions are affected", same.len());
+            }
+            let subject = match part {
+                Part::Partition(_) => PARTITIONS.into(),
+                Part::Other(subject) => subject,
+            };
+            Condition { kind: kind.name, subject, sentence, advice }
+        };
+        lasting.chunk_by(share).map(condition).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alerts::kinds::NO_LEADER;
+
+    fn leaderless(partition: &u32) -> Symptom {
+        let name = format!("orders/{partition}");
+        let (sentence, advice) = (name.clone(), String::new());
+        Symptom { kind: &NO_LEADER, part: Part::Partition(name), sentence, advice }
+    }
+
+    /// The sentences after each look. Looks are ten seconds apart.
+    fn play(looks: &[&[u32]]) -> Vec<String> {
+        let mut symptoms = Symptoms::default();
+        let look = |(number, partitions): (u64, &&[u32])| {
+            let found = partitions.iter().map(leaderless).collect();
+            symptoms.observe(found, Duration::from_secs(10 * number));
+            symptoms.conditions().into_iter().map(|one| one.sentence).collect::<String>()
+        };
+        (0..).zip(looks).map(look).collect()
+    }
+
+    #[test]
+    fn a_symptom_must_be_there_at_every_look_and_in_the_same_part() {
+        assert_eq!(play(&[&[0], &[], &[0], &[0], &[1], &[2], &[0]]).concat(), "");
+    }
+
+    #[test]
+    fn an_alert_outlives_one_look_without_its_symptom() {
+        let raised = play(&[&[0], &[0], &[0], &[], &[0], &[], &[]]);
+        assert_eq!(raised, ["", "", "orders/0", "orders/0", "orders/0", "orders/0", ""]);
+    }
+
+    #[test]
+    fn partitions_share_one_alert() {
+        let raised = play(&[&[0, 1], &[0, 1, 2], &[0, 1, 1, 2]]);
+        assert_eq!(raised[2], "orders/0; 2 partitions are affected");
+    }
+}

@@ -1,0 +1,88 @@
+//! Says from the free space of the last hours when a disk will be full.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Retention frees whole segments, so only the most free space of each period counts.
+const PERIOD: Duration = Duration::from_secs(300);
+/// The short trend spans half an hour.
+const RECENT_PERIODS: usize = 6;
+/// The long trend spans up to six hours.
+const PERIODS_MAX: usize = 73;
+
+/// The space that appends may use, over time.
+#[derive(Debug, Clone, Default)]
+pub struct SpaceTrend {
+    /// The beginning of each period, and its highest value. The newest last.
+    periods: VecDeque<(Duration, u64)>,
+    usable_bytes: u64,
+    full_since: Option<Duration>,
+}
+
+impl SpaceTrend {
+    /// Takes a measurement.
+    pub fn observe(&mut self, usable_bytes: u64, now: Duration) {
+        match self.periods.back_mut() {
+            Some((begin, most)) if now < *begin + PERIOD => *most = usable_bytes.max(*most),
+            _ => self.periods.push_back((now, usable_bytes)),
+        }
+        if self.periods.len() > PERIODS_MAX {
+            self.periods.pop_front();
+        }
+        self.usable_bytes = usable_bytes;
+        self.full_since = (usable_bytes == 0).then(|| self.full_since.unwrap_or(now));
+    }
+
+    /// Since when no space is left.
+    pub const fn full_since(&self) -> Option<Duration> {
+        self.full_since
+    }
+
+    /// How long the space lasts at the slower of the two trends; `None` unless both fall. One large import that has
+    /// ended gives no forecast.
+    pub fn full_in(&self) -> Option<Duration> {
+        let last = self.periods.len().checked_sub(1)?;
+        let (now, left) = self.periods[last];
+        let lasts = |first: usize| {
+            let (then, had) = self.periods[first];
+            let used = had.checked_sub(left)?;
+            let seconds = (now - then).as_secs_f64() * self.usable_bytes as f64 / used as f64;
+            Duration::try_from_secs_f64(seconds).ok()
+        };
+        Some(lasts(last.checked_sub(RECENT_PERIODS)?)?.max(lasts(0)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The forecast in hours after so many minutes, with the space at each minute in MiB.
+    fn hours_left(minutes: u64, space: impl Fn(u64) -> u64) -> Option<u64> {
+        let mut trend = SpaceTrend::default();
+        for minute in 0..=minutes {
+            trend.observe(space(minute) << 20, Duration::from_secs(60 * minute));
+        }
+        trend.full_in().map(|left| (left.as_secs() + 1800) / 3600)
+    }
+
+    #[test]
+    fn a_steady_fall_gives_its_time_after_half_an_hour() {
+        let space = |minute| 12_300 - 10 * minute;
+        assert_eq!(hours_left(29, space), None);
+        assert_eq!(hours_left(30, space), Some(20));
+        assert_eq!(hours_left(630, space), Some(10));
+    }
+
+    #[test]
+    fn retention_and_an_import_that_has_ended_give_no_forecast() {
+        assert_eq!(hours_left(200, |minute| 1000 - 100 * (minute % 4)), None);
+        assert_eq!(hours_left(100, |minute| 9000 - 200 * minute.min(40)), None);
+    }
+
+    #[test]
+    fn a_sudden_fall_after_quiet_hours_is_seen_before_the_disk_is_full() {
+        let space = |minute: u64| 6000 - 100 * minute.saturating_sub(600);
+        assert_eq!(hours_left(620, space), Some(12));
+    }
+}

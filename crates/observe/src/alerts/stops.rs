@@ -1,0 +1,48 @@
+//! Remembers which nodes were stopped on purpose, so that a rolling restart raises no `lagging_follower`.
+
+use duramen_model::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// So long a node may take to come back and catch up.
+const RESTART_MAX: Duration = Duration::from_secs(600);
+
+/// The nodes that have said that they stop.
+#[derive(Debug, Default)]
+pub struct PlannedStops {
+    stopped: BTreeSet<NodeId>,
+    /// When each of the recent stops was first seen.
+    recent: BTreeMap<NodeId, Duration>,
+}
+
+impl PlannedStops {
+    /// Takes the nodes that gossip sees as having left.
+    pub fn observe(&mut self, stopped: BTreeSet<NodeId>, now: Duration) {
+        self.recent.extend(stopped.difference(&self.stopped).map(|node| (*node, now)));
+        self.recent.retain(|_, since| now < *since + RESTART_MAX);
+        self.stopped = stopped;
+    }
+
+    /// Whether the node may be behind because it restarts.
+    pub fn excuses(&self, node: NodeId) -> bool {
+        self.recent.contains_key(&node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_stop_excuses_a_node_for_a_while() {
+        let mut stops = PlannedStops::default();
+        let looks =
+            [(0, false), (1, true), (10, true), (11, true), (12, false), (13, true), (14, false)];
+        let excused = looks.map(|(minute, has_left)| {
+            let stopped = has_left.then_some(NodeId(2)).into_iter().collect();
+            stops.observe(stopped, Duration::from_secs(60 * minute));
+            stops.excuses(NodeId(2))
+        });
+        assert_eq!(excused, [false, true, true, false, false, true, true]);
+    }
+}

@@ -1,0 +1,188 @@
+# Alerting rules for Prometheus: name this file under `rule_files`. The Helm chart installs it too.
+# A node raises an alert only once its cause has lasted, so these rules do not wait again. `duramen alerts` at that node
+# says more. `severity: page` means that clients are affected, or soon will be.
+# With several clusters, give each its own job. The chart narrows every `job!=""` to its own nodes.
+groups:
+  - name: duramen
+    rules:
+      # A node that is down raises nothing itself. While others run, they report it.
+      - alert: DuramenDown
+        expr: >-
+          count by (namespace, job) (last_over_time(duramen_build_info{job!=""}[1d]))
+          unless count by (namespace, job) (duramen_build_info{job!=""})
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: No node of the cluster answers.
+          runbook: docs/runbooks.md#a-majority-is-lost
+      - alert: DuramenSlowDisk
+        expr: duramen_alerts{job!="", kind="slow_disk"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A flush takes far longer than usual.
+          runbook: docs/runbooks.md#a-disk-is-slow
+      - alert: DuramenErrors
+        expr: duramen_alerts{job!="", kind="errors"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A partition rejects or fails far more requests than usual.
+          runbook: docs/runbooks.md#a-part-is-out-of-service
+      - alert: DuramenStuckGroup
+        expr: duramen_alerts{job!="", kind="stuck_group"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A member of a consumer group does not advance.
+          runbook: docs/runbooks.md#a-group-is-stuck
+      - alert: DuramenDamage
+        expr: duramen_alerts{job!="", kind="damage"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A replica is damaged.
+          runbook: docs/runbooks.md#a-replica-is-damaged
+      - alert: DuramenNoMajority
+        expr: duramen_alerts{job!="", kind="no_majority"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: Too few replicas of a partition can be reached.
+          runbook: docs/runbooks.md#a-majority-is-lost
+      - alert: DuramenNoLeader
+        expr: duramen_alerts{job!="", kind="no_leader"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A partition has no leader.
+          runbook: docs/runbooks.md#a-partition-has-no-leader
+      - alert: DuramenStalled
+        expr: duramen_alerts{job!="", kind="stalled"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: Requests wait for a disk, a replica or a thread that does not answer.
+          runbook: docs/runbooks.md#a-disk-is-slow
+      - alert: DuramenOutOfService
+        expr: duramen_alerts{job!="", kind="out_of_service"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A part of a node is quarantined, has stopped or keeps failing.
+          runbook: docs/runbooks.md#a-part-is-out-of-service
+      - alert: DuramenDiskFull
+        expr: duramen_alerts{job!="", kind="disk_full"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A disk is full.
+          runbook: docs/runbooks.md#a-disk-is-full
+      - alert: DuramenDiskFilling
+        expr: duramen_alerts{job!="", kind="disk_filling"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A disk will be full within a day.
+          runbook: docs/runbooks.md#a-disk-is-full
+      - alert: DuramenTieringFailing
+        expr: duramen_alerts{job!="", kind="store_away"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: The store of tiered topics fails, or lacks an object.
+          runbook: docs/runbooks.md#the-store-is-away
+      - alert: DuramenCertificateExpiring
+        expr: duramen_alerts{job!="", kind="certificate_expiring"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A certificate ends within a day, or has ended.
+          runbook: docs/runbooks.md#a-certificate-ends
+      - alert: DuramenConnectionsFull
+        expr: duramen_alerts{job!="", kind="connections_full"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A port has as many connections as it may.
+          runbook: docs/runbooks.md#a-client-is-noisy
+      - alert: DuramenDuplicateNode
+        expr: duramen_alerts{job!="", kind="duplicate_node"} > 0
+        labels: {severity: page}
+        annotations:
+          summary: A node runs twice.
+          runbook: docs/runbooks.md#a-node-runs-twice
+      - alert: DuramenLaggingFollower
+        expr: duramen_warnings{job!="", kind="lagging_follower"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Replicas on another node are behind.
+          runbook: docs/runbooks.md#a-node-is-lost
+      - alert: DuramenFlood
+        expr: duramen_warnings{job!="", kind="flood"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A partition receives far more than usual.
+          runbook: docs/runbooks.md#a-client-is-noisy
+      - alert: DuramenRestarts
+        expr: duramen_warnings{job!="", kind="restarts"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A partition has restarted.
+          runbook: docs/runbooks.md#a-part-is-out-of-service
+      - alert: DuramenDeadLetters
+        expr: duramen_warnings{job!="", kind="dead_letters"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A queue has new dead letters.
+          runbook: docs/runbooks.md#dead-letters-arrive
+      - alert: DuramenNodeLost
+        expr: duramen_warnings{job!="", kind="node_lost"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A member of the cluster is not there.
+          runbook: docs/runbooks.md#a-node-is-lost
+      - alert: DuramenTooFewReplicas
+        expr: duramen_warnings{job!="", kind="too_few_replicas"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A partition has fewer working replicas than it should.
+          runbook: docs/runbooks.md#a-node-is-lost
+      - alert: DuramenCertificateDue
+        expr: duramen_warnings{job!="", kind="certificate_due"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate ends within two weeks.
+          runbook: docs/runbooks.md#a-certificate-ends
+      - alert: DuramenOpenTransaction
+        expr: duramen_warnings{job!="", kind="open_transaction"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A transaction has held readers back for more than a minute.
+          runbook: docs/runbooks.md#a-transaction-holds-readers-back
+      # A node that was down during the last backup knows only an older one, so all that know one must agree.
+      - alert: DuramenBackupOld
+        expr: >-
+          count by (namespace, job) (duramen_warnings{job!="", kind="backups_stopped"} > 0)
+          >= count by (namespace, job) (duramen_backup_age_seconds{job!=""})
+        labels: {severity: warning}
+        annotations:
+          summary: The last backup is older than alerts.backup_age_max.
+          runbook: docs/runbooks.md#backups-have-stopped
+      - alert: DuramenNotReady
+        expr: duramen_warnings{job!="", kind="not_ready"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A node is still starting, joining or leaving, or was removed.
+          runbook: docs/runbooks.md#a-node-is-lost
+      - alert: DuramenDegraded
+        expr: duramen_warnings{job!="", kind="degraded"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Background work fails, such as compaction or the index of a table.
+          runbook: docs/runbooks.md#a-part-is-out-of-service
+      - alert: DuramenSlowRequests
+        expr: duramen_warnings{job!="", kind="slow_requests"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Flushes or replicas keep taking longer than 100 ms.
+          runbook: docs/runbooks.md#a-disk-is-slow
+      - alert: DuramenOverloaded
+        expr: duramen_warnings{job!="", kind="overloaded"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Requests are rejected or delayed because of load.
+          runbook: docs/runbooks.md#a-client-is-noisy
+      - alert: DuramenBadClient
+        expr: duramen_warnings{job!="", kind="bad_client"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A client sends invalid requests or timestamps, or does not read.
+          runbook: docs/runbooks.md#a-client-is-noisy

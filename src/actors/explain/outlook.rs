@@ -1,0 +1,101 @@
+//! What runs out unless an operator acts: the disk's space, the certificate's time, and backups.
+
+use super::partition::FULL_DISK_ADVICE;
+use super::wording::{blank, size, time};
+use super::{Explanation, Facts, Reason};
+use crate::model::Timestamp;
+use crate::observe::alerts::kinds::{
+    BACKUPS_STOPPED, CERTIFICATE_DUE, CERTIFICATE_EXPIRING, DISK_FILLING, DISK_FULL, Kind,
+};
+use std::ops::Range;
+use std::time::Duration;
+
+const DAY: Duration = Duration::from_secs(86_400);
+const CERTIFICATE_NOTICE: Duration = Duration::from_secs(14 * 86_400);
+/// A certificate that is valid for hours is renewed by a program, which may wait for most of them.
+const LAST_SHARE_OF_VALIDITY: u32 = 10;
+/// Partitions report a full disk at once. A measurement is older, so it counts only for a disk that stays full.
+const FULL_MIN: Duration = Duration::from_secs(20);
+
+/// The facts of these rules.
+#[derive(Debug, Clone, Default)]
+pub struct Outlook {
+    /// With the reserve.
+    pub free_bytes: u64,
+    /// For how long appends have had no room.
+    pub full_for: Option<Duration>,
+    /// When they will have none, at the present rate.
+    pub full_in: Option<Duration>,
+    /// When the node's certificate is valid.
+    pub certificate: Option<Range<Timestamp>>,
+    /// The time of the last backup that the node knows of.
+    pub backup: Option<Timestamp>,
+    pub backup_age_max: Duration,
+}
+
+/// Each finding, with the kind of its alert. The reason is a good one while the node still serves.
+pub(super) fn findings(facts: &Facts) -> Vec<(&'static Kind, Explanation)> {
+    [disk(facts), certificate(facts), backup(facts)].into_iter().flatten().collect()
+}
+
+fn between(earlier: Timestamp, later: Timestamp) -> Duration {
+    Duration::from_millis(later.0.saturating_sub(earlier.0).max(0) as u64)
+}
+
+fn disk(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
+    let (outlook, path) = (&facts.outlook, facts.tree.path.as_str());
+    let (free, advice) = (size(outlook.free_bytes), FULL_DISK_ADVICE.into());
+    if let Some(since) = outlook.full_for {
+        let full = Explanation {
+            sentence: format!(
+                "the disk is full: {free} are free, which log.reserve_free_bytes keeps"
+            ),
+            since: Some(since),
+            next: "appends are refused until there is room".into(),
+            advice,
+            ..blank(path, Reason::DiskFull)
+        };
+        let is_reported = facts.partitions.iter().any(|known| known.is_full);
+        return (since >= FULL_MIN && !is_reported).then_some((&DISK_FULL, full));
+    }
+    let left = outlook.full_in.filter(|left| *left < DAY)?;
+    let filling = Explanation {
+        sentence: format!(
+            "the disk will be full in {} at the present rate: {free} are free",
+            time(left)
+        ),
+        next: "appends are refused from then on".into(),
+        advice,
+        ..blank(path, Reason::Serving)
+    };
+    Some((&DISK_FILLING, filling))
+}
+
+fn certificate(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
+    let Range { start, end } = facts.outlook.certificate.clone()?;
+    let left = between(facts.wall, end);
+    let is_urgent = left <= DAY.min(between(start, end) / LAST_SHARE_OF_VALIDITY);
+    let when = if left.is_zero() { "has ended".into() } else { format!("ends in {}", time(left)) };
+    let finding = Explanation {
+        sentence: format!("the certificate of this node {when}, at {}", end.rfc3339()),
+        next: "from then on, clients and other nodes do not connect".into(),
+        advice: "replace it: duramen tls node NAME".into(),
+        ..blank(facts.tree.path.as_str(), Reason::Serving)
+    };
+    let kind = if is_urgent { &CERTIFICATE_EXPIRING } else { &CERTIFICATE_DUE };
+    (left < CERTIFICATE_NOTICE).then_some((kind, finding))
+}
+
+fn backup(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
+    let age = between(facts.outlook.backup?, facts.wall);
+    let finding = Explanation {
+        sentence: format!("the last backup that this node took part in is {} old", time(age)),
+        since: Some(age),
+        next: "newer records are in no backup".into(),
+        advice: "look at the job that runs `duramen backup create`; for rarer backups, raise \
+                 alerts.backup_age_max"
+            .into(),
+        ..blank(facts.tree.path.as_str(), Reason::Serving)
+    };
+    (age > facts.outlook.backup_age_max).then_some((&BACKUPS_STOPPED, finding))
+}

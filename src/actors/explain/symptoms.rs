@@ -1,0 +1,95 @@
+//! Gives all that `explain node` calls wrong the kind of its alert.
+
+use super::rules::findings;
+use super::{
+    Explanation, Facts, PartitionFacts, Reason, outlook, partition, tiering, transactions,
+};
+use crate::observe::alerts::kinds::{self, Kind};
+use crate::observe::alerts::{Part, Symptom};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Clients with their default timeouts soon give up on a request that has waited so long.
+const STALL_MIN: Duration = Duration::from_secs(10);
+
+/// What is wrong with the node now.
+pub fn symptoms(facts: &Facts) -> Vec<Symptom> {
+    let partitions: BTreeMap<&str, &PartitionFacts> =
+        facts.partitions.iter().map(|known| (known.path(), known)).collect();
+    let mut found = outlook::findings(facts);
+    for finding in findings(facts) {
+        let known = partitions.get(finding.subject.as_str()).copied();
+        found.extend(kind_of(&finding, known, facts).map(|kind| (kind, finding)));
+    }
+    // Its old replicas serve nobody.
+    found.retain(|(_, finding)| !facts.cluster.is_removed || finding.reason == Reason::Removed);
+    let symptom = |(kind, Explanation { subject, sentence, advice, .. })| {
+        let known = partitions.get(subject.as_str()).map(|known| known.name());
+        let (part, sentence) = match known.or_else(|| partition_in(&subject)) {
+            Some(name) => (Part::Partition(name.into()), format!("{name}: {sentence}")),
+            None if subject == facts.tree.path.as_str() => (Part::Other(subject), sentence),
+            None => (Part::Other(subject.clone()), format!("{subject}: {sentence}")),
+        };
+        let advice = if advice.is_empty() { "duramen explain node".into() } else { advice };
+        Symptom { kind, part, sentence, advice }
+    };
+    found.into_iter().map(symptom).collect()
+}
+
+/// The partition that a path belongs to: `orders/0` for `node/partitions/orders/0/raft`.
+fn partition_in(path: &str) -> Option<&str> {
+    let (_, below) = path.split_once("/partitions/")?;
+    let end = below.match_indices('/').nth(1).map_or(below.len(), |(at, _)| at);
+    Some(&below[..end])
+}
+
+/// `None` for what is well, and for damage, which has an alert already.
+fn kind_of(
+    finding: &Explanation,
+    known: Option<&PartitionFacts>,
+    facts: &Facts,
+) -> Option<&'static Kind> {
+    let is_from = |rule: &dyn Fn(&PartitionFacts) -> Option<Explanation>| {
+        known.and_then(rule).is_some_and(|found| found.sentence == finding.sentence)
+    };
+    let is_damage = || facts.cluster.damage.iter().any(|one| one.sentence == finding.sentence);
+    Some(match finding.reason {
+        Reason::DuplicateNode => &kinds::DUPLICATE_NODE,
+        Reason::NoMajority => &kinds::NO_MAJORITY,
+        Reason::NoLeader | Reason::Electing => &kinds::NO_LEADER,
+        Reason::DiskFull => &kinds::DISK_FULL,
+        Reason::Quarantined
+        | Reason::Restarting
+        | Reason::Stopped
+        | Reason::PluginUnavailable
+        | Reason::PolicyUnknown => &kinds::OUT_OF_SERVICE,
+        Reason::Hung | Reason::SlowFlush | Reason::SlowReplica | Reason::Fenced => {
+            if finding.since >= Some(STALL_MIN) { &kinds::STALLED } else { &kinds::SLOW_REQUESTS }
+        }
+        Reason::ServiceFailing if is_damage() => return None,
+        Reason::ServiceFailing if is_from(&partition::service) => &kinds::OUT_OF_SERVICE,
+        Reason::ServiceFailing if is_from(&tiering::tiering) => &kinds::STORE_AWAY,
+        Reason::ServiceFailing => &kinds::DEGRADED,
+        Reason::Overloaded => &kinds::OVERLOADED,
+        Reason::ConnectionsFull => &kinds::CONNECTIONS_FULL,
+        Reason::CatchingUp | Reason::ReplicaMissing => &kinds::TOO_FEW_REPLICAS,
+        Reason::Stopping
+        | Reason::Removed
+        | Reason::Recovering
+        | Reason::Starting
+        | Reason::Joining
+        | Reason::CatalogueBehind
+        | Reason::Leaving => &kinds::NOT_READY,
+        Reason::BadClient if is_from(&|known| transactions::holds_back(known, facts)) => {
+            &kinds::OPEN_TRANSACTION
+        }
+        Reason::BadClient | Reason::ConsumerStuck => &kinds::BAD_CLIENT,
+        Reason::Handling
+        | Reason::Flushing
+        | Reason::Gathering
+        | Reason::Housekeeping
+        | Reason::Idle
+        | Reason::Elsewhere
+        | Reason::Serving => return None,
+    })
+}

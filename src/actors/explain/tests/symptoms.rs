@@ -1,0 +1,78 @@
+//! Tests of which alert each finding gets.
+
+use super::super::{Facts, symptoms};
+use super::{NOW, calm, of_node};
+use crate::model::{NodeId, Timestamp};
+use crate::observe::Wait;
+use crate::observe::alerts::Part;
+use std::time::Duration;
+
+const HOUR_MS: i64 = 3_600_000;
+
+fn kinds_with(change: impl FnOnce(&mut Facts)) -> Vec<&'static str> {
+    let mut facts = calm();
+    change(&mut facts);
+    symptoms(&facts).into_iter().map(|symptom| symptom.kind.name).collect()
+}
+
+#[test]
+fn an_idle_partition_without_a_majority_is_a_symptom() {
+    let mut facts = calm();
+    assert_eq!(symptoms(&facts), []);
+    facts.partitions[0].group.voters = (1..=3).map(|node| (NodeId(node), node == 1)).collect();
+    let [symptom] = &symptoms(&facts)[..] else { panic!("{:?}", symptoms(&facts)) };
+    assert_eq!(
+        (symptom.kind.name, &symptom.part),
+        ("no_majority", &Part::Partition("log/0".into()))
+    );
+    assert_eq!(symptom.sentence, format!("log/0: {}", of_node(&facts).sentence));
+    facts.cluster.is_removed = true;
+    assert_eq!(kinds_with(|all| *all = facts), ["not_ready"]);
+}
+
+#[test]
+fn a_slow_flush_pages_only_when_it_does_not_end() {
+    for (seconds, kind) in [(1, "slow_requests"), (10, "stalled")] {
+        let flush = (Wait::Sync, NOW - Duration::from_secs(seconds));
+        assert_eq!(kinds_with(|facts| facts.partitions[0].flush = flush), [kind]);
+    }
+}
+
+#[test]
+fn a_disk_is_reported_a_day_before_it_is_full_and_while_nobody_writes() {
+    let hours = |count: u64| Some(Duration::from_secs(3600 * count));
+    assert!(kinds_with(|facts| facts.outlook.full_in = hours(25)).is_empty());
+    assert_eq!(kinds_with(|facts| facts.outlook.full_in = hours(23)), ["disk_filling"]);
+    assert_eq!(kinds_with(|facts| facts.outlook.full_for = hours(1)), ["disk_full"]);
+    assert_eq!(kinds_with(|facts| facts.partitions[0].is_full = true), ["disk_full"]);
+}
+
+#[test]
+fn a_certificate_pages_in_its_last_day_and_a_short_one_in_its_last_tenth() {
+    let cases: [(i64, i64, &[&str]); 6] = [
+        (8760, 337, &[]),
+        (8760, 335, &["certificate_due"]),
+        (8760, 23, &["certificate_expiring"]),
+        (8760, -1, &["certificate_expiring"]),
+        (24, 8, &["certificate_due"]),
+        (24, 2, &["certificate_expiring"]),
+    ];
+    for (valid, left, expected) in cases {
+        let found = kinds_with(|facts| {
+            let end = facts.wall.0 + left * HOUR_MS;
+            facts.outlook.certificate = Some(Timestamp(end - valid * HOUR_MS)..Timestamp(end));
+        });
+        assert_eq!(found, expected, "{left} of {valid} hours");
+    }
+}
+
+#[test]
+fn backups_have_stopped_only_if_there_was_one() {
+    for (hours_ago, count) in [(None, 0), (Some(25), 0), (Some(27), 1)] {
+        let found = kinds_with(|facts| {
+            facts.outlook.backup = hours_ago.map(|hours| Timestamp(facts.wall.0 - hours * HOUR_MS));
+            facts.outlook.backup_age_max = Duration::from_secs(26 * 3600);
+        });
+        assert_eq!(found, vec!["backups_stopped"; count]);
+    }
+}

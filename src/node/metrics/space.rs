@@ -1,0 +1,53 @@
+//! Measures the free space of the node's disk, also while nobody appends.
+
+use crate::log::disk::Disk;
+use crate::node::partitions::partition::PartitionContext;
+use crate::node::task;
+use crate::observe::alerts::SpaceTrend;
+use crate::observe::metrics::{Snapshot, catalogue};
+use parking_lot::Mutex;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) struct DiskSpace {
+    disk: Arc<dyn Disk>,
+    directory: PathBuf,
+    reserve_bytes: u64,
+    /// The free bytes at the last measurement, and their trend.
+    known: Mutex<Option<(u64, SpaceTrend)>>,
+}
+
+impl DiskSpace {
+    pub fn new(PartitionContext { settings, disk, .. }: &PartitionContext) -> Arc<Self> {
+        Arc::new(Self {
+            disk: Arc::clone(disk),
+            directory: settings.data_dir.clone(),
+            reserve_bytes: settings.log.reserve_free_bytes.bytes(),
+            known: Mutex::default(),
+        })
+    }
+
+    /// Takes as long as the disk does.
+    pub async fn measure(&self, now: Duration) {
+        let (disk, directory) = (Arc::clone(&self.disk), self.directory.clone());
+        // If the file system does not answer, the partitions report why.
+        if let Ok(free_bytes) = task::blocking(move || disk.free_bytes(&directory)).await {
+            let mut known = self.known.lock();
+            let (free, trend) = known.get_or_insert_default();
+            *free = free_bytes;
+            trend.observe(free_bytes.saturating_sub(self.reserve_bytes), now);
+        }
+    }
+
+    /// The free bytes, and their trend.
+    pub fn known(&self) -> (u64, SpaceTrend) {
+        self.known.lock().clone().unwrap_or_default()
+    }
+
+    pub fn read(&self, snapshot: &mut Snapshot) {
+        if let Some((free_bytes, _)) = *self.known.lock() {
+            snapshot.number(&catalogue::DISK_FREE, &[], free_bytes as f64);
+        }
+    }
+}
