@@ -30,7 +30,7 @@ const PAGES = {
 /** A real alert takes a fault and a minute. */
 const ALERT = {
   kind: "slow_disk",
-  severity: "warn",
+  severity: "warning",
   subject: "orders/0",
   sentence: "a flush takes 210 ms, and usually 2 ms",
   advice: "iostat -x 1",

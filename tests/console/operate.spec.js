@@ -97,12 +97,12 @@ test("pages come first, and nodes have names", async ({ page, nodes }) => {
   await nodes.start();
   const alert = { sentence: "it is so", advice: "", reaction: "", runbook: "", since_ms: Date.UTC(2025, 0) };
   const alerts = [
-    { ...alert, kind: "lagging_follower", severity: "warn", subject: "node 2" },
+    { ...alert, kind: "lagging_follower", severity: "warning", subject: "node 2" },
     { ...alert, kind: "disk_full", severity: "page", subject: "disk", runbook: "docs/runbooks.md#a-disk-is-full" },
   ];
   await page.route("**/observe/alerts", (route) => route.fulfill({ json: { alerts } }));
   await page.goto(`${nodes.urls[0]}#/alerts`);
-  await expect(page.locator(".finding")).toHaveText([/^page.*#a-disk-is-full/, /^warn.*n2 \(node 2\)/]);
+  await expect(page.locator(".finding")).toHaveText([/^page.*#a-disk-is-full/, /^warning.*n2 \(node 2\)/]);
   await follow("Actors");
   await sees("n2 (to n2)");
 });
