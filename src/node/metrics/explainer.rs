@@ -5,8 +5,8 @@ use super::groups::GroupMetrics;
 use super::space::DiskSpace;
 use super::transactions::TransactionMetrics;
 use crate::actors::explain::{
-    ClusterFacts, ElsewhereFacts, Explanation, Facts, Outlook, PartitionFacts, PortFacts, SlowedFacts, Subject,
-    explain, symptoms,
+    ClusterFacts, ElsewhereFacts, Explanation, Facts, Outlook, PartitionFacts, PortFacts,
+    SlowedFacts, Subject, explain, symptoms,
 };
 use crate::actors::log::Excess;
 use crate::api::observe::{Explainer, LogLevelControl, ShardsReport};
