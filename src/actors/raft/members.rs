@@ -70,7 +70,7 @@ impl RaftActor {
                 Ok(()) => {
                     let name = |step: &MemberStep| {
                         let (AddVoter(replica) | AddLearner(replica) | Remove(replica)) = step;
-                        self.name_of(replica.node())
+                        self.plan.name_of(replica.node())
                     };
                     let nodes: Vec<_> = change.steps.iter().map(name).collect();
                     info!(self.env.logger(), "membership change"; "change" => ?change,
@@ -81,7 +81,7 @@ impl RaftActor {
             },
             Some(Step::Transfer(to)) => {
                 info!(self.env.logger(), "hands leadership over"; "to" => %to,
-                    "to_node" => self.name_of(to.node()));
+                    "to_node" => self.plan.name_of(to.node()));
                 raft.transfer(to);
             }
         }
@@ -101,7 +101,7 @@ impl actix::Handler<PeerLost> for RaftActor {
             // The leader may be dead, which only a ticking replica notices.
             self.is_quiet = false;
             debug!(self.env.logger(), "the leader's node cannot be reached"; "node" => %node,
-                "leader_node" => self.name_of(node), "candidates" => ?candidates);
+                "leader_node" => self.plan.name_of(node), "candidates" => ?candidates);
             raft.suspect_leader(candidates, at_once);
         }
         let members = raft.membership().clone();
@@ -168,7 +168,7 @@ impl actix::Handler<Transfer> for RaftActor {
         match to.or_else(nearest) {
             Some(to) => {
                 info!(self.env.logger(), "hands leadership over"; "to" => %to,
-                    "to_node" => self.name_of(to.node()), "last" => last.0);
+                    "to_node" => self.plan.name_of(to.node()), "last" => last.0);
                 raft.transfer(to);
                 self.drive();
             }

@@ -6,7 +6,7 @@ use crate::actors::peers::PeerPost;
 use crate::actors::published::Published;
 use crate::api::leadership::Leadership;
 use crate::log::batch::BatchLimits;
-use crate::model::{Durability, GroupId, ReplicaId};
+use crate::model::{Durability, GroupId, NodeId, ReplicaId};
 use crate::observe::Instruments;
 use crate::observe::metrics::LogMetrics;
 use std::sync::Arc;
@@ -64,4 +64,11 @@ pub struct RaftPlan {
     /// Metrics and traces of the node.
     pub instruments: Instruments,
     pub metrics: Arc<LogMetrics>,
+}
+
+impl RaftPlan {
+    /// A node, for people.
+    pub(super) fn name_of(&self, node: NodeId) -> String {
+        self.leadership.names().of(node)
+    }
 }

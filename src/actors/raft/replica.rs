@@ -32,16 +32,11 @@ impl RaftActor {
         members.is_some_and(|members| members.is_alone(self.plan.me))
     }
 
-    /// A node, for people.
-    pub(super) fn name_of(&self, node: NodeId) -> String {
-        self.plan.leadership.names().of(node)
-    }
-
     pub(super) fn not_leader(&self) -> ProduceError {
         let leader = self.raft.as_ref().and_then(PartitionRaft::leader);
         let message = match leader {
             Some(leader) => {
-                let name = self.name_of(leader.node());
+                let name = self.plan.name_of(leader.node());
                 format!("this replica does not lead the partition; {name} does")
             }
             None => "the partition has no leader now; one is elected within a second or two".into(),
@@ -95,7 +90,7 @@ impl RaftActor {
         if self.published_role.role != Some(role) || self.published_role.leader != leader {
             debug!(self.env.logger(), "role or leader changed"; "role" => ?role, "term" => term.0,
                 "leader" => leader.map(|leader| leader.to_string()),
-                "leader_node" => leader.map(|leader| self.name_of(leader.node())));
+                "leader_node" => leader.map(|leader| self.plan.name_of(leader.node())));
         }
         self.published_role =
             PublishedRole { role: Some(role), term, leader, members: Arc::clone(&members) };
@@ -144,7 +139,7 @@ impl RaftActor {
     fn step_down(&mut self, leader: Option<ReplicaId>) {
         info!(self.env.logger(), "no longer leads";
             "leader" => leader.map_or("nobody yet".into(), |leader| leader.to_string()),
-            "leader_node" => leader.map(|leader| self.name_of(leader.node())));
+            "leader_node" => leader.map(|leader| self.plan.name_of(leader.node())));
         let open = ProduceError::Unknown {
             message: "leadership was lost before the records were acknowledged; they may be \
                 stored: send them again with the same producer id, or read the log's end before"
