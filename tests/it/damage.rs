@@ -158,7 +158,7 @@ fn a_bit_flipped_in_ten_old_files_is_found_not_served_and_repaired() {
     }
     node.until("an alert", |node| duramen(node, "alerts").1.contains("partition repair keys/1"));
 
-    let printed = expect(cluster.node(good), "partition repair --all --table", 0, "keys/1 on node");
+    let printed = expect(cluster.node(good), "partition repair --all --table", 0, "keys/1 on n");
     assert_eq!(printed.matches("was replaced").count(), 3, "{printed}");
     for (topic, partition, end) in places {
         assert_whole(node, topic, partition, end);
@@ -270,7 +270,7 @@ fn a_single_node_finds_damage_by_itself_mends_indexes_and_serves_no_damage_on_an
     let controller = node.data_dir().join("controller").join(format!("{:020}.store", 0));
     flip(&controller, 20);
     assert_eq!(checked(node, "controller"), [controller]);
-    expect(node, "partition repair --all", 1, "duramen node leave 1");
+    expect(node, "partition repair --all", 1, "duramen node leave n1");
 }
 
 #[test]

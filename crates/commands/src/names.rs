@@ -6,6 +6,7 @@ use crate::table::dash;
 use duramen_client::ClusterClient;
 use duramen_client::wire::pb::duramen::v1::ClusterStatus;
 use duramen_model::NodeId;
+use duramen_model::escape::one_line;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -44,7 +45,8 @@ impl Names {
 
     /// For sentences: `n3 (node 2)`.
     pub fn full(&self, node: u32) -> String {
-        if node == 0 { dash() } else { NodeId(node).named(self.get(node).unwrap_or_default()) }
+        let name = one_line(self.get(node).unwrap_or_default());
+        if node == 0 { dash() } else { NodeId(node).named(&name) }
     }
 
     /// For tables: `n3`.

@@ -211,7 +211,7 @@ fn the_peers_of_a_killed_node_report_it_as_soon_as_its_connection_ends() {
             node.until("its connection has ended", |node| !node.peers().reaches(killed));
             let told = node.cluster().status();
             assert!(
-                !told.healthy && told.troubles.iter().any(|one| one.contains("node 3 (n3")),
+                !told.healthy && told.troubles.iter().any(|one| one.contains("n3 (node 3")),
                 "{told:?}"
             );
         }

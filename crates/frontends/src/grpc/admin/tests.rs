@@ -262,7 +262,7 @@ async fn an_invalid_request_is_refused_with_advice() {
     assert!(unknown.message().contains("duramen topic list"), "{}", unknown.message());
     let asked = pb::LeaveNodeRequest { node: "n9".into() };
     let unknown = cluster.service.leave_node(Request::new(asked)).await.unwrap_err();
-    assert!(unknown.message().contains("2 (name-2)"), "{}", unknown.message());
+    assert!(unknown.message().contains("name-2 (node 2)"), "{}", unknown.message());
 }
 
 #[tokio::test]
@@ -348,7 +348,11 @@ async fn leadership_is_transferred_only_to_a_member() {
         Request::new(pb::TransferLeaderRequest { topic, partition: 0, to })
     };
     let refused = cluster.service.transfer_leader(transfer("4")).await.unwrap_err();
-    assert!(refused.message().contains("its members are 1, 2, 3"), "{}", refused.message());
+    assert!(
+        refused.message().contains("members are name-1 (node 1), name-2"),
+        "{}",
+        refused.message()
+    );
     let moved = cluster.service.transfer_leader(transfer("name-3")).await.unwrap().into_inner();
     assert_eq!(moved.leader, 3);
     let asked = cluster.acts.0.lock().clone();
@@ -374,9 +378,9 @@ fn a_status_lists_the_problems() {
     assert!(!status.healthy);
     let troubles = status.troubles.join("\n");
     for part in [
-        "node 2 (name-2, 127.0.0.1:2) is not there: gossip sees it as suspect",
-        "node 3 (name-3, 127.0.0.1:3) is not there: gossip sees it as dead",
-        "node 4 (name-4, 127.0.0.1:4) is not there: gossip sees it as unknown",
+        "name-2 (node 2, 127.0.0.1:2) is not there: gossip sees it as suspect",
+        "name-3 (node 3, 127.0.0.1:3) is not there: gossip sees it as dead",
+        "name-4 (node 4, 127.0.0.1:4) is not there: gossip sees it as unknown",
         "partition log/0 has no leader",
         "partition log/0 has 2 of 3 replicas",
     ] {
@@ -396,7 +400,7 @@ fn a_lost_connection_is_reported_before_gossip_notices() {
     cluster.missed.0.lock().insert(NodeId(2));
     let status = cluster.status();
     assert!(!status.healthy);
-    let expected = ["node 2 (name-2, 127.0.0.1:2) is not there: there is no connection to it"];
+    let expected = ["name-2 (node 2, 127.0.0.1:2) is not there: there is no connection to it"];
     assert_eq!(status.troubles, expected);
     assert_eq!(status.nodes[1].presence, "alive", "as gossip still sees it");
     cluster.missed.0.lock().clear();
