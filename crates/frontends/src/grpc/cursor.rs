@@ -88,13 +88,13 @@ impl<P: PartitionApi> Cursor<P> {
     }
 
     /// Waits while the client is over its quota: an open stream is slowed down, not ended.
-    async fn keep_quota(&self) -> Result<(), Refusal> {
+    pub async fn keep_quota(&self) -> Result<(), Refusal> {
         if self.quotas.throttle(self.pass.client(), Flow::Read, 0, || 0).is_zero() {
             return Ok(());
         }
         self.waits(ReaderWait::Node);
         tokio::select! {
-            () = self.quotas.until_readable(self.pass.client()) => Ok(()),
+            () = self.quotas.until_readable(self.pass.client()) => self.still_there(),
             () = self.drain.clone().begun() => Err(Refusal::draining()),
         }
     }

@@ -172,7 +172,7 @@ impl<P: PartitionApi> Fetch<P> {
         }))
     }
 
-    /// Waits until the cursor is before the end of what the client sees.
+    /// Waits until the cursor is before the end of what the client sees, and its quota lets it read on.
     async fn wait(&mut self) -> Result<(), Refusal> {
         let cursor = &mut self.cursor;
         cursor.still_there()?;
@@ -180,7 +180,7 @@ impl<P: PartitionApi> Fetch<P> {
             return Err(Refusal::draining());
         }
         if cursor.end() > cursor.next {
-            return Ok(());
+            return cursor.keep_quota().await;
         }
         while !cursor.record().await? {
             cursor.check()?;
