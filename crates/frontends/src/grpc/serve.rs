@@ -203,7 +203,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
                 control: Arc::clone(&admin.view.control),
                 links: self.backend.links.clone(),
             });
-            self.for_clients(&drain).relaying(relay)
+            self.for_clients(&drain).with(self.transactions()).relaying(relay)
         })
     }
 
@@ -216,13 +216,15 @@ impl<T: TopicsApi> GrpcFrontend<T> {
         let proven = "the descriptors are built into the program, and a test decodes them";
         self.for_clients(drain)
             .with(Some(health.service()))
-            .with(
-                self.admin.as_ref().and_then(TransactionsService::of).map(TransactionsServer::new),
-            )
+            .with(self.transactions())
             .with(self.admin.as_ref().map(SchemasService::of).map(SchemasServer::new))
             .with(Some(reflection().build_v1().expect(proven)))
             .with(Some(reflection().build_v1alpha().expect(proven)))
             .with(self.peer.clone().map(|peer| peer.serve(drain.clone())))
+    }
+
+    fn transactions(&self) -> Option<TransactionsServer<TransactionsService>> {
+        self.admin.as_ref().and_then(TransactionsService::of).map(TransactionsServer::new)
     }
 
     fn for_clients(&self, drain: &Drain) -> Dispatch<LogV1<T>, DuramenLog<T>> {
