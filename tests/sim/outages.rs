@@ -107,7 +107,7 @@ async fn accepts_a_record(node: usize) -> bool {
     matches!(timeout(ANSWER_MAX, attempt).await, Ok(Some(_)))
 }
 
-/// A majority of the nodes has an outage. The first seeds give all the same one, and the others mix them. Nobody writes
+/// A majority of the nodes has an outage. The first seeds give all the same one, and later ones mix them. Nobody writes
 /// in those with an even seed, unless only a write can find the fault.
 pub async fn outage(cluster: &Cluster, seed: u32) {
     let chance = &mut Chance::new(seed.into());
@@ -123,7 +123,7 @@ pub async fn outage(cluster: &Cluster, seed: u32) {
     let hit: Vec<(usize, Outage)> = hit.map(|node| (*node, draw())).collect();
     story::say(format!("the outage begins: {hit:?}"));
     let excused: Vec<_> =
-        hit.iter().map(|(node, _)| cluster.excuse(*node, Excuse::Quarantines)).collect();
+        hit.iter().map(|(node, _)| cluster.excuse(*node, Excuse::Damage)).collect();
     for (node, outage) in &hit {
         outage.set(cluster, *node, true).await;
     }
@@ -135,6 +135,11 @@ pub async fn outage(cluster: &Cluster, seed: u32) {
     until_paged(&running, is_idle).await;
     for (node, outage) in &hit {
         outage.set(cluster, *node, false).await;
+        // Only an operator ends a quarantine.
+        if *outage == Outage::FailingDisk {
+            cluster.hold(*node);
+            cluster.release(*node);
+        }
     }
     story::say("all is healed");
     let healed = elapsed();

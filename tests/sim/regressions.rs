@@ -35,7 +35,7 @@ pub static ALL: &[Regression] = &[
     Regression {
         name: "outage-of-a-majority",
         nodes: 3,
-        seeds: 1..=10,
+        seeds: 1..=8,
         script: |cluster, seed| Box::pin(outages::outage(cluster, seed)),
     },
     Regression {

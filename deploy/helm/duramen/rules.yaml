@@ -15,6 +15,13 @@ groups:
         annotations:
           summary: No node of the cluster answers.
           runbook: docs/runbooks.md#a-majority-is-lost
+      # Nor does one that ends before anything has lasted.
+      - alert: DuramenKeepsRestarting
+        expr: changes(process_start_time_seconds{job!=""}[10m]) > 4 and on (job, instance) duramen_build_info{job!=""}
+        labels: {severity: page}
+        annotations:
+          summary: A node has started five times in ten minutes.
+          runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenSlowDisk
         expr: duramen_alerts{job!="", kind="slow_disk"} > 0
         labels: {severity: page}

@@ -48,7 +48,7 @@ fn disk(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
     if let Some(since) = outlook.full_for {
         let full = Explanation {
             sentence: format!(
-                "the disk is full: {free} are free, which log.reserve_free_bytes keeps"
+                "the disk is full: {free} are free, including log.reserve_free_bytes"
             ),
             since: Some(since),
             next: "appends are refused until there is room".into(),

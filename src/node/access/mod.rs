@@ -215,7 +215,7 @@ impl Access {
                     warn!(self.logger, "cannot save for the next start whether access control is \
                         on"; "file" => %self.directory.join(MARK).display(), "error" => %error);
                 }
-                self.gate.set(self.policies(state, &catalogue.access.policy, generation));
+                self.apply(state, &catalogue, &*control);
                 let is_open_start = known.is_none_or(|(was, ..)| was == PolicyKnowledge::Awaited)
                     && matches!(state, PolicyKnowledge::Off | PolicyKnowledge::Awaited);
                 if !is_open_start {
@@ -226,7 +226,7 @@ impl Access {
                 step.end(true);
             } else if has_other_users {
                 // Open streams check their permissions again, and with them their users.
-                self.gate.set(self.policies(state, &catalogue.access.policy, generation));
+                self.apply(state, &catalogue, &*control);
             }
             if state != PolicyKnowledge::Awaited {
                 self.authenticator.release_clients();
@@ -246,6 +246,15 @@ impl Access {
             _ if !is_current || self.names_files() => tokio::time::sleep(LOOK_EVERY).await,
             _ => std::future::pending().await,
         }
+    }
+
+    fn apply(&self, state: PolicyKnowledge, catalogue: &Catalogue, control: &dyn ControlApi) {
+        let policies =
+            |state| self.policies(state, &catalogue.access.policy, catalogue.access.generation);
+        let is_doubtful = state == PolicyKnowledge::Doubtful;
+        let last_known = is_doubtful.then(|| (policies(PolicyKnowledge::On), control.users()));
+        self.authenticator.set_last_known(last_known);
+        self.gate.set(policies(state));
     }
 
     fn policies(&self, state: PolicyKnowledge, policy: &Policy, generation: u64) -> Policies {

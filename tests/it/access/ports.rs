@@ -99,7 +99,7 @@ fn every_method_refuses_a_client_without_permission() {
     assert_eq!(outcome(&node, "/made.up.Service/Method", None), Some(Code::Unauthenticated));
 }
 
-fn http(
+pub fn http(
     address: SocketAddr,
     method: &str,
     path: &str,

@@ -79,7 +79,7 @@ fn a_node_that_is_cut_off_denies_once_its_policy_may_be_old_and_permits_when_it_
     });
     let stale = follower(&cluster);
     let elsewhere = cluster.nodes().find(|(number, _)| *number != stale).unwrap().1.rpc_addr();
-    enforce_everywhere(&issuer, &cluster, "p, alice, log, *\np, bob, log, *");
+    enforce_everywhere(&issuer, &cluster, "p, alice, log, *\np, bob, log, *\np, bob, *, observe");
     let address = cluster.node(stale).rpc_addr();
     let mut alice = issuer.client(address, "alice");
     until("alice may", || block_on(alice.produce_once(&log(), batch("alice"))).is_ok());
@@ -119,6 +119,19 @@ fn a_node_that_is_cut_off_denies_once_its_policy_may_be_old_and_permits_when_it_
     let status = block_on(issuer.admin(address).cluster_status(pb::ClusterStatusRequest {}));
     let troubles = status.unwrap().troubles;
     assert!(troubles.iter().any(|text| text.contains("may be cut off")), "{troubles:?}");
+    // Only its metrics go by the last policy that it knew: they report the outage.
+    let asked = [("bob", "/metrics"), ("alice", "/metrics"), ("bob", "/observe/tree")];
+    let statuses = asked.map(|(who, path)| {
+        super::ports::http(
+            cluster.node(stale).http_addr(),
+            "GET",
+            path,
+            Some(&issuer.token(who)),
+            "",
+        )
+        .0
+    });
+    assert_eq!(statuses, [200, 403, 503]);
 
     cluster.heal();
     until("bob may again", || bob().is_ok());

@@ -41,6 +41,7 @@ pub async fn admit(
     if needed == Needed::Nothing {
         return next.run(request).await;
     }
+    let authenticator = if path == METRICS { authenticator.for_metrics() } else { authenticator };
     // The audit log shows the call, and a key is the user's data.
     let key = super::keys::in_path(path).map_or("", |(_, key)| key);
     let call = format!("{} {}", request.method(), &path[..path.len() - key.len()]);

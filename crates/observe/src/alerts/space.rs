@@ -5,6 +5,8 @@ use std::time::Duration;
 
 /// Retention frees whole segments, so only the most free space of each period counts.
 const PERIOD: Duration = Duration::from_secs(300);
+/// An append is refused before the last byte is used.
+const USABLE_BYTES_MIN: u64 = 1 << 20;
 /// The short trend spans half an hour.
 const RECENT_PERIODS: usize = 6;
 /// The long trend spans up to six hours.
@@ -30,7 +32,7 @@ impl SpaceTrend {
             self.periods.pop_front();
         }
         self.usable_bytes = usable_bytes;
-        self.full_since = (usable_bytes == 0).then(|| self.full_since.unwrap_or(now));
+        self.full_since = (usable_bytes < USABLE_BYTES_MIN).then(|| self.full_since.unwrap_or(now));
     }
 
     /// Since when no space is left.

@@ -24,9 +24,10 @@ use duramen_model::{Caller, Clock, Proof, Timestamp};
 use duramen_observe::metrics::catalogue as of;
 use duramen_observe::metrics::{Protocol, Snapshot};
 use duramen_state::access::{
-    Action, AuditCounts, AuditSink, Denied, Gate, KeyFingerprint, TokenKeys, nameable,
+    Action, AuditCounts, AuditSink, Denied, Gate, KeyFingerprint, Policies, TokenKeys, nameable,
 };
 use duramen_state::cluster::OnBehalf;
+use duramen_state::cluster::Users;
 use http::Extensions;
 use parking_lot::{Mutex, MutexGuard};
 use passwords::{FailedSignIn, Passwords};
@@ -85,6 +86,8 @@ pub struct Authenticator {
     denials: Denials,
     /// Has no permits, and is closed when clients may go on.
     start: Semaphore,
+    /// Decides on `/metrics` while this one doubts that its policy is the newest.
+    last_known: ArcSwapOption<Self>,
     logger: Logger,
 }
 
@@ -114,6 +117,7 @@ impl Authenticator {
             failures,
             denials,
             start: Semaphore::new(0),
+            last_known: ArcSwapOption::empty(),
             logger,
         })
     }
@@ -124,6 +128,29 @@ impl Authenticator {
         let open = Self::new(gate, tokens, proof, false, clock, None, Logger::root(Discard, o!()));
         open.release_clients();
         open
+    }
+
+    /// Sets the policies and users that this node knew before it began to doubt them; `None`: it does not doubt.
+    pub fn set_last_known(&self, known: Option<(Policies, Arc<Users>)>) {
+        self.last_known.store(known.map(|(policies, users)| {
+            let last = Self::new(
+                Gate::new(policies),
+                Arc::clone(&self.tokens),
+                self.proof.clone(),
+                self.has_tls,
+                Arc::clone(&self.clock),
+                self.audit.clone(),
+                self.logger.clone(),
+            );
+            last.set_users(Some(users));
+            last
+        }));
+    }
+
+    /// Who decides on `/metrics`. A node without a majority rejects all other requests, and its metrics must report
+    /// that.
+    pub fn for_metrics(self: Arc<Self>) -> Arc<Self> {
+        self.last_known.load_full().unwrap_or(self)
     }
 
     /// Whether access control is off.
