@@ -24,6 +24,7 @@ fn message(path: &str) -> Bytes {
     let names_topic = path.starts_with("/duramen.v1.Log/") && !path.ends_with("Metadata")
         || path.starts_with("/duramen.v1.Admin/") && path.ends_with("Topic")
         || path.ends_with("/DescribeCompaction")
+        || path.starts_with("/duramen.v1.Keys/")
         || path.starts_with("/duramen.v1.Queue/") && !path.ends_with("Settle");
     // Not the topic `log`: nothing must be lost if the call succeeds.
     if names_topic { Bytes::from_static(b"\x0a\x05other") } else { Bytes::new() }
